@@ -133,6 +133,8 @@ UNCONFIRMED_RENEWAL: Script = (
 # ------------------------------------------------------------------------------------------------------------ verdicts
 
 DEVIATIONS: tuple[Deviation, ...] = (
+    ProvedHarmless("reset without lock", "An outage of the store resets every node that runs services."),
+    ProvedHarmless("reset after LRM crash", "The node is reset, although its services are healthy."),
     UnsafeDeviation(
         "lock before watchdog",
         "If the LRM pauses between lock and watchdog, the lock expires before the node is reset, and its services keep "

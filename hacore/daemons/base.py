@@ -13,7 +13,7 @@ from typing import Any, ClassVar, NamedTuple, TypeVar
 
 from hacore.daemons.stepper import Stepper
 from hacore.manager.invalid_parts import DocumentFilter
-from hacore.protocol.locks import heartbeat_key
+from hacore.protocol.locks import EXTENDS_LEASES, heartbeat_key
 from hacore.protocol.requests import (
     JSON,
     Clock,
@@ -266,7 +266,7 @@ class Daemon(StateMachine):
     @performs(HEARTBEAT)
     def _heartbeat(self) -> RequestGenerator[None]:
         reports = yield from self.make_reports()
-        heartbeat = {"by": self.name, "at_s": (yield from ask(WallClock()))}
+        heartbeat = {"by": self.name, "at_s": (yield from ask(WallClock())), EXTENDS_LEASES: True}
         yield from self.transact({heartbeat_key(self.node): heartbeat, **reports})
 
     def make_reports(self) -> RequestGenerator[dict[str, JSON]]:

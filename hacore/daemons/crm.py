@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
 from math import inf
 from typing import ClassVar
 
@@ -14,18 +15,30 @@ from hacore.manager.invalid_parts import keep_unread_parts
 from hacore.manager.round import NO_DECISION, can_be_master, decide, has_pending_work
 from hacore.manager.round_state import Event, NodeObservations
 from hacore.protocol import crm as protocol
-from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, ChangeTracker, Lock, agent_lock_key, heartbeat_key
+from hacore.protocol.locks import (
+    FENCING_OWNER,
+    MANAGER_LOCK_KEY,
+    ChangeTracker,
+    Lock,
+    agent_lock_key,
+    expiry_key,
+    heartbeat_key,
+)
 from hacore.protocol.pve import names as pve
 from hacore.protocol.requests import (
+    JSON,
     Clock,
+    CollectLeaseRequests,
     CollectPowerOutcomes,
     Committed,
     Document,
     EmitEvent,
+    LeaseMessage,
     PowerOff,
     Read,
     RequestGenerator,
     RowDecision,
+    SendAgreement,
     Sleep,
     Snapshot,
     Unavailable,
@@ -38,6 +51,9 @@ from hacore.protocol.timing import Timing
 
 ABSENCE_TIMEOUT_S = 3600.0
 """A node that has left the cluster is forgotten when its heartbeat has not changed for this long."""
+
+EXPIRY_DELAY_S = 0.001
+"""How long after the expiry of a lock a CRM wakes up, so that rounding does not make it wake too early."""
 
 POWER_OFF_TIMEOUT_S = 60.0
 """How long a power-off may take if no lock is about to expire instead."""
@@ -56,6 +72,7 @@ class Crm(Daemon):
         "commands",
         "lrm/",
         "presence/",
+        "expiry/",
     )
 
     def __init__(self, node: str, timing: Timing, tables: Mapping[str, Table] | None = None) -> None:
@@ -93,13 +110,31 @@ class Crm(Daemon):
         """The beginning of the round in which it last wrote changes."""
         self.deferred_events: list[Event] = []
         """Events to emit at the end of the round."""
+        self.lease_requests: list[LeaseMessage] = []
+        """The requests to extend a lease that this round must still answer."""
+        self.collected_round_s = -1.0
+        """The beginning of the round in which it last collected such requests."""
+        self.outage_since_s: float | None = None
+        """If the last heartbeat was not written: when its round began."""
 
     def run_round(self) -> RequestGenerator[Sleep | None]:
         sleep = yield from super().run_round()
         for event in self.deferred_events:
             yield from ask(EmitEvent(event.kind, event.fields))
         self.deferred_events.clear()
-        return sleep
+        self.outage_since_s = None if self.granted else self.round_start_s
+        return sleep and replace(sleep, until_s=min([sleep.until_s, *self._expiry_times_s()]))
+
+    def _expiry_times_s(self) -> list[float]:
+        """When the locks of lost nodes will expire. A failover need not wait for the next round after that."""
+        if not self.observations.lost:
+            return []
+        keys = [MANAGER_LOCK_KEY, *map(agent_lock_key, self.observations.lost)]
+        return [self.now_s + left_s + EXPIRY_DELAY_S for key in keys if (left_s := self._remaining_s(key)) > 0]
+
+    def _remaining_s(self, key: str) -> float:
+        lock = Lock.from_document(self.snapshot[key])
+        return self.tracker.remaining_s(key, lock, self.timing.lock_ttl_s, self.now_s)
 
     def on_state_change(self, previous_state: str) -> RequestGenerator[None]:
         if self.public_state == "master":
@@ -109,6 +144,12 @@ class Crm(Daemon):
     # -------------------------------------------------------------------------------------------------- facts
 
     def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
+        if protocol.LEASE_REQUESTED in facts:
+            yield from self._collect_lease_requests()
+            return
+        if self.outage_since_s is not None:
+            self.tracker.record_outage(self.outage_since_s, self.round_start_s)
+            self.outage_since_s = None
         if self.pending_power_offs:
             yield from self._collect_power_offs()
         answer = yield from ask(Read(("",)))
@@ -122,6 +163,14 @@ class Crm(Daemon):
             self.quorate = False
         else:
             self._process_snapshot(self.snapshot, facts)
+
+    def _collect_lease_requests(self) -> RequestGenerator[None]:
+        """Collect requests once per round, so that the round ends however many arrive."""
+        if self.collected_round_s != self.round_start_s:
+            self.collected_round_s = self.round_start_s
+            self.lease_requests = list((yield from ask(CollectLeaseRequests())))
+            if self.lease_requests:
+                self.now_s = yield from ask(Clock())
 
     def forget_documents(self) -> None:
         self.cache = DecisionCache()
@@ -179,7 +228,12 @@ class Crm(Daemon):
             node for node in nodes if self.tracker.has_changed_within(heartbeat_key(node), timing.offline_s, now)
         )
         self.failure_timer.observe(status_summary_of(snapshot).failures, online, now)
-        unchanged_s = {node: self.tracker.unchanged_s(heartbeat_key(node), now) for node in nodes}
+        unchanged_s = {
+            node: min(
+                self.tracker.silent_s(heartbeat_key(node), now), self.tracker.unextended_s(agent_lock_key(node), now)
+            )
+            for node in nodes
+        }
         return NodeObservations(
             elected=self.elected_round_s == self.round_start_s,
             repeated=repeated,
@@ -191,16 +245,28 @@ class Crm(Daemon):
                 node for node in nodes if unchanged_s[node] >= max(timing.reboot_s, timing.offline_delay_s)
             ),
             gone_long=frozenset(node for node in nodes if unchanged_s[node] >= ABSENCE_TIMEOUT_S),
-            expired=frozenset(
-                node
-                for node in nodes
-                if self.tracker.is_expired(
-                    agent_lock_key(node), Lock.from_document(snapshot[agent_lock_key(node)]), timing.lock_ttl_s, now
-                )
-            ),
+            expired=frozenset(filter(self._has_expired, nodes)),
             power_off_requested=frozenset(self.power_off_revisions),
             powered_off=frozenset(self.powered_off),
         )
+
+    def _has_expired(self, node: str) -> bool:
+        """Whether the node's lock is free, or has expired on this clock and on that of a peer that it lists."""
+        key = agent_lock_key(node)
+        lock = Lock.from_document(self.snapshot[key])
+        reports = (self.snapshot[expiry_key(peer)].value or {} for peer in lock.peers)
+        return self.tracker.is_expired(key, lock, self.timing.lock_ttl_s, self.now_s) and (
+            lock.is_timed_by(self.node) or any(report.get(node) == self.snapshot[key].revision for report in reports)
+        )
+
+    def make_reports(self) -> RequestGenerator[dict[str, JSON]]:
+        """Report the expired locks that do not list the master."""
+        yield from ()
+        locks = {node: self.snapshot[agent_lock_key(node)] for node in sorted(self.observations.expired)}
+        master = Lock.from_document(self.snapshot[MANAGER_LOCK_KEY]).owner
+        report = {node: it.revision for node, it in locks.items() if not Lock.from_document(it).is_timed_by(master)}
+        key = expiry_key(self.node)
+        return {key: report} if self.quorate and master and report != (self.snapshot[key].value or {}) else {}
 
     def _forget_power_offs(self, nodes: Iterable[str]) -> None:
         for node in tuple(nodes):
@@ -238,6 +304,21 @@ class Crm(Daemon):
     @evaluates(protocol.POWER_OFF_DUE)
     def _power_off_due(self) -> bool:
         return bool(self.decision.node_to_power_off)
+
+    @evaluates(protocol.LEASE_REQUESTED)
+    def _lease_requested(self) -> bool:
+        return bool(self.lease_requests)
+
+    @evaluates(protocol.REQUESTER_MARKED)
+    def _requester_marked(self) -> bool:
+        return any(status_summary_of(self.snapshot).nodes.get(it.node) == "fence" for it in self.lease_requests[:1])
+
+    @evaluates(protocol.REQUESTER_ISOLATED)
+    def _requester_isolated(self) -> bool:
+        return any(
+            self.tracker.silent_s(agent_lock_key(it.node), self.now_s) >= self.timing.isolation_s
+            for it in self.lease_requests[:1]
+        )
 
     @evaluates(protocol.RETIRE_DUE)
     def _retire_due(self) -> bool:
@@ -340,8 +421,7 @@ class Crm(Daemon):
     @performs(protocol.POWER_OFF)
     def _power_off(self) -> RequestGenerator[None]:
         node = self.node_to_fence
-        lock = Lock.from_document(self.snapshot[agent_lock_key(node)])
-        expires_s = self.tracker.remaining_s(agent_lock_key(node), lock, self.timing.lock_ttl_s, self.now_s)
+        expires_s = self._remaining_s(agent_lock_key(node))
         until_s = self.now_s + (expires_s if expires_s > 0 else POWER_OFF_TIMEOUT_S)
         self.pending_power_offs += 1
         yield from ask(EmitEvent("power_off_asked", {"node": node}))
@@ -356,6 +436,19 @@ class Crm(Daemon):
         yield from self.transact({key: taken.to_document()})
         if self.granted:
             yield from ask(EmitEvent("lock_acquired", {"lock": key}))
+
+    @performs(protocol.RESTART_LOCK_COUNT)
+    def _restart_lock_count(self) -> None:
+        self.tracker.extend(agent_lock_key(self.lease_requests[0].node), self.now_s)
+
+    @performs(protocol.AGREE)
+    def _agree(self) -> RequestGenerator[None]:
+        request = self.lease_requests.pop(0)
+        yield from ask(SendAgreement(request.node, request.number))
+
+    @performs(protocol.DROP_LEASE_REQUEST)
+    def _drop_lease_request(self) -> None:
+        del self.lease_requests[0]
 
     @performs(protocol.FORGET_MASTER_STATE)
     def _forget_master_state(self) -> None:

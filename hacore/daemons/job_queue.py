@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterable
 from dataclasses import replace
 
 from hacore.daemons.lrm_duties import MAX_WORKERS, NodeDuties, needs_monitoring
 from hacore.manager.documents import LrmStatus
 from hacore.protocol.requests import Job, Outcome, Problem
 from hacore.protocol.timing import Timing, start_pause_s
+
+UPKEEP_PREFIX = "upkeep "
+"""Begins the request id of a job that keeps a service running while the master cannot be reached."""
 
 
 class JobQueue:
@@ -30,6 +34,12 @@ class JobQueue:
         """Services whose start must still pause, or whose live move must still wait for the target's LRM."""
         self.stop_job: Job | None = None
         """Stops one more service for the shutdown."""
+        self.upkeep_job: Job | None = None
+        """Starts a service of this node again if it has crashed, without a request of the master."""
+        self._kept_services: set[str] = set()
+        """Services whose last job was a start or a check."""
+        self._killed_services: set[str] = set()
+        """Services that this LRM has killed, and not checked since. Their exits are no crashes."""
         self.chosen_job: Job | None = None
         self.starting: Job | None = None
         """The job whose worker is being started."""
@@ -62,10 +72,16 @@ class JobQueue:
         for outcome in outcomes:
             job = self.running.pop(outcome.sid)
             self._record_problem(job, outcome, duties)
-            if job.state == "watch" and outcome.code in {"down", "failed"} and not job.restart:
+            is_upkeep = job.request_id.startswith(UPKEEP_PREFIX)
+            found_down = job.state == "watch" and outcome.code in {"down", "failed"} and not job.restart
+            restarted = is_upkeep and outcome.started and outcome.code == "success"
+            if (found_down or restarted) and job.sid not in self._killed_services:
                 self._record_exit(job, now_s)
+            self._killed_services.discard(job.sid)
             if outcome.code == "success" and (outcome.started or job.state == "new"):
                 self._started_versions[outcome.sid] = job.version
+            if is_upkeep:
+                continue
             if outcome.request_id.startswith("shutdown "):
                 self._stopped_services |= {outcome.sid} if outcome.code == "success" else set()
             elif outcome.code == "retry" or (job.state, outcome.code) == ("migrate", "unknown"):
@@ -140,6 +156,33 @@ class JobQueue:
         self.stop_job = stops[0] if stops and can_spawn else None
         self.stop_untried = self.stop_job is not None and self.stop_job.sid not in self._stop_attempted
 
+    def select_upkeep(self, duties: NodeDuties, now_s: float) -> None:
+        """Select the service whose check is most overdue, of those that were started when the status was last read."""
+        due = [
+            (self._last_started_s[sid], sid)
+            for sid, record in duties.local_records()
+            if record.state == "started"
+            and sid in self._kept_services
+            and sid in duties.resources
+            and sid not in self.running
+            and now_s - self._last_started_s[sid] >= self.timing.monitor_s
+        ]
+        self.upkeep_job = None
+        if due and len(self.running) < MAX_WORKERS:
+            _, sid = min(due)
+            job = duties.make_job(sid, duties.status.services[sid], executed=False, tries=0)
+            self.upkeep_job = job and replace(job, request_id=UPKEEP_PREFIX + sid)
+
+    def end_upkeep(self) -> None:
+        """Start no service without a request any more: unguarded, this node may lose any of them."""
+        self._kept_services.clear()
+
+    def record_kill(self, sids: Iterable[str]) -> None:
+        """Forget all workers and their outcomes, and check these services as soon as the node is guarded again."""
+        self._killed_services = set(sids)
+        for memory in (self.running, self.unpublished, self._last_started_s, self._kept_services, self._exits_s):
+            memory.clear()
+
     def _waiting_jobs(self, duties: NodeDuties, now_s: float, round_start_s: float) -> list[Job]:
         waiting_since_s: dict[tuple[str, str], float] = {}
         self._early_services.clear()
@@ -191,6 +234,9 @@ class JobQueue:
         self.running[job.sid] = job
         self._last_started_s[job.sid] = now_s
         self._stopped_services.discard(job.sid)
+        self._kept_services.discard(job.sid)
+        if job.state in {"started", "watch"}:
+            self._kept_services.add(job.sid)
         if job.request_id.startswith("shutdown "):
             self._stop_attempted.add(job.sid)
         return job

@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import dataclasses
 import traceback
 from collections.abc import Mapping
+from math import inf
 from typing import ClassVar
 
 from msgspec.structs import replace
 
 from hacore.daemons.base import Daemon, evaluates, performs, store_checks
 from hacore.daemons.job_queue import JobQueue
+from hacore.daemons.leases import LeaseExtension, PeerSelection
 from hacore.daemons.lrm_duties import NodeDuties
 from hacore.daemons.presence_checks import PresenceChecks
 from hacore.manager.documents import (
+    MEMBERS,
     RELEASE_MODES,
     RESOURCES,
     SETTINGS,
@@ -28,24 +32,28 @@ from hacore.manager.documents import (
     status_of,
 )
 from hacore.protocol import lrm as protocol
-from hacore.protocol.locks import Lock, agent_lock_key
+from hacore.protocol.locks import Lock, agent_lock_key, heartbeat_key
 from hacore.protocol.pve import names as pve
 from hacore.protocol.requests import (
     JSON,
+    NO_DEADLINE,
     Accepted,
     Clock,
     CloseWatchdog,
+    CollectAgreements,
     CollectOutcomes,
     Committed,
     Document,
     EmitEvent,
+    EndOrphans,
     FindServices,
     KeepAlive,
+    KillServices,
     OpenWatchdog,
     Outcome,
     Read,
-    Refused,
     RequestGenerator,
+    ResumeWatchdog,
     Sleep,
     Snapshot,
     Spawn,
@@ -74,6 +82,8 @@ _MODE_BY_FACT = {
 }
 _JOB_FACTS = frozenset({protocol.JOB_READY, protocol.STOP_READY, pve.ANY_JOB_READY, pve.STOP_UNTRIED})
 """Jobs are selected only in states whose rows use one of these facts."""
+_OUTAGE_FACTS = frozenset({protocol.PEERS_AGREED, protocol.KILL_DUE, protocol.UPKEEP_READY})
+"""States whose rows use one of these facts do not wait for the store."""
 
 
 class Lrm(Daemon):
@@ -88,6 +98,8 @@ class Lrm(Daemon):
         self.quorate = False
         self.now_s = 0.0
         self.snapshot = Snapshot({}, 0)
+        self.snapshot_s: float | None = None
+        """When the snapshot was read; None until this process has read valid documents."""
         self.cache = DocumentCache()
         self._cached_duties: tuple[object, NodeDuties] | None = None
         """The last :class:`NodeDuties`, and the documents from which they were made."""
@@ -106,16 +118,32 @@ class Lrm(Daemon):
         """Whether an exception has interrupted this round, and the one before."""
         self._reported_exception = ""
         self.presence_checks = PresenceChecks(timing.monitor_s)
+        self.deadline_s = 0.0
+        """The last deadline that the multiplexer has accepted."""
+        self.may_have_orphan = True
+        """Whether the multiplexer may have a deadline of a client that has vanished."""
+        self.resume_due = self.nothing_left = False
+        self.peer_selection = PeerSelection(node, timing.offline_s)
+        self.peers: tuple[str, ...] = ()
+        """The nodes to list in the lock."""
+        self.extension = LeaseExtension()
+        self.is_extended = False
+        """Whether the deadline rests on an extension instead of a renewal."""
+        self.retry_s = inf
+        """When the next round must begin, if this one has tried to keep the lease without the store."""
 
     # -------------------------------------------------------------------------------------------------- facts
 
     def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
+        if not _OUTAGE_FACTS.isdisjoint(facts):
+            yield from self._read_without_store(facts)
+            return
         if self.is_recovering:
             self.quorate, self.now_s = False, (yield from ask(Clock()))
             return
         self.outcomes += yield from ask(CollectOutcomes())
-        keys = (STATUS, RESOURCES, SETTINGS, lrm_key(""), agent_lock_key(""), presence_key(self.node))
-        answer = yield from ask(Read(keys))
+        keys = (STATUS, RESOURCES, SETTINGS, MEMBERS, lrm_key(""), agent_lock_key(""), heartbeat_key(""))
+        answer = yield from ask(Read((*keys, presence_key(self.node))))
         self.now_s = yield from ask(Clock())
         self.quorate = not isinstance(answer, Unavailable)
         if isinstance(answer, Unavailable):
@@ -128,13 +156,21 @@ class Lrm(Daemon):
         else:
             published, self.duties = self.duties.lrm_status, self._read_duties(valid)
             self.jobs.restore_lost_status(published, self.duties)
-            self.snapshot, self.status_to_publish = valid, self.duties.lrm_status
+            self.snapshot, self.snapshot_s, self.status_to_publish = valid, self.now_s, self.duties.lrm_status
             self.lock = valid[agent_lock_key(self.node)] if not self._holds_lock() else self.lock
         self._record_outcomes()
         if not _JOB_FACTS.isdisjoint(facts):
             self.jobs.select_jobs(self.duties, self.now_s, self.round_start_s)
         if self.jobs.running or self.duties.records():
             self.last_busy_s = self.now_s
+
+    def _read_without_store(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
+        if protocol.PEERS_AGREED in facts:
+            self.extension.record((yield from ask(CollectAgreements())))
+        self.now_s = yield from ask(Clock())
+        self.retry_s = min(self.round_start_s + self.timing.round_s / 2, self.deadline_s - self.timing.kill_s)
+        if protocol.UPKEEP_READY in facts:
+            self.jobs.select_upkeep(self.duties, self.now_s)
 
     def _record_outcomes(self) -> None:
         self.jobs.record_outcomes(self.outcomes, self.duties, self.now_s)
@@ -143,7 +179,9 @@ class Lrm(Daemon):
 
     def run_round(self) -> RequestGenerator[Sleep | None]:
         self.is_recovering, self.was_interrupted = self.was_interrupted, False
-        return (yield from super().run_round())
+        self.resume_due, self.retry_s = self.may_have_orphan, inf
+        sleep = yield from super().run_round()
+        return sleep and Sleep(min(sleep.until_s, self.retry_s), sleep.since, sleep.wake_on)
 
     def abandon_round(self, problem: Exception) -> RequestGenerator[Sleep]:
         """End a round that an unexpected exception has interrupted. Returns when the next one is due.
@@ -152,7 +190,7 @@ class Lrm(Daemon):
         answer; the tables provide for that in every state. That round reads no documents, which may have caused the
         exception. So even if each attempt fails, the lock is renewed in between, and services are left alone.
         """
-        self.granted = self.accepted = self.release_published = False
+        self.granted = self.accepted = self.release_published = self.nothing_left = False
         self.was_interrupted = True
         self.jobs.forget_unstarted()
         where = traceback.extract_tb(problem.__traceback__)[-1]
@@ -289,6 +327,30 @@ class Lrm(Daemon):
     def _accepted(self) -> bool:
         return self.accepted
 
+    @evaluates(protocol.RESUME_DUE)
+    def _resume_due(self) -> bool:
+        return self.resume_due
+
+    @evaluates(protocol.NOTHING_LEFT)
+    def _nothing_left(self) -> bool:
+        return self.nothing_left
+
+    @evaluates(protocol.PEERS_KNOWN)
+    def _peers_known(self) -> bool:
+        return bool(self.extension.needed)
+
+    @evaluates(protocol.PEERS_AGREED)
+    def _peers_agreed(self) -> bool:
+        return self.extension.is_agreed
+
+    @evaluates(protocol.KILL_DUE)
+    def _kill_due(self) -> bool:
+        return self.now_s >= self.deadline_s - self.timing.kill_s
+
+    @evaluates(protocol.UPKEEP_READY)
+    def _upkeep_ready(self) -> bool:
+        return self.jobs.upkeep_job is not None and not self.is_recovering
+
     # ----------------------------------------------------------------------------------- what the store checks
 
     @store_checks(protocol.LOCK_AVAILABLE)
@@ -298,8 +360,9 @@ class Lrm(Daemon):
         return {key: document.revision} if Lock.from_document(document).owner in {"", self.node} else None
 
     @store_checks(protocol.LOCK_OWNED)
-    def _lock_owned(self) -> dict[str, int]:
-        return {agent_lock_key(self.node): self.lock.revision}
+    def _lock_owned(self) -> dict[str, int] | None:
+        is_own = Lock.from_document(self.lock).owner == self.node
+        return {agent_lock_key(self.node): self.lock.revision} if is_own else None
 
     @store_checks(protocol.NO_FENCE_MARK)
     def _no_fence_mark(self) -> dict[str, int] | None:
@@ -314,41 +377,102 @@ class Lrm(Daemon):
     @performs(protocol.OPEN_WATCHDOG)
     def _open_watchdog(self) -> RequestGenerator[None]:
         now_s = yield from ask(Clock())
-        self._note_answer((yield from ask(OpenWatchdog(now_s + self.timing.watchdog_s))))
+        yield from self._set_deadline(OpenWatchdog(now_s + self.timing.watchdog_s))
+        self.may_have_orphan = not self.accepted
+
+    @performs(protocol.RESUME_WATCHDOG)
+    def _resume_watchdog(self) -> RequestGenerator[None]:
+        answer = yield from ask(ResumeWatchdog())
+        self.accepted = isinstance(answer, Accepted)
+        self.may_have_orphan = not self.accepted and answer != NO_DEADLINE
+        if isinstance(answer, Accepted):
+            self.deadline_s = answer.deadline_s
+            yield from ask(EmitEvent("lrm_resumed"))
 
     @performs(protocol.KEEP_ALIVE)
     def _keep_alive(self) -> RequestGenerator[None]:
-        self._note_answer((yield from ask(KeepAlive(self.lock_sent_s + self.timing.watchdog_s))))
+        yield from self._set_deadline(KeepAlive(self.lock_sent_s + self.timing.watchdog_s))
+        if self.accepted:
+            self.is_extended = False
+            self.extension.rely_on(self.peers)
 
     @performs(protocol.CLOSE_WATCHDOG)
     def _close_watchdog(self) -> RequestGenerator[None]:
-        self._note_answer((yield from ask(CloseWatchdog())))
+        self.extension.rely_on(())
+        self.jobs.end_upkeep()
+        self.accepted = isinstance((yield from ask(CloseWatchdog())), Accepted)
+        self.may_have_orphan = not self.accepted
 
-    def _note_answer(self, answer: Accepted | Refused) -> None:
-        self.accepted = isinstance(answer, Accepted)
+    def _set_deadline(self, request: OpenWatchdog | KeepAlive) -> RequestGenerator[None]:
+        self.accepted = isinstance((yield from ask(request)), Accepted)
+        if self.accepted:
+            self.deadline_s = request.deadline_s
 
     # ------------------------------------------------------------------------------------------------ the lock
 
     @performs(protocol.TAKE_LOCK)
     def _take_lock(self) -> RequestGenerator[None]:
         before = Lock.from_document(self.snapshot[agent_lock_key(self.node)])
-        yield from self._write_lock(before.acquire(self.node, self.timing.lock_ttl_s))
+        yield from self._hold_lock(before.acquire(self.node, self.timing.lock_ttl_s))
         if self.granted:
             yield from ask(EmitEvent(before.acquisition_event(self.node), {"lock": agent_lock_key(self.node)}))
 
     @performs(protocol.RENEW_LOCK)
     def _renew_lock(self) -> RequestGenerator[None]:
-        yield from self._write_lock(Lock.from_document(self.lock).renew())
+        yield from self._hold_lock(Lock.from_document(self.lock).renew())
 
     @performs(protocol.RELEASE_LOCK)
     def _release_lock(self) -> RequestGenerator[None]:
         yield from self._write_lock(Lock.from_document(self.lock).release())
+
+    @performs(protocol.LIST_PEERS)
+    def _list_peers(self) -> None:
+        self.peers = self.peer_selection.select(self.snapshot, self.snapshot_s or 0.0)
+
+    def _hold_lock(self, lock: Lock) -> RequestGenerator[None]:
+        self.extension.include(self.peers)
+        yield from self._write_lock(dataclasses.replace(lock, peers=self.peers))
 
     def _write_lock(self, lock: Lock) -> RequestGenerator[None]:
         self.lock_sent_s = yield from ask(Clock())
         answer = yield from self.transact({agent_lock_key(self.node): lock.to_document()})
         if isinstance(answer, Committed):
             self.lock = Document(lock.to_document(), answer.revision)
+
+    # --------------------------------------------------------------------------------------- without the store
+
+    @performs(protocol.ASK_PEERS)
+    def _ask_peers(self) -> RequestGenerator[None]:
+        yield from ask(self.extension.make_request(self.now_s))
+
+    @performs(protocol.EXTEND_DEADLINE)
+    def _extend_deadline(self) -> RequestGenerator[None]:
+        asked_s = self.extension.asked_s or 0.0
+        self.extension.close_request()
+        yield from self._set_deadline(KeepAlive(asked_s + self.timing.watchdog_s))
+        if self.accepted and not self.is_extended:
+            self.is_extended = True
+            yield from ask(EmitEvent("lease_extended", {"peers": sorted(self.extension.needed)}))
+
+    @performs(protocol.CHOOSE_UPKEEP)
+    def _choose_upkeep(self) -> None:
+        self.jobs.chosen_job = self.jobs.upkeep_job
+
+    @performs(protocol.KILL_SERVICES)
+    def _kill_services(self) -> RequestGenerator[None]:
+        """Without documents, the services of this node are unknown, so their end cannot be verified."""
+        jobs = self.duties.kill_jobs()
+        sids, marked = [job.sid for job in jobs], self.duties.is_fence_requested()
+        self.outcomes = ()
+        self.jobs.record_kill(sids)
+        self.nothing_left = self.snapshot_s is not None and (yield from ask(KillServices(jobs, self.deadline_s)))
+        about = {"services": sids, "marked": marked, "missing_peers": [] if marked else list(self.extension.missing)}
+        yield from ask(EmitEvent("services_killed" if self.nothing_left else "kill_failed", about))
+
+    @performs(protocol.END_ORPHANS)
+    def _end_orphans(self) -> RequestGenerator[None]:
+        self.resume_due = False
+        self.nothing_left = yield from ask(EndOrphans())
 
     # ----------------------------------------------------------------------------------- publishing and workers
 

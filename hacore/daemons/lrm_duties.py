@@ -17,6 +17,7 @@ MAX_WORKERS = 4
 IDLE_STATES = frozenset({"stopped", "freeze", "request_start"})
 """States in which no service runs that must be guarded."""
 _STATES_WITHOUT_JOB = frozenset({"recovery", "fence", "freeze", "request_start", UNREADABLE})
+_NOT_RUNNING_STATES = frozenset({"stopped", "request_start", "recovery"})
 _UNFREEZABLE_STATES = frozenset({"error", "migrate", "relocate", "request_start_balance", "fence", "recovery"})
 """States in which the master does not freeze a service."""
 
@@ -146,6 +147,14 @@ class NodeDuties:
     def shutdown_jobs(self) -> Sequence[Job]:
         """Jobs that stop every service on this node, because the node shuts down."""
         return self._shutdown_jobs
+
+    def kill_jobs(self) -> tuple[Job, ...]:
+        """Jobs for all services that may run here. Without a configuration, the one of the last start is used."""
+        return tuple(
+            Job(f"kill {sid}", sid, "request_stop", self.resources[sid].config if sid in self.resources else {})
+            for sid in self.possibly_running
+            if self.status.services[sid].state not in _NOT_RUNNING_STATES
+        )
 
     @cached_property
     def _shutdown_jobs(self) -> Sequence[Job]:

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from hacore.daemons.base import StateMachine, evaluates, performs
 from hacore.protocol import watchdog as protocol
 from hacore.protocol.requests import (
+    NO_DEADLINE,
     Accepted,
     Clock,
     CloseHardware,
@@ -79,6 +80,10 @@ class WatchdogMux(StateMachine):
     @evaluates(protocol.OPEN_REQUESTED)
     def _open_requested(self) -> bool:
         return self._has_message("open", admitted=False)
+
+    @evaluates(protocol.RESUME_REQUESTED)
+    def _resume_requested(self) -> bool:
+        return self._has_message("resume", admitted=False)
 
     @evaluates(protocol.MOVE_REQUESTED)
     def _move_requested(self) -> bool:
@@ -155,16 +160,24 @@ class WatchdogMux(StateMachine):
     @performs(protocol.ACCEPT)
     def _accept(self) -> RequestGenerator[None]:
         yield from ask(SaveDeadlines({**self.deadlines}))
-        yield from ask(Reply(self._client, Accepted()))
+        has_resumed = self._has_message("resume", admitted=True)
+        yield from ask(Reply(self._client, Accepted(self.deadlines[self._client]) if has_resumed else Accepted()))
 
     @performs(protocol.REFUSE)
     def _refuse(self) -> RequestGenerator[None]:
-        yield from ask(Reply(self._client, Refused(f"the watchdog is {self.public_state}, or the deadline has passed")))
+        refusal = Refused("the watchdog is armed, or the deadline has passed") if self.deadlines else NO_DEADLINE
+        yield from ask(Reply(self._client, refusal))
 
     @performs(protocol.ADMIT_CLIENT, protocol.MOVE_DEADLINE)
     def _note(self, _: object) -> None:
         if self.message:
             self.deadlines[self.message.client] = self.message.deadline_s
+
+    @performs(protocol.REPLACE_CLIENT)
+    def _replace_client(self) -> None:
+        vanished = min(self.vanished_clients)
+        self.vanished_clients.remove(vanished)
+        self.deadlines[self._client] = self.deadlines.pop(vanished)
 
     @performs(protocol.REMOVE_CLIENT)
     def _remove_client(self) -> None:

@@ -12,6 +12,7 @@ manager/status  the master
 lrm/<node>      that node's LRM
 presence/<node> that node's LRM, while services are new
 lock/*          see hacore.protocol.locks
+expiry/*        each node's CRM, for its own node
 heartbeat/*     each node's daemons, for their own node
 """
 

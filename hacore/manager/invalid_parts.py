@@ -49,6 +49,7 @@ from hacore.manager.documents import (
 )
 from hacore.manager.rules import Rule
 from hacore.protocol.disarm import DISARM
+from hacore.protocol.locks import expiry_key
 from hacore.protocol.node import NODE
 from hacore.protocol.requests import JSON, Document, Snapshot
 from hacore.protocol.service import SERVICE
@@ -138,12 +139,15 @@ _LRM_STATUS = DocumentType(
 
 
 _PRESENCE = DocumentType(dict[str, str], _EACH_ENTRY)
+_EXPIRY = DocumentType(dict[str, int], _EACH_ENTRY)
 
 
 def type_of(key: str) -> DocumentType | None:
     """Return the type of the document with this key; None if its content is not checked, or the key is unknown."""
     if key.startswith(presence_key("")):
         return _PRESENCE
+    if key.startswith(expiry_key("")):
+        return _EXPIRY
     return _LRM_STATUS if key.startswith(lrm_key("")) else DOCUMENT_TYPES.get(key)
 
 

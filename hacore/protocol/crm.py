@@ -36,6 +36,10 @@ One cluster resource manager (CRM) runs on each node; the one that holds the man
    Devices are also the only way to learn whether the frozen services of a lost node still run. Such a node is not
    marked, and its lock is free. The master powers it off when it has been away for longer than a reboot may take.
 6. A master that has had nothing to manage for long enough releases the lock and becomes an ordinary CRM again.
+7. Every CRM extends the leases of LRMs that cannot reach the store: it restarts its count for that node's lock, and
+   only then agrees. Agreeing is always safe. A CRM refuses only so that a node that is cut off alone loses its services
+   eventually. A lock lists the peers that its owner asks, so it expires only on their clocks. If the master is not
+   listed, because it has just joined, a listed CRM reports the expiry with its heartbeat.
 """
 
 ELIGIBLE = Fact(
@@ -51,7 +55,8 @@ CHANGES_NEEDED = Fact("CHANGES_NEEDED", FactSource.READ, "The documents as read 
 FENCE_LOCK_DUE = Fact(
     "FENCE_LOCK_DUE",
     FactSource.READ,
-    "A node is marked and not yet fenced, and its lock is free or was unchanged for its lifetime on this clock.",
+    "A node is marked and not yet fenced, and its lock is free, or was neither changed nor extended for its lifetime "
+    "on the clock of a peer that it lists.",
 )
 POWERED_OFF = Fact(
     "POWERED_OFF",
@@ -68,6 +73,15 @@ LOCK_EXPIRED = Fact(
     "LOCK_EXPIRED",
     FactSource.LOCAL,
     "The manager lock is free, this node's own, or was unchanged for its lifetime on this clock.",
+)
+LEASE_REQUESTED = Fact("LEASE_REQUESTED", FactSource.DEVICE, "An LRM has asked this CRM to extend its lease.")
+REQUESTER_MARKED = Fact(
+    "REQUESTER_MARKED", FactSource.LOCAL, "That LRM's node was marked for fencing when this CRM last read the status."
+)
+REQUESTER_ISOLATED = Fact(
+    "REQUESTER_ISOLATED",
+    FactSource.LOCAL,
+    "That LRM has not renewed its lock for isolation_s, not counting the time in which this CRM could not write.",
 )
 
 MANAGER_LOCK_SEEN = Fact(
@@ -113,6 +127,9 @@ POWER_OFF = Action(
     Scope.DEVICE,
     "Have the node's devices switch it off and verify that it is off; the answer comes later.",
 )
+RESTART_LOCK_COUNT = Action("RESTART_LOCK_COUNT", Scope.LOCAL, "Count the lifetime of that node's lock from now on.")
+AGREE = Action("AGREE", Scope.DEVICE, "Send the agreement to that LRM's request.")
+DROP_LEASE_REQUEST = Action("DROP_LEASE_REQUEST", Scope.LOCAL, "Leave that LRM's request unanswered.")
 FORGET_MASTER_STATE = Action("FORGET_MASTER_STATE", Scope.LOCAL, "Discard all state that only a master needs.")
 
 EXIT_REQUESTED = RESTART_REQUESTED | SHUTDOWN_REQUESTED
@@ -142,6 +159,21 @@ STATES = (
 )
 
 
+def lease_rows(prefix: str) -> tuple[Row, ...]:
+    """Rows that answer the requests to extend a lease, one at a time, at the end of a round."""
+    state = f"{prefix}.round_done"
+    return (
+        Row(
+            f"crm.{prefix}.extend_lease",
+            state,
+            LEASE_REQUESTED & ~REQUESTER_MARKED & ~REQUESTER_ISOLATED,
+            state,
+            do=(RESTART_LOCK_COUNT, AGREE),
+        ),
+        Row(f"crm.{prefix}.refuse_lease", state, LEASE_REQUESTED, state, do=(DROP_LEASE_REQUEST,)),
+    )
+
+
 def election_rows(state: str, prefix: str) -> tuple[Row, ...]:
     """Rows that try to take the manager lock if it is free or has expired."""
     watching, lock_answered = f"{prefix}.watching", f"{prefix}.lock_answered"
@@ -157,6 +189,7 @@ def election_rows(state: str, prefix: str) -> tuple[Row, ...]:
         Row(f"crm.{prefix}.follow", watching, ALWAYS, "standby.round_done"),
         Row(f"crm.{prefix}.elected", lock_answered, GRANTED, "master.deciding"),
         Row(f"crm.{prefix}.lost_election", lock_answered, ALWAYS, "standby.round_done"),
+        *lease_rows(prefix),
         Row(f"crm.{prefix}.end_round", f"{prefix}.round_done", ALWAYS, state, do=(HEARTBEAT,), ends_round=True),
     )
 
@@ -270,6 +303,7 @@ CRM = Table(
             given=(TOKEN_CURRENT,),
             ends_round=True,
         ),
+        *lease_rows("master"),
         Row("crm.master.end_round", "master.round_done", ALWAYS, "master", do=(HEARTBEAT,), ends_round=True),
         Row(
             "crm.lost.forget",

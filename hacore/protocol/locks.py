@@ -12,12 +12,17 @@ live are not used, so the expiry of a lock is judged by the process that wants t
 If the owner sent its last renewal at real time s, the store wrote it at or after s. So the watcher saw it after s and
 takes the lock after s + lifetime: after the owner's node was reset, if the inequality in :mod:`hacore.protocol.timing`
 holds.
+
+The owner of a node's lock can also extend this *lease* without the store. The lock lists its *peers*, and only their
+clocks count for its expiry. If each of them restarts its count after a request that was sent at s, the same argument
+applies as for a renewal.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
+from math import inf
 
 from hacore.protocol.requests import JSON, Document, Snapshot
 from hacore.protocol.timing import MAX_VALUE
@@ -27,6 +32,8 @@ FENCING_OWNER = "fencing"
 """The owner of a node's lock while it is held as evidence that the node was fenced."""
 UNKNOWN_OWNER = "unknown"
 """The owner of a lock whose document is invalid."""
+EXTENDS_LEASES = "extends_leases"
+"""The field of a heartbeat which shows that the node respects the peers of a lock."""
 
 
 def agent_lock_key(node: str) -> str:
@@ -39,6 +46,11 @@ def heartbeat_key(node: str) -> str:
     return f"heartbeat/{node}"
 
 
+def expiry_key(node: str) -> str:
+    """The key under which a node reports the revisions of locks that have expired on its clock, by their nodes."""
+    return f"expiry/{node}"
+
+
 @dataclass(frozen=True, slots=True)
 class Lock:
     """A lock document. ``owner`` is "" when it is free."""
@@ -49,6 +61,8 @@ class Lock:
     renewals: int = 0
     lifetime_s: float = 0.0
     """How long after a renewal the owner may still act: a watcher waits at least this long before it takes the lock."""
+    peers: tuple[str, ...] = ()
+    """The nodes that the owner asks to extend its lease. Empty: the lease is never extended."""
 
     @classmethod
     def from_document(cls, document: Document) -> Lock:
@@ -62,13 +76,18 @@ class Lock:
             return cls()
         fields = value if isinstance(value, dict) else {}
         owner, token, renewals = fields.get("owner"), fields.get("token"), fields.get("renewals")
-        lifetime_s = fields.get("lifetime_s")
+        lifetime_s, peers = fields.get("lifetime_s"), fields.get("peers")
         return cls(
             owner if isinstance(owner, str) else UNKNOWN_OWNER,
             token if isinstance(token, int) else 0,
             renewals if isinstance(renewals, int) else 0,
             lifetime_s if isinstance(lifetime_s, int | float) and 0 <= lifetime_s < MAX_VALUE else 0.0,
+            tuple(map(str, peers)) if isinstance(peers, list) else (),
         )
+
+    def is_timed_by(self, node: str) -> bool:
+        """Whether the node's clock counts for the expiry of this lock: no extension happens without that node."""
+        return not self.peers or node in self.peers
 
     def acquire(self, owner: str, lifetime_s: float) -> Lock:
         return Lock(owner, self.token + 1, 0, lifetime_s)
@@ -78,13 +97,14 @@ class Lock:
         return "lock_kept" if self.owner == owner else "lock_acquired"
 
     def renew(self) -> Lock:
-        return Lock(self.owner, self.token, self.renewals + 1, self.lifetime_s)
+        return Lock(self.owner, self.token, self.renewals + 1, self.lifetime_s, self.peers)
 
     def release(self) -> Lock:
-        return replace(self, owner="")
+        return replace(self, owner="", peers=())
 
     def to_document(self) -> JSON:
-        return {"owner": self.owner, "token": self.token, "renewals": self.renewals, "lifetime_s": self.lifetime_s}
+        fields = {"owner": self.owner, "token": self.token, "renewals": self.renewals, "lifetime_s": self.lifetime_s}
+        return {**fields, "peers": list(self.peers)} if self.peers else fields
 
 
 class ChangeTracker:
@@ -93,6 +113,8 @@ class ChangeTracker:
     def __init__(self) -> None:
         self._last_changes: dict[str, tuple[int, float]] = {}
         self._changed_keys: set[str] = set()
+        self._extensions_s: dict[str, float] = {}
+        self._outages_s: dict[str, float] = {}
 
     def observe(self, snapshot: Snapshot, keys: Iterable[str], now_s: float) -> None:
         """Record the revisions of a read. ``now_s`` must have been read *after* the answer arrived.
@@ -109,6 +131,7 @@ class ChangeTracker:
                 self._changed_keys.add(key)
             if key not in self._last_changes or self._last_changes[key][0] != revision:
                 self._last_changes[key] = (revision, now_s)
+                self._outages_s.pop(key, None)
 
     def restart_stale(self, keys: Iterable[str], within_s: float, now_s: float) -> None:
         """Restart the count of documents that have not changed within ``within_s``, as if they had changed just now.
@@ -118,7 +141,25 @@ class ChangeTracker:
         for key in keys:
             if not self.has_changed_within(key, within_s, now_s):
                 self._changed_keys.discard(key)
+                self._outages_s.pop(key, None)
                 self._last_changes[key] = (self._last_changes.get(key, (0, now_s))[0], now_s)
+
+    def record_outage(self, begin_s: float, end_s: float) -> None:
+        """Record a time in which the watcher could not write, so that other nodes probably could not either."""
+        for key, (_, changed_s) in self._last_changes.items():
+            self._outages_s[key] = self._outages_s.get(key, 0.0) + max(0.0, end_s - max(begin_s, changed_s))
+
+    def silent_s(self, key: str, now_s: float) -> float:
+        """How long the document has not changed, without the outages of the store."""
+        return self.unchanged_s(key, now_s) - self._outages_s.get(key, 0.0)
+
+    def extend(self, key: str, now_s: float) -> None:
+        """Restart the count for the expiry of a lock. ``now_s`` must have been read *after* the request arrived."""
+        self._extensions_s[key] = now_s
+
+    def unextended_s(self, key: str, now_s: float) -> float:
+        """How long ago the lease of a lock was extended; infinite if it never was."""
+        return now_s - self._extensions_s.get(key, -inf)
 
     def unchanged_s(self, key: str, now_s: float) -> float:
         """How long the document has not changed; 0 if it was never observed."""
@@ -134,4 +175,4 @@ class ChangeTracker:
 
     def remaining_s(self, key: str, lock: Lock, lifetime_s: float, now_s: float) -> float:
         """How much longer the lock must remain unchanged before it counts as expired; not positive if it has."""
-        return max(lock.lifetime_s, lifetime_s) - self.unchanged_s(key, now_s)
+        return max(lock.lifetime_s, lifetime_s) - min(self.unchanged_s(key, now_s), self.unextended_s(key, now_s))

@@ -25,10 +25,13 @@ One local resource manager (LRM) runs on each node. It starts, stops and moves s
 2. The deadline is absolute: the clock *before* the renewal was sent, plus the watchdog time. So a renewal that took
    long leaves correspondingly less time.
 3. Each round renews the lock, moves the deadline, reads the documents and works. When the store does not confirm the
-   renewal, the LRM stops moving the deadline. It may try to retake the lock; if it cannot do so in time, the watchdog
-   resets the node.
-4. When the master has marked this node (or a service on it) for fencing, the LRM stops renewing. Its node must now be
-   reset, because the master relies on it.
+   renewal, the LRM tries to retake the lock, and asks its peers to *extend its lease*. The lock lists these peers, and
+   only their clocks count for its expiry. So the agreement of all peers is as good as a renewal. That means all that
+   the lock *may* list, because a renewal without an answer may have been written. Meanwhile the LRM only restarts
+   services that it already runs: without its answer or its end, no master can have given them to another node.
+4. When the deadline comes close nevertheless, or the master has marked this node (or a service on it) for fencing, the
+   LRM kills its services. Only if it has verified that nothing is left does it close the watchdog. Otherwise the
+   watchdog resets the node.
 5. To be released from guarding while services run (package update, disarm), the LRM publishes a request with a new
    *generation* and waits until each of its services is frozen **with that generation**. An older freeze answers an
    older request and does not count. The publication of the request must be confirmed, with no attempt to publish
@@ -40,6 +43,8 @@ One local resource manager (LRM) runs on each node. It starts, stops and moves s
    always exit safely from there.
 8. A decision based on a document that was read, and the effect that follows from it, are two rows, because the document
    may change between them.
+9. If an LRM is killed, the next one ends the commands that its workers have left, and takes over its deadline. It then
+   continues as if it had lost the lock: it must retake the lock, or kill the services, before that deadline.
 """
 
 # ---------------------------------------------------------------------------------------------------------- facts
@@ -106,6 +111,28 @@ RESULTS_NEW = Fact(
     "frozen service for the shutdown.",
 )
 ALL_STOPPED = Fact("ALL_STOPPED", FactSource.LOCAL, "Every service of this node has been stopped for the shutdown.")
+RESUME_DUE = Fact(
+    "RESUME_DUE",
+    FactSource.LOCAL,
+    "An earlier client may have left a deadline with the multiplexer, and this round has not tried to take it over.",
+)
+NOTHING_LEFT = Fact("NOTHING_LEFT", FactSource.LOCAL, "Everything that was just to be ended is verified to have ended.")
+PEERS_KNOWN = Fact(
+    "PEERS_KNOWN",
+    FactSource.LOCAL,
+    "Since the watchdog was opened, this process has set a deadline for a confirmed lock that lists peers.",
+)
+PEERS_AGREED = Fact(
+    "PEERS_AGREED",
+    FactSource.DEVICE,
+    "All peers have agreed to the open request: those of the last confirmed lock, and of each lock request since.",
+)
+KILL_DUE = Fact("KILL_DUE", FactSource.DEVICE, "At most kill_s are left until the watchdog's deadline.")
+UPKEEP_READY = Fact(
+    "UPKEEP_READY",
+    FactSource.DEVICE,
+    "A service is due for a check, and the last job that this process chose for it was to start or to check it.",
+)
 
 LOCK_AVAILABLE = Fact(
     "LOCK_AVAILABLE", FactSource.STORE, "The node's lock is as it was read: free, or this node's own."
@@ -125,7 +152,20 @@ RENEW_LOCK = Action("RENEW_LOCK", Scope.STORE, "Renew the node's lock; read the 
 RELEASE_LOCK = Action("RELEASE_LOCK", Scope.STORE, "Free the node's lock, and keep its token.")
 PUBLISH = Action("PUBLISH", Scope.STORE, "Write this LRM's status: mode, generation, and outcomes by request id.")
 SPAWN_WORKER = Action("SPAWN_WORKER", Scope.SERVICE, "Start a worker for the chosen job.")
+END_ORPHANS = Action("END_ORPHANS", Scope.SERVICE, "End the commands that the workers of a killed LRM have left.")
+RESUME_WATCHDOG = Action("RESUME_WATCHDOG", Scope.DEVICE, "Take over the deadline of a vanished client, unchanged.")
+ASK_PEERS = Action(
+    "ASK_PEERS", Scope.DEVICE, "Repeat the open request to extend the lease, or read the clock and send a new one."
+)
+EXTEND_DEADLINE = Action(
+    "EXTEND_DEADLINE", Scope.DEVICE, "Move the deadline to watchdog_s after the open request was first sent; close it."
+)
+KILL_SERVICES = Action(
+    "KILL_SERVICES", Scope.SERVICE, "End all workers, kill all services of this node, and verify that nothing is left."
+)
 
+LIST_PEERS = Action("LIST_PEERS", Scope.LOCAL, "From now on, list the nodes that are online as the lock's peers.")
+CHOOSE_UPKEEP = Action("CHOOSE_UPKEEP", Scope.LOCAL, "Remember a job that starts such a service unless it runs.")
 SET_MODE_ACTIVE = Action("SET_MODE_ACTIVE", Scope.LOCAL, "The mode to publish is active.")
 SET_MODE_IDLE = Action("SET_MODE_IDLE", Scope.LOCAL, "The mode to publish is idle.")
 SET_MODE_RESTART = Action("SET_MODE_RESTART", Scope.LOCAL, "The mode to publish is restart, with a new generation.")
@@ -151,6 +191,8 @@ SHOULD_BE_ACTIVE = NOTHING_REQUESTED | (~DISARM_REQUESTED & DRAIN_REQUESTED & FR
 
 STATES = (
     State("wait_for_agent_lock", "Holds neither lock nor watchdog; runs no service that is not frozen."),
+    State("wait.orphans_answered", "The commands of a killed LRM have ended, or have not.", "wait_for_agent_lock"),
+    State("wait.resume_answered", "The multiplexer has passed on a deadline, or has not.", "wait_for_agent_lock"),
     State("wait.publishing", "About to publish a mode.", "wait_for_agent_lock"),
     State("wait.releasing", "About to free a lock that was left behind.", "wait_for_agent_lock"),
     State("wait.arming", "Services need guarding: about to open the watchdog.", "wait_for_agent_lock"),
@@ -187,12 +229,19 @@ STATES = (
         "maintenance",
     ),
     State("maintenance.empty_round_done", "The round is done.", "maintenance"),
-    State("lost_agent_lock", "The lock is not confirmed, so the watchdog's deadline is no longer moved."),
+    State("lost_agent_lock", "The lock is not confirmed: services keep running only while peers extend the lease."),
     State("lost.retaking_lock", "About to take the lock again.", "lost_agent_lock"),
     State("lost.retake_answered", "The store has confirmed the lock, or has not.", "lost_agent_lock"),
     State(
         "lost.closing_to_exit", "Nothing here needs guarding: about to close the watchdog and exit.", "lost_agent_lock"
     ),
+    State("lost.extending", "The store has not confirmed the lock: have the peers agreed?", "lost_agent_lock"),
+    State("lost.deadline_answered", "The multiplexer has accepted or refused the new deadline.", "lost_agent_lock"),
+    State("lost.working", "The lease is extended: keeps the running services running.", "lost_agent_lock"),
+    State("lost.spawning", "About to start a worker.", "lost_agent_lock"),
+    State("lost.killing", "The lease ends: about to kill all services.", "lost_agent_lock"),
+    State("lost.kill_answered", "Nothing is left of the services, or something may be.", "lost_agent_lock"),
+    State("lost.releasing", "The watchdog is closed: about to free the lock and wait.", "lost_agent_lock"),
     State("lost.round_done", "The round is done.", "lost_agent_lock"),
     State("exited", "The process has exited in an orderly way.", final=True),
 )
@@ -209,12 +258,14 @@ def renewal_rows(state: str) -> tuple[Row, ...]:
             state,
             FENCE_REQUESTED,
             "lost.round_done",
-            why="the master relies on this node's reset",
+            why="the master waits for the end of this node's services",
         ),
         Row(f"lrm.{state}.begin_round", state, ALWAYS, renewing),
-        Row(f"lrm.{state}.renew_lock", renewing, ALWAYS, lock_answered, do=(RENEW_LOCK,), given=(LOCK_OWNED,)),
+        Row(
+            f"lrm.{state}.renew_lock", renewing, ALWAYS, lock_answered, do=(LIST_PEERS, RENEW_LOCK), given=(LOCK_OWNED,)
+        ),
         Row(f"lrm.{state}.confirmed", lock_answered, GRANTED, deadline_answered, do=(KEEP_ALIVE,)),
-        Row(f"lrm.{state}.unconfirmed", lock_answered, ALWAYS, "lost.round_done", why="no answer counts as no"),
+        Row(f"lrm.{state}.unconfirmed", lock_answered, ALWAYS, "lost.extending", why="no answer counts as no"),
         Row(f"lrm.{state}.guarded", deadline_answered, ACCEPTED, working),
         Row(
             f"lrm.{state}.deadline_passed",
@@ -247,6 +298,21 @@ def work_rows(state: str, job_guard: Guard) -> tuple[Row, ...]:
         Row(f"lrm.{state}.end_round", round_done, ALWAYS, state, do=(HEARTBEAT,), ends_round=True),
     )
 
+
+RESUME_ROWS = (
+    Row("lrm.wait.end_orphans", "wait_for_agent_lock", RESUME_DUE, "wait.orphans_answered", do=(END_ORPHANS,)),
+    Row(
+        "lrm.wait.resume",
+        "wait.orphans_answered",
+        NOTHING_LEFT,
+        "wait.resume_answered",
+        do=(RESUME_WATCHDOG,),
+        why="no service is started any more without this LRM",
+    ),
+    Row("lrm.wait.orphans_left", "wait.orphans_answered", ALWAYS, "wait_for_agent_lock"),
+    Row("lrm.wait.resumed", "wait.resume_answered", ACCEPTED, "lost_agent_lock", why="services may run here"),
+    Row("lrm.wait.not_resumed", "wait.resume_answered", ALWAYS, "wait_for_agent_lock"),
+)
 
 WAIT_ROWS = (
     Row(
@@ -310,7 +376,7 @@ WAIT_ROWS = (
         "wait.watchdog_answered",
         ACCEPTED,
         "wait.lock_answered",
-        do=(TAKE_LOCK,),
+        do=(LIST_PEERS, TAKE_LOCK),
         given=(LOCK_AVAILABLE, NO_FENCE_MARK),
     ),
     Row(
@@ -476,14 +542,14 @@ MAINTENANCE_ROWS = (
 )
 
 LOST_ROWS = (
-    Row("lrm.lost.no_quorum", "lost_agent_lock", ~QUORATE, "lost.round_done"),
-    Row("lrm.lost.fenced", "lost_agent_lock", FENCE_REQUESTED, "lost.round_done", why="the watchdog decides"),
+    Row("lrm.lost.no_quorum", "lost_agent_lock", ~QUORATE, "lost.extending"),
+    Row("lrm.lost.fenced", "lost_agent_lock", FENCE_REQUESTED, "lost.killing"),
     Row(
         "lrm.lost.quit",
         "lost_agent_lock",
         EXIT_REQUESTED & RELEASABLE & ~WORKER_RUNNING & (~FROZEN_SERVICES | RELEASE_PUBLISHED),
         "lost.closing_to_exit",
-        why="while services may run here, or the master may thaw them, the LRM stays, and the watchdog decides",
+        why="while services may run here, or the master may thaw them, the LRM stays",
     ),
     Row("lrm.lost.retry", "lost_agent_lock", ALWAYS, "lost.retaking_lock"),
     Row(
@@ -495,9 +561,54 @@ LOST_ROWS = (
         given=(LOCK_AVAILABLE, NO_FENCE_MARK),
     ),
     Row("lrm.lost.regained", "lost.retake_answered", GRANTED, "active.deadline_answered", do=(KEEP_ALIVE,)),
-    Row("lrm.lost.not_regained", "lost.retake_answered", ALWAYS, "lost.round_done"),
+    Row("lrm.lost.not_regained", "lost.retake_answered", ALWAYS, "lost.extending"),
     Row("lrm.lost.exit", "lost.closing_to_exit", ALWAYS, "exited", do=(CLOSE_WATCHDOG,), ends_round=True),
     Row("lrm.lost.end_round", "lost.round_done", ALWAYS, "lost_agent_lock", do=(HEARTBEAT,), ends_round=True),
+)
+
+OUTAGE_ROWS = (
+    Row(
+        "lrm.lost.extend",
+        "lost.extending",
+        PEERS_AGREED,
+        "lost.deadline_answered",
+        do=(EXTEND_DEADLINE,),
+        why="every node whose clock counts for the lock has restarted its count",
+    ),
+    Row("lrm.lost.give_up", "lost.extending", KILL_DUE, "lost.killing"),
+    Row("lrm.lost.ask_peers", "lost.extending", PEERS_KNOWN, "lost.round_done", do=(ASK_PEERS,)),
+    Row("lrm.lost.no_peers", "lost.extending", ALWAYS, "lost.round_done"),
+    Row("lrm.lost.extended", "lost.deadline_answered", ACCEPTED, "lost.working"),
+    Row("lrm.lost.not_extended", "lost.deadline_answered", ALWAYS, "lost.extending"),
+    Row("lrm.lost.upkeep", "lost.working", UPKEEP_READY, "lost.spawning", do=(CHOOSE_UPKEEP,)),
+    Row("lrm.lost.done", "lost.working", ALWAYS, "lost.extending"),
+    Row("lrm.lost.spawn", "lost.spawning", ALWAYS, "lost.working", do=(SPAWN_WORKER,)),
+    Row("lrm.lost.kill", "lost.killing", ALWAYS, "lost.kill_answered", do=(KILL_SERVICES,)),
+    Row(
+        "lrm.lost.killed",
+        "lost.kill_answered",
+        NOTHING_LEFT,
+        "lost.releasing",
+        do=(CLOSE_WATCHDOG,),
+        why="a reset would end nothing more, so the machine stays up",
+    ),
+    Row(
+        "lrm.lost.not_killed",
+        "lost.kill_answered",
+        ALWAYS,
+        "lost.killing",
+        ends_round=True,
+        why="try again until the watchdog resets the node",
+    ),
+    Row(
+        "lrm.lost.release",
+        "lost.releasing",
+        ALWAYS,
+        "wait.round_done",
+        do=(RELEASE_LOCK,),
+        given=(LOCK_OWNED,),
+        why="the master need not wait until the lock expires",
+    ),
 )
 
 MODE_FACTS = (MODE_ACTIVE, MODE_IDLE, MODE_RESTART, MODE_SHUTDOWN, MODE_MAINTENANCE, MODE_DISARM)
@@ -506,7 +617,7 @@ LRM = Table(
     "lrm",
     THEORY,
     STATES,
-    (*WAIT_ROWS, *ACTIVE_ROWS, *MAINTENANCE_ROWS, *LOST_ROWS),
+    (*RESUME_ROWS, *WAIT_ROWS, *ACTIVE_ROWS, *MAINTENANCE_ROWS, *LOST_ROWS, *OUTAGE_ROWS),
     assumptions=(
         *(~(one & other) for i, one in enumerate(MODE_FACTS) for other in MODE_FACTS[i + 1 :]),
         ~(POLICY_FREEZE & POLICY_MIGRATE),

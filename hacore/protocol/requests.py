@@ -160,7 +160,8 @@ class EmitEvent(Request[None]):
 
 @dataclass(frozen=True, slots=True)
 class Accepted:
-    pass
+    deadline_s: float = 0.0
+    """In the answer to :class:`ResumeWatchdog`: the deadline that was taken over."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,6 +177,16 @@ class OpenWatchdog(Request[Accepted | Refused]):
 
 
 @dataclass(frozen=True, slots=True)
+class ResumeWatchdog(Request[Accepted | Refused]):
+    """Become a client in the place of one that has vanished, with its deadline. After any refusal but
+    :data:`NO_DEADLINE`, such a deadline may be left."""
+
+
+NO_DEADLINE = Refused("the watchdog is closed, or the deadline has passed")
+"""The refusal of a multiplexer that has no clients."""
+
+
+@dataclass(frozen=True, slots=True)
 class KeepAlive(Request[Accepted | Refused]):
     """Move this client's deadline. Refused if the current deadline has passed: the node will be reset."""
 
@@ -185,6 +196,44 @@ class KeepAlive(Request[Accepted | Refused]):
 @dataclass(frozen=True, slots=True)
 class CloseWatchdog(Request[Accepted | Refused]):
     """Stop being a client, so that this client's deadline no longer resets the node."""
+
+
+# ------------------------------------------------------------------------------------- lease extension by peers
+
+
+@dataclass(frozen=True, slots=True)
+class LeaseMessage:
+    """A request of ``node`` to extend its lease, or the agreement of ``node``; ``number`` identifies the request."""
+
+    node: str
+    number: int
+
+
+@dataclass(frozen=True, slots=True)
+class AskPeers(Request[None]):
+    """Ask the CRMs of these nodes to extend this node's lease, without waiting. Messages may be lost or delayed."""
+
+    peers: tuple[str, ...]
+    number: int
+
+
+@dataclass(frozen=True, slots=True)
+class CollectAgreements(Request[tuple[LeaseMessage, ...]]):
+    """The authentic agreements that have arrived since the last request, to requests of this process run only."""
+
+
+@dataclass(frozen=True, slots=True)
+class CollectLeaseRequests(Request[tuple[LeaseMessage, ...]]):
+    """The authentic requests that have arrived since the last request, at most one per node. An arrival ends a CRM's
+    :class:`Sleep`."""
+
+
+@dataclass(frozen=True, slots=True)
+class SendAgreement(Request[None]):
+    """Agree to the request of ``peer`` that was collected last, without waiting."""
+
+    peer: str
+    number: int
 
 
 # -------------------------------------------------------------------------------------- workers and their services
@@ -249,6 +298,26 @@ class Spawn(Request[None]):
 @dataclass(frozen=True, slots=True)
 class CollectOutcomes(Request[tuple[Outcome, ...]]):
     """The outcomes of the workers that have finished since the last request, each once."""
+
+
+@dataclass(frozen=True, slots=True)
+class KillServices(Request[bool]):
+    """End all workers, discard their outcomes, and stop the services of these jobs by force, all at the same time.
+
+    Answers True once it is verified that nothing of these services runs here, and that no operation on any service is
+    in progress. Answers False at ``until_s`` at the latest.
+    """
+
+    jobs: tuple[Job, ...]
+    until_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class EndOrphans(Request[bool]):
+    """End the commands that workers of a killed LRM have left running, as after their timeouts; services keep running.
+
+    Answers whether none is left.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -340,7 +409,7 @@ class CollectPowerOutcomes(Request[tuple[PowerOutcome, ...]]):
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """A message of a client to the multiplexer: ``open``, ``keepalive`` or ``close``; ``gone`` if it has vanished."""
+    """A client's message: ``open``, ``resume``, ``keepalive`` or ``close``; ``gone`` if the client has vanished."""
 
     client: int
     verb: str

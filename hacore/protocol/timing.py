@@ -131,7 +131,7 @@ class Timing:
     drift: float = 500e-6
     """Largest error of a clock's rate, as a fraction."""
     missed_rounds: int = 1
-    """How many renewals in a row may fail before the watchdog resets the node."""
+    """How many renewals in a row may fail before the watchdog's deadline passes."""
     monitor_s: float = 5.0
     """Time between checks of a running service."""
     max_start_pause_s: float = 60.0
@@ -159,6 +159,11 @@ class Timing:
     reboot_s: float = 180.0
     """After an orderly reboot, a node may take this long to return. Then its services start elsewhere."""
 
+    isolation_s: float = 20.0
+    """For how long peers extend the lease of a node that cannot reach the store, while they can."""
+
+    kill_s: float = field(init=False)
+    """An LRM that can neither renew nor extend its lease kills its services this long before its deadline."""
     reset_s: float = field(init=False)
     """From a passed deadline to the reset of the node, at most."""
     feed_s: float = field(init=False)
@@ -172,6 +177,7 @@ class Timing:
         put(self, "reset_s", reset_s(self))
         put(self, "feed_s", self.hardware_s / 4)
         put(self, "watchdog_s", self.watchdog_s or min_watchdog_s(self))
+        put(self, "kill_s", self.watchdog_s / 4)
         put(self, "lock_ttl_s", self.lock_ttl_s or self.min_lock_ttl_s())
         put(self, "offline_s", self.offline_s or 2 * self.round_s + self.call_timeout_s)
         put(self, "offline_delay_s", self.offline_delay_s or self.offline_s)
@@ -242,7 +248,8 @@ class Timing:
                 (0.0, "the node fails, just after its last renewal was sent"),
                 (seen, "every CRM has seen that renewal, and begins to count"),
                 (seen + self.offline_s, "the master no longer considers the node online"),
-                (self.watchdog_s, "the watchdog's deadline passes, if the node is alive but cut off or stuck"),
+                (self.watchdog_s - self.kill_s, "a node that is alive but cut off kills its services, and stays up"),
+                (self.watchdog_s, "the watchdog's deadline passes, if the node or one of its services is stuck"),
                 (self.watchdog_s + self.reset_s, "the watchdog has reset the node: none of its services runs any more"),
                 (seen + self.offline_delay_s + self.round_s, "its services enter state fence"),
                 (expires, "the node's lock has expired"),

@@ -13,8 +13,9 @@ The multiplexer owns the node's one hardware watchdog and shares it among client
 1. Each client sets an absolute deadline. The hardware is fed only while every client's deadline lies in the future.
 2. A deadline that has passed cannot be moved any more: the multiplexer never feeds again, and the hardware resets the
    node. To avoid that, the client must close, or set a later deadline, before the deadline passes.
-3. A client that vanishes without closing keeps its deadline. Since no process can move that deadline any more, the node
-   will be reset. Until then no new client is admitted, because the reset would hit it too.
+3. A client that vanishes without closing keeps its deadline. A new client may *resume*: it takes over that deadline,
+   unchanged, and with it the responsibility for what the old one guarded. Otherwise the node will be reset. Until then
+   no client may open the watchdog, because the reset would hit it too.
 4. The multiplexer reads the clock before each feeding. If it is paused between the two, it may feed once after a
    deadline; the hardware's timeout bounds that pause. So the node is reset at the latest *twice* the hardware's
    timeout after the first deadline that passed (``reset_s`` in the timing).
@@ -32,6 +33,9 @@ The multiplexer owns the node's one hardware watchdog and shares it among client
 
 OPEN_REQUESTED = Fact(
     "OPEN_REQUESTED", FactSource.LOCAL, "A client that is not yet admitted requests to open the watchdog."
+)
+RESUME_REQUESTED = Fact(
+    "RESUME_REQUESTED", FactSource.LOCAL, "A client that is not yet admitted requests to replace one that has vanished."
 )
 MOVE_REQUESTED = Fact("MOVE_REQUESTED", FactSource.LOCAL, "An admitted client requests a new deadline.")
 CLOSE_REQUESTED = Fact("CLOSE_REQUESTED", FactSource.LOCAL, "An admitted client requests to close.")
@@ -58,9 +62,10 @@ ACCEPT = Action("ACCEPT", Scope.DEVICE, "Save all deadlines for a next multiplex
 REFUSE = Action("REFUSE", Scope.DEVICE, "Refuse the client's request.")
 REPORT_CLIENTS = Action("REPORT_CLIENTS", Scope.LOCAL, "Report the clients that a killed multiplexer has left.")
 ADMIT_CLIENT = Action("ADMIT_CLIENT", Scope.LOCAL, "Record the client and its deadline.")
+REPLACE_CLIENT = Action("REPLACE_CLIENT", Scope.LOCAL, "Pass the deadline of a vanished client on to this one.")
 MOVE_DEADLINE = Action("MOVE_DEADLINE", Scope.LOCAL, "Record the client's new deadline.")
 REMOVE_CLIENT = Action("REMOVE_CLIENT", Scope.LOCAL, "Forget the client and its deadline.")
-BLOCK_RENEWAL = Action("BLOCK_RENEWAL", Scope.LOCAL, "Record that this client's deadline can no longer be moved.")
+BLOCK_RENEWAL = Action("BLOCK_RENEWAL", Scope.LOCAL, "Record that this client can no longer move its deadline.")
 
 WATCHDOG = Table(
     "watchdog",
@@ -132,6 +137,15 @@ WATCHDOG = Table(
             ends_round=True,
         ),
         Row(
+            "watchdog.armed.replace_client",
+            "armed",
+            RESUME_REQUESTED & CLIENT_LOST,
+            "armed",
+            do=(REPLACE_CLIENT, ACCEPT),
+            ends_round=True,
+            why="an LRM that was killed has restarted in time",
+        ),
+        Row(
             "watchdog.armed.move_deadline",
             "armed",
             MOVE_REQUESTED & DEADLINE_AHEAD,
@@ -157,6 +171,7 @@ WATCHDOG = Table(
         ~(OPEN_REQUESTED & MOVE_REQUESTED),
         ~(OPEN_REQUESTED & CLOSE_REQUESTED),
         ~(MOVE_REQUESTED & CLOSE_REQUESTED),
+        ~(RESUME_REQUESTED & (OPEN_REQUESTED | MOVE_REQUESTED | CLOSE_REQUESTED | ~MESSAGE_WAITING)),
         ~(CLIENT_VANISHED & MESSAGE_WAITING),
         ~(OPEN_REQUESTED & ~MESSAGE_WAITING),
         ~(MOVE_REQUESTED & ~MESSAGE_WAITING),

@@ -68,7 +68,13 @@ class EtcdBackend(msgspec.Struct, frozen=True, forbid_unknown_fields=True, tag_f
     prefix: str = "/hacore/"
     """All keys of this cluster begin with it."""
 
-    timing: ClassVar[Mapping[str, float]] = {"call_timeout_s": 0.35, "hardware_s": 2.0}
+    timing: ClassVar[Mapping[str, float]] = {
+        "round_s": 0.5,
+        "call_timeout_s": 0.2,
+        "hardware_s": 1.0,
+        "watchdog_s": 3.95,
+        "offline_s": 2.5,
+    }
     """The timeout of a call is more than ten times its duration on a healthy network and healthy disks. During an
     election (1.5 s) calls time out, and locks are renewed in the next rounds, long before watchdog_s has passed.
     Hardware watchdogs count whole seconds."""

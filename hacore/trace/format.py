@@ -29,6 +29,7 @@ from hacore.protocol.requests import (
     Committed,
     Conflict,
     EmitEvent,
+    LeaseMessage,
     Message,
     OpenHardware,
     Outcome,
@@ -114,6 +115,8 @@ def decode_answer(kind: str, raw: Any) -> Any:
         return tuple(msgspec.convert(raw, list[Outcome]))
     if kind == "CollectPowerOutcomes":
         return tuple(msgspec.convert(raw, list[PowerOutcome]))
+    if kind in {"CollectAgreements", "CollectLeaseRequests"}:
+        return tuple(msgspec.convert(raw, list[LeaseMessage]))
     if kind == "PendingSignals":
         return frozenset(raw)
     if isinstance(raw, dict) and len(raw) == 1:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from hacore.protocol import lrm, worker
+from dataclasses import replace
+
+from hacore.protocol import crm, lrm, worker
 from hacore.protocol.pve.names import (
     ANY_JOB_READY,
     BUSY,
@@ -45,7 +47,31 @@ def _relock_rows(prefix: str, name: str, granted: str) -> tuple[Row, ...]:
     )
 
 
+def _without_peers(row: Row) -> Row:
+    return replace(row, do=tuple(action for action in row.do if action != lrm.LIST_PEERS))
+
+
 LRM_SUBSTITUTIONS = (
+    Substitution(
+        "reset without lock",
+        "An LRM that cannot renew its lock, or is marked for fencing, waits for its watchdog. It neither asks its "
+        "peers to extend its lease nor kills its services.",
+        {
+            **{row.id: () for row in lrm.OUTAGE_ROWS},
+            **{row.id: () for row in crm.CRM.rows if crm.LEASE_REQUESTED in row.guard.facts()},
+            **{
+                row.id: replace(row, target="lost.round_done")
+                for row in LRM.rows
+                if row.target in {"lost.extending", "lost.killing"} and row not in lrm.OUTAGE_ROWS
+            },
+        },
+        transforms={"lrm": _without_peers},
+    ),
+    Substitution(
+        "reset after LRM crash",
+        "A new LRM cannot take over the watchdog of one that was killed.",
+        {row.id: () for row in lrm.RESUME_ROWS},
+    ),
     Substitution(
         "lock before watchdog",
         "An LRM takes its lock first, then opens the watchdog, then works.",

@@ -47,6 +47,10 @@ class Process:
     """Outcomes of an LRM's workers that it has not yet collected."""
     power_outcomes: list[PowerOutcome] = field(default_factory=list)
     """Outcomes of a CRM's power-offs that it has not yet collected."""
+    lease_messages: dict[str, tuple[Process, int]] = field(default_factory=dict)
+    """By node: sender and number of its last request or agreement, if the daemon has not yet collected it."""
+    requesters: dict[str, Process] = field(default_factory=dict)
+    """By node: the LRM whose request a CRM has collected last."""
     connection: MuxConnection | None = None
     messages: deque[Message] = field(default_factory=deque)
     receive_number: int = 0
@@ -92,6 +96,10 @@ class Node:
     powered: bool = False
     cut_off: bool = False
     """The node has no network."""
+    unreachable_peers: set[str] = field(default_factory=set)
+    """The nodes that this node's messages do not reach."""
+    operations: set[int] = field(default_factory=set)
+    """The numbers of the workers whose start, stop or move is in progress, even if their LRM was killed."""
     loses_answers: bool = False
     """The node's requests reach the store, but the answers are lost."""
     store_refuses: bool = False
@@ -118,3 +126,7 @@ class Node:
     shutdown_kind: str = ""
     disturbed_s: float = 0.0
     """The end of the last fault that justifies a reset, in simulated time."""
+
+    def can_reach(self, peer: Node) -> bool:
+        """Whether this node's messages reach that one."""
+        return peer is self or not (self.cut_off or peer.cut_off or peer.name in self.unreachable_peers)

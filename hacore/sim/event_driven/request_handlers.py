@@ -12,15 +12,20 @@ from hacore.manager.documents import COLD_TYPES
 from hacore.protocol.locks import Lock
 from hacore.protocol.requests import (
     Accepted,
+    AskPeers,
     Clock,
     CloseHardware,
     CloseWatchdog,
+    CollectAgreements,
+    CollectLeaseRequests,
     CollectOutcomes,
     CollectPowerOutcomes,
     EmitEvent,
+    EndOrphans,
     FeedHardware,
     FindServices,
     KeepAlive,
+    KillServices,
     Message,
     Migrate,
     OpenHardware,
@@ -34,8 +39,10 @@ from hacore.protocol.requests import (
     Refused,
     Reply,
     Request,
+    ResumeWatchdog,
     RowFired,
     SaveDeadlines,
+    SendAgreement,
     ShortenTimeout,
     Spawn,
     Start,
@@ -44,6 +51,7 @@ from hacore.protocol.requests import (
     WallClock,
 )
 from hacore.sim.event_driven.fence_devices import FenceDevices
+from hacore.sim.event_driven.peer_network import PeerNetwork
 from hacore.sim.event_driven.processes import (
     MUX_TIMEOUT,
     NO_LEADER,
@@ -61,6 +69,8 @@ HANG_DELAY_S = 12.0
 """The additional time it takes to start, stop or move a service that hangs."""
 PROBE_GIVE_UP_S = 62.0
 """The time after which a worker gives up on a monitor that hangs: three tries of 20 s, with pauses of 1 s."""
+MAX_KILL_S = 0.2
+"""The longest time that it takes to kill all services of a node."""
 SHORTEST_TIMEOUT_S = 1.0
 """The shortest timeout of the hardware watchdogs."""
 ANSWER_LATER = (True, None)
@@ -73,6 +83,7 @@ class RequestHandler:
     def __init__(self, sim: SimulatorCore) -> None:
         self.sim = sim
         self.fence_devices = FenceDevices(sim)
+        peers = PeerNetwork(sim)
         self._handlers: dict[type[Request[Any]], Callable[[Process, Any], tuple[bool, Any]]] = {
             RowFired: self._log_row,
             EmitEvent: self._emit_event,
@@ -81,7 +92,14 @@ class RequestHandler:
             PendingSignals: lambda process, _: (False, frozenset(process.signals)),
             Read: self._read,
             Transact: self._transact,
-            OpenWatchdog: self._open_watchdog,
+            AskPeers: peers.ask,
+            SendAgreement: peers.agree,
+            CollectAgreements: peers.collect,
+            CollectLeaseRequests: peers.collect,
+            KillServices: self._kill_services,
+            EndOrphans: self._end_orphans,
+            OpenWatchdog: lambda process, request: self._connect(process, "open", request.deadline_s),
+            ResumeWatchdog: lambda process, _: self._connect(process, "resume", 0.0),
             KeepAlive: lambda process, request: self._call_mux(process, "keepalive", request.deadline_s),
             CloseWatchdog: lambda process, _: self._call_mux(process, "close", 0.0),
             Spawn: self._spawn,
@@ -211,7 +229,7 @@ class RequestHandler:
 
     # ------------------------------------------------------------------------------------- the multiplexer's clients
 
-    def _open_watchdog(self, process: Process, request: OpenWatchdog) -> tuple[bool, Any]:
+    def _connect(self, process: Process, verb: str, deadline_s: float) -> tuple[bool, Any]:
         if process.connection is not None:
             if self._is_connected(process.connection):
                 return False, Refused("already open")
@@ -220,7 +238,7 @@ class RequestHandler:
         if mux is None:
             return False, Refused("no multiplexer")
         process.connection = MuxConnection(self.sim.next_number(), mux, process)
-        return self._call_mux(process, "open", request.deadline_s)
+        return self._call_mux(process, verb, deadline_s)
 
     def _call_mux(self, process: Process, verb: str, deadline_s: float) -> tuple[bool, Any]:
         client = process.connection
@@ -292,7 +310,7 @@ class RequestHandler:
         client = lrm.connection if lrm else None
         if lrm and client and client.number == request.client and client.pending_calls:
             call, message = client.pending_calls.popleft()
-            if isinstance(request.answer, Accepted) and message.verb != "close":
+            if isinstance(request.answer, Accepted) and message.verb in {"open", "keepalive"}:
                 self.sim.checker.on_deadline_accepted(mux.node, message.deadline_s)
             self.sim.schedule(
                 self.sim.rng.uniform(0, 0.002),
@@ -303,10 +321,10 @@ class RequestHandler:
     def _deliver_reply(
         self, lrm: Process, client: MuxConnection, call: Call, verb: str, answer: Accepted | Refused
     ) -> None:
-        """Deliver the multiplexer's answer. A refused open and an accepted close end the connection."""
+        """Deliver the multiplexer's answer. A refused open or resume and an accepted close end the connection."""
         if call.finished or not lrm.alive:
             return
-        if lrm.connection is client and verb == ("close" if isinstance(answer, Accepted) else "open"):
+        if lrm.connection is client and verb in ({"close"} if isinstance(answer, Accepted) else {"open", "resume"}):
             self._disconnect(lrm)
         self._deliver_answer(call, answer)
 
@@ -380,16 +398,42 @@ class RequestHandler:
         return self.sim.rng.uniform(min_s + hangs_s, max_s + hangs_s)
 
     def _finish_later(self, process: Process, delay_s: float, action: Callable[[], Any]) -> tuple[bool, Any]:
-        """Run an action after a delay, even if the requesting process has ended, but only in the node's same boot."""
-        node, boot = process.node, process.node.boot_number
+        """Run an action after a delay, even if the requesting process has ended, unless the operation was killed."""
+        operations = process.node.operations
+        operations.add(process.number)
 
         def finish() -> None:
-            if node.powered and node.boot_number == boot:
+            if process.number in operations:
+                operations.remove(process.number)
                 answer = action()
                 self.sim.schedule(self.sim.rng.uniform(0, 0.05), lambda: self.sim.answer(process, answer))
 
         self.sim.schedule(delay_s, finish)
         return ANSWER_LATER
+
+    def _end_orphans(self, lrm: Process, _: EndOrphans) -> tuple[bool, bool]:
+        """While a service hangs, commands cannot be killed."""
+        if not self.sim.services.hanging:
+            lrm.node.operations.clear()
+        return False, not lrm.node.operations
+
+    def _kill_services(self, lrm: Process, request: KillServices) -> tuple[bool, Any]:
+        """Services that are stuck survive, and the end of those whose monitor hangs cannot be verified."""
+        node, services = lrm.node, self.sim.services
+        sids = {job.sid for job in request.jobs}
+        for worker in node.workers:
+            worker.alive = False
+        for ended in (node.workers, node.operations, lrm.outcomes):
+            ended.clear()
+        self.sim.checker.on_workers_ended(lrm)
+
+        def kill() -> bool:
+            for sid in sorted(sids):
+                services.stop(node.name, sid)
+            self.sim.log(lrm, f"KILLS {sorted(sids - node.running)}")
+            return sids.isdisjoint(node.running | services.unresponsive)
+
+        return self._finish_later(lrm, self.sim.rng.uniform(0.01, MAX_KILL_S), kill)
 
     def _probe(self, process: Process, request: Probe) -> tuple[bool, Any]:
         """Answer at once; if the monitor hangs, answer or end the worker after ``PROBE_GIVE_UP_S``."""

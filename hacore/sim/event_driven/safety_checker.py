@@ -19,6 +19,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from hacore.daemons.job_queue import UPKEEP_PREFIX
 from hacore.manager.documents import STATUS
 from hacore.protocol import properties
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock
@@ -133,7 +134,7 @@ class SafetyChecker:
 
     def on_worker_spawned(self, lrm: Process, job: Job) -> None:
         self._check_untouched(lrm, job)
-        protecting = job.state in {"watch", "stopped"} or job.request_id.startswith("shutdown ")
+        protecting = job.state in {"watch", "stopped"} or job.request_id.startswith(("shutdown ", UPKEEP_PREFIX))
         if not protecting and self._outcomes.get((lrm.number, job.request_id), "retry") != "retry":
             self.fail(properties.ACK_ONCE, f"{lrm} executes request {job.request_id} of {job.sid} again ({job.state})")
 
@@ -148,6 +149,10 @@ class SafetyChecker:
     def on_outcome(self, lrm: Process, outcome: Outcome) -> None:
         self.sim.log(lrm, f"outcome of {outcome.sid}, request {outcome.request_id}: {outcome.code}")
         self._outcomes[lrm.number, outcome.request_id] = outcome.code
+
+    def on_workers_ended(self, lrm: Process) -> None:
+        """The LRM has discarded the outcomes that it had not published, so it may execute their requests again."""
+        self._outcomes = {key: code for key, code in self._outcomes.items() if key[0] != lrm.number}
 
     def on_reset(self, node: Node) -> None:
         if self.sim.now > node.disturbed_s + RESET_GRACE_S:

@@ -132,6 +132,7 @@ class Simulator(SimulatorCore):
             self.log_event(f"{name}/{kind}", "daemon_killed", {})
         node.daemons.clear()
         node.workers.clear()
+        node.operations.clear()
         node.running.clear()
 
     def pause(self, process: Process, duration_s: float) -> None:
@@ -330,7 +331,9 @@ class Simulator(SimulatorCore):
         process.sleep = sleep
         delay_s = (sleep.until_s - self.read_clock(process.node)) / process.node.clock_rate
         self.schedule(max(0.0, delay_s), lambda: self._wake_if(process, sleep))
-        for key, document in self.store.documents.items():
+        if process.kind == "crm" and process.lease_messages:
+            self.wake(process)
+        for key, document in self.store.documents.items() if self.can_reach_store(process.node) else ():
             if document.revision > sleep.since and key.startswith(sleep.wake_on):
                 self.wake(process)
                 return

@@ -1,0 +1,89 @@
+"""What an LRM remembers to extend its lease without the store: whom its lock lists, and who has agreed.
+
+A node's *lease* is the time for which no master may take its lock. See :mod:`hacore.protocol.locks`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from hacore.manager.documents import members_of
+from hacore.protocol.locks import EXTENDS_LEASES, ChangeTracker, heartbeat_key
+from hacore.protocol.requests import AskPeers, LeaseMessage, Snapshot
+
+
+class PeerSelection:
+    """Selects the nodes that an LRM lists in its lock."""
+
+    def __init__(self, node: str, offline_s: float) -> None:
+        self.node, self.offline_s = node, offline_s
+        self._tracker = ChangeTracker()
+
+    def select(self, snapshot: Snapshot, now_s: float) -> tuple[str, ...]:
+        """Return the nodes that are online, so that a node that is down prevents no extension.
+
+        Only a listed node can measure that the lock has expired. So all nodes are listed unless a majority is online:
+        then any majority includes a listed node. A node with an older version of hacore ignores the list, so it is
+        listed even while it is down.
+        """
+        members = sorted({self.node, *members_of(snapshot)})
+        self._tracker.observe(snapshot, map(heartbeat_key, members), now_s)
+        selected = [
+            node
+            for node in members
+            if node == self.node
+            or self._tracker.unchanged_s(heartbeat_key(node), now_s) < self.offline_s
+            or _has_older_version(snapshot, node)
+        ]
+        return tuple(selected if 2 * len(selected) > len(members) else members)
+
+
+def _has_older_version(snapshot: Snapshot, node: str) -> bool:
+    heartbeat = snapshot[heartbeat_key(node)].value
+    return isinstance(heartbeat, dict) and not heartbeat.get(EXTENDS_LEASES)
+
+
+class LeaseExtension:
+    """Which peers must agree to extend an LRM's lease, and which of them have. One request is open at a time."""
+
+    def __init__(self) -> None:
+        self.needed: frozenset[str] = frozenset()
+        """The nodes that the lock may list; empty if they are unknown, or if any node may take the lock."""
+        self.asked_s: float | None = None
+        """The clock before the open request was first sent."""
+        self._number = 0
+        self._agreed: set[str] = set()
+
+    @property
+    def missing(self) -> tuple[str, ...]:
+        """The peers that must still agree to the open request."""
+        return tuple(sorted(self.needed - self._agreed))
+
+    @property
+    def is_agreed(self) -> bool:
+        return self.asked_s is not None and bool(self.needed) and not self.missing
+
+    def rely_on(self, peers: Iterable[str]) -> None:
+        """Record the peers of a confirmed lock. Earlier requests to the store can no longer take effect."""
+        self.needed = frozenset(peers)
+        self.close_request()
+
+    def include(self, peers: Iterable[str]) -> None:
+        """Record the peers of a lock request before it is sent: it may take effect even without an answer."""
+        if self.needed:
+            self.needed = self.needed.union(peers)
+
+    def make_request(self, now_s: float) -> AskPeers:
+        """Return the open request for the peers that are missing, or a new one for all."""
+        if self.asked_s is None:
+            self._number, self.asked_s = self._number + 1, now_s
+        return AskPeers(self.missing, self._number)
+
+    def record(self, agreements: Iterable[LeaseMessage]) -> None:
+        """Record the agreements to the open request. An agreement to an earlier request covers an earlier time."""
+        if self.asked_s is not None:
+            self._agreed.update(it.node for it in agreements if it.number == self._number)
+
+    def close_request(self) -> None:
+        self.asked_s = None
+        self._agreed.clear()
