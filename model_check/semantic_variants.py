@@ -82,6 +82,35 @@ def take_lock_unmarked(model: Model, _: Dimensions) -> None:
     forget_guards(model, {row.id: row for row in crm.CRM.rows if crm.CHOOSE_NODE_TO_FENCE in row.do}, "node_state")
 
 
+def ignore_peer_list(model: Model, _: Dimensions) -> None:
+    """Let a master take a lock that has expired on its own clock, whether or not the lock lists it."""
+
+    def fence(c: Context, m: Expr, n: Expr) -> None:
+        c.when((c.lock[n] == "free") | has_passed(c.count_end[n, m]))
+
+    rows = {"crm.master.fence": fence}
+    forget_guards(model, rows, "listed")
+    add_effects(model, rows)
+
+
+def forget_unanswered_peers(model: Model, _: Dimensions) -> None:
+    """Let an LRM ask only the peers of its last confirmed lock."""
+
+    def renew(c: Context, n: Expr) -> None:
+        c.needed[n, :] = lambda m: c.needed[n, m]
+
+    add_effects(model, {"lrm.active.renew_lock": renew})
+
+
+def count_old_agreements(model: Model, dims: Dimensions) -> None:
+    """Let an LRM count its deadline from the last repetition of its request, which the peers may not have received."""
+
+    def ask(c: Context, n: Expr) -> None:
+        c.asked_deadline[n] = now_plus(dims.watchdog)
+
+    add_effects(model, {"lrm.lost.ask_peers": ask})
+
+
 def add_master_watchdog(model: Model, dims: Dimensions) -> None:
     """Replace the token by timing: the manager lock expires, the master has a watchdog, and its writes may be late."""
     model.fields["manager_lock_expiry"] = Field("manager_lock_expiry", Timer(MANAGER_LOCK_TTL.ticks))

@@ -23,7 +23,10 @@ from model_check.script import Script
 from model_check.semantic_variants import (
     add_master_watchdog,
     bound_pauses,
+    count_old_agreements,
     deadline_from_keepalive,
+    forget_unanswered_peers,
+    ignore_peer_list,
     take_lock_unmarked,
     trust_agent_report,
 )
@@ -267,6 +270,39 @@ TWO_MASTERS_CONFIG = replace(
     SUSPICION_CONFIG, name="two masters", sentence="Two CRMs; a node is presumed lost.", managers=2
 )
 
+LEASE_CONFIG = replace(PAUSE_CONFIG, events=PAUSE_CONFIG.events | {"lease_extension"}, watchdog=2, lock=3)
+JOINING_CONFIG = replace(LEASE_CONFIG, events=LEASE_CONFIG.events | {"joining", "unanswered"})
+PEER_JOINS_OR_LEAVES = "world.peer_joins_or_leaves m=0"
+ASK_PEERS = lrm_steps(0, "lost", "ask_peers", "no_quorum")
+
+
+def lease_protocol(
+    name: str,
+    texts: tuple[str, str],
+    outage: Script,
+    config: ModelConfig,
+    change_model: Callable[[Model, Dimensions], None],
+) -> WeakenedProtocol:
+    """Return a protocol in which node 0 extends its lease after ``outage``, and its lock is taken nevertheless."""
+    sentence, safeguard = texts
+    prefix = (*outage, *election_steps(0), *NODE_MARKED)
+    return WeakenedProtocol(
+        name,
+        f"{sentence} The run shown has one extension; more of them outlast any lock.",
+        safeguard,
+        (*prefix, *ASK_PEERS, "lrm.lost.extend n=0", *LOCK_TAKEN, *RECOVERED_ELSEWHERE, *start_steps(1)),
+        "lock_ttl_s < 2 * watchdog_s + reset_s",
+        config,
+        change_model=change_model,
+        broken_property="FenceBeforeRecover",
+        prefix_length=len(prefix),
+    )
+
+
+def failed_renewal_steps(how: str) -> Script:
+    return lrm_steps(0, "active", "done", "begin_round", f"renew_lock ({how})", "unconfirmed")
+
+
 WEAKENED_PROTOCOLS: tuple[WeakenedProtocol, ...] = (
     WeakenedProtocol(
         "start.late_watchdog",
@@ -478,6 +514,39 @@ WEAKENED_PROTOCOLS: tuple[WeakenedProtocol, ...] = (
         "lock_ttl_s < 2 * watchdog_s + reset_s",
         replace(PAUSE_CONFIG, watchdog=2, lock=3),
         change_model=deadline_from_keepalive,
+    ),
+    lease_protocol(
+        "lease.unlisted",
+        (
+            "A master that has just joined takes a lock by its own clock, although the LRM has never asked it.",
+            "lists the peers in the lock, and lets the lock expire only on their clocks",
+        ),
+        (PEER_JOINS_OR_LEAVES, *start_steps(0), *failed_renewal_steps("refused")),
+        JOINING_CONFIG,
+        ignore_peer_list,
+    ),
+    lease_protocol(
+        "lease.unanswered",
+        (
+            "An LRM does not ask a new peer, because the answer to the renewal that lists it was lost.",
+            "needs the agreement of the peers of every renewal that may have been written",
+        ),
+        (PEER_JOINS_OR_LEAVES, *start_steps(0), PEER_JOINS_OR_LEAVES, *failed_renewal_steps("unanswered")),
+        JOINING_CONFIG,
+        forget_unanswered_peers,
+    ),
+    lease_protocol(
+        "lease.old_agreement",
+        (
+            "An LRM takes the agreement to an earlier request for the answer to its last one.",
+            "numbers its requests, and counts the deadline from the first time that a request was sent",
+        ),
+        (
+            *(*start_steps(0), *failed_renewal_steps("refused"), *ASK_PEERS, "crm.wait.no_quorum m=0"),
+            *("world.lease_request_arrives m=0 n=0", "crm.wait.extend_lease m=0", "crm.wait.end_round m=0"),
+        ),
+        LEASE_CONFIG,
+        count_old_agreements,
     ),
     WeakenedProtocol(
         "short_lock",

@@ -5,10 +5,11 @@ and are preserved by every action, for any number of nodes, services and masters
 (:mod:`model_check.prove`). The explorer checks the same formulas in every state that it visits.
 """
 
+from model_check.invariants.leases import LEASE_INVARIANTS
 from model_check.invariants.node import NODE_INVARIANTS
 from model_check.invariants.plans import PLAN_INVARIANTS
 from model_check.invariants.records import RECORD_INVARIANTS
 
-INVARIANTS = (*NODE_INVARIANTS, *RECORD_INVARIANTS, *PLAN_INVARIANTS)
+INVARIANTS = (*NODE_INVARIANTS, *RECORD_INVARIANTS, *PLAN_INVARIANTS, *LEASE_INVARIANTS)
 
 __all__ = ["INVARIANTS"]

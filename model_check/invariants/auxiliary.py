@@ -46,7 +46,13 @@ AUXILIARY_INVARIANTS = (
         "An LRM keeps the multiplexer's answer only while it handles it.",
         per_node(
             lambda c, d, n: implies(
-                c.watchdog_accepted[n], c.lrm[n].isin("wait.watchdog_answered", *DEADLINE_ANSWERED_STATES)
+                c.watchdog_accepted[n],
+                c.lrm[n].isin(
+                    "wait.watchdog_answered",
+                    "wait.resume_answered",
+                    "lost.deadline_answered",
+                    *DEADLINE_ANSWERED_STATES,
+                ),
             )
         ),
     ),

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from hacore.protocol import properties
 from model_check.invariants.predicates import (
-    RELEASING_STATES,
     about_to_start,
     active_in_flight,
     arriving,
@@ -18,6 +17,7 @@ from model_check.invariants.predicates import (
     per_node,
     per_node_service,
     per_service,
+    releasing,
     renewal_granted,
     runs_nowhere,
     securely_shielded,
@@ -139,9 +139,19 @@ NODE_INVARIANTS = (
     ),
     Property(
         "OrphansIgnored",
-        "The outcome of a worker that outlives its LRM is ignored; the watchdog will end the worker.",
+        "The outcome of a worker that outlives its LRM is ignored; the next LRM or the watchdog ends it.",
         per_node_service(
             lambda c, d, n, s: implies(c.orphaned[n], (c.worker[n, s] == "none") | ~c.worker_current[n, s])
+        ),
+    ),
+    Property(
+        "ResumesWithoutOrphans",
+        "An LRM takes over the deadline of a killed one only after the workers of that one have ended.",
+        per_node_service(
+            lambda c, d, n, s: (
+                ~c.stray_start[n, s]
+                & implies((c.lrm[n] == "wait.orphans_answered") & c.nothing_left[n], c.worker[n, s] == "none")
+            )
         ),
     ),
     Property(
@@ -190,7 +200,7 @@ NODE_INVARIANTS = (
         "An LRM about to close its watchdog or free its lock has no worker, and its running services stay frozen.",
         per_node_service(
             lambda c, d, n, s: implies(
-                c.lrm[n].isin(*RELEASING_STATES),
+                releasing(c, n),
                 ((c.worker[n, s] == "none") | ((c.lrm[n] == "wait.releasing") & c.orphaned[n]))
                 & (
                     ~(c.runs[n, s] | about_to_start(c, n, s))

@@ -47,7 +47,7 @@ ARRIVAL_ROWS = tuple(
 def nothing_started_since_off(c: Context, n: Expr, s: Expr) -> Expr:
     """Whether the node was off and its LRM has not held its lock since, so that it has started nothing."""
     idle = ~guarding(c, n) & ~renewal_granted(c, n) & (c.worker[n, s] == "none") & ~about_to_start(c, n, s)
-    return idle & (~c.runs[n, s] | not_taken_on(c, n, s))
+    return idle & ~c.peers_known[n] & (~c.runs[n, s] | not_taken_on(c, n, s))
 
 
 def plan_matches(c: Context, dims: Dimensions) -> Expr:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from hacore.protocol.lrm import LRM
-from model_check.lang import Context, Expr, any_of, every, is_ahead, is_no_later, some
+from model_check.lang import FALSE, Context, Expr, any_of, every, is_ahead, is_no_later, some
 from model_check.properties import Formula
 from model_check.world.fields import RELEASE_MODES, Dimensions
 from model_check.world.lrm import JOB_KIND_BY_STATE
@@ -19,6 +19,7 @@ HOLDING_STATES = tuple(
         "active.releasing",
         "active.releasing_to_exit",
         "maintenance.releasing",
+        "lost.releasing",
         "maintenance.empty",
         "maintenance.empty_round_done",
     }
@@ -36,10 +37,10 @@ LOCK_ANSWERED_STATES = (
     "maintenance.lock_answered",
     "lost.retake_answered",
 )
-SPAWNING_STATES = ("active.spawning", "maintenance.spawning")
+SPAWNING_STATES = ("active.spawning", "maintenance.spawning", "lost.spawning")
 RELEASING_STATES = (
     *("active.closing", "active.closing_to_exit", "maintenance.closing", "lost.closing_to_exit"),
-    *("active.releasing", "active.releasing_to_exit", "maintenance.releasing", "wait.releasing"),
+    *("active.releasing", "active.releasing_to_exit", "maintenance.releasing", "wait.releasing", "lost.releasing"),
 )
 """States in which the LRM is about to close its watchdog, or to release its lock afterwards."""
 STARTING_JOBS = ("start", "migrate")
@@ -69,7 +70,13 @@ def renewal_granted(c: Context, n: Expr) -> Expr:
 
 def lock_not_held(c: Context, n: Expr) -> Expr:
     """Whether the LRM does not hold its lock. If a watchdog is open, it is the LRM's own, so the LRM may close it."""
-    return ~c.lrm[n].isin(*HOLDING_STATES) & ~c.orphaned[n]
+    has_resumed = (c.lrm[n] == "wait.resume_answered") & c.watchdog_accepted[n]
+    return ~c.lrm[n].isin(*HOLDING_STATES) & ~has_resumed & ~c.orphaned[n]
+
+
+def releasing(c: Context, n: Expr) -> Expr:
+    """Whether the LRM is about to close its watchdog, or to release its lock afterwards."""
+    return c.lrm[n].isin(*RELEASING_STATES) | ((c.lrm[n] == "lost.kill_answered") & c.nothing_left[n])
 
 
 def securely_shielded(c: Context, n: Expr) -> Expr:
@@ -93,9 +100,9 @@ def about_to_start(c: Context, n: Expr, s: Expr) -> Expr:
 
 
 def has_job(c: Context, n: Expr, s: Expr, *jobs: str) -> Expr:
-    """Whether a worker on this node has such a job, or the LRM is about to start one that has."""
+    """Whether a worker on this node has such a job, or the LRM may start one that has without reading anything."""
     worker = (c.worker[n, s] != "none") & c.worker_job[n, s].isin(*jobs)
-    return worker | (job_chosen(c, n, s) & c.job_kind[n].isin(*jobs))
+    return worker | (job_chosen(c, n, s) & c.job_kind[n].isin(*jobs)) | (c.kept[n, s] if "start" in jobs else FALSE)
 
 
 def job_chosen(c: Context, n: Expr, s: Expr) -> Expr:

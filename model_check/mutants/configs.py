@@ -51,6 +51,8 @@ SMALL_CONFIGS = (
     _config("one refused", "watchdog_refuses time_passes crash", "lrm", nodes=1),
     _config("one renewing", "time_passes suspect", "lrm crm worker", nodes=1, **LONG_TIMEOUTS),
     _config("one renewing, emptied", "time_passes suspect maintenance", "lrm", nodes=1, **LONG_TIMEOUTS),
+    _config("one not killed", "suspect stop_fails", "lrm", nodes=1),
+    _config("one extended", "lease_extension", "lrm crm", nodes=1),
     _config("stop", "stop", "lrm service worker", faulty_nodes=0),
     _config("one crash, late", "crash late_requests suspect", "lrm crm service node", nodes=1),
     _config("new, restart", "lrm_idle already_running restart", "lrm service worker", nodes=1),
@@ -81,6 +83,7 @@ SMALL_CONFIGS = (
 """Ordered by the number of mutants that they catch, then by size: from ten thousand states to a million."""
 
 PAIRED_CONFIGS = (
+    _config("one extended, suspect", "lease_extension time_passes suspect", "lrm crm", nodes=1, **LONG_TIMEOUTS),
     _config("one killed, disarm", "lrm_dies disarm suspect", "lrm", nodes=1),
     _config("one shut down, stuck", "shutdown stop stop_fails", "lrm service worker", nodes=1, policy="freeze"),
     _config("one emptied, stuck", "maintenance stop stop_fails", "lrm", nodes=1),

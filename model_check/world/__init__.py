@@ -19,6 +19,7 @@ from model_check.world.crm import CrmSemantics
 from model_check.world.environment import Environment
 from model_check.world.fault_episodes import FaultEpisodes
 from model_check.world.fields import Dimensions, build_fields
+from model_check.world.leases import Leases
 from model_check.world.lrm import LrmSemantics
 from model_check.world.master_plans import MasterPlans
 from model_check.world.rows import add_rows
@@ -61,7 +62,8 @@ def _build_cluster_model(
 ) -> Model:
     dims = Dimensions.of(config)
     episodes = FaultEpisodes(dims, config, frozenset(row.id for row in tables["service"].rows if row.target == "fence"))
-    model = model_type(config.name, [*build_fields(dims, config, *(versions or (tables,))), *episodes.fields()])
+    fields = build_fields(dims, config, *(versions or (tables,)))
+    model = model_type(config.name, [*fields, *Leases(dims, config).fields(), *episodes.fields()])
     model.premises.append(Premise((dims.lock,), (dims.watchdog, dims.reset)))
     plans = MasterPlans(dims, config, episodes, tables)
     for semantics in (

@@ -14,6 +14,8 @@ EVENTS = {
     "time_passes": "time passes, so locks and deadlines expire",
     "unanswered": "the store carries out an LRM's or a master's request, but the answer is lost",
     "late_requests": "an LRM's publication or release takes effect after the LRM has given up waiting for it",
+    "lease_extension": "an LRM without the store asks the CRMs to extend its lease; messages are delayed and lost",
+    "joining": "nodes join and leave, so that locks list other peers; a listed CRM reports an expiry to the master",
     "lrm_dies": "an LRM's process is killed while it guards services, and started again",
     "crm_dies": "a CRM's process is killed and started again",
     "watchdog_refuses": "the watchdog multiplexer refuses a request for any reason",
@@ -102,6 +104,22 @@ QUICK_CONFIGS = (
         lock=3,
     ),
     _config(
+        "outage",
+        "One node, which cannot reach the store or is presumed lost. A CRM extends its lease, or does not.",
+        "time_passes suspect lease_extension",
+        nodes=1,
+        services_running=True,
+        watchdog=2,
+        lock=3,
+    ),
+    _config(
+        "killed",
+        "One node, whose LRM is killed and takes over its own deadline. Its service cannot always be killed.",
+        "time_passes suspect lrm_dies stop_fails",
+        nodes=1,
+        services_running=True,
+    ),
+    _config(
         "power fencing",
         "A master presumes a node lost and powers it off; it boots again at any moment. No timeouts.",
         "suspect power_fencing",
@@ -175,6 +193,13 @@ DEFAULT_CONFIGS = (
         "time_passes suspect power_fencing crash unanswered",
         nodes=1,
         faulty_nodes=1,
+    ),
+    _config(
+        "joining",
+        "As outage, with shorter timeouts; the CRM's node joins and leaves, and answers of the store are lost.",
+        "time_passes suspect lease_extension joining unanswered",
+        nodes=1,
+        services_running=True,
     ),
     _config(
         "unanswered",
@@ -370,6 +395,7 @@ TLC_CONFIGS = (
     _config("move", "A service moves; nothing fails.", "move", faulty_nodes=0),
     _config("masters", "One node, two CRMs.", "crm_dies", nodes=1, managers=2),
     _config("power fencing", "One node, which is powered off.", "suspect power_fencing", nodes=1),
+    _config("outage", "One node, whose lease is extended.", "lease_extension", nodes=1, services_running=True),
     _config("new", "One node fails.", "lrm_idle crash already_running", nodes=1),
 )
 """Small enough for TLC to enumerate in seconds. The explorer and TLC must count the same states."""

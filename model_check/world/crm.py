@@ -11,10 +11,11 @@ from collections.abc import Iterator, Mapping
 
 from hacore.protocol import crm as protocol
 from hacore.protocol.shared_names import GRANTED, RESTART_REQUESTED, SHUTDOWN_REQUESTED
-from model_check.lang import FALSE, TIMER_OFF, TRUE, Context, Domain, Expr, has_passed, some
+from model_check.lang import FALSE, TIMER_OFF, TRUE, Context, Domain, Expr, some
 from model_check.world.configs import ModelConfig
 from model_check.world.fault_episodes import FaultEpisodes
 from model_check.world.fields import Dimensions
+from model_check.world.leases import Leases
 from model_check.world.master_plans import MasterPlans
 from model_check.world.rows import UNKNOWN, ActionOutcome, CallOutcome, Choice, Effect, TableSemantics
 
@@ -24,6 +25,7 @@ class CrmSemantics:
 
     def __init__(self, dims: Dimensions, config: ModelConfig, episodes: FaultEpisodes, plans: MasterPlans) -> None:
         self.dims, self.config, self.episodes, self.plans = dims, config, episodes, plans
+        self.leases = Leases(dims, config)
 
     def build(self) -> TableSemantics:
         refused = ActionOutcome(" (refused)", _refuse, CallOutcome.REFUSED)
@@ -39,6 +41,9 @@ class CrmSemantics:
                 protocol.POWERED_OFF: lambda c, m: UNKNOWN if self.config.has("power_fencing") else FALSE,
                 protocol.POWER_OFF_DUE: lambda c, m: UNKNOWN if self.config.has("power_fencing") else FALSE,
                 protocol.LOCK_EXPIRED: self.episodes.manager_lock_available,
+                protocol.LEASE_REQUESTED: lambda c, m: ~c.requester[m].is_none(),
+                protocol.REQUESTER_MARKED: lambda c, m: UNKNOWN,
+                protocol.REQUESTER_ISOLATED: lambda c, m: UNKNOWN,
                 GRANTED: lambda c, m: c.granted[m],
                 RESTART_REQUESTED: lambda c, m: FALSE,
                 SHUTDOWN_REQUESTED: lambda c, m: FALSE,
@@ -49,6 +54,8 @@ class CrmSemantics:
                 protocol.CHOOSE_NODE_POWERED_OFF: Choice(self._nodes_powered_off),
                 protocol.CHOOSE_NODE_TO_POWER_OFF: Choice(self._nodes_to_power_off),
                 protocol.FORGET_MASTER_STATE: _forget_plan,
+                protocol.RESTART_LOCK_COUNT: self.leases.restart_count,
+                protocol.DROP_LEASE_REQUEST: self.leases.drop_request,
             },
             effects={
                 protocol.TAKE_MANAGER_LOCK: [ActionOutcome("", self._take), refused],
@@ -58,6 +65,7 @@ class CrmSemantics:
                     *self._write_outcomes(),
                     ActionOutcome(" (refused)", _refuse_write, CallOutcome.REFUSED),
                 ],
+                protocol.AGREE: [ActionOutcome("", self.leases.agree)],
                 protocol.POWER_OFF: [ActionOutcome("", _power_off)],
                 protocol.TAKE_AGENT_LOCK: [
                     *self._take_outcomes(),
@@ -76,12 +84,13 @@ class CrmSemantics:
             },
             call_conditions=self.episodes.master_call_conditions,
             answer_resets={GRANTED: _forget_grant},
+            false_facts=frozenset(() if self.leases.is_enabled else {protocol.LEASE_REQUESTED}),
         )
 
     def _nodes_to_fence(self, _: Context) -> Iterator[tuple[str, Mapping[str, Domain], Effect]]:
         def choose(c: Context, m: Expr, n: Expr) -> None:
             c.when(c.node_state[n] == "fence", ~(c.lock[n] == "fencing"))
-            c.when((c.lock[n] == "free") | has_passed(c.lock_expiry[n]))
+            c.when((c.lock[n] == "free") | self.leases.has_expired(c, m, n))
             c.plan_node[m] = n
             c.documents_unchanged[m] = True
             c.seen_lock_unchanged[m] = True

@@ -6,10 +6,12 @@ node is cut off when its calls fail, and any call may fail at any time.
 
 from __future__ import annotations
 
-from model_check.lang import TIMER_OFF, TRUE, Context, Expr, Model, every, is_ahead, ite, outlasts, some
+from model_check.lang import TIMER_OFF, TRUE, Context, Expr, Model, every, is_ahead, ite, now_plus, outlasts, some
 from model_check.world.configs import ModelConfig
 from model_check.world.fault_episodes import FaultEpisodes
 from model_check.world.fields import RELEASE_MODES, Dimensions, faults_allowed
+from model_check.world.leases import Leases
+from model_check.world.lrm import end_workers, invalidate_lock_reads
 from model_check.world.master_plans import relies_on_lock
 from model_check.world.worker import end_worker
 
@@ -19,6 +21,7 @@ class Environment:
 
     def __init__(self, model: Model, dims: Dimensions, config: ModelConfig, episodes: FaultEpisodes) -> None:
         self.model, self.dims, self.config, self.episodes = model, dims, config, episodes
+        self.leases = Leases(dims, config)
 
     def add_all(self) -> None:
         self.add_time()
@@ -27,6 +30,7 @@ class Environment:
         self.add_services()
         self.add_operators()
         self.add_messages()
+        self.leases.add_actions(self.model)
         self.episodes.add_actions(self.model)
 
     def add_time(self) -> None:
@@ -71,9 +75,8 @@ class Environment:
     def end_node(self, c: Context, n: Expr) -> None:
         """End everything on the node. Requests that it has sent may still take effect. It may boot later, or never."""
         c.runs[n, :] = False
-        c.worker[n, :] = "none"
-        c.worker_job[n, :] = "start"
-        c.worker_current[n, :] = False
+        c.stray_start[n, :] = False
+        end_workers(c, n)
         c.outcome[n, :] = "none"
         c.stopped_for_shutdown[n, :] = False
         c.armed[n] = False
@@ -95,6 +98,8 @@ class Environment:
         c.job_service[n] = None
         c.job_kind[n] = "start"
         c.job_current[n] = False
+        c.nothing_left[n] = False
+        self.leases.forget(c, n)
 
     def add_processes(self) -> None:
         node, manager = {"n": self.dims.node}, {"m": self.dims.manager}
@@ -111,6 +116,10 @@ class Environment:
             self._restart_lrm(c, n)
             c.orphaned[n] = c.armed[n]
             c.requested_exit[n] = "none"
+
+        def stray_starts(c: Context, n: Expr, s: Expr) -> None:
+            c.when(c.stray_start[n, s])
+            c.runs[n, s] = True
 
         def manager_dies(c: Context, m: Expr) -> None:
             c.when(self.episodes.fault_possible_anywhere(c))
@@ -130,6 +139,7 @@ class Environment:
         self.model.add_action("world.lrm_starts", lrm_starts, node)
         if self.config.has("lrm_dies"):
             self.model.add_action("world.lrm_dies", lrm_dies, node)
+            self.model.add_action("world.stray_command_starts", stray_starts, {**node, "s": self.dims.service})
         if self.config.has("crm_dies"):
             self.model.add_action("world.crm_dies", manager_dies, manager)
 
@@ -216,10 +226,19 @@ class Environment:
             c.generation[n] = ite(requests_release, c.generation[n].next(), c.generation[n])
             self._clear_late_request(c, n)
 
+        def renewal_arrives(c: Context, n: Expr) -> None:
+            c.when(c.late_renewal[n], c.lock[n] == "lrm")
+            c.lock_expiry[n] = now_plus(self.dims.lock)
+            c.lock_unchanged[n] = False
+            invalidate_lock_reads(c, n)
+            self.leases.on_lock_written(c, n, late=True)
+
         def is_lost(c: Context, n: Expr) -> None:
             c.when(~(c.late_request[n] == "none"))
             self._clear_late_request(c, n)
 
+        if self.leases.is_enabled:
+            self.model.add_action("world.late_renewal_arrives", renewal_arrives, {"n": self.dims.node})
         self.model.add_action("world.late_release_arrives", release_arrives, {"n": self.dims.node})
         self.model.add_action("world.late_publication_arrives", publication_arrives, {"n": self.dims.node})
         self.model.add_action("world.late_request_is_lost", is_lost, {"n": self.dims.node})

@@ -80,7 +80,9 @@ def _lrm_fields(dims: Dimensions, lrm: Type) -> list[Field]:
     return [
         Field("runs", BOOL, both, False, "The service is running on this node."),
         Field("armed", BOOL, node, False, "The watchdog multiplexer has a deadline of this node's LRM."),
-        Field("orphaned", BOOL, node, False, "The LRM process that set this deadline is gone: nothing can move it."),
+        Field("orphaned", BOOL, node, False, "The LRM process that set this deadline is gone: nothing moves it."),
+        Field("nothing_left", BOOL, node, False, "The LRM has verified the end of what it has just killed."),
+        Field("stray_start", BOOL, both, False, "A command unknown to the LRM may still start the service."),
         Field("reset_at", far, node, 0, "When everything on this node has ended at the latest: deadline + reset_s."),
         Field("lrm", lrm, node, "wait_for_agent_lock", "The state of the LRM."),
         Field(

@@ -27,6 +27,7 @@ from model_check.lang import (
 from model_check.world.configs import ModelConfig
 from model_check.world.fault_episodes import FaultEpisodes
 from model_check.world.fields import RELEASE_MODES, Dimensions
+from model_check.world.leases import Leases
 from model_check.world.master_plans import relies_on_lock
 from model_check.world.rows import (
     UNKNOWN,
@@ -67,6 +68,14 @@ MODE_BY_FACT = {
     protocol.MODE_MAINTENANCE: "maintenance",
     protocol.MODE_DISARM: "disarm",
 }
+EVENT_BY_FACT = {
+    protocol.RESUME_DUE: "lrm_dies",
+    protocol.KILL_DUE: "time_passes",
+    protocol.PEERS_KNOWN: "lease_extension",
+    protocol.PEERS_AGREED: "lease_extension",
+    protocol.UPKEEP_READY: "lease_extension",
+}
+"""Facts that hold only in configurations with an event."""
 
 
 def involves_node(c: Context, n: Expr, s: Expr) -> Expr:
@@ -97,34 +106,53 @@ def stopped_while_frozen(c: Context, n: Expr, s: Expr) -> Expr:
     return (c.node_of[s] == n) & (c.state[s] == "freeze") & c.stopped_for_shutdown[n, s]
 
 
+def invalidate_lock_reads(c: Context, n: Expr) -> None:
+    """Invalidate what masters and late requests have read of this node's lock."""
+    c.seen_lock_unchanged[:] = lambda m: c.seen_lock_unchanged[m] & ~relies_on_lock(c, m, n)
+    c.lock_untouched[:, n] = False
+    c.late_valid[n] = c.late_valid[n] & (c.late_request[n] != "release")
+
+
+def end_workers(c: Context, n: Expr) -> None:
+    c.worker[n, :] = "none"
+    c.worker_job[n, :] = "start"
+    c.worker_current[n, :] = False
+
+
 class LrmSemantics:
     """Builds the :class:`TableSemantics` of the LRMs."""
 
     def __init__(self, dims: Dimensions, config: ModelConfig, episodes: FaultEpisodes) -> None:
         self.dims, self.config, self.episodes = dims, config, episodes
+        self.leases = Leases(dims, config)
 
     def build(self) -> TableSemantics:
         return TableSemantics(
             table="lrm",
             state_field="lrm",
             params={"n": self.dims.node},
-            facts=self.facts(),
+            facts={**self.facts(), **self._outage_facts()},
             local_effects={
                 **{action: self._mode_setter(mode) for action, mode in MODE_BY_ACTION.items()},
                 **self._choices(),
             },
-            effects=self.effects(),
+            effects={**self.effects(), **self._outage_effects()},
             store_checks={
                 protocol.LOCK_AVAILABLE: lambda c, n: c.lock[n].isin("free", "lrm"),
                 protocol.LOCK_OWNED: lambda c, n: (
-                    c.lock_unchanged[n] | ((c.lrm[n] == "wait.releasing") & (c.lock[n] == "lrm"))
+                    c.lock_unchanged[n] | (c.lrm[n].isin("wait.releasing", "lost.releasing") & (c.lock[n] == "lrm"))
                 ),
                 protocol.NO_FENCE_MARK: lambda c, n: ~self.marked(c, n),
                 protocol.STATUS_UNCHANGED: lambda c, n: TRUE,
             },
             call_conditions=lambda c, n: (self.episodes.store_reachable(c, n), self.episodes.fault_possible(c, n)),
             on_round_end=self.episodes.on_round_end,
-            answer_resets={GRANTED: _forget_call, protocol.ACCEPTED: _forget_acceptance},
+            answer_resets={
+                GRANTED: _forget_call,
+                protocol.ACCEPTED: _forget_acceptance,
+                protocol.NOTHING_LEFT: _forget_kill,
+            },
+            false_facts=frozenset(fact for fact, event in EVENT_BY_FACT.items() if not self.config.has(event)),
         )
 
     def marked(self, c: Context, n: Expr) -> Expr:
@@ -187,6 +215,17 @@ class LrmSemantics:
             known[fact] = lambda c, n, mode=mode: c.mode[n] == mode
         return known
 
+    def _outage_facts(self) -> dict[Fact, Callable[..., Truth]]:
+        return {
+            # Without a deadline to take over, the attempt changes nothing.
+            protocol.RESUME_DUE: lambda c, n: unknown_if(c.orphaned[n]),
+            protocol.NOTHING_LEFT: lambda c, n: c.nothing_left[n],
+            protocol.KILL_DUE: lambda c, n: UNKNOWN,
+            protocol.PEERS_KNOWN: lambda c, n: unknown_if(c.peers_known[n]),
+            protocol.PEERS_AGREED: lambda c, n: unknown_if(self.leases.is_agreed(c, n)),
+            protocol.UPKEEP_READY: lambda c, n: unknown_if(some(self.dims.service, lambda s: _needs_upkeep(c, n, s))),
+        }
+
     def _has_no_work(self, c: Context, n: Expr) -> Expr:
         if not self.config.has("lrm_idle"):
             return FALSE
@@ -233,21 +272,31 @@ class LrmSemantics:
         def halts(_: Context) -> Iterator[tuple[str, Mapping[str, Domain], Effect]]:
             def choose(c: Context, n: Expr, s: Expr) -> None:
                 c.when(self.stop_ready(c, n, s))
-                self._choose_job(c, n, s, "halt")
+                self._choose_job(c, n, s, "halt", requested=False)
+
+            yield "", {"s": self.dims.service}, choose
+
+        def upkeep(_: Context) -> Iterator[tuple[str, Mapping[str, Domain], Effect]]:
+            def choose(c: Context, n: Expr, s: Expr) -> None:
+                c.when(_needs_upkeep(c, n, s))
+                self._choose_job(c, n, s, "start", requested=False)
 
             yield "", {"s": self.dims.service}, choose
 
         return {
+            protocol.CHOOSE_UPKEEP: Choice(upkeep),
             protocol.CHOOSE_JOB: Choice(jobs),
             protocol.CHOOSE_STOP: Choice(halts),
             pve.CHOOSE_ANY_JOB: Choice(partial(jobs, early=True)),
         }
 
-    @staticmethod
-    def _choose_job(c: Context, n: Expr, s: Expr, kind: str) -> None:
+    def _choose_job(self, c: Context, n: Expr, s: Expr, kind: str, *, requested: bool = True) -> None:
+        """A job that the master has not requested has a request id of its own."""
         c.job_service[n] = s
         c.job_kind[n] = kind
-        c.job_current[n] = kind != "halt"  # a halt has a request id of its own
+        c.job_current[n] = requested
+        if self.leases.is_enabled:
+            c.kept[n, s] = kind in {"start", "watch"}
 
     def _mode_setter(self, mode: str) -> Effect:
         def set_mode(c: Context, n: Expr) -> None:
@@ -289,6 +338,37 @@ class LrmSemantics:
             protocol.SPAWN_WORKER: [ActionOutcome("", self._spawn)],
         }
 
+    def _outage_effects(self) -> Mapping[Action, Sequence[ActionOutcome]]:
+        failed_kill = [ActionOutcome(" (fails)", _fail_to_kill)] if self.config.has("stop_fails") else []
+        return {
+            protocol.ASK_PEERS: [ActionOutcome("", self.leases.ask)],
+            protocol.EXTEND_DEADLINE: [ActionOutcome("", self._extend), ActionOutcome(" (refused)", self._not_extend)],
+            protocol.KILL_SERVICES: [ActionOutcome("", _kill), *failed_kill],
+            protocol.END_ORPHANS: [ActionOutcome("", _end_orphans), ActionOutcome(" (fails)", _forget_kill)],
+            protocol.RESUME_WATCHDOG: [
+                ActionOutcome("", self._resume),
+                ActionOutcome(" (refused)", _forget_acceptance),
+            ],
+        }
+
+    def _extend(self, c: Context, n: Expr) -> None:
+        c.when(self._deadline_movable(c, n), is_ahead(c.asked_deadline[n]))
+        c.watchdog_accepted[n] = True
+        self.leases.extend(c, n)
+        self.leases.close_request(c, n)
+
+    def _not_extend(self, c: Context, n: Expr) -> None:
+        c.watchdog_accepted[n] = False
+        self.leases.close_request(c, n)
+
+    def _resume(self, c: Context, n: Expr) -> None:
+        """Take over the deadline. Workers of the killed LRM that are left are unknown to this one."""
+        c.when(c.orphaned[n], is_ahead(c.reset_at[n], self.dims.reset))
+        c.orphaned[n] = False
+        c.watchdog_accepted[n] = True
+        c.stray_start[n, :] = lambda s: c.stray_start[n, s] | (c.worker[n, s] != "none")
+        end_workers(c, n)
+
     def _open(self, c: Context, n: Expr) -> None:
         c.when(~c.armed[n])
         c.armed[n] = True
@@ -307,6 +387,7 @@ class LrmSemantics:
         c.when(self._deadline_movable(c, n), is_ahead(c.next_deadline[n]))
         c.reset_at[n] = postpone(c.next_deadline[n], self.dims.reset)
         c.watchdog_accepted[n] = True
+        self.leases.on_deadline_renewed(c, n)
         self.episodes.on_deadline_moved(c, n)
 
     def _keep_alive_refused(self, c: Context, n: Expr) -> None:
@@ -321,25 +402,30 @@ class LrmSemantics:
         c.when(self._deadline_movable(c, n) | ~c.armed[n])
         c.armed[n] = False
         c.reset_at[n] = TIMER_OFF
+        self.leases.forget(c, n)
 
     def _close_late(self, c: Context, n: Expr) -> None:
         c.when(c.armed[n] & ~self._deadline_movable(c, n))
+        self.leases.forget(c, n)
 
     def _take_lock(self, c: Context, n: Expr) -> None:
         c.lock[n] = "lrm"
         c.lock_expiry[n] = now_plus(self.dims.lock)
-        self._invalidate_lock_reads(c, n)
+        self.leases.on_lock_written(c, n)
+        invalidate_lock_reads(c, n)
 
     def _grant_lock(self, c: Context, n: Expr) -> None:
         self._take_lock(c, n)
         _grant(c, n)
         c.lock_unchanged[n] = True
         c.next_deadline[n] = now_plus(self.dims.watchdog)
+        self.leases.on_lock_requested(c, n)
         self.episodes.on_renewal_granted(c, n)
 
     def _refuse_lock(self, c: Context, n: Expr) -> None:
         """Record a refused or unanswered request, and the deadline that it would have allowed."""
         _refuse(c, n)
+        self.leases.on_lock_requested(c, n)
         c.next_deadline[n] = now_plus(self.dims.watchdog)
 
     def _lock_outcomes(self) -> Iterator[ActionOutcome]:
@@ -348,7 +434,13 @@ class LrmSemantics:
             self._refuse_lock(c, n)
             c.lock_unchanged[n] = False
 
+        def late(c: Context, n: Expr) -> None:
+            self._refuse_lock(c, n)
+            self.leases.on_lock_delayed(c, n)
+
         yield ActionOutcome("", self._grant_lock)
+        if self.config.has("late_requests") and self.leases.is_enabled:  # only the peers that it lists matter
+            yield ActionOutcome(" (late)", late, CallOutcome.REFUSED)
         if self.config.has("unanswered"):
             yield ActionOutcome(" (unanswered)", unanswered, CallOutcome.UNANSWERED)
 
@@ -356,18 +448,12 @@ class LrmSemantics:
         c.lock[n] = "free"
         c.lock_expiry[n] = TIMER_OFF
         c.lock_unchanged[n] = False
-        self._invalidate_lock_reads(c, n)
+        invalidate_lock_reads(c, n)
 
     def _release_late(self, c: Context, n: Expr, checked: bool) -> None:
         c.late_request[n] = "release"
         c.late_valid[n] = True
         c.late_checked[n] = checked
-
-    def _invalidate_lock_reads(self, c: Context, n: Expr) -> None:
-        """Invalidate what masters and late requests have read of this node's lock."""
-        c.seen_lock_unchanged[:] = lambda m: c.seen_lock_unchanged[m] & ~relies_on_lock(c, m, n)
-        c.lock_untouched[:, n] = False
-        c.late_valid[n] = c.late_valid[n] & (c.late_request[n] != "release")
 
     def _publish_outcomes(self) -> Iterator[ActionOutcome]:
         def answered(c: Context, n: Expr) -> None:
@@ -441,6 +527,40 @@ def late_mode(c: Context, n: Expr) -> Expr:
     for value in MODE_BY_ACTION.values():
         late = ite(c.mode_to_publish[n] == value, value, late)
     return late
+
+
+def _needs_upkeep(c: Context, n: Expr, s: Expr) -> Expr:
+    due: Expr = c.kept[n, s] & (c.worker[n, s] == "none")
+    return due
+
+
+def _kill(c: Context, n: Expr) -> None:
+    """Kill the services that the LRM has read of. Those that are new or arriving may be unknown to it, and survive."""
+
+    def survives(s: Expr) -> Expr:
+        unanswered = (c.state[s] == "new") & (c.published_outcome[s] != "success") & (c.outcome[n, s] != "success")
+        left: Expr = c.runs[n, s] & (unanswered | (c.node_of[s] != n))
+        return left
+
+    c.runs[n, :] = survives
+    c.outcome[n, :] = "none"
+    c.kept[n, :] = False
+    _end_orphans(c, n)
+
+
+def _fail_to_kill(c: Context, n: Expr) -> None:
+    c.outcome[n, :] = "none"
+    c.worker_current[n, :] = False
+    c.nothing_left[n] = False
+
+
+def _end_orphans(c: Context, n: Expr) -> None:
+    end_workers(c, n)
+    c.nothing_left[n] = True
+
+
+def _forget_kill(c: Context, n: Expr) -> None:
+    c.nothing_left[n] = False
 
 
 def _grant(c: Context, n: Expr) -> None:

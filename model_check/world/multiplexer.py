@@ -43,13 +43,14 @@ from model_check.lang import (
     is_ahead,
     is_no_later,
     ite,
+    lift,
     now_plus,
     postpone,
     some,
 )
 from model_check.world.rows import enabling_conditions
 
-VERBS = ("none", "open", "keepalive", "close", "gone")
+VERBS = ("none", "open", "resume", "keepalive", "close", "gone")
 REPLY_ACTIONS = frozenset({protocol.ACCEPT, protocol.REFUSE})
 
 
@@ -170,6 +171,7 @@ class MultiplexerModel:
 
         return {
             protocol.OPEN_REQUESTED: is_requested("open", admitted=False),
+            protocol.RESUME_REQUESTED: is_requested("resume", admitted=False),
             protocol.MOVE_REQUESTED: is_requested("keepalive", admitted=True),
             protocol.CLOSE_REQUESTED: is_requested("close", admitted=True),
             protocol.CLIENT_VANISHED: is_requested("gone", admitted=True),
@@ -226,7 +228,7 @@ class MultiplexerModel:
             c.guaranteed_end[k] = postpone(c.requested_deadline[k], self.reset)
         elif {protocol.CLOSE_HARDWARE, protocol.REMOVE_CLIENT} & do:
             c.guaranteed[k] = c.guaranteed[k] & ~in_time
-        elif protocol.ACCEPT in do:
+        elif protocol.ACCEPT in do and protocol.REPLACE_CLIENT not in do:
             c.guaranteed_end[k] = ite(in_time, postpone(c.requested_deadline[k], self.reset), c.guaranteed_end[k])
 
     def _perform(self, c: Context, row: Row) -> None:
@@ -288,6 +290,19 @@ class MultiplexerModel:
     def _move(self, c: Context) -> None:
         c.deadline[c.message_from] = c.requested_deadline[c.message_from]
 
+    def _replace(self, c: Context) -> None:
+        """Pass the deadline of the first vanished client on, and with it what that client relied on."""
+        vanished = lift(0, Ref(self.client))
+        for number in reversed(range(self.client.size)):
+            vanished = ite(c.vanished[number], number, vanished)
+        cleared = {"admitted": False, "guaranteed": False, "deadline": TIMER_OFF, "guaranteed_end": TIMER_OFF}
+        for name, empty in cleared.items():
+            values = getattr(c, name)
+            values[:] = lambda k, values=values, empty=empty: ite(
+                c.message_from == k, values[vanished], ite(vanished == k, empty, values[k])
+            )
+        c.vanished[vanished] = False
+
     def _remove(self, c: Context) -> None:
         c.admitted[c.message_from] = False
         c.deadline[c.message_from] = TIMER_OFF
@@ -307,6 +322,7 @@ class MultiplexerModel:
         protocol.ACCEPT: _accept,
         protocol.REFUSE: _refuse,
         protocol.ADMIT_CLIENT: _admit,
+        protocol.REPLACE_CLIENT: _replace,
         protocol.MOVE_DEADLINE: _move,
         protocol.REMOVE_CLIENT: _remove,
         protocol.BLOCK_RENEWAL: _block_renewal,
@@ -321,7 +337,7 @@ class MultiplexerModel:
             def send_request(c: Context, k: Expr) -> None:
                 c.when(c.request[k] == "none", c.knows_admission[k] == (TRUE if admitted else FALSE))
                 c.request[k] = verb
-                c.requested_deadline[k] = now_plus(self.watchdog)
+                c.requested_deadline[k] = TIMER_OFF if verb == "resume" else now_plus(self.watchdog)
 
             return send_request
 
@@ -331,6 +347,7 @@ class MultiplexerModel:
             c.knows_admission[k] = False
 
         self.model.add_action("world.client_opens", send("open", admitted=False), one)
+        self.model.add_action("world.client_resumes", send("resume", admitted=False), one)
         self.model.add_action("world.client_moves", send("keepalive", admitted=True), one)
         self.model.add_action("world.client_closes", send("close", admitted=True), one)
         self.model.add_action("world.client_vanishes", vanishes, one)

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from functools import lru_cache, partial
+from itertools import filterfalse
 from typing import TypeAlias
 
 from hacore.protocol.shared_names import QUORATE
@@ -99,6 +100,16 @@ class TableSemantics:
     """Further effects of entering a state, such as the end of a worker. Returns the state that is actually entered."""
     on_round_end: Effect = lambda *_, **__: None
     """Further effects of a row that ends a round."""
+    false_facts: frozenset[Fact] = frozenset()
+    """Facts that never hold in this configuration, whatever ``facts`` has for them."""
+
+    def truth_of(self, fact: Fact, c: Context) -> Truth:
+        return FALSE if fact in self.false_facts else self.facts[fact](c, **symbols(self.params))
+
+    def is_disabled(self, row: Row) -> bool:
+        """Whether the row cannot fire because of ``false_facts``."""
+        values = {it: ThreeValued.of(FALSE) if it in self.false_facts else UNKNOWN for it in row.guard.facts()}
+        return not self.false_facts.isdisjoint(values) and evaluate_guard(row.guard, values).may is FALSE
 
 
 def evaluate_guard(guard: Guard, values: Mapping[Fact, ThreeValued]) -> ThreeValued:  # noqa: PLR0911 - one case per operator
@@ -183,12 +194,12 @@ def row_conditions(semantics: TableSemantics, rows: Sequence[Row], c: Context) -
     over = symbols(semantics.params)
 
     def when_read(fact: Fact) -> Truth:
-        return TRUE if fact == QUORATE else semantics.facts[fact](c, **over)
+        return TRUE if fact == QUORATE else semantics.truth_of(fact, c)
 
     def when_unread(fact: Fact) -> Truth:
         if fact == QUORATE:
             return FALSE
-        return UNKNOWN if fact.source is FactSource.READ else semantics.facts[fact](c, **over)
+        return UNKNOWN if fact.source is FactSource.READ else semantics.truth_of(fact, c)
 
     facts = [fact for row in rows for fact in row.guard.facts()]
     if QUORATE not in facts and not any(fact.source is FactSource.READ for fact in facts):
@@ -204,7 +215,7 @@ def skip_internal_states(semantics: TableSemantics, table: Table, state: str) ->
     Steps without an alternative and without an effect in the model are taken at once.
     """
     passed: list[str] = []
-    while table.by_state[state] and (row := table.by_state[state][0]).guard is ALWAYS:
+    while (row := next(filterfalse(semantics.is_disabled, table.by_state[state]), None)) and row.guard is ALWAYS:
         if any(action in semantics.local_effects or action in semantics.effects for action in row.do):
             break
         if row.target == row.state or row.id in passed:  # a loop
