@@ -294,7 +294,6 @@ def lease_protocol(
         "lock_ttl_s < 2 * watchdog_s + reset_s",
         config,
         change_model=change_model,
-        broken_property="FenceBeforeRecover",
         prefix_length=len(prefix),
     )
 

@@ -25,7 +25,6 @@ from model_check.lang import (
     Timer,
     every,
     has_passed,
-    is_no_later,
     ite,
     now_plus,
     postpone,
@@ -109,7 +108,7 @@ class Leases:
     def extend(self, c: Context, n: Expr) -> None:
         c.reset_at[n] = end = postpone(c.asked_deadline[n], self.dims.reset)
         if self.is_enabled:
-            c.lock_expiry[n] = ite(is_no_later(end, c.lock_expiry[n]), c.lock_expiry[n], end)
+            c.lock_expiry[n] = end
 
     def close_request(self, c: Context, n: Expr) -> None:
         c.asked[n] = False
