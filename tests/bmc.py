@@ -25,13 +25,15 @@ class PowerSwitch:
     is_on: Callable[[], bool]
     port: int = 0
     commands: list[str] = field(default_factory=list)
+    queries: int = 0
+    """How many times the power state was read."""
 
     @property
     def parameters(self) -> dict[str, str]:
         """The parameters for fence_ipmilan. Without the cipher every call takes 14 s."""
         return {
             **{"ip": "127.0.0.1", "ipport": str(self.port), "username": USER, "password": PASSWORD},
-            **{"lanplus": "1", "cipher": "3", "power_wait": "0"},
+            **{"lanplus": "1", "cipher": "3"},
         }
 
 
@@ -68,7 +70,9 @@ def serve_bmcs(*switches: PowerSwitch) -> Iterator[None]:
             self.port = switch.port = self.serversocket.getsockname()[1]
 
         def get_power_state(self) -> str:
-            return "on" if self.switch.is_on() else "off"
+            state = "on" if self.switch.is_on() else "off"
+            self.switch.queries += 1
+            return state
 
         def power_off(self) -> None:
             self.switch.commands.append("off")

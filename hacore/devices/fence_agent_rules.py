@@ -64,6 +64,14 @@ REFUSED_AGENTS = {
 }
 """Agents whose "off" does not mean that the node has no power, although they offer all actions."""
 
+BMC_AGENTS = frozenset(
+    f"fence_{name}" for name in ("idrac", "ilo3", "ilo4", "ilo5", "imm", "ipmilan", "ipmilanplus", "redfish")
+)
+"""Agents that report off only if the machine's own controller has answered so, and never after an error.
+
+Source: ``get_power_status`` in fence_redfish and fence_ipmilan 4.12.1; the others are copies of fence_ipmilan. Many
+other agents, such as fence_virsh and fence_apc_snmp, report off for answers that they do not understand."""
+
 REFUSED_PARAMETERS = {
     "missing_as_off": "a machine that the device cannot find would count as off",
     "network_fencing": "the node would lose its network, but keep running",

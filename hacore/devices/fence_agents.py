@@ -11,6 +11,9 @@ use of a device, because the settings may be older than the rules, or written by
 A node's devices are grouped in *levels*. The devices of a level are used together, as for a node with two power
 supplies: all are switched off first, then the status of each is queried. The levels are tried in order until every
 device of one level reports off; each level gets an equal share of the remaining time.
+
+A device that was off before the power-off may belong to a spare machine, or its agent may have failed. Such a device
+counts only if it is a BMC that has recently reported on.
 """
 
 from __future__ import annotations
@@ -30,6 +33,7 @@ from xml.etree.ElementTree import ParseError
 
 from hacore.devices.clock import now_s
 from hacore.devices.fence_agent_rules import (
+    BMC_AGENTS,
     MISSING_ACTIONS,
     REFUSED_AGENTS,
     AgentMetadata,
@@ -52,6 +56,9 @@ ORPHAN_KILL_DELAY_S = 1.0
 
 _LOG_PREFIX = re.compile(r"(\d{4}-\d\d-\d\d [\d:,]+ )?(ERROR|WARNING): ?(root:)?")
 _USAGE_HINT = "Please use '-h' for usage"
+
+_metadata_cache: dict[tuple[Path, int, int], AgentMetadata] = {}
+"""By an agent's path, time of change and size. Saves one run of the agent per power-off."""
 
 T = TypeVar("T")
 U = TypeVar("U")
@@ -77,8 +84,10 @@ class _Outlet:
     parameters: Mapping[str, str]
 
 
-def power_off(levels: Sequence[Sequence[FenceDevice]], until_s: float) -> None:
+def power_off(levels: Sequence[Sequence[FenceDevice]], until_s: float, recently_on: Sequence[FenceDevice] = ()) -> None:
     """Switch a node off. Returns once all devices of one level have reported off, after they were switched off.
+
+    ``recently_on``: the devices that have reported on a short time ago.
 
     Raises :class:`PowerError`, with the reason for each level, no later than ``until_s``. The power may be off or on
     then.
@@ -87,7 +96,7 @@ def power_off(levels: Sequence[Sequence[FenceDevice]], until_s: float) -> None:
     for number, devices in enumerate(levels, 1):
         share_s = (until_s - now_s()) / (len(levels) - number + 1)
         try:
-            _switch_off(devices, now_s() + share_s)
+            _switch_off(devices, now_s() + share_s, recently_on)
         except PowerError as problem:
             reasons.append(f"level {number}: {problem}")
         else:
@@ -95,9 +104,15 @@ def power_off(levels: Sequence[Sequence[FenceDevice]], until_s: float) -> None:
     raise PowerError("; ".join(reasons))
 
 
-def _switch_off(devices: Sequence[FenceDevice], until_s: float) -> None:
+def _switch_off(devices: Sequence[FenceDevice], until_s: float, recently_on: Sequence[FenceDevice]) -> None:
     found = _run_on_all(lambda device: _find_outlets(device, until_s), devices)
-    _run_on_all(lambda outlets: _cut_power(outlets, until_s), found)
+    # With several plugs, "on" does not show which of them was on.
+    may_be_off = [
+        outlets[0]
+        for device, outlets in zip(devices, found, strict=True)
+        if is_bmc(device) and device in recently_on and len(outlets) == 1
+    ]
+    _run_on_all(lambda outlets: _cut_power(outlets, until_s, may_be_off), found)
     states = _run_on_all(lambda outlets: _read_state(outlets, until_s), found)
     if set(states) != {"off"}:
         raise PowerError(f"switched off, but the status is {', '.join(states)}")
@@ -107,6 +122,11 @@ def _run_on_all(action: Callable[[T], U], items: Sequence[T]) -> list[U]:
     """Run ``action`` on all items in parallel. Once all have finished, raises the error of the first that failed."""
     with ThreadPoolExecutor(max(1, len(items))) as pool:
         return list(pool.map(action, items))
+
+
+def is_bmc(device: FenceDevice) -> bool:
+    """Whether the device's agent is one of :data:`BMC_AGENTS`."""
+    return device["agent"] in BMC_AGENTS
 
 
 def query_status(device: FenceDevice, until_s: float) -> str:
@@ -147,9 +167,18 @@ def find_agents(timeout_s: float) -> dict[str, str]:
 
 def read_metadata(agent: str, until_s: float) -> AgentMetadata:
     """Return the agent's metadata. Raises :class:`RefusedAgentError` if hacore cannot rely on the agent."""
-    for name in (agent, _find_program(agent).resolve().name):
+    program = _find_program(agent)
+    for name in (agent, program.resolve().name):
         if name in REFUSED_AGENTS:
             raise RefusedAgentError(agent, REFUSED_AGENTS[name].reason)
+    stat = program.stat()
+    key = (program, stat.st_ctime_ns, stat.st_size)
+    if key not in _metadata_cache:
+        _metadata_cache[key] = _query_metadata(agent, until_s)
+    return _metadata_cache[key]
+
+
+def _query_metadata(agent: str, until_s: float) -> AgentMetadata:
     output = _run_agent(_Outlet(agent, {}), "metadata", until_s).stdout
     try:
         metadata = parse_metadata(output)
@@ -177,6 +206,8 @@ def _find_outlets(device: FenceDevice, until_s: float) -> list[_Outlet]:
     values = {name: _read_value(value) for name, value in device.get("parameters", {}).items()}
     _require_valid_parameters(agent, metadata, values)
     parameters = drop_false_booleans(metadata, values)
+    if is_bmc(device) and "power_wait" in metadata.parameters:
+        parameters.setdefault("power_wait", "0")  # the agent polls the machine's power anyway, so it need not sleep
     plug_name = next((name for name in parameters if metadata.parameters[name].name == "plug"), None)
     if plug_name is None or "plug_separator" not in metadata.parameters:
         return [_Outlet(agent, parameters)]
@@ -184,10 +215,10 @@ def _find_outlets(device: FenceDevice, until_s: float) -> list[_Outlet]:
     return [_Outlet(agent, {**parameters, plug_name: plug}) for plug in plugs if plug.strip()]
 
 
-def _cut_power(outlets: Sequence[_Outlet], until_s: float) -> None:
-    """Switch a device's outlets off. One that was off before proves nothing: it may belong to another machine."""
+def _cut_power(outlets: Sequence[_Outlet], until_s: float, may_be_off: Sequence[_Outlet]) -> None:
+    """Switch a device's outlets off. Raises :class:`PowerError` if one was off before, and is not in ``may_be_off``."""
     for outlet in outlets:
-        if ALREADY_OFF in _run_action(outlet, "off", until_s).lower():
+        if ALREADY_OFF in _run_action(outlet, "off", until_s).lower() and outlet not in may_be_off:
             raise PowerError(f"{outlet.agent} had nothing to switch off; it may control another machine")
 
 

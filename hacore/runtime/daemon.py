@@ -196,9 +196,12 @@ class _DaemonHost:
 
     def _read(self, request: Read) -> Snapshot | Unavailable:
         try:
-            return self.store.read(request.prefixes)
+            answer = self.store.read(request.prefixes)
         except StoreError as problem:
             return Unavailable(str(problem))
+        if isinstance(self.daemon, Crm) and isinstance(answer, Snapshot):
+            self.fencing.monitor_devices(self.daemon.node, answer)
+        return answer
 
     def _transact(self, request: Transact) -> Committed | Conflict | Unavailable:
         try:

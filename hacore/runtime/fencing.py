@@ -1,12 +1,52 @@
-"""Power fencing on a real node: each power-off runs in a thread of its own, while the CRM's rounds continue."""
+"""Power fencing on a real node: each power-off runs in a thread of its own, while the CRM's rounds continue.
+
+Every CRM also monitors the BMCs of the other nodes, because it may become master when one of these nodes fails. A BMC
+that has changed from on to off shows that its node has lost power, so the master need not wait for the node's lock.
+"""
 
 from __future__ import annotations
 
 import threading
 from collections import deque
+from contextlib import suppress
+from math import inf
 
-from hacore.devices.fence_agents import PowerError, power_off
-from hacore.protocol.requests import CollectPowerOutcomes, PowerOff, PowerOutcome
+from hacore.devices.clock import now_s
+from hacore.devices.fence_agents import FenceDevice, PowerError, is_bmc, power_off, query_status, read_metadata
+from hacore.manager.documents import SETTINGS, dump, settings_of
+from hacore.manager.invalid_parts import leave_out_invalid
+from hacore.protocol.requests import CollectPowerOutcomes, PowerOff, PowerOutcome, Snapshot
+
+MONITOR_INTERVAL_S = 60.0
+MONITOR_TIMEOUT_S = 20.0
+MAX_ON_AGE_S = 2 * MONITOR_INTERVAL_S + MONITOR_TIMEOUT_S
+"""For how long a report of "on" counts: long enough for one query to fail."""
+
+
+class DeviceMonitor:
+    """Records when one device of the node ``target`` last reported on."""
+
+    def __init__(self, target: str, device: FenceDevice) -> None:
+        self.target, self.device = target, device
+        self._queried_s = self._on_s = -inf
+
+    def is_recently_on(self) -> bool:
+        return now_s() - self._on_s <= MAX_ON_AGE_S
+
+    def query_if_due(self) -> None:
+        """Query the device in the background, at most once per MONITOR_INTERVAL_S."""
+        if now_s() - self._queried_s >= MONITOR_INTERVAL_S:
+            self._queried_s = now_s()
+            with suppress(RuntimeError):  # no thread can be started; the CRM's rounds must continue
+                threading.Thread(target=self._query, name=f"monitor {self.target}", daemon=True).start()
+
+    def _query(self) -> None:
+        begin_s = now_s()
+        until_s = begin_s + MONITOR_TIMEOUT_S
+        with suppress(PowerError, OSError):  # `hacore doctor` reports devices that fail
+            read_metadata(self.device["agent"], until_s)  # cached from now on, for the power-off
+            if is_bmc(self.device) and query_status(self.device, until_s) == "on":
+                self._on_s = begin_s
 
 
 class FencingWorkers:
@@ -15,6 +55,29 @@ class FencingWorkers:
     def __init__(self, wake: threading.Event) -> None:
         self.wake = wake
         self._outcomes: deque[PowerOutcome] = deque()
+        self._monitors: list[DeviceMonitor] = []
+        self._settings_revision = 0
+
+    def monitor_devices(self, node: str, snapshot: Snapshot) -> None:
+        """Query the devices that are due, except those of this ``node``. Does not wait for the answers."""
+        settings = snapshot[SETTINGS]
+        if settings.revision > self._settings_revision:
+            self._settings_revision = settings.revision
+            fencing = settings_of(leave_out_invalid(Snapshot({SETTINGS: settings}, snapshot.revision))).fencing
+            self._monitors = [
+                self._get_monitor(target, dump(device))
+                for target, levels in fencing.items()
+                if target != node
+                for level in levels
+                for device in level
+            ]
+        for monitor in self._monitors:
+            monitor.query_if_due()
+
+    def _get_monitor(self, target: str, device: FenceDevice) -> DeviceMonitor:
+        """Return the device's monitor; a new one if a parameter has changed, because it may name another machine."""
+        known = (it for it in self._monitors if (it.target, it.device) == (target, device))
+        return next(known, DeviceMonitor(target, device))
 
     def power_off(self, request: PowerOff) -> None:
         threading.Thread(
@@ -29,8 +92,9 @@ class FencingWorkers:
 
     def _run_power_off(self, request: PowerOff) -> None:
         reason = ""
+        recently_on = [it.device for it in self._monitors if it.target == request.target and it.is_recently_on()]
         try:
-            power_off(request.levels, request.until_s)
+            power_off(request.levels, request.until_s, recently_on)
         except Exception as problem:  # after any error the node does not count as off
             reason = str(problem) if isinstance(problem, PowerError) else repr(problem)
         self._outcomes.append(PowerOutcome(request.target, request.revision, not reason, reason))

@@ -15,7 +15,7 @@ import pytest
 
 from hacore.devices.clock import now_s
 from hacore.devices.fence_agent_rules import REFUSED_AGENTS
-from hacore.devices.fence_agents import PowerError, find_agents, power_off, query_status
+from hacore.devices.fence_agents import PowerError, find_agents, power_off, query_status, read_metadata
 from hacore.devices.proc import is_alive, read_process
 from hacore.devices.process_tree import descendants
 from tests.bmc import PASSWORD, PowerSwitch, needs_ipmi, serve_bmcs
@@ -106,6 +106,40 @@ def test_status_off_after_power_off_is_evidence(log: Path) -> None:
 def test_nothing_else_is_evidence(log: Path, off: str, status: str, because: str) -> None:
     assert power_off_error([[device(log, off, status)]]) == f"level 1: {because}"
     assert logged_calls(log)[0] == "off a"
+
+
+@pytest.mark.parametrize(
+    ("agent", "plug", "status", "because"),
+    [
+        ("fence_virsh", "a", STATUS_OFF, "nothing to switch off"),
+        ("fence_redfish", "a,b", STATUS_OFF, "nothing to switch off"),
+        ("fence_redfish", "a", STATUS_ON, "the status is on"),
+    ],
+)
+def test_recent_on_is_not_enough(log: Path, agent: str, plug: str, status: str, because: str) -> None:
+    write_fence_agent(log.parent / agent, AGENT_SCRIPT, AGENT_PARAMETERS)
+    it = {**device(log, "echo Success: Already OFF", status), "agent": agent}
+    it["parameters"]["plug"] = plug
+    with pytest.raises(PowerError, match=because):
+        power_off([[it]], now_s() + MAX_WAIT_S, [it])
+
+
+@pytest.mark.parametrize(
+    ("agent", "given", "used"),
+    [("fence_ipmilan", {}, "0"), ("fence_ipmilan", {"power_wait": "3"}, "3"), ("fence_apc", {}, "")],
+)
+def test_agent_of_a_bmc_does_not_sleep_by_default(log: Path, agent: str, given: dict[str, str], used: str) -> None:
+    script = f'test $action = off && echo "$power_wait" > {log} && exit; {STATUS_OFF}'
+    write_fence_agent(log.parent / agent, script, ["power_wait"])
+    power_off([[{"agent": agent, "parameters": given}]], now_s() + MAX_WAIT_S)
+    assert logged_calls(log) == [used]
+
+
+def test_metadata_is_cached_until_the_agent_changes(log: Path) -> None:
+    metadata = read_metadata("fence_test", now_s() + MAX_WAIT_S)
+    assert read_metadata("fence_test", now_s() + MAX_WAIT_S) is metadata
+    write_fence_agent(log.parent / "fence_test", "", ["other"])
+    assert list(read_metadata("fence_test", now_s() + MAX_WAIT_S).parameters) == ["other"]
 
 
 def test_hanging_agent_is_killed_with_its_children(log: Path) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -12,8 +13,10 @@ import pytest
 
 from hacore.cli.demo import TIMING
 from hacore.devices.clock import now_s
-from hacore.manager.documents import settings_of
+from hacore.manager.documents import SETTINGS, settings_of
+from hacore.protocol.requests import CollectPowerOutcomes, Document, PowerOff, Snapshot
 from hacore.protocol.timing import Timing
+from hacore.runtime import fencing
 from tests.bmc import PASSWORD, attach_bmcs, needs_ipmi
 from tests.fence_agent import write_fence_agent
 from tests.runtime.process_cluster import ProcessCluster
@@ -72,6 +75,48 @@ def test_ipmi_fencing_recovers_services_before_the_lock_expires(tmp_path: Path) 
         traces = b"".join(path.read_bytes() for path in cluster.directory.glob("nodes/*/trace/crm.jsonl"))
         assert b'"PowerOff"' in traces
         assert PASSWORD.encode() not in traces
+
+
+@needs_ipmi
+def test_node_that_has_lost_power_does_not_wait_for_its_lock(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, LONG_WATCHDOG_TIMING) as cluster, attach_bmcs(cluster) as switches:
+        running = cluster.running_services()
+        node = next(where for where, _ in running.values() if where != cluster.master().owner)
+        cluster.wait_for("the other nodes to query its BMC", lambda: switches[node].queries >= len(cluster.nodes) - 1)
+        cluster.set_power(node, "off")
+        cluster.wait_for("recovery from a loss of power", lambda: has_failed_over(cluster, node, len(running)))
+        assert "crm.master.take_powered_off_lock" in master_rows(cluster)
+        assert switches[node].commands == []
+
+
+@pytest.mark.parametrize("case", ["recently on", "never on", "long ago", "other address", "other node"])
+def test_already_off_counts_only_after_a_recent_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, case: str) -> None:
+    def set_power(state: str, code: int) -> None:
+        script = f"test $action = off && echo Success: Already OFF && exit; echo Status: {state}; exit {code}"
+        write_fence_agent(tmp_path / "fence_ipmilan", script, ["ip"])
+
+    def configure(revision: int, node: str, address: str) -> PowerOff:
+        levels = [[{"agent": "fence_ipmilan", "parameters": {"ip": address}}]]
+        settings = Document({"fencing": {node: levels, "node9": "invalid"}}, revision)
+        workers.monitor_devices("node1", Snapshot({SETTINGS: settings}, revision))
+        for thread in threading.enumerate():
+            if thread.name == f"monitor {node}":
+                thread.join()
+        return PowerOff(node, 1, now_s() + 60, levels)
+
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    workers = fencing.FencingWorkers(threading.Event())
+    set_power(*(("OFF", 2) if case == "never on" else ("ON", 0)))
+    configure(1, "node2", "a")
+    set_power("OFF", 2)
+    if case == "long ago":
+        monkeypatch.setattr(fencing, "now_s", lambda: now_s() + fencing.MAX_ON_AGE_S)
+    workers.power_off(
+        configure(2, "node3" if case == "other node" else "node2", "b" if case == "other address" else "a")
+    )
+    workers.wake.wait()
+    (outcome,) = workers.collect_outcomes(CollectPowerOutcomes())
+    assert outcome.off if case == "recently on" else "nothing to switch off" in outcome.reason
 
 
 def test_watchdog_resets_the_node_if_the_fence_agent_hangs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
