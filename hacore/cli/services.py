@@ -5,13 +5,14 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
 import click
 import msgspec
 
-from hacore.cli import wait
+from hacore.cli import change_check, wait
 from hacore.cli.documents import connect_store, read, update
 from hacore.cli.output import format_columns, format_value, print_json
 from hacore.cli.service_options import apply_options, changed_start_settings, count_change, service_options
@@ -98,6 +99,9 @@ Timeouts, limits and the comment take effect at once. All other settings of a ty
 the service starts: with --restart now, or whenever it is started next. Until then it is monitored and stopped with the
 configuration with which it was started. `hacore status` shows changes that wait for a restart.
 
+A change of an ocf or unit service is refused if the new configuration, such as an address, already runs on another
+node.
+
 To change the node of a service, use `hacore migrate` or `hacore relocate`.
 
 The requested states:
@@ -178,6 +182,11 @@ def _find_start_obstacles(snapshot: Snapshot, sid: str) -> Iterator[str]:
         return
     if obstacle := describe_obstacle(sid, record.node, reports_on_new_service(snapshot, status, sid)):
         yield obstacle
+    yield from _describe_unchecked_nodes(snapshot, sid)
+
+
+def _describe_unchecked_nodes(snapshot: Snapshot, sid: str) -> Iterator[str]:
+    status = status_of(snapshot)
     away = [node for node in members_of(snapshot) if status.nodes.get(node) not in {"online", "maintenance"}]
     if away:
         yield f"not checked: {', '.join(away)}, not online; make sure that {sid} does not run there"
@@ -193,8 +202,9 @@ def _find_start_obstacles(snapshot: Snapshot, sid: str) -> Iterator[str]:
     show_default=True,
     help="When to restart the service, if a change needs that: now, or at its next start anyway.",
 )
+@click.option("--no-check", is_flag=True, help="Do not check whether the new configuration runs on other nodes.")
 @click.pass_obj
-def change(directory: Path, /, sid: str, restart: str, **options: Any) -> None:
+def change(directory: Path, /, sid: str, restart: str, no_check: bool, **options: Any) -> None:
     from hacore.devices.resources import validate
 
     if all(value is None for value in options.values()):
@@ -203,8 +213,9 @@ def change(directory: Path, /, sid: str, restart: str, **options: Any) -> None:
         )
 
     effect = ""
+    warnings: list[str] = []
 
-    def change_service(snapshot: Snapshot) -> dict[str, Resource]:
+    def make_change(snapshot: Snapshot) -> Resource:
         nonlocal effect
         configured = resources_of(snapshot)
         old = _get_configured(configured, sid)
@@ -219,11 +230,23 @@ def change(directory: Path, /, sid: str, restart: str, **options: Any) -> None:
             effect = _explain_effect(snapshot, sid, changed, restart)
         elif any(value is not None for name, value in options.items() if name != "state"):
             effect = "; the change takes effect at once"
-        return {**configured, sid: count_change(new, restart=restart == "now") if changed else new}
+        return count_change(new, restart=restart == "now") if changed else new
 
-    with connect_store(directory) as store:
+    def change_service(snapshot: Snapshot) -> dict[str, Resource]:
+        new = make_change(snapshot)
+        if not no_check and change_check.is_check_needed(snapshot, sid, new):
+            change_check.require_absent_elsewhere(snapshot, sid, new)
+            warnings[:] = _describe_unchecked_nodes(snapshot, sid)
+        return {**resources_of(snapshot), sid: change_check.without_proposal(new)}
+
+    with (
+        connect_store(directory) as store,
+        nullcontext() if no_check else change_check.propose(store, sid, make_change),
+    ):
         resource = update(store, RESOURCES, change_service, depends_on=(STATUS,))[sid]
     click.echo(f"{sid}: requested state {resource.state}{effect}")
+    for warning in warnings:
+        click.echo(f"warning: {warning}", err=True)
 
 
 def _explain_effect(snapshot: Snapshot, sid: str, changed: list[str], restart: str) -> str:
@@ -314,6 +337,7 @@ def config(directory: Path, as_json: bool) -> None:
         resources = {sid: msgspec.structs.asdict(it) for sid, it in sorted(resources_of(read(store)).items())}
     for fields in resources.values():
         del fields["version"], fields["restart_version"]  # counters, which `hacore status` evaluates
+        del fields["proposed_config"], fields["proposal_id"]
         fields["config"] = mask_secrets(fields["config"])
     if as_json:
         print_json(resources)

@@ -136,8 +136,13 @@ class NodeDuties:
 
     @cached_property
     def services_to_find(self) -> Sequence[Job]:
-        """New services of other nodes, of which the master must know whether they run here."""
-        return [
+        """New services of other nodes, and proposed configurations: neither must run here already."""
+        proposed = [
+            Job(resource.proposal_id, sid, "new", resource.proposed_config, here=False)
+            for sid, resource in sorted(self.resources.items())
+            if resource.proposal_id and resource.node != self.node
+        ]
+        return proposed + [
             Job(record.request_id, sid, record.state, self.resources[sid].config, here=False)
             for sid, record in sorted(self.status.services.items())
             if record.state == "new" and not record.arrived and record.node != self.node and sid in self.resources

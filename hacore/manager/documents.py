@@ -10,7 +10,7 @@ commands        operators append commands, the master removes them
 update          `hacore update`, while it updates a node
 manager/status  the master
 lrm/<node>      that node's LRM
-presence/<node> that node's LRM, while services are new
+presence/<node> that node's LRM, while services are new or about to be changed
 lock/*          see hacore.protocol.locks
 heartbeat/*     each node's daemons, for their own node
 """
@@ -41,6 +41,8 @@ COLD_TYPES = frozenset({"ct"})
 """Types of services that are always stopped before they move, even if a live migration was requested."""
 RELEASE_MODES = frozenset({"restart", "disarm"})
 """Modes by which an LRM requests release from guarding its services; each request has its own generation."""
+PROPOSAL_PREFIX = "proposal "
+"""The beginning of each ``Resource.proposal_id``."""
 
 
 UNREADABLE = "unreadable"
@@ -71,6 +73,10 @@ class Resource(msgspec.Struct, omit_defaults=True):
     """Increases with each change that takes effect when the service starts, and with each requested restart."""
     restart_version: int = 0
     """A running service that was started with an older version is restarted."""
+    proposed_config: dict[str, Any] = {}
+    """The configuration that `hacore set` is about to write. The other nodes report whether it runs there already."""
+    proposal_id: str = ""
+    """The request id of these reports; empty if no change is proposed."""
 
     def __post_init__(self) -> None:
         if self.state not in REQUESTED_STATES:

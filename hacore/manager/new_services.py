@@ -16,10 +16,13 @@ def reports_on_new_service(snapshot: Snapshot, status: Status, sid: str) -> dict
     record = status.services.get(sid)
     if record is None or record.state != "new" or record.arrived:
         return {}
-    others = (
-        node for node, state in status.nodes.items() if state in {"online", "maintenance"} and node != record.node
-    )
-    return {node: presence_of(snapshot, node).get(record.request_id, "") for node in sorted(others)}
+    return collect_reports(snapshot, status, record.request_id, record.node)
+
+
+def collect_reports(snapshot: Snapshot, status: Status, request_id: str, home: str) -> dict[str, str]:
+    """Return the answer to a request of each node in operation but ``home``; "" if the node has not reported yet."""
+    others = (node for node, state in status.nodes.items() if state in {"online", "maintenance"} and node != home)
+    return {node: presence_of(snapshot, node).get(request_id, "") for node in sorted(others)}
 
 
 def describe_obstacle(sid: str, node: str, reports: Mapping[str, str]) -> str:

@@ -21,7 +21,7 @@ from hacore.protocol.requests import JSON, Document, Job, Request, Snapshot, Tra
 MASK = "***"
 """Stands for a hidden text."""
 
-_PUBLIC_SERVICE_FIELDS = {*Resource.__struct_fields__} - {"config"}
+_PUBLIC_SERVICE_FIELDS = {*Resource.__struct_fields__} - {"config", "proposed_config"}
 _PUBLIC_SETTINGS = {*Settings.__struct_fields__} - {"fencing"}
 _PUBLIC_DEVICE_FIELDS = {"agent"}
 _DAEMONS_DOCUMENTS = ("lock/", "heartbeat/")

@@ -18,7 +18,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from hacore.manager.documents import lrm_key
+from hacore.manager.documents import PROPOSAL_PREFIX, lrm_key
 from hacore.manager.invalid_parts import valid_value
 from hacore.protocol import properties
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, agent_lock_key
@@ -218,6 +218,8 @@ class SafetyChecker:
     def _record_presence(self, moment: TimedLine) -> None:
         """Record which new services of other nodes an LRM has found on its own."""
         for outcome in moment.line.fields["answer"]:
+            if outcome["request_id"].startswith(PROPOSAL_PREFIX):
+                continue  # the report is about a configuration that the service does not have
             nodes = self.running_on.setdefault(outcome["sid"], {})
             if outcome["code"] == "running":
                 nodes[moment.line.node] = moment

@@ -161,6 +161,21 @@ def test_service_left_running_is_not_added_elsewhere(cluster: ProcessCluster, tm
 
 
 @needs(str(AGENT))
+def test_service_is_not_changed_to_one_that_runs_elsewhere(cluster: ProcessCluster, tmp_path: Path) -> None:
+    sid, old, taken = "ocf:changed", tmp_path / "old", tmp_path / "taken"
+    cluster.run_ok("add", sid, "--node", "node2", "--set", "agent=heartbeat:Dummy", "--set", f"parameters.state={old}")
+    cluster.wait_for("the agent's service to be started", lambda: cluster.is_running(sid))
+    before = resources_of(cluster.read())[sid]
+    taken.touch()  # the nodes share their files, so the agent finds this instance on each of them
+    refused = cluster.run_hacore("set", sid, "--set", f"parameters.state={taken}", "--restart", "now")
+    assert refused.returncode == 1
+    assert "already runs on node1, node3" in refused.stderr
+    assert resources_of(cluster.read())[sid] == before
+    cluster.run_ok("remove", sid, "--stop")
+    assert taken.exists()
+
+
+@needs(str(AGENT))
 def test_changed_parameter_leaves_no_old_instance(cluster: ProcessCluster, tmp_path: Path) -> None:
     old, new, newest = (tmp_path / name for name in ("old", "new", "newest"))
     cluster.run_ok(
