@@ -10,6 +10,8 @@
    own.
 4. **A transaction whose answer is lost is Unavailable**, and is never sent again. A read is retried on another member.
 5. Every key begins with ``prefix``; keys outside it are never read. Values are JSON in ASCII.
+6. **A revision that decreases shows that etcd has lost writes**, as after a restore. Revisions are then used a second
+   time, so conditions on them prove nothing. The store is Unavailable to this process from then on.
 """
 
 from __future__ import annotations
@@ -65,6 +67,9 @@ class EtcdStore:
         self._backoff_until_s = 0.0
         """Until when ``has_changed`` returns False, because the last call had no answer."""
         self._pid = os.getpid()
+        self._highest_revision = 0
+        self._data_loss: Unavailable | None = None
+        """The answer to all calls once the revision has decreased (rule 6)."""
 
     def read(self, prefixes: tuple[str, ...]) -> Snapshot | Unavailable:
         """See :meth:`hacore.devices.store.Store.read`."""
@@ -95,7 +100,7 @@ class EtcdStore:
 
         Also False for a while after a call that had no answer, so that callers do not retry without a pause.
         """
-        if now_s() < self._backoff_until_s:
+        if self._data_loss is not None or now_s() < self._backoff_until_s:
             return False
         return self._watch.has_changed(since, tuple(prefix.encode() for prefix in prefixes))
 
@@ -113,11 +118,23 @@ class EtcdStore:
     ) -> A | Unavailable:
         if os.getpid() != self._pid:
             raise RuntimeError("a store cannot be used across a fork: open it in the new process")
+        if self._data_loss is not None:
+            return self._data_loss
+        confirmed = self._highest_revision  # read before the call, because calls of other threads may overtake it
         try:
-            return parse(self._gateway.call("/v3/kv/txn", request, idempotent=idempotent))
+            answer = self._gateway.call("/v3/kv/txn", request, idempotent=idempotent)
         except NoAnswerError as problem:
             self._backoff_until_s = now_s() + self._gateway.timeout_s
             return Unavailable(str(problem))
+        revision = int(answer["header"]["revision"])
+        if revision < confirmed:
+            self._data_loss = Unavailable(
+                f"etcd has lost writes or was restored: its revision fell from {confirmed} to {revision}; "
+                "run `systemctl stop hacore` on all nodes, then start it again"
+            )
+            return self._data_loss
+        self._highest_revision = max(self._highest_revision, revision)
+        return parse(answer)
 
     def _parse_snapshot(self, answer: dict[str, Any]) -> Snapshot:
         found = (
