@@ -184,6 +184,21 @@ def test_unit_that_does_not_stop_is_killed(machine: SystemdMachine, service: str
 
 
 @needs_systemd
+def test_restart_by_systemd_between_two_probes_is_a_failure(machine: SystemdMachine) -> None:
+    machine.write_unit("it.service", "ExecStart=/bin/sleep 1000\nRestart=always")
+    machine.call_resource("start", "unit:it", {})
+    machine.run("systemctl", "kill", "it.service")
+    restarted = "systemctl show it | grep -qx NRestarts=1 && systemctl is-active it"
+    machine.run("sh", "-c", f"until {restarted}; do sleep 0.1; done")
+    with pytest.raises(ResourceError, match="has ended, and systemd restarted it"):
+        is_running(machine)
+    machine.call_resource("stop", "unit:it", {}, 0.2)
+    assert not is_running(machine)
+    machine.call_resource("start", "unit:it", {})
+    assert is_running(machine)
+
+
+@needs_systemd
 def test_services_run_below_the_unit_of_the_daemon(machine: SystemdMachine) -> None:
     """As with hacore.service: its services have groups of their own, and end with it if it dies."""
     machine.write_file("/run/start.py", START_SERVICE)

@@ -5,9 +5,10 @@
 Both are optional: ``unit:nginx`` is ``nginx.service``.
 
 Theory of operation. A unit is down when systemd reports it as inactive or failed, no job for it is queued, and no
-process is left in its control group. A unit that systemd is stopping, or is about to restart, has failed: hacore stops
-it and decides itself where it starts again. The group is looked up in /proc, because systemd forgets the group of an
-inactive unit, though processes that ``KillMode=process`` has spared may still run in it.
+process is left in its control group. A unit that systemd is stopping, is about to restart, or has just restarted
+(``Restart=``), has failed: hacore stops it and decides itself where it starts again. The group is looked up in /proc,
+because systemd forgets the group of an inactive unit, though processes that ``KillMode=process`` has spared may still
+run in it.
 
 Only hacore may start the unit. If systemd starts it too (because it is enabled, another unit wants it, or a socket or
 timer triggers it), it would come up when its node boots, even if the service runs on another node by then. So
@@ -40,6 +41,8 @@ MIN_UPTIME_S = 0.3
 KILL_WAIT_S = 10.0
 """How long to wait for the unit to be down after SIGKILL: processes may be in an uninterruptible sleep."""
 POLL_INTERVAL_S = 0.1
+RECENT_RESTART_S = 60.0
+"""For how long a restart by systemd counts as a failure. Older ones do not, so that adding a unit leaves it running."""
 
 _UNIT = re.compile(r"[A-Za-z0-9:_.\\@-]{1,247}\.service\Z")
 _STOPPED_STATES = {"inactive", "failed"}
@@ -53,6 +56,8 @@ _PROPERTIES = (
     "Job",
     "Slice",
     "Result",
+    "NRestarts",
+    "ExecMainStartTimestampMonotonic",
     "UnitFileState",
     *_STARTER_PROPERTIES,
 )
@@ -83,6 +88,8 @@ class SystemdResource:
             properties = _read_properties(sid, unit)
             if properties["ActiveState"] == "deactivating" or properties["SubState"].startswith("auto-restart"):
                 raise ServiceBrokenError(f"{sid}: {unit} has ended, and is {properties['SubState']}")
+            if _has_just_restarted(properties):
+                raise ServiceBrokenError(f"{sid}: {unit} has ended, and systemd restarted it; see journalctl -u {unit}")
             return not _is_down(properties)
 
     def require_no_autostart(self, sid: str, config: Config) -> None:
@@ -99,7 +106,9 @@ class SystemdResource:
             if not _is_down(properties):
                 return
             _require_no_autostart(sid, unit, properties)
-            if properties["ActiveState"] == "failed":  # hacore counts failed starts, not systemd
+            if properties["ActiveState"] == "failed" or _has_restarts(
+                properties
+            ):  # hacore counts failures, not systemd
                 _systemctl(sid, "reset-failed", unit)
             _systemctl(sid, "start", "--no-block", unit)
             give_up_s = now_s() + START_WAIT_S
@@ -170,6 +179,18 @@ def _has_pending_job(properties: UnitProperties) -> bool:
         "deactivating",
         "reloading",
     }
+
+
+def _has_restarts(properties: UnitProperties) -> bool:
+    return properties["NRestarts"] not in {"", "0"}
+
+
+def _has_just_restarted(properties: UnitProperties) -> bool:
+    """Whether the unit runs because of a recent ``Restart=``. Probes miss ``auto-restart``: it usually lasts 0.1 s."""
+    started_us = properties["ExecMainStartTimestampMonotonic"]
+    if properties["ActiveState"] in _STOPPED_STATES or not _has_restarts(properties) or not started_us.isdecimal():
+        return False
+    return time.monotonic() - int(started_us) / 1e6 < RECENT_RESTART_S  # systemd's clock
 
 
 def _is_down(properties: UnitProperties) -> bool:
