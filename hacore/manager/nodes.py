@@ -132,7 +132,15 @@ def _step(case: NodeStep) -> None:
         round_state.invalidate_nodes()
     round_state.status.nodes[node] = row.target
     if row.target != old:
+        _count_failure(round_state, node, old, row.target)
         _report_change(round_state, node, old, row.target)
+
+
+def _count_failure(round_state: RoundState, node: str, old: str, new: str) -> None:
+    """Count each outage once. Fencing alone would miss some, because a node without services is not fenced."""
+    is_counted = "" in round_state.status.failures.get(node, {})
+    if (old == "online" and new in {"unknown", "fence"}) or (old == "fence" and not is_counted):
+        round_state.add_failure(node)
 
 
 def _report_change(round_state: RoundState, node: str, old: str, new: str) -> None:
@@ -142,7 +150,6 @@ def _report_change(round_state: RoundState, node: str, old: str, new: str) -> No
         round_state.add_event("fence_started", node=node)
     elif old == "fence":
         round_state.just_fenced.add(node)
-        round_state.add_failure(node)
         round_state.add_event("fence_done", node=node)
     elif new == "removed":
         del round_state.status.nodes[node]

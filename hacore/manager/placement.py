@@ -12,6 +12,8 @@ down in this order, and a step that would leave no candidate is skipped, so a pr
 6. With ``stay``, the service stays on its node if that is a candidate.
 7. Otherwise the best candidate by (score, name) is chosen; with ``next`` the one after the current node in this order.
 
+Without ``failback``, a service that may stay moves only to join its companions.
+
 If two services on one node must be kept apart, only one of them leaves: see :meth:`Placement.must_leave`.
 """
 
@@ -196,21 +198,23 @@ class Placement:
             if self.nodes_of(other)[-1] == node and self._occupied[other].state != "request_stop"
         ]
 
-    def _leaving_rank(self, sid: str, node: str) -> tuple[bool, bool, int, bool, int, str]:
+    def _leaving_rank(self, sid: str, node: str) -> tuple[bool, bool, int, bool, int, bool, str]:
         """Of services that must not share a node, the one with the highest rank leaves it. Companions share a rank.
 
         The criteria: it can move; it prefers another node anyway; more services must be kept apart from it; it does not
-        run yet; it has fewer companions there. Otherwise the last by name leaves.
+        run yet; it has fewer companions there; it does not prefer this node. Otherwise the last by name leaves.
         """
         companions = self.rules.companions(sid)
         here = [self._occupied[it] for it in companions if self.nodes_of(it)[-1:] == (node,)]
         elsewhere = reduce(frozenset.intersection, map(self.available_nodes, companions)) - {node}
+        preferred = self.keep_preferred(sid, elsewhere | {node})
         return (
             bool(elsewhere) and all(it.state == "started" for it in here),
-            node not in self.keep_preferred(sid, elsewhere | {node}),
+            node not in preferred,
             len({rival for it in companions for rival in self._staying_rivals(it, node)}),
             not any(it.runs_on for it in here),
             -len(here),
+            preferred != {node},
             companions[0],
         )
 
@@ -253,11 +257,11 @@ def choose_node(
     if strategy == "stay":
         avoided = placement.avoided_nodes(sid)
         if placement.can_stay(sid, current):
-            if not failback:
-                return current
             candidates |= {current}
             if not companions.keys() - {current}:
                 avoided -= {current}
+            if not failback:
+                return most_frequent(companions, candidates - avoided or candidates) or current
         candidates = candidates - avoided or candidates
     candidates = placement.keep_preferred(sid, candidates)
     if home := most_frequent(placement.home_counts(sid, record), candidates):

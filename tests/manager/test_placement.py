@@ -173,7 +173,7 @@ def test_positive_affinity_keeps_the_node_with_most_companions(others: dict[str,
     rules: list[Rule] = [keep_together("vm:2", "vm:3", "vm:4")]
     assert choose_for_vm("stay", record("n1"), others=others, rules=rules) == node
     assert choose_for_vm("best", record("n1"), others=others, rules=rules) == node
-    assert choose_for_vm("stay", record("n1"), others=others, rules=rules, failback=False) == "n1"
+    assert choose_for_vm("stay", record("n1"), others=others, rules=rules, failback=False) == node
 
 
 def test_companions_on_nodes_that_are_not_preferred_do_not_count() -> None:
@@ -446,3 +446,8 @@ def test_service_without_rules_moves_only_to_its_home_node(
     node = choose_node("stay", "ct:9", it, cluster.placement(), failback=failback)
     if it.node in cluster.online:
         assert node == it.node or (node == it.maintenance_node and failback)
+
+
+def test_of_two_services_kept_apart_the_one_on_its_preferred_node_stays() -> None:
+    rules: dict[str, Rule] = {"apart": keep_apart("vm:2"), "home": NodeAffinity(["vm:2"], {"n1": 0})}
+    assert move_services(PlacementCase(records={VM: record("n1"), "vm:2": record("n1")}, rules=rules)) == {VM: "n2"}
