@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 import subprocess
 import sys
 import time
@@ -29,9 +30,9 @@ if TYPE_CHECKING:
 HELP = """Check whether this machine is ready to be a node, and how to fix it if not.
 
 Checks the configuration and its permissions, the store, its encryption and its write latency, the timing, the watchdog,
-the clock, the control groups of services, the systemd unit, services that would also be started by something else, and
-the fence devices. Nothing is started, stopped or changed, except for a temporary document that measures the store's
-latency.
+the clock, free disk space, the control groups of services, the systemd unit, services that would also be started by
+something else, and the fence devices. Nothing is started, stopped or changed, except for a temporary document that
+measures the store's latency.
 
 Run this as root on every node, before its first start and after every change.
 
@@ -44,6 +45,7 @@ LATENCY_HEADROOM = 3.0
 """An idle store that takes a third of call_timeout_s may exceed it under load."""
 FENCE_STATUS_TIMEOUT_S = 10.0
 EXPIRY_WARNING_DAYS = 60
+MIN_FREE_MIB = 200
 COARSE_CLOCKS = frozenset({"jiffies", "refined-jiffies", "pit"})
 CLOCKSOURCE_FILE = Path("/sys/devices/system/clocksource/clocksource0/current_clocksource")
 MOUNT_COMMAND = "mkdir -p /sys/fs/cgroup/unified && mount -t cgroup2 cgroup2 /sys/fs/cgroup/unified"
@@ -121,6 +123,7 @@ def _run_checks(directory: Path) -> Iterator[Finding]:
         return
     yield ok("config", f"{directory / CONFIG_NAME}: this is {node}")
     yield from _check_files(directory, node)
+    yield from _check_free_space(directory, node)
     yield from check_encryption(directory)
     yield from _check_store(directory, node)
     yield from _check_watchdog(directory)
@@ -155,6 +158,17 @@ def _check_files(directory: Path, node: str) -> Iterator[Finding]:
         yield _unless_accepted("readable-files", config, fail("state", text, f"chmod 700 {state}"))
     else:
         yield ok("state", f"{state} is accessible to its owner only")
+
+
+def _check_free_space(directory: Path, node: str) -> Iterator[Finding]:
+    from hacore.runtime.config import state_path
+
+    state = state_path(directory, node)
+    for path in filter(Path.exists, (state, state / "trace")):
+        if (free_mib := shutil.disk_usage(path).free // 2**20) < MIN_FREE_MIB:
+            text = f"{path} has {free_mib} MiB free; on a full disk, traces are dropped and starts of services may fail"
+            yield warn("disk", text, f"free at least {MIN_FREE_MIB} MiB: df -h {path}")
+            return
 
 
 def _check_secret(path: Path, config: Config) -> Finding:

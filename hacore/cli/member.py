@@ -57,7 +57,11 @@ def remove(directory: Path, node: str) -> None:
         here |= {sid for sid, it in records.items() if node in {it.node, it.target}}
         if here:
             is_online = status_of(snapshot).nodes.get(node) == "online"
-            advice = f"node-maintenance enable {node}" if is_online else f"relocate {min(here)} NODE"
+            states = {records[sid].state for sid in here & records.keys()}
+            if is_online and "started" in states:  # a maintenance moves no other services
+                advice = f"node-maintenance enable {node}"
+            else:
+                advice = f"relocate {min(here)} NODE" if states == {"stopped"} else "status"
             raise click.ClickException(f"{node} still has services: {', '.join(sorted(here))}; run `hacore {advice}`")
         if Lock.from_document(snapshot[agent_lock_key(node)]).owner or status_of(snapshot).nodes.get(node) in {
             "online",

@@ -59,6 +59,7 @@ METRICS = {
     "hacore_lrm_mode": Metric("gauge", "The mode that a node's LRM reports.", "node mode"),
     "hacore_services": Metric("gauge", "Number of services by state.", "state"),
     "hacore_service_state": Metric("gauge", "The node and the state of a service.", "service node state"),
+    "hacore_service_running": Metric("gauge", "Whether a service in state started has been started.", "service"),
     "hacore_unexpected_exits_total": Metric("counter", "Unexpected exits of a service on all nodes.", "service"),
     "hacore_lock_token": Metric("counter", "Grows when a lock is taken.", "lock"),
     "hacore_manager_lock_renewals": Metric("gauge", "Grows while a master is alive."),
@@ -186,6 +187,8 @@ def cluster_metrics(report: Mapping[str, Any]) -> Iterator[MetricFamily]:
         yield _family("hacore_lrm_mode", mode)
         yield _family("hacore_services", {_labels(state=it): n for it, n in counts.items()})
         yield _family("hacore_service_state", where)
+        running = {_labels(service=sid): it["running"] for sid, it in services.items() if it["state"] == "started"}
+        yield _family("hacore_service_running", running)
     yield _family("hacore_unexpected_exits_total", {_labels(service=sid): it["exits"] for sid, it in services.items()})
     yield _family("hacore_lock_token", {_labels(lock=k): n for k, n in tokens.items()})
     yield _family("hacore_manager_lock_renewals", {(): master["renewals"]})

@@ -16,6 +16,7 @@ from hacore.cli import change_check, wait
 from hacore.cli.documents import connect_store, read, update
 from hacore.cli.output import format_columns, format_value, print_json
 from hacore.cli.service_options import apply_options, changed_start_settings, count_change, service_options
+from hacore.devices.clock import time_of_day_s
 from hacore.devices.store import Store
 from hacore.manager import commands
 from hacore.manager.documents import (
@@ -264,15 +265,23 @@ def _explain_effect(snapshot: Snapshot, sid: str, changed: list[str], restart: s
 @click.argument("sid", metavar="SERVICE")
 @click.option("--stop", "stop_first", is_flag=True, help="Stop the service, wait until it is stopped, then remove it.")
 @click.option("--leave-running", is_flag=True, help="Remove the service without stopping it.")
+@click.option(
+    "--wait",
+    "wait_s",
+    type=click.FloatRange(0),
+    metavar="SECONDS",
+    help=f"How long --stop waits. Default: the service's stop timeout plus {REMOVE_MARGIN_S:g} s.",
+)
 @click.pass_obj
-def remove(directory: Path, sid: str, *, stop_first: bool, leave_running: bool) -> None:
+def remove(directory: Path, sid: str, wait_s: float | None, *, stop_first: bool, leave_running: bool) -> None:
     """Take a service out of management.
 
     A stopped service needs no option. With --leave-running a service keeps running, but is no longer monitored, stopped
     or recovered. Stop it yourself before you add it again on another node; otherwise it runs twice. Services of
     the types proc and ocf end when hacore.service is stopped on their node.
 
-    The command is refused while the service is being stopped, moved or recovered, and while it is frozen.
+    The command is refused while the service is being moved or recovered, and while it is frozen. While the service is
+    being stopped, only --stop is accepted.
 
     \b
     Examples:
@@ -281,6 +290,8 @@ def remove(directory: Path, sid: str, *, stop_first: bool, leave_running: bool) 
     """
     if stop_first and leave_running:
         raise click.UsageError("--stop and --leave-running exclude each other")
+    if wait_s is not None and not stop_first:
+        raise click.UsageError("--wait requires --stop")
     left: list[str] = []
 
     def drop_service(snapshot: Snapshot) -> dict[str, Resource]:
@@ -298,13 +309,13 @@ def remove(directory: Path, sid: str, *, stop_first: bool, leave_running: bool) 
 
     with connect_store(directory) as store:
         if stop_first:
-            _disable_and_wait(store, sid)
+            _disable_and_wait(store, sid, wait_s)
         update(store, RESOURCES, drop_service, depends_on=(STATUS,))
     node, state = left
     click.echo(f"{sid} is no longer managed; it was left unchanged on {node} ({state})")
 
 
-def _disable_and_wait(store: Store, sid: str) -> None:
+def _disable_and_wait(store: Store, sid: str, wait_s: float | None) -> None:
     """Return when the service is stopped. Raises ClickException."""
     from hacore.devices.resources import stop_timeout_s
 
@@ -313,14 +324,14 @@ def _disable_and_wait(store: Store, sid: str) -> None:
         resource = _get_configured(configured, sid)
         if resource.state == "ignored":
             raise click.ClickException(f"{sid} is not managed, so hacore does not stop it; remove it without --stop")
-        _require_stable(snapshot, sid)
+        _require_stable(snapshot, sid, UNSTABLE_STATES - {"request_stop"})
         return {**configured, sid: msgspec.structs.replace(resource, state="disabled")}
 
     resource = update(store, RESOURCES, disable, depends_on=(STATUS,))[sid]
     wait.wait_until_done(
         store,
         wait.removal_progress(sid),
-        stop_timeout_s(sid, resource.config) + REMOVE_MARGIN_S,
+        stop_timeout_s(sid, resource.config) + REMOVE_MARGIN_S if wait_s is None else wait_s,
         f"it was not removed, and its requested state is disabled; run `hacore remove {sid}` when it is stopped",
     )
 
@@ -413,7 +424,13 @@ def _warn_of_return(snapshot: Snapshot, make_command: Callable[[Snapshot], str],
         snapshot, lambda seen: with_documents(seen, {COMMANDS: dump(commands.append(commands_of(seen), text))})
     )
     is_moved = any(event.fields.get("sid") == sid and event.fields.get("target") == node for event in found.events)
-    if is_moved and found.nodes.get(sid) != node:
+    if not is_moved or found.nodes.get(sid) == node:
+        return
+    if any(event.kind == "service_recovered" and event.fields["sid"] == sid for event in found.events):
+        click.echo(
+            f"warning: the node of {sid} is not online, so {sid} is recovered on {found.nodes[sid]} instead", err=True
+        )
+    else:
         click.echo(
             f"warning: {sid} will not stay on {node}, but move to {found.nodes[sid]}, which is preferred; to change "
             f"that, see `hacore rules`, or run `hacore set {sid} --no-failback`",
@@ -498,19 +515,19 @@ def queue_command(store: Store, make_command: Callable[[Snapshot], str], goal: w
     """Queue the command that ``make_command`` builds from the documents; then wait for it if ``wait_s`` is given."""
 
     def change(snapshot: Snapshot) -> Commands:
-        return commands.append(commands_of(snapshot), make_command(snapshot))
+        return commands.append(commands_of(snapshot), make_command(snapshot), time_of_day_s())
 
     queued = update(store, COMMANDS, change).queue[-1]
     click.echo(f"queued as command {queued.id}: {queued.text}")
     if wait_s is not None:
         progress = wait.command_progress(queued.id, goal)
-        wait.wait_until_done(store, progress, wait_s, "the command is still queued")
+        wait.wait_until_done(store, progress, wait_s, "the command remains in effect; see `hacore status`")
 
 
-def _require_stable(snapshot: Snapshot, sid: str) -> None:
+def _require_stable(snapshot: Snapshot, sid: str, unstable_states: frozenset[str] = UNSTABLE_STATES) -> None:
     """Raise ClickException while it is unknown where the service runs, or whether its node still guards it."""
     record = status_of(snapshot).services.get(sid)
-    if record and record.state in UNSTABLE_STATES:
+    if record and record.state in unstable_states:
         raise click.ClickException(
             f"{sid} is in state {record.state}; wait until that has changed (see `hacore status`)"
         )

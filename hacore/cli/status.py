@@ -36,7 +36,7 @@ from hacore.manager.dry_run import find_delayed_returns
 from hacore.manager.invalid_parts import DocumentFilter
 from hacore.manager.new_services import describe_obstacle, reports_on_new_service
 from hacore.manager.rules import compile_rules, rules_of
-from hacore.manager.service_problems import describe_problem, find_problem
+from hacore.manager.service_problems import describe_problem, find_last_reason, find_problem
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key, heartbeat_key
 from hacore.protocol.requests import Snapshot
 from hacore.protocol.timing import TimingError
@@ -53,7 +53,7 @@ HELP = """Show the state of the cluster: a consistent snapshot of its store.
              often it has exited unexpectedly, and whether changes of its configuration wait for
              `hacore restart`
   command    a queued command that no master has processed yet
-  refused    a recent command that the master refused, and the reason
+  refused    a recent command that the master refused, the reason, and its age
   disarm     whether the watchdogs are released, or about to be
   warning    a condition that may need your attention
 
@@ -253,6 +253,7 @@ def _service_report(
         "failed_nodes": it.failed_nodes,
         "failed_cycles": it.failed_cycles,
         "problem": _describe_problem(snapshot, sid, it),
+        "last_failure": find_last_reason(snapshot, sid, it.node) or None,
         "exits": sum(lrm_of(snapshot, node).exits.get(sid, 0) for node in status_of(snapshot).nodes),
         "maintenance_node": it.maintenance_node or None,
         "request_id": it.request_id or None,
@@ -301,15 +302,14 @@ def warnings(report: Mapping[str, Any]) -> Iterator[str]:
         yield f"rule {id_} is not followed: {reasons[0]}; see `hacore rules check`"
     for sid, it in services.items():
         yield from _service_warnings(sid, it, report)
+        yield from _departure_warnings(sid, it, report)
 
 
 def _service_warnings(sid: str, service: Mapping[str, Any], report: Mapping[str, Any]) -> Iterator[str]:
     node, state = service["node"], service["state"]
     is_away = report["nodes"].get(node, {"state": "gone"})["state"] in {"unknown", "gone"}
-    if state == "error" and service["requested"] == "disabled":
-        yield f"{sid} is in error and could not be stopped; fix the cause, then run `hacore set {sid} --state stopped`"
-    elif state == "error":
-        yield f"{sid} is in error and not managed; fix the cause, then run `hacore set {sid} --state disabled`"
+    if state == "error":
+        yield from _error_warnings(sid, service)
     elif state == UNREADABLE:
         yield f"{sid} is left alone, because its configuration or record is invalid"
     elif state == "fence":
@@ -339,6 +339,29 @@ def _service_warnings(sid: str, service: Mapping[str, Any], report: Mapping[str,
         yield f"{sid} returns to {later} when {later} has been online for a while, because it has failed recently"
 
 
+def _error_warnings(sid: str, service: Mapping[str, Any]) -> Iterator[str]:
+    if service["requested"] == "disabled":
+        yield f"{sid} is in error and could not be stopped; fix the cause, then run `hacore set {sid} --state stopped`"
+    else:
+        yield f"{sid} is in error and not managed; fix the cause, then run `hacore set {sid} --state disabled`"
+    if target := service["target"]:
+        yield (
+            f"{sid} may run on {service['node']} or {target}, because its node was changed during a live move; "
+            "both nodes guard it until it leaves the state error"
+        )
+
+
+def _departure_warnings(sid: str, service: Mapping[str, Any], report: Mapping[str, Any]) -> Iterator[str]:
+    """Yield the maintenance that waits for the service, and why its stop or move has failed."""
+    node, state = service["node"], service["state"]
+    if state not in {"started", "error", "migrate", "relocate"}:
+        return
+    if report["nodes"].get(node, {}).get("state") == "maintenance":
+        yield f"the maintenance of {node} waits for {sid} to leave; see `hacore why waiting {sid}`"
+    if state != "started" and service["last_failure"] and not service["problem"]:
+        yield f"last failure of {sid} on {node}: {service['last_failure']}"
+
+
 # --------------------------------------------------------------------------------------------------------- as text
 
 
@@ -364,9 +387,15 @@ def format_report(report: Mapping[str, Any]) -> list[str]:
         *format_columns(_node_line(node, it, was) for node, it in report["nodes"].items()),
         *format_columns(_service_line(sid, it, was, is_read=not unread) for sid, it in report["services"].items()),
         *format_columns(commands),
-        *format_columns(("refused", f"{it['id']}: {it['text']}", it["reason"]) for it in report["refusals"]),
+        *format_columns(_refusal_line(it) for it in report["refusals"]),
         *format_columns(("warning", sentence) for sentence in report["warnings"][len(outdated) :]),
     ]
+
+
+def _refusal_line(refusal: Mapping[str, Any]) -> tuple[str, ...]:
+    at_s = refusal.get("queued_at_s")
+    age = "" if at_s is None else f"{format_age(max(0.0, time_of_day_s() - at_s))} ago"
+    return "refused", f"{refusal['id']}: {refusal['text']}", refusal["reason"], age
 
 
 def _node_line(node: str, report: Mapping[str, Any], was: str) -> tuple[str, ...]:

@@ -18,6 +18,7 @@ from hacore.devices.store import Store
 from hacore.manager.documents import commands_of, resources_of, started_version, status_of
 from hacore.manager.invalid_parts import leave_out_invalid
 from hacore.manager.new_services import reports_on_new_service
+from hacore.manager.service_problems import find_last_reason
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock, heartbeat_key
 from hacore.protocol.requests import Snapshot, Unavailable
 
@@ -93,23 +94,36 @@ def command_progress(command: int, goal: Goal) -> Goal:
 
 def move_progress(sid: str, node: str) -> Goal:
     """Done when the service is on the node, running or stopped."""
-    taken = False
+    is_recovered = False
 
     def check_progress(snapshot: Snapshot) -> Progress:
-        nonlocal taken
+        nonlocal is_recovered
         record = status_of(snapshot).services.get(sid)
         if record is None:
             return Progress(f"{sid} is not managed", done=False)
         target = f" to {record.target}" if record.target else ""
         text = f"{sid}: {record.state} on {record.node}{target}"
+        if record.state in {"fence", "recovery"}:
+            is_recovered = True
+            return Progress(f"{text} ({record.node} is lost, so the service is recovered instead)")
         if node not in {record.node, record.target} or record.state == "error":
-            why = f"the move to {node} failed or was undone; see `hacore why moved {sid}`" if taken else "refused"
+            why = (
+                f"recovered; repeat the command to move it to {node}"
+                if is_recovered
+                else _explain_failed_move(snapshot, sid, record.node, node)
+            )
             return Progress(f"{text} ({why})", done=False)
-        taken = True
         arrived = record.node == node and (record.state == "stopped" or record.running)
         return Progress(f"{text}{', running' if record.running else ''}", done=arrived or None)
 
     return check_progress
+
+
+def _explain_failed_move(snapshot: Snapshot, sid: str, current: str, target: str) -> str:
+    for node in (current, target):
+        if reason := find_last_reason(snapshot, sid, node):
+            return f"the move to {target} failed on {node}: {reason}"
+    return f"the move to {target} failed or was undone; see `hacore why moved {sid}`"
 
 
 def presence_progress(sid: str) -> Goal:
@@ -137,7 +151,8 @@ def stop_progress(sid: str) -> Goal:
         if resource.state == "started":
             return Progress(f"{text} (refused)", done=False)
         if record.state == "error":
-            return Progress(f"{text} (it may still run)", done=False)
+            reason = find_last_reason(snapshot, sid, record.node)
+            return Progress(f"{text} (it may still run){f': {reason}' if reason else ''}", done=False)
         return Progress(text, done=record.state == "stopped" or None)
 
     return check_progress

@@ -89,9 +89,10 @@ class JobQueue:
                 self.unpublished[id_] = "success"
 
     def _record_problem(self, job: Job, outcome: Outcome, duties: NodeDuties) -> None:
-        """Keep why the job failed, for operators; forget an earlier problem once the service is as requested."""
+        """Keep why the job failed, for operators; forget a problem after a start, stop or check that succeeds."""
         if outcome.code == "success":
-            if job.sid in self._new_problems or job.sid in duties.lrm_status.problems:
+            is_resolved = outcome.started or job.state in {"watch", "request_stop", "stopped"}
+            if is_resolved and (job.sid in self._new_problems or job.sid in duties.lrm_status.problems):
                 self._new_problems[job.sid] = None
         elif outcome.problem:
             tries = job.tries + 1 if outcome.code == "retry" else 0

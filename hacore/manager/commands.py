@@ -64,11 +64,11 @@ def parse_command(text: str) -> list[str]:
     return [verb, *arguments]
 
 
-def append(queue: Commands, text: str) -> Commands:
+def append(queue: Commands, text: str, queued_at_s: float | None = None) -> Commands:
     """Return the queue with one more command. Raises the errors of :func:`parse_command`."""
     words = parse_command(text)
     last = queue.last_id + 1
-    return Commands(last, [*queue.queue, Command(last, " ".join(words))])
+    return Commands(last, [*queue.queue, Command(last, " ".join(words), queued_at_s)])
 
 
 def drain(round_state: RoundState) -> None:

@@ -111,12 +111,14 @@ class ServiceRecord(msgspec.Struct, omit_defaults=True):
     """A command that waits in the record; used only by tables that keep commands there."""
 
 
-class Refusal(msgspec.Struct):
+class Refusal(msgspec.Struct, omit_defaults=True):
     """A command that the master could not carry out, and why."""
 
     id: int
     text: str
     reason: str
+    queued_at_s: float | None = None
+    """See :class:`Command`."""
 
 
 class Disarm(msgspec.Struct):
@@ -131,7 +133,7 @@ class NodeFailure(NamedTuple):
 
     node: str
     sid: str = ""
-    """The service that could not be started there; "" if the node was fenced."""
+    """The service that could not be started there; "" if the node went offline or was fenced."""
 
 
 class Status(msgspec.Struct, omit_defaults=True):
@@ -291,11 +293,13 @@ class DynamicStats(msgspec.Struct):
     services: dict[str, Usage] = {}
 
 
-class Command(msgspec.Struct):
+class Command(msgspec.Struct, omit_defaults=True):
     """One command of an operator, as text: ``migrate proc:web node2``."""
 
     id: int
     text: str
+    queued_at_s: float | None = None
+    """The operator's time of day. It is only displayed."""
 
     @property
     def is_move(self) -> bool:
@@ -305,7 +309,7 @@ class Command(msgspec.Struct):
     def for_service(self, sid: str) -> Command:
         """Return the same command for another service."""
         verb, _, *arguments = self.text.split()
-        return Command(self.id, " ".join((verb, sid, *arguments)))
+        return replace(self, text=" ".join((verb, sid, *arguments)))
 
 
 class Commands(msgspec.Struct):

@@ -78,7 +78,8 @@ def plan(snapshot: Snapshot, change: Callable[[Snapshot], Snapshot], failed_node
     """
     start = with_documents(snapshot, {SETTINGS: dump(changed(settings_of(snapshot), rebalance=False))})
     before, _, _ = _run_until_idle(start, frozenset())
-    stranded_before = _find_stranded(before)
+    on_failed_nodes = {sid for sid, record in status_of(before).services.items() if record.node in failed_nodes}
+    stranded_before = _find_stranded(before).keys() - on_failed_nodes
     after, events, converged = _run_until_idle(change(before), frozenset(failed_nodes))
     records = status_of(after).services
     return Plan(
@@ -113,6 +114,8 @@ def _find_stranded(snapshot: Snapshot) -> dict[str, str]:
         state = status.nodes.get(record.node, "unknown")
         if record.state == "started" and state == "maintenance":
             stranded[sid] = f"cannot leave {record.node}: the rules allow no other node"
+        elif record.state == "error" and state == "maintenance":
+            stranded[sid] = f"cannot leave {record.node}, because its state is error"
         elif record.state in _UNRECOVERED_STATES and state not in {"online", "maintenance"}:
             stranded[sid] = f"is not recovered from {record.node}, because its state is {record.state}"
     return stranded
@@ -168,6 +171,7 @@ def _observe_nodes(snapshot: Snapshot, status: Status, failed_nodes: frozenset[s
     return NodeObservations(
         online=online,
         lost=frozenset(nodes - online),
+        overdue=failed_nodes,
         expired=frozenset(nodes - online),
         overcome_failures=status.node_failures(),  # the plan includes what happens later
     )

@@ -282,7 +282,8 @@ class RoundState:
     def refuse(self, command: Command, reason: str) -> None:
         """Refuse a command, and publish the reason for the operator."""
         self.add_event("command_refused", id=command.id, command=command.text, reason=reason)
-        self.status.refusals = [*self.status.refusals, Refusal(command.id, command.text, reason)][-MAX_REFUSALS:]
+        refusal = Refusal(command.id, command.text, reason, command.queued_at_s)
+        self.status.refusals = [*self.status.refusals, refusal][-MAX_REFUSALS:]
 
     def new_record(self, sid: str, state: str, node: str) -> ServiceRecord:
         self.add_event("service_added", sid=sid, node=node)

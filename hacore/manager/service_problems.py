@@ -21,19 +21,26 @@ class ServiceProblem(NamedTuple):
 def find_problem(
     snapshot: Snapshot, status: Status, record: ServiceRecord, sid: str, timing: Timing
 ) -> ServiceProblem | None:
-    """Return the last problem of a started service, None if there is none. Raises DocumentError."""
-    if record.state != "started":
+    """Return the last problem of a service that should run, None if there is none. Raises DocumentError."""
+    if record.state != "started" and not (record.state == "relocate" and record.node in record.failed_nodes):
         return None
     lrms = {node: lrm_of(snapshot, node) for node in status.nodes}
     problems = {node: lrm.problems[sid] for node, lrm in lrms.items() if sid in lrm.problems}
     if record.node in problems and lrms[record.node].results.get(record.request_id) == "unknown":
         return ServiceProblem(record.node, problems[record.node].reason, None)
-    if record.running or not problems:
+    has_failed = record.failed_nodes or record.failed_cycles or record.node in problems
+    if record.running or not (problems and has_failed):
         return None
     node = max(problems, key=lambda it: problems[it].at_s)
     tries = problems[node].tries if node == record.node else 0
     pause_s = start_pause_s(timing, record.failed_cycles + tries)
     return ServiceProblem(node, problems[node].reason, problems[node].at_s + pause_s)
+
+
+def find_last_reason(snapshot: Snapshot, sid: str, node: str) -> str:
+    """Return why the last operation on the service failed on this node; "" if none did. Raises DocumentError."""
+    problem = lrm_of(snapshot, node).problems.get(sid)
+    return problem.reason if problem else ""
 
 
 def describe_problem(sid: str, problem: ServiceProblem, record: ServiceRecord, now_s: float) -> str:

@@ -191,7 +191,10 @@ def _describe_settled(history: History, sid: str) -> str:
     if record is None:
         return "it is ignored, as requested"
     requested = history.document(RESOURCES_KEY).get(sid, {}).get("state", "started")
-    return f"it runs on {record['node']}" if requested == "started" else "it is stopped, as requested"
+    if requested != "started":
+        return "it is stopped, as requested"
+    exits = sum(history.document(lrm_key(node)).get("exits", {}).get(sid, 0) for node in history.nodes)
+    return f"it runs on {record['node']}" + (f"; unexpected exits so far: {exits}" if exits else "")
 
 
 def _last_probe(history: History, sid: str, node: str) -> TimedLine | None:

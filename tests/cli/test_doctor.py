@@ -258,3 +258,8 @@ def test_etcd_that_can_become_inconsistent_is_refused(
 )
 def test_versions_of_etcd_with_known_bugs(version: str, is_risky: bool) -> None:
     assert bool(etcd.find_version_risk(version)) == is_risky
+
+
+def test_little_free_space(host: HealthyHost) -> None:
+    host.patch.setattr(doctor, "MIN_FREE_MIB", 2**60)
+    assert "on a full disk, traces are dropped" in host.run_doctor().stdout

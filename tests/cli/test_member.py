@@ -31,3 +31,18 @@ REMOVAL_OBSTACLES = {
 def test_node_in_use_cannot_be_removed(cluster: FakeCluster, obstacle: str) -> None:
     cluster.put(*REMOVAL_OBSTACLES[obstacle])
     assert cluster.run_refused("member", "remove", "node1")
+
+
+@pytest.mark.parametrize(
+    ("node_state", "state", "advice"),
+    [
+        ("online", "started", "node-maintenance enable node1"),
+        ("online", "stopped", "relocate proc:web NODE"),
+        ("unknown", "stopped", "relocate proc:web NODE"),
+        ("unknown", "freeze", "status"),
+    ],
+)
+def test_advice_fits_the_remaining_services(cluster: FakeCluster, node_state: str, state: str, advice: str) -> None:
+    record = {"state": state, "node": "node1", "request_id": "1"}
+    cluster.put(STATUS, {"nodes": {"node1": node_state}, "services": {"proc:web": record}})
+    assert cluster.run_refused("member", "remove", "node1").endswith(f"run `hacore {advice}`")

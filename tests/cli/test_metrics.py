@@ -15,15 +15,17 @@ from pathlib import Path
 import pytest
 
 from hacore.cli import metrics_server
-from hacore.cli.metrics import MetricFamily, MetricsReader, format_family
+from hacore.cli.metrics import MetricFamily, MetricsReader, cluster_metrics, format_family
 from hacore.cli.metrics_server import MAX_CONNECTIONS, MetricsServer
+from hacore.cli.status import cluster_report
 from hacore.devices.store import Store, StoreError
-from hacore.manager.documents import STATUS
+from hacore.manager.documents import STATUS, ServiceRecord
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.runtime.config import CONFIG_NAME
 from hacore.runtime.process_lock import ProcessLock
 from hacore.runtime.store_backends import SqliteBackend
 from tests.cli.fake_cluster import FakeCluster
+from tests.manager.cluster_state import ClusterState
 from tests.needs import needs
 from tests.runtime.process_cluster import ROOT, hacore_command
 
@@ -202,3 +204,16 @@ def test_connection_to_the_store_is_kept(cluster: FakeCluster, monkeypatch: pyte
 @pytest.mark.parametrize(("listen", "code"), [("127.0.0.1:", 2), ("192.0.2.1:9650", 1), (":123456", 1)])
 def test_invalid_listen_address(cluster: FakeCluster, listen: str, code: int) -> None:
     assert cluster.run("metrics", "--listen", listen).exit_code == code
+
+
+def test_service_whose_starts_fail_is_not_running() -> None:
+    state = ClusterState()
+    state.add_service("proc:a", ServiceRecord("started", "n1", "1", running=True))
+    state.add_service("proc:b", ServiceRecord("started", "n1", "2", failed_cycles=3))
+    state.add_service("proc:c", ServiceRecord("stopped", "n1", "3"))
+    families = cluster_metrics(cluster_report(state.snapshot(), {}, has_master=True))
+    lines = [line for family in families for line in format_family(family)]
+    assert [line for line in lines if line.startswith("hacore_service_running")] == [
+        'hacore_service_running{service="proc:a"} 1',
+        'hacore_service_running{service="proc:b"} 0',
+    ]

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from hacore.manager.documents import RULES
-from tests.cli.fake_cluster import MEMBERS, RESOURCES, FakeCluster, resource
+from tests.cli.fake_cluster import MEMBERS, RESOURCES, STATUS, FakeCluster, resource
 
 ADD = ("add", "proc:new", "--node", "node1", "--command", "exec ./new")
 
@@ -207,7 +207,7 @@ def test_remove_of_a_stopped_service_needs_no_option(populated_cluster: FakeClus
     populated_cluster.run_ok("remove", "proc:db")
 
 
-@pytest.mark.parametrize("state", ["request_stop", "migrate", "relocate", "freeze", "fence", "recovery"])
+@pytest.mark.parametrize("state", ["migrate", "relocate", "freeze", "fence", "recovery"])
 @pytest.mark.parametrize("option", ["--stop", "--leave-running"])
 def test_remove_of_a_changing_service_is_refused(populated_cluster: FakeCluster, state: str, option: str) -> None:
     put_record(populated_cluster, "proc:web", state)
@@ -473,5 +473,22 @@ def test_wait_sees_a_stop_fail(populated_cluster: FakeCluster) -> None:
 def test_wait_times_out(populated_cluster: FakeCluster) -> None:
     result = populated_cluster.run("migrate", "proc:web", "node2", "--wait", "0.1")
     assert result.exit_code == 1
-    assert "not done after 0.1 s: queued: no master is elected; the command is still queued" in result.stderr
+    assert "not done after 0.1 s: queued: no master is elected; the command remains in effect" in result.stderr
     assert populated_cluster.queued_commands() == ["migrate proc:web node2"]
+
+
+def test_remove_with_stop_waits_for_a_stop_in_progress(cluster: FakeCluster) -> None:
+    cluster.put("resources", {"proc:a": resource("node1", "stopped")})
+    cluster.put(STATUS, {"services": {"proc:a": {"state": "request_stop", "node": "node1", "request_id": "1"}}})
+    assert "is in state request_stop; wait" in cluster.run_refused("remove", "proc:a", "--leave-running")
+    assert "not done after 0 s" in cluster.run("remove", "proc:a", "--stop", "--wait", "0").stderr
+    assert cluster.value("resources")["proc:a"]["state"] == "disabled"
+    assert "--wait requires --stop" in cluster.run_usage_error("remove", "proc:a", "--wait", "1")
+
+
+def test_move_from_a_lost_node_warns_of_the_recovery(cluster: FakeCluster) -> None:
+    nodes = {"node1": "unknown", "node2": "online", "node3": "online"}
+    record = {"state": "stopped", "node": "node1", "request_id": "0"}
+    cluster.put("resources", {"proc:a": resource("node1", "disabled")})
+    cluster.put(STATUS, {"nodes": nodes, "services": {"proc:a": record}})
+    assert "proc:a is recovered on node2 instead" in cluster.run("relocate", "proc:a", "node3").stderr

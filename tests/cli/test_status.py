@@ -100,6 +100,7 @@ def test_json_report(busy_cluster: FakeCluster) -> None:
     assert report["nodes"]["node1"]["maintenance_requested"]
     assert report["commands"] == [{"id": 9, "text": "stop proc:a 10"}]
     assert report["services"]["proc:b"] == {
+        "last_failure": None,
         "state": "migrate",
         "node": "node1",
         "target": "node2",
@@ -201,6 +202,8 @@ def test_warnings(active_cluster: FakeCluster) -> None:
         "node1 is in maintenance until `hacore node-maintenance disable node1`",
         "node3 is being fenced: its services are recovered when its lock has expired",
         "node4 is not online",
+        "the maintenance of node1 waits for proc:a to leave; see `hacore why waiting proc:a`",
+        "the maintenance of node1 waits for proc:b to leave; see `hacore why waiting proc:b`",
         "proc:c is in error and not managed; fix the cause, then run `hacore set proc:c --state disabled`",
         "proc:d cannot be recovered: no allowed node is online",
         "proc:e waits for node3 to be fenced",
@@ -210,7 +213,7 @@ def test_warnings(active_cluster: FakeCluster) -> None:
         "proc:new has not been processed by a master yet",
     ]
     lines = active_cluster.run_ok("status").splitlines()
-    assert [line for line in lines if line.startswith("warning")] == lines[-10:]
+    assert [line for line in lines if line.startswith("warning")] == lines[-12:]
 
 
 def test_active_master(active_cluster: FakeCluster) -> None:
@@ -347,3 +350,30 @@ def test_active_master_and_unreadable_services(active_cluster: FakeCluster) -> N
     (service,) = [line.split() for line in lines if line.startswith("service  proc:a")]
     assert service[-2:] == ["requested", "unknown"]
     assert any("run `hacore document set resources VALUE`" in line for line in lines)
+
+
+@pytest.mark.parametrize(
+    ("record", "warning"),
+    [
+        ({"state": "relocate", "target": "node2", "failed_nodes": ["node1"]}, "last failure on node1: disk is locked"),
+        ({"node": "node2", "failed_nodes": ["node1"]}, "last failure on node1: disk is locked"),
+        ({"state": "error"}, "last failure of proc:a on node1: disk is locked"),
+        ({"state": "error", "target": "node2"}, "proc:a may run on node1 or node2"),
+        ({"node": "node3", "running": True}, "the maintenance of node3 waits for proc:a to leave"),
+    ],
+)
+def test_obstacles_are_explained(cluster: FakeCluster, record: dict[str, object], warning: str) -> None:
+    nodes = {"node1": "online", "node2": "online", "node3": "maintenance"}
+    record = {"state": "started", "node": "node1", "request_id": "1", **record}
+    cluster.put(RESOURCES, {"proc:a": resource(str(record["node"]))})
+    cluster.put(STATUS, {"nodes": nodes, "services": {"proc:a": record}})
+    cluster.put("lrm/node1", {"problems": {"proc:a": {"reason": "disk is locked", "at_s": 1.0}}})
+    assert warning in cluster.run_ok("status")
+
+
+def test_refusal_shows_its_age(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hacore.cli.services.time_of_day_s", lambda: 1000.0)
+    monkeypatch.setattr("hacore.cli.status.time_of_day_s", lambda: 1300.0)
+    cluster.run_ok("node-maintenance", "enable", "node2")
+    cluster.run_round({}, frozenset({"node1"}))
+    assert "node2 is not online  5 min ago" in cluster.run_ok("status")

@@ -488,3 +488,19 @@ def test_request_is_executed_until_it_has_an_outcome(steps: list[tuple[str, str,
     named = {record.request_id for record in node.records.values()}
     running = {job.request_id for job in node.queue.running.values()}
     assert {each for each in done if each in named - running} <= {*node.queue.results_to_publish(node.duties)}
+
+
+@pytest.mark.parametrize(
+    ("state", "code", "next_state"),
+    [("started", "failed", "relocate"), ("request_stop", "stuck", "error"), ("relocate", "stuck", "started")],
+)
+def test_problem_outlasts_the_request_that_follows_from_it(state: str, code: str, next_state: str) -> None:
+    harness, problem = QueueHarness(a=ServiceRecord(state, "n1", "1")), Problem("disk is locked", 1.0)
+    harness.spawn()
+    harness.end("proc:a", code, problem=problem)
+    harness.publish()
+    harness.records["proc:a"] = ServiceRecord(next_state, "n1", "2")
+    harness.spawn()
+    harness.end("proc:a", "success")
+    harness.publish()
+    assert harness.problems == {"proc:a": problem}

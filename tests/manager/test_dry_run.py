@@ -158,3 +158,21 @@ def test_any_plan_ends_and_leaves_the_documents_unchanged(cluster: ClusterState)
     kept = deepcopy(before)
     plan(before, keep_documents, failed_nodes=["n1"])
     assert before == kept
+
+
+def test_service_in_error_does_not_leave_for_a_maintenance() -> None:
+    cluster = running_cluster()
+    cluster.add_service(WEB, ServiceRecord("error", "n1", "1"))
+    found = plan(cluster.snapshot(), with_command("enable-node-maintenance n1"))
+    assert found.stranded == {WEB: "cannot leave n1, because its state is error"}
+
+
+def test_node_that_does_not_return_from_a_reboot() -> None:
+    cluster = ClusterState()
+    cluster.add_service(WEB, ServiceRecord("freeze", "n1", "1"))
+    cluster.add_service(VM, ServiceRecord("freeze", "n1", "2"))
+    cluster.lrms["n1"].results["1"] = "success"
+    cluster.lose_nodes("n1")
+    found = plan(cluster.snapshot(), keep_documents, ["n1"])
+    assert found.nodes == {WEB: "n2", VM: "n1"}
+    assert found.stranded.keys() == {VM}
