@@ -25,14 +25,15 @@ from hacore.protocol.requests import Snapshot, Unavailable
 from hacore.protocol.timing import Timing, TimingError
 
 if TYPE_CHECKING:
+    from hacore.devices.store.etcd_space import MemberSpace
     from hacore.runtime.config import Config, Risk
 
 HELP = """Check whether this machine is ready to be a node, and how to fix it if not.
 
-Checks the configuration and its permissions, the store, its encryption and its write latency, the timing, the watchdog,
-the clock, free disk space, the control groups of services, the systemd unit, services that would also be started by
-something else, and the fence devices. Nothing is started, stopped or changed, except for a temporary document that
-measures the store's latency.
+Checks the configuration and its permissions, the store, its encryption and its write latency, etcd's quota and
+compaction, the timing, the watchdog, the clock, free disk space, the control groups of services, the systemd unit,
+services that would also be started by something else, and the fence devices. Nothing is started, stopped or changed,
+except for a temporary document that measures the store's latency.
 
 Run this as root on every node, before its first start and after every change.
 
@@ -49,6 +50,7 @@ MIN_FREE_MIB = 200
 COARSE_CLOCKS = frozenset({"jiffies", "refined-jiffies", "pit"})
 CLOCKSOURCE_FILE = Path("/sys/devices/system/clocksource/clocksource0/current_clocksource")
 MOUNT_COMMAND = "mkdir -p /sys/fs/cgroup/unified && mount -t cgroup2 cgroup2 /sys/fs/cgroup/unified"
+MAKE_ROOM_ADVICE = 'compact and defragment etcd, or raise its quota: see "Quota and compaction" in docs/etcd.md'
 DELEGATE_FILE = Path("/etc/systemd/system/hacore.service.d/delegate.conf")
 SYSTEMD_DIR = Path("/run/systemd/system")
 CHRONY_FILES = (Path("/etc/chrony/chrony.conf"), Path("/etc/chrony.conf"))
@@ -126,6 +128,7 @@ def _run_checks(directory: Path) -> Iterator[Finding]:
     yield from _check_free_space(directory, node)
     yield from check_encryption(directory)
     yield from _check_store(directory, node)
+    yield from _check_etcd_space(directory)
     yield from _check_watchdog(directory)
     yield from _check_clock()
     yield _check_control_groups(directory, node)
@@ -298,6 +301,39 @@ def _check_endpoints(directory: Path) -> Iterator[Finding]:
                 yield warn("etcd", answer.reason, fix)
             elif isinstance(store, EtcdStore) and (risk := find_version_risk(store.version())):
                 yield fail("etcd", f"{url}: {risk}", "upgrade this member: docs/etcd.md has the versions")
+
+
+def _check_etcd_space(directory: Path) -> Iterator[Finding]:
+    """Check etcd's quota and compaction, also if the store has failed its check: the quota may be the reason."""
+    from hacore.cli.documents import connect_store
+    from hacore.devices.store.etcd import EtcdStore
+
+    try:
+        with connect_store(directory) as store:
+            if not isinstance(store, EtcdStore):
+                return
+            space = store.read_space()
+    except StoreError:  # reported by the check of the store
+        return
+    if space.has_alarm:
+        text = "etcd has raised the alarm NOSPACE, and rejects writes"
+        yield fail("quota", text, f"{MAKE_ROOM_ADVICE}; then run: etcdctl --user root alarm disarm")
+    for problem in space.problems.values():
+        yield warn("quota", f"not checked: {problem}", "compare size and quota yourself: etcdctl endpoint status")
+    for url, member in space.members.items():
+        quota = f"its quota of {member.quota_bytes / 2**20:.0f} MiB" if member.quota_bytes else "unlimited space"
+        text = f"{url} uses {member.size_bytes / 2**20:.1f} MiB of {quota}"
+        yield warn("quota", text, MAKE_ROOM_ADVICE) if member.is_near_quota() else ok("quota", text)
+    if space.members:
+        yield _check_compaction(max(space.members.values(), key=lambda it: it.history_revisions))
+
+
+def _check_compaction(member: MemberSpace) -> Finding:
+    text = f"etcd keeps {member.history_revisions} revisions"
+    if member.is_compaction_overdue():
+        fix = "set ETCD_AUTO_COMPACTION_MODE=periodic and ETCD_AUTO_COMPACTION_RETENTION=10m on all members"
+        return warn("compaction", f"{text}, so compaction seems to be off", f"{fix}; restart one member at a time")
+    return ok("compaction", text if member.compacted_revision else f"{text}, too few to show whether compaction is on")
 
 
 def _measure_write_s(store: Store, node: str) -> float:

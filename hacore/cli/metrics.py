@@ -66,6 +66,11 @@ METRICS = {
     "hacore_heartbeat_revision": Metric("gauge", "Changes while a node is alive.", "node"),
     "hacore_commands_queued": Metric("gauge", "Number of commands that the master has not taken yet."),
     "hacore_disarmed": Metric("gauge", "Whether the cluster is disarmed, or about to be."),
+    "hacore_etcd_size_bytes": Metric("gauge", "The size of an etcd member's database.", "endpoint"),
+    "hacore_etcd_quota_bytes": Metric("gauge", "The size at which etcd rejects writes, if there is one.", "endpoint"),
+    "hacore_etcd_near_quota": Metric("gauge", "Whether an etcd member uses at least 80 % of its quota.", "endpoint"),
+    "hacore_etcd_compaction_overdue": Metric("gauge", "Whether etcd's compaction seems to be off.", "endpoint"),
+    "hacore_etcd_space_alarm": Metric("gauge", "Whether etcd rejects writes because of the alarm NOSPACE."),
 }
 
 
@@ -121,6 +126,7 @@ class MetricsReader:
         yield _family("hacore_store_up", {(): report is not None})
         yield from _local_metrics(self._directory)
         if report is not None:
+            yield from _etcd_metrics(self._store)
             yield from cluster_metrics(report)
 
     def _read_report(self) -> Mapping[str, Any] | None:
@@ -167,6 +173,23 @@ def _local_metrics(directory: Path) -> Iterator[MetricFamily]:
             active = None
         known: dict[Labels, float] = {} if active is None else {(): float(active)}
         yield _family("hacore_watchdog_armed", known)
+
+
+def _etcd_metrics(store: Store | None) -> Iterator[MetricFamily]:
+    from hacore.devices.store.etcd import EtcdStore
+
+    if not isinstance(store, EtcdStore):
+        return
+    space = store.read_space()
+    for problem in space.problems.values():
+        click.echo(f"hacore: {problem}", err=True)
+    members = [(_labels(endpoint=url), it) for url, it in space.members.items()]
+    yield _family("hacore_etcd_size_bytes", {labels: it.size_bytes for labels, it in members})
+    yield _family("hacore_etcd_quota_bytes", {labels: it.quota_bytes for labels, it in members if it.quota_bytes})
+    yield _family("hacore_etcd_near_quota", {labels: it.is_near_quota() for labels, it in members})
+    yield _family("hacore_etcd_compaction_overdue", {labels: it.is_compaction_overdue() for labels, it in members})
+    if space.has_alarm is not None:
+        yield _family("hacore_etcd_space_alarm", {(): space.has_alarm})
 
 
 def cluster_metrics(report: Mapping[str, Any]) -> Iterator[MetricFamily]:

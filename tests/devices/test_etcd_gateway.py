@@ -110,7 +110,7 @@ class FakeMember:
                 return False
             data += piece
         head, _, body = data.partition(b"\r\n\r\n")
-        length = int(head.lower().partition(b"content-length:")[2].split()[0])
+        length = 0 if head.startswith(b"GET") else int(head.lower().partition(b"content-length:")[2].split()[0])
         while len(body) < length:
             body += link.recv(65536)
         return True
@@ -223,14 +223,13 @@ REFUSALS = {
     "etcdserver: request is too large": "max-request-bytes",
     "grpc: received message larger than max (2600010 vs. 2097152)": "max-request-bytes",
     "etcdserver: too many operations in txn request": "max-txn-ops",
-    "etcdserver: mvcc: database space exceeded": "defragment",
     "etcdserver: user name is empty": "user and password_file",
     "etcdserver: permission denied": "role grant-permission",
     "etcdserver: a reason of its own": "etcd's log",
 }
 
 
-@pytest.mark.parametrize("more", [("error",), ()], ids=["as etcd 3.4", "as etcd 3.5"])
+@pytest.mark.parametrize("more", [("error",), ()], ids=["as etcd 3.4", "as etcd 3.6"])
 @pytest.mark.parametrize("message", REFUSALS)
 def test_refusal_names_the_fix(start_member: Any, message: str, more: tuple[str, ...]) -> None:
     error = {**dict.fromkeys((*more, "message"), message), "code": 3}
@@ -248,6 +247,25 @@ def test_too_many_requests_is_transient(start_member: Any) -> None:
     member = start_member(lambda link: link.sendall(http_response("429 Too Many Requests", error)))
     with closing(EtcdStore((member.url,), TIMEOUT_S)) as store:
         assert isinstance(store.read(("",)), Unavailable)
+
+
+def test_write_at_the_quota_is_unavailable_and_not_sent_again(start_member: Any) -> None:
+    error = {"code": 8, "message": "etcdserver: mvcc: database space exceeded"}
+    member = start_member(lambda link: link.sendall(http_response("429 Too Many Requests", error)))
+    with closing(EtcdStore((member.url, member.url), TIMEOUT_S)) as store:
+        answer = store.transact({}, {"a": 1})
+    assert isinstance(answer, Unavailable)
+    assert "defragment" in answer.reason
+    assert member.request_count == 1
+
+
+@pytest.mark.parametrize(("status", "problem"), [("404 Not Found", "HTTP 404"), ("200 OK", "has no value for etcd_")])
+def test_member_without_metrics_is_reported(start_member: Any, status: str, problem: str) -> None:
+    member = start_member(lambda link: link.sendall(http_response(status, {})))
+    with closing(EtcdStore((member.url,), TIMEOUT_S)) as store:
+        space = store.read_space()
+    assert space.members == {}
+    assert problem in space.problems[member.url]
 
 
 def test_server_without_gateway_is_reported(start_member: Any) -> None:

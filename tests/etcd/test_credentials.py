@@ -118,6 +118,8 @@ def test_users_of_the_guide(node: Node, member: EtcdMember) -> None:
     assert created.exit_code == 0, created.output
     metrics = CliRunner().invoke(main, ["-C", str(node.directory), "metrics"])
     assert "hacore_store_up 1" in metrics.stdout
+    assert "hacore_etcd_space_alarm 0" in metrics.stdout
+    assert f'hacore_etcd_quota_bytes{{endpoint="{member.url}"}} {2**31}' in metrics.stdout
     reader = backend.for_metrics().open(node.directory, TIMEOUT_S)
     with closing(reader), pytest.raises(StoreError, match="permission denied"):
         reader.transact({}, {MEMBERS: []})

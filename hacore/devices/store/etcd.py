@@ -9,6 +9,7 @@
    write to the same etcd make them grow in larger steps. A transaction that changes nothing gets no revision of its
    own.
 4. **A transaction whose answer is lost is Unavailable**, and is never sent again. A read is retried on another member.
+   A transaction that etcd rejects for its quota is Unavailable, too, because it may have been carried out.
 5. Every key begins with ``prefix``; keys outside it are never read. Values are JSON in ASCII.
 6. **A revision that decreases shows that etcd has lost writes**, as after a restore. Revisions are then used a second
    time, so conditions on them prove nothing. The store is Unavailable to this process from then on.
@@ -16,6 +17,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterable, Mapping
@@ -23,8 +25,9 @@ from typing import Any, TypeVar
 
 from hacore.devices.clock import now_s
 from hacore.devices.store.encoding import DocumentDecoder, encode_key, encode_value, prefix_range
-from hacore.devices.store.etcd_connection import NoAnswerError
+from hacore.devices.store.etcd_connection import NoAnswerError, as_no_answer
 from hacore.devices.store.etcd_gateway import Gateway
+from hacore.devices.store.etcd_space import SpaceReport, read_space
 from hacore.devices.store.etcd_watch import EtcdWatch
 from hacore.devices.store.tls_files import TlsFiles
 from hacore.protocol.requests import JSON, Committed, Conflict, Snapshot, Unavailable
@@ -105,8 +108,18 @@ class EtcdStore:
         return self._watch.has_changed(since, tuple(prefix.encode() for prefix in prefixes))
 
     def version(self) -> str:
-        """Return the version of the member that answers. Raises NoAnswerError or StoreError."""
-        return str(self._gateway.call("/v3/maintenance/status", {}, idempotent=True)["version"])
+        """Return the version of the first member. Raises NoAnswerError or StoreError.
+
+        The member's status has the version, too, but some releases of 3.5 and 3.6 show the status to root only:
+        https://github.com/etcd-io/etcd/issues/21663.
+        """
+        member = self._gateway.members[0]
+        with as_no_answer(member, sent=True):
+            return str(json.loads(self._gateway.fetch(member, "/version"))["etcdserver"])
+
+    def read_space(self) -> SpaceReport:
+        """Return how much space the members use; works without a quorum, too."""
+        return read_space(self._gateway)
 
     def close(self) -> None:
         """See :meth:`hacore.devices.store.Store.close`."""

@@ -132,6 +132,12 @@ class EtcdConnection:
         self.reusable = not answer.will_close
         return answer
 
+    def get(self, path: str, until_s: float) -> http.client.HTTPResponse:
+        """Request a page, such as ``/metrics``, and return the response. The connection is not reused."""
+        self._sock.until_s, self.reusable = until_s, False
+        self._http.request("GET", path)
+        return self._http.getresponse()
+
     def extend_deadline(self, until_s: float) -> None:
         """Set a later deadline for the response that is being read."""
         self._sock.until_s = until_s

@@ -24,13 +24,18 @@ LOGIN_TIMEOUT_S = 10.0
 
 _TRANSIENT_CODES = {1, 2, 4, 10, 13, 14}
 """The gRPC codes of transient errors, after which the request may have been carried out: cancelled, unknown, deadline
-exceeded, aborted, internal, unavailable. With any other code it was rejected, and nothing has changed."""
+exceeded, aborted, internal, unavailable. With any other code it was rejected, and nothing has changed, except
+for ``_NO_SPACE``."""
+
+_NO_SPACE = "space exceeded"
+"""A part of the error at etcd's quota. The write may have been carried out nevertheless:
+findings/etcd-applies-writes-that-it-rejects-for-quota.sh."""
 
 _ADVICE = {
     "too large": "raise --max-request-bytes on all members",
     "larger than max": "raise --max-request-bytes on all members",
     "too many operations": "raise --max-txn-ops on all members",
-    "space exceeded": "compact and defragment it, raise --quota-backend-bytes, then `etcdctl alarm disarm`",
+    _NO_SPACE: "compact and defragment it, raise --quota-backend-bytes, then `etcdctl alarm disarm`",
     "user name is empty": "it requires authentication: set user and password_file",
     "authentication is not enabled": "remove user and password_file, or run `etcdctl auth enable`",
     "authentication failed": "check user and password_file",
@@ -83,6 +88,15 @@ class Gateway:
                 if error.sent and not idempotent:
                     break
         raise problem
+
+    def fetch(self, member: Member, path: str) -> str:
+        """Return a page of one member that needs no login. Raises NoAnswerError or StoreError, like :meth:`call`."""
+        until_s = now_s() + self.timeout_s
+        with as_no_answer(member, sent=True), closing(EtcdConnection(member, self._tls, until_s)) as connection:
+            response = connection.get(path, until_s)
+            if response.status != http.client.OK:
+                raise StoreError(f"{member.url}{path} answers with HTTP {response.status}")
+            return response.read().decode()
 
     @contextmanager
     def stream(
@@ -210,7 +224,8 @@ def _refusal_error(member: Member, status: int, body: bytes) -> NoAnswerError | 
     if code in _TRANSIENT_CODES or "too many requests" in message:
         return NoAnswerError(f"{member.url}: {message}", sent=True)
     advice = next((advice for part, advice in _ADVICE.items() if part in message), "see etcd's log")
-    return StoreError(f"etcd at {member.url} reports '{message}'; {advice}")
+    text = f"etcd at {member.url} reports '{message}'; {advice}"
+    return NoAnswerError(text, sent=True) if _NO_SPACE in message else StoreError(text)
 
 
 def _read_messages(
