@@ -2,9 +2,10 @@
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
 unexport PYTHONDONTWRITEBYTECODE # otherwise each process that the tests start compiles hacore again
-.PHONY: help setup run check check-long faults test lint types tests test-long test-deploy test-vm diagrams docs recording format audit clean constraints
+.PHONY: help setup run check check-long faults test lint types tests test-long test-deploy test-etcd test-vm diagrams docs recording format audit clean constraints
 
 BIN := .venv/bin
+ETCD_TESTS := tests/etcd tests/cluster tests/devices/test_stores.py tests/cli/test_doctor.py
 PIP_QUIETLY := -qq --disable-pip-version-check
 
 help: ## List the targets
@@ -43,7 +44,14 @@ test-long: setup ## Run the tests that take minutes, and random tests with new e
 	@$(BIN)/pytest -n 2 -m "slow or hypothesis" --hypothesis-profile new --timeout 3600
 
 test-deploy: setup ## Follow docs/deploy.md on three machines of namespaces
-	@$(BIN)/pytest -m slow --timeout 1800 tests/deploy
+	@$(BIN)/pytest -m slow --timeout 1800 tests/deploy/test_deploy_page.py
+
+test-etcd: setup ## Test with the system's etcd, 3.5, 3.6 and 3.7, and the upgrade between them; needs Go
+	@tools/build-etcd.sh
+	@status=0; for etcd in system 3.5 3.6 3.7; do \
+		echo "etcd: $$etcd"; \
+		HACORE_TEST_ETCD=$$etcd $(BIN)/pytest -q $(ETCD_TESTS) || status=1; \
+	done; $(BIN)/pytest -q -m slow tests/deploy/test_upgrade_etcd_page.py && exit $$status
 
 test-vm: setup ## Test watchdogs that reset virtual machines: see docs/watchdog.md
 	@$(BIN)/pytest -m vm --timeout 3600 tests/vm

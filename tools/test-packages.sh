@@ -1,11 +1,13 @@
 #!/bin/sh
 # Installs the Debian packages that tests use, each with its purpose; tests that lack one are skipped with a message.
 # As root: tools/test-packages.sh, and for `make test-vm`: tools/test-packages.sh vm
+# With Go, it also builds the current etcd, which the tests then prefer to Debian's. `make test-etcd` builds older ones.
 set -eu
 packages="
 etcd-server     # the etcd store: real members
 etcd-client     # etcdctl: its users and roles
 openssl         # certificates for the TLS of etcd
+curl            # docs/howto/upgrade-etcd.md
 iproute2        # network namespaces, their bridge and links
 nftables        # one-way cuts between them
 fuse3           # fake pmxcfs and watchdog drivers
@@ -24,3 +26,6 @@ binutils        # strip, for smaller programs
 "
 fi
 apt-get install -y --no-install-recommends $(echo "$packages" | sed 's/#.*//')
+if [ "${1:-}" != vm ] && ! timeout 420 "$(dirname "$0")/build-etcd.sh" 3.7; then
+    echo "etcd 3.7 was not built, so the tests use an older etcd, such as Debian's; to retry, run tools/build-etcd.sh" >&2
+fi

@@ -27,6 +27,7 @@ from hacore.runtime.config import CONFIG_NAME
 from tests.cluster.fake_clocks import NodeClocks
 from tests.etcd.cluster import call_member
 from tests.etcd.network import Network
+from tests.etcd.releases import ETCD
 from tests.runtime.process_cluster import ROOT, ProcessCluster, run_hacore
 
 PEER_PORT, CLIENT_PORT = 2380, 2379
@@ -89,7 +90,7 @@ class NamespaceCluster(ProcessCluster):
         address = self.net.address(number)
         peers = [f"{name}=http://{self.net.address(other)}:{PEER_PORT}" for other, name in enumerate(self.nodes)]
         return [
-            *("etcd", "--name", node, "--data-dir", str(self.config_dir(node) / "etcd"), "--pre-vote=true"),
+            *(ETCD, "--name", node, "--data-dir", str(self.config_dir(node) / "etcd"), "--pre-vote=true"),
             *("--listen-client-urls", f"http://{address}:{CLIENT_PORT}", "--advertise-client-urls", self.urls[number]),
             *("--listen-peer-urls", f"http://{address}:{PEER_PORT}"),
             *("--initial-advertise-peer-urls", f"http://{address}:{PEER_PORT}", "--initial-cluster", ",".join(peers)),

@@ -16,7 +16,6 @@ from tests.deploy.doc_commands import read_sections
 from tests.deploy.machine import DeployMachine
 from tests.devices.systemd_machine import ROOT, unavailable_reason
 from tests.etcd.cluster import wait_for
-from tests.etcd.member import needs_etcd
 from tests.etcd.network import Network, needs_namespaces
 from tests.needs import needs, needs_fuse
 
@@ -32,7 +31,7 @@ def _has_python() -> bool:
 
 pytestmark = [
     pytest.mark.skipif(not _has_python(), reason="needs Debian's python3-venv, 3.11 or later"),
-    *(needs_etcd, needs_namespaces, needs_fuse, pytest.mark.slow, pytest.mark.timeout(1800)),
+    *(needs("etcd"), needs_namespaces, needs_fuse, pytest.mark.slow, pytest.mark.timeout(1800)),
     needs("/sys/class/watchdog"),
     pytest.mark.skipif(unavailable_reason() != "", reason=f"a machine with systemd {unavailable_reason()}"),
 ]

@@ -14,12 +14,13 @@ from pathlib import Path
 from hacore.devices.process_tree import die_with_parent
 from hacore.devices.store import Store
 from hacore.protocol.requests import Snapshot
+from tests.etcd.releases import ETCD
 from tests.needs import needs
 
 MAX_WAIT_S = 30.0
 """Longer than any step takes that succeeds at all, even on a slow and busy machine."""
 
-needs_etcd = needs("etcd")
+needs_etcd = needs(ETCD)
 
 
 class EtcdMember:
@@ -39,7 +40,7 @@ class EtcdMember:
         self.url, self.log = client, directory / f"{name}.log"
         self.command = [
             *command_prefix,
-            *("etcd", "--name", name, "--data-dir", str(directory / name), "--pre-vote=true", "--logger", "zap"),
+            *(ETCD, "--name", name, "--data-dir", str(directory / name), "--pre-vote=true", "--logger", "zap"),
             *("--listen-client-urls", client, "--advertise-client-urls", client),
             *("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer),
             *("--initial-cluster", cluster or f"{name}={peer}"),
