@@ -59,12 +59,18 @@ METRICS = {
     "hacore_lrm_mode": Metric("gauge", "The mode that a node's LRM reports.", "node mode"),
     "hacore_services": Metric("gauge", "Number of services by state.", "state"),
     "hacore_service_state": Metric("gauge", "The node and the state of a service.", "service node state"),
+    "hacore_service_running": Metric("gauge", "Whether a service in state started has been started.", "service"),
     "hacore_unexpected_exits_total": Metric("counter", "Unexpected exits of a service on all nodes.", "service"),
     "hacore_lock_token": Metric("counter", "Grows when a lock is taken.", "lock"),
     "hacore_manager_lock_renewals": Metric("gauge", "Grows while a master is alive."),
     "hacore_heartbeat_revision": Metric("gauge", "Changes while a node is alive.", "node"),
     "hacore_commands_queued": Metric("gauge", "Number of commands that the master has not taken yet."),
     "hacore_disarmed": Metric("gauge", "Whether the cluster is disarmed, or about to be."),
+    "hacore_etcd_size_bytes": Metric("gauge", "The size of an etcd member's database.", "endpoint"),
+    "hacore_etcd_quota_bytes": Metric("gauge", "The size at which etcd rejects writes, if there is one.", "endpoint"),
+    "hacore_etcd_near_quota": Metric("gauge", "Whether an etcd member uses at least 80 % of its quota.", "endpoint"),
+    "hacore_etcd_compaction_overdue": Metric("gauge", "Whether etcd's compaction seems to be off.", "endpoint"),
+    "hacore_etcd_space_alarm": Metric("gauge", "Whether etcd rejects writes because of the alarm NOSPACE."),
 }
 
 
@@ -120,6 +126,7 @@ class MetricsReader:
         yield _family("hacore_store_up", {(): report is not None})
         yield from _local_metrics(self._directory)
         if report is not None:
+            yield from _etcd_metrics(self._store)
             yield from cluster_metrics(report)
 
     def _read_report(self) -> Mapping[str, Any] | None:
@@ -168,6 +175,23 @@ def _local_metrics(directory: Path) -> Iterator[MetricFamily]:
         yield _family("hacore_watchdog_armed", known)
 
 
+def _etcd_metrics(store: Store | None) -> Iterator[MetricFamily]:
+    from hacore.devices.store.etcd import EtcdStore
+
+    if not isinstance(store, EtcdStore):
+        return
+    space = store.read_space()
+    for problem in space.problems.values():
+        click.echo(f"hacore: {problem}", err=True)
+    members = [(_labels(endpoint=url), it) for url, it in space.members.items()]
+    yield _family("hacore_etcd_size_bytes", {labels: it.size_bytes for labels, it in members})
+    yield _family("hacore_etcd_quota_bytes", {labels: it.quota_bytes for labels, it in members if it.quota_bytes})
+    yield _family("hacore_etcd_near_quota", {labels: it.is_near_quota() for labels, it in members})
+    yield _family("hacore_etcd_compaction_overdue", {labels: it.is_compaction_overdue() for labels, it in members})
+    if space.has_alarm is not None:
+        yield _family("hacore_etcd_space_alarm", {(): space.has_alarm})
+
+
 def cluster_metrics(report: Mapping[str, Any]) -> Iterator[MetricFamily]:
     """Yield the metrics of the cluster, taken from the report of ``hacore status``."""
     nodes, services, master = report["nodes"], report["services"], report["master"]
@@ -186,6 +210,8 @@ def cluster_metrics(report: Mapping[str, Any]) -> Iterator[MetricFamily]:
         yield _family("hacore_lrm_mode", mode)
         yield _family("hacore_services", {_labels(state=it): n for it, n in counts.items()})
         yield _family("hacore_service_state", where)
+        running = {_labels(service=sid): it["running"] for sid, it in services.items() if it["state"] == "started"}
+        yield _family("hacore_service_running", running)
     yield _family("hacore_unexpected_exits_total", {_labels(service=sid): it["exits"] for sid, it in services.items()})
     yield _family("hacore_lock_token", {_labels(lock=k): n for k, n in tokens.items()})
     yield _family("hacore_manager_lock_renewals", {(): master["renewals"]})

@@ -5,16 +5,18 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
 import click
 import msgspec
 
-from hacore.cli import wait
+from hacore.cli import change_check, wait
 from hacore.cli.documents import connect_store, read, update
 from hacore.cli.output import format_columns, format_value, print_json
 from hacore.cli.service_options import apply_options, changed_start_settings, count_change, service_options
+from hacore.devices.clock import time_of_day_s
 from hacore.devices.store import Store
 from hacore.manager import commands
 from hacore.manager.documents import (
@@ -98,6 +100,9 @@ Timeouts, limits and the comment take effect at once. All other settings of a ty
 the service starts: with --restart now, or whenever it is started next. Until then it is monitored and stopped with the
 configuration with which it was started. `hacore status` shows changes that wait for a restart.
 
+A change of an ocf or unit service is refused if the new configuration, such as an address, already runs on another
+node.
+
 To change the node of a service, use `hacore migrate` or `hacore relocate`.
 
 The requested states:
@@ -178,6 +183,11 @@ def _find_start_obstacles(snapshot: Snapshot, sid: str) -> Iterator[str]:
         return
     if obstacle := describe_obstacle(sid, record.node, reports_on_new_service(snapshot, status, sid)):
         yield obstacle
+    yield from _describe_unchecked_nodes(snapshot, sid)
+
+
+def _describe_unchecked_nodes(snapshot: Snapshot, sid: str) -> Iterator[str]:
+    status = status_of(snapshot)
     away = [node for node in members_of(snapshot) if status.nodes.get(node) not in {"online", "maintenance"}]
     if away:
         yield f"not checked: {', '.join(away)}, not online; make sure that {sid} does not run there"
@@ -193,8 +203,9 @@ def _find_start_obstacles(snapshot: Snapshot, sid: str) -> Iterator[str]:
     show_default=True,
     help="When to restart the service, if a change needs that: now, or at its next start anyway.",
 )
+@click.option("--no-check", is_flag=True, help="Do not check whether the new configuration runs on other nodes.")
 @click.pass_obj
-def change(directory: Path, /, sid: str, restart: str, **options: Any) -> None:
+def change(directory: Path, /, sid: str, restart: str, no_check: bool, **options: Any) -> None:
     from hacore.devices.resources import validate
 
     if all(value is None for value in options.values()):
@@ -203,8 +214,9 @@ def change(directory: Path, /, sid: str, restart: str, **options: Any) -> None:
         )
 
     effect = ""
+    warnings: list[str] = []
 
-    def change_service(snapshot: Snapshot) -> dict[str, Resource]:
+    def make_change(snapshot: Snapshot) -> Resource:
         nonlocal effect
         configured = resources_of(snapshot)
         old = _get_configured(configured, sid)
@@ -219,11 +231,23 @@ def change(directory: Path, /, sid: str, restart: str, **options: Any) -> None:
             effect = _explain_effect(snapshot, sid, changed, restart)
         elif any(value is not None for name, value in options.items() if name != "state"):
             effect = "; the change takes effect at once"
-        return {**configured, sid: count_change(new, restart=restart == "now") if changed else new}
+        return count_change(new, restart=restart == "now") if changed else new
 
-    with connect_store(directory) as store:
+    def change_service(snapshot: Snapshot) -> dict[str, Resource]:
+        new = make_change(snapshot)
+        if not no_check and change_check.is_check_needed(snapshot, sid, new):
+            change_check.require_absent_elsewhere(snapshot, sid, new)
+            warnings[:] = _describe_unchecked_nodes(snapshot, sid)
+        return {**resources_of(snapshot), sid: change_check.without_proposal(new)}
+
+    with (
+        connect_store(directory) as store,
+        nullcontext() if no_check else change_check.propose(store, sid, make_change),
+    ):
         resource = update(store, RESOURCES, change_service, depends_on=(STATUS,))[sid]
     click.echo(f"{sid}: requested state {resource.state}{effect}")
+    for warning in warnings:
+        click.echo(f"warning: {warning}", err=True)
 
 
 def _explain_effect(snapshot: Snapshot, sid: str, changed: list[str], restart: str) -> str:
@@ -241,15 +265,23 @@ def _explain_effect(snapshot: Snapshot, sid: str, changed: list[str], restart: s
 @click.argument("sid", metavar="SERVICE")
 @click.option("--stop", "stop_first", is_flag=True, help="Stop the service, wait until it is stopped, then remove it.")
 @click.option("--leave-running", is_flag=True, help="Remove the service without stopping it.")
+@click.option(
+    "--wait",
+    "wait_s",
+    type=click.FloatRange(0),
+    metavar="SECONDS",
+    help=f"How long --stop waits. Default: the service's stop timeout plus {REMOVE_MARGIN_S:g} s.",
+)
 @click.pass_obj
-def remove(directory: Path, sid: str, *, stop_first: bool, leave_running: bool) -> None:
+def remove(directory: Path, sid: str, wait_s: float | None, *, stop_first: bool, leave_running: bool) -> None:
     """Take a service out of management.
 
     A stopped service needs no option. With --leave-running a service keeps running, but is no longer monitored, stopped
     or recovered. Stop it yourself before you add it again on another node; otherwise it runs twice. Services of
     the types proc and ocf end when hacore.service is stopped on their node.
 
-    The command is refused while the service is being stopped, moved or recovered, and while it is frozen.
+    The command is refused while the service is being moved or recovered, and while it is frozen. While the service is
+    being stopped, only --stop is accepted.
 
     \b
     Examples:
@@ -258,6 +290,8 @@ def remove(directory: Path, sid: str, *, stop_first: bool, leave_running: bool) 
     """
     if stop_first and leave_running:
         raise click.UsageError("--stop and --leave-running exclude each other")
+    if wait_s is not None and not stop_first:
+        raise click.UsageError("--wait requires --stop")
     left: list[str] = []
 
     def drop_service(snapshot: Snapshot) -> dict[str, Resource]:
@@ -275,13 +309,13 @@ def remove(directory: Path, sid: str, *, stop_first: bool, leave_running: bool) 
 
     with connect_store(directory) as store:
         if stop_first:
-            _disable_and_wait(store, sid)
+            _disable_and_wait(store, sid, wait_s)
         update(store, RESOURCES, drop_service, depends_on=(STATUS,))
     node, state = left
     click.echo(f"{sid} is no longer managed; it was left unchanged on {node} ({state})")
 
 
-def _disable_and_wait(store: Store, sid: str) -> None:
+def _disable_and_wait(store: Store, sid: str, wait_s: float | None) -> None:
     """Return when the service is stopped. Raises ClickException."""
     from hacore.devices.resources import stop_timeout_s
 
@@ -290,14 +324,14 @@ def _disable_and_wait(store: Store, sid: str) -> None:
         resource = _get_configured(configured, sid)
         if resource.state == "ignored":
             raise click.ClickException(f"{sid} is not managed, so hacore does not stop it; remove it without --stop")
-        _require_stable(snapshot, sid)
+        _require_stable(snapshot, sid, UNSTABLE_STATES - {"request_stop"})
         return {**configured, sid: msgspec.structs.replace(resource, state="disabled")}
 
     resource = update(store, RESOURCES, disable, depends_on=(STATUS,))[sid]
     wait.wait_until_done(
         store,
         wait.removal_progress(sid),
-        stop_timeout_s(sid, resource.config) + REMOVE_MARGIN_S,
+        stop_timeout_s(sid, resource.config) + REMOVE_MARGIN_S if wait_s is None else wait_s,
         f"it was not removed, and its requested state is disabled; run `hacore remove {sid}` when it is stopped",
     )
 
@@ -314,6 +348,7 @@ def config(directory: Path, as_json: bool) -> None:
         resources = {sid: msgspec.structs.asdict(it) for sid, it in sorted(resources_of(read(store)).items())}
     for fields in resources.values():
         del fields["version"], fields["restart_version"]  # counters, which `hacore status` evaluates
+        del fields["proposed_config"], fields["proposal_id"]
         fields["config"] = mask_secrets(fields["config"])
     if as_json:
         print_json(resources)
@@ -389,7 +424,13 @@ def _warn_of_return(snapshot: Snapshot, make_command: Callable[[Snapshot], str],
         snapshot, lambda seen: with_documents(seen, {COMMANDS: dump(commands.append(commands_of(seen), text))})
     )
     is_moved = any(event.fields.get("sid") == sid and event.fields.get("target") == node for event in found.events)
-    if is_moved and found.nodes.get(sid) != node:
+    if not is_moved or found.nodes.get(sid) == node:
+        return
+    if any(event.kind == "service_recovered" and event.fields["sid"] == sid for event in found.events):
+        click.echo(
+            f"warning: the node of {sid} is not online, so {sid} is recovered on {found.nodes[sid]} instead", err=True
+        )
+    else:
         click.echo(
             f"warning: {sid} will not stay on {node}, but move to {found.nodes[sid]}, which is preferred; to change "
             f"that, see `hacore rules`, or run `hacore set {sid} --no-failback`",
@@ -474,19 +515,19 @@ def queue_command(store: Store, make_command: Callable[[Snapshot], str], goal: w
     """Queue the command that ``make_command`` builds from the documents; then wait for it if ``wait_s`` is given."""
 
     def change(snapshot: Snapshot) -> Commands:
-        return commands.append(commands_of(snapshot), make_command(snapshot))
+        return commands.append(commands_of(snapshot), make_command(snapshot), time_of_day_s())
 
     queued = update(store, COMMANDS, change).queue[-1]
     click.echo(f"queued as command {queued.id}: {queued.text}")
     if wait_s is not None:
         progress = wait.command_progress(queued.id, goal)
-        wait.wait_until_done(store, progress, wait_s, "the command is still queued")
+        wait.wait_until_done(store, progress, wait_s, "the command remains in effect; see `hacore status`")
 
 
-def _require_stable(snapshot: Snapshot, sid: str) -> None:
+def _require_stable(snapshot: Snapshot, sid: str, unstable_states: frozenset[str] = UNSTABLE_STATES) -> None:
     """Raise ClickException while it is unknown where the service runs, or whether its node still guards it."""
     record = status_of(snapshot).services.get(sid)
-    if record and record.state in UNSTABLE_STATES:
+    if record and record.state in unstable_states:
         raise click.ClickException(
             f"{sid} is in state {record.state}; wait until that has changed (see `hacore status`)"
         )

@@ -10,7 +10,7 @@ commands        operators append commands, the master removes them
 update          `hacore update`, while it updates a node
 manager/status  the master
 lrm/<node>      that node's LRM
-presence/<node> that node's LRM, while services are new
+presence/<node> that node's LRM, while services are new or about to be changed
 lock/*          see hacore.protocol.locks
 expiry/*        each node's CRM, for its own node
 heartbeat/*     each node's daemons, for their own node
@@ -42,6 +42,8 @@ COLD_TYPES = frozenset({"ct"})
 """Types of services that are always stopped before they move, even if a live migration was requested."""
 RELEASE_MODES = frozenset({"restart", "disarm"})
 """Modes by which an LRM requests release from guarding its services; each request has its own generation."""
+PROPOSAL_PREFIX = "proposal "
+"""The beginning of each ``Resource.proposal_id``."""
 
 
 UNREADABLE = "unreadable"
@@ -72,6 +74,10 @@ class Resource(msgspec.Struct, omit_defaults=True):
     """Increases with each change that takes effect when the service starts, and with each requested restart."""
     restart_version: int = 0
     """A running service that was started with an older version is restarted."""
+    proposed_config: dict[str, Any] = {}
+    """The configuration that `hacore set` is about to write. The other nodes report whether it runs there already."""
+    proposal_id: str = ""
+    """The request id of these reports; empty if no change is proposed."""
 
     def __post_init__(self) -> None:
         if self.state not in REQUESTED_STATES:
@@ -106,12 +112,14 @@ class ServiceRecord(msgspec.Struct, omit_defaults=True):
     """A command that waits in the record; used only by tables that keep commands there."""
 
 
-class Refusal(msgspec.Struct):
+class Refusal(msgspec.Struct, omit_defaults=True):
     """A command that the master could not carry out, and why."""
 
     id: int
     text: str
     reason: str
+    queued_at_s: float | None = None
+    """See :class:`Command`."""
 
 
 class Disarm(msgspec.Struct):
@@ -126,7 +134,7 @@ class NodeFailure(NamedTuple):
 
     node: str
     sid: str = ""
-    """The service that could not be started there; "" if the node was fenced."""
+    """The service that could not be started there; "" if the node went offline or was fenced."""
 
 
 class Status(msgspec.Struct, omit_defaults=True):
@@ -286,11 +294,13 @@ class DynamicStats(msgspec.Struct):
     services: dict[str, Usage] = {}
 
 
-class Command(msgspec.Struct):
+class Command(msgspec.Struct, omit_defaults=True):
     """One command of an operator, as text: ``migrate proc:web node2``."""
 
     id: int
     text: str
+    queued_at_s: float | None = None
+    """The operator's time of day. It is only displayed."""
 
     @property
     def is_move(self) -> bool:
@@ -300,7 +310,7 @@ class Command(msgspec.Struct):
     def for_service(self, sid: str) -> Command:
         """Return the same command for another service."""
         verb, _, *arguments = self.text.split()
-        return Command(self.id, " ".join((verb, sid, *arguments)))
+        return replace(self, text=" ".join((verb, sid, *arguments)))
 
 
 class Commands(msgspec.Struct):
