@@ -19,6 +19,8 @@ import select
 import sys
 import time
 from collections.abc import Callable
+from contextlib import suppress
+from functools import cache
 from typing import TypeVar
 
 A = TypeVar("A")
@@ -33,10 +35,18 @@ def retry(action: Callable[..., A], *arguments: object) -> A:
     while True:
         try:
             return action(*arguments)
-        except OSError:
+        except OSError as problem:
+            log_once(f"cannot write {sys.argv[1]}: {problem.strerror}; the daemon continues; lines may be lost")
             if has_daemon_ended():
                 sys.exit(1)
             time.sleep(RETRY_S)
+
+
+@cache
+def log_once(message: str) -> None:
+    """Write to the daemon's log, which may be on the same full disk."""
+    with suppress(OSError):
+        os.write(2, os.fsencode(f"trace: {message}\n"))
 
 
 def open_file(path: str) -> int:
