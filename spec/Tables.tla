@@ -194,6 +194,7 @@ ServiceRows == {
   <<"service.started.start_elsewhere", "started", "relocate", "">>,
   <<"service.started.retry", "started", "started", "">>,
   <<"service.started.found_down", "started", "started", "">>,
+  <<"service.started.fence", "started", "fence", "">>,
   <<"service.started.error", "started", "error", "">>,
   <<"service.started.record_start", "started", "started", "">>,
   <<"service.started.drain_live", "started", "migrate", "">>,

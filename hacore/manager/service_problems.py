@@ -16,6 +16,8 @@ class ServiceProblem(NamedTuple):
     reason: str
     next_attempt_at_s: float | None
     """The time of day of the next start; None if the service was running and cannot be monitored."""
+    is_cleanup: bool = False
+    """Whether the service is broken and could not be stopped."""
 
 
 def find_problem(
@@ -27,7 +29,7 @@ def find_problem(
     lrms = {node: lrm_of(snapshot, node) for node in status.nodes}
     problems = {node: lrm.problems[sid] for node, lrm in lrms.items() if sid in lrm.problems}
     if record.node in problems and lrms[record.node].results.get(record.request_id) == "unknown":
-        return ServiceProblem(record.node, problems[record.node].reason, None)
+        return ServiceProblem(record.node, problems[record.node].reason, None, problems[record.node].is_cleanup)
     has_failed = record.failed_nodes or record.failed_cycles or record.node in problems
     if record.running or not (problems and has_failed):
         return None
@@ -45,6 +47,11 @@ def find_last_reason(snapshot: Snapshot, sid: str, node: str) -> str:
 
 def describe_problem(sid: str, problem: ServiceProblem, record: ServiceRecord, now_s: float) -> str:
     """Return what is wrong with the service, and what hacore does about it."""
+    if problem.is_cleanup:
+        return (
+            f"{sid} has failed on {problem.node} and cannot be stopped, so the stop is retried: {problem.reason}; "
+            f"to recover it elsewhere, run `hacore fencing off {problem.node}`"
+        )
     if problem.next_attempt_at_s is None:
         return f"{sid} cannot be monitored on {problem.node}, so it is left running and checked again: {problem.reason}"
     where = "any node" if record.failed_cycles else " and ".join(record.failed_nodes or [problem.node])

@@ -120,6 +120,10 @@ class ServiceStep:
         """The other nodes on which this new service runs, or may run."""
         return [] if self.old.arrived else [node for node, it in self.reports.items() if it in {"running", "unknown"}]
 
+    def has_failed_cleanup(self) -> bool:
+        problem = self.condition.lrm.problems.get(self.sid)
+        return problem is not None and problem.is_cleanup
+
     def should_move(self, choose: NodeChooser = choose_node) -> bool:
         return self.find_node(choose) not in {"", self.old.node}
 
@@ -135,6 +139,7 @@ FACTS: dict[Fact, Callable[[ServiceStep], bool]] = {
     table.RUNS_NOWHERE_ELSE: ServiceStep.runs_nowhere_else,
     table.FOUND_ELSEWHERE: lambda case: bool(case.find_elsewhere()),
     table.STOP_FAILED: lambda case: case.answer == "stuck",
+    table.CLEANUP_FAILED: ServiceStep.has_failed_cleanup,
     table.FENCE_IF_STUCK: lambda case: case.resource.fence_if_stuck,
     table.ANSWERED: lambda case: case.answer != "",
     table.START_RECORDED: lambda case: case.old.running and not case.old.failed_nodes and not case.old.failed_cycles,

@@ -216,13 +216,15 @@ class Job:
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """Why an operation on a service failed, for operators only. No decision depends on it."""
+    """Why an operation on a service failed. Decisions depend only on ``is_cleanup``."""
 
     reason: str
     at_s: float
     """When it failed, by the node's time of day."""
     tries: int = 0
     """How many starts of the same request had failed on that node by then, if more are to follow there."""
+    is_cleanup: bool = False
+    """Whether the operation was the stop of a service that a probe had found broken."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -75,6 +75,11 @@ FOUND_ELSEWHERE = Fact(
 STOP_FAILED = Fact(
     "STOP_FAILED", FactSource.READ, "The LRM answered this request: the service could not be stopped or moved."
 )
+CLEANUP_FAILED = Fact(
+    "CLEANUP_FAILED",
+    FactSource.READ,
+    "The LRM's last problem with the service: it is broken, and could not be stopped.",
+)
 FENCE_IF_STUCK = Fact(
     "FENCE_IF_STUCK", FactSource.READ, "The service is configured so that its node is fenced if a stop fails there."
 )
@@ -368,6 +373,13 @@ STARTED_ROWS = (
         "started",
         do=(NEW_REQUEST_ID,),
         why="the LRM starts it again",
+    ),
+    Row(
+        "service.started.fence",
+        "started",
+        (STOP_FAILED | (UNDETERMINED & CLEANUP_FAILED)) & FENCE_IF_STUCK,
+        "fence",
+        why="it must be stopped before it can start again, and the node's end is the end of the service",
     ),
     Row(
         "service.started.error",

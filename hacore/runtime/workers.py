@@ -46,6 +46,10 @@ MAX_REASON_LENGTH = 300
 """How many characters of a problem are published."""
 
 
+class CleanupError(ResourceError):
+    """A broken service could not be stopped."""
+
+
 class Workers:
     """Starts workers and collects their outcomes. ``wake`` is set when one has finished."""
 
@@ -125,7 +129,10 @@ class Workers:
                 self.report_problem(sid, problem)
                 if not job.here or job.state not in {"started", "watch"}:
                     return True
-                resource.stop(sid, config, None)
+                try:
+                    resource.stop(sid, config, None)
+                except ResourceError as failure:
+                    raise CleanupError(str(failure)) from failure
                 return False
             except ResourceError as problem:
                 self.report_problem(sid, problem)
@@ -179,7 +186,7 @@ class Workers:
 
     def report_problem(self, sid: str, problem: Exception) -> None:
         text = str(problem) if isinstance(problem, ResourceError) else repr(problem)
-        self._problems[sid] = Problem(_shorten(text), time_of_day_s())
+        self._problems[sid] = Problem(_shorten(text), time_of_day_s(), is_cleanup=isinstance(problem, CleanupError))
         event = EmitEvent("operation_failed", {"sid": sid, "problem": text})
         self.trace.write_request(event, None)
         self.emit(event)

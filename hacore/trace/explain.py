@@ -127,12 +127,24 @@ def explain_fencing(history: History, node: str) -> Answer:
     first = root_cause(history, node, fence)
     count = f" (the last of {len(found)} times)" if len(found) > 1 else ""
     because = f", because {first.text}" if first else ", and the trace does not show why"
+    if stuck := _find_stuck_services(history, node, fence):
+        because = f", because {', '.join(stuck)} could not be stopped there (--fence-if-stuck)"
     if first and first.kind in {"power", "shutdown"}:
         how = first.text
     else:
         how = f"{'its watchdog reset it' if fence.is_reset else 'it was lost'}{because}"
     short = f"{node} was fenced{count}: {how}."
     return Answer(short, fence.at, first, tuple(sorted(_describe_course(history, node, fence), key=lambda it: it.at)))
+
+
+def _find_stuck_services(history: History, node: str, fence: FencingEvent) -> list[str]:
+    """Return the services whose failed stop made the master mark the node."""
+    return [
+        change.subject
+        for change in history.changes
+        if fence.mark and change.moment == fence.mark.moment and change.after.get("node") == node
+        if any(row.target == "fence" and "FENCE_IF_STUCK" in facts for row, facts in change.rows)
+    ]
 
 
 def root_cause(history: History, node: str, fence: FencingEvent) -> FailedAssumption | None:

@@ -21,7 +21,15 @@ from hacore.trace.reader import NODE_DOWN_EVENTS, Line, Traces
 
 SPEC_STATES = {"new", "started", "request_stop", "stopped", "freeze", "fence", "recovery"}
 """The states of a service record in the specification; request_start is mapped to stopped."""
-UNSPECIFIED_FACTS = {"DISARMING", "START_FAILED", "STOP_FAILED", "FOUND_DOWN", "NODE_OFF", "NODE_OVERDUE"}
+UNSPECIFIED_FACTS = {
+    "DISARMING",
+    "START_FAILED",
+    "STOP_FAILED",
+    "CLEANUP_FAILED",
+    "FOUND_DOWN",
+    "NODE_OFF",
+    "NODE_OVERDUE",
+}
 """Facts that the specification does not have: decisions that rest on one are outside of it."""
 STEP_OF_ROW = {
     "lrm.active.guarded": "feed",

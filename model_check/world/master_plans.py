@@ -71,6 +71,7 @@ class MasterPlans:
             service.RUNS_NOWHERE_ELSE: lambda c, s: UNKNOWN,
             service.FOUND_ELSEWHERE: lambda c, s: UNKNOWN,
             service.STOP_FAILED: answered("stuck"),
+            service.CLEANUP_FAILED: self._if_allowed("stop_fails"),
             service.FENCE_IF_STUCK: self._if_allowed("stop_fails"),
             service.ANSWERED: answered(*OUTCOMES),
             service.START_RECORDED: lambda c, s: UNKNOWN,

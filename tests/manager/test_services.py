@@ -8,6 +8,7 @@ import pytest
 from hacore.manager.documents import Disarm, LrmStatus, Resource, ServiceRecord, dump
 from hacore.manager.round import decide
 from hacore.manager.round_state import RoundState
+from hacore.protocol.requests import Problem
 from hacore.protocol.service import SERVICE
 from tests.manager.cluster_state import (
     MASTER_NODE,
@@ -270,6 +271,13 @@ CASES = [
         lrm_result="failed",
     ),
     ServiceCase("service.started.found_down", WAS_STARTED, record("started", **AT_N1, **STALE_DOWN), lrm_result="down"),
+    ServiceCase(
+        "service.started.fence",
+        WAS_STARTED,
+        record("fence", **AT_N1),
+        lrm_result="stuck",
+        resource={"fence_if_stuck": True},
+    ),
     ServiceCase("service.started.error", WAS_STARTED, record("error", **AT_N1), lrm_result="stuck"),
     ServiceCase(
         "service.started.stay",
@@ -579,3 +587,14 @@ def test_case_fails_without_its_row() -> None:
     with record_fired_rows() as rows:
         replace(case, node="away").build_cluster().decide()
     assert "service.started.lost" not in rows
+
+
+@pytest.mark.parametrize("is_cleanup", [False, True])
+@pytest.mark.parametrize("fence_if_stuck", [False, True])
+def test_failed_cleanup_may_fence_but_a_failed_monitor_never_does(is_cleanup: bool, fence_if_stuck: bool) -> None:
+    cluster = ClusterState()
+    cluster.add_service(WEB, ServiceRecord("started", "n1", "1"), Resource("n1", fence_if_stuck=fence_if_stuck))
+    cluster.lrms["n1"].results["1"] = "unknown"
+    cluster.lrms["n1"].problems[WEB] = Problem("no route", 1.0, is_cleanup=is_cleanup)
+    is_fenced = any(event.kind == "fence_started" for event in cluster.decide().events)
+    assert is_fenced == (is_cleanup and fence_if_stuck)

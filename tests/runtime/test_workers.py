@@ -44,6 +44,7 @@ class WorkerNode:
 
     def __init__(self, place: Path) -> None:
         self.directory = place
+        self.has_failed_cleanup = False
         self.events: list[EmitEvent] = []
         self.wake = threading.Event()
         self.workers = Workers("node1", place, Trace(place / "trace", "node1", "lrm"), self.wake, self.events.append)
@@ -56,6 +57,7 @@ class WorkerNode:
         assert self.wake.wait(60)
         self.wake.clear()
         (outcome,) = self.workers.collect_outcomes(CollectOutcomes())
+        self.has_failed_cleanup = outcome.problem is not None and outcome.problem.is_cleanup
         assert outcome == Outcome("request_id", SID, outcome.code, started="start" in self.agent_calls())
         return outcome.code
 
@@ -116,6 +118,7 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[WorkerNode
 def test_job_outcome(node: WorkerNode, state: str, codes: tuple[int, ...], outcome: str, asked: str) -> None:
     assert node.run_job(state, *codes) == outcome
     assert node.agent_calls() == asked.split()
+    assert not node.has_failed_cleanup
 
 
 def test_broken_service_of_another_node_is_left_alone(node: WorkerNode) -> None:
@@ -128,6 +131,7 @@ def test_broken_service_that_cannot_be_stopped_has_an_unknown_state(node: Worker
     agent.write_text(agent.read_text().replace("stop) echo 7 > monitor;;", "stop) exit 1;;"))
     assert node.run_job("watch", 1) == "unknown"
     assert node.agent_calls() == ["monitor", "stop"]
+    assert node.has_failed_cleanup
 
 
 def test_probe_errors_are_reported(node: WorkerNode) -> None:

@@ -62,7 +62,7 @@ UNREACHABLE_ROWS = {
         ),
     ),
     "no scenario has a service whose node is to be fenced if it cannot be stopped": (
-        *("service.relocate.fence", "service.request_stop.fence"),
+        *("service.relocate.fence", "service.request_stop.fence", "service.started.fence"),
     ),
     "a start has no other outcome": ("service.started.error",),
     "no record stays in state new": ("worker.begin.guard",),

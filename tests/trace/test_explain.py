@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from hacore.cli import main
-from hacore.manager.documents import RESOURCES, RULES, dump
+from hacore.manager.documents import RESOURCES, RULES, Resource, dump
 from hacore.manager.rules import parse_rules
 from hacore.protocol.properties import FENCE_BEFORE_RECOVER, SERVICES_GUARDED, SINGLE_OWNER
 from hacore.sim.event_driven.simulator import Simulator
@@ -344,3 +344,9 @@ def test_command_and_exit_codes(tmp_path: Path) -> None:
     (tmp_path / "empty" / "hacore.toml").write_text(f'state = "{tmp_path / "nodes" / "n2"}"')
     own = CliRunner().invoke(main, ["-C", str(tmp_path / "empty"), "why", "waiting"])
     assert own.exit_code == 0, "without --trace, the traces of this machine's daemons are read"
+
+
+def test_fencing_after_a_failed_stop(tmp_path: Path) -> None:
+    stuck = Resource("n2", "stopped", lock="backup", fence_if_stuck=True)
+    history = simulate(tmp_path, lambda sim: Operator(sim).configure("vm:2", stuck))
+    assert "because vm:2 could not be stopped there" in str(explain_fencing(history, "n2"))
