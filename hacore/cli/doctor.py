@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from hacore.cli.document import repair_command
 from hacore.cli.output import format_columns, print_json
 from hacore.devices.store import Store, StoreError
-from hacore.manager.documents import Settings, resources_of, settings_of, status_of
+from hacore.manager.documents import Settings, members_of, resources_of, settings_of, status_of
 from hacore.manager.invalid_parts import DocumentFilter
 from hacore.protocol.requests import Snapshot, Unavailable
 from hacore.protocol.timing import Timing, TimingError
@@ -32,8 +32,8 @@ HELP = """Check whether this machine is ready to be a node, and how to fix it if
 
 Checks the configuration and its permissions, the store, its encryption and its write latency, etcd's quota and
 compaction, the timing, the watchdog, the clock, free disk space, the control groups of services, the systemd unit,
-services that would also be started by something else, and the fence devices. Nothing is started, stopped or changed,
-except for a temporary document that measures the store's latency.
+services that would also be started by something else, the fence devices, and whether the other nodes answer. Nothing is
+started, stopped or changed, except for a temporary document that measures the store's latency.
 
 Run this as root on every node, before its first start and after every change.
 
@@ -261,6 +261,7 @@ def _check_store(directory: Path, node: str) -> Iterator[Finding]:
             "make sure that a majority of its members is running; docs/etcd.md and docs/proxmox.md explain the message"
         )
         yield fail("store", str(problem), fix)
+        yield from _check_peers(directory, None)
         return
     yield from _check_endpoints(directory)
     documents = DocumentFilter()
@@ -282,8 +283,26 @@ def _check_store(directory: Path, node: str) -> Iterator[Finding]:
         yield ok("timing", f"safe; a failover takes at most {timing.failover_with_master_s:.1f} s")
         yield _check_latency(took_s, timing)
         yield from _check_clock_rate(timing)
+    yield from _check_peers(directory, seen)
     yield from _check_exclusive(directory, node, seen)
     yield from _check_fencing(directory, settings)
+
+
+def _check_peers(directory: Path, snapshot: Snapshot | None) -> Iterator[Finding]:
+    """Check that this machine reaches every CRM: without one that is online, its lease cannot be extended."""
+    from hacore.cli.peers import report_peers
+
+    peers = report_peers(directory, snapshot)
+    effect = "while it is online, an outage of the store stops the services here"
+    for node, it in peers.items():
+        if it["addresses"]:
+            yield ok("peers", f"{node} answers on UDP port {it['port']} of {', '.join(it['addresses'])}")
+        else:
+            fix = f"on {node}: systemctl status hacore; allow UDP port {it['port']} and its replies between all nodes"
+            yield warn("peers", f"{node} does not answer on UDP port {it['port']}; {effect}", fix)
+    for node in members_of(snapshot) if snapshot and peers else ():
+        if node not in peers:
+            yield warn("peers", f"{node} has published no address; {effect}", f"start or upgrade hacore on {node}")
 
 
 def _check_endpoints(directory: Path) -> Iterator[Finding]:

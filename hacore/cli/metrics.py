@@ -12,6 +12,7 @@ import click
 
 from hacore.cli.documents import connect_store
 from hacore.cli.master_watch import MasterWatch
+from hacore.cli.peers import report_peers
 from hacore.cli.status import cluster_report
 from hacore.devices.store import Store, StoreError
 
@@ -54,6 +55,8 @@ METRICS = {
     "hacore_store_up": Metric("gauge", "Whether the store answers this machine."),
     "hacore_node_up": Metric("gauge", "Whether `hacore node` runs on this machine."),
     "hacore_watchdog_armed": Metric("gauge", "Whether this machine's watchdog is armed."),
+    "hacore_peer_paths": Metric("gauge", "At how many addresses a node's CRM answers this machine.", "node"),
+    "hacore_lease_extenders": Metric("gauge", "How many nodes extend a node's lease instead of the store.", "node"),
     "hacore_master": Metric("gauge", "Whether this node is master, and renews the manager lock.", "node"),
     "hacore_node_state": Metric("gauge", "The state of a node, as decided by the master.", "node state"),
     "hacore_lrm_mode": Metric("gauge", "The mode that a node's LRM reports.", "node mode"),
@@ -125,6 +128,7 @@ class MetricsReader:
         report = self._read_report()
         yield _family("hacore_store_up", {(): report is not None})
         yield from _local_metrics(self._directory)
+        yield from _peer_metrics(self._directory)
         if report is not None:
             yield from _etcd_metrics(self._store)
             yield from cluster_metrics(report)
@@ -173,6 +177,12 @@ def _local_metrics(directory: Path) -> Iterator[MetricFamily]:
             active = None
         known: dict[Labels, float] = {} if active is None else {(): float(active)}
         yield _family("hacore_watchdog_armed", known)
+
+
+def _peer_metrics(directory: Path) -> Iterator[MetricFamily]:
+    if peers := {_labels(node=node): it for node, it in report_peers(directory, None).items()}:
+        yield _family("hacore_peer_paths", {labels: len(it["addresses"]) for labels, it in peers.items()})
+        yield _family("hacore_lease_extenders", {labels: len(it["extended_by"]) for labels, it in peers.items()})
 
 
 def _etcd_metrics(store: Store | None) -> Iterator[MetricFamily]:

@@ -21,8 +21,8 @@ from hacore.diagrams.dot import group_states
 from hacore.diagrams.markdown import markdown_table
 from hacore.manager.documents import ALLOWED_VALUES, Settings
 from hacore.protocol.tables import TABLES
-from hacore.protocol.timing import Timing
-from hacore.runtime.config import CONFIG_NAME, Config, WatchdogDevice
+from hacore.protocol.timing import DERIVABLE_NAMES, Timing
+from hacore.runtime.config import CONFIG_NAME, Config, PeerSettings, WatchdogDevice
 from hacore.runtime.log import ERROR, EVENTS, INFO, NOTICE, STATE_SEVERITY, WARNING
 from hacore.runtime.store_backends import EtcdBackend, PmxcfsBackend, SqliteBackend
 
@@ -96,6 +96,7 @@ def _config_page() -> Iterator[str]:
     yield "File names are relative to DIR. What all nodes must agree on is in the [settings](settings.md) instead."
     yield from ("", "## Top level", "", *_struct_table(Config))
     yield from ("", "## [watchdog]", "", *_struct_table(WatchdogDevice))
+    yield from ("", "## [peers]", "", f"{PeerSettings.__doc__}", "", *_struct_table(PeerSettings))
     for backend in BACKENDS:
         engine = str(backend.__struct_config__.tag)
         yield from ("", f'## [store] with engine = "{engine}"', "", f"{backend.__doc__}", "", *_struct_table(backend))
@@ -112,7 +113,9 @@ def _struct_table(struct: type[msgspec.Struct]) -> Iterable[str]:
 
 
 def _format_default(field: Any) -> str:
-    return "required" if field.required else "" if field.default in {"", msgspec.NODEFAULT} else f"`{field.default}`"
+    return (
+        "required" if field.required else "" if field.default in {"", (), msgspec.NODEFAULT} else f"`{field.default}`"
+    )
 
 
 def _settings_page() -> Iterator[str]:
@@ -147,7 +150,7 @@ def _settings_page() -> Iterator[str]:
                 f"`timing.{field.name}`" if field.init else f"`{field.name}` (always derived)",
                 *(
                     f"{getattr(timing, field.name):g}"
-                    if field.init and (field.default or field.name in backend.timing)
+                    if field.init and (field.name not in DERIVABLE_NAMES or field.name in backend.timing)
                     else f"*{getattr(timing, field.name):g}*"
                     for backend, timing in zip(BACKENDS, timings, strict=True)
                 ),

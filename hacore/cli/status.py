@@ -14,6 +14,7 @@ from hacore.cli.document import repair_command
 from hacore.cli.documents import connect_store, read_unchecked
 from hacore.cli.master_watch import MasterWatch, timing_or_default
 from hacore.cli.output import format_columns, print_json
+from hacore.cli.peers import describe_extensions, format_outage, report_peers
 from hacore.devices.clock import time_of_day_s
 from hacore.devices.store import Store, StoreError
 from hacore.manager.documents import (
@@ -62,6 +63,8 @@ renews its lock, usually for less than a second. If no master does, the first li
 and these are shown as "was online" or "was started". A node that has just failed is shown as online until its heartbeat
 times out; see `hacore timing`.
 
+If the store does not answer, the nodes are asked directly whose leases they extend, and the exit code is 1.
+
 \b
 Examples:
   hacore status
@@ -85,7 +88,15 @@ def status(directory: Path, *, watch: bool, as_json: bool) -> None:
         if watch:
             _watch(store, directory)
             return
-        report = _read_report(MasterWatch(store), store, directory)
+        try:
+            report = _read_report(MasterWatch(store), store, directory)
+        except StoreError:
+            peers = report_peers(directory, None)
+            if peers and as_json:
+                print_json({"directory": str(directory), "revision": None, "peers": peers})
+            elif peers:
+                click.echo("\n".join(format_outage(peers)))
+            raise
     if as_json:
         print_json({"directory": str(directory), **report})
     else:
@@ -96,7 +107,12 @@ def _read_report(master_watch: MasterWatch, store: Store, directory: Path) -> di
     """Return the report. Raises StoreError."""
     power = _power_states(directory)
     snapshot, has_master = (read_unchecked(store), False) if power is None else master_watch.read()
-    return cluster_report(snapshot, power, has_master=has_master)
+    report = cluster_report(snapshot, power, has_master=has_master)
+    # Pings may take time, so they are sent only if a node may hold its lock without renewing it.
+    holders = [it for node, it in report["nodes"].items() if it["lock"]["owner"] == node]
+    if power is not None and any(not has_master or it["state"] == "unknown" for it in holders):
+        report["warnings"] += describe_extensions(report_peers(directory, snapshot))
+    return report
 
 
 def _watch(store: Store, directory: Path) -> None:
@@ -114,7 +130,7 @@ def _render_status(master_watch: MasterWatch, store: Store, directory: Path) -> 
     try:
         return "\n".join(format_report(_read_report(master_watch, store, directory)))
     except StoreError as problem:
-        return str(problem)
+        return "\n".join([*format_outage(report_peers(directory, None)), str(problem)])
 
 
 def _power_states(directory: Path) -> dict[str, str] | None:

@@ -13,7 +13,7 @@ from hacore.cli.documents import has_cluster
 from hacore.cli.options import timing_option
 from hacore.cli.output import field_docs, format_columns, print_json
 from hacore.manager.documents import Settings
-from hacore.protocol.timing import SAFETY_INEQUALITY, Timing
+from hacore.protocol.timing import DERIVABLE_NAMES, SAFETY_INEQUALITY, Timing
 
 HELP = """Show all timeouts, whether they are safe together, and how long a failover takes.
 
@@ -38,7 +38,6 @@ Examples:
 """
 
 SETTING_NAMES = tuple(field.name for field in fields(Timing) if field.init)
-DERIVABLE_NAMES = tuple(field.name for field in fields(Timing) if field.init and field.default == 0.0)
 DERIVED_NAMES = tuple(field.name for field in fields(Timing) if not field.init)
 
 

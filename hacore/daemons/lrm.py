@@ -17,6 +17,7 @@ from hacore.daemons.lrm_duties import NodeDuties
 from hacore.daemons.presence_checks import PresenceChecks
 from hacore.manager.documents import (
     MEMBERS,
+    PEERS,
     RELEASE_MODES,
     RESOURCES,
     SETTINGS,
@@ -142,7 +143,7 @@ class Lrm(Daemon):
             self.quorate, self.now_s = False, (yield from ask(Clock()))
             return
         self.outcomes += yield from ask(CollectOutcomes())
-        keys = (STATUS, RESOURCES, SETTINGS, MEMBERS, lrm_key(""), agent_lock_key(""), heartbeat_key(""))
+        keys = (STATUS, RESOURCES, SETTINGS, MEMBERS, PEERS, lrm_key(""), agent_lock_key(""), heartbeat_key(""))
         answer = yield from ask(Read((*keys, presence_key(self.node))))
         self.now_s = yield from ask(Clock())
         self.quorate = not isinstance(answer, Unavailable)

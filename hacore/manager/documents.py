@@ -30,6 +30,8 @@ from hacore.protocol.requests import JSON, Document, Problem, Snapshot
 
 RESOURCES, SETTINGS, MEMBERS, COMMANDS, STATUS = "resources", "settings", "members", "commands", "manager/status"
 UPDATE = "update"
+PEERS = "peers/"
+"""Begins the keys of the documents by which nodes reach each other: see hacore.runtime.peer_directory."""
 RULES, STATIC_STATS, DYNAMIC_STATS = "rules", "stats/static", "stats/dynamic"
 
 REQUESTED_STATES = ("started", "stopped", "disabled", "ignored")

@@ -28,6 +28,8 @@ from typing import Any
 CALLS_PER_ROUND = 6
 """Store calls of an LRM from one renewal to the next, in addition to those within round_s: renew, read, publish, read,
 heartbeat, read. After round_s it begins no further work (row lrm.active.round_late)."""
+KILL_SHARE = 0.25
+"""The last part of watchdog_s, which is reserved for killing services."""
 MAX_FAILBACK_DOUBLINGS = 6
 """How many further failures of a node double the time until services return to it."""
 COUNTS = frozenset({"missed_rounds", "crash_limit", "idle_rounds", "master_idle_rounds"})
@@ -110,7 +112,9 @@ class TimingError(ValueError):
     """A configuration that is unsafe or cannot work; the message has the numbers."""
 
 
-_MAY_BE_ZERO = {"watchdog_s", "lock_ttl_s", "offline_s", "offline_delay_s", "failback_delay_s", "margin_s", "drift"}
+DERIVABLE_NAMES = ("watchdog_s", "lock_ttl_s", "offline_s", "offline_delay_s")
+"""The settings that are derived from the others if they are 0."""
+_MAY_BE_ZERO = {*DERIVABLE_NAMES, "election_s", "failback_delay_s", "margin_s", "drift"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,6 +136,8 @@ class Timing:
     """Largest error of a clock's rate, as a fraction."""
     missed_rounds: int = 1
     """How many renewals in a row may fail before the watchdog's deadline passes."""
+    election_s: float = 0.0
+    """How long the store may be unavailable after the loss of a node; derived timeouts are long enough for that."""
     monitor_s: float = 5.0
     """Time between checks of a running service."""
     max_start_pause_s: float = 60.0
@@ -176,10 +182,12 @@ class Timing:
         put = object.__setattr__
         put(self, "reset_s", reset_s(self))
         put(self, "feed_s", self.hardware_s / 4)
-        put(self, "watchdog_s", self.watchdog_s or min_watchdog_s(self))
-        put(self, "kill_s", self.watchdog_s / 4)
+        # The lost node extends no lease, so the others must renew theirs before they would kill their services.
+        after_election_s = round((self.round_s + self.election_s) / (1 - KILL_SHARE), 2) if self.election_s else 0.0
+        put(self, "watchdog_s", self.watchdog_s or max(min_watchdog_s(self), after_election_s))
+        put(self, "kill_s", self.watchdog_s * KILL_SHARE)
         put(self, "lock_ttl_s", self.lock_ttl_s or self.min_lock_ttl_s())
-        put(self, "offline_s", self.offline_s or 2 * self.round_s + self.call_timeout_s)
+        put(self, "offline_s", self.offline_s or max(2 * self.round_s + self.call_timeout_s, self.election_s))
         put(self, "offline_delay_s", self.offline_delay_s or self.offline_s)
         self._refuse_unsafe()
 

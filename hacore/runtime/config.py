@@ -36,8 +36,9 @@ from __future__ import annotations
 
 import errno
 import os
+from ipaddress import ip_address
 from pathlib import Path
-from typing import Literal, TypeAlias
+from typing import Annotated, Literal, TypeAlias
 
 import msgspec
 
@@ -85,6 +86,19 @@ class WatchdogDevice(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         raise OSError(errno.ENODEV, advice, "/dev/watchdog0")
 
 
+class PeerSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Where the other nodes reach this one while the store is unavailable."""
+
+    port: Annotated[int, msgspec.Meta(gt=0, lt=65536)] = 9651
+    """The UDP port; firewalls must allow it between all nodes."""
+    addresses: tuple[str, ...] = ()
+    """This machine's IP addresses, up to 16; empty: those of all its interfaces."""
+
+    def __post_init__(self) -> None:
+        for address in self.addresses:
+            ip_address(address)
+
+
 class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The file's content."""
 
@@ -98,6 +112,12 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Risks that `hacore doctor` does not report as failures: `plain-http`, `no-authentication`, `readable-files`."""
     store: StoreBackend = msgspec.field(default_factory=SqliteBackend)
     watchdog: WatchdogDevice = msgspec.field(default_factory=WatchdogDevice)
+    peers: PeerSettings = msgspec.field(default_factory=PeerSettings)
+
+    @property
+    def is_local(self) -> bool:
+        """Whether all nodes that use this configuration are on this machine, and so are their peers."""
+        return isinstance(self.store, SqliteBackend) or not (self.node or self.watchdog.device)
 
 
 def load_config(directory: Path) -> Config:

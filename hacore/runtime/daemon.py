@@ -50,11 +50,12 @@ from hacore.protocol.requests import (
 from hacore.protocol.timing import Timing, TimingError
 from hacore.runtime.background_writer import BackgroundWriter
 from hacore.runtime.cluster import read_settings, timing_of
-from hacore.runtime.config import load_config, open_store, state_path
+from hacore.runtime.config import Config, load_config, open_store, state_path
 from hacore.runtime.fencing import FencingWorkers
 from hacore.runtime.log import Log
 from hacore.runtime.multiplexer_record import MultiplexerRecord
 from hacore.runtime.notify import Notifier
+from hacore.runtime.peers import LeaseClient, LeaseServer
 from hacore.runtime.process_lock import ProcessLock
 from hacore.runtime.request_loop import Handlers, run_requests
 from hacore.runtime.sd_notify import SystemdNotifier
@@ -91,8 +92,7 @@ def run_daemon(
     timing = _wait_for_timing(directory, daemon_name)
     with ProcessLock(home / f"{daemon_name}.lock"):
         daemon: Daemon = Crm(node, timing) if daemon_name == "crm" else Lrm(node, timing)
-        notifier = Notifier(load_config(directory).notify, node, daemon_name)
-        _DaemonHost(daemon, open_store(directory, timing.call_timeout_s), home, notifier).run()
+        _DaemonHost(daemon, open_store(directory, timing.call_timeout_s), home, load_config(directory)).run()
 
 
 def _wait_for_timing(directory: Path, daemon_name: str) -> Timing:
@@ -114,8 +114,9 @@ def _wait_for_timing(directory: Path, daemon_name: str) -> Timing:
 class _DaemonHost:
     """Runs a daemon on real devices."""
 
-    def __init__(self, daemon: Daemon, store: Store, home: Path, notifier: Notifier) -> None:
-        self.daemon, self.store, self.notifier, self.background = daemon, store, notifier, BackgroundWriter()
+    def __init__(self, daemon: Daemon, store: Store, home: Path, config: Config) -> None:
+        self.daemon, self.store, self.background = daemon, store, BackgroundWriter()
+        self.notifier = Notifier(config.notify, daemon.node, daemon.name)
         self.log = Log(daemon.name, self.background)
         self.trace = Trace(home / "trace" / f"{daemon.name}.jsonl", daemon.node, daemon.name)
         self.trace.write_start(daemon.timing)
@@ -125,7 +126,12 @@ class _DaemonHost:
         self.fencing = FencingWorkers(self.wake)
         self.workers = Workers(daemon.node, home, self.trace, self.wake, self.emit)
         self.service_finder = ServiceFinder(daemon.node, home, self.wake, self.workers.report_problem)
-        self.handlers = self._handlers()
+        self.peers = (
+            LeaseServer(daemon.node, config, home, store, wake=self.wake, watchdog_s=daemon.timing.watchdog_s)
+            if isinstance(daemon, Crm)
+            else LeaseClient(daemon.node, config)
+        )
+        self.handlers = {**self._handlers(), **self.peers.handlers}
         for number, request in SIGNALS.items():
             signal.signal(number, self._signal_handler(request))
 
@@ -199,8 +205,10 @@ class _DaemonHost:
             answer = self.store.read(request.prefixes)
         except StoreError as problem:
             return Unavailable(str(problem))
-        if isinstance(self.daemon, Crm) and isinstance(answer, Snapshot):
-            self.fencing.monitor_devices(self.daemon.node, answer)
+        if isinstance(answer, Snapshot):
+            self.peers.observe(answer)
+            if isinstance(self.daemon, Crm):
+                self.fencing.monitor_devices(self.daemon.node, answer)
         return answer
 
     def _transact(self, request: Transact) -> Committed | Conflict | Unavailable:

@@ -43,6 +43,20 @@ EVENTS = {
     "lock_kept": EventType("The daemon took the lock, which its node owned already.", "lock"),
     "lock_released": EventType("The CRM stops, and released the manager lock.", "lock"),
     "lock_released_idle": EventType("The CRM released the manager lock, because nothing is configured.", "lock"),
+    "lease_extended": EventType(
+        "The LRM cannot renew its lock; peers extend its lease, so its services keep running.", "peers", WARNING
+    ),
+    "services_killed": EventType(
+        "The lease ends, or the node is marked for fencing: the LRM killed its services, and the machine stays up.",
+        "services marked missing_peers",
+        ERROR,
+    ),
+    "kill_failed": EventType(
+        "The LRM could not verify the end of its services, so the watchdog will reset the machine.",
+        "services marked missing_peers",
+        ERROR,
+    ),
+    "lrm_resumed": EventType("The LRM was killed, and a new one took over its deadline in time.", "", WARNING),
     # nodes and fencing
     "node_state": EventType("The master changed the state of a node.", "node from to"),
     "node_removed": EventType("The master forgot a node that is no longer a member.", "node"),

@@ -72,12 +72,11 @@ class EtcdBackend(msgspec.Struct, frozen=True, forbid_unknown_fields=True, tag_f
         "round_s": 0.5,
         "call_timeout_s": 0.2,
         "hardware_s": 1.0,
-        "watchdog_s": 3.95,
-        "offline_s": 2.5,
+        "election_s": 2.45,
     }
-    """The timeout of a call is more than ten times its duration on a healthy network and healthy disks. During an
-    election (1.5 s) calls time out, and locks are renewed in the next rounds, long before watchdog_s has passed.
-    Hardware watchdogs count whole seconds."""
+    """A call takes some milliseconds on a healthy network and healthy disks; while calls time out, peers extend the
+    leases. With etcd's defaults an election takes 1 to 2 s, and then a call must find the new leader. Hardware
+    watchdogs count whole seconds."""
 
     def __post_init__(self) -> None:
         secure = {url.startswith("https://") for url in self.endpoints}
@@ -131,6 +130,7 @@ class PmxcfsBackend(msgspec.Struct, frozen=True, forbid_unknown_fields=True, tag
         "call_timeout_s": 2.0,
         "hardware_s": 5.0,
         "offline_s": 20.0,
+        "isolation_s": 60.0,
     }
     """When nodes join or leave, pmxcfs does not answer for up to PMXCFS_UNRESPONSIVE_S. Calls time out long before
     that, because a late write does no harm. But watchdog_s (34 s with these settings) and offline_s must be longer,

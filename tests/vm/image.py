@@ -22,7 +22,7 @@ from tests.vm.guest import DISK_MODULES, MODULES
 
 ROOT = Path(__file__).parents[2]
 CACHE = Path(os.environ.get("HACORE_VM_CACHE") or Path.home() / ".cache" / "hacore-vm")
-PACKAGES = ("click", "msgspec", "six", "transitions")
+PACKAGES = ("click", "ifaddr", "msgspec", "six", "transitions")
 """The programs that hacore needs on a node."""
 EXCLUDED_NAMES = {
     "site-packages",

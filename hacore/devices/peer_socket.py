@@ -1,0 +1,93 @@
+"""Authenticated messages between nodes, one per UDP datagram: an HMAC-SHA256 (RFC 2104), followed by JSON.
+
+UDP is enough, because the protocol repeats requests and tolerates any loss, delay and duplication. A message contains
+no secrets, so it is not encrypted.
+"""
+
+from __future__ import annotations
+
+import hmac
+import socket
+from collections.abc import Callable
+from contextlib import suppress
+from ipaddress import ip_address
+from typing import Literal, TypeAlias
+
+import ifaddr
+import msgspec
+
+MAC_BYTES = 32
+MAX_DATAGRAM_BYTES = 65535
+
+Endpoint: TypeAlias = tuple[str, int]
+"""An IP address and a port."""
+
+
+class PeerMessage(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A request (``ask``, ``ping``) or its answer (``agree``, ``pong``)."""
+
+    kind: Literal["ask", "agree", "ping", "pong"]
+    sender: str
+    receiver: str
+    nonce: str
+    """Chosen at random by each process that sends requests. An answer repeats it, so old answers are worthless."""
+    number: int
+    """Identifies the request; an answer repeats it."""
+    sequence: int = 0
+    """Grows with each ``ask`` of a process, also with a repeated one, so that a replay is recognised."""
+    extended: tuple[str, ...] = ()
+    """In a ``pong``: the nodes whose leases the sender is extending."""
+
+
+class PeerSocket:
+    """A socket on ``port`` (0: any free one) of all addresses, or with ``is_local`` of the loopback interface.
+
+    ``get_secret`` returns the cluster's key; while that is empty, nothing is sent or accepted. Raises OSError.
+    """
+
+    def __init__(self, get_secret: Callable[[], str], port: int = 0, *, is_local: bool) -> None:
+        self._get_secret = get_secret
+        self._is_dual_stack = not is_local and socket.has_dualstack_ipv6()
+        self._socket = socket.socket(socket.AF_INET6 if self._is_dual_stack else socket.AF_INET, socket.SOCK_DGRAM)
+        try:
+            if self._is_dual_stack:
+                self._socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+            self._socket.bind(("127.0.0.1" if is_local else "", port))
+        except OSError:
+            self._socket.close()
+            raise
+        self.port: int = self._socket.getsockname()[1]
+
+    def fileno(self) -> int:
+        return self._socket.fileno()
+
+    def send(self, message: PeerMessage, to: Endpoint) -> None:
+        """Send a message without waiting. It is lost if the address is invalid or has no route."""
+        body, (address, port) = msgspec.json.encode(message), to
+        with suppress(OSError, ValueError):
+            ip_address(address)  # a host name would be resolved, which may block
+            mapped = f"::ffff:{address}" if self._is_dual_stack and ":" not in address else address
+            if secret := self._get_secret():
+                self._socket.sendto(_sign(secret, body) + body, socket.MSG_DONTWAIT, (mapped, port))
+
+    def receive(self) -> tuple[PeerMessage, Endpoint] | None:
+        """Wait for a datagram, and return its message and its source; None if it is not authentic."""
+        with suppress(msgspec.DecodeError, UnicodeDecodeError):
+            datagram, source = self._socket.recvfrom(MAX_DATAGRAM_BYTES)
+            mac, body, secret = datagram[:MAC_BYTES], datagram[MAC_BYTES:], self._get_secret()
+            if secret and hmac.compare_digest(mac, _sign(secret, body)):
+                return msgspec.json.decode(body, type=PeerMessage), source[:2]
+        return None
+
+    def close(self) -> None:
+        self._socket.close()
+
+
+def _sign(secret: str, body: bytes) -> bytes:
+    return hmac.digest(secret.encode(), body, "sha256")
+
+
+def find_addresses() -> list[str]:
+    """Return the addresses of all interfaces that other machines may be able to reach."""
+    texts = (it.ip if isinstance(it.ip, str) else it.ip[0] for adapter in ifaddr.get_adapters() for it in adapter.ips)
+    return [str(it) for it in map(ip_address, texts) if not (it.is_loopback or it.is_link_local)]

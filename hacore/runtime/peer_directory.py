@@ -1,0 +1,86 @@
+"""Where the CRMs of a cluster listen for requests to extend leases, and the key that authenticates the messages.
+
+    peers/key          a random key; the first CRM creates it, and creates a new one if it is deleted
+    peers/node/NODE    the addresses and the port of a node's CRM, written by that CRM
+
+Both are needed while the store is unavailable. So each CRM keeps a copy in a file, for its next process run and for
+operators' commands.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+from typing import Annotated
+
+import msgspec
+
+from hacore.devices.file_access import replace_private
+from hacore.devices.peer_socket import Endpoint
+from hacore.manager.documents import MEMBERS, PEERS
+from hacore.protocol.requests import Snapshot
+
+SECRET_KEY = f"{PEERS}key"
+COPY_NAME = "peers.json"
+LOOPBACK = "127.0.0.1"
+MAX_ADDRESSES = 16
+"""How many addresses of a node are used. Each request is sent to all of them."""
+
+
+def listener_key(node: str) -> str:
+    return f"{PEERS}node/{node}"
+
+
+class Listener(msgspec.Struct, frozen=True):
+    """Where a CRM listens."""
+
+    addresses: Annotated[list[str], msgspec.Meta(max_length=MAX_ADDRESSES)]
+    port: Annotated[int, msgspec.Meta(gt=0, lt=65536)]
+
+
+class _Secret(msgspec.Struct):
+    secret: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{64}\Z")]
+
+
+class PeerDirectory(msgspec.Struct, frozen=True):
+    """The key, and the listeners by node."""
+
+    secret: str = ""
+    listeners: dict[str, Listener] = {}
+
+    @classmethod
+    def of(cls, snapshot: Snapshot) -> PeerDirectory:
+        """Return the directory in a snapshot, without invalid documents and former members."""
+        secret, listeners, members = "", {}, snapshot[MEMBERS].value
+        with suppress(msgspec.ValidationError):
+            secret = msgspec.convert(snapshot[SECRET_KEY].value, _Secret).secret
+        for key, document in snapshot.documents.items():
+            node = key.removeprefix(listener_key(""))
+            if node != key and (not isinstance(members, list) or node in members):
+                with suppress(msgspec.ValidationError):
+                    listeners[node] = msgspec.convert(document.value, Listener)
+        return cls(secret, listeners)
+
+    @classmethod
+    def load(cls, home: Path) -> PeerDirectory:
+        """Return the copy in a node's state directory; an empty directory if it cannot be read."""
+        try:
+            return msgspec.json.decode((home / COPY_NAME).read_bytes(), type=cls)
+        except (OSError, ValueError, msgspec.DecodeError):
+            return cls()
+
+    @property
+    def is_local(self) -> bool:
+        """Whether all nodes are on one machine."""
+        return all(it.addresses == [LOOPBACK] for it in self.listeners.values())
+
+    def save(self, home: Path) -> None:
+        """Replace the copy. Raises OSError."""
+        replace_private(home / COPY_NAME, msgspec.json.encode(self))
+
+    def find_endpoints(self, node: str, sender: str) -> list[Endpoint]:
+        """Return where ``sender`` may reach the CRM of ``node``. A node reaches itself even without a network."""
+        listener = self.listeners.get(node)
+        if listener is None:
+            return []
+        return [(address, listener.port) for address in ([LOOPBACK] if node == sender else listener.addresses)]

@@ -1,0 +1,189 @@
+"""Lease extension on real nodes: the LRM's and the CRM's ends of the messages, and pings for operators' commands.
+
+These classes only carry messages; the tables decide. Threads receive the messages, so no round waits for the network.
+"""
+
+from __future__ import annotations
+
+import secrets
+import select
+import threading
+from collections.abc import Callable
+from contextlib import closing, suppress
+from functools import partial
+from itertools import count
+from pathlib import Path
+from typing import NamedTuple
+
+from hacore.devices.clock import now_s
+from hacore.devices.peer_socket import Endpoint, PeerMessage, PeerSocket, find_addresses
+from hacore.devices.store import Store, StoreError
+from hacore.manager.documents import dump
+from hacore.protocol.requests import (
+    AskPeers,
+    CollectAgreements,
+    CollectLeaseRequests,
+    LeaseMessage,
+    SendAgreement,
+    Snapshot,
+)
+from hacore.runtime.background_writer import BackgroundWriter
+from hacore.runtime.config import Config
+from hacore.runtime.peer_directory import LOOPBACK, MAX_ADDRESSES, SECRET_KEY, Listener, PeerDirectory, listener_key
+from hacore.runtime.request_loop import Handlers
+
+PUBLISH_INTERVAL_S = 2.0
+"""How often a CRM compares its addresses with the published ones."""
+PING_TIMEOUT_S = 0.5
+
+
+def _receive_in_thread(socket: PeerSocket, node: str, handle: Callable[[PeerMessage, Endpoint], None]) -> None:
+    """Pass on the authentic messages for ``node``. Others arrive, too: nodes may share addresses, such as Docker's."""
+
+    def receive() -> None:
+        while True:
+            if (received := socket.receive()) and received[0].receiver == node:
+                handle(*received)
+
+    threading.Thread(target=receive, name="peers", daemon=True).start()
+
+
+class LeaseClient:
+    """Sends an LRM's requests, and collects the agreements."""
+
+    def __init__(self, node: str, config: Config) -> None:
+        self._node, self._directory = node, PeerDirectory()
+        self._nonce, self._sequence = secrets.token_hex(16), count(1)
+        self._agreements: dict[str, int] = {}
+        self._lock = threading.Lock()
+        self._socket = PeerSocket(lambda: self._directory.secret, is_local=config.is_local)
+        self.handlers: Handlers = {AskPeers: self.ask, CollectAgreements: self.collect}
+        _receive_in_thread(self._socket, node, self._on_message)
+
+    def observe(self, snapshot: Snapshot) -> None:
+        """Take the key and the addresses from documents that the daemon has read."""
+        self._directory = PeerDirectory.of(snapshot)
+
+    def ask(self, request: AskPeers) -> None:
+        for peer in request.peers:
+            for endpoint in self._directory.find_endpoints(peer, self._node):
+                message = PeerMessage("ask", self._node, peer, self._nonce, request.number, next(self._sequence))
+                self._socket.send(message, endpoint)
+
+    def collect(self, _: CollectAgreements) -> tuple[LeaseMessage, ...]:
+        with self._lock:
+            agreements, self._agreements = self._agreements, {}
+        return tuple(LeaseMessage(node, number) for node, number in agreements.items())
+
+    def _on_message(self, message: PeerMessage, _: Endpoint) -> None:
+        if message.kind == "agree" and message.nonce == self._nonce:
+            with self._lock:
+                self._agreements[message.sender] = max(message.number, self._agreements.get(message.sender, 0))
+
+
+class _Request(NamedTuple):
+    message: PeerMessage
+    sources: set[Endpoint]
+    """The agreement takes every path on which the request has arrived."""
+
+
+class LeaseServer:
+    """Receives requests for a CRM, and publishes where. ``wake`` is set when a request has arrived.
+
+    An agreement is reported to operators for ``watchdog_s``.
+    """
+
+    def __init__(
+        self, node: str, config: Config, home: Path, store: Store, *, wake: threading.Event, watchdog_s: float
+    ) -> None:
+        self._node, self._config, self._home, self._store = node, config, home, store
+        self._wake, self._watchdog_s = wake, watchdog_s
+        self._directory = PeerDirectory.load(home)
+        self._arrived: dict[str, _Request] = {}
+        self._collected: dict[str, _Request] = {}
+        self._sequences: dict[str, int] = {}
+        """By nonce: the sequence of the newest request."""
+        self._agreed_s: dict[str, float] = {}
+        self._publish_s = 0.0
+        self._lock = threading.Lock()
+        self._disk_writer, self._store_writer = BackgroundWriter(), BackgroundWriter()
+        self._socket = self._listen()
+        self.handlers: Handlers = {CollectLeaseRequests: self.collect, SendAgreement: self.agree}
+        _receive_in_thread(self._socket, node, self._on_message)
+
+    def _listen(self) -> PeerSocket:
+        """Listen on the configured port, or else where the last process run did, or else on any port."""
+        listen = partial(PeerSocket, lambda: self._directory.secret, is_local=self._config.is_local)
+        last = self._directory.listeners.get(self._node)
+        for port in filter(None, (0 if self._config.is_local else self._config.peers.port, last.port if last else 0)):
+            with suppress(OSError):
+                return listen(port)
+        return listen(0)
+
+    def observe(self, snapshot: Snapshot) -> None:
+        """Take the key from documents that the daemon has read, and publish what they lack, in the background."""
+        if (directory := PeerDirectory.of(snapshot)) != self._directory:
+            self._directory = directory
+            self._disk_writer.submit(partial(directory.save, self._home))
+        if now_s() >= self._publish_s:
+            self._publish_s = now_s() + PUBLISH_INTERVAL_S
+            self._store_writer.submit(partial(self._publish, snapshot))
+
+    def _publish(self, snapshot: Snapshot) -> None:
+        addresses = [LOOPBACK] if self._config.is_local else [*self._config.peers.addresses] or find_addresses()
+        documents = {listener_key(self._node): dump(Listener(addresses[:MAX_ADDRESSES], self._socket.port))}
+        if not PeerDirectory.of(snapshot).secret:
+            documents[SECRET_KEY] = {"secret": secrets.token_hex(32)}
+        for key, value in documents.items():
+            if value != snapshot[key].value:
+                with suppress(StoreError):  # the daemon's own calls report it
+                    self._store.transact({key: snapshot[key].revision}, {key: value})
+
+    def collect(self, _: CollectLeaseRequests) -> tuple[LeaseMessage, ...]:
+        with self._lock:
+            self._collected, self._arrived = self._arrived, {}
+        return tuple(LeaseMessage(node, it.message.number) for node, it in self._collected.items())
+
+    def agree(self, request: SendAgreement) -> None:
+        asked, sources = self._collected[request.peer]
+        self._agreed_s = {**self._agreed_s, request.peer: now_s()}
+        for source in sources:
+            self._socket.send(PeerMessage("agree", self._node, request.peer, asked.nonce, request.number), source)
+
+    def _on_message(self, message: PeerMessage, source: Endpoint) -> None:
+        if message.kind == "ping":
+            extended = tuple(node for node, at_s in self._agreed_s.items() if now_s() - at_s < self._watchdog_s)
+            pong = PeerMessage("pong", self._node, message.sender, message.nonce, message.number, extended=extended)
+            self._socket.send(pong, source)
+        elif message.kind == "ask" and message.sequence > self._sequences.get(message.nonce, 0):
+            self._sequences[message.nonce] = message.sequence
+            with self._lock:
+                earlier = self._arrived.get(message.sender)
+                self._arrived[message.sender] = _Request(message, {source, *(earlier.sources if earlier else ())})
+            self._wake.set()
+
+
+class PeerReport(NamedTuple):
+    """What a ping has shown about a node's CRM."""
+
+    addresses: list[str]
+    """The addresses at which it has answered."""
+    extended: set[str]
+    """The nodes whose leases it is extending."""
+
+
+def ping_peers(directory: PeerDirectory, config: Config) -> dict[str, PeerReport]:
+    """Ping every address of every CRM, and wait up to :data:`PING_TIMEOUT_S` for the answers."""
+    reports = {node: PeerReport([], set()) for node in sorted(directory.listeners)}
+    waiting = dict(enumerate((node, it) for node in reports for it in directory.find_endpoints(node, config.node)))
+    nonce, until_s = secrets.token_hex(16), now_s() + PING_TIMEOUT_S
+    with closing(PeerSocket(lambda: directory.secret, is_local=config.is_local)) as socket:
+        for number, (node, endpoint) in waiting.items():
+            socket.send(PeerMessage("ping", "", node, nonce, number), endpoint)
+        while waiting and (left_s := until_s - now_s()) > 0 and select.select([socket], [], [], left_s)[0]:
+            pong, _ = socket.receive() or (None, None)
+            if pong and (pong.kind, pong.nonce) == ("pong", nonce) and pong.number in waiting:
+                node, (address, _) = waiting.pop(pong.number)
+                reports[node].addresses.append(address)
+                reports[node].extended.update(pong.extended)
+    return reports
