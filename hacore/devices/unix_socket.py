@@ -241,10 +241,14 @@ class Server:
         self._inode = path.stat().st_ino
         selector.register(self._listener, selectors.EVENT_READ, self._accept)
 
+    def reserve(self, number: int) -> None:
+        """Give no later client this number."""
+        self._last_number = max(self._last_number, number)
+
     def adopt(self, number: int, sock: socket.socket) -> Connection:
         """Serve a client that is connected already, and give no later one the same number."""
         sock.setblocking(False)
-        self._last_number = max(self._last_number, number)
+        self.reserve(number)
         connection = Connection(number, sock, self.drop)
         self._connections.add(connection)
         self._selector.register(sock, selectors.EVENT_READ, lambda: self._receive(connection))

@@ -32,13 +32,16 @@ from hacore.protocol.requests import (
     Committed,
     Conflict,
     EmitEvent,
+    EndOrphans,
     FindServices,
     KeepAlive,
+    KillServices,
     OpenWatchdog,
     PendingSignals,
     PowerOff,
     Read,
     Request,
+    ResumeWatchdog,
     RowFired,
     Sleep,
     Snapshot,
@@ -60,6 +63,7 @@ from hacore.runtime.process_lock import ProcessLock
 from hacore.runtime.request_loop import Handlers, run_requests
 from hacore.runtime.sd_notify import SystemdNotifier
 from hacore.runtime.service_finder import ServiceFinder
+from hacore.runtime.service_killer import ServiceKiller
 from hacore.runtime.trace import Trace
 from hacore.runtime.watchdog_mux import run_watchdog_mux
 from hacore.runtime.workers import Workers
@@ -125,6 +129,7 @@ class _DaemonHost:
         self.watchdog = WatchdogClient(home / "mux.sock", daemon.timing.call_timeout_s)
         self.fencing = FencingWorkers(self.wake)
         self.workers = Workers(daemon.node, home, self.trace, self.wake, self.emit)
+        self.service_killer = ServiceKiller(self.workers)
         self.service_finder = ServiceFinder(daemon.node, home, self.wake, self.workers.report_problem)
         self.peers = (
             LeaseServer(daemon.node, config, home, store, wake=self.wake, watchdog_s=daemon.timing.watchdog_s)
@@ -184,10 +189,13 @@ class _DaemonHost:
             Read: self._read,
             Transact: self._transact,
             OpenWatchdog: lambda request: self.watchdog.open(request.deadline_s),
+            ResumeWatchdog: lambda _: self.watchdog.resume(),
             KeepAlive: lambda request: self.watchdog.keepalive(request.deadline_s),
             CloseWatchdog: lambda _: self.watchdog.close(),
             Spawn: self.workers.spawn,
             CollectOutcomes: self.workers.collect_outcomes,
+            KillServices: self.service_killer.kill,
+            EndOrphans: self.service_killer.end_orphans,
             FindServices: self.service_finder.find,
             PowerOff: self.fencing.power_off,
             CollectPowerOutcomes: self.fencing.collect_outcomes,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections import deque
 from collections.abc import Callable
 from dataclasses import replace
@@ -22,6 +21,7 @@ from hacore.devices.resources import (
     resource_for,
     split_config,
 )
+from hacore.devices.resources.operation import OperationThread, pause, raise_if_cancelled
 from hacore.protocol.requests import (
     CollectOutcomes,
     EmitEvent,
@@ -61,14 +61,26 @@ class Workers:
         wake: threading.Event,
         emit: Callable[[EmitEvent], None] = lambda _: None,
     ) -> None:
-        self.node, self.home, self.trace, self.wake, self.emit = node, home, trace, wake, emit
+        self.node, self.home, self.trace, self.wake, self.emit = node, home.resolve(), trace, wake, emit
         self.started = StartedConfigs(home)
         self._outcomes: deque[Outcome] = deque()
         self._problems: dict[str, Problem] = {}
         """By service: the last failed operation of its worker."""
+        self._threads: list[OperationThread] = []
+        self.unfinished: dict[str, Start | Migrate] = {}
+        """By service: the start or migration that is in progress, or was when its worker was cancelled."""
 
     def spawn(self, request: Spawn) -> None:
-        threading.Thread(target=self._run_job, args=(request.job,), name=request.job.sid, daemon=True).start()
+        thread = OperationThread(self.home, request.job.sid, partial(self._run_job, request.job, self._outcomes))
+        thread.start()
+        self._threads = [*filter(OperationThread.is_alive, self._threads), thread]
+
+    def cancel(self) -> list[OperationThread]:
+        """Cancel all workers, discard their outcomes, and return their threads, which may not have ended yet."""
+        self._outcomes = deque()  # the workers keep the old queue
+        for thread in self._threads:
+            thread.cancelled.set()
+        return self._threads
 
     def collect_outcomes(self, _: CollectOutcomes) -> tuple[Outcome, ...]:
         outcomes = []
@@ -76,18 +88,18 @@ class Workers:
             outcomes.append(self._outcomes.popleft())
         return tuple(outcomes)
 
-    def _run_job(self, job: Job) -> None:
+    def _run_job(self, job: Job, outcomes: deque[Outcome]) -> None:
         self._problems.pop(job.sid, None)
         try:
             outcome = run_requests(Worker(self.node, job).work(), self._handlers(job), self.trace.for_job(job))
         except Exception as problem:  # the service's state is unknown, so nothing may be assumed about it
             self.report_problem(job.sid, problem)
             outcome = undetermined_outcome(job)
-        self._outcomes.append(replace(outcome, problem=self._problems.pop(job.sid, None)))
+        outcomes.append(replace(outcome, problem=self._problems.pop(job.sid, None)))
         self.wake.set()
 
     def _handlers(self, job: Job) -> Handlers:
-        return {
+        handlers: Handlers = {
             Probe: partial(self._probe, job),
             Start: self._start,
             Stop: self._stop,
@@ -95,6 +107,18 @@ class Workers:
             RowFired: _no_answer,
             EmitEvent: self.emit,
         }
+        return {kind: partial(self._answer, job.sid, handler) for kind, handler in handlers.items()}
+
+    def _answer(self, sid: str, handler: Callable[[Any], object], request: Request[Any]) -> object:
+        """Answer a worker's request, unless the worker is cancelled before the answer is ready."""
+        raise_if_cancelled()
+        if isinstance(request, Start | Migrate):
+            self.unfinished[sid] = request
+        try:
+            return handler(request)
+        finally:
+            raise_if_cancelled()
+            self.unfinished.pop(sid, None)
 
     def _probe(self, job: Job, request: Probe) -> bool:
         """Whether the service runs, as it was started or as it is configured now; what is found is recorded."""
@@ -136,7 +160,7 @@ class Workers:
                 return False
             except ResourceError as problem:
                 self.report_problem(sid, problem)
-                time.sleep(PROBE_RETRY_DELAY_S)
+                pause(PROBE_RETRY_DELAY_S)
         try:
             return resource.probe(sid, config)
         except ResourceError as problem:

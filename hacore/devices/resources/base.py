@@ -73,5 +73,11 @@ class ResourceDriver(Protocol):
         achieved or verified.
         """
 
+    def kill(self, sid: str, config: Config) -> None:
+        """Send SIGKILL to the service at once, and then release what it holds without processes.
+
+        Returns and raises like :meth:`stop`.
+        """
+
     def migrate(self, sid: str, config: Config, target: str) -> bool:
         """Migrate the running service to the node ``target``; True if it now runs there and no longer here."""

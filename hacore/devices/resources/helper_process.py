@@ -21,11 +21,14 @@ from typing import IO
 from hacore.devices import run_in_group
 from hacore.devices.clock import now_s
 from hacore.devices.resources.base import ResourceError
+from hacore.devices.resources.commands import kill_command, mark_command
+from hacore.devices.resources.operation import CancelledError, current_operation, raise_if_cancelled
 
 GRACE_S = 2.0
 """Time from SIGTERM to SIGKILL, in which a helper can clean up."""
 KILL_WAIT_S = 1.0
 """How long to wait for a helper's exit after SIGKILL: it may be in an uninterruptible sleep."""
+CANCEL_POLL_INTERVAL_S = 0.02
 OUTPUT_CAP_BYTES = 1024 * 1024
 """Of longer output, only the last part is kept."""
 OOM_SCORE_PATH = Path("/proc/self/oom_score_adj")
@@ -77,10 +80,13 @@ def run(
     Raises :class:`ResourceError`, about ``sid``, if it cannot be run or has not exited within ``timeout_s``. Its task
     may have been done all the same. No process of its group is left, unless the kernel cannot kill it.
     """
+    raise_if_cancelled()
+    operation = current_operation()
+    mark_prefix, mark = mark_command(operation.home) if operation else ([], {})
     try:
         child = subprocess.Popen(
-            [*_oom_prefix(), *_group_prefix(group, leaves_daemons=leaves_daemons), *command],
-            env=clean_environment() | dict(variables or {}),
+            [*mark_prefix, *_oom_prefix(), *_group_prefix(group, leaves_daemons=leaves_daemons), *command],
+            env=clean_environment() | dict(variables or {}) | mark,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
@@ -97,6 +103,9 @@ def run(
             _terminate(child.pid, pidfd, received)
             raise ResourceError(f"{sid}: '{' '.join(command)}' timed out after {timeout_s:g} s")
         child.wait()
+    except CancelledError:
+        kill_command(child.pid)
+        raise
     finally:
         child.poll()
         for file in received:
@@ -133,7 +142,9 @@ def _read_until_exit(pidfd: int, output: dict[IO[bytes], bytes], within_s: float
         for file in output:
             os.set_blocking(file.fileno(), False)
             events.register(file, selectors.EVENT_READ)
-        while ready := events.select(max(0.0, until_s - now_s())):
+        while True:
+            ready = events.select(min(CANCEL_POLL_INTERVAL_S, max(0.0, until_s - now_s())))
+            raise_if_cancelled()
             # The exit is checked before the pipes are read, so they hold all that was written before it.
             has_exited = any(key.fileobj == pidfd for key, _ in ready)
             for file in output:
@@ -142,8 +153,7 @@ def _read_until_exit(pidfd: int, output: dict[IO[bytes], bytes], within_s: float
             if has_exited:
                 return True
             if now_s() >= until_s:
-                break
-    return False
+                return False
 
 
 def _read_available(file: IO[bytes], output: dict[IO[bytes], bytes]) -> bool:

@@ -129,6 +129,14 @@ class OcfResource:
             if remains := self._find_remains(sid, config):
                 raise ResourceError(f"{sid}: {_agent_name(config)} reports that it is stopped, but {remains}")
 
+    def kill(self, sid: str, config: Config) -> None:
+        """Kill the service's processes, then run the agent's ``stop`` for addresses, mounts and the like."""
+        with as_resource_error(sid):
+            ServiceProcesses(self.home, sid).kill()
+        self.stop(sid, config, None)
+        if self.probe(sid, config):
+            raise ResourceError(f"{sid}: {_agent_name(config)} reports that it still runs after its stop")
+
     def migrate(self, sid: str, config: Config, target: str) -> bool:
         """Return False: the migration actions that some agents have are not used."""
         return False

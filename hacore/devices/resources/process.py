@@ -23,7 +23,6 @@ import select
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -34,6 +33,7 @@ from hacore.devices.file_access import make_private_directory, open_lock_file
 from hacore.devices.resources import launch, ofd_locks
 from hacore.devices.resources.base import Config, ResourceError, as_resource_error
 from hacore.devices.resources.helper_process import clean_environment
+from hacore.devices.resources.operation import pause, raise_if_cancelled
 from hacore.devices.resources.proc_config import ProcConfig, get_duration_s, read_text
 from hacore.devices.resources.service_processes import KILL_WAIT_S, LAUNCH_BYTE, ServiceProcesses
 
@@ -92,6 +92,7 @@ class ProcessResource:
                 return
             ServiceProcesses(self.home, sid).forget()
             self._check_command(sid, settings)
+            raise_if_cancelled()
             with _open_fd(self._file(sid, ".lock"), os.O_RDWR) as launch_fd:
                 if ofd_locks.try_lock(launch_fd, LAUNCH_BYTE):
                     self._launch(sid, settings, launch_fd)
@@ -99,7 +100,7 @@ class ProcessResource:
         while now_s() < stable_at_s:
             if not self.probe(sid, config):
                 raise ResourceError(f"{sid}: exited right after its start{_last_log_line(log, log_start)}; see {log}")
-            time.sleep(MIN_UPTIME_S / 10)
+            pause(MIN_UPTIME_S / 10)
 
     def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
         """Send SIGTERM to all processes of the service, and SIGKILL after the timeout; return when all are gone."""
@@ -108,6 +109,14 @@ class ProcessResource:
             processes = ServiceProcesses(self.home, sid)
             processes.restore_mark()
             processes.terminate(timeout_s)
+        _reap()
+
+    def kill(self, sid: str, config: Config) -> None:
+        """See :meth:`ResourceDriver.kill`. Does not wait for other starters and stoppers."""
+        with as_resource_error(sid):
+            processes = ServiceProcesses(self.home, sid)
+            processes.restore_mark()
+            processes.kill()
         _reap()
 
     def migrate(self, sid: str, config: Config, target: str) -> bool:
@@ -129,7 +138,7 @@ class ProcessResource:
             while not ofd_locks.try_lock(lock_fd, START_STOP_BYTE):
                 if now_s() >= give_up_s:
                     raise ResourceError(f"{sid}: another start or stop is still in progress after {wait_s:g} s")
-                time.sleep(0.01)
+                pause(0.01)
             try:
                 yield
             finally:

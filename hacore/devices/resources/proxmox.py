@@ -19,16 +19,17 @@ from __future__ import annotations
 import json
 import math
 import os
-import time
+import signal
 from contextlib import suppress
 from pathlib import Path
 from typing import ClassVar
 
 from hacore.devices.clock import now_s
-from hacore.devices.proc import Process
+from hacore.devices.proc import Process, send_signal
 from hacore.devices.resources import process_search
 from hacore.devices.resources.base import Config, ResourceError, as_resource_error
 from hacore.devices.resources.helper_process import ProcessResult, run
+from hacore.devices.resources.operation import pause
 from hacore.devices.resources.proc_config import get_duration_s, validate_durations, validate_keys
 
 PVE_ROOT = Path("/etc/pve")
@@ -119,7 +120,20 @@ class _Guest:
                 raise ResourceError(
                     f"{sid}: {self.tool} has stopped it, but some of its processes still run on {self.node}"
                 )
-            time.sleep(POLL_INTERVAL_S)
+            pause(POLL_INTERVAL_S)
+
+    def kill(self, sid: str, config: Config) -> None:
+        """Kill the processes in the guest's control group, then power it off. Raises while Proxmox migrates it."""
+        number = _guest_id(sid)
+        with as_resource_error(sid):
+            processes = process_search.running_processes()
+            for pid in process_search.in_cgroup(processes.values(), self.cgroup.format(number)):
+                send_signal(processes[pid], signal.SIGKILL)
+            for process in processes.values():
+                is_task = f"migrate:{number}:" in process_search.command_line(process)[0]  # qmigrate or vzmigrate
+                if is_task and process_search.is_from_trusted_user(process):
+                    raise ResourceError(f"{sid}: its migration is still in progress (process {process.pid})")
+        self.stop(sid, config, 0)
 
     def migrate(self, sid: str, config: Config, target: str) -> bool:
         """Migrate the guest; True if its configuration is on ``target`` and no part of it runs here."""

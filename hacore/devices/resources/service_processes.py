@@ -18,7 +18,6 @@ from __future__ import annotations
 
 import os
 import signal
-import time
 from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
@@ -32,6 +31,7 @@ from hacore.devices.proc import Process
 from hacore.devices.resources import ofd_locks, process_search
 from hacore.devices.resources.base import ResourceError
 from hacore.devices.resources.control_group import create_group, find_linked_group
+from hacore.devices.resources.operation import pause
 
 LAUNCH_BYTE = 0
 """The byte of a service's lock file that is locked while a launch is in progress."""
@@ -165,6 +165,16 @@ class ServiceProcesses:
         self._kill()
         self.forget()
 
+    def kill(self) -> None:
+        """Send SIGKILL to all processes at once; return and raise like :meth:`terminate`."""
+        members = self.find()  # first, because some are found only through their parents
+        if {process.pid for process in members} <= self.group.pids():  # much faster than freezing them one by one
+            self.group.kill()
+            if members:
+                _wait_for_exit(members, now_s() + KILL_WAIT_S)
+        self._kill()
+        self.forget()
+
     def _kill(self) -> None:
         give_up_s = now_s() + KILL_WAIT_S
         while (remaining := self.find_remaining()) is not None:
@@ -217,7 +227,7 @@ def _wait_for_exit(processes: list[Process], until_s: float) -> None:
     """Wait until all processes have exited (briefly, if there are none), or until ``until_s``."""
     pause_s = 0.002 if processes else 0.05
     while True:
-        time.sleep(min(pause_s, max(0.0, until_s - now_s())))
+        pause(min(pause_s, max(0.0, until_s - now_s())))
         if now_s() >= until_s or not any(proc.is_alive(process) for process in processes):
             return
         pause_s = min(pause_s * 2, 0.05)

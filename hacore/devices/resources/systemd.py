@@ -30,6 +30,7 @@ from hacore.devices.resources import process_search
 from hacore.devices.resources.base import Config, ResourceError, ServiceBrokenError, as_resource_error
 from hacore.devices.resources.control_group import ControlGroup, find_group
 from hacore.devices.resources.helper_process import run
+from hacore.devices.resources.operation import pause
 from hacore.devices.resources.proc_config import get_duration_s, validate_durations, validate_keys
 
 CALL_TIMEOUT_S = 10.0
@@ -113,8 +114,8 @@ class SystemdResource:
             _systemctl(sid, "start", "--no-block", unit)
             give_up_s = now_s() + START_WAIT_S
             while _has_pending_job(_read_properties(sid, unit)) and now_s() < give_up_s:
-                time.sleep(POLL_INTERVAL_S)
-            time.sleep(MIN_UPTIME_S)
+                pause(POLL_INTERVAL_S)
+            pause(MIN_UPTIME_S)
             properties = _read_properties(sid, unit)
             if _is_down(properties):
                 raise ResourceError(
@@ -140,7 +141,19 @@ class SystemdResource:
                 # Once the unit has stopped, systemd no longer kills processes that survived it.
                 if now_s() >= kill_s or properties["ActiveState"] in _STOPPED_STATES:
                     _kill_remaining(properties)
-                time.sleep(POLL_INTERVAL_S)
+                pause(POLL_INTERVAL_S)
+
+    def kill(self, sid: str, config: Config) -> None:
+        """Kill the unit's processes, then stop it. Its stop commands are not killed, because they may end something
+        outside its control group, such as a container or an address."""
+        unit = unit_name(sid, config)
+        with as_resource_error(sid):
+            properties = _read_properties(sid, unit)
+            if properties["SubState"] not in {"stop", "stop-post"}:
+                _kill_remaining(properties)
+            if properties["LoadState"] == "loaded":  # at once: it cancels a queued start, and Restart=
+                _systemctl(sid, "stop", "--no-block", unit)
+        self.stop(sid, config, self.stop_timeout_s)
 
     def migrate(self, sid: str, config: Config, target: str) -> bool:
         """Return False: a unit cannot be migrated."""

@@ -1,6 +1,6 @@
 """A daemon's end of the multiplexer's socket. The protocol is described in :mod:`hacore.devices.watchdog.server`.
 
-Each ``open`` uses a new connection, which lasts until ``close``. If it ends otherwise, the multiplexer treats the
+A registration uses a new connection, which lasts until ``close``. If it ends otherwise, the multiplexer treats the
 daemon as dead and lets its deadline pass. So a process that forks without exec must not leave the connection open in
 its children, where it would outlive the daemon.
 """
@@ -39,6 +39,16 @@ class WatchdogClient:
 
         Refused means that this process is not registered.
         """
+        return self._register("open", deadline_s)
+
+    def resume(self) -> Accepted | Refused:
+        """Register in the place of a client that has vanished; the answer has its deadline.
+
+        After a timeout this process vanishes in turn. It must not send ``close``: that deadline guards services.
+        """
+        return self._register("resume", None)
+
+    def _register(self, verb: str, deadline_s: float | None) -> Accepted | Refused:
         until_s = now_s() + self._timeout_s
         if self._client is not None:
             if not self._client.is_disconnected():
@@ -48,9 +58,9 @@ class WatchdogClient:
             self._client = SocketClient(connect(self._path, self._timeout_s))
         except OSError as problem:
             return Refused(f"no multiplexer: {_error_text(problem)}")
-        answer = self._ask("open", deadline_s, until_s)
+        answer = self._ask(verb, deadline_s, until_s)
         if isinstance(answer, Refused):
-            if answer == NO_ANSWER:
+            if answer == NO_ANSWER and verb == "open":
                 self._send_close()
             self._disconnect()
         return answer
@@ -95,7 +105,10 @@ class WatchdogClient:
                 self._disconnect()
                 return Refused(f"lost the connection to the multiplexer: {_error_text(problem)}")
             if answer.get("n") == self._sent_count:
-                return Accepted() if answer.get("ok") is True else Refused(str(answer.get("refused")))
+                if answer.get("ok") is not True:
+                    return Refused(str(answer.get("refused")))
+                deadline_s = answer.get("deadline_s")
+                return Accepted(deadline_s) if isinstance(deadline_s, int | float) else Accepted()
 
     def _send_close(self) -> None:
         """Send ``close`` without waiting: a late ``open`` may still be processed, and must not leave a deadline

@@ -5,6 +5,7 @@ Each client has one connection, and sends JSON lines. ``n`` numbers them, and is
     {"n": 1, "do": "open", "deadline_s": 61.0}        answered {"n": 1, "ok": true}
     {"n": 2, "do": "keepalive", "deadline_s": 71.0}       or   {"n": 2, "refused": "the deadline has passed"}
     {"n": 3, "do": "close"}
+    {"n": 1, "do": "resume"}                          answered {"n": 1, "ok": true, "deadline_s": 71.0}
 
 ``deadline_s`` is absolute, on CLOCK_BOOTTIME. A client that disconnects, sends anything else, or does not read its
 answers is gone; the multiplexer gets one message ``gone`` for it, after all messages that the client had sent before.
@@ -52,6 +53,7 @@ class WatchdogServer:
         self._server = Server(path, self._selector, self._on_message, self._on_disconnect)
         for number, connection in (clients or {}).items():
             if connection is None:
+                self._server.reserve(number)
                 self._received.append(Message(number, "gone"))
             else:
                 self._clients[number] = _Client(self._server.adopt(number, socket.socket(fileno=connection)))
@@ -62,8 +64,7 @@ class WatchdogServer:
         return {number: client.connection.sock.fileno() for number, client in self._clients.items()}
 
     def receive(self, until_s: float) -> Message | None:
-        """Return the next message: ``open``, ``keepalive``, ``close`` or ``gone``; None if there is none by
-        ``until_s``.
+        """Return the next message, which may be ``gone``; None if there is none by ``until_s``.
 
         ``until_s`` is on CLOCK_BOOTTIME. If it has passed, messages that have arrived already are still returned. A
         client that has never sent a message is never reported as gone.
@@ -81,9 +82,11 @@ class WatchdogServer:
         if client_state is None:
             return
         n = client_state.unanswered.popleft()
-        client_state.connection.send(
-            {"n": n, "ok": True} if isinstance(answer, Accepted) else {"n": n, "refused": answer.reason}
-        )
+        if isinstance(answer, Refused):
+            client_state.connection.send({"n": n, "refused": answer.reason})
+        else:
+            deadline = {"deadline_s": answer.deadline_s} if answer.deadline_s else {}
+            client_state.connection.send({"n": n, "ok": True, **deadline})
 
     def close(self) -> None:
         """Disconnect all clients and remove the socket file."""
@@ -92,9 +95,10 @@ class WatchdogServer:
 
     def _on_message(self, connection: Connection, request: unix_socket.Message) -> None:
         action, n = request.get("do"), request.get("n")
-        if action not in ("open", "keepalive", "close") or not isinstance(n, int):
+        if action not in ("open", "resume", "keepalive", "close") or not isinstance(n, int):
             raise ValueError("unknown message")
-        message = Message(connection.number, action, 0.0 if action == "close" else get_number(request, "deadline_s"))
+        deadline_s = get_number(request, "deadline_s") if action in {"open", "keepalive"} else 0.0
+        message = Message(connection.number, action, deadline_s)
         client = self._clients.setdefault(connection.number, _Client(connection))
         if len(client.unanswered) >= MAX_UNANSWERED:
             raise ValueError("too many unanswered messages")

@@ -1,0 +1,51 @@
+"""Threads that operate on services, and that can be cancelled.
+
+Drivers need no argument for that: each command and each pause checks whether its thread was cancelled. In any other
+thread, the checks do nothing.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+
+
+class CancelledError(BaseException):
+    """Ends a cancelled thread. It is no Exception, so that no driver takes it for a failure and tries again."""
+
+
+class OperationThread(threading.Thread):
+    """Runs ``operate`` for the service ``sid`` of the node whose files are below ``home``."""
+
+    def __init__(self, home: Path, sid: str, operate: Callable[[], None]) -> None:
+        super().__init__(target=operate, name=sid, daemon=True)
+        self.home, self.sid = home, sid
+        self.cancelled = threading.Event()
+        """Once this is set, the thread kills its command, and ends when nothing of that command is left."""
+
+    def run(self) -> None:
+        with suppress(CancelledError):
+            super().run()
+
+
+def current_operation() -> OperationThread | None:
+    """Return the calling thread, if it can be cancelled."""
+    thread = threading.current_thread()
+    return thread if isinstance(thread, OperationThread) else None
+
+
+def raise_if_cancelled() -> None:
+    """Raise :class:`CancelledError` if the calling thread was cancelled."""
+    if (thread := current_operation()) and thread.cancelled.is_set():
+        raise CancelledError
+
+
+def pause(duration_s: float) -> None:
+    """Sleep; raise :class:`CancelledError` as soon as the calling thread is cancelled."""
+    if (thread := current_operation()) is None:
+        time.sleep(duration_s)
+    elif thread.cancelled.wait(duration_s):
+        raise CancelledError
