@@ -24,10 +24,12 @@ from random import Random
 from statistics import mean
 from typing import NamedTuple, TypeAlias
 
-from hacore.manager.documents import RULES
+from hacore.manager.documents import RULES, Settings
 from hacore.protocol import properties
 from hacore.protocol.pve.tables import pve_timing
 from hacore.protocol.timing import Timing
+from hacore.runtime.cluster import timing_of
+from hacore.runtime.store_backends import EtcdBackend
 from hacore.sim.event_driven.processes import Node
 from hacore.sim.event_driven.simulator import Simulator
 from hacore.sim.event_driven.skip_idle import advance
@@ -45,10 +47,12 @@ MAX_SETTLING_S = 300.0
 PVE_ROUND_S = 10.0
 """The time between two rounds of a daemon of Proxmox VE HA."""
 TIMINGS = {
-    "hacore": Timing(),
+    "hacore": timing_of(Settings(timing={**EtcdBackend.timing})),
     "pve": replace(pve_timing(PVE_ROUND_S), call_timeout_s=Timing().call_timeout_s, hardware_s=10.0),
 }
-"""The time-outs of each profile. Those of ``pve`` get a hardware watchdog of 10 s, as Proxmox VE sets it, and a store
+"""The time-outs of each profile; hacore has its defaults for etcd.
+
+Those of ``pve`` get a hardware watchdog of 10 s, as Proxmox VE sets it, and a store
 that needs time to answer: the lockstep simulator, for which they are made, has neither."""
 PVE_VIOLATIONS = frozenset({properties.NO_NEEDLESS_RESET, properties.ONE_MASTER, properties.SERVICES_GUARDED})
 """The safety properties that Proxmox VE HA violates. All others are checked in both profiles, so no service may run on
@@ -360,6 +364,13 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument(
         "--fault", action="append", choices=FAULTS, metavar="NAME", help="only this fault; can be repeated"
     )
+    parser.add_argument(
+        "--reboot",
+        type=float,
+        default=TIMINGS["hacore"].reboot_s,
+        metavar="SECONDS",
+        help="hacore's reboot_s: how long services wait for a node that reboots (default: %(default)g)",
+    )
     parser.add_argument("--json", action="store_true", help="print JSON")
     options = parser.parse_args()
     if options.seeds < 1:
@@ -369,6 +380,7 @@ def parse_options() -> argparse.Namespace:
 
 def main() -> None:
     options = parse_options()
+    TIMINGS["hacore"] = replace(TIMINGS["hacore"], reboot_s=options.reboot)
     (print_json if options.json else print_table)(options.fault or list(FAULTS), options.seeds)
 
 

@@ -52,7 +52,8 @@ ASSUMPTIONS = (
         "If an operator confirms that a node is off, everything on the node has ended at that moment.",
     ),
     Assumption("Store", "Transactions are atomic and linearizable, and check their conditions."),
-    Assumption("Stopped services", "If an LRM reports that a service is stopped, nothing of the service is left."),
+    Assumption("Peers", "Agreements to extend a lease are authentic, and every CRM respects the peers of a lock."),
+    Assumption("Stopped services", "If an LRM finds a service stopped or killed, nothing of the service is left."),
     Assumption(
         "Other starters",
         "Only hacore starts services, except that a newly configured service may already be running on its record's "

@@ -6,6 +6,7 @@ that will be followed by a start (reboot).
 
 from __future__ import annotations
 
+import json
 import os
 import signal
 import sys
@@ -24,6 +25,7 @@ from hacore.devices.process_tree import die_with_parent
 from hacore.devices.store import Store, StoreError
 from hacore.devices.surviving_record import SurvivingRecord
 from hacore.devices.watchdog.client import WatchdogClient
+from hacore.manager.documents import Settings
 from hacore.protocol.requests import (
     Clock,
     CloseWatchdog,
@@ -71,6 +73,8 @@ from hacore.runtime.workers import Workers
 SIGNALS = {signal.SIGHUP: "restart", signal.SIGTERM: "shutdown", signal.SIGUSR1: "reboot"}
 FLUSH_TIMEOUT_S = 1.0
 """How long an orderly exit waits for output that is not printed yet."""
+TIMING_VARIABLE = "HACORE_TIMING"
+"""The timing that the node's main process has read. With it, a daemon restarts even while the store is unavailable."""
 TIMING_RETRY_S = 1.0
 POLL_INTERVAL_S = 0.05
 """How often a sleeping daemon checks the store for changes."""
@@ -104,6 +108,8 @@ def _wait_for_timing(directory: Path, daemon_name: str) -> Timing:
 
     With a default instead, this node's locks could expire before its watchdog resets it.
     """
+    if inherited := os.environ.pop(TIMING_VARIABLE, ""):
+        return timing_of(Settings(timing=json.loads(inherited)))
     reported = ""
     while True:
         try:

@@ -13,6 +13,7 @@ the LRM. A daemon that has crashed is always restarted: it may have been guardin
 
 from __future__ import annotations
 
+import json
 import os
 import signal
 import subprocess
@@ -29,10 +30,12 @@ from hacore.devices.clock import now_s
 from hacore.devices.file_access import make_private_directory
 from hacore.devices.process_tree import become_subreaper, reap
 from hacore.devices.resources.service_logs import cap_logs
+from hacore.devices.store import StoreError
 from hacore.devices.surviving_record import SurvivingRecord
-from hacore.runtime.cluster import refuse_duplicate_node
-from hacore.runtime.config import state_path
-from hacore.runtime.daemon import signal_daemon
+from hacore.protocol.timing import TimingError
+from hacore.runtime.cluster import read_settings, refuse_duplicate_node, timing_of
+from hacore.runtime.config import ConfigError, state_path
+from hacore.runtime.daemon import TIMING_VARIABLE, signal_daemon
 from hacore.runtime.own_command import own_command
 from hacore.runtime.process_lock import ProcessLock, lock_holder_pid
 from hacore.runtime.realtime import set_realtime_priority
@@ -88,6 +91,8 @@ class NodeSupervisor:
         with ProcessLock(self.home / "node.lock", lock) as lock_held:
             if lock is None:
                 refuse_duplicate_node(self.directory, self.node)
+            with suppress(StoreError, ConfigError, TimingError):  # then each daemon reads it, and reports the problem
+                os.environ[TIMING_VARIABLE] = json.dumps(timing_of(read_settings(self.directory)).settings())
             self._supervise()
             if self.stop_request == "restart":
                 self._reexec(lock_held, environment)
