@@ -12,6 +12,7 @@ from hacore.trace.conformance import check_steps
 from hacore.trace.explain import needless_resets
 from hacore.trace.format import own_tables_digest
 from hacore.trace.history import History
+from hacore.trace.lease_checker import check_leases
 from hacore.trace.merge import MergedTrace, merge_traces
 from hacore.trace.problem import Problem
 from hacore.trace.reader import TraceError, Traces, read_traces
@@ -68,7 +69,7 @@ def _find_problems(traces: Traces, order: MergedTrace) -> Iterator[Problem]:
     for place, why in traces.malformed:
         yield Problem(WELL_FORMED.name, "", 0.0, why, (place,))
     yield from chain.from_iterable(
-        chain(check_steps(run), replay(run), check_watchdog_mux(run)) for run in traces.process_runs
+        chain(check_steps(run), replay(run), check_watchdog_mux(run), check_leases(run)) for run in traces.process_runs
     )
     yield from order.problems
     if not order.problems:  # otherwise the order of the lines is not known

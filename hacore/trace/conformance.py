@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
 from hacore.manager.invalid_parts import valid_value
-from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, agent_lock_key, heartbeat_key
+from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, agent_lock_key, expiry_key, heartbeat_key
 from hacore.protocol.properties import TABLE_CONFORMANCE
 from hacore.protocol.table import FactSource, Row, Table
 from hacore.protocol.tables import TABLES
@@ -62,13 +62,19 @@ ALLOWED_WRITES: dict[str, Callable[[str, Writes], bool]] = {
     "TAKE_AGENT_LOCK": _writes_fencing_lock,
     "WRITE_CHANGES": _writes_changes,
     "PUBLISH": lambda node, writes: writes.keys() == {f"lrm/{node}"},
-    "HEARTBEAT": lambda node, writes: writes.keys() - {f"presence/{node}"} == {heartbeat_key(node)},
+    "HEARTBEAT": lambda node, writes: writes.keys() - {f"presence/{node}", expiry_key(node)} == {heartbeat_key(node)},
 }
 """Checks what each of these actions writes, given the node."""
 REQUEST_OF_ACTION = {
     "OPEN_WATCHDOG": "OpenWatchdog",
     "KEEP_ALIVE": "KeepAlive",
     "CLOSE_WATCHDOG": "CloseWatchdog",
+    "RESUME_WATCHDOG": "ResumeWatchdog",
+    "EXTEND_DEADLINE": "KeepAlive",
+    "ASK_PEERS": "AskPeers",
+    "AGREE": "SendAgreement",
+    "KILL_SERVICES": "KillServices",
+    "END_ORPHANS": "EndOrphans",
     "SPAWN_WORKER": "Spawn",
     "START_SERVICE": "Start",
     "STOP_SERVICE": "Stop",
@@ -87,6 +93,8 @@ READ_REQUESTS = frozenset({"Read", "Probe", "Receive", "PendingSignals"})
 """Requests that only read. The effect of the last row must come before them."""
 SKIPPABLE_ACTIONS = frozenset({"TAKE_LOCK", "WRITE_CHANGES"})
 """Actions that a daemon skips if it has already read that the store would refuse them."""
+SKIPPABLE_ROWS = frozenset({"lrm.lost.kill", "lrm.lost.release"})
+"""Rows without an effect if the LRM has never read its services, or has not read that it owns the lock."""
 
 
 class TableChecker:
@@ -148,7 +156,7 @@ class TableChecker:
 
     def _check_missing_effect(self, line: Line) -> Iterator[Problem]:
         due, self.pending_row = self.pending_row, None
-        if due and due.effect and due.effect.name not in SKIPPABLE_ACTIONS:
+        if due and due.effect and due.effect.name not in SKIPPABLE_ACTIONS and due.id not in SKIPPABLE_ROWS:
             yield Problem.at(
                 TABLE_CONFORMANCE, f"{due.id} has no effect: {due.effect} should follow", line, self.last_row_line
             )
@@ -199,7 +207,9 @@ def check_steps(process_run: ProcessRun) -> Iterator[Problem]:
         if line.worker is None:
             yield from daemon.check_line(line)
             yield from decisions.check_line(line)
-            if line.request == "CollectOutcomes":
+            if line.is_verified_kill:
+                workers.clear()
+            elif line.request == "CollectOutcomes":
                 for outcome in decode_answer(line.request, line.fields["answer"]):
                     if outcome.code == "unknown":  # its worker ended early; the next one starts from the beginning
                         workers.pop((outcome.sid, outcome.request_id), None)

@@ -50,6 +50,8 @@ ANSWER_KINDS = {
 }
 """Kinds of answers that are written with the kind's name."""
 UNNAMED_KINDS = frozenset({"float", "bool", "NoneType", "tuple", "frozenset"})
+ROUNDING_S = 2e-6
+"""By how much rounding may change the difference of two recorded times."""
 
 
 @cache

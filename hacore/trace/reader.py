@@ -59,6 +59,11 @@ class Line:
         put(self, "commit_revision", int(committed["revision"]) if committed else 0)
         put(self, "read_revision", int(snapshot["revision"]) if snapshot else -1)
 
+    @property
+    def is_verified_kill(self) -> bool:
+        """Whether the line shows that all workers of an LRM have ended, and the services that it has killed."""
+        return self.request == "KillServices" and self.fields["answer"] is True
+
     def answer(self, kind: str) -> Any:
         """Return the content of the answer if it is of this kind, otherwise None."""
         answer = self.fields.get("answer")
@@ -213,6 +218,9 @@ REQUIRED_KEYS: dict[str, tuple[str, ...]] = {
     "Reply": ("client", "reply"),
     "OpenWatchdog": ("deadline_s",),
     "KeepAlive": ("deadline_s",),
+    "AskPeers": ("peers", "number"),
+    "SendAgreement": ("peer", "number"),
+    "KillServices": ("jobs",),
 }
 """The keys that a line must also have, by another key of it or by the kind of its request."""
 DAEMONS = frozenset({"crm", "lrm", "watchdog"})

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict, deque
 from collections.abc import Generator, Iterator
+from itertools import takewhile
 from textwrap import shorten
 from typing import Any
 
@@ -42,14 +43,24 @@ class _Replay:
     def __init__(self, process_run: ProcessRun) -> None:
         self.process_run = process_run
         self.jobs: dict[tuple[str, str], deque[Job]] = defaultdict(deque)
-        for line in process_run.lines:  # a worker's first line may come before the line that records its start
-            if line.request == "Spawn":
-                job = msgspec.convert(line.fields["job"], Job)
-                self.jobs[job.sid, job.request_id].append(job)
+        self.lines_ahead = iter(process_run.lines)
         self.workers: dict[tuple[str, str], _ReplayedProcess] = {}
         self.outcomes: Counter[Outcome] = Counter()
         self.ignored: set[tuple[str, str]] = set()
         """Workers that are no longer checked."""
+        self._expect_workers()
+
+    def _expect_workers(self) -> None:
+        """Forget all workers, and collect the jobs up to the next kill of all workers.
+
+        A worker's first line may come before the line that records its start.
+        """
+        for memory in (self.jobs, self.workers, self.outcomes):
+            memory.clear()
+        for line in takewhile(lambda it: not it.is_verified_kill, self.lines_ahead):
+            if line.request == "Spawn":
+                job = msgspec.convert(line.fields["job"], Job)
+                self.jobs[job.sid, job.request_id].append(job)
 
     def run(self) -> Iterator[Problem]:
         assert self.process_run.timing is not None
@@ -72,6 +83,8 @@ class _Replay:
                 return
             if line.request == "CollectOutcomes":
                 yield from self._check_outcomes(line)
+            elif line.is_verified_kill:
+                self._expect_workers()
 
     def _check_worker(self, line: Line, worker: tuple[str, str]) -> Iterator[Problem]:
         if worker in self.ignored:

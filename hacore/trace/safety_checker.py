@@ -4,12 +4,13 @@ Details that the sentences of the properties leave open:
 - OneMaster: the manager status is written only by the owner of the manager lock, with its current token.
 - FenceBeforeRecover: a node's lock is taken for fencing only when the node is marked; a record goes into recovery only
   while that lock is held and the service no longer runs on the node.
-- AckOnce: retries, probes of running services and the protection of stopped ones are exempt.
-- NoNeedlessReset is checked by :mod:`hacore.trace.explain`.
+- AckOnce: retries, the upkeep of running services and the protection of stopped ones are exempt.
+- NoNeedlessReset is checked by :mod:`hacore.trace.explain`, ResetBeforeTakeover by
+  :mod:`hacore.trace.lease_checker`.
 
-Whether a service runs on a node follows from what its workers found or did, until the node goes down. The log of the
-local cluster's emulated hardware records that time; without such a log, a node counts as down once its lock is held for
-fencing.
+Whether a service runs on a node follows from what its workers found or did, until a verified kill or until the node
+goes down. The log of the local cluster's emulated hardware records that time; without such a log, a node counts as down
+once its lock is held for fencing.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from hacore.daemons.job_queue import UPKEEP_PREFIX
 from hacore.manager.documents import PROPOSAL_PREFIX, lrm_key
 from hacore.manager.invalid_parts import valid_value
 from hacore.protocol import properties
@@ -45,6 +47,9 @@ class _Process:
     results: Mapping[str, str] = field(default_factory=dict)
     """The node's outcomes that the process read last."""
     deadline: tuple[float, Line] | None = None
+    failed_kill: Line | None = None
+    """The last attempt to kill the services, unless it was verified."""
+    has_ended_orphans: bool = False
 
 
 class SafetyChecker:
@@ -267,7 +272,22 @@ class SafetyChecker:
     def _record_outcomes(self, process: _Process, line: Line) -> Iterator[Problem]:
         for outcome in line.fields["answer"]:
             process.workers.pop((outcome["sid"], outcome["request_id"]), None)
-            process.outcomes[outcome["request_id"]] = outcome["code"]
+            if not outcome["request_id"].startswith(UPKEEP_PREFIX):
+                process.outcomes[outcome["request_id"]] = outcome["code"]
+        yield from ()
+
+    def _record_kill(self, process: _Process, line: Line) -> Iterator[Problem]:
+        """Outcomes that were not published are discarded, so their requests may be executed again."""
+        process.outcomes.clear()
+        process.failed_kill = None if line.is_verified_kill else line
+        if line.is_verified_kill:
+            process.workers.clear()
+            for job in line.fields["jobs"]:
+                self.running_on.get(job["sid"], {}).pop(line.node, None)
+        yield from ()
+
+    def _record_orphans(self, process: _Process, line: Line) -> Iterator[Problem]:
+        process.has_ended_orphans = line.fields["answer"] is True
         yield from ()
 
     # ------------------------------------------------------------------------------------------------ the watchdog
@@ -277,7 +297,18 @@ class SafetyChecker:
             process.deadline = line.fields["deadline_s"], line
         yield from ()
 
+    def _check_resume(self, process: _Process, line: Line) -> Iterator[Problem]:
+        if (accepted := line.answer("Accepted")) is not None:
+            process.deadline = accepted["deadline_s"], line
+            process.status = process.status or self._status()
+            if not process.has_ended_orphans and process.process_run.has_start:
+                text = "the watchdog is taken over while commands of a killed LRM may still run"
+                yield Problem.at(properties.SAFE_WATCHDOG_CLOSE, text, line)
+
     def _check_close(self, process: _Process, line: Line) -> Iterator[Problem]:
+        if process.failed_kill:
+            text = "the watchdog is closed after a kill that was not verified"
+            yield Problem.at(properties.SAFE_WATCHDOG_CLOSE, text, line, process.failed_kill)
         if line.answer("Accepted") is not None:
             process.deadline = None
         for (sid, _), since in process.workers.items():
@@ -309,6 +340,9 @@ _CHECKS = {
     "Transact": SafetyChecker._check_transaction,
     "Spawn": SafetyChecker._check_spawn,
     "CollectOutcomes": SafetyChecker._record_outcomes,
+    "KillServices": SafetyChecker._record_kill,
+    "EndOrphans": SafetyChecker._record_orphans,
+    "ResumeWatchdog": SafetyChecker._check_resume,
     "OpenWatchdog": SafetyChecker._record_deadline,
     "KeepAlive": SafetyChecker._record_deadline,
     "CloseWatchdog": SafetyChecker._check_close,

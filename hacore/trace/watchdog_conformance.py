@@ -11,13 +11,16 @@ from collections.abc import Iterator
 from typing import Any
 
 from hacore.protocol.properties import CLIENT_CONFORMANCE
+from hacore.protocol.table import Row
 from hacore.protocol.tables import TABLES
+from hacore.trace.format import ROUNDING_S
 from hacore.trace.problem import Problem
 from hacore.trace.reader import Line, ProcessRun
 
 CLIENT_FACTS = frozenset(
     {
         "OPEN_REQUESTED",
+        "RESUME_REQUESTED",
         "MOVE_REQUESTED",
         "CLOSE_REQUESTED",
         "CLIENT_VANISHED",
@@ -26,14 +29,14 @@ CLIENT_FACTS = frozenset(
         "LAST_CLIENT",
     }
 )
-ROUNDING_S = 2e-6
 
 
 class ClientTracker:
     """Tracks the admitted clients and the last message."""
 
     def __init__(self) -> None:
-        self.admitted: set[int] = set()
+        self.admitted: dict[int, float | None] = {}
+        """The deadline of each client; None if an earlier multiplexer has accepted it."""
         self.vanished: set[int] = set()
         self.message: dict[str, Any] | None = None
         self.message_line: Line | None = None
@@ -42,11 +45,12 @@ class ClientTracker:
         """Return the facts of :data:`CLIENT_FACTS` that hold."""
         facts = {"CLIENT_LOST"} if self.vanished else set[str]()
         client = self.message["client"] if self.message else 0
-        if self.admitted == {client}:
+        if self.admitted.keys() == {client}:
             facts.add("LAST_CLIENT")
         if self.message:
             asks = {
                 (False, "open"): "OPEN_REQUESTED",
+                (False, "resume"): "RESUME_REQUESTED",
                 (True, "keepalive"): "MOVE_REQUESTED",
                 (True, "close"): "CLOSE_REQUESTED",
             }
@@ -64,14 +68,18 @@ class ClientTracker:
                 )
             self.message, self.message_line = message, line
         elif line.fields.get("event") == "watchdog_resumed":
-            self.admitted |= {*line.fields["about"]["clients"]}
+            self.admitted |= dict.fromkeys(line.fields["about"]["clients"])
         elif line.row in TABLES["watchdog"].by_id:
             yield from self._check_row(line)
-        elif (
-            line.request == "Reply"
-            and self.message_line
-            and line.fields["client"] != self.message_line.answer("Message")["client"]
-        ):
+        elif line.request == "Reply" and self.message_line:
+            yield from self._check_reply(line, self.message_line.answer("Message"))
+
+    def _check_reply(self, line: Line, message: dict[str, Any]) -> Iterator[Problem]:
+        accepted, deadline_s = line.fields["reply"].get("Accepted"), self.admitted.get(message["client"])
+        if message["verb"] == "resume" and accepted and deadline_s not in {None, accepted["deadline_s"]}:
+            text = f"a client resumes with the deadline {accepted['deadline_s']:.3f} instead of {deadline_s:.3f}"
+            yield Problem.at(CLIENT_CONFORMANCE, text, line, *self._evidence())
+        if line.fields["client"] != message["client"]:
             yield Problem.at(
                 CLIENT_CONFORMANCE,
                 f"a reply to client {line.fields['client']}, which did not send the last message",
@@ -102,12 +110,19 @@ class ClientTracker:
                 )
         elif "DEADLINE_AHEAD" in recorded:
             yield Problem.at(CLIENT_CONFORMANCE, "no message has a deadline", line)
+        self._record_actions(row)
+
+    def _record_actions(self, row: Row) -> None:
         client = self.message["client"] if self.message else 0
         for action in row.do:
-            if action.name == "ADMIT_CLIENT":
-                self.admitted.add(client)
+            if action.name in {"ADMIT_CLIENT", "MOVE_DEADLINE"} and self.message:
+                self.admitted[client] = self.message["deadline_s"]
+            elif action.name == "REPLACE_CLIENT" and self.vanished:
+                replaced = min(self.vanished)
+                self.vanished.remove(replaced)
+                self.admitted[client] = self.admitted.pop(replaced, None)
             elif action.name == "REMOVE_CLIENT":
-                self.admitted.discard(client)
+                self.admitted.pop(client, None)
             elif action.name == "BLOCK_RENEWAL":
                 self.vanished.add(client)
         if row.ends_round:
