@@ -252,7 +252,7 @@ VARIANTS = (
         service_table=RETRY_WITH_SAME_REQUEST_ID,
     ),
     WeakenedVariant(
-        "keep a stale state of a node", SAFETY_PROPERTIES, 40, lambda: {"crm": StaleCrm}, ("power", "cut", "outage")
+        "keep a stale state of a node", SAFETY_PROPERTIES, 40, lambda: {"crm": StaleCrm}, ("power", "cut", "cut_all")
     ),
     WeakenedVariant(
         "write without token", frozenset({"OneMaster"}), 40, lambda: {"crm": TokenlessCrm}, ("pause_writer", "relocate")
@@ -276,6 +276,6 @@ MUTANTS = (
     make_mutant("lrm.active.exit_frozen: without RELEASABLE", "ServicesGuarded", "update"),
     make_mutant("lrm.active.disarm: without DISARM_REQUESTED", "ServicesGuarded", "disarm", "update"),
     make_mutant("lrm.maintenance.emptied: without RELEASABLE", "ServicesGuarded", "maintenance", "stuck"),
-    make_mutant("lrm.lost.no_quorum: leads to lost.closing_to_exit", "ServicesGuarded", "cut"),
+    make_mutant("lrm.lost.killed: without NOTHING_LEFT", "ServicesGuarded", "cut", "stuck"),
 )
 """Some of the mutants of daemons that the model checker detects."""

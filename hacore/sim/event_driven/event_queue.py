@@ -16,6 +16,11 @@ class EventQueue:
         self._events: list[tuple[float, int, Callable[[], None]]] = []
         self._last_number = 0
 
+    @property
+    def unskipped_s(self) -> float:
+        """The time without skipped idle time, which the clocks of the nodes do not count."""
+        return self.now - self.skipped_s
+
     def next_number(self) -> int:
         self._last_number += 1
         return self._last_number

@@ -28,24 +28,34 @@ class InvariantChecker(SafetyChecker):
     def __init__(self, sim: SimulatorCore) -> None:
         super().__init__(sim)
         self._deadlines_s: defaultdict[str, float] = defaultdict(float)
-        """The deadline that a node's multiplexer accepted last, on the node's clock."""
+        """The deadline that a node's multiplexer accepted last. All times are without skipped time."""
         self._lock_written_s: defaultdict[str, float] = defaultdict(float)
-        """When a node's lock was last written, on the node's clock."""
+        """When a node's lock was last written."""
+        self._agreed_s: defaultdict[tuple[str, str], float] = defaultdict(float)
+        """By node and peer: when the peer's CRM collected the last request of that node to which it has agreed."""
 
     def on_service_running(self, node: Node, sid: str) -> None:
         super().on_service_running(node, sid)
         self._check_placement()
 
     def on_service_action(self, node: Node, sid: str, action: str) -> None:
-        """Except for a frozen service: its worker is left from a killed LRM, so its node is about to be reset."""
+        """Except for a frozen service: a killed LRM has left its command, which the next LRM or a reset ends."""
         super().on_service_action(node, sid, action)
         record = self.read_records().get(sid)
         if record is None or (record["state"], record["node"]) != ("freeze", node.name):
             self._check_shield(node, f"{sid}: {action}")
 
     def on_deadline_accepted(self, node: Node, deadline_s: float) -> None:
-        self._deadlines_s[node.name] = deadline_s
+        self._deadlines_s[node.name] = self.sim.unskipped_s + (deadline_s - self.sim.read_clock(node)) / node.clock_rate
         self._check_shields(node)
+
+    def on_lease_agreed(self, crm: Process, node: Node) -> None:
+        self._agreed_s[node.name, crm.node.name] = crm.collected_s
+
+    def _lease_start_s(self, node: Node, lock: Lock) -> float:
+        """Return the earliest time from which a peer that the stored lock lists may count its lifetime."""
+        extended_s = min((self._agreed_s[node.name, peer] for peer in lock.peers), default=0.0)
+        return max(self._lock_written_s[node.name], extended_s)
 
     def _check_shields(self, node: Node) -> None:
         if left := self.find_guarded_services(node):
@@ -53,12 +63,12 @@ class InvariantChecker(SafetyChecker):
 
     def _check_shield(self, node: Node, what: str) -> None:
         timing, lock = self.sim.timing, Lock.from_document(self.sim.store[agent_lock_key(node.name)])
-        reset_s = (self._deadlines_s[node.name] - self._lock_written_s[node.name]) / node.clock_rate + timing.reset_s
+        reset_s = self._deadlines_s[node.name] - self._lease_start_s(node, lock) + timing.reset_s
         free_s = timing.lock_ttl_s * (1 - timing.drift)
         if lock.owner != node.name:
             self.fail(properties.RESET_BEFORE_TAKEOVER, f"{what} on {node.name}, whose lock is owned by '{lock.owner}'")
         if reset_s > free_s:
-            when = f"is reset {reset_s:.3f} s after its lock was written, which others may take after {free_s:.3f} s"
+            when = f"is reset {reset_s:.3f} s after its lease began, which others may end after {free_s:.3f} s"
             self.fail(properties.RESET_BEFORE_TAKEOVER, f"{what} on {node.name}, which {when}")
 
     def on_watchdog_closed(self, node: Node) -> None:
@@ -84,7 +94,7 @@ class InvariantChecker(SafetyChecker):
         super().on_commit(process, writes, lock, token)
         for name, node in self.sim.nodes.items():
             if agent_lock_key(name) in writes:
-                self._lock_written_s[name] = self.sim.read_clock(node)
+                self._lock_written_s[name] = self.sim.unskipped_s
                 if not writes[agent_lock_key(name)]["owner"] and (left := self.find_guarded_services(node)):
                     self.fail(
                         properties.FREE_LOCK_GUARDS_NOTHING,

@@ -31,11 +31,13 @@ class PeerNetwork:
 
     def agree(self, crm: Process, request: SendAgreement) -> tuple[bool, None]:
         lrm = crm.requesters[request.peer]
+        self.sim.checker.on_lease_agreed(crm, lrm.node)
         self._send(crm.node, lrm.node, lambda _: lrm.lease_messages.update({crm.node.name: (crm, request.number)}))
         return False, None
 
     def collect(self, process: Process, _: CollectAgreements | CollectLeaseRequests) -> tuple[bool, object]:
         messages, process.lease_messages = process.lease_messages, {}
+        process.collected_s = self.sim.unskipped_s
         process.requesters = {node: sender for node, (sender, _) in messages.items()}
         return False, tuple(LeaseMessage(node, number) for node, (_, number) in messages.items())
 

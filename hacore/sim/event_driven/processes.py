@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from math import inf
 from typing import Any, TypeAlias, TypeVar
 
 from hacore.daemons.base import StateMachine
@@ -15,6 +16,7 @@ BOOT_S = 2.0
 """The duration of a boot, unless a run sets another one. It is short, to save simulated time."""
 STORE_TIMEOUT = Unavailable("no answer in time")
 NO_LEADER = Unavailable("the store has no leader")
+NO_SPACE = Unavailable("the store has reached its quota")
 MUX_TIMEOUT = Refused("the multiplexer does not answer in time")
 M = TypeVar("M", bound=StateMachine)
 Deferral: TypeAlias = Callable[[Callable[[], None]], None]
@@ -51,6 +53,8 @@ class Process:
     """By node: sender and number of its last request or agreement, if the daemon has not yet collected it."""
     requesters: dict[str, Process] = field(default_factory=dict)
     """By node: the LRM whose request a CRM has collected last."""
+    collected_s: float = 0.0
+    """When the CRM collected these requests, without skipped time."""
     connection: MuxConnection | None = None
     messages: deque[Message] = field(default_factory=deque)
     receive_number: int = 0
@@ -104,6 +108,8 @@ class Node:
     """The node's requests reach the store, but the answers are lost."""
     store_refuses: bool = False
     """The store answers the node's calls with an error."""
+    store_is_full: bool = False
+    """The store answers the node's reads, and refuses its writes."""
     store_fails: bool = False
     """The node's calls to the store time out, although it has a network."""
     disabled_daemons: set[str] = field(default_factory=set)
@@ -124,8 +130,12 @@ class Node:
     daemons: dict[str, Process] = field(default_factory=dict)
     workers: list[Process] = field(default_factory=list)
     shutdown_kind: str = ""
-    disturbed_s: float = 0.0
+    disturbed_s: float = -inf
     """The end of the last fault that justifies a reset, in simulated time."""
+    failed_call_s: float = -inf
+    """When a call to the store last timed out or was refused."""
+    kills_s: list[float] = field(default_factory=list)
+    """When the LRM or the multiplexer was killed."""
 
     def can_reach(self, peer: Node) -> bool:
         """Whether this node's messages reach that one."""

@@ -48,6 +48,7 @@ from hacore.protocol.requests import (
     Start,
     Stop,
     Transact,
+    Unavailable,
     WallClock,
 )
 from hacore.sim.event_driven.fence_devices import FenceDevices
@@ -55,6 +56,7 @@ from hacore.sim.event_driven.peer_network import PeerNetwork
 from hacore.sim.event_driven.processes import (
     MUX_TIMEOUT,
     NO_LEADER,
+    NO_SPACE,
     STORE_TIMEOUT,
     Call,
     MuxConnection,
@@ -182,17 +184,21 @@ class RequestHandler:
             return rng.uniform(0, 0.4) * self.sim.timing.call_timeout_s
         return rng.expovariate(1 / self.sim.latency_s)
 
-    def _refuse(self, call: Call) -> tuple[bool, Any]:
-        self.sim.schedule(self.draw_latency_s(), lambda: self._deliver_answer(call, NO_LEADER))
+    def _record_failed_call(self, node: Node) -> None:
+        node.failed_call_s = self.sim.now
+
+    def _refuse(self, call: Call, error: Unavailable) -> tuple[bool, Any]:
+        self._record_failed_call(call.process.node)
+        self.sim.schedule(self.draw_latency_s(), lambda: self._deliver_answer(call, error))
         return ANSWER_LATER
 
     def _read(self, process: Process, request: Read) -> tuple[bool, Any]:
         node = process.node
-        call = self._start_call(process, STORE_TIMEOUT, lambda: self.sim.disturb(node))
+        call = self._start_call(process, STORE_TIMEOUT, lambda: self._record_failed_call(node))
         if not self.sim.can_reach_store(node):
             return ANSWER_LATER
         if node.store_refuses:
-            return self._refuse(call)
+            return self._refuse(call, NO_LEADER)
 
         def read() -> None:
             if self.sim.can_reach_store(node):
@@ -204,9 +210,9 @@ class RequestHandler:
 
     def _transact(self, process: Process, request: Transact) -> tuple[bool, Any]:
         sim, node, boot = self.sim, process.node, process.node.boot_number
-        call = self._start_call(process, STORE_TIMEOUT, lambda: sim.disturb(node))
-        if node.store_refuses and sim.can_reach_store(node):
-            return self._refuse(call)
+        call = self._start_call(process, STORE_TIMEOUT, lambda: self._record_failed_call(node))
+        if (node.store_refuses or node.store_is_full) and sim.can_reach_store(node):
+            return self._refuse(call, NO_LEADER if node.store_refuses else NO_SPACE)
         token = Lock.from_document(process.machine.lock)
 
         def write(late: bool, *, travels: bool = True) -> None:
@@ -415,6 +421,8 @@ class RequestHandler:
         """While a service hangs, commands cannot be killed."""
         if not self.sim.services.hanging:
             lrm.node.operations.clear()
+        if lrm.node.operations:
+            self.sim.disturb(lrm.node)
         return False, not lrm.node.operations
 
     def _kill_services(self, lrm: Process, request: KillServices) -> tuple[bool, Any]:
@@ -431,7 +439,10 @@ class RequestHandler:
             for sid in sorted(sids):
                 services.stop(node.name, sid)
             self.sim.log(lrm, f"KILLS {sorted(sids - node.running)}")
-            return sids.isdisjoint(node.running | services.unresponsive)
+            is_verified = sids.isdisjoint(node.running | services.unresponsive)
+            if not is_verified:
+                self.sim.disturb(node)
+            return is_verified
 
         return self._finish_later(lrm, self.sim.rng.uniform(0.01, MAX_KILL_S), kill)
 
@@ -474,9 +485,7 @@ class RequestHandler:
         boot = target.boot_number
 
         def move() -> bool:
-            reachable = (
-                target.powered and target.boot_number == boot and not target.cut_off and not process.node.cut_off
-            )
+            reachable = target.powered and target.boot_number == boot and process.node.can_reach(target)
             if not reachable or request.sid not in process.node.running:
                 return False
             if not self.sim.services.move(process.node.name, request.sid):

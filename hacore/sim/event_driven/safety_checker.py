@@ -8,8 +8,9 @@ Details that the names do not express:
   and a token belongs to one process.
 - AckOnce: retries, probes of running services and the protection of stopped ones are excepted.
 - FrozenUntouched, ErrorUntouched: checked for LRMs that have read the present status.
-- NoNeedlessReset: a node had a fault if it was paused, cut off, killed or without an answer in the last
-  ``RESET_GRACE_S``.
+- NoNeedlessReset: in the last ``RESET_GRACE_S`` the LRM or the multiplexer was paused, or a service or a command could
+  not be killed. A killed LRM or multiplexer justifies a reset only if it is not restarted, or together with a second
+  kill or a failed call to the store. Faults of the network, the store or a CRM never do by themselves.
 
 :mod:`hacore.sim.event_driven.invariant_checker` also checks invariants, which fail earlier.
 """
@@ -96,6 +97,9 @@ class SafetyChecker:
     def on_deadline_accepted(self, node: Node, deadline_s: float) -> None:
         """The node's multiplexer has accepted this deadline, on the node's clock."""
 
+    def on_lease_agreed(self, crm: Process, node: Node) -> None:
+        """The CRM has sent its agreement to extend the node's lease."""
+
     def on_watchdog_closed(self, node: Node) -> None:
         """The node's watchdog is closed."""
         self.check_guarded()
@@ -155,5 +159,12 @@ class SafetyChecker:
         self._outcomes = {key: code for key, code in self._outcomes.items() if key[0] != lrm.number}
 
     def on_reset(self, node: Node) -> None:
-        if self.sim.now > node.disturbed_s + RESET_GRACE_S:
-            self.fail(properties.NO_NEEDLESS_RESET, f"{node.name} is reset, last disturbed at {node.disturbed_s:.3f} s")
+        if not self._is_reset_justified(node):
+            self.fail(properties.NO_NEEDLESS_RESET, f"{node.name} is reset without a fault that requires a reset")
+
+    def _is_reset_justified(self, node: Node) -> bool:
+        since_s = self.sim.now - RESET_GRACE_S
+        kills = sum(killed_s >= since_s for killed_s in node.kills_s)
+        faults = kills + (node.failed_call_s >= since_s)
+        is_not_restarted = kills > 0 and bool(node.shutdown_kind or node.disabled_daemons - {"crm"})
+        return node.disturbed_s >= since_s or is_not_restarted or faults > (0 if self.sim.resets_on_any_fault else 1)

@@ -106,7 +106,6 @@ class ScenarioRun:
 
     def set_file_system(self, node: str, aspect: str, *, works: bool) -> None:
         self.sim.nodes[node].store_fails = not works
-        self.sim.disturb(self.sim.nodes[node])
 
     def shut_down(self, node: str, how: str) -> None:
         self.sim.shut_down(node, how)

@@ -5,6 +5,7 @@ What is simulated:
 - *Time* advances from event to event. Each node's clock starts anywhere at each boot, and drifts by up to ``drift``.
 - *The store* is linearizable. A call takes a random time each way. The calls of a disconnected node answer Unavailable
   after ``call_timeout_s``; a pending transaction may have happened, may happen seconds later, or never.
+- *Peers* exchange messages directly. A message on a broken link arrives seconds later, or never.
 - *Processes* are generators of requests. Before any request a process may be delayed, paused (SIGSTOP) or killed; what
   it had requested before continues without it (a command that starts a service, a pending transaction).
 - *The hardware watchdog* resets its node ``hardware_s`` after it was last fed. If the multiplexer is killed, the next
@@ -63,9 +64,11 @@ class Simulator(SimulatorCore):
         worker: type[Worker] = Worker,
         stops_cold_moves: bool = False,
         expires_locks: bool = False,
+        resets_on_any_fault: bool = False,
     ) -> None:
         """``stops_cold_moves``: a move stops the service unless it was requested to be live. ``expires_locks``: the
-        store frees a lock that was not written for its lifetime.
+        store frees a lock that was not written for its lifetime. ``resets_on_any_fault``: a failed call to the store or
+        one killed daemon justifies a reset.
         """
         names = nodes if not isinstance(nodes, int) else [f"n{i}" for i in range(1, nodes + 1)]
         super().__init__(seed, names, timing or Timing())
@@ -82,6 +85,7 @@ class Simulator(SimulatorCore):
         self.max_off_time_s = 0.0
         """The maximum time after which a node that was shut down or fenced is powered on again; 0: it stays off."""
         self.stops_cold_moves, self.expires_locks = stops_cold_moves, expires_locks
+        self.resets_on_any_fault = resets_on_any_fault
         self.checker: SafetyChecker = SafetyChecker(self)
         self.handler = RequestHandler(self)
 
@@ -140,7 +144,8 @@ class Simulator(SimulatorCore):
         if process.paused or not process.alive:
             return
         self.log(process, f"PAUSED for {duration_s:.2f} s")
-        self.disturb(process.node, duration_s)
+        if process.kind != "crm":
+            self.disturb(process.node, duration_s)
         process.paused = True
         self.schedule(duration_s, lambda: self.resume(process))
 
@@ -160,7 +165,8 @@ class Simulator(SimulatorCore):
             return
         self.log(process, "KILLED")
         self.log_event(process.actor, "daemon_killed", {})
-        self.disturb(process.node)
+        if process.kind != "crm":
+            process.node.kills_s.append(self.now)
         self._remove_process(process)
         self._restart_later(process, MUX_RESTART_DELAY_S if process.kind == "mux" else RESTART_DELAY_S)
 
@@ -194,12 +200,10 @@ class Simulator(SimulatorCore):
     def cut(self, name: str) -> None:
         self.log(name, "CUT")
         self.nodes[name].cut_off = True
-        self.disturb(self.nodes[name])
 
     def heal(self, name: str) -> None:
         self.log(name, "HEALED")
         self.nodes[name].cut_off = False
-        self.disturb(self.nodes[name])
 
     def shut_down(self, name: str, how: str) -> None:
         """Shut down (``shutdown``) or reboot (``reboot``) a node: first its LRM, then its CRM, then its power."""

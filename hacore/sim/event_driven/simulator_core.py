@@ -33,6 +33,8 @@ class ClusterObserver(Protocol):
 
     def on_deadline_accepted(self, node: Node, deadline_s: float) -> None: ...
 
+    def on_lease_agreed(self, crm: Process, node: Node) -> None: ...
+
     def on_watchdog_closed(self, node: Node) -> None: ...
 
     def on_commit(
@@ -53,6 +55,7 @@ class SimulatorCore(EventQueue, ABC):
 
     checker: ClusterObserver
     stops_cold_moves: bool
+    resets_on_any_fault: bool
 
     def __init__(self, seed: int, nodes: Iterable[str], timing: Timing) -> None:
         super().__init__()
@@ -89,7 +92,7 @@ class SimulatorCore(EventQueue, ABC):
         return "\n".join(f"{at:9.4f} {actor!s:12} {message}" for at, actor, message in list(self.log_lines)[-lines:])
 
     def disturb(self, node: Node, duration_s: float = 0.0) -> None:
-        """Record a fault of a node, which justifies a reset."""
+        """Record a fault that justifies a reset of the node by itself."""
         node.disturbed_s = max(node.disturbed_s, self.now + duration_s)
 
     def can_reach_store(self, node: Node) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from random import Random
 
@@ -31,7 +31,11 @@ class FaultActions:
             "kill": self._kill,
             "cut": self._cut_off_node,
             "lost_answers": self._lose_answers,
+            "cut_all": self._cut_off_all_nodes,
+            "partition": self._cut_off_peers,
+            "no_store": self._cut_off_store,
             "outage": self._hang_store,
+            "quota": self._refuse_writes,
             "refusal": self._refuse_calls,
             "power": self._cut_power,
             "shutdown": self._shut_down_node,
@@ -101,31 +105,59 @@ class FaultActions:
 
     def _lose_answers(self) -> str:
         """Partition the node in one direction: its requests reach the store, but the answers are lost."""
-        node, duration_s = self.sim.nodes[self._pick_node()], self._draw_duration_s()
-        node.loses_answers = True
-        self.sim.disturb(node, duration_s)
-        self.sim.schedule(duration_s, lambda: setattr(node, "loses_answers", False))
-        return f"{node.name} receives no answers from the store for {duration_s:.2f} s"
+        name = self._pick_node()
+        return f"{name} receives no answers from the store for {self._set_fault('loses_answers', [name]):.2f} s"
 
-    def _hang_store(self) -> str:
+    def _cut_off_all_nodes(self) -> str:
         duration_s = self._draw_duration_s()
         for name in self.sim.nodes:
             self.sim.cut(name)
             self.sim.schedule(duration_s, partial(self.sim.heal, name))
-        return f"the store hangs for {duration_s:.2f} s"
+        return f"all nodes are cut off for {duration_s:.2f} s"
+
+    def _cut_off_peers(self) -> str:
+        """Break the link between two nodes, in one direction or in both. Their links to the store still work."""
+        name, duration_s = self._pick_node(), self.rng.uniform(1, 20)
+        others = [other for other in self.sim.nodes if other != name]
+        if not others:
+            return ""
+        peer = self.rng.choice(others)
+        links = self.rng.sample([(name, peer), (peer, name)], self.rng.randint(1, 2))
+        for source, target in links:
+            unreachable = self.sim.nodes[source].unreachable_peers
+            unreachable.add(target)
+            self.sim.schedule(duration_s, partial(unreachable.discard, target))
+        directions = " and ".join(f"from {source} to {target}" for source, target in links)
+        return f"messages {directions} are lost for {duration_s:.2f} s"
+
+    def _cut_off_store(self) -> str:
+        name = self._pick_node()
+        return f"{name} reaches its peers, but not the store, for {self._set_fault('store_fails', [name]):.2f} s"
+
+    def _hang_store(self) -> str:
+        """Let all calls time out. One node may need longer than the others to reach the store again."""
+        late, delay_s = self.sim.nodes[self._pick_node()], self._draw_duration_s()
+        duration_s = self._set_fault("store_fails", [name for name in self.sim.nodes if name != late.name])
+        late.store_fails = True
+        self.sim.schedule(duration_s + delay_s, partial(setattr, late, "store_fails", False))
+        return f"the store hangs for {duration_s:.2f} s, and {delay_s:.2f} s longer for {late.name}"
 
     def _refuse_calls(self) -> str:
-        """Let the store answer every call with an error."""
+        return f"the store refuses every call for {self._set_fault('store_refuses', self.sim.nodes):.2f} s"
+
+    def _refuse_writes(self) -> str:
+        return f"the store refuses every write for {self._set_fault('store_is_full', self.sim.nodes):.2f} s"
+
+    def _set_fault(self, flag: str, names: Iterable[str]) -> float:
+        """Set a flag of these nodes for a random duration, and return the duration."""
         duration_s = self._draw_duration_s()
-        for node in self.sim.nodes.values():
-            node.store_refuses = True
-            self.sim.disturb(node, duration_s)
-            self.sim.schedule(duration_s, partial(setattr, node, "store_refuses", False))
-        return f"the store refuses every call for {duration_s:.2f} s"
+        for name in names:
+            setattr(self.sim.nodes[name], flag, True)
+            self.sim.schedule(duration_s, partial(setattr, self.sim.nodes[name], flag, False))
+        return duration_s
 
     def _cut_power(self) -> str:
         name, off_s = self._pick_node(), self.rng.uniform(0.5, 20)
-        self.sim.disturb(self.sim.nodes[name])
         self.sim.power_off(name, "power")
         self.sim.schedule(off_s * 0.9, partial(self._confirm_off, name))
         self.sim.schedule(off_s, lambda: self.sim.boot(name))

@@ -50,8 +50,8 @@ MAX_IDLE_S = 7200.0
 """The maximum duration of the idle phase after it."""
 MAX_OFF_TIME_S = 20.0
 """The maximum time after which a node that was shut down or fenced is powered on again."""
-TIMING = Timing(idle_rounds=8, master_idle_rounds=8, failback_delay_s=0.1, reboot_s=12.0)
-"""Short waits, which also end during faults: for idle daemons, for preferred nodes, and for nodes that reboot."""
+TIMING = Timing(idle_rounds=8, master_idle_rounds=8, failback_delay_s=0.1, reboot_s=12.0, isolation_s=6.0)
+"""Short waits, which also end during faults: for idle daemons, and for preferred, rebooting and isolated nodes."""
 SERVICES = {"ct:1": "n1", "ct:2": "n2", "ct:3": "n1", "ct:4": "n3"}
 
 
@@ -84,6 +84,7 @@ PROFILES: Mapping[str, Mapping[str, Any]] = {
         "mux": IrreplaceableMux,
         "stops_cold_moves": True,
         "expires_locks": True,
+        "resets_on_any_fault": True,
     },
 }
 """The options of :class:`Simulator` for each protocol. Both use hacore's durations."""
@@ -284,7 +285,8 @@ class FaultInjector(FaultActions):
         sim.log("", "---- no more faults ----")
         for node in sim.nodes.values():
             sim.heal(node.name)
-            node.loses_answers = node.store_refuses = False
+            node.loses_answers = node.store_refuses = node.store_is_full = node.store_fails = False
+            node.unreachable_peers.clear()
             for process in list(node.daemons.values()):
                 sim.resume(process)
         sim.write(SETTINGS, {})
