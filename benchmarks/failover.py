@@ -1,76 +1,165 @@
-"""Measure failovers on etcd, from the fault to the start of the last service elsewhere, and compare with the bound.
+"""Measure failovers, resets and interruptions on etcd, for this build and an older one.
 
 Each of the three nodes has its own network and PID namespace with an etcd member, the daemons, an emulated watchdog
-that resets it, and a service with an overlap detector. Faults in turn: network cut, every process stopped, every daemon
-killed, power loss; each on another node, which may be the master's. The bound is that of ``hacore timing`` for the same
-settings. An overlap ends the run at once; at the end all traces are checked against the protocol. Run it as root from
-the repository: ``python -m benchmarks.failover``.
+that resets it, and a service with an overlap detector. A second network connects the nodes, but not their etcd members.
+Each row has a new cluster with the default timing of its build.
+
+A failover lasts from the fault to the start of the last service elsewhere. Faults in turn: all cables unplugged, every
+process stopped, `hacore node` killed, power loss; each on another node, which may have the master or etcd's leader.
+
+An overlap or an invalid trace ends the run. The exit code is 1, too, if a failover of this build exceeds the bound of
+`hacore timing`, or disturbs a healthy node. Run it as root from the repository: ``python -m benchmarks.failover``.
 """
 
 from __future__ import annotations
 
 import argparse
+import compileall
 import json
+import subprocess
 import sys
 import tempfile
+from collections.abc import Callable
 from contextlib import closing
+from dataclasses import dataclass
 from pathlib import Path
-from statistics import mean, median
-from typing import Any
+from statistics import median
 
-from tests.cluster.namespace_cluster import NamespaceCluster
+from tests.bmc import attach_bmcs
+from tests.cluster import outages
+from tests.cluster.namespace_cluster import ELECTION_TIMEOUT_MS, NamespaceCluster
+from tests.runtime.process_cluster import ROOT
 
-FAULTS = ("unplug", "suspend", "kill_daemons", "power_off")
+FAULTS = ("unplug", "suspend", "kill_node", "power_off")
 
 
-def run_fault(cluster: NamespaceCluster, number: int) -> dict[str, Any]:
-    """Inject one fault, and return the result; the cluster is healthy again afterwards."""
-    node, fault = cluster.nodes[number // len(FAULTS) % len(cluster.nodes)], FAULTS[number % len(FAULTS)]
-    cluster.restore_placement()
-    resets = len(cluster.hardware_events("watchdog_reset"))
-    master = cluster.master().owner == node
-    took_s = cluster.fail_over(node, getattr(cluster, fault))
-    if fault == "power_off":
-        cluster.set_power(node, "on")
-    overlaps = cluster.detector_events("overlap")
-    if overlaps:
-        raise SystemExit(f"a service ran twice: {overlaps}{cluster.format_timeline()}")
-    others = [event["node"] for event in cluster.hardware_events("watchdog_reset")[resets:] if event["node"] != node]
-    return {"fault": fault, "node": node, "master": master, "took_s": round(took_s, 2), "others_reset": others}
+@dataclass
+class Measurement:
+    """Measures one cell of the table on a healthy cluster."""
+
+    cluster: NamespaceCluster
+    options: argparse.Namespace
+    has_failed: bool = False
+
+    def pause_etcd(self) -> str:
+        return _format_impact(outages.pause_etcd(self.cluster, self.options.pause_s))
+
+    def unplug_briefly(self) -> str:
+        return _format_impact(outages.unplug_store_cable(self.cluster, "node2", 5.0))
+
+    def unplug_for_long(self) -> str:
+        impact = outages.unplug_until_failover(self.cluster, "node2", self.options.unplug_s, all_cables=True)
+        where = "run" if impact.has_failed_over else "do NOT run"
+        return f"{_format_impact(impact)}; services {where} elsewhere; rejoins after {impact.rejoin_s:.1f} s"
+
+    def kill_daemons(self) -> str:
+        results = []
+        for daemon, name in {"lrm": "LRM", "crm": "CRM", "watchdog": "multiplexer"}.items():
+            self.cluster.restore_placement()
+            results.append(f"{name}: {_format_impact(outages.kill_daemon(self.cluster, daemon))}")
+        return "; ".join(results)
+
+    def read_bound(self) -> str:
+        timing = self.cluster.timing()
+        return f"{timing.failover_s:.1f} s; {timing.failover_with_master_s:.1f} s with the master"
+
+    def maintain_etcd(self) -> str:
+        return _format_impact(outages.maintain_etcd(self.cluster))
+
+    def fail_over_with_power_fencing(self) -> str:
+        with attach_bmcs(self.cluster, self.cluster.net.outside):
+            return self.fail_over()
+
+    def lose_etcd_leader(self) -> str:
+        return self.fail_over(of_leader=True)
+
+    def fail_over(self, *, of_leader: bool = False) -> str:
+        cluster, times_s, healthy = self.cluster, [], outages.Impact()
+        for number in range(self.options.runs):
+            cluster.restore_placement()
+            leader, master, fault = cluster.etcd_leader()[0], cluster.master().owner, FAULTS[number % len(FAULTS)]
+            node = leader if of_leader else cluster.nodes[number % len(cluster.nodes)]
+            with outages.measure_impact(cluster) as impact:
+                times_s.append(cluster.time_failover(node, getattr(cluster, fault)))
+                cluster.heal()
+                if cluster.host_status()[node]["power"] == "off":
+                    cluster.set_power(node, "on")
+            healthy.reset += [it for it in impact.reset if it != node]
+            healthy.interrupted += [it for it in impact.interrupted if it != node]
+            roles = ", master" * (node == master) + ", etcd's leader" * (node == leader)
+            print(f"{times_s[-1]:6.2f} s  {fault:10} {node}{roles}: {_format_impact(impact)}", file=sys.stderr)
+        self.has_failed = healthy != outages.Impact() or max(times_s) > cluster.timing().failover_with_master_s
+        spread = f"{min(times_s):.1f} to {max(times_s):.1f}"
+        return f"{median(times_s):.1f} s ({spread}); healthy nodes: {_format_impact(healthy)}"
+
+
+UNDISTURBED = "no reset, no interruption"
+ROWS: dict[str, tuple[str, str, Callable[[Measurement], str]]] = {
+    "pause": ("all etcd members paused for {pause_s:g} s", UNDISTURBED, Measurement.pause_etcd),
+    "short-unplug": ("cable unplugged for 5 s, peers on another path", UNDISTURBED, Measurement.unplug_briefly),
+    "long-unplug": (
+        "all cables unplugged for {unplug_s:g} s",
+        "no reset; services run elsewhere; rejoins within 5 s",
+        Measurement.unplug_for_long,
+    ),
+    "kill": ("LRM, CRM or multiplexer killed once", UNDISTURBED, Measurement.kill_daemons),
+    "bound": ("`hacore timing`, worst-case failover", "10 s", Measurement.read_bound),
+    "failover": ("median failover, {runs} runs", "7 s", Measurement.fail_over),
+    "power": ("median failover with power fencing, {runs} runs", "4 s", Measurement.fail_over_with_power_fencing),
+    "maintenance": ("etcd: rolling restart, new leader, compaction, under load", "no reset", Measurement.maintain_etcd),
+    "leader": ("median failover of the node with etcd's leader, {runs} runs", "7 s", Measurement.lose_etcd_leader),
+}
+"""By name: the title, the target, and how it is measured."""
+
+
+def _format_impact(impact: outages.Impact) -> str:
+    return f"{len(impact.reset)} reset, {len(impact.interrupted)} interrupted"
+
+
+def export_build(revision: str, directory: Path) -> Path:
+    """Write the package of a git revision into the directory, and return the directory."""
+    archive = subprocess.run(["git", "archive", revision, "hacore"], cwd=ROOT, stdout=subprocess.PIPE, check=True)
+    subprocess.run(["tar", "-x"], cwd=directory, input=archive.stdout, check=True)
+    return directory
+
+
+def measure(row: str, build: Path, options: argparse.Namespace) -> tuple[str, bool]:
+    """Return a cell of the table, and whether its check has failed."""
+    compileall.compile_dir(build / "hacore", quiet=1)  # as in an installation
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        closing(NamespaceCluster(Path(directory), build=build, election_timeout_ms=options.election_ms)) as cluster,
+    ):
+        cluster.start()
+        measurement = Measurement(cluster, options)
+        text = ROWS[row][2](measurement)
+        print(f"{row}, {'this build' if build == ROOT else options.old}: {text}", file=sys.stderr)
+        return text, measurement.has_failed
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--runs", type=int, default=20)
-    parser.add_argument("--json", action="store_true", help="print JSON: one line per run, then a summary")
-    options = parser.parse_args()
-    runs = []
-    with tempfile.TemporaryDirectory() as directory, closing(NamespaceCluster(Path(directory))) as cluster:
-        cluster.start()
-        timing = cluster.timing()
-        for number in range(options.runs):
-            runs.append(run_fault(cluster, number))
-            print(json.dumps(runs[-1]) if options.json else _format_result(runs[-1]), flush=True)
-    summary = {
-        "bound_s": round(timing.failover_s, 2),
-        "bound_with_master_s": round(timing.failover_with_master_s, 2),
-        **{fault: _summarise([run["took_s"] for run in runs if run["fault"] == fault]) for fault in FAULTS},
-        "all": _summarise([run["took_s"] for run in runs]),
-        "others_reset": sum(len(run["others_reset"]) for run in runs),
-    }
-    print(json.dumps(summary, indent=None if options.json else 2))
-    sys.exit(any(run["took_s"] > timing.failover_with_master_s for run in runs))
-
-
-def _format_result(result: dict[str, Any]) -> str:
-    return f"{result['took_s']:6.2f} s  {result['fault']:13} {result['node']}{' (master)' if result['master'] else ''}"
-
-
-def _summarise(times_s: list[float]) -> dict[str, float]:
-    if not times_s:
-        return {}
-    summary = {"least_s": min(times_s), "median_s": median(times_s), "mean_s": mean(times_s), "most_s": max(times_s)}
-    return {name: round(value, 2) for name, value in summary.items()}
+    parser.add_argument("--old", metavar="REVISION", help="also measure this git revision")
+    parser.add_argument("--rows", nargs="+", choices=ROWS, help="default: all but leader")
+    parser.add_argument("--runs", type=int, default=20, help="failovers per row and build")
+    parser.add_argument("--pause-s", type=float, default=600.0, help="duration of the row pause")
+    parser.add_argument("--unplug-s", type=float, default=300.0, help="duration of the row long-unplug")
+    parser.add_argument("--election-ms", type=int, default=ELECTION_TIMEOUT_MS, help="etcd's election timeout")
+    parser.add_argument("--json", action="store_true", help="print one line of JSON per row")
+    options, has_failed = parser.parse_args(), False
+    with tempfile.TemporaryDirectory() as directory:
+        builds = {options.old: export_build(options.old, Path(directory))} if options.old else {}
+        builds["this build"] = ROOT
+        if not options.json:
+            print(f"| | {' | '.join(builds)} | target |\n{'|---' * (len(builds) + 2)}|", flush=True)
+        for row in options.rows or [row for row in ROWS if row != "leader"]:
+            title, target, _ = ROWS[row]
+            results = {name: measure(row, build, options) for name, build in builds.items()}
+            has_failed |= results["this build"][1]
+            texts = {name: text for name, (text, _) in results.items()}
+            cells = {"row": title.format_map(vars(options)), **texts, "target": target}
+            print(json.dumps(cells) if options.json else f"| {' | '.join(cells.values())} |", flush=True)
+    sys.exit(has_failed)
 
 
 if __name__ == "__main__":

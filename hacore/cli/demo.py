@@ -15,7 +15,7 @@ from hacore.cli.options import timing_option
 HELP = """Show failover on this machine, with three nodes and four services.
 
 \b
-1. kill     SIGKILL every daemon of one node (its services keep running until the watchdog resets the node)
+1. kill     SIGKILL every daemon of one node, and prevent their restart (the watchdog resets the node)
 2. freeze   SIGSTOP the LRM of another node
 3. update   restart the LRM of a third node, as a package update would
 

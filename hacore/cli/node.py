@@ -41,9 +41,14 @@ def node(directory: Path, name: str | None, check: bool, lock: int | None) -> No
 @click.argument("name")
 @click.option("--init", "init_pid", default=0, help="PID of the parent; this process exits with it.")
 @click.option("--record", type=(int, int), help="The descriptors of the multiplexer's record, which the parent keeps.")
+@click.option("--spare", is_flag=True, help="Load the program, and start only when a byte arrives on standard input.")
 @click.pass_obj
-def daemon(directory: Path, kind: str, name: str, init_pid: int, record: tuple[int, int] | None) -> None:
+def daemon(
+    directory: Path, kind: str, name: str, *, init_pid: int, record: tuple[int, int] | None, spare: bool
+) -> None:
     """Run one daemon of a node; `hacore node` starts all of them."""
     from hacore.runtime.daemon import run_daemon
+    from hacore.runtime.spare_process import wait_until_needed
 
-    run_daemon(kind, directory, name, init_pid, record)
+    if not spare or wait_until_needed():
+        run_daemon(kind, directory, name, init_pid, record)

@@ -25,6 +25,7 @@ from hacore.protocol.requests import Snapshot, Unavailable
 from hacore.runtime.cluster import create, read_settings, store_path, timing_of
 from hacore.runtime.local_cluster import LocalClusterError, call_cluster
 from hacore.runtime.own_command import own_command
+from hacore.runtime.spare_process import is_waiting_spare
 from hacore.runtime.timeline import Timeline
 from hacore.trace.check import check
 
@@ -92,9 +93,11 @@ class Demo:
     def _kill(self) -> FaultResult:
         """Kill the master's node, so that a new master must be elected as well."""
         node = Lock.from_document(self._read()[MANAGER_LOCK_KEY]).owner
-        self._report_title(f"1. kill: SIGKILL to every daemon of {node}, the master's node")
+        self._report_title(f"1. kill: SIGKILL to every daemon of {node}, the master's node, with no restart")
 
         def kill() -> None:
+            # Otherwise the node's main process would restart the daemons, and the services would keep running.
+            os.kill(call_cluster(self.directory, {"do": "status"})["nodes"][node]["pid"], signal.SIGSTOP)
             for pid in self._daemon_pids(node):
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
@@ -257,4 +260,4 @@ def is_daemon(pid: int, kind: str) -> bool:
         arguments = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
     except OSError:
         return False
-    return b"daemon" in arguments and kind.encode() in arguments
+    return b"daemon" in arguments and kind.encode() in arguments and not is_waiting_spare(pid)

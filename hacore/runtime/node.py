@@ -40,6 +40,7 @@ from hacore.runtime.own_command import own_command
 from hacore.runtime.process_lock import ProcessLock, lock_holder_pid
 from hacore.runtime.realtime import set_realtime_priority
 from hacore.runtime.sd_notify import SystemdNotifier
+from hacore.runtime.spare_process import SpareProcess
 
 DAEMONS = ("watchdog", "crm", "lrm")
 """The daemons in the order in which they are started; they are stopped in reverse order."""
@@ -53,10 +54,10 @@ HOLD_POLL_INTERVAL_S = 0.2
 """How often to check whether a held daemon may start."""
 
 
-def _prepare_daemon(daemon: str) -> None:
+def _prepare_daemon(*, is_urgent: bool) -> None:
     """In the child: unblock all signals, and let a multiplexer start without delay on a busy machine."""
     signal.pthread_sigmask(signal.SIG_SETMASK, set())
-    if daemon == "watchdog":
+    if is_urgent:
         with suppress(OSError):  # the multiplexer reports it
             set_realtime_priority()
 
@@ -77,6 +78,8 @@ class NodeSupervisor:
         self.record = SurvivingRecord.create()
         """What a killed multiplexer leaves to the next one. This process keeps it, but neither reads nor writes it."""
         self.started_s: dict[str, float] = {}
+        self.spare: SpareProcess | None = None
+        """Replaces a killed multiplexer."""
 
     def run(self, lock: int | None = None) -> None:
         """Run until the node has been shut down. Raises AlreadyRunningError, StoreError or TimingError.
@@ -109,6 +112,7 @@ class NodeSupervisor:
         systemd = SystemdNotifier()  # before any daemon starts, because it removes systemd's variables
         while not self.stop_request or self.pids:
             self._start_due()
+            self._start_spare()
             systemd.notify(READY=1, STATUS=f"hacore {__version__} runs {', '.join(self.pids)}.")
             systemd.feed_watchdog()
             arrived = signal.sigtimedwait(HANDLED_SIGNALS, self._wait_s())
@@ -116,6 +120,9 @@ class NodeSupervisor:
             if arrived:
                 self._handle_signal(arrived.si_signo)
             self._stop_next()
+        if self.spare:
+            os.kill(self.spare.pid, signal.SIGKILL)
+            os.waitpid(self.spare.pid, 0)
 
     def _cap_service_logs(self) -> None:
         """Limit the logs from this process, because it runs as long as the services. The thread may wait for the
@@ -129,17 +136,33 @@ class NodeSupervisor:
                 continue
             if self.exit_codes.get(daemon) == 0 and lock_holder_pid(self.home / f"{daemon}.hold") is not None:
                 self.start_at_s[daemon] = now_s() + HOLD_POLL_INTERVAL_S
-            else:
+            elif not (daemon == "watchdog" and self._activate_spare()):
                 self.pids[daemon], self.started_s[daemon] = self._start(daemon), now_s()
 
-    def _start(self, daemon: str) -> int:
+    def _start_spare(self) -> None:
+        """Start a spare multiplexer if there is none, but not while it would slow down the start of a daemon."""
+        if not (self.spare or self.stop_request) and now_s() >= max(self.started_s.values()) + RESTART_INTERVAL_S:
+            self.started_s["spare"] = now_s()
+            with suppress(OSError):  # the node works without one
+                self.spare = SpareProcess(partial(self._start, "watchdog"))
+
+    def _activate_spare(self) -> bool:
+        spare, self.spare = self.spare, None
+        if not (spare and spare.activate()):
+            return False
+        self.pids["watchdog"], self.started_s["watchdog"] = spare.pid, spare.started_s
+        return True
+
+    def _start(self, daemon: str, spare_input: int | None = None) -> int:
         inherited = self.record.descriptors if daemon == "watchdog" else ()
         options = ["--record", *map(str, inherited)] if inherited else []
+        options += [] if spare_input is None else ["--spare"]
+        prepare = partial(_prepare_daemon, is_urgent=daemon == "watchdog" and spare_input is None)
         process = subprocess.Popen(
             own_command(self.directory, "daemon", daemon, self.node, "--init", str(os.getpid()), *options),
             pass_fds=inherited,
-            stdin=subprocess.DEVNULL,
-            preexec_fn=partial(_prepare_daemon, daemon),  # noqa: PLW1509 - it takes no locks
+            stdin=subprocess.DEVNULL if spare_input is None else spare_input,
+            preexec_fn=prepare,  # noqa: PLW1509 - it takes no locks
         )
         process.returncode = 0  # reaped in _reap like all others, not by subprocess
         return process.pid
@@ -152,6 +175,9 @@ class NodeSupervisor:
 
     def _reap(self) -> None:
         for pid, code in reap():
+            if self.spare and self.spare.pid == pid:
+                self.spare.close()
+                self.spare = None
             for daemon in [name for name, known in self.pids.items() if known == pid]:
                 del self.pids[daemon]
                 self.exit_codes[daemon] = code

@@ -18,27 +18,46 @@ from pathlib import Path
 from typing import Any
 
 from hacore.devices.clock import now_s
+from hacore.devices.proc import read_process
 from hacore.devices.process_tree import descendants
-from hacore.devices.store import StoreError
 from hacore.devices.store.etcd import EtcdStore
 from hacore.protocol.timing import Timing
-from hacore.runtime.cluster import create, read_settings, timing_of
+from hacore.runtime.cluster import read_settings, timing_of
 from hacore.runtime.config import CONFIG_NAME
 from tests.cluster.fake_clocks import NodeClocks
 from tests.etcd.cluster import call_member
 from tests.etcd.network import Network
 from tests.etcd.releases import ETCD
-from tests.runtime.process_cluster import ROOT, ProcessCluster, run_hacore
+from tests.runtime.process_cluster import ROOT, ProcessCluster
 
 PEER_PORT, CLIENT_PORT = 2380, 2379
 BOOT_S = 14.0
 """Longer than a lock's lifetime: a node that reboots faster keeps its lock and its service, without a failover."""
+ELECTION_TIMEOUT_MS = 500
+"""As in docs/deploy.md."""
+
+_CREATE = """import json, pathlib, sys
+from hacore.runtime.cluster import create
+create(pathlib.Path(sys.argv[1]), *json.loads(sys.argv[2]))"""
 
 
 class NamespaceCluster(ProcessCluster):
-    """Three nodes in ``path``, each with a service. They use the default timing for etcd, changed by ``timing``."""
+    """Three nodes in ``path``, each with a service. They use the default timing for etcd, changed by ``timing``.
 
-    def __init__(self, path: Path, timing: Mapping[str, Any] | None = None, *, boot_s: float = BOOT_S) -> None:
+    They run the package hacore in the directory ``build``. Of their two networks, etcd uses only the first.
+    """
+
+    def __init__(
+        self,
+        path: Path,
+        timing: Mapping[str, Any] | None = None,
+        *,
+        boot_s: float = BOOT_S,
+        build: Path = ROOT,
+        election_timeout_ms: int = ELECTION_TIMEOUT_MS,
+    ) -> None:
+        self.build, self.election_timeout_ms = build, election_timeout_ms
+        self._python = ["env", f"PYTHONPATH={build}", sys.executable, "-P"]
         self.directory, self.boot_s = (path / "cluster").resolve(), boot_s
         self.nodes = ["node1", "node2", "node3"]
         self.services = {f"proc:service{number}": node for number, node in enumerate(self.nodes, 1)}
@@ -46,6 +65,7 @@ class NamespaceCluster(ProcessCluster):
         self.detector_dir.mkdir()
         self.up_processes = []
         self.net = Network(len(self.nodes))
+        self.net.add_second_network()
         self.urls = tuple(f"http://{self.net.address(number)}:{CLIENT_PORT}" for number in range(len(self.nodes)))
         self.store = EtcdStore(self.urls, 5.0)
         self.settings = timing or {}
@@ -80,7 +100,7 @@ class NamespaceCluster(ProcessCluster):
     def _host_command(self, number: int, node: str) -> list[str]:
         """Return the command that starts the node's machine: namespaces, and the boot script in them."""
         space = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc", "--propagation", "private"]
-        run = [*self.clocks.command_prefix(node), sys.executable, "-m", "hacore"]
+        run = [*self.clocks.command_prefix(node), *self._python, "-m", "hacore"]
         daemons = shlex.join([*run, "-C", str(self.config_dir(node)), "node", node])
         etcd = shlex.join(self._etcd_command(number, node))
         boot = f"cd {shlex.quote(str(ROOT))}; while :; do {etcd}; sleep 1; done & until {daemons}; do sleep 1; done"
@@ -94,6 +114,8 @@ class NamespaceCluster(ProcessCluster):
             *("--listen-client-urls", f"http://{address}:{CLIENT_PORT}", "--advertise-client-urls", self.urls[number]),
             *("--listen-peer-urls", f"http://{address}:{PEER_PORT}"),
             *("--initial-advertise-peer-urls", f"http://{address}:{PEER_PORT}", "--initial-cluster", ",".join(peers)),
+            f"--election-timeout={self.election_timeout_ms}",
+            f"--heartbeat-interval={self.election_timeout_ms // 10}",
             *("--logger", "zap", "--log-outputs", str(self.config_dir(node) / "etcd.log")),
         ]
 
@@ -107,10 +129,19 @@ class NamespaceCluster(ProcessCluster):
         )
 
     def _try_create(self) -> bool:
-        with suppress(StoreError):  # until etcd has a leader
-            create(self.config_dir("node1"), self.nodes, self.settings)
-            return True
-        return False
+        """Create the cluster with the defaults of its build. That fails until etcd has a leader."""
+        arguments = str(self.config_dir("node1")), json.dumps([self.nodes, self.settings])
+        return self._run_python("-c", _CREATE, *arguments).returncode == 0
+
+    def _run_python(self, *args: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run([*self._python, *args], capture_output=True, text=True, check=False)
+
+    def check_traces(self) -> None:
+        """Check the traces against the tables of the build that wrote them."""
+        if self.build == ROOT:
+            super().check_traces()
+        else:
+            self.run_ok("trace", "check", str(self.directory))
 
     # -------------------------------------------------------------------------------------------- operating it
 
@@ -119,15 +150,17 @@ class NamespaceCluster(ProcessCluster):
         return self.directory / "etc" / node
 
     def run_hacore(self, *args: str) -> subprocess.CompletedProcess[str]:
-        return run_hacore(self.config_dir("node1"), *args)
+        return self._run_python("-m", "hacore", "-C", str(self.config_dir("node1")), *args)
 
     def timing(self) -> Timing:
         return timing_of(read_settings(self.config_dir("node1")))
 
     # ---------------------------------------------------------------------------------------------------- faults
 
-    def unplug(self, node: str) -> None:
-        """Unplug the node's network cable, until :meth:`heal`."""
+    def unplug(self, node: str, *, all_cables: bool = True) -> None:
+        """Unplug the node's network cables, or only that of etcd's network, until :meth:`heal`."""
+        if all_cables:
+            self.net.unplug_second(self.nodes.index(node))
         self.net.unplug(self.nodes.index(node))
 
     def heal(self) -> None:
@@ -143,23 +176,28 @@ class NamespaceCluster(ProcessCluster):
         """Cut the node's power; it stays off until it is powered on."""
         self.set_power(node, "off")
 
-    def kill_daemons(self, node: str) -> None:
-        """Kill every daemon of the node; its service keeps running, unguarded, until the watchdog resets the node."""
-        for pid in self.daemon_pids(node):
-            with suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGKILL)
+    def kill_node(self, node: str) -> None:
+        """Kill `hacore node`, and so every daemon; its service keeps running until the watchdog resets the node."""
+        lrm = read_process(self.daemon_pid(node, "lrm"))
+        assert lrm
+        os.kill(lrm.parent, signal.SIGKILL)
+
+    def time_failover(self, node: str, fault: Callable[[str], None]) -> float:
+        """Inject a fault, wait until all services run elsewhere, and return after how many seconds the last was up."""
+        began_s = now_s()
+        fault(node)
+        self.wait_for(f"the services of {node} to run elsewhere", lambda: self.has_failed_over(node))
+        return max(float(event["t"]) for event in self.detector_events("up") if event["t"] > began_s) - began_s
 
     def fail_over(self, node: str, fault: Callable[[str], None]) -> float:
-        """Inject a fault, wait until all services run elsewhere, and return after how many seconds the last was up."""
-        before, began_s = self.running_services(), now_s()
-        fault(node)
-        self.wait_for(f"the services of {node} to run elsewhere", lambda: self._has_failed_over(node))
-        ups: list[float] = [event["t"] for event in self.detector_events("up") if event["t"] > began_s]
+        """Like :meth:`time_failover`, and check that the services of other nodes keep running."""
+        before = self.running_services()
+        took_s = self.time_failover(node, fault)
         others = {sid: at for sid, at in before.items() if at[0] != node}
         assert others.items() <= self.running_services().items(), (
             f"services of other nodes were touched{self.format_timeline()}"
         )
-        return max(ups) - began_s
+        return took_s
 
     def restore_placement(self) -> None:
         """End all faults, and move each service back to its own node."""
@@ -170,7 +208,7 @@ class NamespaceCluster(ProcessCluster):
                 self.run_ok("relocate", sid, node, "--wait", "30")
         self.settle()
 
-    def _has_failed_over(self, node: str) -> bool:
+    def has_failed_over(self, node: str) -> bool:
         running = self.running_services()
         return running.keys() == self.services.keys() and node not in {where for where, _ in running.values()}
 
@@ -179,10 +217,10 @@ class NamespaceCluster(ProcessCluster):
         for node, url in zip(self.nodes, self.urls, strict=True):
             status = call_member(url, "maintenance/status", {})
             if status["leader"] == status["header"]["member_id"]:
-                return node, self._etcd_pid(node)
+                return node, self.etcd_pid(node)
         raise AssertionError("etcd has no leader")
 
-    def _etcd_pid(self, node: str) -> int:
+    def etcd_pid(self, node: str) -> int:
         for pid in self._node_pids(node):
             with suppress(OSError):
                 if Path(f"/proc/{pid}/comm").read_text() == "etcd\n":

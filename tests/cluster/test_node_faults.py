@@ -15,8 +15,10 @@ from click.testing import CliRunner
 from hacore.cli import main
 from hacore.devices.clock import now_s
 from tests.bmc import attach_bmcs, needs_ipmi
+from tests.cluster import outages
 from tests.cluster.fake_clocks import needs_compiler
 from tests.cluster.namespace_cluster import NamespaceCluster
+from tests.cluster.outages import Impact
 from tests.etcd.member import needs_etcd
 from tests.etcd.network import needs_namespaces
 from tests.runtime.process_cluster import ROOT
@@ -27,6 +29,7 @@ SLACK_S = 10.0
 """How much a busy machine may exceed the bound, which assumes that processes are scheduled in time."""
 PAST_WATCHDOG_S = 15.0
 """Longer than any watchdog deadline."""
+LONG = [pytest.mark.slow, pytest.mark.timeout(1500)]
 HOUR_S = 3600
 TLC_MISSING_EXIT_CODE = 3
 """The exit code if TLC is missing."""
@@ -67,8 +70,10 @@ def test_failover_of_a_frozen_node_with_the_etcd_leader(cluster: NamespaceCluste
     check_failover(cluster, node, cluster.suspend)
 
 
-def test_failover_after_all_daemons_were_killed(cluster: NamespaceCluster) -> None:
-    check_failover(cluster, find_standby_node(cluster), cluster.kill_daemons)
+def test_failover_after_the_nodes_main_process_was_killed(cluster: NamespaceCluster) -> None:
+    node, resets = find_standby_node(cluster), len(cluster.hardware_events("watchdog_reset"))
+    check_failover(cluster, node, cluster.kill_node)
+    assert len(cluster.hardware_events("watchdog_reset")) == resets + 1
 
 
 def test_wall_clocks_do_not_affect_a_failover(cluster: NamespaceCluster) -> None:
@@ -96,7 +101,7 @@ def test_clock_jump_would_reset_a_healthy_node(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", ["unplug", "kill_daemons", "suspend", "power_off"])
+@pytest.mark.parametrize("fault", ["unplug", "kill_node", "suspend", "power_off"])
 def test_failover_of_the_masters_node(cluster: NamespaceCluster, fault: str) -> None:
     node = cluster.master().owner
     check_failover(cluster, node, getattr(cluster, fault))
@@ -105,11 +110,14 @@ def test_failover_of_the_masters_node(cluster: NamespaceCluster, fault: str) -> 
 
 
 @pytest.mark.slow
-def test_node_that_receives_nothing_is_reset(cluster: NamespaceCluster) -> None:
+def test_node_that_receives_nothing_kills_its_services(cluster: NamespaceCluster) -> None:
     node = find_standby_node(cluster)
     number = cluster.nodes.index(node)
     others = [other for other in range(len(cluster.nodes)) if other != number]
+    resets = cluster.hardware_events("watchdog_reset")
+    cluster.net.unplug_second(number)
     check_failover(cluster, node, lambda _: cluster.net.drop(number, others))
+    assert cluster.hardware_events("watchdog_reset") == resets
 
 
 @pytest.mark.slow
@@ -140,7 +148,7 @@ def test_partitioned_node_is_fenced_over_another_network(tmp_path: Path) -> None
 @pytest.mark.slow
 @pytest.mark.timeout(3600)
 def test_twenty_failovers_stay_within_the_bound() -> None:
-    run = subprocess.run([sys.executable, "-m", "benchmarks.failover"], cwd=ROOT, check=False)
+    run = subprocess.run([sys.executable, "-m", "benchmarks.failover", "--rows", "failover"], cwd=ROOT, check=False)
     assert run.returncode == 0
 
 
@@ -156,3 +164,37 @@ def test_loss_of_the_etcd_leader_resets_no_node(cluster: NamespaceCluster, numbe
     cluster.settle()
     assert cluster.hardware_events("watchdog_reset") == resets
     assert cluster.running_services() == running
+
+
+# ------------------------------------------------------------------------------------- faults that reset no machine
+
+
+@pytest.mark.parametrize("duration_s", [8, pytest.param(600, marks=LONG)])
+def test_services_run_on_while_all_etcd_members_are_paused(cluster: NamespaceCluster, duration_s: float) -> None:
+    assert outages.pause_etcd(cluster, duration_s) == Impact(), cluster.format_timeline()
+
+
+def test_services_run_on_while_peers_are_reachable_on_another_path(cluster: NamespaceCluster) -> None:
+    assert outages.unplug_store_cable(cluster, find_standby_node(cluster), 5) == Impact(), cluster.format_timeline()
+
+
+@pytest.mark.parametrize(
+    ("duration_s", "all_cables"), [(0, True), pytest.param(0, False, marks=LONG), pytest.param(300, True, marks=LONG)]
+)
+def test_unplugged_node_kills_its_services_and_rejoins(
+    cluster: NamespaceCluster, duration_s: float, all_cables: bool
+) -> None:
+    node = find_standby_node(cluster)
+    impact = outages.unplug_until_failover(cluster, node, duration_s, all_cables=all_cables)
+    assert impact == Impact(interrupted=[node], has_failed_over=True), cluster.format_timeline()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("daemon", ["lrm", "crm", "watchdog"])
+def test_services_run_on_after_a_daemon_was_killed(cluster: NamespaceCluster, daemon: str) -> None:
+    assert outages.kill_daemon(cluster, daemon) == Impact(), cluster.format_timeline()
+
+
+@pytest.mark.slow
+def test_services_run_on_during_maintenance_of_etcd(cluster: NamespaceCluster) -> None:
+    assert outages.maintain_etcd(cluster) == Impact(), cluster.format_timeline()

@@ -415,3 +415,15 @@ def test_unknown_settings_are_refused() -> None:
         validate("vm:100", {"memory": 1})
     with pytest.raises(ResourceError, match="'migrate_timeout_s' must be a number of seconds"):
         validate("vm:100", {"migrate_timeout_s": "long"})
+
+
+def test_kill_powers_a_guest_off_but_is_not_verified_during_a_migration(proxmox_cluster: FakeProxmox) -> None:
+    resource = proxmox_cluster.resource("vm:100")
+    resource.start("vm:100", {})
+    with (
+        subprocess.Popen(["task UPID:pve1:1:2:3:qmigrate:100:root:"], executable="cat", stdin=subprocess.PIPE),
+        pytest.raises(ResourceError, match="its migration is still in progress"),
+    ):
+        resource.kill("vm:100", {})
+    resource.kill("vm:100", {})
+    assert proxmox_cluster.calls() == ["qm start 100", "qm stop 100 --skiplock 1"]

@@ -67,6 +67,17 @@ def test_start_probe_stop(machine: SystemdMachine) -> None:
 
 
 @needs_systemd
+def test_kill_ends_a_unit_that_ignores_sigterm_and_runs_its_stop_command(machine: SystemdMachine) -> None:
+    machine.call_resource("kill", "unit:unknown", {})
+    start = "ExecStart=/usr/bin/env --ignore-signal=TERM sleep 1000\nRestart=always"
+    machine.write_unit("it.service", f"{start}\nExecStop=/bin/sh -c 'sleep 0.3; mkdir {UNITS}/it-stopped'")
+    machine.call_resource("start", "unit:it", {})
+    machine.call_resource("kill", "unit:it", {})
+    assert not is_running(machine)
+    assert machine.run("rmdir", f"{UNITS}/it-stopped").returncode == 0
+
+
+@needs_systemd
 def test_unit_may_be_named_and_an_instance_or_an_alias(machine: SystemdMachine) -> None:
     machine.write_unit("it@.service", LEAVE_BEHIND)
     machine.run("ln", "-s", f"{UNITS}/it@.service", f"{UNITS}/it-alias@.service")

@@ -388,3 +388,12 @@ def test_killed_client_is_gone(path: Path, mux: WatchdogServer) -> None:
         assert mux.receive(near_deadline_s()) == Message(1, "open", 5.0)
         process.send_signal(signal.SIGKILL)
     assert mux.receive(near_deadline_s()) == Message(1, "gone")
+
+
+def test_new_client_does_not_get_the_number_of_a_vanished_one(path: Path) -> None:
+    """Otherwise it would count as admitted, and could not resume. After its timeout it must not send ``close``."""
+    mux = WatchdogServer(path, {1: None})
+    assert isinstance(WatchdogClient(path, 0.1).resume(), Refused)
+    messages = [mux.receive(near_deadline_s()) for _ in range(3)]
+    mux.close()
+    assert messages == [Message(1, "gone"), Message(2, "resume"), Message(2, "gone")]

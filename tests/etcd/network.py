@@ -26,6 +26,7 @@ class Network:
         self.names = [f"hn{pid}n{made}x{number}" for number in range(size)]
         self._cables = [f"hv{pid}n{made}x{number}" for number in range(size)]
         _ip(f"link add {self.bridge} type bridge", f"link set {self.bridge} up")
+        self._switch = ""
         self.outside = f"{self.subnet}.254"
         """The address of this process for all of them."""
         _ip(f"addr add {self.outside}/24 dev {self.bridge}")
@@ -33,6 +34,20 @@ class Network:
             _ip(f"netns add {name}", f"link add {cable} type veth peer name eth0 netns {name}")
             _ip(f"link set {cable} master {self.bridge} up")
             _ip("link set lo up", "link set eth0 up", f"addr add {self.address(number)}/24 dev eth0", namespace=name)
+
+    def add_second_network(self) -> None:
+        """Connect the namespaces by another bridge, which is in a namespace of its own."""
+        self._switch = f"{self.bridge}s"
+        _ip(f"netns add {self._switch}")
+        _ip("link add switch type bridge", "link set switch up", namespace=self._switch)
+        for number, (name, cable) in enumerate(zip(self.names, self._cables, strict=True)):
+            plug = f"link add {cable} type veth peer name eth1 netns {name}", f"link set {cable} master switch up"
+            _ip(*plug, namespace=self._switch)
+            _ip("link set eth1 up", f"addr add 192.0.2.{number + 1}/24 dev eth1", namespace=name)
+
+    def unplug_second(self, number: int) -> None:
+        """Unplug its cable of the second network."""
+        _ip(f"link set {self._cables[number]} down", namespace=self._switch)
 
     def address(self, number: int) -> str:
         return f"{self.subnet}.{number + 1}"
@@ -61,12 +76,13 @@ class Network:
     def heal(self) -> None:
         """End all faults."""
         for number, cable in enumerate(self._cables):
-            _ip(f"link set {cable} up")
+            for namespace in {"", self._switch}:
+                _ip(f"link set {cable} up", namespace=namespace)
             self._nft(number, "table netdev parted {}\ndelete table netdev parted\n")
 
     def close(self) -> None:
         """Remove the network."""
-        for name in self.names:
+        for name in filter(None, (*self.names, self._switch)):
             _ip(f"netns del {name}")
         _ip(f"link del {self.bridge}")
 

@@ -19,11 +19,11 @@ from hacore.cli.demo import TIMING
 from hacore.cli.documents import update
 from hacore.devices.process_tree import descendants
 from hacore.devices.store import Store
-from hacore.devices.store.sqlite import SqliteStore
 from hacore.manager.documents import RESOURCES, Resource, Status, lrm_of, resources_of, status_of
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.protocol.requests import Committed, Snapshot
-from hacore.runtime.cluster import create, store_path
+from hacore.runtime.cluster import create
+from hacore.runtime.config import open_store
 from hacore.runtime.demo import SERVICES, is_daemon
 from hacore.runtime.emulated_host import NODE_VARIABLE
 from hacore.runtime.local_cluster import LocalClusterError, call_cluster
@@ -96,7 +96,7 @@ class ProcessCluster:
         self.stderr_path = tmp_path / "complaints"
         self.up_processes: list[subprocess.Popen[bytes]] = []
         create(self.directory, self.nodes, timing)
-        self.store: Store = SqliteStore(store_path(self.directory), 5.0)
+        self.store: Store = open_store(self.directory, 5.0)
         self.configure({sid: self.make_service(sid, node, **limits) for sid, node in SERVICES.items()})
 
     # ---------------------------------------------------------------------------------------- start and stop
@@ -144,6 +144,9 @@ class ProcessCluster:
         self.store.close()
         assert self.find_processes() == []
         assert not [file for file in self.directory.rglob("trace/*") if SECRET in file.read_text()]
+        self.check_traces()
+
+    def check_traces(self) -> None:
         judged = check([self.directory])
         assert judged.rows
         assert not judged.problems, "\n".join(map(str, judged.problems))

@@ -59,11 +59,12 @@ def has_failed_over(cluster: ProcessCluster, node: str) -> bool:
     return running.keys() == SERVICES.keys() and node not in {where for where, _ in running.values()}
 
 
-def test_services_run_elsewhere_after_every_daemon_was_killed(no_reboot_cluster: ProcessCluster) -> None:
+def test_services_run_elsewhere_if_killed_daemons_are_not_restarted(no_reboot_cluster: ProcessCluster) -> None:
     node = no_reboot_cluster.master().owner
     before = no_reboot_cluster.running_services()
     daemons = no_reboot_cluster.daemon_pids(node)
     assert len(daemons) == 3
+    os.kill(no_reboot_cluster.host_status()[node]["pid"], signal.SIGSTOP)
     for pid in daemons:
         os.kill(pid, signal.SIGKILL)
     no_reboot_cluster.wait_for(f"recovery from the loss of {node}", lambda: has_failed_over(no_reboot_cluster, node))

@@ -19,8 +19,8 @@ import pytest
 
 from hacore.devices.clock import now_s
 from hacore.devices.surviving_record import SurvivingRecord
-from hacore.devices.watchdog.client import WatchdogClient
-from hacore.protocol.requests import Accepted, Refused
+from hacore.devices.watchdog.client import NO_ANSWER, WatchdogClient
+from hacore.protocol.requests import NO_DEADLINE, Accepted, Refused
 from hacore.runtime import background_writer
 from hacore.runtime.background_writer import BackgroundWriter
 from hacore.runtime.cluster import create
@@ -158,7 +158,7 @@ def test_deadline_counts_after_the_multiplexer_was_replaced(start: Start) -> Non
 
 @needs_fuse
 def test_client_that_dies_with_the_multiplexer_has_vanished(start: Start) -> None:
-    """Its deadline counts, and nothing can move it any more."""
+    """Its deadline counts, unless another client takes it over."""
     node = start(hardware_s=LONG_HARDWARE_S)
     deadline_s = node.open(LONG_HARDWARE_S / 2)
     node.kill()
@@ -167,6 +167,26 @@ def test_client_that_dies_with_the_multiplexer_has_vanished(start: Start) -> Non
     wait_until(lambda: "watchdog_resumed" in node.stderr_path.read_text())
     assert isinstance(node.client.open(now_s() + 100), Refused)
     assert node.wait_for_expiry_s(deadline_s) > 0
+
+
+@needs_fuse
+def test_deadline_is_resumed_after_a_timeout_and_a_replaced_multiplexer(start: Start) -> None:
+    node = start(hardware_s=LONG_HARDWARE_S)
+    assert node.client.resume() == NO_DEADLINE
+    deadline_s = node.open()
+    impatient = WatchdogClient(node.home / "mux.sock", 0.1)
+    assert isinstance(WatchdogClient(node.home / "mux.sock", 5.0).resume(), Refused), "its client is alive"
+    node.process.send_signal(signal.SIGSTOP)
+    node.client._disconnect()
+    assert impatient.resume() == NO_ANSWER
+    node.process.send_signal(signal.SIGCONT)
+    wait_until(lambda: node.client.resume() == Accepted(deadline_s))
+    node.kill()
+    node.client._disconnect()
+    node.start()
+    wait_until(lambda: node.client.resume() == Accepted(deadline_s))
+    assert node.client.close() == Accepted()
+    assert (node.machine.state(), node.machine.expired_s()) == ("inactive", None)
 
 
 @needs_fuse

@@ -122,7 +122,9 @@ def pid_of(*words: str) -> int:
     """Return the pid of the process with these words in its command line."""
     for entry in Path("/proc").glob("[0-9]*/cmdline"):
         if set(words) <= set(entry.read_bytes().decode().split("\0")):
-            return int(entry.parent.name)
+            is_spare = "--spare" in entry.read_text() and (entry.parent / "fd/0").is_fifo()
+            if not is_spare:
+                return int(entry.parent.name)
     raise LookupError(words)
 
 
