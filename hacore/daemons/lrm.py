@@ -182,6 +182,8 @@ class Lrm(Daemon):
         self.is_recovering, self.was_interrupted = self.was_interrupted, False
         self.resume_due, self.retry_s = self.may_have_orphan, inf
         sleep = yield from super().run_round()
+        if self.state == "lost.killing":  # reads nothing, so one changed document would end every sleep at once
+            return sleep and Sleep(sleep.until_s)
         return sleep and Sleep(min(sleep.until_s, self.retry_s), sleep.since, sleep.wake_on)
 
     def abandon_round(self, problem: Exception) -> RequestGenerator[Sleep]:

@@ -107,6 +107,7 @@ NOT_MODELLED = {
     *("HEARTBEAT", "CLEAR_FAILURES", "CLEAR_STOP_TRIED", "RECORD_BLOCKED", "RECORD_FAILURE", "RECORD_HOME_NODE"),
     *("RECORD_RUNNING", "RECORD_STOP_TRIED", "REPORT_BLOCKED", "ADOPT_CONFIGURED_NODES"),
     *("RECORD_ARRIVAL", "RECORD_FAILED_CYCLE", "REPORT_FOUND_ELSEWHERE"),
+    "LIST_PEERS",  # in the model, each lock request may list any nodes
 }
 """Actions without an effect on the model's state."""
 

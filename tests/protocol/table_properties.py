@@ -122,12 +122,21 @@ def find_unguarded(table: Table, action: Action) -> Problems:
 
 
 def find_spawns_on_stale_read(table: Table) -> Problems:
-    """Rows into a state that starts a worker, unless they depend on a read made just before, in a separate state."""
+    """Rows into a state that starts a worker, unless they depend on a read made just before, in a separate state.
+
+    The exception is the upkeep of a service that this LRM already runs, directly after an extension of its lease.
+    """
+
+    def is_upkeep(row: Row) -> bool:
+        extended = all(is_guarded(it) or it.state == row.target for it in rows_into(table, row.state))
+        return extended and requires_any(row, lrm.UPKEEP_READY) and row.do == (lrm.CHOOSE_UPKEEP,)
+
     spawning = {row.state for row in table.rows if lrm.SPAWN_WORKER in row.do}
     return [
         row.id
         for state in sorted(spawning)
         for row in rows_into(table, state)
+        if not is_upkeep(row)
         if not requires_any(row, lrm.JOB_READY, lrm.STOP_READY) or QUORATE not in table.facts_of(row.state)
     ]
 
@@ -139,7 +148,9 @@ def find_work_before_mark_check(table: Table) -> Problems:
         blind, marked, *_ = table.by_state[state]
         if not (blind.guard == ~QUORATE and marked.guard == lrm.FENCE_REQUESTED):
             wrong.append(state)
-        wrong += [row.id for row in (blind, marked) if not row.target.endswith(".round_done") or row.do]
+        targets = (".extending", ".killing") if state == "lost_agent_lock" else (".round_done", ".round_done")
+        rows = zip((blind, marked), targets, strict=True)
+        wrong += [row.id for row, target in rows if not row.target.endswith(target) or row.do]
     return wrong
 
 
@@ -149,7 +160,7 @@ def find_active_published_elsewhere(table: Table) -> Problems:
 
 
 def find_unjustified_closes(table: Table) -> Problems:
-    """Rows that close the watchdog other than after a decision that allows it, or a lock request that was refused."""
+    """Rows that close the watchdog other than after a decision that allows it, a refused lock or a verified kill."""
     wrong = []
     for row in table.rows:
         if lrm.CLOSE_WATCHDOG not in row.do:
@@ -157,7 +168,10 @@ def find_unjustified_closes(table: Table) -> Problems:
         refused = table.states_by_name[row.state].public_name == "wait_for_agent_lock" and all(
             {*before.do} & {lrm.TAKE_LOCK} for before in rows_into(table, row.state)
         )
-        if not refused:
+        killed = requires_any(row, lrm.NOTHING_LEFT) and all(
+            lrm.KILL_SERVICES in before.do for before in rows_into(table, row.state)
+        )
+        if not refused and not killed:
             wrong += [before.id for before in rows_into(table, row.state) if not _may_release(before)]
     return wrong
 

@@ -17,7 +17,7 @@ ROUNDING_ERROR = 1e-9
 """Largest relative error of floating-point arithmetic."""
 SETTINGS = [setting.name for setting in fields(Timing) if setting.init]
 DERIVED = {"watchdog_s", "lock_ttl_s", "offline_s", "offline_delay_s"}
-MAY_BE_ZERO = DERIVED | {"margin_s", "drift", "failback_delay_s"}
+MAY_BE_ZERO = DERIVED | {"election_s", "margin_s", "drift", "failback_delay_s"}
 INTEGER_SETTINGS = {"missed_rounds", "idle_rounds"}
 
 seconds = st.floats(0.01, 100.0)
@@ -237,3 +237,10 @@ def test_power_fencing_shortens_only_failovers_that_wait_for_the_lock(settings: 
     assert (bound_s < timing.failover_s) == (asked_s + power_s < timing.lock_ttl_s) or math.isclose(
         asked_s + power_s, timing.lock_ttl_s
     )
+
+
+@pytest.mark.parametrize("round_s", [0.2, 0.5, 3.0])
+def test_derived_timeouts_outlast_an_election(round_s: float) -> None:
+    timing = Timing(round_s=round_s, call_timeout_s=0.1, election_s=4.0)
+    assert round(timing.watchdog_s - timing.kill_s, 2) >= round_s + 4.0
+    assert timing.offline_delay_s >= 4.0

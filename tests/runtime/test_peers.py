@@ -111,7 +111,7 @@ def test_forged_or_replayed_agreement_does_not_count(alpha: Alpha) -> None:
 
 def test_key_is_replaced_as_documented(alpha: Alpha) -> None:
     before = alpha.directory.secret
-    result = run_hacore(alpha.home, "document", "delete", SECRET_KEY, "secret")
+    result = run_hacore(alpha.home, "document", "delete", SECRET_KEY)
     assert result.returncode == 0, result.stderr
     wait_for(alpha.refresh)
     assert alpha.directory.secret != before
