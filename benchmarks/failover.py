@@ -5,7 +5,7 @@ that resets it, and a service with an overlap detector. A second network connect
 Each row has a new cluster with the default timing of its build.
 
 A failover lasts from the fault to the start of the last service elsewhere. Faults in turn: all cables unplugged, every
-process stopped, `hacore node` killed, power loss; each on another node, which may have the master or etcd's leader.
+process stopped, `hacore node` killed, power loss; every third on the master's node. Any may hit etcd's leader.
 
 An overlap or an invalid trace ends the run. The exit code is 1, too, if a failover of this build exceeds the bound of
 `hacore timing`, or disturbs a healthy node. Run it as root from the repository: ``python -m benchmarks.failover``.
@@ -78,12 +78,10 @@ class Measurement:
         for number in range(self.options.runs):
             cluster.restore_placement()
             leader, master, fault = cluster.etcd_leader()[0], cluster.master().owner, FAULTS[number % len(FAULTS)]
-            node = leader if of_leader else cluster.nodes[number % len(cluster.nodes)]
+            node = leader if of_leader else cluster.nodes[(cluster.nodes.index(master) + 1 + number) % 3]
             with outages.measure_impact(cluster) as impact:
                 times_s.append(cluster.time_failover(node, getattr(cluster, fault)))
                 cluster.heal()
-                if cluster.host_status()[node]["power"] == "off":
-                    cluster.set_power(node, "on")
             healthy.reset += [it for it in impact.reset if it != node]
             healthy.interrupted += [it for it in impact.interrupted if it != node]
             roles = ", master" * (node == master) + ", etcd's leader" * (node == leader)

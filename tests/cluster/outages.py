@@ -40,6 +40,9 @@ def measure_impact(cluster: NamespaceCluster) -> Iterator[Impact]:
     resets, before = len(cluster.hardware_events("watchdog_reset")), cluster.running_services()
     yield impact
     time.sleep(wait_s)
+    for node, machine in cluster.host_status().items():
+        if machine["power"] == "off":
+            cluster.set_power(node, "on")
     cluster.wait_for("etcd", lambda: isinstance(cluster.store.transact({}, {"tests/up": 0}), Committed))
     cluster.settle()
     after = cluster.running_services()
