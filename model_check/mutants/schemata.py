@@ -12,13 +12,13 @@ from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from typing import Any, NamedTuple
 
-from hacore.protocol.table import ALWAYS, Table
+from hacore.protocol.table import ALWAYS, Row, Table
 from model_check.ground import GroundModel
 from model_check.lang import Action, Enum, Field, Model, any_of
 from model_check.mutants.operators import Mutant
 from model_check.properties import Property, add_safety
 from model_check.world import build_cluster_model
-from model_check.world.configs import ModelConfig
+from model_check.world.configs import EVENT_BY_FACT, ModelConfig
 from model_check.world.fields import PLANNED_TABLES, Dimensions
 
 MUTANT_FIELD = "mutant"
@@ -37,6 +37,12 @@ class _PartialModel(Model):
             super().add_action(name, *given, **more)
 
 
+def _passing_rows(table: Table, state: str) -> list[Row]:
+    """Return the row by which some configuration may pass through the state at once, if there is one."""
+    enabled = [row for row in table.by_state[state] if EVENT_BY_FACT.keys().isdisjoint(row.guard.facts())]
+    return [row for row in enabled[:1] if row.guard is ALWAYS]
+
+
 def affected_rows(mutant: Mutant) -> frozenset[str]:
     """Return the rows whose actions may differ from the original: those of the changed row's state, and those whose
     targets lead through it.
@@ -45,9 +51,8 @@ def affected_rows(mutant: Mutant) -> frozenset[str]:
     states = {row.state}
     while table.name not in PLANNED_TABLES:
         before = {
-            other.state for other in table.rows if other.target in states and table.by_state[other.state][0] is other
-        }
-        before = {state for state in before if table.by_state[state][0].guard is ALWAYS} - states
+            it.state for it in table.rows if it.target in states and it in _passing_rows(table, it.state)
+        } - states
         if not before:
             break
         states |= before
@@ -59,7 +64,7 @@ def _restrict_table(table: Table, rows: Collection[str]) -> Table:
     """Return a table in which states without any of the rows have none, except those that are passed through."""
     view = copy(table)
     vars(view)["by_state"] = {
-        state: kept if kept and (kept[0].guard is ALWAYS or any(row.id in rows for row in kept)) else ()
+        state: kept if _passing_rows(table, state) or any(row.id in rows for row in kept) else ()
         for state, kept in table.by_state.items()
     }
     return view

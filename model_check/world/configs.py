@@ -9,6 +9,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
+from hacore.protocol import crm, lrm
+from hacore.protocol.table import Fact
+
 EVENTS = {
     "crash": "a node loses power at any moment, and boots again",
     "time_passes": "time passes, so locks and deadlines expire",
@@ -38,6 +41,13 @@ EVENTS = {
     "confirmed_off": "an operator switches a node off and confirms that to the cluster",
 }
 """Possible events. Daemons take steps in every configuration, and may pause between any two for any time."""
+
+EVENT_BY_FACT = {
+    lrm.RESUME_DUE: "lrm_dies",
+    lrm.KILL_DUE: "time_passes",
+    **dict.fromkeys((lrm.PEERS_KNOWN, lrm.PEERS_AGREED, lrm.UPKEEP_READY, crm.LEASE_REQUESTED), "lease_extension"),
+}
+"""Facts that hold only in configurations with an event. Elsewhere, states that only test them are passed at once."""
 
 SHUTDOWN_POLICIES = ("conditional", "freeze", "migrate")
 ANY_POLICY = "any"
@@ -78,6 +88,10 @@ class ModelConfig:
 
     def has(self, event: str) -> bool:
         return event in self.events
+
+    @property
+    def false_facts(self) -> frozenset[Fact]:
+        return frozenset(fact for fact, event in EVENT_BY_FACT.items() if not self.has(event))
 
 
 def _config(name: str, sentence: str, events: str, **more: Any) -> ModelConfig:

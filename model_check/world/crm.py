@@ -84,7 +84,7 @@ class CrmSemantics:
             },
             call_conditions=self.episodes.master_call_conditions,
             answer_resets={GRANTED: _forget_grant},
-            false_facts=frozenset(() if self.leases.is_enabled else {protocol.LEASE_REQUESTED}),
+            false_facts=self.config.false_facts,
         )
 
     def _nodes_to_fence(self, _: Context) -> Iterator[tuple[str, Mapping[str, Domain], Effect]]:

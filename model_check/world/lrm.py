@@ -68,14 +68,6 @@ MODE_BY_FACT = {
     protocol.MODE_MAINTENANCE: "maintenance",
     protocol.MODE_DISARM: "disarm",
 }
-EVENT_BY_FACT = {
-    protocol.RESUME_DUE: "lrm_dies",
-    protocol.KILL_DUE: "time_passes",
-    protocol.PEERS_KNOWN: "lease_extension",
-    protocol.PEERS_AGREED: "lease_extension",
-    protocol.UPKEEP_READY: "lease_extension",
-}
-"""Facts that hold only in configurations with an event."""
 
 
 def involves_node(c: Context, n: Expr, s: Expr) -> Expr:
@@ -152,7 +144,7 @@ class LrmSemantics:
                 protocol.ACCEPTED: _forget_acceptance,
                 protocol.NOTHING_LEFT: _forget_kill,
             },
-            false_facts=frozenset(fact for fact, event in EVENT_BY_FACT.items() if not self.config.has(event)),
+            false_facts=self.config.false_facts,
         )
 
     def marked(self, c: Context, n: Expr) -> Expr:
