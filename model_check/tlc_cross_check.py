@@ -89,15 +89,18 @@ def compare_with_tlc(
 
 
 def compare_with_spec(
-    model: Model, ground: GroundModel, tables: Iterable[Table], timeout_s: float | None = None
+    model: Model, ground: GroundModel, tables: Iterable[Table], features: Iterable[str], timeout_s: float | None = None
 ) -> tlc.TlcResult:
     """Check with TLC that every step of the model is a step of ``spec/HACluster.tla``, as defined in
     ``spec/Refines.tla``.
 
-    ``tables``: those from which the model is made. The property Begins is about the initial state, Steps about all
-    others. Raises :class:`model_check.tlc.TlcError`.
+    ``tables``: those from which the model is made. ``features``: those of the specification that the model may use.
+    The property Begins is about the initial state, Steps about all others.
+    Raises :class:`model_check.tlc.TlcError`.
     """
     settings = tla.config_text(model, ground, ()).replace("  Spec\n", "  Watched\n") + "PROPERTIES\n  Begins\n  Steps\n"
+    quoted = ", ".join(f'"{feature}"' for feature in features)
+    settings += f"CONSTANT Features = {{{quoted}}}\n"
     with TemporaryDirectory() as name:
         folder = Path(name)
         for path in (SPEC_DIR / "HACluster.tla", SPEC_DIR / "Refines.tla"):

@@ -34,6 +34,7 @@ CONSTANTS
   Failing = {{{nodes}}}
   Updated = {{{nodes}}}
   OperatorsAct = TRUE
+  Features = {{"extend", "join", "kill", "resume"}}
   Survivors = {{}}
   RecheckAfterArming = TRUE
   ActiveOnlyGuarded = TRUE
@@ -41,12 +42,21 @@ CONSTANTS
   MarkFirst = TRUE
   ReleaseChecked = TRUE
   TokenChecked = TRUE
+  CountRestarted = TRUE
+  OnlyListedCount = TRUE
+  UnansweredIncluded = TRUE
+  RequestsNumbered = TRUE
+  ExtendedFromRequest = TRUE
+  KillVerified = TRUE
+  OrphansEnded = TRUE
+  DeadlineKept = TRUE
 SPECIFICATION TraceSpec
 CONSTRAINT Shown
 """
 """A configuration in which any node may fail at any time. A round takes less than a tick."""
 
-Event = Mapping[str, str | bool]
+Value = str | bool | tuple[str, ...]
+Event = Mapping[str, Value]
 ServiceTrace = tuple[str, Sequence[Event]]
 """The initial node of a service, and the events that concern it."""
 
@@ -57,7 +67,8 @@ def count_matched_events(
     """Return how many events of each trace match steps of the specification; all of them if the trace is a behaviour.
 
     All traces are from the same nodes. An event has ``do`` and ``node``; a write also has ``state`` and ``home``, and a
-    request for a lock has ``yes``: whether it was granted. Raises :class:`model_check.tlc.TlcError`.
+    request for a lock has ``peers``, and ``yes``: whether it was granted.
+    Raises :class:`model_check.tlc.TlcError`.
     """
     if not traces:
         return []
@@ -93,19 +104,19 @@ def _time_may_pass(events: Sequence[Event]) -> list[bool]:
     """Return for each event whether time may pass before it.
 
     Time must pass for a lock to expire before it is taken for fencing, and for a deadline to be missed: at some point
-    after that lock or deadline was last renewed. It is enough to allow that before lock requests, so that the other
-    nodes renew their locks in time.
+    after that lock or deadline was last renewed. It is enough to allow that before requests for a lock or an extension,
+    so that the other nodes keep their leases.
     """
-    may_pass, locks, deadlines = list[bool](), set[str | bool](), set[str | bool]()
+    may_pass, locks, deadlines = list[bool](), set[Value](), set[Value]()
     for event in reversed(events):
         if event["do"] == "fence":
             locks.add(event["home"])
         elif event["do"] == "late":
             deadlines.add(event["node"])
-        may_pass.append(event["do"] in {"take", "late", "fence"} and bool(locks | deadlines))
+        may_pass.append(event["do"] in {"take", "ask", "late", "fence"} and bool(locks | deadlines))
         if event["do"] == "take" and event.get("yes"):
             locks.discard(event["node"])
-        elif event["do"] in {"arm", "feed"}:
+        elif event["do"] in {"arm", "feed", "extend"}:
             deadlines.discard(event["node"])
     return may_pass[::-1]
 
@@ -115,5 +126,7 @@ def _format_event(event: Event, time_may_pass: bool) -> str:
     return f"[{', '.join(f'{key} |-> {_format_value(value)}' for key, value in fields.items())}]"
 
 
-def _format_value(value: str | bool) -> str:
+def _format_value(value: Value) -> str:
+    if isinstance(value, tuple):
+        return f"{{{', '.join(map(_format_value, value))}}}"
     return str(value).upper() if isinstance(value, bool) else f'"{value}"'

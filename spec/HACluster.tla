@@ -12,7 +12,8 @@
 (* steps, and any node may fail. Two mechanisms keep services from running twice        *)
 (* nevertheless. Each node has a lock in the store, which others may take L ticks after *)
 (* its last renewal. And each node has a watchdog, which resets the node before its     *)
-(* lock can be taken.                                                                   *)
+(* lock can be taken. Three features avoid most of these resets: peers extend the       *)
+(* lease, the LRM kills its services, and a new LRM resumes after a killed one.         *)
 (*                                                                                      *)
 (* Module Properties states what must hold. The comment beside each step names the rows *)
 (* of the tables that it represents. Module Properties also checks the steps against    *)
@@ -21,7 +22,7 @@
 (* Request ids, fencing tokens and generations (the numbers of requests for release)    *)
 (* are only ever compared with the newest one. Here each is a single bit, which keeps   *)
 (* the model finite. Not covered are maintenance, disarming, shutdowns, errors, failed  *)
-(* starts, live moves, placement, and how others detect that a lock has expired.        *)
+(* starts, crashes of services, live moves, placement, and the drift of clocks.         *)
 EXTENDS Naturals, FiniteSets, Tables
 
 CONSTANTS
@@ -32,6 +33,7 @@ CONSTANTS
   Failing,      \* nodes that may crash, be slow or cut off, or seem dead when they are not
   Updated,      \* nodes whose LRM is restarted, for package updates
   OperatorsAct, \* whether operators stop, start and move services
+  Features,     \* a subset of "extend", "join", "kill" and "resume", which keeps configurations small
   Survivors     \* nodes and CRMs that run, or return, once nothing fails any more
 
 (* The safeguards. Each of these is TRUE. With any one of them FALSE, a property is     *)
@@ -42,20 +44,34 @@ CONSTANTS
   Generations,         \* a freeze counts only if it answers the LRM's newest request for release
   MarkFirst,           \* the master writes the fence mark before it takes the node's lock
   ReleaseChecked,      \* the store frees a lock only for the owner that holds it now
-  TokenChecked         \* the store refuses what a former master writes
+  TokenChecked,        \* the store refuses what a former master writes
+  CountRestarted,      \* a CRM restarts its count for a lock before it agrees to an extension
+  OnlyListedCount,     \* a lock expires only on the clocks of the peers that it lists
+  UnansweredIncluded,  \* the LRM also needs the peers of lock requests that got no answer
+  RequestsNumbered,    \* an agreement counts only for the request that it answers
+  ExtendedFromRequest, \* an extension counts from when its request was sent
+  KillVerified,        \* after a kill, the LRM closes its watchdog only if nothing is left
+  OrphansEnded,        \* a new LRM ends the workers of a killed one before it resumes
+  DeadlineKept         \* resuming does not move the deadline
 
 VARIABLES
-  node,    \* what a reset erases: node[n] = [phase, reset, due, release_requested, jobs]
+  node,    \* what a reset erases: node[n] = [phase, reset, due, release_requested, jobs, orphans, lease]
            \*   phase: the LRM's state, as in its table, or "off" if the node is down
            \*   reset: ticks until the watchdog resets the node, 0 if it is closed
            \*   due: ticks until the deadline that a granted lock request allows
            \*   release_requested: this LRM has published a request for release
            \*   jobs: the pending worker, if any: {<<service, "start" or "stop">>}
+           \*   orphans: the same, of an LRM that was killed
+           \*   lease.needed: the CRMs that must agree to an extension; {} if none is possible
+           \*   lease.due, lease.agreed: the deadline that the open request allows, and its agreements
   runs,    \* runs[s] is the set of nodes on which service s is actually running
-  lock,    \* in the store: lock[n] = [owner, left, late]
+  lock,    \* in the store: lock[n] = [owner, peers, left, reported, late, delayed]
            \*   owner: "free", "lrm", or "fencing" (the master holds it as evidence)
-           \*   left:  ticks until others may take it
-           \*   late:  the release request of an exited LRM may still be carried out
+           \*   peers: the CRMs whose clocks count for its expiry; {} stands for all
+           \*   left:  left[c] is the count of CRM c: ticks until the lock expires on its clock
+           \*   reported: a peer has reported that the lock has expired
+           \*   late:  the release request of an LRM may still be carried out
+           \*   delayed: the peers of a renewal that may still be carried out; {} if there is none
   mode,    \* in the store: mode[n] is the mode that the LRM of n published last
   record,  \* in the store: record[s] = [state, home, acked, answered]
            \*   home:     the node on which s should run
@@ -67,7 +83,11 @@ VARIABLES
 
 vars == <<node, runs, lock, mode, record, master, plan, stable>>
 store == <<lock, mode, record, master>>
-Dead == [phase |-> "off", reset |-> 0, due |-> 0, release_requested |-> FALSE, jobs |-> {}]
+NoLease == [needed |-> {}, due |-> 0, agreed |-> {}]
+Dead == [phase |-> "off", reset |-> 0, due |-> 0, release_requested |-> FALSE, jobs |-> {},
+         orphans |-> {}, lease |-> NoLease]
+FreeLock == [owner |-> "free", peers |-> {}, left |-> [c \in Crm |-> 0], reported |-> FALSE,
+             late |-> FALSE, delayed |-> {}]
 Records == [state : ServiceStates, home : Node, acked : BOOLEAN, answered : BOOLEAN]
 New(state, home) == [state |-> state, home |-> home, acked |-> FALSE, answered |-> FALSE]
 
@@ -75,7 +95,7 @@ Init ==  \* Services have just been configured, and may already be running.
   /\ \E home \in [Service -> Node] : record = [s \in Service |-> New("new", home[s])]
   /\ runs \in [Service -> SUBSET Node] /\ \A s \in Service : runs[s] \subseteq {record[s].home}
   /\ node = [n \in Node |-> [Dead EXCEPT !.phase = "wait_for_agent_lock"]]
-  /\ lock = [n \in Node |-> [owner |-> "free", left |-> 0, late |-> FALSE]]
+  /\ lock = [n \in Node |-> FreeLock]
   /\ mode = [n \in Node |-> "idle"]
   /\ master = NoCrm /\ plan = [c \in Crm |-> {}] /\ stable = FALSE
 On(n) == node[n].phase # "off"
@@ -91,14 +111,15 @@ Reads(n, it) == ~MayFail(n) => it  \* What a slow LRM has read may be outdated w
 (* runs out. Nothing else is assumed about time: any number of ticks may pass between   *)
 (* two steps of a node that may fail.                                                   *)
 Less(ticks) == IF ticks = 0 THEN 0 ELSE ticks - 1
+Older(lease) == [lease EXCEPT !.due = Less(@), !.agreed = IF lease.due > 1 THEN @ ELSE {}]
 Tick ==  \* On a node that cannot fail, the LRM renews in time if it may.
   LET ended == {n \in Node : node[n].reset = 1}
       Hurried(n) == node[n].reset = R + 1 /\ ~Marked(n) /\ ~MayFail(n)
   IN /\ \A n \in Node : ~Hurried(n)
      /\ node' = [n \in Node |-> IF n \in ended THEN Dead
-                                ELSE [node[n] EXCEPT !.reset = Less(@), !.due = Less(@)]]
+                                ELSE [node[n] EXCEPT !.reset = Less(@), !.due = Less(@), !.lease = Older(@)]]
      /\ runs' = [s \in Service |-> runs[s] \ ended]
-     /\ lock' = [n \in Node |-> [lock[n] EXCEPT !.left = Less(@)]]
+     /\ lock' = [n \in Node |-> [lock[n] EXCEPT !.left = [c \in Crm |-> Less(@[c])]]]
      /\ UNCHANGED <<mode, record, master, plan, stable>>
 Becomes(n, it) == node' = [node EXCEPT ![n] = it] /\ UNCHANGED <<runs, store, plan, stable>>
 Goes(n, phase) == Becomes(n, [node[n] EXCEPT !.phase = phase])
@@ -122,26 +143,36 @@ Arm(n) ==  \* lrm.wait.needed, lrm.wait.arm. A watchdog that an earlier process 
 (* A lock request. The watchdog's deadline counts from when the request was sent. That  *)
 (* was W - due ticks ago, so `due` ticks are left. due = 0 means that no grant arrived: *)
 (* the request failed, or it was carried out and the answer was lost.                   *)
-Request(n, to, possible) ==
+(* The request lists peers. While nodes join and leave, these may be any CRMs.          *)
+PeerLists == IF "join" \in Features THEN SUBSET Crm \ {{}} ELSE IF "extend" \in Features THEN {Crm} ELSE {{}}
+Rewritten(it, owner) == [FreeLock EXCEPT !.owner = owner, !.late = it.late /\ ~ReleaseChecked]
+Renewed(it, peers) == [Rewritten(it, "lrm") EXCEPT !.peers = peers, !.left = [c \in Crm |-> L]]
+Request(n, peers, to, possible) ==
   /\ \E due \in 0..W :
-       /\ node' = [node EXCEPT ![n].phase = to, ![n].due = due]
+       /\ node' = [node EXCEPT ![n].phase = to, ![n].due = due,
+                               ![n].lease.needed = IF @ # {} /\ UnansweredIncluded THEN @ \cup peers ELSE @]
        /\ \/ due = 0 /\ (possible => MayFail(n)) /\ UNCHANGED lock
-          \/ possible /\ (due # W => MayFail(n))
-             /\ lock' = [lock EXCEPT ![n] = [owner |-> "lrm", left |-> L, late |-> @.late /\ ~ReleaseChecked]]
+          \/ possible /\ (due # W => MayFail(n)) /\ lock' = [lock EXCEPT ![n] = Renewed(@, peers)]
+          \/ /\ "join" \in Features /\ due = 0 /\ MayFail(n) /\ node[n].lease.needed # {}
+             /\ possible /\ lock' = [lock EXCEPT ![n].delayed = peers]
   /\ UNCHANGED <<runs, mode, record, master, plan, stable>>
+RenewalArrives(n) ==  \* At any time before the next write of the lock. It matters because it may list other peers.
+  /\ lock[n].delayed # {} /\ lock' = [lock EXCEPT ![n] = Renewed(@, @.delayed)]
+  /\ UNCHANGED <<node, runs, mode, record, master, plan, stable>>
 Takeable(n) == lock[n].owner \in {"free", "lrm"} /\ ~Marked(n)
-Take(n) ==  \* lrm.wait.take_lock
-  /\ In(n, "wait.watchdog_answered") /\ Request(n, "wait.lock_answered", Takeable(n))
-Retake(n) ==  \* lrm.lost.retry, lrm.lost.take_lock
-  /\ In(n, "lost_agent_lock") /\ Reads(n, ~Marked(n)) /\ Request(n, "lost.retake_answered", Takeable(n))
+Take(n, peers) ==  \* lrm.wait.take_lock
+  /\ In(n, "wait.watchdog_answered") /\ Request(n, peers, "wait.lock_answered", Takeable(n))
+Retake(n, peers) ==  \* lrm.lost.retry, lrm.lost.take_lock
+  /\ In(n, "lost_agent_lock") /\ Reads(n, ~Marked(n)) /\ Request(n, peers, "lost.retake_answered", Takeable(n))
 LockAnswered(n) == \E phase \in {"wait.lock_answered", "active.lock_answered", "lost.retake_answered"} : In(n, phase)
 Ahead(n) == node[n].reset > R  \* otherwise the deadline has passed, and the watchdog is never fed again
 Closed(n) == IF Ahead(n) THEN 0 ELSE node[n].reset
 Feed(n) ==  \* lrm.wait.granted, lrm.active.confirmed, lrm.lost.regained: lrm.active.guarded
   /\ LockAnswered(n) /\ node[n].due > 0 /\ Ahead(n)
-  /\ Becomes(n, [node[n] EXCEPT !.phase = "active.working", !.reset = node[n].due + R, !.due = 0])
-FeedLate(n) ==  \* the same three rows, then lrm.active.deadline_passed
-  /\ LockAnswered(n) /\ Reads(n, node[n].due > 0) /\ ~Ahead(n)
+  /\ Becomes(n, [node[n] EXCEPT !.phase = "active.working", !.reset = node[n].due + R, !.due = 0,
+                                !.lease = [NoLease EXCEPT !.needed = lock[n].peers]])
+FeedLate(n) ==  \* the same three rows, then lrm.active.deadline_passed. A failing multiplexer also refuses in time.
+  /\ LockAnswered(n) /\ Reads(n, node[n].due > 0) /\ (Ahead(n) => MayFail(n))
   /\ Becomes(n, [node[n] EXCEPT !.phase = "lost_agent_lock", !.due = 0])
 Refused(n) ==  \* lrm.wait.refused (nothing was started), lrm.active.unconfirmed, lrm.lost.not_regained
   /\ LockAnswered(n) /\ node[n].due = 0
@@ -172,10 +203,10 @@ Spawn(n, s) ==  \* lrm.active.job, lrm.active.spawn
   /\ Guarded(n) \/ (~RecheckAfterArming /\ In(n, "wait_for_agent_lock"))
   /\ s \in At(n) /\ node[n].jobs = {} /\ Jobs(s, n) # {}
   /\ Becomes(n, [node[n] EXCEPT !.jobs = Jobs(s, n)])
+Performs(n, job) == runs' = [runs EXCEPT ![job[1]] = IF job[2] = "start" THEN @ \cup {n} ELSE @ \ {n}]
 Work(n) ==  \* The worker acts, however late, and whatever happened to its LRM in the meantime.
   /\ node[n].phase \notin LrmWithin["wait_for_agent_lock"]
-  /\ \E job \in node[n].jobs :
-       runs' = [runs EXCEPT ![job[1]] = IF job[2] = "start" THEN @ \cup {n} ELSE @ \ {n}]
+  /\ \E job \in node[n].jobs : Performs(n, job)
   /\ node' = [node EXCEPT ![n].jobs = {}]
   /\ UNCHANGED <<store, plan, stable>>
 Answers(n) == {s \in At(n) :  \* The LRM starts to guard a new service whether it runs or not.
@@ -206,25 +237,86 @@ StartExitLost(n) ==  \* lrm.lost.quit
   /\ Goes(n, "lost.closing_to_exit")
 CloseWatchdog(n) ==  \* lrm.active.close_to_exit
   /\ In(n, "active.closing_to_exit")
-  /\ Becomes(n, [node[n] EXCEPT !.phase = "active.releasing_to_exit", !.reset = Closed(n)])
-Exited(n) == [node[n] EXCEPT !.phase = "exited", !.release_requested = FALSE]
+  /\ Becomes(n, [node[n] EXCEPT !.phase = "active.releasing_to_exit", !.reset = Closed(n), !.lease = NoLease])
+Exited(n) == [node[n] EXCEPT !.phase = "exited", !.release_requested = FALSE, !.lease = NoLease]
 Quit(n) ==  \* lrm.wait.quit: the LRM has neither lock nor watchdog
   /\ ~stable /\ n \in Updated /\ In(n, "wait_for_agent_lock") /\ Becomes(n, Exited(n))
 ExitLost(n) ==  \* lrm.lost.exit
   /\ In(n, "lost.closing_to_exit") /\ Becomes(n, [Exited(n) EXCEPT !.reset = Closed(n)])
-Exit(n) ==  \* lrm.active.exit: the LRM requests the release of its lock, and exits without waiting
-  /\ In(n, "active.releasing_to_exit") /\ node' = [node EXCEPT ![n] = Exited(n)]
+Releases(n, it) ==  \* The LRM requests the release of its lock, and continues without waiting.
+  /\ node' = [node EXCEPT ![n] = it]
   /\ lock' = [lock EXCEPT ![n].late = lock[n].owner = "lrm" \/ ~ReleaseChecked]
   /\ UNCHANGED <<runs, mode, record, master, plan, stable>>
+Exit(n) == In(n, "active.releasing_to_exit") /\ Releases(n, Exited(n))  \* lrm.active.exit
 ReleaseArrives(n) ==  \* Later, or never. If checked, it has no effect once the lock has been taken again.
   /\ lock[n].late
-  /\ \/ lock' = [lock EXCEPT ![n] = [owner |-> "free", left |-> 0, late |-> FALSE]]
+  /\ \/ lock' = [lock EXCEPT ![n] = FreeLock]
      \/ MayFail(n) /\ lock' = [lock EXCEPT ![n].late = FALSE]
   /\ UNCHANGED <<node, runs, mode, record, master, plan, stable>>
 Serve(n) == PublishActive(n) \/ StartExit(n) \/ \E s \in Service : Spawn(n, s) \/ Report(n, s)
-Renew(n) ==  \* lrm.active.done to lrm.active.renew_lock: after its other work. The LRM may not have read a recent mark.
+Renew(n, peers) ==  \* lrm.active.done to lrm.active.renew_lock: after its other work. It may have missed a recent mark.
   /\ In(n, "active.working") /\ Reads(n, node[n].reset < W + R /\ ~Marked(n) /\ ~ENABLED Serve(n))
-  /\ Request(n, "active.lock_answered", lock[n].owner = "lrm")
+  /\ Request(n, peers, "active.lock_answered", lock[n].owner = "lrm")
+
+----------------------------------------------------------------------------
+(* Lease extension. Without the store, an LRM asks the CRMs that its lock may list to   *)
+(* restart their counts. The agreement of all of them is as good as a renewal. A CRM    *)
+(* that refuses takes no step, so its reasons do not matter here.                       *)
+AskPeers(n) ==  \* lrm.lost.ask_peers
+  /\ In(n, "lost_agent_lock") /\ MayFail(n) /\ node[n].lease.needed # {}
+  /\ Becomes(n, [node[n] EXCEPT !.lease.due = W, !.lease.agreed = IF RequestsNumbered THEN {} ELSE @])
+Agree(c, n) ==  \* crm.master.extend_lease, crm.standby.extend_lease
+  /\ "extend" \in Features /\ MayFail(n) /\ lock[n].owner = "lrm"
+  /\ lock' = [lock EXCEPT ![n].left[c] = IF CountRestarted THEN L ELSE @]
+  /\ \/ node[n].lease.due > 0 /\ node' = [node EXCEPT ![n].lease.agreed = @ \cup {c}]
+     \/ UNCHANGED node  \* the reply is lost, or the request was delayed and is no longer open
+  /\ UNCHANGED <<runs, mode, record, master, plan, stable>>
+Extend(n) ==  \* lrm.lost.extend, then lrm.lost.extended or lrm.lost.not_extended
+  LET lease == node[n].lease
+      closed == [node[n] EXCEPT !.lease.due = 0, !.lease.agreed = {}]
+  IN /\ In(n, "lost_agent_lock") /\ lease.due > 0 /\ lease.needed \subseteq lease.agreed
+     /\ \/ Ahead(n) /\ Becomes(n, [closed EXCEPT !.reset = R + IF ExtendedFromRequest THEN lease.due ELSE W])
+        \/ Becomes(n, closed)
+Timekeepers(n) == IF lock[n].peers # {} /\ OnlyListedCount THEN lock[n].peers ELSE Crm
+Expired(c, n) == lock[n].owner = "lrm" /\ c \in Timekeepers(n) /\ lock[n].left[c] = 0
+ReportExpiry(c, n) ==  \* crm.standby.end_round: for a master that the lock does not list
+  /\ "join" \in Features /\ Expired(c, n) /\ lock' = [lock EXCEPT ![n].reported = TRUE]
+  /\ UNCHANGED <<node, runs, mode, record, master, plan, stable>>
+
+(* Killing instead of a reset. An LRM whose lease ends, or whose node is marked, ends   *)
+(* its workers and services. If it cannot verify that, it takes no step, and the        *)
+(* watchdog resets the node. A new service that the LRM has not read of survives.       *)
+Known(n) == {s \in At(n) : record[s].state = "new" => record[s].answered}
+KillServices(n) ==  \* lrm.lost.give_up or lrm.lost.fenced, then lrm.lost.kill
+  /\ "kill" \in Features /\ In(n, "lost_agent_lock") /\ Reads(n, Marked(n))
+  /\ \E killed \in SUBSET Service :
+       /\ KillVerified => Known(n) \subseteq killed
+       /\ runs' = [s \in Service |-> IF s \in killed THEN runs[s] \ {n} ELSE runs[s]]
+  /\ node' = [node EXCEPT ![n].phase = "lost.kill_answered", ![n].jobs = {}, ![n].lease = NoLease]
+  /\ UNCHANGED <<store, plan, stable>>
+CloseAfterKill(n) ==  \* lrm.lost.killed
+  /\ In(n, "lost.kill_answered") /\ Becomes(n, [node[n] EXCEPT !.phase = "lost.releasing", !.reset = Closed(n)])
+ReleaseAfterKill(n) ==  \* lrm.lost.release
+  /\ In(n, "lost.releasing") /\ Releases(n, [node[n] EXCEPT !.phase = "wait_for_agent_lock"])
+
+(* Resuming. A killed LRM leaves its deadline and its workers. The next one ends these  *)
+(* workers, takes over the deadline, and continues as if it had lost the lock.          *)
+LrmDies(n) ==
+  /\ "resume" \in Features /\ MayFail(n) /\ On(n)
+  /\ \E started \in SUBSET node[n].jobs :
+       Becomes(n, [Dead EXCEPT !.phase = "wait_for_agent_lock", !.reset = node[n].reset,
+                               !.orphans = node[n].orphans \cup started])
+OrphanWorks(n) ==
+  /\ \E job \in node[n].orphans : Performs(n, job) /\ node' = [node EXCEPT ![n].orphans = @ \ {job}]
+  /\ UNCHANGED <<store, plan, stable>>
+EndOrphans(n) ==  \* lrm.wait.end_orphans
+  /\ "resume" \in Features /\ In(n, "wait_for_agent_lock") /\ node[n].reset > 0
+  /\ Becomes(n, [node[n] EXCEPT !.phase = "wait.orphans_answered", !.orphans = IF OrphansEnded THEN {} ELSE @])
+Resume(n) ==  \* lrm.wait.resume, then lrm.wait.resumed or lrm.wait.not_resumed
+  /\ In(n, "wait.orphans_answered")
+  /\ \/ /\ Ahead(n)
+        /\ Becomes(n, [node[n] EXCEPT !.phase = "lost_agent_lock", !.reset = IF DeadlineKept THEN @ ELSE W + R])
+     \/ (Ahead(n) => MayFail(n)) /\ Goes(n, "wait_for_agent_lock")
 
 ----------------------------------------------------------------------------
 (* The master. It decides on what it has read, and writes later. Until the cluster is   *)
@@ -287,19 +379,23 @@ Write(c) ==
 TakeAgentLock(c, n) ==  \* crm.master.fence, crm.master.take_agent_lock. The store checks all conditions.
   /\ Alive(c) /\ master = c
   /\ (Idle(c) /\ Marked(n)) \/ (~MarkFirst /\ New("fence", n) \in {it.record : it \in plan[c]})
-  /\ lock[n].owner = "free" \/ (lock[n].owner = "lrm" /\ lock[n].left = 0)
-  /\ lock' = [lock EXCEPT ![n] = [owner |-> "fencing", left |-> 0, late |-> @.late /\ ~ReleaseChecked]]
+  /\ lock[n].owner = "free" \/ Expired(c, n) \/ lock[n].reported
+  /\ lock' = [lock EXCEPT ![n] = Rewritten(@, "fencing")]
   /\ UNCHANGED <<node, runs, mode, record, master, plan, stable>>
 
 ----------------------------------------------------------------------------
-Lrm(n) == \/ Arm(n) \/ Take(n) \/ Feed(n) \/ FeedLate(n) \/ Refused(n) \/ Retake(n) \/ SeeMark(n)
-          \/ Serve(n) \/ Renew(n) \/ CloseWatchdog(n) \/ Exit(n) \/ ExitLost(n) \/ PublishIdle(n)
+Lrm(n) == \/ Arm(n) \/ Feed(n) \/ FeedLate(n) \/ Refused(n) \/ SeeMark(n)
+          \/ Serve(n) \/ CloseWatchdog(n) \/ Exit(n) \/ ExitLost(n) \/ PublishIdle(n)
+          \/ AskPeers(n) \/ Extend(n) \/ EndOrphans(n) \/ Resume(n)
+          \/ KillServices(n) \/ CloseAfterKill(n) \/ ReleaseAfterKill(n)
+          \/ \E peers \in PeerLists : Take(n, peers) \/ Renew(n, peers) \/ Retake(n, peers)
 RestartLrm(n) == RequestRelease(n) \/ LoseAnswer(n) \/ StartExitLost(n) \/ Quit(n)
 Manage(c) == \/ TakeManagerLock(c) \/ Write(c) \/ \E s \in Service : Decide(c, s)
              \/ \E n \in Node : TakeAgentLock(c, n)
 Next == \/ Tick \/ \E c \in Crm : Manage(c)
         \/ \E n \in Node : \/ Lrm(n) \/ RestartLrm(n) \/ Work(n) \/ ReleaseArrives(n)
-                           \/ Crash(n) \/ PowerOn(n) \/ StartLrm(n)
+                           \/ Crash(n) \/ PowerOn(n) \/ StartLrm(n) \/ LrmDies(n) \/ OrphanWorks(n)
+                           \/ RenewalArrives(n) \/ \E c \in Crm : Agree(c, n) \/ ReportExpiry(c, n)
 Spec == Init /\ [][Next]_vars
 
 (* Fairness, for liveness properties: a step that stays possible is eventually taken.   *)

@@ -6,12 +6,16 @@
 EXTENDS HACluster
 
 Untouched(s) == record[s].state \in {"freeze", "new"}
+Workers(n) == node[n].jobs \cup node[n].orphans
+JobSets == {{}} \cup {{<<s, what>>} : s \in Service, what \in {"start", "stop"}}
 
 TypeOK ==
   /\ node \in [Node -> [phase : LrmStates \cup {"off"}, reset : 0..W+R, due : 0..W, release_requested : BOOLEAN,
-                        jobs : {{}} \cup {{<<s, what>>} : s \in Service, what \in {"start", "stop"}}]]
+                        jobs : JobSets, orphans : JobSets,
+                        lease : [needed : SUBSET Crm, due : 0..W, agreed : SUBSET Crm]]]
   /\ runs \in [Service -> SUBSET Node]
-  /\ lock \in [Node -> [owner : {"free", "lrm", "fencing"}, left : 0..L, late : BOOLEAN]]
+  /\ lock \in [Node -> [owner : {"free", "lrm", "fencing"}, peers : SUBSET Crm, left : [Crm -> 0..L],
+                        reported : BOOLEAN, late : BOOLEAN, delayed : SUBSET Crm]]
   /\ mode \in [Node -> {"idle", "active", "restart"}]
   /\ record \in [Service -> Records]
   /\ master \in Crm \cup {NoCrm}
@@ -25,11 +29,12 @@ SingleOwner ==  \* No service runs on two nodes.
 
 ResetBeforeTakeover ==  \* Why: a running service ends before its node's lock can be taken, or the cluster leaves it alone.
   \A s \in Service : \A n \in runs[s] :
-    Untouched(s) \/ (lock[n].owner = "lrm" /\ node[n].reset > 0 /\ node[n].reset <= lock[n].left)
+    Untouched(s) \/ /\ lock[n].owner = "lrm" /\ ~lock[n].reported /\ node[n].reset > 0
+                    /\ \A c \in Timekeepers(n) : node[n].reset <= lock[n].left[c]
 
 FenceBeforeRecover ==  \* A service in recovery runs nowhere, and no worker is about to start it.
   \A s \in Service : record[s].state = "recovery" =>
-    runs[s] = {} /\ \A n \in Node : \A job \in node[n].jobs : job[1] # s
+    runs[s] = {} /\ \A n \in Node : \A job \in Workers(n) : job[1] # s
 
 OneMaster ==  \* Only the owner of the manager lock changes records.
   [][\A c \in Crm : plan[c] # {} /\ plan'[c] = {} /\ record' # record => c = master]_vars
@@ -41,7 +46,7 @@ FrozenUntouched ==  \* A frozen service is not moved, and no worker is started f
 
 SafeWatchdogClose ==  \* A watchdog is closed only if no worker is pending and every running service is frozen or new.
   [][\A n \in Node : node[n].reset > 0 /\ node'[n].reset = 0 /\ node'[n].phase # "off" =>
-       node[n].jobs = {} /\ \A s \in Service : n \in runs[s] => Untouched(s)]_vars
+       Workers(n) = {} /\ \A s \in Service : n \in runs[s] => Untouched(s)]_vars
 ----------------------------------------------------------------------------
 (* Every step follows rows of the tables.                                               *)
 (*                                                                                      *)
@@ -65,7 +70,7 @@ ServiceMoves == [from \in ServiceStates |-> Along(From({from}, ServiceRows), Pas
 
 LrmStepsAreRows ==
   [][\A n \in Node : LET from == node[n].phase  to == node'[n].phase IN
-       from \in {"off", "exited"} \/ to \in {"off"} \cup LrmMoves[from]]_vars
+       from \in {"off", "exited"} \/ to \in {"off"} \cup LrmMoves[from] \/ LrmDies(n)]_vars
 
 ServiceStepsAreRows ==
   [][\A s \in Service : LET from == record[s].state  to == record'[s].state IN

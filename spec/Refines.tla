@@ -9,13 +9,18 @@
 (* of HACluster as it is, which is always allowed.                                      *)
 EXTENDS Model, Tables
 
+CONSTANT Features  \* of HACluster: those for which Model's configuration has events
+
 ShownAs == [phase \in LrmStates |-> CHOOSE shown \in DOMAIN LrmWithin : phase \in LrmWithin[shown]]
 Phase(n) ==
   CASE lrm[n] = "wait.watchdog_answered" ->
          IF watchdog_accepted[n] THEN "wait.watchdog_answered" ELSE "wait_for_agent_lock"
     [] lrm[n] = "active.deadline_answered" -> IF watchdog_accepted[n] THEN "active.working" ELSE "lost_agent_lock"
+    [] lrm[n] = "wait.orphans_answered" -> IF nothing_left[n] THEN lrm[n] ELSE "wait_for_agent_lock"
+    [] lrm[n] = "wait.resume_answered" -> IF watchdog_accepted[n] THEN "lost_agent_lock" ELSE "wait_for_agent_lock"
+    [] lrm[n] = "lost.kill_answered" -> IF nothing_left[n] THEN lrm[n] ELSE "lost_agent_lock"
     [] lrm[n] \in {"wait.lock_answered", "active.lock_answered", "lost.retake_answered", "active.closing_to_exit",
-                    "active.releasing_to_exit", "lost.closing_to_exit"} ->
+                    "active.releasing_to_exit", "lost.closing_to_exit", "lost.releasing"} ->
          lrm[n]
     [] OTHER -> IF ShownAs[lrm[n]] = "active" THEN "active.working" ELSE ShownAs[lrm[n]]
 
@@ -26,19 +31,30 @@ Jobs(n) ==  \* without those that find nothing to do
   {<<s, "start">> : s \in {s \in Service : Pending(n, s, {"start"}) /\ ~runs[n][s]}} \cup
   {<<s, "stop">> : s \in {s \in Service : Pending(n, s, {"stop"}) /\ runs[n][s]}}
 
+Lease(n) ==  \* without what can no longer lead to an extension
+  LET usable == Phase(n) # "lost.kill_answered"
+  IN [needed |-> {m \in Manager : usable /\ needed[n][m]},
+      due |-> IF usable THEN asked_deadline[n] ELSE 0,
+      agreed |-> {m \in Manager : usable /\ agreed[n][m] /\ asked_deadline[n] > 0}]
+
 Nodes == [n \in Node |-> [
   phase |-> Phase(n),
   reset |-> IF armed[n] THEN reset_at[n] ELSE 0,
   due |-> IF store_answer[n] = "granted" THEN next_deadline[n] ELSE 0,
   release_requested |-> release_published[n] /\ lrm[n] # "exited",
-  jobs |-> Jobs(n)]]
+  jobs |-> IF orphaned[n] THEN {} ELSE Jobs(n),
+  orphans |-> IF orphaned[n] THEN Jobs(n) ELSE {},
+  lease |-> Lease(n)]]
 
 Runs == [s \in Service |-> {n \in Node : runs[n][s]}]
 
 Evidence(n) == \E s \in Service : node_of[s] = n /\ state[s] = "fence"  \* afterwards HACluster has freed the lock
 Locks == [n \in Node |-> [
   owner |-> IF lock[n] = "fencing" /\ ~Evidence(n) THEN "free" ELSE lock[n],
-  left |-> lock_expiry[n],
+  peers |-> {m \in Manager : lock[n] = "lrm" /\ listed[n][m]},
+  left |-> [m \in Manager |-> IF "extend" \in Features /\ lock[n] = "lrm" THEN count_end[n][m] ELSE lock_expiry[n]],
+  reported |-> lock[n] = "lrm" /\ expiry_reported[n],
+  delayed |-> {m \in Manager : lock[n] = "lrm" /\ late_listed[n][m]},
   late |-> late_request[n] = "release" /\ late_valid[n]]]
 
 Modes == [n \in Node |-> IF mode[n] = "none" THEN "idle" ELSE mode[n]]
@@ -71,6 +87,8 @@ Abstract == INSTANCE HACluster WITH  \* with every possible fault
   Failing <- Node, Updated <- Node, OperatorsAct <- TRUE, Survivors <- {},
   RecheckAfterArming <- TRUE, ActiveOnlyGuarded <- TRUE, Generations <- TRUE,
   MarkFirst <- TRUE, ReleaseChecked <- TRUE, TokenChecked <- TRUE,
+  CountRestarted <- TRUE, OnlyListedCount <- TRUE, UnansweredIncluded <- TRUE, RequestsNumbered <- TRUE,
+  ExtendedFromRequest <- TRUE, KillVerified <- TRUE, OrphansEnded <- TRUE, DeadlineKept <- TRUE,
   node <- mapped.node, runs <- mapped.runs, lock <- mapped.lock, mode <- mapped.mode, record <- mapped.record,
   plan <- mapped.plan, master <- mapped.master, stable <- FALSE
 
@@ -81,12 +99,14 @@ Reboot(n) ==  \* Crash, PowerOn
   mapped' = [mapped EXCEPT !.node[n] = [Abstract!Dead EXCEPT !.phase = "wait_for_agent_lock"],
                            !.runs = [s \in Service |-> @[s] \ {n}]]
 
-Exited(n) ==  \* Exit, and ReleaseArrives at once or never
-  /\ mapped.node[n].phase = "active.releasing_to_exit"
-  /\ LET left == [mapped EXCEPT !.node[n].phase = "exited", !.node[n].release_requested = FALSE]
-         freed == [left EXCEPT !.lock[n] = [owner |-> "free", left |-> 0, late |-> FALSE]]
+Released(n) ==  \* Exit or ReleaseAfterKill, and ReleaseArrives at once or never
+  /\ mapped.node[n].phase \in {"active.releasing_to_exit", "lost.releasing"}
+  /\ LET left == IF mapped.node[n].phase = "lost.releasing"
+                 THEN [mapped EXCEPT !.node[n].phase = "wait_for_agent_lock"]
+                 ELSE [mapped EXCEPT !.node[n] = Abstract!Exited(n)]
+         freed == [left EXCEPT !.lock[n] = Abstract!FreeLock]
      IN mapped' = left \/ (mapped.lock[n].owner = "lrm" /\ mapped' = freed)
 
 Begins == Abstract!Init
-Steps == [][UNCHANGED mapped \/ Abstract!Next \/ \E n \in Node : Reboot(n) \/ Exited(n)]_mapped
+Steps == [][UNCHANGED mapped \/ Abstract!Next \/ \E n \in Node : Reboot(n) \/ Released(n)]_mapped
 ==============================================================================

@@ -31,7 +31,8 @@ Same == UNCHANGED vars
 Happens(e) ==
   LET n == e.node IN
   CASE e.do = "arm" -> Arm(n)
-    [] e.do = "take" -> /\ Take(n) \/ Renew(n) \/ Retake(n)
+    [] e.do = "take" -> /\ Take(n, e.peers) \/ Renew(n, e.peers) \/ Retake(n, e.peers)
+                        /\ lock'[n].delayed = {}
                         /\ IF e.yes THEN lock'[n].owner = "lrm" ELSE node'[n].due = 0
                         /\ e.time \/ node'[n].due \in {0, W}
     [] e.do = "feed" -> Feed(n)
@@ -51,6 +52,15 @@ Happens(e) ==
     [] e.do = "quit" -> Quit(n)
     [] e.do = "leave_lost" -> StartExitLost(n)
     [] e.do = "exit_lost" -> ExitLost(n)
+    [] e.do = "ask" -> AskPeers(n)
+    [] e.do = "agree" -> Agree(n, e.home) /\ n \in node'[e.home].lease.agreed
+    [] e.do = "extend" -> Extend(n) /\ node'[n].reset = node[n].lease.due + R
+    [] e.do = "kill" -> KillServices(n)
+    [] e.do = "close_killed" -> CloseAfterKill(n)
+    [] e.do = "release_killed" -> ReleaseAfterKill(n)
+    [] e.do = "die" -> LrmDies(n)
+    [] e.do = "end_orphans" -> EndOrphans(n)
+    [] e.do = "resume" -> Resume(n) /\ node'[n].phase = "lost_agent_lock"
     [] e.do = "return" -> StartLrm(n)
     [] e.do = "crash" -> Crash(n) \/ (In(n, "off") /\ Same)
     [] e.do = "on" -> PowerOn(n)
@@ -60,7 +70,12 @@ Happens(e) ==
 
 TraceInit == Init /\ trace \in DOMAIN Traces /\ record[Service_].home = Traces[trace].home /\ position = 1
 (* Time passes only before events that are marked: something later depends on it.       *)
-Hidden == (Events[position].time /\ Tick) \/ (Events[position].do = "restart" /\ LoseAnswer(Events[position].node))
+Hidden ==
+  LET e == Events[position] IN
+  \/ e.time /\ Tick
+  \/ e.do = "restart" /\ LoseAnswer(e.node)
+  \/ e.do = "end_orphans" /\ OrphanWorks(e.node)
+  \/ e.do = "fence" /\ (ReleaseArrives(e.home) \/ \E c \in Crm : ReportExpiry(c, e.home))
 TraceNext ==
   /\ position <= Len(Events) /\ trace' = trace
   /\ \/ Hidden /\ position' = position

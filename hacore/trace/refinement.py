@@ -3,8 +3,8 @@
 The specification does not cover everything that hacore does. The steps therefore end where the trace contains something
 that it does not cover. Of fencing, only what concerns the service is mapped.
 
-A decision is placed where its daemon read the documents behind it; all other steps are placed where they happened. If
-an LRM with a lock or a watchdog is killed, its node will be reset: what the next LRM of that boot does is not mapped.
+A decision is placed where its daemon read the documents behind it; all other steps are placed where they happened.
+Agreements are placed just before the extension that rests on them, and the end of orphans just before the LRM resumes.
 """
 
 from __future__ import annotations
@@ -13,7 +13,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
+from hacore.daemons.job_queue import UPKEEP_PREFIX
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, agent_lock_key
+from hacore.protocol.lrm import CLOSE_WATCHDOG, LRM
 from hacore.protocol.tables import TABLES
 from hacore.trace.history import STATUS_KEY
 from hacore.trace.merge import MergedTrace
@@ -45,9 +47,12 @@ STEP_OF_ROW = {
     "lrm.wait.quit": "quit",
     "lrm.lost.quit": "leave_lost",
     "lrm.lost.exit": "exit_lost",
+    "lrm.lost.killed": "close_killed",
+    "lrm.lost.release": "release_killed",
 }
 """The step of the specification for each of these rows."""
 LOCK_REQUEST_ROWS = {"lrm.wait.take_lock", "lrm.active.renew_lock", "lrm.lost.take_lock"}
+CLOSING_ROWS = {row.id for row in LRM.rows if CLOSE_WATCHDOG in row.do}
 ROWS_OUTSIDE_SPEC = (
     *("lrm.maintenance.", "lrm.empty.", "lrm.active.maintain", "lrm.active.stop", "lrm.active.idle"),
     *("lrm.active.exit_stopped", "lrm.active.exit_stopped_and_frozen", "lrm.active.disarm", "lrm.active.set_mode_idle"),
@@ -72,10 +77,18 @@ class SpecStep:
     state: str = ""
     home: str = ""
     granted: bool = False
+    peers: tuple[str, ...] = ()
 
-    def fields(self) -> dict[str, str | bool]:
+    def fields(self) -> dict[str, str | bool | tuple[str, ...]]:
         """Return the step as the record that TLC compares with the specification."""
-        return {"do": self.action, "node": self.node, "state": self.state, "home": self.home, "yes": self.granted}
+        return {
+            "do": self.action,
+            "node": self.node,
+            "state": self.state,
+            "home": self.home,
+            "yes": self.granted,
+            "peers": self.peers,
+        }
 
 
 class OutsideSpecError(Exception):
@@ -123,7 +136,11 @@ class _SpecTraceBuilder:
         self.record: dict[str, Any] = {}
         self.modes: dict[str, str] = dict.fromkeys(traces.nodes, "idle")
         self.phase: dict[str, str] = {}
-        """By node: the state of its LRM, "off", or "killed" if the LRM was killed and the node will be reset."""
+        """By node: the state of its LRM, or "off"."""
+        self.armed: set[str] = set()
+        """The nodes whose watchdog is open after the steps so far."""
+        self.agreements: dict[str, tuple[int, set[str]]] = {}
+        """By node: the number of its LRM's last request for an extension, and the peers that have agreed to it."""
         self.lock_requested: dict[str, bool] = {}
         """By node: whether the lock was requested since the last row that requests it."""
         self.master = ""
@@ -149,7 +166,7 @@ class _SpecTraceBuilder:
         reads, placed = dict[str, Line](), dict[str, Line]()
         spawned, early = dict[tuple[str, str], str](), dict[tuple[str, str], Line]()
         for line in self.lines:
-            if line.daemon != "lrm":
+            if line.daemon != "lrm" or _is_upkeep(line):
                 continue
             if line.request == "Read":
                 reads[line.node] = line
@@ -188,6 +205,7 @@ class _SpecTraceBuilder:
     def _crash_steps(self, node: str, line: Line) -> Iterator[SpecStep]:
         if self.phase.get(node) != "off":
             self.phase[node] = "off"
+            self.armed.discard(node)
             yield SpecStep("crash", node, line)
 
     # ------------------------------------------------------------------------------------------------------ LRMs
@@ -195,9 +213,10 @@ class _SpecTraceBuilder:
     def _lrm_steps(self, line: Line) -> Iterator[SpecStep]:
         node = line.node
         if "begin" in line.fields:
-            yield from self._start_steps(node, line)
+            if node not in self.phase or not line.fields.get("again"):
+                yield from self._start_steps(node, line)
             return
-        if self.phase[node] in {"killed", "off"}:
+        if self.phase[node] == "off":
             return
         if line.row.startswith(ROWS_OUTSIDE_SPEC) or (
             line.request == "PendingSignals" and set(line.fields["answer"]) - {"restart"}
@@ -208,19 +227,44 @@ class _SpecTraceBuilder:
         if line.row:
             yield from self._lrm_row_steps(line)
         elif line.request == "OpenWatchdog" and line.answer("Accepted") is not None:
+            if node in self.armed:
+                raise OutsideSpecError(f"a watchdog that was closed without a record ({line.place})")
+            self.armed.add(node)
             yield SpecStep("arm", node, line)
         elif line.request == "Transact":
             yield from self._lrm_write_steps(line)
+        else:
+            yield from self._outage_steps(line)
+
+    def _outage_steps(self, line: Line) -> Iterator[SpecStep]:
+        node, is_accepted = line.node, line.answer("Accepted") is not None
+        number, agreed = self.agreements.get(node, (0, set()))
+        if line.request == "AskPeers" and line.fields["number"] != number:
+            self.agreements[node] = line.fields["number"], set()
+            yield SpecStep("ask", node, line)
+        elif line.request == "CollectAgreements":
+            agreed.update(it["node"] for it in line.fields["answer"] if it["number"] == number)
+        elif is_accepted and self.phase[node] == "lost.deadline_answered":
+            yield from (SpecStep("agree", peer, line, home=node) for peer in sorted(agreed))
+            yield SpecStep("extend", node, line)
+        elif line.is_verified_kill:
+            yield SpecStep("kill", node, line)
+        elif is_accepted and line.request == "ResumeWatchdog":
+            if node not in self.armed:
+                raise OutsideSpecError(f"a deadline left by an unanswered call to the multiplexer ({line.place})")
+            yield SpecStep("end_orphans", node, line)
+            yield SpecStep("resume", node, line)
 
     def _start_steps(self, node: str, line: Line) -> Iterator[SpecStep]:
-        before = self.phase.get(node, "wait_for_agent_lock")
+        before = self.phase.get(node)
         if before == "off":
             yield SpecStep("on", node, line)
         elif before == "exited":
             yield SpecStep("return", node, line)
-        is_idle = before in {"off", "exited"} or _public_state(before) == "wait_for_agent_lock"
-        is_guarded = before in {"wait.watchdog_answered", "wait.lock_answered"} or not is_idle
-        self.phase[node] = "killed" if is_guarded else "wait_for_agent_lock"
+        elif before:
+            yield SpecStep("die", node, line)
+        self.agreements.pop(node, None)
+        self.phase[node] = "wait_for_agent_lock"
 
     def _lrm_row_steps(self, line: Line) -> Iterator[SpecStep]:
         node, row = line.node, line.row
@@ -230,6 +274,8 @@ class _SpecTraceBuilder:
             raise OutsideSpecError(f"an LRM that leaves before the service has a record ({line.place})")
         if row in STEP_OF_ROW:
             yield SpecStep(STEP_OF_ROW[row], node, line)
+        if row in CLOSING_ROWS:
+            self.armed.discard(node)
         if row in LOCK_REQUEST_ROWS:
             self.lock_requested[node] = False
         self.phase[node] = line.fields["to"]
@@ -239,8 +285,9 @@ class _SpecTraceBuilder:
         if agent_lock_key(node) in writes:
             if writes[agent_lock_key(node)]["owner"]:
                 self.lock_requested[node] = True
-                yield SpecStep("take", node, line, granted=line.commit_revision > 0)
-            elif line.commit_revision and self.phase[node] == "exited":
+                peers = tuple(writes[agent_lock_key(node)].get("peers", ()))
+                yield SpecStep("take", node, line, granted=line.commit_revision > 0, peers=peers)
+            elif line.commit_revision and self.phase[node] in {"exited", "wait.round_done"}:
                 yield SpecStep("released", node, line)
         elif line.commit_revision and f"lrm/{node}" in writes:
             self.written_revisions.add(line.commit_revision)
@@ -267,6 +314,8 @@ class _SpecTraceBuilder:
         assert line.worker is not None
         if line.worker[0] != self.sid or self.phase.get(line.node) == "off":
             return
+        if line.row == "worker.begin.start" and _is_upkeep(line):
+            raise OutsideSpecError(f"a service that crashed during an outage ({line.place})")
         if line.request in {"Start", "Stop"}:
             yield SpecStep("work", line.node, line)
         elif line.row in {
@@ -339,8 +388,8 @@ class _SpecTraceBuilder:
         return [TABLES["service"].by_id[it["row"]].target for it in rows]
 
 
-def _public_state(state: str) -> str:
-    return TABLES["lrm"].states_by_name[state].public_name if state in TABLES["lrm"].by_state else state
+def _is_upkeep(line: Line) -> bool:
+    return line.worker is not None and line.worker[1].startswith(UPKEEP_PREFIX)
 
 
 def _spec_state(state: str, line: Line) -> str:

@@ -17,8 +17,10 @@ from model_check.tlc_cross_check import SPEC_DIR, compare_with_spec, compare_wit
 from model_check.world import build_cluster_model
 from model_check.world.configs import TLC_CONFIGS, ModelConfig
 
-SLOW_CONFIGS = frozenset({"MCAll", "MCLiveFailover", "MCLiveUpdate", "MCOperators"})
+SLOW_CONFIGS = frozenset({"MCAll", "MCJoining", "MCLiveFailover", "MCLiveUpdate", "MCOperators", "MCOutage"})
 """Configurations of the specification for which TLC takes minutes."""
+FEATURE_BY_EVENT = {"lease_extension": "extend", "lrm_dies": "resume", "time_passes": "kill", "suspect": "kill"}
+"""The feature of the specification that an event of the model needs."""
 
 
 def check_state_count(config: ModelConfig, tables: TableSource) -> Check:
@@ -54,8 +56,9 @@ def check_refinement(config: ModelConfig, tables: TableSource) -> Check:
     sentence = f"Every step of the tables is a step of spec/HACluster.tla. {config.sentence}"
     loaded = tables()
     model = build_cluster_model(config, loaded)
+    features = sorted({feature for event, feature in FEATURE_BY_EVENT.items() if config.has(event)})
     try:
-        result = compare_with_spec(model, GroundModel(model), loaded.values())
+        result = compare_with_spec(model, GroundModel(model), loaded.values(), features)
     except TlcError as error:
         seconds = time.perf_counter() - begin
         return Check("refine", config.name, sentence, Verdict.BROKEN, seconds, problem=str(error))

@@ -17,7 +17,7 @@ SPEC = Path(__file__).parents[2] / "spec"
 CONFIGS = sorted(SPEC.glob("MC*.cfg"))
 FAST_CONFIGS = {"MCShortLock"}
 """The others take TLC longer; ``hacore protocol check`` runs them all."""
-COVERAGE_CONFIG = "MCUpdate"
+COVERAGE_CONFIG = "MCOutage"
 """In this run every step of the specification is taken."""
 
 
@@ -58,7 +58,8 @@ def test_each_missing_safeguard_violates_its_property(config: Path) -> None:
     answer = check_config(config)
     assert answer.violated_property == expected_violation(config)
     if answer.verdict is TlcVerdict.SAFETY:
-        assert "{n1, n2}" in answer.trace[-1].state["runs"]
+        last = answer.trace[-1].state
+        assert "{n1, n2}" in last["runs"] if answer.violated_property == "SingleOwner" else "recovery" in last["record"]
     else:
         assert answer.verdict is TlcVerdict.LIVENESS
 
@@ -68,7 +69,7 @@ def test_each_safeguard_is_removed_once() -> None:
     short = [config.stem for config in FAILING_CONFIGS if not is_safe(config)]
     declared = (SPEC / "HACluster.tla").read_text().partition("Each of these is TRUE")[2].partition("VARIABLES")[0]
     safeguards = re.findall(r"^  (\w+)", declared, re.MULTILINE)
-    assert len(safeguards) == 6
+    assert len(safeguards) == 14
     assert sorted(name for name in missing if name != "OperatorsAct") == sorted(safeguards)
     assert short == ["MCShortLock"]
     assert [config.stem for config in PASSING_CONFIGS if not is_safe(config)] == []

@@ -89,14 +89,35 @@ def test_runs_with_faults_follow_the_specification(
     merged = [(traces, merge_traces(traces)) for _, traces in traces_of_simulated_runs]
     found = [to_spec_trace(traces, order, sid) for traces, order in merged for sid in find_services(order)]
     reached = count_matched_events(found[0].nodes, [(it.home, [step.fields() for step in it.steps]) for it in found])
-    refused = {it.steps[steps].line for it, steps in zip(found, reached, strict=True) if steps < len(it.steps)}
-    assert refused == set()
+    refused = [it.steps[steps] for it, steps in zip(found, reached, strict=True) if steps < len(it.steps)]
+    assert refused == []
     assert sum(reached) > 400 * len(seeds)
 
 
 def read_spec_trace(directory: Path, sid: str) -> SpecTrace:
     traces = read_traces([directory])
     return to_spec_trace(traces, merge_traces(traces), sid)
+
+
+def test_outage_follows_the_specification(tmp_path: Path) -> None:
+    """An LRM resumes, has its lease extended and kills its service. No precaution may be left out."""
+    require_tlc()
+    sim = Simulator(1)
+    with write_traces(sim, tmp_path):
+        sim.start_cluster({"ct:1": "n1"})
+        sim.schedule(4.0, lambda: sim.kill(sim.nodes["n1"].daemons["lrm"]))
+        sim.run(8.0)
+        sim.nodes["n1"].store_fails = True
+        sim.schedule(4.0, lambda: sim.cut("n1"))
+        sim.run(16.0)
+    trace = read_spec_trace(tmp_path, "ct:1")
+    assert {"resume", "extend", "close_killed", "fence"} <= {step.action for step in trace.steps}
+    events = [step.fields() for step in trace.steps]
+    left_out = [find_step(trace, action) for action in ("end_orphans", "agree", "kill")]
+    variants = [events, *(events[:at] + events[at + 1 :] for at in left_out)]
+    complete, *forged = count_matched_events(trace.nodes, [(trace.home, it) for it in variants])
+    assert (complete, trace.end) == (len(events), "")
+    assert all(at <= steps < len(events) - 1 for at, steps in zip(left_out, forged, strict=True))
 
 
 def test_first_line_of_a_worker_may_come_before_its_start(tmp_path: Path) -> None:
