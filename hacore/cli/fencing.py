@@ -55,13 +55,15 @@ Examples:
   hacore fencing test node1
 """
 
-CONFIRM_HELP = """Confirm that NODE is powered off, after you have checked. Its frozen services are then recovered.
+CONFIRM_HELP = """Confirm that NODE is powered off, after you have checked. Its services are then recovered.
 
 If NODE is still running, its services will run twice and may corrupt data. Power it off first, or check on site.
 
-This is needed in one case only. During an update, the services of a node are frozen: they keep running, but the node's
+This is needed in two cases. During an update, the services of a node are frozen: they keep running, but the node's
 watchdog is released. If the node fails during that time, hacore cannot determine whether they still run, so it waits
 for the node to return. Fence devices settle this without you: they switch the node off after some minutes.
+
+The second case is a failed node whose lock lists only peers that are down, too. `hacore why waiting` reports this.
 
 \b
 Example:

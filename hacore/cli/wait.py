@@ -252,11 +252,13 @@ def arm_progress(snapshot: Snapshot) -> Progress:
 
 
 def recovery_progress(node: str) -> Goal:
-    """Done when no service is frozen on the node."""
+    """Done when no service is frozen on the node, or waits for its fencing."""
 
     def check_progress(snapshot: Snapshot) -> Progress:
         records = status_of(snapshot).services
         frozen = [sid for sid, record in sorted(records.items()) if (record.state, record.node) == ("freeze", node)]
+        if not frozen and any((record.state, record.node) == ("fence", node) for record in records.values()):
+            return Progress(f"{node} is not yet fenced", done=None)
         return Progress(f"frozen on {node}: {', '.join(frozen) or 'nothing'}", done=not frozen or None)
 
     return check_progress

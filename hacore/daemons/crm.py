@@ -390,6 +390,10 @@ class Crm(Daemon):
         )
         if self.granted:
             self.written_round_s = self.round_start_s
+            for node in self.chosen_decision.confirmed_off:  # as after a power-off, its lock need not expire
+                self._forget_power_offs([node])
+                self.power_off_revisions[node] = self.chosen_decision.basis[agent_lock_key(node)]
+                self.powered_off.add(node)
             yield from self._emit(self.chosen_decision.events)
 
     @performs(pve.EMIT_EVENTS)

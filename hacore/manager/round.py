@@ -35,6 +35,8 @@ class Decision:
     """A node to power off now; "" if there is none, or if there are documents to write first."""
     row_decisions: tuple[RowDecision, ...] = ()
     """The rows that changed records, nodes and the disarm request."""
+    confirmed_off: frozenset[str] = frozenset()
+    """Nodes that an operator has just confirmed to be off. ``basis`` has the revisions of their locks."""
 
 
 NO_DECISION = Decision({}, {}, (), "", "")
@@ -208,4 +210,5 @@ def _build_decision(round_state: RoundState) -> Decision:
         node_to_fence="" if writes else nodes.next_to_fence(round_state),
         node_to_power_off="" if writes else nodes.next_to_power_off(round_state),
         row_decisions=tuple(round_state.row_decisions),
+        confirmed_off=frozenset(round_state.powered_off - round_state.observations.powered_off),
     )

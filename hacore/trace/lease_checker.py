@@ -12,6 +12,8 @@ from collections.abc import Iterator, Mapping
 from math import inf
 from typing import Any
 
+from hacore.manager.documents import COMMANDS
+from hacore.manager.invalid_parts import valid_value
 from hacore.protocol.locks import FENCING_OWNER, Lock, agent_lock_key, expiry_key
 from hacore.protocol.properties import RESET_BEFORE_TAKEOVER
 from hacore.protocol.requests import Document
@@ -94,7 +96,7 @@ class _ExpiryChecker:
         self.expired: set[tuple[str, int]] = set()
         """Locks and revisions that had expired before an agreement. A report of such an expiry remains true."""
         self.powered_off: set[tuple[str, int]] = set()
-        """Locks and revisions at which their nodes were verified to be off."""
+        """Locks and revisions at which their nodes were verified or confirmed to be off."""
 
     def find_violation(self, line: Line) -> str:
         match line.request:
@@ -113,6 +115,8 @@ class _ExpiryChecker:
                 answer = line.fields["answer"]
                 self.powered_off |= {(agent_lock_key(it["target"]), it["revision"]) for it in answer if it["off"]}
             case "Transact" if self.documents:
+                if COMMANDS in line.fields["writes"]:
+                    self._record_confirmations()
                 return "; ".join([*self._check_takeovers(line), *self._check_reports(line)])
         return ""
 
@@ -125,6 +129,12 @@ class _ExpiryChecker:
             if key.startswith(LOCK_PREFIX) and document != self.documents.get(key):
                 self.count_start_s[key] = line.t
         self.documents, self.has_all_counts = documents, True
+
+    def _record_confirmations(self) -> None:
+        for command in valid_value(COMMANDS, self._document(COMMANDS).value).get("queue", ()):
+            match command["text"].split():
+                case ["confirm-off", node, revision] if revision.isdecimal():
+                    self.powered_off.add((agent_lock_key(node), int(revision)))
 
     def _remaining_s(self, key: str) -> float:
         if key not in self.count_start_s:
