@@ -27,6 +27,7 @@ Times are in seconds, counted from the explained event. Ids in brackets are rows
 \b
 Examples:
   hacore why fenced node2                  why this node was fenced last
+  hacore why outage node2                  how this node got through its last outage of the store, or crash of its LRM
   hacore why moved proc:web                why this service moved to another node last
   hacore why waiting                       what the cluster is waiting for
   hacore why waiting proc:web              why this service does not start, or what else it waits for
@@ -79,6 +80,17 @@ def _add_options(command: click.Command) -> click.Command:
 def fenced(ctx: click.Context, node: str, places: tuple[Path, ...], as_json: bool) -> None:
     """Explain why NODE was fenced last: what failed first, and what followed."""
     from hacore.trace.explain import explain_fencing as answer
+
+    _print_answer(answer(_load_history(ctx, places), node), as_json)
+
+
+@_add_options
+@why.command(short_help="Explain why a node kept or killed its services.")
+@click.argument("node")
+@click.pass_context
+def outage(ctx: click.Context, node: str, places: tuple[Path, ...], as_json: bool) -> None:
+    """Explain the last time that the LRM of NODE had its lease extended, killed its services, or resumed."""
+    from hacore.trace.explain_outage import explain_outage as answer
 
     _print_answer(answer(_load_history(ctx, places), node), as_json)
 

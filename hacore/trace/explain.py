@@ -21,6 +21,7 @@ from hacore.trace.failure_detection import (
 )
 from hacore.trace.history import STATUS_KEY, History, StateChange
 from hacore.trace.merge import TimedLine
+from hacore.trace.outages import describe_event, explain_reset, has_closed_watchdog, outage_events
 from hacore.trace.problem import Problem
 from hacore.trace.wording import Evidence, describe_decisions, evidence, explain_row
 
@@ -67,6 +68,12 @@ class FencingEvent:
     def at(self) -> float:
         moments = (self.node_end, self.mark.moment if self.mark else None, self.lock_taken)
         return min(moment.at for moment in moments if moment)
+
+    @property
+    def span(self) -> tuple[float, float]:
+        """The time from the last renewal until the node's services had ended, in which its LRM may have reacted."""
+        end = self.node_end or self.lock_taken
+        return self.last_renewal.at if self.last_renewal else self.at - LOOKBACK_S, end.at if end else inf
 
     @property
     def is_reset(self) -> bool:
@@ -122,19 +129,28 @@ def explain_fencing(history: History, node: str) -> Answer:
         raise NotInTraceError(f"the trace has no node {node}, only {', '.join(history.nodes)}")
     found = fencing_events(history, node)
     if not found:
-        raise NotInTraceError(f"{node} was not fenced during the trace")
+        advice = f"; run `hacore why outage {node}`" if outage_events(history, node, -inf, inf) else ""
+        raise NotInTraceError(f"{node} was not fenced during the trace{advice}")
     fence = found[-1]
     first = root_cause(history, node, fence)
     count = f" (the last of {len(found)} times)" if len(found) > 1 else ""
     because = f", because {first.text}" if first else ", and the trace does not show why"
     if stuck := _find_stuck_services(history, node, fence):
         because = f", because {', '.join(stuck)} could not be stopped there (--fence-if-stuck)"
-    if first and first.kind in {"power", "shutdown"}:
-        how = first.text
-    else:
-        how = f"{'its watchdog reset it' if fence.is_reset else 'it was lost'}{because}"
+    how = first.text if first and first.kind in {"power", "shutdown"} else _describe_end(history, node, fence, because)
     short = f"{node} was fenced{count}: {how}."
     return Answer(short, fence.at, first, tuple(sorted(_describe_course(history, node, fence), key=lambda it: it.at)))
+
+
+def _describe_end(history: History, node: str, fence: FencingEvent, because: str) -> str:
+    """Describe how the node's services ended. ``because``: the clause that names the cause."""
+    if fence.is_reset:
+        obstacle = explain_reset(history, node, *fence.span)
+        return f"its watchdog reset it{because}" + (f"; {obstacle}" if obstacle else "")
+    events = outage_events(history, node, *fence.span)
+    kill = events.get("services_killed") or events.get("kill_failed")
+    how = "it gave up its services without a reset" if has_closed_watchdog(history, kill) else "it was lost"
+    return f"{how}{because}" + (f"; {describe_event(history, kill).text}" if kill else "")
 
 
 def _find_stuck_services(history: History, node: str, fence: FencingEvent) -> list[str]:
@@ -207,7 +223,9 @@ def _describe_course(history: History, node: str, fence: FencingEvent) -> Iterat
     if fence.last_renewal:
         yield evidence(fence.last_renewal, f"the LRM of {node} renewed its lock for the last time")
     until = last_deadline(history, node, fence)
-    if until and until.at <= fence.at:
+    events = outage_events(history, node, *fence.span)
+    yield from (describe_event(history, it) for it in events.values())
+    if until and until.at <= fence.at and not has_closed_watchdog(history, events.get("services_killed")):
         yield evidence(until, f"the watchdog deadline of the LRM of {node} passed: the watchdog is no longer fed")
     for failure in _failures_before(history, node, fence):
         yield Evidence(failure.at, failure.text, failure.lines)
@@ -302,6 +320,7 @@ def explain_move(history: History, sid: str) -> Answer:
     then = [*reasons, *describe_decisions(chain)]
     if fence and first:
         then.append(Evidence(first.at, first.text, first.lines))
+        then += (describe_event(history, it) for it in outage_events(history, source, *fence.span).values())
         if fence.node_end and fence.is_reset:
             then.append(evidence(fence.node_end, f"the watchdog reset {source}: everything on it ended"))
     then += _first_start(history, sid, target, chain[-1].moment.at)

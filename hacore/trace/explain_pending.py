@@ -5,18 +5,20 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import groupby
+from math import inf
 from typing import Any
 
 from hacore.manager.documents import RULES, DocumentError, lrm_key, status_of
 from hacore.manager.new_services import describe_obstacle, reports_on_new_service
 from hacore.manager.round_state import NodeObservations, RoundState
-from hacore.protocol.locks import MANAGER_LOCK_KEY
+from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 from hacore.protocol.requests import Document, Snapshot
 from hacore.protocol.tables import TABLES
 from hacore.trace.explain import JUST_BEFORE_S, LOOKBACK_S, Answer, NotInTraceError, last_service_failure
 from hacore.trace.failure_detection import find_failed_assumptions, has_exited_cleanly, silence_limit_s
 from hacore.trace.history import RESOURCES_KEY, STATUS_KEY, History
 from hacore.trace.merge import TimedLine
+from hacore.trace.outages import describe_event, is_agreement, lease_answers, outage_events
 from hacore.trace.wording import Evidence, describe_decisions, evidence, explain_row, join_names, lower_first
 
 
@@ -48,6 +50,8 @@ def explain_pending(history: History, sid: str = "") -> Answer:
             *_explain_no_master(history, away.keys()),
             *_explain_disarm(history),
         ]
+    homes = {record["node"] for name, record in services.items() if sid in {"", name}}
+    general += (it for node in sorted(homes) for it in _explain_lease(history, node, away.keys()))
     reasons = [*(it.text for it in general), *_group_services(pending)]
     if reasons:
         return _make_answer(
@@ -107,6 +111,46 @@ def _store_outages(history: History, nodes: Iterable[str]) -> Iterator[Evidence]
             yield Evidence(failed.at, failed.text, failed.lines)
             if failed.kind == "quorum":
                 return
+
+
+def _explain_lease(history: History, node: str, away: Collection[str]) -> Iterator[Evidence]:
+    """Yield what became of a lease that the node does not renew, and what keeps a master from taking its lock."""
+    key, status = agent_lock_key(node), history.document(STATUS_KEY)
+    lock = Lock.from_document(_latest_documents(history)[key])
+    if lock.owner != node:
+        return
+    renewed_at = _last_change(history, key)
+    events = outage_events(history, node, renewed_at, inf)
+    kill = events.get("services_killed") or events.get("kill_failed")
+    if kill:
+        yield describe_event(history, kill)
+    agreements = (it for peer in lock.peers for it in lease_answers(history, peer, node) if is_agreement(it))
+    agreed = history.last_before((it for it in agreements if it.line.node != node and it.at > renewed_at), inf)
+    if "lease_extended" in events and not kill and node not in away:
+        text = f"{node} keeps its services without the store, and none fails over, while its peers extend its lease"
+        yield evidence(events["lease_extended"], text)
+    elif agreed and (left_s := agreed.at + lock.lifetime_s - history.end) > 0:
+        text = (
+            f"{agreed.line.node} has extended the lease of {node}, so it allows no failover for another {left_s:.1f} s"
+        )
+        yield evidence(agreed, text)
+    states = status.get("nodes", {})
+    is_timed = not lock.peers or any(states.get(peer) in {"online", "maintenance"} for peer in lock.peers)
+    if states.get(node) == "fence" and not is_timed:
+        yield evidence(
+            history.documents[key][1],
+            f"the lock of {node} cannot expire, because it lists no running node, only {join_names(lock.peers)}: "
+            f"start one of them, or switch {node} off and run `hacore fencing confirm {node}`",
+        )
+
+
+def _last_change(history: History, key: str) -> float:
+    """Return when the document's last confirmed write happened; without the writer's trace, when it was first read."""
+    if commits := history.commits(key):
+        return commits[-1].at
+    reads = (it for it in history.moments if it.line.read_revision >= 0)
+    value, _ = history.documents[key]
+    return next(it.at for it in reads if it.line.answer("Snapshot")["documents"].get(key, {}).get("value") == value)
 
 
 def _explain_no_master(history: History, away: Collection[str]) -> Iterator[Evidence]:

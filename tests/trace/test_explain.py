@@ -17,6 +17,7 @@ from hacore.sim.event_driven.simulator import Simulator
 from hacore.sim.event_driven.trace_writer import write_traces
 from hacore.sim.operators import Operator
 from hacore.trace.explain import Answer, NotInTraceError, explain_fencing, explain_move
+from hacore.trace.explain_outage import explain_outage
 from hacore.trace.explain_pending import explain_pending
 from hacore.trace.history import History
 from hacore.trace.merge import merge_traces
@@ -62,6 +63,7 @@ def kill(kind: str) -> Action:
 def kill_multiplexer(sim: Simulator) -> None:
     """Kill the multiplexer and the node's main process, so that the next one has no clients to continue with."""
     sim.nodes["n2"].saved_deadlines.clear()
+    sim.disturb(sim.nodes["n2"], 0.0)
     kill("mux")(sim)
 
 
@@ -87,20 +89,62 @@ def slow_down_store(sim: Simulator) -> None:
     sim.latency_s = 0.2
 
 
+def lose_store(*names: str, seconds: float = 60.0) -> Action:
+    """Return the action after which these nodes reach their peers, but not the store."""
+
+    def set_failing(sim: Simulator, fails: bool = True) -> None:
+        for name in names:
+            sim.nodes[name].store_fails = fails
+        if fails:
+            sim.schedule(seconds, lambda: set_failing(sim, False))
+
+    return set_failing
+
+
+def combine(*actions: Action) -> Action:
+    def run_all(sim: Simulator) -> None:
+        for action in actions:
+            action(sim)
+
+    return run_all
+
+
+def resist_kills(sim: Simulator) -> None:
+    sim.services.stuck.add("vm:2")
+
+
+def isolate_peers(sim: Simulator) -> None:
+    sim.nodes["n2"].unreachable_peers.update({"n1", "n3"})
+
+
+def kill_lrm_for_long(sim: Simulator) -> None:
+    """Kill the LRM, and start the next one just after the deadline."""
+    node = sim.nodes["n2"]
+    node.disabled_daemons.add("lrm")
+    kill("lrm")(sim)
+    left_s = max(node.saved_deadlines.values()) - sim.read_clock(node)
+    sim.disturb(node, left_s)
+    sim.schedule(left_s + 0.05, lambda: sim.enable_daemon("n2", "lrm"))
+
+
 # ------------------------------------------------------------------------------------------------------- fencing
 
 FENCING_CASES: dict[str, tuple[Action, str, str]] = {
     "cut off": (lambda sim: sim.cut("n2"), "store", "the store did not answer n2: "),
-    "no quorum": (cut_all, "quorum", "the store answered no node: on n2, "),
-    "no writes": (lose_writes, "quorum", "writes failed within"),
-    "slow store": (slow_down_store, "latency", "the store answered n2 late or not at all: "),
+    "no quorum": (combine(cut_all, resist_kills), "quorum", "the store answered no node: on n2, "),
+    "no writes": (combine(lose_writes, isolate_peers, resist_kills), "quorum", "writes failed within"),
+    "slow store": (
+        combine(slow_down_store, isolate_peers, resist_kills),
+        "latency",
+        "the store answered n2 late or not at all: ",
+    ),
     "wrong clock": (speed_up_clock, "clock", "the clock of n3 ran too fast: it measured "),
     "pause": (pause("lrm", seconds=5.5), "pause", "the LRM of n2 was paused: it did nothing for 5."),
     "stopped LRM": (pause("lrm"), "silent", "the LRM of n2 stopped responding"),
     "stopped machine": (pause("lrm", "crm", "mux"), "silent", "all daemons of n2 stopped responding at once"),
     "stopped multiplexer": (pause("mux"), "multiplexer", "the multiplexer of n2 stopped feeding the watchdog"),
     "killed multiplexer": (kill_multiplexer, "killed", "the multiplexer of n2 was killed or crashed"),
-    "killed LRM": (kill("lrm"), "killed", "the LRM of n2 was killed or crashed, and restarted"),
+    "killed LRM": (kill_lrm_for_long, "killed", "the LRM of n2 was killed or crashed, and restarted"),
     "power": (lambda sim: sim.power_off("n2", "power"), "power", "n2 lost its power"),
     "shutdown": (lambda sim: sim.shut_down("n2", "shutdown"), "shutdown", "n2 was shut down cleanly"),
     "command": (give_command("fence n2"), "operator", "an operator requested that n2 be fenced"),
@@ -141,6 +185,55 @@ def test_allowed_clock_drift_is_no_cause(tmp_path: Path) -> None:
     """All clocks drift in simulated runs."""
     history = simulate(tmp_path, lambda sim: sim.cut("n2"))
     assert not any("the clock of" in sentence.text for sentence in explain_fencing(history, "n2").then)
+
+
+@pytest.mark.parametrize(
+    ("action", "text"),
+    [
+        (combine(cut_all, resist_kills), "could not verify the end of vm:2"),
+        (combine(cut_all, kill("lrm")), "could not read from the store which services it had to kill"),
+        (kill_lrm_for_long, "did not pass the deadline on"),
+    ],
+)
+def test_reset_that_was_not_avoided_is_explained(action: Action, text: str, tmp_path: Path) -> None:
+    short = explain_fencing(simulate(tmp_path, action, 8.0), "n2").short
+    assert "its watchdog reset it" in short
+    assert text in short
+
+
+# ------------------------------------------------------------------------------------------------------- outages
+
+STORE_DOWN = lose_store("n1", "n2", "n3")
+KEPT, KILLED = "n2 kept its services, and renewed its lock again", "n2 stayed up without a reset"
+OUTAGE_CASES: dict[str, tuple[Action, float, str, str]] = {
+    "survived": (lose_store("n1", "n2", "n3", seconds=6.0), 9.0, KEPT, "n1, n2 and n3 extended the lease of n2"),
+    "ongoing": (STORE_DOWN, 6.0, "n2 has not renewed its lock for", "the store answered no node"),
+    "resumed": (kill("lrm"), 5.0, KEPT, "the LRM of n2 resumed"),
+    "marked": (give_command("fence n2"), 5.0, KILLED, "killed vm:2 (the master had marked n2 for fencing)"),
+    "request lost": (combine(STORE_DOWN, isolate_peers), 5.0, KILLED, "did not reach n3"),
+    "reply lost": (
+        *(combine(STORE_DOWN, lambda sim: sim.nodes["n1"].unreachable_peers.add("n2")), 5.0, KILLED),
+        "(the agreement of n1 did not arrive in time)",
+    ),
+    "peer down": (combine(STORE_DOWN, lambda sim: sim.power_off("n1", "power")), 5.0, KILLED, "n1 was not running"),
+    "refused": (lose_store("n2"), 27.0, KILLED, "refused to extend the lease after isolation_s"),
+    "reset": (combine(cut_all, resist_kills), 7.0, "n2 was reset", "could not verify the end of vm:2"),
+}
+
+
+@pytest.mark.parametrize("case", OUTAGE_CASES)
+def test_outage_is_explained(case: str, tmp_path: Path) -> None:
+    action, seconds, result, text = OUTAGE_CASES[case]
+    answer = explain_outage(simulate(tmp_path, action, seconds), "n2")
+    assert answer.short.startswith(result)
+    assert text in answer.short
+    assert_lines_exist(answer)
+
+
+def test_outage_is_explained_from_the_traces_of_one_machine(tmp_path: Path) -> None:
+    simulate(tmp_path, lose_store("n2"), 25.0)
+    assert "its trace is not here" in run_why("outage", "n2", "--json", "--trace", tmp_path / "nodes/n2").output
+    assert "n1 has extended the lease of n2" in run_why("waiting", "--json", "--trace", tmp_path / "nodes/n1").output
 
 
 # --------------------------------------------------------------------------------------------------------- moves
@@ -251,13 +344,24 @@ def switch_off(sim: Simulator) -> None:
         sim.power_off(name, "power")
 
 
+def lose_listed_nodes(sim: Simulator) -> None:
+    """Leave only n1 running, which was off when n2 last renewed its lock."""
+    sim.needs_majority = False
+    sim.power_off("n1", "power")
+    sim.schedule(12.0, lambda: switch_off(sim))
+    sim.schedule(13.0, lambda: sim.boot("n1"))
+
+
 PENDING_CASES: dict[str, tuple[Action, float, str, str, str]] = {
     "nothing": (lambda _: None, 2.0, "", "the cluster waits for nothing.", ""),
     "a fence": (
         *(lambda sim: sim.power_off("n2", "power"), 7.0, ""),
-        "was switched off (node_off), 6.9 s ago; vm:2 on n2: requested started, now in state fence",
+        " s ago; vm:2 on n2: requested started, now in state fence",
         "last seen online longer ago than the offline delay",
     ),
+    "extensions": (lose_store("n2"), 6.0, "vm:2", "none fails over, while its peers extend its lease", ""),
+    "the last extension": (lose_store("n2"), 25.0, "vm:2", "allows no failover for another", "killed vm:2"),
+    "a listed node": (lose_listed_nodes, 30.0, "vm:2", "lists no running node, only n2 and n3", "fencing confirm n2"),
     "a place": (
         lose_node_without_spare,
         25.0,
@@ -272,7 +376,7 @@ PENDING_CASES: dict[str, tuple[Action, float, str, str, str]] = {
     "an operator": (fail_stop, 30.0, "vm:2", "in state error", "stop failed: vm:2 on n2"),
     "a slow stop": (hang_stop, 5.0, "vm:2", "requested stopped, now in state request_stop", "busy with vm:2 for 4."),
     "an LRM": (
-        *(lambda sim: sim.send_signal(sim.nodes["n2"], "lrm", "restart"), 1.2, "vm:2"),
+        *(lambda sim: sim.schedule(0.8, lambda: sim.send_signal(sim.nodes["n2"], "lrm", "restart")), 2.2, "vm:2"),
         "the LRM of n2 was stopped 1.",
         "requests release for a restart",
     ),
@@ -307,11 +411,17 @@ def test_waiting_is_explained(case: str, tmp_path: Path) -> None:
     assert_lines_exist(answer)
 
 
+def test_confirmation_ends_the_wait_for_a_listed_node(tmp_path: Path) -> None:
+    confirm = combine(lose_listed_nodes, lambda sim: sim.schedule(28.0, lambda: Operator(sim).confirm_off("n2")))
+    assert explain_pending(simulate(tmp_path, confirm, 35.0), "vm:2").short == "vm:2 waits for nothing: it runs on n1."
+
+
 def test_events_that_did_not_happen_are_refused(tmp_path: Path) -> None:
     history = simulate(tmp_path, lambda _: None, 2.0)
     questions: tuple[tuple[Callable[[], Answer], str], ...] = (
         (lambda: explain_fencing(history, "n2"), "n2 was not fenced"),
         (lambda: explain_fencing(history, "n9"), "no node n9, only n1, n2, n3"),
+        (lambda: explain_outage(history, "n2"), "killed no services"),
         (lambda: explain_move(history, "vm:1"), "vm:1 did not move"),
         (lambda: explain_move(history, "vm:9"), "the trace has no service vm:9"),
         (
@@ -332,7 +442,9 @@ def test_command_and_exit_codes(tmp_path: Path) -> None:
     simulate(tmp_path, lambda sim: sim.cut("n2"))
     explained = run_why("fenced", "n2", "--trace", tmp_path)
     assert explained.exit_code == 0, explained.output
-    assert explained.output.startswith("n2 was fenced: its watchdog reset it, because the store did not answer n2: ")
+    assert explained.output.startswith("n2 was fenced: it gave up its services without a reset, because the store did")
+    assert run_why("outage", "n2", "--trace", tmp_path).output.startswith("n2 stayed up without a reset: ")
+    assert "no longer fed" not in explained.output
     assert "What failed first, " in explained.output
     assert "nodes/n2/trace/lrm.jsonl:" in explained.output
     answer = json.loads(run_why("fenced", "n2", "--trace", tmp_path, "--json").output)
