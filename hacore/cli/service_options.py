@@ -98,6 +98,11 @@ def service_options(command: F) -> F:
                 default=None,
                 help="Fence the node if the service cannot be stopped there (default: no).",
             ),
+            click.option(
+                "--reset-if-fenced/--no-reset-if-fenced",
+                default=None,
+                help="Reset a node that must give up the service, because a kill would not end it (default: no).",
+            ),
             click.option("--comment", metavar="TEXT", help="A note, shown by `hacore config`."),
             click.option(
                 "--stop-timeout",

@@ -468,7 +468,8 @@ class Lrm(Daemon):
         sids, marked = [job.sid for job in jobs], self.duties.is_fence_requested()
         self.outcomes = ()
         self.jobs.record_kill(sids)
-        self.nothing_left = self.snapshot_s is not None and (yield from ask(KillServices(jobs, self.deadline_s)))
+        killed = self.snapshot_s is not None and (yield from ask(KillServices(jobs, self.deadline_s)))
+        self.nothing_left = killed and not self.duties.needs_reset()
         about = {"services": sids, "marked": marked, "missing_peers": [] if marked else list(self.extension.missing)}
         yield from ask(EmitEvent("services_killed" if self.nothing_left else "kill_failed", about))
 

@@ -67,6 +67,8 @@ class Resource(msgspec.Struct, omit_defaults=True):
     failback: bool = True
     fence_if_stuck: bool = False
     """Whether its node is fenced if the service cannot be stopped there."""
+    reset_if_fenced: bool = False
+    """Whether a part of the service would survive a kill unnoticed, so that only a reset of its node ends it."""
     comment: str = ""
     lock: str = ""
     """The operation that currently locks the service, such as a backup. A locked service cannot be started, stopped or

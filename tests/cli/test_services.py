@@ -309,12 +309,13 @@ def test_config(populated_cluster: FakeCluster) -> None:
         "max_relocate": 1,
         "failback": True,
         "fence_if_stuck": False,
+        "reset_if_fenced": False,
         "comment": "",
         "lock": "",
     }
     lines = populated_cluster.run_ok("config").splitlines()
     assert [line for line in lines if not line.startswith(" ")] == list(shown)
-    assert "  comment         two lines" in lines
+    assert "  comment          two lines" in lines
 
 
 def test_secrets_are_configured_by_their_files(cluster: FakeCluster) -> None:

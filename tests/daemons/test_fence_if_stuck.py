@@ -31,3 +31,15 @@ def test_move() -> None:
     cluster.wait_until(60, lambda: cluster.sim.nodes["n1"].boot_number == 2)
     cluster.wait_until(30, lambda: cluster.operator.is_running(*SIDS))
     assert cluster.operator.find_nodes("ct:1") != ["n1"]
+
+
+@pytest.mark.parametrize("reset_if_fenced", [False, True])
+def test_service_can_require_a_reset(reset_if_fenced: bool) -> None:
+    cluster = SimulatedCluster()
+    cluster.operator.configure("ct:1", Resource("n1", reset_if_fenced=reset_if_fenced))
+    cluster.sim.run(2)
+    cluster.sim.disturb(cluster.sim.nodes["n1"])
+    cluster.sim.cut("n1")
+    cluster.sim.run(20)
+    assert cluster.operator.find_nodes("ct:1") in (["n2"], ["n3"])
+    assert cluster.sim.nodes["n1"].boot_number == (2 if reset_if_fenced else 1)

@@ -32,6 +32,7 @@ from hacore.devices.clock import now_s
 from hacore.devices.file_access import make_private_directory, open_lock_file
 from hacore.devices.resources import launch, ofd_locks
 from hacore.devices.resources.base import Config, ResourceError, as_resource_error
+from hacore.devices.resources.container_clients import refuse_container_clients
 from hacore.devices.resources.helper_process import clean_environment
 from hacore.devices.resources.operation import pause, raise_if_cancelled
 from hacore.devices.resources.proc_config import ProcConfig, get_duration_s, read_text
@@ -116,6 +117,7 @@ class ProcessResource:
         with as_resource_error(sid):
             processes = ServiceProcesses(self.home, sid)
             processes.restore_mark()
+            refuse_container_clients(sid, processes.find())
             processes.kill()
         _reap()
 

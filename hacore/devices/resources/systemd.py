@@ -28,6 +28,7 @@ from hacore.devices.clock import now_s
 from hacore.devices.proc import Process
 from hacore.devices.resources import process_search
 from hacore.devices.resources.base import Config, ResourceError, ServiceBrokenError, as_resource_error
+from hacore.devices.resources.container_clients import refuse_container_clients
 from hacore.devices.resources.control_group import ControlGroup, find_group
 from hacore.devices.resources.helper_process import run
 from hacore.devices.resources.operation import pause
@@ -150,6 +151,7 @@ class SystemdResource:
         with as_resource_error(sid):
             properties = _read_properties(sid, unit)
             if properties["SubState"] not in {"stop", "stop-post"}:
+                refuse_container_clients(sid, _remaining_processes(properties))
                 _kill_remaining(properties)
             if properties["LoadState"] == "loaded":  # at once: it cancels a queued start, and Restart=
                 _systemctl(sid, "stop", "--no-block", unit)
