@@ -118,6 +118,8 @@ class TableChecker:
         elif line.request in READ_REQUESTS:
             yield from self._check_missing_effect(line)
             self.has_read = True
+        elif line.fields.get("event") == "watchdog_state":
+            yield from self._check_missing_effect(line)
 
     def _check_row(self, line: Line) -> Iterator[Problem]:
         yield from self._check_missing_effect(line)

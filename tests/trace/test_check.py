@@ -85,7 +85,7 @@ def test_clocks_are_aligned_by_the_store(tmp_path: Path) -> None:
     )
 
 
-@pytest.mark.parametrize("seed", [5, 17])
+@pytest.mark.parametrize("seed", [6, 17])
 def test_boots_of_a_node_do_not_overlap(seed: int, traces_of_simulated_runs: list[tuple[Simulator, Traces]]) -> None:
     """Neither in the order nor on the common clock, even if a node's clock is unknown while it is cut off."""
     sim = FaultRun(seed, assign_round_robin(4, 3), duration_s=60.0).run()
@@ -150,12 +150,12 @@ def test_forgery_is_detected(
 # ----------------------------------------------------------------------------------------------- safety properties
 
 WEAKENED_RUNS = [
-    (VARIANTS[0], 18, "SingleOwner"),
-    (VARIANTS[1], 6, "ActiveOnlyArmed"),
+    (VARIANTS[0], 1, "SingleOwner"),
+    (VARIANTS[1], 17, "ActiveOnlyArmed"),
     (VARIANTS[2], 2, "SafeWatchdogClose"),
     (VARIANTS[4], 0, "ResetInTime"),
     (VARIANTS[5], 0, "ActiveOnlyArmed"),
-    (VARIANTS[6], 0, "SingleOwner"),
+    (VARIANTS[6], 1, "SingleOwner"),
     (
         WeakenedVariant(
             "write without token", frozenset(), 1, lambda: {"crm": TokenlessCrm}, ("pause_writer", "relocate")
@@ -165,7 +165,7 @@ WEAKENED_RUNS = [
     ),
     (
         WeakenedVariant("fence blindly", frozenset(), 1, lambda: {"crm": BlindFencingCrm}, ("pause_writer", "cut")),
-        2,
+        1,
         "FenceBeforeRecover",
     ),
 ]
