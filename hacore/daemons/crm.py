@@ -116,6 +116,10 @@ class Crm(Daemon):
         """The beginning of the round in which it last collected such requests."""
         self.outage_since_s: float | None = None
         """If the last heartbeat was not written: when its round began."""
+        self.discounts_outages = pve.RESTART_OFFLINE_TIMERS not in self.active_table.actions
+        """With the timers of Proxmox VE HA, an outage of the store counts as an absence of the other nodes."""
+        self.last_outage_s = -inf
+        """The beginning of the last round whose heartbeat was not written."""
 
     def run_round(self) -> RequestGenerator[Sleep | None]:
         sleep = yield from super().run_round()
@@ -147,9 +151,9 @@ class Crm(Daemon):
         if protocol.LEASE_REQUESTED in facts:
             yield from self._collect_lease_requests()
             return
-        if self.outage_since_s is not None:
+        if self.outage_since_s is not None and self.discounts_outages:
             self.tracker.record_outage(self.outage_since_s, self.round_start_s)
-            self.outage_since_s = None
+            self.last_outage_s, self.outage_since_s = self.outage_since_s, None
         if self.pending_power_offs:
             yield from self._collect_power_offs()
         answer = yield from ask(Read(("",)))
@@ -224,16 +228,14 @@ class Crm(Daemon):
         repeated = is_master and self.observed_round_s == self.round_start_s
         if is_master:
             self.observed_round_s = self.round_start_s
-        online = frozenset(
-            node for node in nodes if self.tracker.has_changed_within(heartbeat_key(node), timing.offline_s, now)
-        )
-        self.failure_timer.observe(status_summary_of(snapshot).failures, online, now)
         unchanged_s = {
             node: min(
                 self.tracker.silent_s(heartbeat_key(node), now), self.tracker.unextended_s(agent_lock_key(node), now)
             )
             for node in nodes
         }
+        online = frozenset(node for node in nodes if self._is_online(node, unchanged_s[node]))
+        self.failure_timer.observe(status_summary_of(snapshot).failures, online, now)
         return NodeObservations(
             elected=self.elected_round_s == self.round_start_s,
             repeated=repeated,
@@ -248,6 +250,19 @@ class Crm(Daemon):
             expired=frozenset(filter(self._has_expired, nodes)),
             power_off_requested=frozenset(self.power_off_revisions),
             powered_off=frozenset(self.powered_off),
+        )
+
+    def _is_online(self, node: str, silent_s: float) -> bool:
+        """Whether the node's heartbeat has changed recently, or a recent outage of the store explains why it has not.
+
+        Nodes reach the store again at different times, which must not count as their failure. ``silent_s`` is the time
+        since the node's last heartbeat, without outages, or since the last extension of its lease.
+        """
+        timing = self.timing
+        return self.tracker.has_changed_within(heartbeat_key(node), timing.offline_s, self.now_s) or (
+            self.now_s - self.last_outage_s < timing.isolation_s
+            and node in self.observations.online
+            and silent_s < timing.offline_s
         )
 
     def _has_expired(self, node: str) -> bool:

@@ -10,14 +10,18 @@ from collections.abc import Iterable
 from hacore.manager.documents import members_of
 from hacore.protocol.locks import EXTENDS_LEASES, ChangeTracker, heartbeat_key
 from hacore.protocol.requests import AskPeers, LeaseMessage, Snapshot
+from hacore.protocol.timing import Timing
 
 
 class PeerSelection:
     """Selects the nodes that an LRM lists in its lock."""
 
-    def __init__(self, node: str, offline_s: float) -> None:
-        self.node, self.offline_s = node, offline_s
+    def __init__(self, node: str, timing: Timing) -> None:
+        self.node, self.timing = node, timing
         self._tracker = ChangeTracker()
+        self._selected_s = 0.0
+        self._majority: list[str] = []
+        """The last majority that was online."""
 
     def select(self, snapshot: Snapshot, now_s: float) -> tuple[str, ...]:
         """Return the nodes that are online, so that a node that is down prevents no extension.
@@ -25,17 +29,30 @@ class PeerSelection:
         Only a listed node can measure that the lock has expired. So all nodes are listed unless a majority is online:
         then any majority includes a listed node. A node with an older version of hacore ignores the list, so it is
         listed even while it is down.
+
+        After an outage of the store, other nodes may reach it later than this one. So the last majority still counts
+        for ``isolation_s``. Otherwise a node that is down would be listed, and a second outage would end the lease.
         """
         members = sorted({self.node, *members_of(snapshot)})
+        if now_s - self._selected_s > self.timing.offline_s:
+            self._tracker.record_outage(self._selected_s, now_s)
+        self._selected_s = now_s
         self._tracker.observe(snapshot, map(heartbeat_key, members), now_s)
         selected = [
             node
             for node in members
             if node == self.node
-            or self._tracker.unchanged_s(heartbeat_key(node), now_s) < self.offline_s
+            or self._tracker.unchanged_s(heartbeat_key(node), now_s) < self.timing.offline_s
             or _has_older_version(snapshot, node)
         ]
+        if 2 * len(selected) > len(members):
+            self._majority = selected
+        else:
+            selected = [node for node in members if node in selected or self._may_be_late(node, now_s)]
         return tuple(selected if 2 * len(selected) > len(members) else members)
+
+    def _may_be_late(self, node: str, now_s: float) -> bool:
+        return node in self._majority and self._tracker.silent_s(heartbeat_key(node), now_s) < self.timing.isolation_s
 
 
 def _has_older_version(snapshot: Snapshot, node: str) -> bool:

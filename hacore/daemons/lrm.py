@@ -124,7 +124,7 @@ class Lrm(Daemon):
         self.may_have_orphan = True
         """Whether the multiplexer may have a deadline of a client that has vanished."""
         self.resume_due = self.nothing_left = False
-        self.peer_selection = PeerSelection(node, timing.offline_s)
+        self.peer_selection = PeerSelection(node, timing)
         self.peers: tuple[str, ...] = ()
         """The nodes to list in the lock."""
         self.extension = LeaseExtension()

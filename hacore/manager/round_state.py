@@ -41,7 +41,7 @@ class NodeObservations:
     """What a CRM has observed of the nodes, on its own clock. Code in this package never reads a clock itself."""
 
     online: frozenset[str] = frozenset()
-    """Nodes whose heartbeat was seen to change within ``offline_s``."""
+    """Nodes whose heartbeat was seen to change within ``offline_s``, or that are returning from a store outage."""
     lost: frozenset[str] = frozenset()
     """Nodes whose heartbeat has not changed for at least ``offline_delay_s``."""
     overdue: frozenset[str] = frozenset()

@@ -4,11 +4,12 @@ from hacore.daemons.leases import PeerSelection
 from hacore.manager.documents import MEMBERS
 from hacore.protocol.locks import EXTENDS_LEASES, heartbeat_key
 from hacore.protocol.requests import Document, Snapshot
+from hacore.protocol.timing import Timing
 
 
 def select_peers(*, online: str, older: str = "") -> str:
     """Return the peers that node a selects of the nodes a to e, after only some have written heartbeats."""
-    selection = PeerSelection("a", offline_s=2.0)
+    selection = PeerSelection("a", Timing(offline_s=2.0))
     for now_s in (1, 5):
         heartbeats = {
             heartbeat_key(node): Document(

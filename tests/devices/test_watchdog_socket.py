@@ -164,8 +164,8 @@ def test_client_can_open_again_after_an_unanswered_close(path: Path, mux: Watchd
     assert client.open(now_s() + 60) == Accepted()
     late.join()
     assert isinstance(client.close(), Refused)
-    messages = [mux.receive(now_s() + 1), mux.receive(now_s() + 1)]
-    assert [message.verb for message in messages if message] == ["close", "gone"]
+    messages = [mux.receive(now_s() + 1) for _ in range(3)]
+    assert [message.verb for message in messages if message] == ["close", "close", "gone"]
     late = threading.Timer(0.0, lambda: _answer_next(mux, "open"))
     late.start()
     assert client.open(now_s() + 60) == Accepted()

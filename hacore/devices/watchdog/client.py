@@ -76,6 +76,8 @@ class WatchdogClient:
         of the connection, and this process may open again.
         """
         answer = self._ask("close", None, now_s() + self._timeout_s)
+        if answer == NO_ANSWER:
+            self._send_close()  # a multiplexer that was killed may have taken the first one with it
         if isinstance(answer, Accepted) or answer == NO_ANSWER:
             self._disconnect()
         return answer
@@ -111,8 +113,7 @@ class WatchdogClient:
                 return Accepted(deadline_s) if isinstance(deadline_s, int | float) else Accepted()
 
     def _send_close(self) -> None:
-        """Send ``close`` without waiting: a late ``open`` may still be processed, and must not leave a deadline
-        behind."""
+        """Send ``close`` without waiting, so that an unanswered request leaves no deadline behind."""
         if self._client is not None:
             with suppress(OSError):
                 self._client.send({"n": self._sent_count + 1, "do": "close"}, 0.0)

@@ -253,8 +253,8 @@ class RequestHandler:
             return False, Refused("not open, or the multiplexer died")
 
         def hang_up() -> None:
-            """After a time-out, send a close if the call was an open, and disconnect unless it was a keepalive."""
-            if verb == "open" and process.connection is client:
+            """After a time-out, send a close after an open or a close, and disconnect except after a keepalive."""
+            if verb in {"open", "close"} and process.connection is client:
                 self._post(client.mux, Message(client.number, "close"))
             if verb != "keepalive" and process.connection is client:
                 self._disconnect(process)
