@@ -122,7 +122,7 @@ def test_missing_file_is_reported(tmp_path: Path) -> None:
 # ---------------------------------------------------------------------------------------------------------- faults
 
 
-FAILING_SEED = 8
+FAILING_SEED = 10
 """A seed with a service crash among other faults."""
 
 
@@ -147,10 +147,10 @@ def test_eight_nights_with_faults() -> None:
 
 
 def test_proxmox_fails_on_a_seed_that_hacore_survives() -> None:
-    args = ("faults", "--seed", "33", "--minutes", "0.2")
+    args = ("faults", "--seed", "3", "--minutes", "0.2")
     result = run(*args, "--profile", "pve")
     assert result.exit_code == 12
-    assert "seed 33: safety: ServicesGuarded: " in result.stdout
+    assert "seed 3: safety: ServicesGuarded: " in result.stdout
     assert run(*args).exit_code == 0
 
 

@@ -24,11 +24,14 @@ class SimulatedCluster:
         self.sim = Simulator(seed, **options)
         self.sim.checker = self.checker_type(self.sim)
         self.operator = Operator(self.sim)
-        self.sim.start_cluster({})
+        self.start()
         for number, sid in enumerate(sids or SIDS, 1):
             self.operator.configure(sid, Resource(f"n{number}"))
         self.wait_until(30, lambda: self.operator.is_running(*(sids or SIDS)))
         self.wait_until(60, lambda: bool(self.operator.find_master()))
+
+    def start(self) -> None:
+        self.sim.start_cluster({})
 
     def wait_until(self, duration_s: float, condition: Callable[[], bool]) -> float:
         """Run until the condition holds, which must happen within ``duration_s``. Returns the time it took."""
@@ -79,10 +82,14 @@ def pause_former_master(row: str, **options: Any) -> None:
 
 
 def delay_renewal_answer(seed: int, **options: Any) -> None:
-    """An LRM is paused during its renewal, for nearly as long as its watchdog allows, and its node is disconnected."""
+    """An LRM is paused during its renewal, for nearly as long as its watchdog allows, and its node is disconnected.
+
+    Its service cannot be killed.
+    """
     cluster = SimulatedCluster(seed=seed, **options)
     timing = cluster.sim.timing
-    _, name = cluster.find_service_not_on(cluster.operator.find_master())
+    sid, name = cluster.find_service_not_on(cluster.operator.find_master())
+    cluster.sim.services.stuck.add(sid)
     cluster.sim.run(5 + seed / 7)
 
     def pause_and_cut(lrm: Process) -> None:

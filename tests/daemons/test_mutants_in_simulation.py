@@ -11,8 +11,6 @@ from pathlib import Path
 
 import pytest
 
-from hacore.protocol.table import Table
-from hacore.protocol.tables import TABLES
 from hacore.sim.faults import targeted_faults
 from hacore.sim.faults.fault_injection import FaultRun, assign_round_robin
 from hacore.sim.faults.targeted_faults import find_targets, make_targeted_run
@@ -20,13 +18,15 @@ from model_check.mutants.configs import CONFIGS_BY_NAME
 from model_check.mutants.operators import builtin_mutants
 from model_check.mutants.results import load_results
 from model_check.mutants.runner import MutantStatus
-from tests.daemons import rare_interleavings
+from tests.daemons import outage_scenarios, rare_interleavings
+from tests.daemons.weakened_variants import mutate_tables
 
 PAGE = " ".join((Path(__file__).parents[2] / "docs" / "simulation.md").read_text().split())
 UNDETECTED_MUTANTS = dict(
     line.split(" -- ") for line in Path(__file__).with_name("undetected_mutants.txt").read_text().splitlines()
 )
 """The mutants that it does not find, each with the function that reproduces the failure, or the reason why none can."""
+SCENARIOS = vars(rare_interleavings) | vars(outage_scenarios)
 MAX_RUNS = 200
 """The number of runs, with faults targeted at the mutated row, within which each other mutant is found."""
 CONVERGENCE_RUNS = 10
@@ -36,26 +36,27 @@ RUN_TIMEOUT_S = 20.0
 SMALL_CLUSTER = assign_round_robin(2, 3)
 FAULT_KINDS = {
     "crash": "power",
-    "confirmed": "power",
-    "lapse": "cut",
+    "confirmed_off": "power",
+    "time_passes": "cut",
     "suspect": "cut",
     "unanswered": "lost_answers",
-    "late": "cut outage",
+    "late_requests": "cut cut_all",
+    "lease_extension": "outage no_store partition",
     "lrm_dies": "kill",
-    "manager_dies": "kill",
-    "refuse": "pause",
+    "crm_dies": "kill",
+    "watchdog_refuses": "pause",
     "restart": "update",
     "shutdown": "shutdown",
     "move": "migrate relocate",
-    "live": "migrate",
+    "live_migration": "migrate",
     "stop": "stop request",
-    "dies": "crash",
+    "service_dies": "crash",
     "start_fails": "failing",
     "stop_fails": "stuck hanging",
     "maintenance": "maintenance",
     "disarm": "disarm",
-    "idle": "configure",
-    "unguarded": "configure",
+    "lrm_idle": "configure",
+    "already_running": "configure",
 }
 """The events of a configuration, and the kinds of faults that cause them in a simulated cluster."""
 
@@ -124,11 +125,6 @@ def search(name: str) -> tuple[int, str]:
     return MAX_RUNS, ""
 
 
-def mutate_tables(name: str) -> dict[str, Table]:
-    table = builtin_mutants()[name].table
-    return {**TABLES, table.name: table}
-
-
 @pytest.mark.parametrize("name", ["lrm.active.confirmed: without GRANTED", "lrm.wait.granted: without GRANTED"])
 def test_some_mutants_are_found_quickly(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(targeted_faults, "MAX_TARGET_SEEDS", 2)
@@ -157,9 +153,9 @@ def test_mutant_is_found(name: str) -> None:
     assert search(name)[1]
 
 
-@pytest.mark.parametrize("name", [name for name, why in UNDETECTED_MUTANTS.items() if why in vars(rare_interleavings)])
+@pytest.mark.parametrize("name", [name for name, why in UNDETECTED_MUTANTS.items() if why in SCENARIOS])
 def test_rare_interleaving_reveals_a_mutant(name: str) -> None:
-    reproduce = getattr(rare_interleavings, UNDETECTED_MUTANTS[name])
+    reproduce = SCENARIOS[UNDETECTED_MUTANTS[name]]
     reproduce()
     with pytest.raises(AssertionError):
         reproduce(tables=mutate_tables(name))
@@ -169,6 +165,6 @@ def test_documented_numbers_of_mutants() -> None:
     assert KILLED_MUTANTS.keys() >= UNDETECTED_MUTANTS.keys()
     assert f"{len(KILLED_MUTANTS) - len(UNDETECTED_MUTANTS)} of the {len(KILLED_MUTANTS)} mutants" in PAGE
     assert f"within {MAX_RUNS} runs" in PAGE
-    reproduced = sum(why in vars(rare_interleavings) for why in UNDETECTED_MUTANTS.values())
+    reproduced = sum(why in SCENARIOS for why in UNDETECTED_MUTANTS.values())
     assert f"- {reproduced} need a coincidence" in PAGE
     assert f"- {len(UNDETECTED_MUTANTS) - reproduced} cannot do harm" in PAGE

@@ -67,18 +67,19 @@ def test_working_device_shortens_the_failover(seed: int) -> None:
 
 
 @pytest.mark.parametrize("behaviour", ["fails", "hangs"])
-@pytest.mark.parametrize("seed", range(2))
-def test_failing_device_leaves_fencing_to_the_watchdog(behaviour: str, seed: int) -> None:
+@pytest.mark.parametrize(("seed", "is_stuck"), [(0, False), (1, True)])
+def test_failing_device_leaves_fencing_to_the_node(behaviour: str, seed: int, is_stuck: bool) -> None:
     cluster, sid, name = start_with_devices(behaviour, seed=seed)
+    cluster.sim.services.stuck.update([sid] if is_stuck else [])
     cluster.sim.cut(name)
     assert cluster.wait_until(60, lambda: has_moved(cluster, sid, name)) <= cluster.sim.timing.failover_s + OWN_START_S
-    assert cluster.sim.nodes[name].boot_number == 2
+    assert cluster.sim.nodes[name].boot_number == (2 if is_stuck else 1)
     assert len(nodes_in_events(cluster, "power_off_asked")) == 1, "once is enough, its lock standing still"
 
 
 @pytest.mark.parametrize("behaviours", [(), ("works",)])
 def test_healthy_node_is_fenced_by_command(behaviours: tuple[str, ...]) -> None:
-    """Devices switch the node off. Without devices its watchdog resets it, and it returns."""
+    """Devices switch the node off. Without devices it kills its services, and stays up."""
     cluster = SimulatedCluster()
     if behaviours:
         cluster, *_ = start_with_devices(*behaviours)
@@ -131,8 +132,9 @@ def test_node_powered_on_before_its_lock_is_taken_starts_nothing(pause_s: float)
 
 @pytest.mark.parametrize("trusts_stale_answers", [False, True])
 def test_late_power_off_answer_is_ignored(trusts_stale_answers: bool) -> None:
-    """A slow device: the watchdog was quicker, the node has rejoined, is switched off after all, and rejoins again."""
-    cluster, sid, name = start_with_devices("late", options={"crm": StaleAnswerCrm} if trusts_stale_answers else {})
+    """A slow device: the lock has expired first, the node has rejoined, is switched off after all, and rejoins again."""
+    options = {"crm": StaleAnswerCrm} if trusts_stale_answers else {}
+    cluster, sid, name = start_with_devices("late", seed=2, options=options)
     cluster.sim.max_off_time_s = 5.0
     cluster.sim.cut(name)
     cluster.wait_until(60, lambda: has_moved(cluster, sid, name))
@@ -146,6 +148,7 @@ def test_late_power_off_answer_is_ignored(trusts_stale_answers: bool) -> None:
     cluster.operator.give_command(f"migrate {sid} {name}")
     cluster.wait_until(60, lambda: cluster.operator.find_nodes(sid) == [name])
     cluster.sim.handler.fence_devices.behaviours = ("fails",)
+    cluster.sim.services.stuck.add(sid)
     cluster.sim.cut(name)
     if trusts_stale_answers:
         with pytest.raises(ViolationError, match="FenceBeforeRecover"):

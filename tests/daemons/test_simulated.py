@@ -55,12 +55,14 @@ def test_failover_of_the_masters_node(seed: int) -> None:
     )
 
 
-def test_disconnected_node_is_reset_before_its_service_starts_elsewhere() -> None:
+@pytest.mark.parametrize("is_stuck", [False, True])
+def test_disconnected_node_is_reset_only_if_its_service_is_stuck(is_stuck: bool) -> None:
     cluster = SimulatedCluster()
     sid, name = cluster.find_service_not_on(cluster.operator.find_master())
+    cluster.sim.services.stuck.update([sid] if is_stuck else [])
     cluster.sim.cut(name)
     cluster.wait_until(60, lambda: cluster.operator.find_nodes(sid) not in ([], [name]))
-    assert cluster.sim.nodes[name].boot_number == 2
+    assert cluster.sim.nodes[name].boot_number == (2 if is_stuck else 1)
 
 
 def test_paused_lrm_causes_a_reset_and_a_failover() -> None:
@@ -115,14 +117,16 @@ def test_update_without_a_master_waits_with_an_armed_watchdog() -> None:
     assert cluster.boot_numbers() == [1, 1, 1]
 
 
-def test_lrm_killed_while_waiting_for_a_master_causes_a_reset() -> None:
+@pytest.mark.parametrize("restarts", [False, True])
+def test_lrm_killed_while_waiting_for_a_master_causes_a_reset_unless_it_restarts(restarts: bool) -> None:
     cluster = SimulatedCluster()
     for name in cluster.sim.nodes:
         cluster.sim.pause(cluster.get_daemon(name, "crm"), 30)
     cluster.sim.send_signal(cluster.sim.nodes["n2"], "lrm", "restart")
     cluster.sim.run(5)
     cluster.sim.kill(cluster.get_daemon("n2", "lrm"))
-    cluster.wait_until(10, lambda: not cluster.sim.nodes["n2"].powered)
+    cluster.sim.nodes["n2"].disabled_daemons.update([] if restarts else ["lrm"])
+    assert cluster.sim.run(10, lambda: not cluster.sim.nodes["n2"].powered) != restarts
     cluster.wait_until(90, lambda: cluster.operator.is_running(*SIDS))
 
 
@@ -406,8 +410,8 @@ def test_pve_tables_fail_as_documented() -> None:
     assert f"of the seeds 0 to 39, {found.total()} fail: {counts}." in " ".join(PAGE.split())
 
 
-def test_failing_seed_is_shrunk_to_one_fault() -> None:
-    """Only one of nine faults matters: a node is disconnected for longer than the lock's lifetime."""
+def test_failing_seed_is_shrunk_to_the_faults_that_matter() -> None:
+    """A node is disconnected for longer than the lock's lifetime, and its service cannot be killed."""
     variant = VARIANTS[0]
     with variant.install() as options:
         seed = variant.search()[0] - 1
@@ -417,9 +421,9 @@ def test_failing_seed_is_shrunk_to_one_fault() -> None:
         repeated = find_failure(
             FaultRun(seed, fault_kinds=variant.fault_kinds, keep=[it.name for it in minimal.faults], **options)
         )
-    assert (minimal.name, len(minimal.faults)) == (found.name, 1)
-    assert len(found.faults) > 1
-    assert minimal.faults[0] in found.faults
+    assert (minimal.name, len(minimal.faults)) == (found.name, 2)
+    assert len(found.faults) > 2
+    assert set(minimal.faults) <= set(found.faults)
     assert minimal == repeated
     assert describe_faults(minimal) == describe_faults(repeated)
 

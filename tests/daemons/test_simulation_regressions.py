@@ -55,8 +55,6 @@ def test_slow_store_causes_no_reset(services: int, slowness: float) -> None:
     latency_s = slowness * sim.timing.call_timeout_s / 2
     sim.handler.draw_latency_s = lambda: latency_s  # type: ignore[method-assign]
     sim.start_cluster({f"ct:{i}": "n1" for i in range(services)})
-    for node in sim.nodes.values():
-        node.disturbed_s = -100.0
     sim.run(60)
     assert [node.boot_number for node in sim.nodes.values()] == [1, 1, 1]
 

@@ -129,13 +129,16 @@ def run_rows() -> Iterator[tuple[str, MuxHarness, list[Request[Any]], list[Reque
     harness = make_armed()
     yield "watchdog.armed.client_vanished", harness, harness.send("gone"), []
     harness = make_armed()
+    harness.send("gone")
+    yield "watchdog.armed.replace_client", harness, harness.send("resume", 2), [Reply(2, Accepted(110.0))]
+    harness = make_armed()
     yield "watchdog.armed.wait", harness, harness.advance(FED_S / 2).round(), []
 
 
 REFUSALS = {"watchdog.closed.refuse", "watchdog.opening.late", "watchdog.opening.fail", "watchdog.armed.refuse"}
 
 
-@pytest.mark.parametrize("number", range(14), ids=[row for row, *_ in run_rows()])
+@pytest.mark.parametrize("number", range(15), ids=[row for row, *_ in run_rows()])
 def test_row_fires_with_the_expected_requests(number: int) -> None:
     row, harness, asked, expected = list(run_rows())[number]
     assert row in harness.rows

@@ -10,13 +10,15 @@ from unittest.mock import patch
 
 from hacore.daemons.base import performs
 from hacore.daemons.crm import Crm
+from hacore.daemons.leases import LeaseExtension
 from hacore.daemons.lrm import Lrm
 from hacore.daemons.lrm_duties import NodeDuties
 from hacore.daemons.watchdog_mux import WatchdogMux
 from hacore.manager.documents import LrmStatus
 from hacore.manager.round_state import NodeObservations
 from hacore.protocol import crm, lrm, properties, service, watchdog
-from hacore.protocol.requests import Accepted, Clock, KeepAlive, RequestGenerator, Snapshot, ask
+from hacore.protocol.locks import Lock, agent_lock_key
+from hacore.protocol.requests import Clock, KeepAlive, LeaseMessage, RequestGenerator, Snapshot, ask
 from hacore.protocol.shared_names import RESTART_REQUESTED
 from hacore.protocol.table import ALWAYS, Fact, Row, Table
 from hacore.protocol.tables import TABLES
@@ -24,6 +26,7 @@ from hacore.protocol.timing import Timing
 from hacore.sim.event_driven.safety_checker import ConvergenceError, ViolationError
 from hacore.sim.faults.fault_injection import FaultRun
 from model_check.mutants.operators import builtin_mutants
+from tests.daemons import outage_scenarios
 
 
 def without_given(table: Table, row_id: str, *facts: Fact) -> Row:
@@ -40,8 +43,7 @@ class DeadlineFromKeepaliveLrm(Lrm):
     @performs(lrm.KEEP_ALIVE)
     def _keep_alive(self) -> RequestGenerator[None]:
         now_s = yield from ask(Clock())
-        answer = yield from ask(KeepAlive(now_s + self.timing.watchdog_s))
-        self.accepted = isinstance(answer, Accepted)
+        yield from self._set_deadline(KeepAlive(now_s + self.timing.watchdog_s))
 
 
 class UnarmedLrm(Lrm):
@@ -215,7 +217,7 @@ VARIANTS = (
         SAFETY_PROPERTIES,
         20,
         lambda: {"timing": make_short_lock_timing()},
-        PARTITION_FAULTS,
+        ("cut", "stuck"),
     ),
     WeakenedVariant("start without a watchdog", SAFETY_PROPERTIES, 40, lambda: {"lrm": UnarmedLrm}),
     WeakenedVariant(
@@ -224,7 +226,7 @@ VARIANTS = (
     WeakenedVariant(
         "close the watchdog when unconfirmed", SAFETY_PROPERTIES, 10, lambda: {"lrm": EarlyCloseLrm}, PARTITION_FAULTS
     ),
-    WeakenedVariant("feed after the deadline", SAFETY_PROPERTIES, 20, lambda: {"mux": LateFeedMux}, PARTITION_FAULTS),
+    WeakenedVariant("feed after the deadline", SAFETY_PROPERTIES, 20, lambda: {"mux": LateFeedMux}, ("cut", "stuck")),
     WeakenedVariant(
         "publish active before guarding",
         SAFETY_PROPERTIES,
@@ -252,7 +254,7 @@ VARIANTS = (
         service_table=RETRY_WITH_SAME_REQUEST_ID,
     ),
     WeakenedVariant(
-        "keep a stale state of a node", SAFETY_PROPERTIES, 40, lambda: {"crm": StaleCrm}, ("power", "cut", "cut_all")
+        "keep a stale state of a node", SAFETY_PROPERTIES, 40, lambda: {"crm": StaleCrm}, ("power", "cut", "stuck")
     ),
     WeakenedVariant(
         "write without token", frozenset({"OneMaster"}), 40, lambda: {"crm": TokenlessCrm}, ("pause_writer", "relocate")
@@ -260,14 +262,19 @@ VARIANTS = (
 )
 
 
+def mutate_tables(name: str) -> dict[str, Table]:
+    """Return hacore's tables with this mutation of `hacore protocol mutants`."""
+    table = builtin_mutants()[name].table
+    return {**TABLES, table.name: table}
+
+
 def make_mutant(name: str, broken_property: str, *fault_kinds: str) -> WeakenedVariant:
     """Return hacore's tables with a mutation of `hacore protocol mutants`, which the explorer detects, too."""
-    changed = builtin_mutants()[name].table
     return WeakenedVariant(
         f"mutant {name}",
         frozenset({broken_property}),
         20,
-        lambda: {"tables": {**TABLES, changed.name: changed}},
+        lambda: {"tables": mutate_tables(name)},
         fault_kinds,
     )
 
@@ -279,3 +286,89 @@ MUTANTS = (
     make_mutant("lrm.lost.killed: without NOTHING_LEFT", "ServicesGuarded", "cut", "stuck"),
 )
 """Some of the mutants of daemons that the model checker detects."""
+
+
+# ------------------------------------------------------------------------------------------------------------ outages
+
+
+class MajorityExtension(LeaseExtension):
+    """Extends the lease when most peers have agreed."""
+
+    @property
+    def is_agreed(self) -> bool:
+        return 2 * len(self.missing) < len(self.needed)
+
+
+class ConfirmedPeersExtension(LeaseExtension):
+    """Asks only the peers of the last confirmed lock."""
+
+    def include(self, peers: Iterable[str]) -> None:
+        pass
+
+
+class AnyAgreementExtension(LeaseExtension):
+    """Counts agreements to earlier requests."""
+
+    def record(self, agreements: Iterable[LeaseMessage]) -> None:
+        super().record(LeaseMessage(it.node, self._number) for it in agreements)
+
+
+def make_lrm_type(extension: type[LeaseExtension]) -> type[Lrm]:
+    class ExtendingLrm(Lrm):
+        def __init__(self, *args: Any) -> None:
+            super().__init__(*args)
+            self.extension = extension()
+
+    return ExtendingLrm
+
+
+class UnlistedFencingCrm(Crm):
+    """Takes a lock by timeout even if the lock does not list this node."""
+
+    def _has_expired(self, node: str) -> bool:
+        key = agent_lock_key(node)
+        return self.tracker.is_expired(key, Lock.from_document(self.snapshot[key]), self.timing.lock_ttl_s, self.now_s)
+
+
+@dataclass(frozen=True)
+class MissingPrecaution:
+    """A weakened protocol, given as options of the simulator, and the scenario in which it violates a property."""
+
+    name: str
+    scenario: Callable[..., None]
+    options: dict[str, Any]
+
+
+MISSING_PRECAUTIONS = (
+    MissingPrecaution(
+        "agree without restarting the count",
+        outage_scenarios.end_an_outage_except_for_one_node,
+        {"tables": mutate_tables("crm.wait.extend_lease: does not RESTART_LOCK_COUNT")},
+    ),
+    MissingPrecaution(
+        "wait for a majority of the peers only",
+        outage_scenarios.isolate_from_the_store_and_the_master,
+        {"lrm": make_lrm_type(MajorityExtension)},
+    ),
+    MissingPrecaution(
+        "ignore the peers of a lock", outage_scenarios.join_during_an_outage, {"crm": UnlistedFencingCrm}
+    ),
+    MissingPrecaution(
+        "forget unanswered renewals",
+        outage_scenarios.list_a_peer_without_an_answer,
+        {"lrm": make_lrm_type(ConfirmedPeersExtension)},
+    ),
+    MissingPrecaution(
+        "count old agreements", outage_scenarios.repeat_an_old_agreement, {"lrm": make_lrm_type(AnyAgreementExtension)}
+    ),
+    MissingPrecaution(
+        "close the watchdog without verification",
+        outage_scenarios.isolate_with_an_unkillable_service,
+        {"tables": mutate_tables("lrm.lost.killed: without NOTHING_LEFT")},
+    ),
+    MissingPrecaution(
+        "resume although commands are left",
+        outage_scenarios.kill_an_lrm_whose_start_hangs,
+        {"tables": mutate_tables("lrm.wait.resume: without NOTHING_LEFT")},
+    ),
+)

@@ -14,7 +14,7 @@ from hacore.manager.documents import SETTINGS, Resource
 from hacore.protocol.requests import Request, RowFired
 from hacore.protocol.timing import Timing
 from hacore.sim.event_driven.processes import Process
-from hacore.sim.event_driven.safety_checker import RESET_GRACE_S, ConvergenceError
+from hacore.sim.event_driven.safety_checker import ConvergenceError
 from tests.daemons.simulated_cluster import SIDS, SimulatedCluster, delay_renewal_answer, pause_former_master
 
 SHORT_TIMING = Timing(round_s=0.5, call_timeout_s=0.1, hardware_s=0.6, margin_s=0.1)
@@ -36,9 +36,10 @@ def wait_for(name: str, cluster: SimulatedCluster, timeout_s: float, condition: 
 
 
 def cut_off_node(*, seed: int = 1, **options: Any) -> None:
-    """A node with a service is cut off from the store."""
+    """A node with a service that cannot be killed is cut off from the store."""
     cluster = SimulatedCluster(seed=seed, **options)
     sid, name = cluster.find_service_not_on(cluster.operator.find_master())
+    cluster.sim.services.stuck.add(sid)
     cluster.sim.cut(name)
     wait_for("FailedIsRecovered", cluster, 60, lambda: cluster.operator.find_nodes(sid) not in ([], [name]))
 
@@ -58,16 +59,17 @@ def shut_down_with_a_stuck_service(**options: Any) -> None:
 
 
 def update_without_master(**options: Any) -> None:
-    """All CRMs are paused; a package update restarts an LRM; later the CRMs continue."""
+    """All CRMs are paused; a package update stops an LRM; later the CRMs continue, and the LRM is started."""
     cluster = SimulatedCluster(**options)
     sim, node = cluster.sim, cluster.sim.nodes["n2"]
-    sim.run(2 * RESET_GRACE_S)
     for name in sim.nodes:
         sim.disable_daemon(name, "crm")
     sim.run(5)
     old = cluster.get_daemon("n2", "lrm")
+    node.disabled_daemons.add("lrm")
     sim.send_signal(node, "lrm", "restart")
     sim.run(20)
+    sim.enable_daemon("n2", "lrm")
     for name in sim.nodes:
         sim.enable_daemon(name, "crm")
     wait_for(

@@ -49,7 +49,6 @@ class FenceDevices:
         return False, ended
 
     def _switch_off(self, node: Node) -> None:
-        self.sim.disturb(node)
         if node.powered:
             self.sim.power_off(node.name, "fencing device")
             self.sim.power_on_later(node.name)

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 
 from hacore.manager.documents import RELEASE_MODES, STATUS, lrm_key
 from hacore.protocol import properties
-from hacore.protocol.locks import Lock, agent_lock_key
+from hacore.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.protocol.requests import JSON
 from hacore.sim.event_driven.processes import Node, Process
 from hacore.sim.event_driven.safety_checker import SafetyChecker, describe_running
@@ -33,6 +33,8 @@ class InvariantChecker(SafetyChecker):
         """When a node's lock was last written."""
         self._agreed_s: defaultdict[tuple[str, str], float] = defaultdict(float)
         """By node and peer: when the peer's CRM collected the last request of that node to which it has agreed."""
+        self._resets_s: dict[tuple[str, int], float] = {}
+        """By node and boot: the latest time of a reset for the last deadline that has guarded a service."""
 
     def on_service_running(self, node: Node, sid: str) -> None:
         super().on_service_running(node, sid)
@@ -64,12 +66,21 @@ class InvariantChecker(SafetyChecker):
     def _check_shield(self, node: Node, what: str) -> None:
         timing, lock = self.sim.timing, Lock.from_document(self.sim.store[agent_lock_key(node.name)])
         reset_s = self._deadlines_s[node.name] - self._lease_start_s(node, lock) + timing.reset_s
+        self._resets_s[node.name, node.boot_number] = self._deadlines_s[node.name] + timing.reset_s
         free_s = timing.lock_ttl_s * (1 - timing.drift)
         if lock.owner != node.name:
             self.fail(properties.RESET_BEFORE_TAKEOVER, f"{what} on {node.name}, whose lock is owned by '{lock.owner}'")
         if reset_s > free_s:
             when = f"is reset {reset_s:.3f} s after its lease began, which others may end after {free_s:.3f} s"
             self.fail(properties.RESET_BEFORE_TAKEOVER, f"{what} on {node.name}, which {when}")
+
+    def _check_takeover(self, node: Node, owner: str) -> None:
+        """A master must wait for the time of the reset even if the LRM has killed its services, which can fail."""
+        if owner != node.name:
+            early_s = self._resets_s.pop((node.name, node.boot_number), 0.0) - self.sim.unskipped_s
+            if owner == FENCING_OWNER and node.powered and early_s > 0:
+                text = f"the lock of {node.name} is taken {early_s:.3f} s before its watchdog must have reset it"
+                self.fail(properties.RESET_BEFORE_TAKEOVER, text)
 
     def on_watchdog_closed(self, node: Node) -> None:
         published, records = self.sim.store[lrm_key(node.name)].value or {}, self.read_records()
@@ -95,6 +106,7 @@ class InvariantChecker(SafetyChecker):
         for name, node in self.sim.nodes.items():
             if agent_lock_key(name) in writes:
                 self._lock_written_s[name] = self.sim.unskipped_s
+                self._check_takeover(node, writes[agent_lock_key(name)]["owner"])
                 if not writes[agent_lock_key(name)]["owner"] and (left := self.find_guarded_services(node)):
                     self.fail(
                         properties.FREE_LOCK_GUARDS_NOTHING,

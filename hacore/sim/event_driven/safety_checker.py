@@ -10,7 +10,8 @@ Details that the names do not express:
 - FrozenUntouched, ErrorUntouched: checked for LRMs that have read the present status.
 - NoNeedlessReset: in the last ``RESET_GRACE_S`` the LRM or the multiplexer was paused, or a service or a command could
   not be killed. A killed LRM or multiplexer justifies a reset only if it is not restarted, or together with a second
-  kill or a failed call to the store. Faults of the network, the store or a CRM never do by themselves.
+  kill or a failed call to the store; or if the multiplexer has opened the hardware and not yet saved its client.
+  Faults of the network, the store or a CRM never do by themselves.
 
 :mod:`hacore.sim.event_driven.invariant_checker` also checks invariants, which fail earlier.
 """

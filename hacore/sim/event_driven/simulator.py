@@ -167,6 +167,8 @@ class Simulator(SimulatorCore):
         self.log_event(process.actor, "daemon_killed", {})
         if process.kind != "crm":
             process.node.kills_s.append(self.now)
+        if process.node.opened_by is process and not process.node.saved_deadlines:
+            self.disturb(process.node)  # the next multiplexer finds nothing with which it could continue
         self._remove_process(process)
         self._restart_later(process, MUX_RESTART_DELAY_S if process.kind == "mux" else RESTART_DELAY_S)
 
