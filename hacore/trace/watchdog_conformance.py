@@ -40,6 +40,7 @@ class ClientTracker:
         self.vanished: set[int] = set()
         self.message: dict[str, Any] | None = None
         self.message_line: Line | None = None
+        self.state = self.reported_state = _public_state(TABLES["watchdog"].initial)
 
     def facts(self) -> set[str]:
         """Return the facts of :data:`CLIENT_FACTS` that hold."""
@@ -66,7 +67,13 @@ class ClientTracker:
                 yield Problem.at(
                     CLIENT_CONFORMANCE, "a new message, but the previous one was not processed", line, *self._evidence()
                 )
-            self.message, self.message_line = message, line
+            if self.reported_state != self.state:
+                yield Problem.at(CLIENT_CONFORMANCE, f"a new message, but state {self.state} was not reported", line)
+            self.message, self.message_line, self.reported_state = message, line, self.state
+        elif line.fields.get("event") == "watchdog_state":
+            if line.fields["about"] != {"from": self.reported_state, "to": self.state}:
+                yield Problem.at(CLIENT_CONFORMANCE, "a change of state is reported that no row has made", line)
+            self.reported_state = self.state
         elif line.fields.get("event") == "watchdog_resumed":
             self.admitted |= dict.fromkeys(line.fields["about"]["clients"])
         elif line.row in TABLES["watchdog"].by_id:
@@ -113,6 +120,7 @@ class ClientTracker:
         self._record_actions(row)
 
     def _record_actions(self, row: Row) -> None:
+        self.state = _public_state(row.target)
         client = self.message["client"] if self.message else 0
         for action in row.do:
             if action.name in {"ADMIT_CLIENT", "MOVE_DEADLINE"} and self.message:
@@ -127,6 +135,10 @@ class ClientTracker:
                 self.vanished.add(client)
         if row.ends_round:
             self.message = None
+
+
+def _public_state(state: str) -> str:
+    return TABLES["watchdog"].states_by_name[state].public_name
 
 
 def check_watchdog_mux(process_run: ProcessRun) -> Iterator[Problem]:

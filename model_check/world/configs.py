@@ -434,14 +434,7 @@ LONG_REFINEMENT_CONFIGS = (
         faulty_nodes=1,
     ),
     _config("updated", "As update, and the node may be fenced.", "suspect restart", nodes=1, generations=1),
-    _config(
-        "outage",
-        "One node, whose lease is extended, or ends.",
-        "time_passes lease_extension",
-        nodes=1,
-        watchdog=2,
-        lock=3,
-    ),
+    _config("outage", "One node, whose lease is extended, or ends.", "time_passes lease_extension", nodes=1),
     _config(
         "killed", "One node, whose LRM is killed, and resumes or kills its service.", "time_passes lrm_dies", nodes=1
     ),
