@@ -150,7 +150,7 @@ def test_forgery_is_detected(
 # ----------------------------------------------------------------------------------------------- safety properties
 
 WEAKENED_RUNS = [
-    (VARIANTS[0], 1, "SingleOwner"),
+    (VARIANTS[0], 4, "SingleOwner"),
     (VARIANTS[1], 17, "ActiveOnlyArmed"),
     (VARIANTS[2], 2, "SafeWatchdogClose"),
     (VARIANTS[4], 0, "ResetInTime"),
