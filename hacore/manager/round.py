@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from hacore.manager import commands, disarm, nodes, services
 from hacore.manager.decision_cache import DecisionCache
 from hacore.manager.documents import COMMANDS, RESOURCES, STATUS, UNREADABLE, Command, dump, status_summary_of
+from hacore.manager.invalid_parts import keep_unread_parts
 from hacore.manager.rebalance import rebalance
 from hacore.manager.round_state import Event, NodeObservations, RoundState
 from hacore.protocol.locks import Lock, agent_lock_key
@@ -186,17 +187,20 @@ def _dump_changed(values: Mapping[str, object], original: Mapping[str, object], 
     return {key: raw[key] if value is original.get(key) else dump(value) for key, value in values.items()}
 
 
+def _is_changed(key: str, stored: JSON, value: JSON) -> bool:
+    """Whether writing ``value`` would change the document. Fields of a newer version are kept, so they do not count."""
+    if stored is None:
+        return key == STATUS
+    return bool(value != stored and keep_unread_parts(key, stored, stored, value) != stored)
+
+
 def _build_decision(round_state: RoundState) -> Decision:
     written = {
         STATUS: _dump_status(round_state),
         RESOURCES: _dump_resources(round_state),
         COMMANDS: dump(round_state.commands),
     }
-    writes = {
-        key: value
-        for key, value in written.items()
-        if value != round_state.snapshot[key].value and (key == STATUS or round_state.snapshot[key].value is not None)
-    }
+    writes = {key: value for key, value in written.items() if _is_changed(key, round_state.snapshot[key].value, value)}
     for node in round_state.released_nodes:
         writes[agent_lock_key(node)] = (
             Lock.from_document(round_state.snapshot[agent_lock_key(node)]).release().to_document()
