@@ -259,6 +259,7 @@ def _get_part(cluster: InvalidDocumentCluster, key: str, path: Path) -> JSON:
 def test_master_does_not_keep_rewriting_a_status_with_a_field_of_a_newer_version() -> None:
     """Writes come before fencing, so such a master would recover no service."""
     cluster = InvalidDocumentCluster()
+    cluster.sim.write(SETTINGS, {})  # rebalancing counts rounds in the status
     cluster.sim.write(STATUS, {**cluster.sim.store[STATUS].value, NEW_FIELD: 1})
     revision = cluster.sim.store[STATUS].revision
     cluster.sim.run(3)

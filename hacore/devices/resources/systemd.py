@@ -145,17 +145,26 @@ class SystemdResource:
                 pause(POLL_INTERVAL_S)
 
     def kill(self, sid: str, config: Config) -> None:
-        """Kill the unit's processes, then stop it. Its stop commands are not killed, because they may end something
-        outside its control group, such as a container or an address."""
-        unit = unit_name(sid, config)
+        """Stop the unit, and kill its processes as soon as systemd has sent them SIGTERM.
+
+        Not earlier, because systemd may then skip ``ExecStop=``. Stop commands must finish: they may end something
+        outside the control group, such as an address.
+        """
+        unit, give_up_s = unit_name(sid, config), now_s() + self.stop_timeout_s
         with as_resource_error(sid):
             properties = _read_properties(sid, unit)
-            if properties["SubState"] not in {"stop", "stop-post"}:
-                refuse_container_clients(sid, _remaining_processes(properties))
-                _kill_remaining(properties)
-            if properties["LoadState"] == "loaded":  # at once: it cancels a queued start, and Restart=
+            remaining = _remaining_processes(properties)
+            refuse_container_clients(sid, remaining)
+            if properties["LoadState"] == "loaded" or not _is_down(properties):  # also cancels a queued start
                 _systemctl(sid, "stop", "--no-block", unit)
-        self.stop(sid, config, self.stop_timeout_s)
+            while not _is_down(properties := _read_properties(sid, unit)):
+                if now_s() >= give_up_s:
+                    raise ResourceError(f"{sid}: {unit} is still {properties['SubState']}; see journalctl -u {unit}")
+                if properties["SubState"].endswith("-sigterm") or properties["ActiveState"] in _STOPPED_STATES:
+                    for process in remaining:  # found before that state was read, so none is a later stop command
+                        proc.send_signal(process, signal.SIGKILL)
+                pause(POLL_INTERVAL_S / 10)
+                remaining = _remaining_processes(properties)
 
     def migrate(self, sid: str, config: Config, target: str) -> bool:
         """Return False: a unit cannot be migrated."""
