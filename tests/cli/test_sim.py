@@ -133,7 +133,7 @@ def test_fault_rates_are_printed_first_and_the_result_last() -> None:
 
 
 def test_idle_time_is_reported_separately() -> None:
-    result = json.loads(run("faults", "--seed", "2", "--minutes", "130", "--json").stdout)
+    result = json.loads(run("faults", "--seed", "2", "--minutes", "134", "--json").stdout)
     assert result["failed"] == []
     assert 2.0 < result["idle_hours"] < result["simulated_hours"] < 2.3
 

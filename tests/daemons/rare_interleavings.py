@@ -32,6 +32,12 @@ class CheckedCluster(SimulatedCluster):
         self.sim.defer_write = defer_write
         return held
 
+    def kill_with_an_orphan(self, lrm: Process) -> None:
+        """Kill an LRM that leaves a command which cannot be killed, so that the next LRM does not resume."""
+        self.sim.services.hanging.add("ct:removed")
+        lrm.node.operations.add(self.sim.next_number())
+        self.sim.kill(lrm)
+
     def wait_for_state(self, sid: str, state: str) -> None:
         """Wait until the service's record has this state."""
         self.wait_until(30, lambda: self.operator.service_state(sid) == state)
@@ -41,7 +47,7 @@ def arm_again_after_an_lrm_was_killed(**options: Any) -> None:
     """An LRM is killed before it requests its release for a disarm. The next LRM finds its lock, and HA is armed."""
     cluster = CheckedCluster(**options)
     killed = cluster.get_daemon("n1", "lrm")
-    cluster.on_row("n1/lrm", "lrm.active.set_mode_disarm", cluster.sim.kill)
+    cluster.on_row("n1/lrm", "lrm.active.set_mode_disarm", cluster.kill_with_an_orphan)
     cluster.operator.give_command("disarm-ha freeze")
     cluster.wait_until(5, lambda: not killed.alive)
     cluster.wait_until(5, lambda: cluster.sim.nodes["n1"].daemons.get("lrm") not in {None, killed})
@@ -59,7 +65,7 @@ def disarm_with_a_service_in_error(**options: Any) -> None:
     cluster.wait_for_state("ct:1", "error")
     cluster.operator.give_command("disarm-ha freeze")
     cluster.wait_for_state("ct:2", "freeze")
-    cluster.sim.kill(cluster.get_daemon("n1", "lrm"))
+    cluster.kill_with_an_orphan(cluster.get_daemon("n1", "lrm"))
     cluster.sim.run(30)
 
 
@@ -74,6 +80,33 @@ def release_late(**options: Any) -> None:
     cluster.wait_until(60, lambda: cluster.operator.is_running("ct:4"))
     released.pop()()
     cluster.sim.run(30)
+
+
+def release_late_after_a_disarm(**options: Any) -> None:
+    """The first release of a lock is lost. The second one is delayed until HA is armed again."""
+    cluster = CheckedCluster(**options)
+    lost = cluster.hold_write(agent_lock_key("n1"), lambda lock: not lock["owner"])
+    cluster.operator.give_command("disarm-ha freeze")
+    cluster.wait_until(20, lambda: bool(lost))
+    released = cluster.hold_write(agent_lock_key("n1"), lambda lock: not lock["owner"])
+    cluster.sim.run(5)
+    cluster.operator.give_command("arm-ha")
+    cluster.wait_for_state("ct:1", "started")
+    released.pop()()
+
+
+def publish_late_after_an_update(**options: Any) -> None:
+    """A status with the mode active is delayed until the LRM has exited for an update."""
+    cluster = CheckedCluster(**options)
+    n1 = cluster.sim.nodes["n1"]
+    held = cluster.hold_write("lrm/n1", lambda status: status["mode"] == "active")
+    cluster.operator.configure("ct:4", Resource("n1"))
+    cluster.wait_until(30, lambda: cluster.operator.is_running("ct:4"))
+    n1.disabled_daemons.add("lrm")
+    cluster.sim.send_signal(n1, "lrm", "restart")
+    cluster.wait_until(30, lambda: "lrm" not in n1.daemons)
+    held.pop()()
+    cluster.sim.run(5)
 
 
 def add_services_that_run_already(**options: Any) -> None:

@@ -132,7 +132,7 @@ def test_node_powered_on_before_its_lock_is_taken_starts_nothing(pause_s: float)
 
 @pytest.mark.parametrize("trusts_stale_answers", [False, True])
 def test_late_power_off_answer_is_ignored(trusts_stale_answers: bool) -> None:
-    """A slow device: the lock has expired first, the node has rejoined, is switched off after all, and rejoins again."""
+    """A slow device: the lock has expired, the node has rejoined, is switched off after all, and rejoins again."""
     options = {"crm": StaleAnswerCrm} if trusts_stale_answers else {}
     cluster, sid, name = start_with_devices("late", seed=2, options=options)
     cluster.sim.max_off_time_s = 5.0

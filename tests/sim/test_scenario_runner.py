@@ -72,8 +72,8 @@ def test_seed_determines_the_run(tmp_path: Path) -> None:
     assert one == again != other
 
 
-def test_disconnected_node_is_reset_and_boots_without_network(tmp_path: Path) -> None:
-    run = run_scenario(tmp_path, ("network node2 off",))
+def test_disconnected_node_with_a_locked_service_is_reset_and_boots_without_network(tmp_path: Path) -> None:
+    run = run_scenario(tmp_path, ("service ct:2 lock", "network node2 off"))
     assert [event["node"] for event in find_events(run, "watchdog_reset")] == ["node2"]
     assert run.sim.nodes["node2"].powered
     assert run.operator.find_nodes("ct:2") != ["node2"]
@@ -82,12 +82,14 @@ def test_disconnected_node_is_reset_and_boots_without_network(tmp_path: Path) ->
 def test_without_a_majority_nothing_runs(tmp_path: Path) -> None:
     run = run_scenario(tmp_path, ("network node2 off", "network node3 off"))
     assert run.operator.find_nodes("vm:1") == run.operator.find_nodes("ct:2") == []
-    assert len(find_events(run, "watchdog_reset")) == 2
+    assert len(find_events(run, "services_killed")) == 2
+    assert not find_events(run, "watchdog_reset")
 
 
-def test_store_failure_of_one_node_resets_it(tmp_path: Path) -> None:
+def test_store_failure_of_one_node_fences_it_without_a_reset(tmp_path: Path) -> None:
     run = run_scenario(tmp_path, ("cfs node1 rw fail",), ("cfs node1 rw work",))
-    assert [event["node"] for event in find_events(run, "watchdog_reset")] == ["node1"]
+    assert [event["node"] for event in find_events(run, "fence_done")] == ["node1"]
+    assert not find_events(run, "watchdog_reset")
     assert run.operator.is_running("vm:1", "ct:2")
 
 

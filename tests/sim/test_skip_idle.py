@@ -65,7 +65,7 @@ def test_time_with_pending_events_is_not_skipped(event: str) -> None:
 def test_isolation_is_not_skipped_while_peers_extend_the_lease() -> None:
     cluster = SimulatedCluster(timing=replace(TIMING, isolation_s=30.0))
     sid, name = cluster.find_service_not_on(cluster.operator.find_master())
-    cluster.sim.nodes[name].store_fails = True
+    cluster.sim.nodes[name].store_refuses = True
     skip_idle.advance(cluster.sim, 50.0)
     assert cluster.operator.find_nodes(sid) not in ([], [name])
 
@@ -73,7 +73,7 @@ def test_isolation_is_not_skipped_while_peers_extend_the_lease() -> None:
 def test_outage_of_the_store_is_skipped() -> None:
     cluster = SimulatedCluster(timing=TIMING)
     for node in cluster.sim.nodes.values():
-        node.store_fails = True
+        node.store_refuses = True
     skip_idle.advance(cluster.sim, 1000.0)
     assert cluster.sim.skipped_s > 900
     cluster.assert_never(10, lambda: not cluster.operator.is_running(*SIDS))
