@@ -52,7 +52,7 @@ class Metric(NamedTuple):
 
 
 METRICS = {
-    "hacore_store_up": Metric("gauge", "Whether the store answers this machine."),
+    "hacore_store_up": Metric("gauge", "Whether the store answers this machine's reads."),
     "hacore_node_up": Metric("gauge", "Whether `hacore node` runs on this machine."),
     "hacore_watchdog_armed": Metric("gauge", "Whether this machine's watchdog is armed."),
     "hacore_peer_paths": Metric("gauge", "At how many addresses a node's CRM answers this machine.", "node"),

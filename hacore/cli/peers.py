@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -38,14 +38,16 @@ def report_peers(directory: Path, snapshot: Snapshot | None) -> dict[str, dict[s
     }
 
 
-def describe_extensions(peers: Mapping[str, Mapping[str, Any]]) -> Iterator[str]:
-    """Yield a warning for each node that depends on its peers."""
+def describe_extensions(peers: Mapping[str, Mapping[str, Any]], busy_nodes: Collection[str]) -> Iterator[str]:
+    """Yield a warning for each node that depends on its peers, or should: ``busy_nodes`` may not renew their locks."""
+    if not any(it["extended_by"] for it in peers.values()):
+        return
     for node, it in peers.items():
         if it["extended_by"]:
-            yield (
-                f"{node} cannot renew its lock; {', '.join(it['extended_by'])} extend its lease, so that its services "
-                f"keep running; run `hacore doctor` on {node}"
-            )
+            yield f"{node} cannot renew its lock; {', '.join(it['extended_by'])} extend its lease"
+        elif node in busy_nodes:
+            yield f"the lease of {node} is not extended, so its services may be down; see `hacore why outage {node}`"
+    yield "an extended lease needs every node that was online, so do not stop any; check the store: `hacore doctor`"
 
 
 def format_outage(peers: Mapping[str, Mapping[str, Any]]) -> list[str]:

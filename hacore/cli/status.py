@@ -109,9 +109,10 @@ def _read_report(master_watch: MasterWatch, store: Store, directory: Path) -> di
     snapshot, has_master = (read_unchecked(store), False) if power is None else master_watch.read()
     report = cluster_report(snapshot, power, has_master=has_master)
     # Pings may take time, so they are sent only if a node may hold its lock without renewing it.
-    holders = [it for node, it in report["nodes"].items() if it["lock"]["owner"] == node]
-    if power is not None and any(not has_master or it["state"] == "unknown" for it in holders):
-        report["warnings"] += describe_extensions(report_peers(directory, snapshot))
+    holders = {node: it["state"] for node, it in report["nodes"].items() if it["lock"]["owner"] == node}
+    silent = [node for node, state in holders.items() if not has_master or state == "unknown"]
+    if power is not None and silent:
+        report["warnings"] += describe_extensions(report_peers(directory, snapshot), silent)
     return report
 
 

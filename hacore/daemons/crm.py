@@ -130,11 +130,15 @@ class Crm(Daemon):
         return sleep and replace(sleep, until_s=min([sleep.until_s, *self._expiry_times_s()]))
 
     def _expiry_times_s(self) -> list[float]:
-        """When the locks of lost nodes will expire. A failover need not wait for the next round after that."""
-        if not self.observations.lost:
-            return []
-        keys = [MANAGER_LOCK_KEY, *map(agent_lock_key, self.observations.lost)]
-        return [self.now_s + left_s + EXPIRY_DELAY_S for key in keys if (left_s := self._remaining_s(key)) > 0]
+        """When a failover can continue: the lock of a lost node expires, or a node with fence devices is lost."""
+        lost, delay_s = self.observations.lost, self.timing.offline_delay_s
+        # During an outage the time of silence does not grow, so a CRM would wake up again and again.
+        watched = self._nodes_with_devices() if self.granted else ()
+        waits_s = [
+            *map(self._remaining_s, [MANAGER_LOCK_KEY, *map(agent_lock_key, lost)] if lost else ()),
+            *(delay_s - self.tracker.silent_s(heartbeat_key(node), self.now_s) for node in watched),
+        ]
+        return [self.now_s + wait_s + EXPIRY_DELAY_S for wait_s in waits_s if wait_s > 0]
 
     def _remaining_s(self, key: str) -> float:
         lock = Lock.from_document(self.snapshot[key])
@@ -300,9 +304,14 @@ class Crm(Daemon):
     @evaluates(protocol.LOCK_EXPIRED)
     def _lock_expired(self) -> bool:
         lock = Lock.from_document(self.lock)
-        return lock.owner == self.node or self.tracker.is_expired(
-            MANAGER_LOCK_KEY, lock, self.timing.lock_ttl_s, self.now_s
+        return (
+            lock.owner == self.node
+            or self.tracker.is_expired(MANAGER_LOCK_KEY, lock, self.timing.lock_ttl_s, self.now_s)
+            or (lock.owner in self.observations.lost and lock.owner in self._nodes_with_devices())
         )
+
+    def _nodes_with_devices(self) -> Iterable[str]:
+        return () if self.documents.is_blocked else settings_of(self.snapshot).fencing
 
     @evaluates(protocol.CHANGES_NEEDED)
     def _changes_needed(self) -> bool:
@@ -330,7 +339,8 @@ class Crm(Daemon):
 
     @evaluates(protocol.REQUESTER_ISOLATED)
     def _requester_isolated(self) -> bool:
-        return any(
+        """With invalid documents, no LRM retakes its lock and no master recovers services."""
+        return not self.documents.is_blocked and any(
             self.tracker.silent_s(agent_lock_key(it.node), self.now_s) >= self.timing.isolation_s
             for it in self.lease_requests[:1]
         )

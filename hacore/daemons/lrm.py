@@ -132,6 +132,8 @@ class Lrm(Daemon):
         """Whether the deadline rests on an extension instead of a renewal."""
         self.retry_s = inf
         """When the next round must begin, if this one has tried to keep the lease without the store."""
+        self.is_retrying = False
+        """Whether the round before has tried that."""
 
     # -------------------------------------------------------------------------------------------------- facts
 
@@ -139,7 +141,7 @@ class Lrm(Daemon):
         if not _OUTAGE_FACTS.isdisjoint(facts):
             yield from self._read_without_store(facts)
             return
-        if self.is_recovering:
+        if self.is_recovering or self._is_out_of_time():
             self.quorate, self.now_s = False, (yield from ask(Clock()))
             return
         self.outcomes += yield from ask(CollectOutcomes())
@@ -165,6 +167,11 @@ class Lrm(Daemon):
         if self.jobs.running or self.duties.records():
             self.last_busy_s = self.now_s
 
+    def _is_out_of_time(self) -> bool:
+        """Whether another wait for the store would use up the time for killing the services."""
+        is_late = self.round_start_s >= self.deadline_s - self.timing.kill_s
+        return is_late and self.is_retrying and self.state == "lost_agent_lock"
+
     def _read_without_store(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         if protocol.PEERS_AGREED in facts:
             self.extension.record((yield from ask(CollectAgreements())))
@@ -180,6 +187,7 @@ class Lrm(Daemon):
 
     def run_round(self) -> RequestGenerator[Sleep | None]:
         self.is_recovering, self.was_interrupted = self.was_interrupted, False
+        self.is_retrying = self.retry_s < inf
         self.resume_due, self.retry_s = self.may_have_orphan, inf
         sleep = yield from super().run_round()
         if self.state == "lost.killing":  # reads nothing, so one changed document would end every sleep at once

@@ -154,8 +154,13 @@ class NodeDuties:
         return self._shutdown_jobs
 
     def needs_reset(self) -> bool:
-        """Whether a service may run here that only a reset is certain to end."""
-        return any(self.resources[job.sid].reset_if_fenced for job in self.kill_jobs() if job.sid in self.resources)
+        """Whether a service may run here that only a reset is certain to end.
+
+        That includes an unreadable one, whose node or configuration is unknown.
+        """
+        return any(record.state == UNREADABLE for _, record in self.records()) or any(
+            self.resources[job.sid].reset_if_fenced for job in self.kill_jobs() if job.sid in self.resources
+        )
 
     def kill_jobs(self) -> tuple[Job, ...]:
         """Jobs for all services that may run here. Without a configuration, the one of the last start is used."""

@@ -72,7 +72,8 @@ POWER_OFF_DUE = Fact(
 LOCK_EXPIRED = Fact(
     "LOCK_EXPIRED",
     FactSource.LOCAL,
-    "The manager lock is free, this node's own, or was unchanged for its lifetime on this clock.",
+    "The manager lock is free, this node's own, or was unchanged for its lifetime on this clock; or its owner is lost "
+    "and has fence devices, which only a master uses.",
 )
 LEASE_REQUESTED = Fact("LEASE_REQUESTED", FactSource.DEVICE, "An LRM has asked this CRM to extend its lease.")
 REQUESTER_MARKED = Fact(
@@ -81,7 +82,8 @@ REQUESTER_MARKED = Fact(
 REQUESTER_ISOLATED = Fact(
     "REQUESTER_ISOLATED",
     FactSource.LOCAL,
-    "That LRM has not renewed its lock for isolation_s, not counting the time in which this CRM could not write.",
+    "That LRM has not renewed its lock for isolation_s, not counting the time in which this CRM could not write. "
+    "The documents are valid.",
 )
 
 MANAGER_LOCK_SEEN = Fact(

@@ -264,3 +264,32 @@ def test_master_does_not_keep_rewriting_a_status_with_a_field_of_a_newer_version
     revision = cluster.sim.store[STATUS].revision
     cluster.sim.run(3)
     assert cluster.sim.store[STATUS].revision == revision
+
+
+@pytest.mark.parametrize("key", [STATUS, RESOURCES])
+def test_node_that_loses_its_lease_with_an_unreadable_service_is_reset(key: str) -> None:
+    cluster = InvalidDocumentCluster()
+    sim, (name,) = cluster.sim, cluster.operator.find_nodes("ct:3")
+    damaged = deepcopy(sim.store[key].value)
+    damaged.get("services", damaged)["ct:3"]["node"] = 1
+    sim.write(key, damaged)
+    sim.run(2)
+    sim.disturb(sim.nodes[name])
+    sim.cut(name)
+    sim.run(20)
+    assert sim.nodes[name].boot_number == 2
+    assert name not in cluster.operator.find_nodes("ct:3")
+
+
+def test_missed_renewal_kills_nothing_while_a_required_document_is_invalid() -> None:
+    cluster = InvalidDocumentCluster()
+    sim, resources = cluster.sim, cluster.sim.store[RESOURCES].value
+    sim.write(RESOURCES, "x")
+    for store_fails, duration_s in ((False, 25), (True, 2), (False, 40)):
+        for node in sim.nodes.values():
+            node.store_fails = store_fails
+        sim.run(duration_s)
+    sim.write(RESOURCES, resources)
+    sim.run(10)
+    assert not [it for it in sim.events.entries if it["event"] in {"services_killed", "kill_failed"}]
+    assert cluster.operator.is_running(*SIDS)

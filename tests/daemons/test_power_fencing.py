@@ -173,3 +173,11 @@ def test_false_power_off_answer_is_detected(monkeypatch: pytest.MonkeyPatch) -> 
     cluster.sim.cut(name)
     with pytest.raises(ViolationError, match="FenceBeforeRecover"):
         cluster.sim.run(60)
+
+
+def test_lost_master_is_switched_off_before_its_locks_expire() -> None:
+    cluster, *_ = start_with_devices("works")
+    master, timing = cluster.operator.find_master(), cluster.sim.timing
+    cluster.sim.run(2)
+    cluster.sim.cut(master)
+    cluster.wait_until(timing.lock_ttl_s - timing.round_s, lambda: nodes_in_events(cluster, "powered_off") == [master])

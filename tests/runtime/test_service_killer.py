@@ -145,3 +145,20 @@ def test_commands_of_a_killed_lrm_are_ended_but_not_their_daemons(node: Node) ->
     wait_until(lambda: node.killer.end_orphans(EndOrphans()))
     assert not node.is_alive("agent")
     assert node.is_alive("daemon")
+
+
+def test_orphaned_start_of_a_guest_must_finish_by_itself(node: Node) -> None:
+    (node.home / "qm").write_text('cd "${0%/*}"; echo $$ > new; mv new tool; until [ -e done ]; do sleep 0.05; done')
+    script = f"""
+import pathlib, subprocess
+from hacore.devices.resources.commands import mark_command
+prefix, variables = mark_command(pathlib.Path({str(node.home)!r}))
+subprocess.run([*prefix, "/bin/sh", "{node.home}/qm", "start", "100"], env=variables, start_new_session=True)
+"""
+    with subprocess.Popen([sys.executable, "-c", script], cwd=ROOT) as lrm:
+        assert node.is_alive("tool")
+        lrm.kill()
+    has_ended, is_alive = node.killer.end_orphans(EndOrphans()), node.is_alive("tool")
+    (node.home / "done").touch()
+    assert (has_ended, is_alive) == (False, True)
+    wait_until(lambda: node.killer.end_orphans(EndOrphans()))

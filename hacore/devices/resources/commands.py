@@ -71,6 +71,8 @@ class Orphans:
     def end(self) -> bool:
         """Send SIGTERM and then SIGKILL to their process groups; return whether none is left. Raises OSError."""
         found = [command for command in find_commands(self._home) if command.parent != os.getpid()]
+        if any(map(_starts_guest, found)):
+            return False
         groups = {process.session for process in (*found, *filter(proc.is_alive, self._left))}
         self._left = _find_members(groups) if groups else []
         for number in (signal.SIGTERM, signal.SIGKILL):
@@ -82,6 +84,12 @@ class Orphans:
                 time.sleep(POLL_INTERVAL_S)
                 self._left = _find_members(groups)
         return not self._left
+
+
+def _starts_guest(command: Process) -> bool:
+    """Whether Proxmox may continue the command's work if it is killed, so that it must finish by itself."""
+    words = {Path(word).name for word in process_search.command_line(command)}
+    return bool(words & {"qm", "pct"} and words & {"start", "migrate"})
 
 
 def _find_members(groups: Collection[int]) -> list[Process]:
