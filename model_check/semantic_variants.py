@@ -82,6 +82,11 @@ def take_lock_unmarked(model: Model, _: Dimensions) -> None:
     forget_guards(model, {row.id: row for row in crm.CRM.rows if crm.CHOOSE_NODE_TO_FENCE in row.do}, "node_state")
 
 
+def ignore_missing_agreements(model: Model, _: Dimensions) -> None:
+    """Let an LRM move its deadline although a peer has not agreed."""
+    forget_guards(model, {"lrm.lost.extend": None}, "agreed")
+
+
 def ignore_peer_list(model: Model, _: Dimensions) -> None:
     """Let a master take a lock that has expired on its own clock, whether or not the lock lists it."""
 

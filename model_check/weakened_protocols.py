@@ -26,6 +26,7 @@ from model_check.semantic_variants import (
     count_old_agreements,
     deadline_from_keepalive,
     forget_unanswered_peers,
+    ignore_missing_agreements,
     ignore_peer_list,
     take_lock_unmarked,
     trust_agent_report,
@@ -513,6 +514,13 @@ WEAKENED_PROTOCOLS: tuple[WeakenedProtocol, ...] = (
         "lock_ttl_s < 2 * watchdog_s + reset_s",
         replace(PAUSE_CONFIG, watchdog=2, lock=3),
         change_model=deadline_from_keepalive,
+    ),
+    lease_protocol(
+        "lease.not_all",
+        ("An LRM extends its lease although one peer has not agreed.", "waits until every peer has agreed"),
+        (*start_steps(0), *failed_renewal_steps("refused")),
+        LEASE_CONFIG,
+        ignore_missing_agreements,
     ),
     lease_protocol(
         "lease.unlisted",

@@ -57,6 +57,13 @@ AUXILIARY_INVARIANTS = (
         ),
     ),
     Property(
+        "VerificationRecent",
+        "An LRM keeps the result of a kill only while it handles it.",
+        per_node(
+            lambda c, d, n: implies(c.nothing_left[n], c.lrm[n].isin("wait.orphans_answered", "lost.kill_answered"))
+        ),
+    ),
+    Property(
         "JobOnlyWhileSpawning",
         "Only an LRM that is about to start a worker has chosen a job.",
         per_node_service(lambda c, d, n, s: implies(c.job_service[n] == s, c.lrm[n].isin(*SPAWNING_STATES))),

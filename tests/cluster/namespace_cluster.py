@@ -187,7 +187,12 @@ class NamespaceCluster(ProcessCluster):
         began_s = now_s()
         fault(node)
         self.wait_for(f"the services of {node} to run elsewhere", lambda: self.has_failed_over(node))
-        return max(float(event["t"]) for event in self.detector_events("up") if event["t"] > began_s) - began_s
+
+        def find_starts_s() -> list[float]:
+            return [float(event["t"]) for event in self.detector_events("up") if event["t"] > began_s]
+
+        self.wait_for("a service to log its start", find_starts_s)  # it takes its lock before that
+        return max(find_starts_s()) - began_s
 
     def fail_over(self, node: str, fault: Callable[[str], None]) -> float:
         """Like :meth:`time_failover`, and check that the services of other nodes keep running."""

@@ -75,6 +75,18 @@ def isolate_from_the_store(**options: Any) -> None:
     assert cluster.boot_numbers() == [1, 1, 1]
 
 
+def replace_the_master_during_an_extension(**options: Any) -> None:
+    """A CRM that has agreed as standby becomes master, just when a node with a stuck service is cut off."""
+    cluster = OutageCluster(**options)
+    cluster.lose_store("n2")
+    cluster.assert_uninterrupted(cluster.timing.lock_ttl_s + 2)
+    cluster.sim.services.stuck.add("ct:2")
+    cluster.sim.cut("n2")
+    cluster.sim.run(cluster.timing.round_s / 2)
+    cluster.sim.disable_daemon("n1", "crm")
+    cluster.wait_for_failover("ct:2", "n2")
+
+
 def end_an_outage_except_for_one_node(**options: Any) -> None:
     """Just before the store returns, a node with a stuck service is cut off. Its lock is old, its lease is not."""
     cluster = OutageCluster(**options)
