@@ -398,7 +398,7 @@ class Lrm(Daemon):
         self.may_have_orphan = not self.accepted and answer != NO_DEADLINE
         if isinstance(answer, Accepted):
             self.deadline_s = answer.deadline_s
-            yield from ask(EmitEvent("lrm_resumed"))
+            yield from ask(EmitEvent("lrm_resumed", {}))
 
     @performs(protocol.KEEP_ALIVE)
     def _keep_alive(self) -> RequestGenerator[None]:

@@ -86,12 +86,23 @@ class _Replay:
             elif line.is_verified_kill:
                 self._expect_workers()
 
+    def _follows_unfinished_spawn(self, line: Line) -> bool:
+        """Whether the LRM ended between starting a worker and recording that, before this line of a worker."""
+        is_later = False
+        for other in reversed(self.process_run.lines):
+            if other.worker is None:
+                return is_later and str(other.fields.get("row")).endswith(".spawn")
+            is_later |= other is line
+        return False
+
     def _check_worker(self, line: Line, worker: tuple[str, str]) -> Iterator[Problem]:
         if worker in self.ignored:
             return
         if worker not in self.workers:
             if not self.jobs[worker]:
                 self.ignored.add(worker)
+                if self._follows_unfinished_spawn(line):
+                    return
                 yield Problem.at(
                     REPLAY, f"a worker for {worker[0]}, request {worker[1]}, that the LRM did not start", line
                 )

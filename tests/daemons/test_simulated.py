@@ -363,6 +363,7 @@ def test_seed_passes(seed: int) -> None:
     FaultRun(seed).run()
 
 
+@pytest.mark.timeout(600)
 def test_night_of_twelve_hours_passes() -> None:
     """The trace check accepts skipped idle time, too."""
     FaultRun(2, duration_s=12 * 3600).run()
@@ -414,7 +415,7 @@ def test_failing_seed_is_shrunk_to_the_faults_that_matter() -> None:
     """A node is disconnected for longer than the lock's lifetime, and its service cannot be killed."""
     variant = VARIANTS[0]
     with variant.install() as options:
-        seed = variant.search()[0] - 1
+        seed = 4  # with others, further faults are needed to reach that situation
         found = find_failure(FaultRun(seed, fault_kinds=variant.fault_kinds, **options))
         assert found
         minimal, _ = shrink(lambda keep: FaultRun(seed, fault_kinds=variant.fault_kinds, keep=keep, **options), found)

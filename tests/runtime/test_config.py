@@ -129,11 +129,14 @@ def test_failover_on_etcd_takes_at_most_twenty_seconds() -> None:
     assert timing.failover_s < timing.failover_with_master_s <= 20.0
 
 
-def test_etcd_election_resets_no_healthy_node() -> None:
-    """The longest time between two renewals: an election without writes, then a round, a read and a renewal."""
+def test_etcd_election_kills_no_healthy_service() -> None:
+    """The longest time between two renewals: an election without writes, then a round, a read and a renewal.
+
+    With the election timeout of docs/deploy.md, a split vote and its repetition take up to twice 1 s.
+    """
     timing = timing_of(Settings(timing=dict(EtcdBackend.timing)))
-    election_s = 4.0
-    assert election_s + timing.round_s + 2 * timing.call_timeout_s < timing.watchdog_s
+    election_s = 2.0
+    assert election_s + timing.round_s + 2 * timing.call_timeout_s + timing.kill_s < timing.watchdog_s
 
 
 def test_watchdog_selection(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
