@@ -183,6 +183,8 @@ def test_process_of_another_user_does_not_pass_for_a_start(
         words, executable=program, user=user, group=user, extra_groups=(), cwd="/", stdout=subprocess.PIPE
     ) as process:
         try:
+            assert process.stdout
+            process.stdout.read(1)  # Popen returns before the kernel has set the command line
             assert proxmox_cluster.resource("vm:100").probe("vm:100", {}) is passes
         finally:
             process.kill()
