@@ -56,7 +56,7 @@ def fetch_kernel() -> tuple[Path, Path]:
 
 def write_initramfs(path: Path) -> None:
     """Write the archive; only its base is cached."""
-    base = CACHE / f"base-{sys.implementation.cache_tag}.cpio"
+    base = CACHE / f"base-{sys.implementation.cache_tag}-{'-'.join(PACKAGES)}.cpio"
     with tempfile.TemporaryDirectory() as scratch:
         if not base.exists():
             _make_base(Path(scratch) / "base")
