@@ -120,7 +120,7 @@ def test_every_driver_resets_within_the_bound(machines: SavedMachines, driver: s
     """After a pause between reading the clock and feeding, the bound is ``reset_s`` after the deadline."""
     trust = f"log-passed-test {IDENTITIES[driver]}"
     with machines.resume("booted", trust, f"load-driver {driver}", f"run-multiplexer {fault}") as it:
-        assert it.wait_for("opened").detail == "Accepted()", it.format_events()
+        assert it.wait_for("opened").detail == "Accepted(deadline_s=0.0)", it.format_events()
         if refusal := {"kill": "left it armed", "stop": "another hacore process has it open"}.get(fault):
             assert refusal in it.wait_for("test").detail, "it must not be disarmed under another name"
         after_s = waited_s(it)
