@@ -232,13 +232,13 @@ class Crm(Daemon):
         repeated = is_master and self.observed_round_s == self.round_start_s
         if is_master:
             self.observed_round_s = self.round_start_s
-        unchanged_s = {
+        silent_s = {
             node: min(
                 self.tracker.silent_s(heartbeat_key(node), now), self.tracker.unextended_s(agent_lock_key(node), now)
             )
             for node in nodes
         }
-        online = frozenset(node for node in nodes if self._is_online(node, unchanged_s[node]))
+        online = frozenset(node for node in nodes if self._is_online(node, silent_s[node]))
         self.failure_timer.observe(status_summary_of(snapshot).failures, online, now)
         return NodeObservations(
             elected=self.elected_round_s == self.round_start_s,
@@ -246,11 +246,9 @@ class Crm(Daemon):
             online=online,
             overcome_failures=self.failure_timer.find_elapsed(timing.failback_wait_s, now),
             forgotten_failures=self.failure_timer.find_elapsed(lambda _: timing.failure_memory_s, now),
-            lost=frozenset(node for node in nodes if unchanged_s[node] >= timing.offline_delay_s),
-            overdue=frozenset(
-                node for node in nodes if unchanged_s[node] >= max(timing.reboot_s, timing.offline_delay_s)
-            ),
-            gone_long=frozenset(node for node in nodes if unchanged_s[node] >= ABSENCE_TIMEOUT_S),
+            lost=frozenset(node for node in nodes if silent_s[node] >= timing.offline_delay_s),
+            overdue=frozenset(node for node in nodes if silent_s[node] >= max(timing.reboot_s, timing.offline_delay_s)),
+            gone_long=frozenset(node for node in nodes if silent_s[node] >= ABSENCE_TIMEOUT_S),
             expired=frozenset(filter(self._has_expired, nodes)),
             power_off_requested=frozenset(self.power_off_revisions),
             powered_off=frozenset(self.powered_off),
