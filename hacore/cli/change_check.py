@@ -27,13 +27,13 @@ CHECKED_TYPES = ("ocf:", "unit:", "group:")
 
 def is_check_needed(snapshot: Snapshot, sid: str, new: Resource) -> bool:
     """Whether the change must be checked. A service without a record is checked by the master, as a new one."""
-    from hacore.devices.resources import find_exclusive_use
+    from hacore.devices.resources import list_exclusive_uses
 
     if new.state == "ignored" or sid not in status_of(snapshot).services or not sid.startswith(CHECKED_TYPES):
         return False
     old = resources_of(snapshot)[sid]
-    if used := find_exclusive_use(sid, new.config):
-        return used != find_exclusive_use(sid, old.config)
+    if not new.member_ids() and (used := list_exclusive_uses(sid, new.config)) != [sid]:
+        return used != list_exclusive_uses(sid, old.config)
     return bool(changed_start_settings(old, new))  # with other agents, any parameter may name the instance
 
 

@@ -18,7 +18,6 @@ from hacore.devices.resources.base import (
     split_config,
 )
 from hacore.devices.resources.drivers import MEMBER_TYPES, find_driver
-from hacore.devices.resources.exclusive_use import find_exclusive_use, list_exclusive_uses
 from hacore.devices.resources.group import GroupResource, MemberFailedError, list_members
 from hacore.protocol.requests import EmitEvent
 
@@ -30,7 +29,6 @@ __all__ = [
     "ResourceDriver",
     "ResourceError",
     "ServiceBrokenError",
-    "find_exclusive_use",
     "join_config",
     "list_exclusive_uses",
     "list_members",
@@ -56,6 +54,14 @@ def resource_for(sid: str, home: Path, node: str, emit: Callable[[EmitEvent], No
 def validate(sid: str, config: Config) -> None:
     """Raise :class:`ResourceError`, with a one-line message, if ``sid`` with ``config`` could never be started."""
     find_driver(sid, _TYPES).validate(sid, config)
+
+
+def list_exclusive_uses(sid: str, config: Config) -> list[str]:
+    """Return the id of the service and what it uses exclusively; only the id if its configuration is invalid."""
+    try:
+        return [sid, *find_driver(sid, _TYPES).list_exclusive_uses(sid, config)]
+    except ResourceError:
+        return [sid]
 
 
 def stop_timeout_s(sid: str, config: Config) -> float:

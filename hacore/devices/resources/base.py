@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from dataclasses import dataclass
 from pathlib import Path
-from typing import ClassVar, Protocol
+from typing import ClassVar
 
 from hacore.protocol.requests import JSON
 
@@ -55,19 +57,70 @@ def as_resource_error(sid: str) -> Iterator[None]:
         raise ResourceError(f"{sid}: {error}") from error
 
 
-class ResourceDriver(Protocol):
-    """Manages the services of one type on one node. Several threads and processes may call it at the same time."""
+@dataclass(frozen=True)
+class Containment:
+    """Whether the kernel can show that a service has ended."""
+
+    is_contained: bool
+    reason: str
+    """The evidence, or what could survive a kill unnoticed: a clause for operators, without the service's id."""
+
+
+@dataclass(frozen=True)
+class Starters:
+    """The result of a search for anything but hacore that would start a service on this node."""
+
+    checked: tuple[str, ...]
+    """What was searched, such as "systemd's dependencies". Nothing is known about other starters."""
+    found: tuple[str, ...]
+    """Each starter, and how to disable it: clauses for operators, without the service's id."""
+
+
+class ResourceDriver(ABC):
+    """Manages the services of one type on one node. Several threads and processes may call it at the same time.
+
+    No answer on which safety depends has a default, so a driver that omits one cannot be created.
+    """
 
     stop_timeout_s: ClassVar[float]
     """How long a service may take to stop before it is killed, if neither request nor configuration sets a timeout."""
 
     def __init__(self, home: Path, node: str) -> None:
         """Manage the services of ``node``, whose files are below ``home``."""
+        self.home, self.node = home.resolve(), node
 
     @staticmethod
+    @abstractmethod
     def validate(sid: str, config: Config) -> None:
         """Raise :class:`ResourceError`, with a one-line message, if the service could never be started."""
 
+    @staticmethod
+    @abstractmethod
+    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
+        """Return what no other service may manage, such as ``nginx.service``, an address or a disk.
+
+        Does no input or output, so all nodes get the same answer. Raises :class:`ResourceError` for an invalid
+        configuration.
+        """
+
+    @staticmethod
+    @abstractmethod
+    def can_continue_elsewhere(sid: str, config: Config) -> bool:
+        """Whether another daemon or node may complete an interrupted start or migration, despite :meth:`kill`."""
+
+    @abstractmethod
+    def check_containment(self, sid: str, config: Config) -> Containment:
+        """Return whether :meth:`kill` can show the end of the service. Otherwise only a reset of the node can.
+
+        Changes nothing, and works whether or not the service runs. Raises :class:`ResourceError`, which counts as not
+        contained.
+        """
+
+    @abstractmethod
+    def check_starters(self, sid: str, config: Config) -> Starters:
+        """Search for anything else that would start the service here. Raises :class:`ResourceError`."""
+
+    @abstractmethod
     def probe(self, sid: str, config: Config) -> bool:
         """Whether any part of the service runs on this node, or may still come up because a start is in progress.
 
@@ -75,12 +128,14 @@ class ResourceDriver(Protocol):
         stop.
         """
 
+    @abstractmethod
     def start(self, sid: str, config: Config) -> None:
         """Start the service unless it is running; return as soon as the start is in progress.
 
         Raises :class:`ResourceError` if it could not be started.
         """
 
+    @abstractmethod
     def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
         """Stop the service, by force after ``timeout_s`` seconds (None: the timeout in the service's configuration).
 
@@ -88,11 +143,13 @@ class ResourceDriver(Protocol):
         achieved or verified.
         """
 
+    @abstractmethod
     def kill(self, sid: str, config: Config) -> None:
         """Send SIGKILL to the service at once, and then release what it holds without processes.
 
         Returns and raises like :meth:`stop`.
         """
 
+    @abstractmethod
     def migrate(self, sid: str, config: Config, target: str) -> bool:
         """Migrate the running service to the node ``target``; True if it now runs there and no longer here."""

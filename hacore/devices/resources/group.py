@@ -22,10 +22,12 @@ from hacore.devices.clock import boot_id
 from hacore.devices.file_access import make_private_directory, replace_private
 from hacore.devices.resources.base import (
     Config,
+    Containment,
     NotInstalledError,
     ResourceDriver,
     ResourceError,
     ServiceBrokenError,
+    Starters,
     StartRefusedError,
     as_resource_error,
 )
@@ -80,14 +82,15 @@ def _name(sid: str) -> str:
     return sid.partition(":")[2]
 
 
-class GroupResource:
+class GroupResource(ResourceDriver):
     """Manages the groups of one node. ``emit`` receives an event for each start and stop of a member."""
 
     stop_timeout_s: ClassVar[float] = 0.0
     """Only members have timeouts."""
 
     def __init__(self, home: Path, node: str, emit: Callable[[EmitEvent], None] = lambda _: None) -> None:
-        self.home, self.node, self.emit = home, node, emit
+        super().__init__(home, node)
+        self.emit = emit
 
     @staticmethod
     def validate(sid: str, config: Config) -> None:
@@ -108,6 +111,36 @@ class GroupResource:
                 raise ResourceError(
                     f"{problem}; a group defines its own members, with --set {_name(member.sid)}.KEY=VALUE"
                 ) from problem
+
+    @staticmethod
+    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
+        """Return the ids of the members, and what each uses exclusively."""
+        uses = []
+        for member in list_members(sid, config):
+            uses += [member.sid, *find_driver(member.sid, MEMBER_TYPES).list_exclusive_uses(*member)]
+        return uses
+
+    @staticmethod
+    def can_continue_elsewhere(sid: str, config: Config) -> bool:
+        """Whether that is so for any member."""
+        members = list_members(sid, config)
+        return any(find_driver(member.sid, MEMBER_TYPES).can_continue_elsewhere(*member) for member in members)
+
+    def check_containment(self, sid: str, config: Config) -> Containment:
+        """Return the first member that is not contained, if there is one."""
+        for member in list_members(sid, config):
+            containment = self._driver(member).check_containment(*member)
+            if not containment.is_contained:
+                return Containment(False, f"{member.sid}: {containment.reason}")
+        return Containment(True, "all its members are contained")
+
+    def check_starters(self, sid: str, config: Config) -> Starters:
+        """Return the searches of all members."""
+        searches = {member.sid: self._driver(member).check_starters(*member) for member in list_members(sid, config)}
+        return Starters(
+            tuple(f"{place} for {member}" for member, search in searches.items() for place in search.checked),
+            tuple(f"{member}: {starter}" for member, search in searches.items() for starter in search.found),
+        )
 
     def probe(self, sid: str, config: Config) -> bool:
         """True if all members run, False if none does. Raises :class:`MemberFailedError` if some do."""

@@ -31,12 +31,16 @@ from xml.etree import ElementTree
 from hacore.devices.resources import held_resources, process_search, service_processes
 from hacore.devices.resources.base import (
     Config,
+    Containment,
     NotInstalledError,
+    ResourceDriver,
     ResourceError,
     ServiceBrokenError,
+    Starters,
     StartRefusedError,
     as_resource_error,
 )
+from hacore.devices.resources.exclusive_use import find_exclusive_value
 from hacore.devices.resources.helper_process import ProcessResult, run
 from hacore.devices.resources.proc_config import get_duration_s, read_text, validate_durations, validate_keys
 from hacore.devices.resources.service_processes import ServiceProcesses
@@ -74,14 +78,11 @@ _AGENT = re.compile(r"(?:ocf:)?(\w[\w.-]*):(\w[\w.-]*)\Z")
 _PARAMETER = re.compile(r"\w[\w-]*\Z")
 
 
-class OcfResource:
+class OcfResource(ResourceDriver):
     """Manages the ``ocf`` services of one node. Agents identify a service by its name, without ``ocf:``, and
     parameters."""
 
     stop_timeout_s: ClassVar[float] = 60.0
-
-    def __init__(self, home: Path, node: str) -> None:
-        self.home, self.node = home, node
 
     @staticmethod
     def validate(sid: str, config: Config) -> None:
@@ -99,6 +100,25 @@ class OcfResource:
         parameters = _check_parameters(sid, config)
         if _agent_path(sid, config).exists():
             _validate_parameters(sid, config, parameters)
+
+    @staticmethod
+    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
+        """Return the address, disk or directory that the agent's parameters name."""
+        used = find_exclusive_value(agent_id(sid, config), config.get("parameters"))
+        return [used] if used else []
+
+    @staticmethod
+    def can_continue_elsewhere(sid: str, config: Config) -> bool:
+        """Whether the agent may have passed its start on to a daemon."""
+        return agent_id(sid, config) not in held_resources.CHECKS
+
+    def check_containment(self, sid: str, config: Config) -> Containment:
+        """See :meth:`ResourceDriver.check_containment`."""
+        return Containment(False, "its agent may leave something outside its control group")
+
+    def check_starters(self, sid: str, config: Config) -> Starters:
+        """See :meth:`ResourceDriver.check_starters`."""
+        return Starters(checked=(), found=())
 
     def probe(self, sid: str, config: Config, *, expects_errors: bool = False) -> bool:
         """Run the agent's action ``monitor``, and check "not running" with the kernel. Also true while a start is in

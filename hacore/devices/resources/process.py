@@ -31,7 +31,14 @@ from typing import ClassVar
 from hacore.devices.clock import now_s
 from hacore.devices.file_access import make_private_directory, open_lock_file
 from hacore.devices.resources import launch, ofd_locks
-from hacore.devices.resources.base import Config, ResourceError, as_resource_error
+from hacore.devices.resources.base import (
+    Config,
+    Containment,
+    ResourceDriver,
+    ResourceError,
+    Starters,
+    as_resource_error,
+)
 from hacore.devices.resources.container_clients import refuse_container_clients
 from hacore.devices.resources.helper_process import clean_environment
 from hacore.devices.resources.operation import pause, raise_if_cancelled
@@ -55,7 +62,7 @@ _FIRST_FD = 3
 _children: set[int] = set()
 
 
-class ProcessResource:
+class ProcessResource(ResourceDriver):
     """Manages the ``proc`` services of a node. ``home`` is the node's directory; ``services`` below it has locks and
     logs.
 
@@ -64,14 +71,30 @@ class ProcessResource:
 
     stop_timeout_s: ClassVar[float] = 10.0
 
-    def __init__(self, home: Path, node: str) -> None:
-        self.home = home.resolve()
-        self.node = node
-
     @staticmethod
     def validate(sid: str, config: Config) -> None:
         """Raise :class:`ResourceError` if no service could be started from this configuration."""
         ProcConfig.from_config(sid, config)
+
+    @staticmethod
+    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
+        """Return nothing: only its id identifies a command."""
+        return []
+
+    @staticmethod
+    def can_continue_elsewhere(sid: str, config: Config) -> bool:
+        """Return False: the launcher is one of the service's processes."""
+        return False
+
+    def check_containment(self, sid: str, config: Config) -> Containment:
+        """See :meth:`ResourceDriver.check_containment`."""
+        with as_resource_error(sid):
+            refuse_container_clients(sid, ServiceProcesses(self.home, sid).find())
+        return Containment(True, "it consists of processes that hacore has started")
+
+    def check_starters(self, sid: str, config: Config) -> Starters:
+        """See :meth:`ResourceDriver.check_starters`."""
+        return Starters(checked=(), found=())
 
     def probe(self, sid: str, config: Config) -> bool:
         """See :meth:`ResourceDriver.probe`. Also true while a start is in progress: the service may run before the

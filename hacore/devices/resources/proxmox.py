@@ -27,7 +27,14 @@ from typing import ClassVar
 from hacore.devices.clock import now_s
 from hacore.devices.proc import Process, send_signal
 from hacore.devices.resources import process_search
-from hacore.devices.resources.base import Config, ResourceError, as_resource_error
+from hacore.devices.resources.base import (
+    Config,
+    Containment,
+    ResourceDriver,
+    ResourceError,
+    Starters,
+    as_resource_error,
+)
 from hacore.devices.resources.helper_process import ProcessResult, run
 from hacore.devices.resources.operation import pause
 from hacore.devices.resources.proc_config import get_duration_s, validate_durations, validate_keys
@@ -43,7 +50,7 @@ POLL_INTERVAL_S = 0.5
 MIN_GUEST_ID = 100
 
 
-class _Guest:
+class _Guest(ResourceDriver):
     """Base class of virtual machines and containers."""
 
     stop_timeout_s: ClassVar[float]
@@ -57,9 +64,6 @@ class _Guest:
     cgroup: ClassVar[str]
     """The control group of a running guest."""
 
-    def __init__(self, home: Path, node: str) -> None:
-        self.node = node
-
     @staticmethod
     def validate(sid: str, config: Config) -> None:
         """Raise :class:`ResourceError` for an invalid guest id, an unknown key or an invalid timeout."""
@@ -67,6 +71,24 @@ class _Guest:
         validate_keys(sid, config, *timeouts)
         validate_durations(sid, config, *timeouts)
         _guest_id(sid)
+
+    @staticmethod
+    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
+        """Return nothing: only its id identifies a guest."""
+        return []
+
+    @staticmethod
+    def can_continue_elsewhere(sid: str, config: Config) -> bool:
+        """Return True: Proxmox's tasks outlive the command, and a migration has a part on the target."""
+        return True
+
+    def check_containment(self, sid: str, config: Config) -> Containment:
+        """See :meth:`ResourceDriver.check_containment`."""
+        return Containment(False, "Proxmox may keep its disks in use")
+
+    def check_starters(self, sid: str, config: Config) -> Starters:
+        """See :meth:`ResourceDriver.check_starters`."""
+        return Starters(checked=(), found=())
 
     def probe(self, sid: str, config: Config) -> bool:
         """See :meth:`ResourceDriver.probe`. True in any state but ``stopped``, and during a start or an incoming

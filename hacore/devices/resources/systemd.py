@@ -20,14 +20,21 @@ from __future__ import annotations
 import re
 import signal
 import time
-from pathlib import Path
 from typing import ClassVar, TypeAlias
 
 from hacore.devices import proc
 from hacore.devices.clock import now_s
 from hacore.devices.proc import Process
 from hacore.devices.resources import process_search
-from hacore.devices.resources.base import Config, ResourceError, ServiceBrokenError, as_resource_error
+from hacore.devices.resources.base import (
+    Config,
+    Containment,
+    ResourceDriver,
+    ResourceError,
+    ServiceBrokenError,
+    Starters,
+    as_resource_error,
+)
 from hacore.devices.resources.container_clients import refuse_container_clients
 from hacore.devices.resources.control_group import ControlGroup, find_group
 from hacore.devices.resources.helper_process import run
@@ -68,13 +75,10 @@ UnitProperties: TypeAlias = dict[str, str]
 """A unit's properties as systemd reports them; missing ones are empty."""
 
 
-class SystemdResource:
+class SystemdResource(ResourceDriver):
     """Manages the ``unit`` services of one node."""
 
     stop_timeout_s: ClassVar[float] = 90.0
-
-    def __init__(self, home: Path, node: str) -> None:
-        self.node = node
 
     @staticmethod
     def validate(sid: str, config: Config) -> None:
@@ -82,6 +86,24 @@ class SystemdResource:
         validate_keys(sid, config, "unit", "stop_timeout_s")
         validate_durations(sid, config, "stop_timeout_s")
         unit_name(sid, config)
+
+    @staticmethod
+    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
+        """Return the unit's name."""
+        return [unit_name(sid, config)]
+
+    @staticmethod
+    def can_continue_elsewhere(sid: str, config: Config) -> bool:
+        """Return False: :meth:`kill` cancels the job that systemd has queued."""
+        return False
+
+    def check_containment(self, sid: str, config: Config) -> Containment:
+        """See :meth:`ResourceDriver.check_containment`."""
+        return Containment(False, "its unit may leave something outside its control group")
+
+    def check_starters(self, sid: str, config: Config) -> Starters:
+        """See :meth:`ResourceDriver.check_starters`."""
+        return Starters(checked=(), found=())
 
     def probe(self, sid: str, config: Config) -> bool:
         """See :meth:`ResourceDriver.probe`. Also true while systemd starts the unit, or has a job queued to do so."""
