@@ -49,6 +49,7 @@ from hacore.protocol.requests import (
     Document,
     EmitEvent,
     EndOrphans,
+    FindResetReasons,
     FindServices,
     KeepAlive,
     KillServices,
@@ -482,8 +483,9 @@ class Lrm(Daemon):
         sids, marked = [job.sid for job in jobs], self.duties.is_fence_requested()
         self.outcomes = ()
         self.jobs.record_kill(sids)
+        reasons = yield from ask(FindResetReasons(jobs, self.deadline_s, self.duties.list_reset_reasons()))
         killed = self.snapshot_s is not None and (yield from ask(KillServices(jobs, self.deadline_s)))
-        self.nothing_left = killed and not self.duties.needs_reset()
+        self.nothing_left = killed and not reasons
         about = {"services": sids, "marked": marked, "missing_peers": [] if marked else list(self.extension.missing)}
         yield from ask(EmitEvent("services_killed" if self.nothing_left else "kill_failed", about))
 

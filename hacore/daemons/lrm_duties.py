@@ -127,6 +127,7 @@ class NodeDuties:
             version=resource.version,
             restart=restart,
             crash_looping=crash_looping,
+            shared_storage=resource.shared_storage,
         )
 
     def is_too_early(self, record: ServiceRecord) -> bool:
@@ -157,22 +158,25 @@ class NodeDuties:
         """Jobs that stop every service on this node, because the node shuts down."""
         return self._shutdown_jobs
 
-    def needs_reset(self) -> bool:
-        """Whether a service may run here that only a reset is certain to end.
-
-        That includes an unreadable one, whose node or configuration is unknown.
-        """
-        return any(record.state == UNREADABLE for _, record in self.records()) or any(
-            self.resources[job.sid].reset_if_fenced for job in self.kill_jobs() if job.sid in self.resources
+    def list_reset_reasons(self) -> tuple[str, ...]:
+        """Why, according to the documents, a service may run here that only a reset is certain to end."""
+        unreadable = [sid for sid, record in self.records() if record.state == UNREADABLE]
+        declared = [job.sid for job in self.kill_jobs() if self._resource_or_default(job.sid).reset_if_fenced]
+        return (
+            *(f"{sid} has an invalid record or configuration" for sid in unreadable),
+            *(f"{sid} has the option --reset-if-fenced" for sid in declared),
         )
 
     def kill_jobs(self) -> tuple[Job, ...]:
         """Jobs for all services that may run here. Without a configuration, the one of the last start is used."""
+        sids = [sid for sid in self.possibly_running if self.status.services[sid].state not in _NOT_RUNNING_STATES]
         return tuple(
-            Job(f"kill {sid}", sid, "request_stop", self.resources[sid].config if sid in self.resources else {})
-            for sid in self.possibly_running
-            if self.status.services[sid].state not in _NOT_RUNNING_STATES
+            Job(f"kill {sid}", sid, "request_stop", resource.config, shared_storage=resource.shared_storage)
+            for sid, resource in zip(sids, map(self._resource_or_default, sids), strict=True)
         )
+
+    def _resource_or_default(self, sid: str) -> Resource:
+        return self.resources.get(sid) or Resource(self.node)
 
     @cached_property
     def _shutdown_jobs(self) -> Sequence[Job]:

@@ -69,6 +69,8 @@ class Resource(msgspec.Struct, omit_defaults=True):
     """Whether its node is fenced if the service cannot be stopped there."""
     reset_if_fenced: bool = False
     """Whether a part of the service would survive a kill unnoticed, so that only a reset of its node ends it."""
+    shared_storage: bool = True
+    """False if the operator has declared that the service writes to no storage that another node can reach."""
     comment: str = ""
     lock: str = ""
     """The operation that currently locks the service, such as a backup. A locked service cannot be started, stopped or

@@ -269,6 +269,8 @@ class Job:
     """Whether an operator has requested a restart since the service was started here."""
     crash_looping: bool = False
     """Whether the service has exited so often lately that one more unexpected exit counts as a failed start."""
+    shared_storage: bool = True
+    """False if the operator has declared that the service uses no shared storage."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -310,6 +312,22 @@ class Spawn(Request[None]):
 @dataclass(frozen=True, slots=True)
 class CollectOutcomes(Request[tuple[Outcome, ...]]):
     """The outcomes of the workers that have finished since the last request, each once."""
+
+
+@dataclass(frozen=True, slots=True)
+class FindResetReasons(Request[tuple[str, ...]]):
+    """Find out why a kill of the services of these jobs cannot replace a reset: sentences that name the service.
+
+    The answer is empty only on evidence that all these services are contained, and that a kill leaves no write to
+    shared storage pending. It arrives at ``until_s`` at the latest, and includes the LRM's own reasons, ``known``.
+
+    The kill destroys the evidence, so the host records the reasons before it answers, and repeats them to every LRM
+    until the node is reset. Without jobs, the host examines nothing and answers at once.
+    """
+
+    jobs: tuple[Job, ...]
+    until_s: float
+    known: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

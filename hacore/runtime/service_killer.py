@@ -15,7 +15,7 @@ from hacore.devices.clock import now_s
 from hacore.devices.resources import Config, GroupResource, NotInstalledError, ResourceError, list_members, resource_for
 from hacore.devices.resources.commands import Orphans, find_commands
 from hacore.devices.resources.operation import OperationThread
-from hacore.protocol.requests import EndOrphans, KillServices, Migrate, Start
+from hacore.protocol.requests import EndOrphans, FindResetReasons, KillServices, Migrate, Start
 from hacore.runtime.started_configs import possible_configs, with_timeouts_of
 from hacore.runtime.workers import Workers
 
@@ -41,6 +41,10 @@ class ServiceKiller:
             return self._orphans.end()
         except OSError:
             return False
+
+    def find_reset_reasons(self, request: FindResetReasons) -> tuple[str, ...]:
+        """See :class:`FindResetReasons`."""
+        return request.known
 
     def kill(self, request: KillServices) -> bool:
         """See :class:`KillServices`. An attempt in progress is continued: a new one would kill the agents' stops."""

@@ -232,7 +232,7 @@ def _make_pause(subject: str, pairs: list[tuple[TimedLine, TimedLine]]) -> Faile
 def _is_gap(history: History, one: TimedLine, other: TimedLine) -> bool:
     if history.run_by_line[other.line.place] is not history.run_by_line[one.line.place]:
         return False
-    if other.line.request in {"KillServices", "EndOrphans"}:  # they take as long as processes take to end
+    if other.line.request in {"FindResetReasons", "KillServices", "EndOrphans"}:  # they wait for other processes
         return False
     timing = _timing_at(history, other)
     max_wait_s = (

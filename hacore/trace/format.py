@@ -119,6 +119,8 @@ def decode_answer(kind: str, raw: Any) -> Any:
         return tuple(msgspec.convert(raw, list[PowerOutcome]))
     if kind in {"CollectAgreements", "CollectLeaseRequests"}:
         return tuple(msgspec.convert(raw, list[LeaseMessage]))
+    if kind == "FindResetReasons":
+        return msgspec.convert(raw, tuple[str, ...])
     if kind == "PendingSignals":
         return frozenset(raw)
     if isinstance(raw, dict) and len(raw) == 1:

@@ -311,6 +311,7 @@ def test_config(populated_cluster: FakeCluster) -> None:
         "failback": True,
         "fence_if_stuck": False,
         "reset_if_fenced": False,
+        "shared_storage": True,
         "comment": "",
         "lock": "",
     }
