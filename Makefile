@@ -2,7 +2,7 @@
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
 unexport PYTHONDONTWRITEBYTECODE # otherwise each process that the tests start compiles hacore again
-.PHONY: help setup run check check-long faults test lint types tests test-long test-deploy test-guides test-etcd test-vm diagrams docs recording screenshots format audit clean constraints
+.PHONY: help setup run check check-long faults test lint types tests test-long test-deploy test-guides test-engines test-etcd test-vm diagrams docs recording screenshots format audit clean constraints
 
 BIN := .venv/bin
 ETCD_TESTS := tests/etcd tests/cluster tests/devices/test_stores.py tests/cli/test_doctor.py
@@ -48,6 +48,9 @@ test-deploy: setup ## Follow docs/deploy.md and docs/proxmox.md on three machine
 
 test-guides: setup ## Follow the guides for virtual addresses, PostgreSQL, NFS and a web server, with faults
 	@$(BIN)/pytest -m slow tests/guides
+
+test-engines: setup ## Test services of Docker, Podman and libvirt, with faults
+	@$(BIN)/pytest -n 2 -m slow tests/engines
 
 test-etcd: setup ## Test with the system's etcd, 3.5, 3.6 and 3.7, and the upgrade between them; needs Go
 	@tools/build-etcd.sh

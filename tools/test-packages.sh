@@ -2,7 +2,12 @@
 # Installs the Debian packages that tests use, each with its purpose; tests that lack one are skipped with a message.
 # As root: tools/test-packages.sh, and for `make test-vm`: tools/test-packages.sh vm
 # With Go, it also builds the current etcd, which the tests then prefer to Debian's. `make test-etcd` builds older ones.
+# For `make test-engines`, also: tools/test-packages.sh engines
 set -eu
+if [ "${1:-}" = engines ]; then
+    apt-get install -y --no-install-recommends mmdebstrap debian-archive-keyring
+    exec "$(dirname "$0")/build-engine-root.sh"
+fi
 packages="
 etcd-server     # the etcd store: real members
 etcd-client     # etcdctl: its users and roles

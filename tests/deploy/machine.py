@@ -54,14 +54,11 @@ exec env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin container=test \\
 """
 
 
-class DeployMachine:
-    """A test machine. It has ``checkout`` in /srv/hacore, and ``wheels`` for offline installation.
-
-    The script ``prepare`` runs before each boot, in the directory that becomes the machine's root.
-    """
+class Machine:
+    """A test machine. ``boot_script`` becomes its systemd, and gets ``variables``, the disk and the watchdog."""
 
     def __init__(
-        self, name: str, path: Path, command_prefix: Sequence[str], checkout: Path, wheels: Path, *, prepare: str = ""
+        self, name: str, path: Path, command_prefix: Sequence[str], boot_script: str, **variables: Path | str
     ) -> None:
         self.name, self._command_prefix, self._cleanup = name, command_prefix, ExitStack()
         disk = path / "disk"
@@ -71,10 +68,9 @@ class DeployMachine:
         for part in ("upper", "work", "root"):
             (disk / part).mkdir()
         self.watchdog = self._cleanup.enter_context(watchdog_machine(path / "hardware"))
-        paths = {"disk": disk, "checkout": checkout, "wheels": wheels}
-        paths |= {"watchdog": self.watchdog.device, "watchdog_sysfs": self.watchdog.root / "sys/class/watchdog"}
-        variables = {"name": name, "prepare": prepare, **paths}
-        self._boot_script = "".join(f"{key}={shlex.quote(str(it))}\n" for key, it in variables.items()) + BOOT_SCRIPT
+        variables |= {"name": name, "disk": disk}
+        variables |= {"watchdog": self.watchdog.device, "watchdog_sysfs": self.watchdog.root / "sys/class/watchdog"}
+        self._boot_script = "".join(f"{key}={shlex.quote(str(it))}\n" for key, it in variables.items()) + boot_script
         self._systemd = self._start()
 
     def boot(self) -> None:
@@ -88,6 +84,11 @@ class DeployMachine:
         self.watchdog.set_victim(systemd.unshare_process.pid)
         systemd.wait_until_up()
         return systemd
+
+    def power_off(self) -> None:
+        """Cut the power."""
+        self._systemd.close()
+        self.watchdog.set_victim(0)
 
     def is_on(self) -> bool:
         if self._systemd.unshare_process.poll() is None:
@@ -109,3 +110,15 @@ class DeployMachine:
     def close(self) -> None:
         self._systemd.close()
         self._cleanup.close()
+
+
+class DeployMachine(Machine):
+    """A machine with this one's programs. It has ``checkout`` in /srv/hacore, and ``wheels`` for pip.
+
+    The script ``prepare`` runs before each boot, in the directory that becomes the machine's root.
+    """
+
+    def __init__(
+        self, name: str, path: Path, command_prefix: Sequence[str], checkout: Path, wheels: Path, *, prepare: str = ""
+    ) -> None:
+        super().__init__(name, path, command_prefix, BOOT_SCRIPT, checkout=checkout, wheels=wheels, prepare=prepare)

@@ -24,6 +24,7 @@ ROOT = Path(__file__).parents[2]
 SYSTEMD = "/lib/systemd/systemd"
 UNITS = "/run/units"
 MAX_WAIT_S = 20.0
+MAX_BOOT_S = 120.0
 
 BOOT_SCRIPT = f"""
 set -e
@@ -99,7 +100,7 @@ class SystemdMachine:
 
     def wait_until_up(self) -> None:
         """Wait until the machine is up."""
-        until_s = time.monotonic() + MAX_WAIT_S
+        until_s = time.monotonic() + MAX_BOOT_S
         ask = ("systemctl", "is-active", self.target)  # its exit code may be 0 while the machine changes its root
         while not self._init_pids() or self.run(*ask, check=False).stdout != "active\n":
             assert time.monotonic() < until_s, "systemd does not come up"
