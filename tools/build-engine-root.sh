@@ -5,7 +5,7 @@ set -eu
 root=${XDG_CACHE_HOME:-$HOME/.cache}/hacore/engines
 packages="systemd systemd-sysv systemd-container dbus iproute2 procps psmisc gawk busybox-static resource-agents
 docker.io docker-cli docker-compose podman crun libvirt-daemon-system libvirt-clients libxml2-utils qemu-system-x86 ovmf
-python3 python3-click python3-msgspec python3-transitions"
+python3 python3-click python3-ifaddr python3-msgspec python3-transitions"
 [ ! -e "$root" ] || exit 0
 mkdir -p "$(dirname "$root")"
 rm -rf --one-file-system "$root.new"

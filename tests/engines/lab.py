@@ -7,6 +7,7 @@ checkout that HACORE_TEST_BUILD names, which shows whether a test fails without 
 from __future__ import annotations
 
 import os
+import re
 import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
@@ -119,17 +120,17 @@ class EngineCluster:
             machine.run_ok(f"hacore init --endpoint {etcd.url}; sed -i '1i {risks}' /etc/hacore/hacore.toml")
         self.b.run_ok(f"hacore create --node a --node b --set watchdog_s={WATCHDOG_S} --set call_timeout_s=1")
         for machine in (self.b, self.a):
-            machine.run_ok("systemctl enable --now hacore")
-        self.wait_for("both nodes", lambda: self.b.run_ok("hacore status").count("online") >= len(self.machines))
+            machine.run_ok("systemctl enable --now hacore || ! journalctl -u hacore")
+        self.wait_for("both nodes", lambda: self.b.has("test $(hacore status | grep -cE '^node +. +online') = 2"))
 
     def add(self, sid: str, options: str = "") -> None:
         """Add a service on ``a``."""
         self.a.run_ok(f"hacore add {sid} --node a --wait {MAX_WAIT_S} {options}")
 
-    def read_status(self, sid: str) -> str:
-        """Return the service's row in ``hacore status``, with single spaces."""
-        rows = map(str.split, self.b.run_ok("hacore status").splitlines())
-        return next((" ".join(row) for row in rows if row[:1] == [sid]), "")
+    def read_state(self, sid: str) -> list[str]:
+        """Return the words of the service's state in ``hacore status``, such as started and running."""
+        row = re.search(rf"^service +{sid} +(.*?)  ", self.b.run_ok("hacore status"), re.MULTILINE)
+        return row[1].split(", ") if row else []
 
     def wait_for(self, what: str, condition: Callable[[], object]) -> None:
         until_s = time.monotonic() + MAX_WAIT_S
