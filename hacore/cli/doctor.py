@@ -21,6 +21,7 @@ from hacore.cli.output import format_columns, print_json
 from hacore.devices.store import Store, StoreError
 from hacore.manager.documents import Settings, members_of, resources_of, settings_of, status_of
 from hacore.manager.invalid_parts import DocumentFilter
+from hacore.manager.reset_forecast import containment_of, describe_reset, explain_reset, forecast_reset
 from hacore.protocol.requests import Snapshot, Unavailable
 from hacore.protocol.timing import Timing, TimingError
 
@@ -34,6 +35,8 @@ Checks the configuration and its permissions, the store, its encryption and its 
 compaction, the timing, corosync's timeouts, the watchdog, the clock, free disk space, the control groups of services,
 the systemd unit, services that would also be started by something else, the fence devices, and whether the other nodes
 answer. Nothing is started, stopped or changed, except for a temporary document that measures the store's latency.
+
+Also reports whether the node is reset if it is isolated, and because of which services.
 
 Run this as root on every node, before its first start and after every change.
 
@@ -166,8 +169,25 @@ def _check_local_cluster(directory: Path) -> Iterator[Finding]:
         return
     yield ok("store", "the store answers")
     yield from _check_documents(directory, unchecked, took_s)
-    offline_s = timing_or_default(DocumentFilter().apply(unchecked)).offline_s
+    seen = DocumentFilter().apply(unchecked)
+    offline_s = timing_or_default(seen).offline_s
     yield from _check_local_nodes(directory, report, offline_s)
+    for node in members_of(seen):
+        yield from _check_isolation(seen, node)
+
+
+def _check_isolation(snapshot: Snapshot, node: str) -> Iterator[Finding]:
+    """Report whether the node is reset if it is isolated, as its LRM has found."""
+    forecast, report = forecast_reset(snapshot, node), containment_of(snapshot, node)
+    if report and report.storage:
+        yield ok("isolation", f"{node} has storage that is not known to be local: {', '.join(report.storage)}")
+    for sid, reason in forecast.reasons.items():
+        fix = 'nothing, if that is acceptable; see "When a node is reset" in docs/outages.md'
+        if report and reason == explain_reset(sid, "", report.storage):
+            fix = f"nothing, unless it uses no shared storage: hacore set {sid} --no-shared-storage"
+        yield warn("isolation", f"{node} {describe_reset(reason)}", fix)
+    if not forecast.reasons:
+        yield ok("isolation", f"{node} {forecast.describe()[0]}")
 
 
 def _check_local_nodes(directory: Path, report: Mapping[str, Any], offline_s: float) -> Iterator[Finding]:
@@ -336,6 +356,7 @@ def _check_store(directory: Path, node: str) -> Iterator[Finding]:
     else:
         yield fail("store", f"{node} is not a node of the cluster in the store", "correct `node` in hacore.toml")
     yield from _check_documents(directory, unchecked, took_s)
+    yield from _check_isolation(seen, node)
     yield from _check_peers(directory, seen)
     yield from _check_exclusive(directory, node, seen)
     yield from _check_fencing(directory, settings_of(seen))

@@ -40,8 +40,7 @@ Examples:
 @click.option("-n", "--lines", default=20, show_default=True, type=click.IntRange(0), help="Number of lines per log.")
 @click.pass_obj
 def logs(directory: Path, sid: str, follow: bool, lines: int) -> None:
-    from hacore.devices.resources.group import list_members
-    from hacore.devices.resources.systemd import unit_name
+    from hacore.devices.resources import list_members, resource_for
     from hacore.runtime.config import load_config, state_path
 
     resource, own_node = _read_resource(directory, sid), load_config(directory).node
@@ -51,20 +50,23 @@ def logs(directory: Path, sid: str, follow: bool, lines: int) -> None:
     homes = [state_path(directory, own_node)] if own_node else sorted(directory.glob("nodes/*"))
     journal = ["journalctl", "--no-pager", f"--lines={lines}", *["--follow"] * follow]
     configs = dict(list_members(sid, resource.config)) if resource else {check_sid(sid): {}}
-    procs = [it for it in configs if it.startswith("proc:")]
-    units = [it for it in configs if it.startswith("unit:")]
+    outputs = {
+        member: [resource_for(member, home, own_node).find_output(member, config) for home in homes or [directory]]
+        for member, config in configs.items()
+    }
+    units = [output for output, *_ in outputs.values() if isinstance(output, str)]
     commands = []
-    if others := "|".join(re.escape(it) for it in configs if it not in {*procs, *units}):
+    if others := "|".join(re.escape(member) for member in outputs if not any(outputs[member])):
         advice = f"a local cluster has no journal; run `grep {sid} {directory}/nodes/*/console.log`"
         if own_node:
             commands.append([*journal, "--unit=hacore", rf"--grep=\b({others})\b"])
-        elif procs or units:
+        elif any(map(any, outputs.values())):
             click.echo(f"warning: {advice}", err=True)
         else:
             raise click.ClickException(advice)
     if units:
-        commands.append([*journal, *(f"--unit={unit_name(it, configs[it])}" for it in units)])
-    if files := [str(path) for it in procs for path in _find_log_files(it, homes, follow=follow)]:
+        commands.append([*journal, *(f"--unit={unit}" for unit in units)])
+    if files := [str(path) for places in outputs.values() for path in _find_log_files(places, follow=follow)]:
         commands.append(["tail", "-v", "-n", str(lines), *["-F"] * follow, "--", *files])
     if not commands:
         raise click.ClickException(
@@ -100,10 +102,8 @@ def _read_resource(directory: Path, sid: str) -> Resource | None:
     return configured.get(sid) if ":" in sid else get_configured(configured, sid)  # which suggests the type
 
 
-def _find_log_files(sid: str, homes: list[Path], *, follow: bool) -> list[Path]:
+def _find_log_files(outputs: list[Path | str | None], *, follow: bool) -> list[Path]:
     """Return the logs of a command, the newest last. With ``follow``, also logs that a failover creates."""
-    from hacore.devices.resources.service_processes import ServiceProcesses
-
-    paths = [ServiceProcesses(home, sid).file(".log") for home in homes]
+    paths = [output for output in outputs if isinstance(output, Path)]
     written = sorted(filter(Path.exists, paths), key=lambda path: path.stat().st_mtime)
     return [*(path for path in paths if follow and path not in written), *written]

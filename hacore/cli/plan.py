@@ -37,7 +37,8 @@ HELP = """Preview the effect of a change or failure (dry run).
 Simulates the master on a copy of the cluster's documents, assuming that every start, stop and move succeeds. Lists the
 services that would be moved, started, stopped or recovered, refused commands, services without a node to run on, and
 services that would not leave a node in maintenance or not be recovered.
-Only consequences of the change are listed.
+Only consequences of the change are listed. For a node that fails or gets a service, the plan also states whether the
+node is reset if it is isolated.
 
 \b
 Examples:
@@ -227,6 +228,9 @@ def _format_plan(result: Plan) -> Iterator[tuple[str, ...]]:
     for id_, reasons in sorted(result.infeasible.items()):
         for reason in reasons:
             yield "rule", id_, f"not followed: {reason}"
+    for node, forecast in result.resets.items():
+        for clause in forecast.describe():
+            yield "node", node, clause
     if not result.converged:
         yield "unstable", "", "no stable placement: services would keep moving"
 

@@ -105,6 +105,12 @@ def service_options(command: F) -> F:
                 default=None,
                 help="Reset a node that must give up the service, because a kill would not end it (default: no).",
             ),
+            click.option(
+                "--shared-storage/--no-shared-storage",
+                default=None,
+                help="Whether it may write to storage that other nodes reach; an isolated node with such storage is "
+                "then reset (default: yes).",
+            ),
             click.option("--comment", metavar="TEXT", help="A note, shown by `hacore config`."),
             click.option(
                 "--stop-timeout",

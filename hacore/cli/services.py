@@ -36,6 +36,7 @@ from hacore.manager.documents import (
 )
 from hacore.manager.dry_run import plan, with_documents
 from hacore.manager.new_services import describe_obstacle, reports_on_new_service
+from hacore.manager.reset_forecast import containment_of, describe_reset, forecast_reset
 from hacore.manager.rules import compile_rules, rules_of
 from hacore.manager.secret_values import mask_secrets
 from hacore.protocol.names import check_node, check_sid
@@ -47,6 +48,8 @@ UNSTABLE_STATES = frozenset(
     {"fence", "recovery", "freeze", "migrate", "relocate", "request_start_balance", "request_stop"}
 )
 """States in which a service is moved or stopped, or in which it is unknown where it runs."""
+MAX_EXAMINATION_WAIT_S = 5.0
+"""How long `add` waits for the start of a service, after which its node can examine it."""
 RESTARTABLE_STATES = frozenset({"started", "freeze"})
 """States in which a service runs, and in which a requested restart is carried out."""
 
@@ -78,6 +81,7 @@ ADD_HELP = f"""Put a service under management.
 
 NODE is where the service runs now, or where hacore starts it. If the service already runs on another node, it is not
 added, because it would run twice. If it already runs on NODE, it keeps running as it is until `hacore restart`.
+The command also reports whether NODE is reset if it is isolated.
 
 SERVICE is TYPE:NAME. The types and their settings (--set KEY=VALUE); only --command, --members and agent are required:
 {TYPES_HELP}
@@ -168,10 +172,17 @@ def add(directory: Path, /, sid: str, node: str, wait_s: float, **options: Any) 
             _withdraw_if_running(store, sid)
         if obstacles := list(_describe_old_instance(directory, sid, resource)):
             update(store, RESOURCES, mark_outdated)  # only now, because the LRM adopts a service at its current version
-        obstacles += _find_start_obstacles(read(store), sid)
+        wait.follow(store, wait.examination_progress(sid), min(wait_s, MAX_EXAMINATION_WAIT_S))
+        seen = read(store)
+    obstacles += _find_start_obstacles(seen, sid)
     click.echo(f"added {sid} on {node}, requested state {resource.state}")
     for obstacle in obstacles:
         click.echo(f"warning: {obstacle}", err=True)
+    forecast = forecast_reset(seen, node)
+    if sid in forecast.reasons:
+        click.echo(f"warning: {node} {describe_reset(forecast.reasons[sid])}; see `hacore doctor` there", err=True)
+    elif containment_of(seen, node):
+        click.echo(f"note: {node} {forecast.describe()[0]}", err=True)
 
 
 def _describe_old_instance(directory: Path, sid: str, resource: Resource) -> Iterator[str]:

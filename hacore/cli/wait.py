@@ -15,9 +15,10 @@ import click
 from hacore.daemons.lrm_duties import IDLE_STATES
 from hacore.devices.clock import now_s
 from hacore.devices.store import Store
-from hacore.manager.documents import commands_of, resources_of, started_version, status_of
+from hacore.manager.documents import commands_of, lrm_of, resources_of, started_version, status_of
 from hacore.manager.invalid_parts import leave_out_invalid
 from hacore.manager.new_services import reports_on_new_service
+from hacore.manager.reset_forecast import containment_of, forecast_reset
 from hacore.manager.service_problems import find_last_reason
 from hacore.manager.start_order import describe_waits
 from hacore.manager.timing_change import TimingChange
@@ -126,6 +127,20 @@ def _explain_failed_move(snapshot: Snapshot, sid: str, current: str, target: str
         if reason := find_last_reason(snapshot, sid, node):
             return f"the move to {target} failed on {node}: {reason}"
     return f"the move to {target} failed or was undone; see `hacore why moved {sid}`"
+
+
+def examination_progress(sid: str) -> Goal:
+    """Return the goal that a new service has been examined while it runs. It fails if that is not about to happen."""
+
+    def goal(snapshot: Snapshot) -> Progress:
+        resource = resources_of(snapshot).get(sid)
+        if not resource or resource.state != "started" or not containment_of(snapshot, resource.node):
+            return Progress("", done=False)
+        if sid not in status_of(snapshot).services or sid in lrm_of(snapshot, resource.node).problems:
+            return Progress("", done=False)
+        return Progress("", done=sid not in forecast_reset(snapshot, resource.node).unchecked or None)
+
+    return goal
 
 
 def presence_progress(sid: str) -> Goal:

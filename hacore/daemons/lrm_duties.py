@@ -9,7 +9,15 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 
-from hacore.manager.documents import UNREADABLE, LrmStatus, Resource, ServiceRecord, Settings, Status
+from hacore.manager.documents import (
+    NOT_RUNNING_STATES,
+    UNREADABLE,
+    LrmStatus,
+    Resource,
+    ServiceRecord,
+    Settings,
+    Status,
+)
 from hacore.manager.start_order import OrderedStarts
 from hacore.protocol.requests import Job
 
@@ -20,7 +28,6 @@ MAX_CHECKS = 256
 IDLE_STATES = frozenset({"stopped", "freeze", "request_start"})
 """States in which no service runs that must be guarded."""
 _STATES_WITHOUT_JOB = frozenset({"recovery", "fence", "freeze", "request_start", UNREADABLE})
-_NOT_RUNNING_STATES = frozenset({"stopped", "request_start", "recovery"})
 _UNFREEZABLE_STATES = frozenset({"error", "migrate", "relocate", "request_start_balance", "fence", "recovery"})
 """States in which the master does not freeze a service."""
 
@@ -169,7 +176,7 @@ class NodeDuties:
 
     def kill_jobs(self) -> tuple[Job, ...]:
         """Jobs for all services that may run here. Without a configuration, the one of the last start is used."""
-        sids = [sid for sid in self.possibly_running if self.status.services[sid].state not in _NOT_RUNNING_STATES]
+        sids = [sid for sid in self.possibly_running if self.status.services[sid].state not in NOT_RUNNING_STATES]
         return tuple(
             Job(f"kill {sid}", sid, "request_stop", resource.config, shared_storage=resource.shared_storage)
             for sid, resource in zip(sids, map(self._resource_or_default, sids), strict=True)

@@ -9,6 +9,7 @@ left, say) are raised as OSError, so that they are not taken for "no such proces
 
 from __future__ import annotations
 
+import errno
 import os
 import re
 import signal
@@ -69,6 +70,8 @@ class Mount:
     point: str
     filesystem: str
     source: str
+    is_read_only: bool
+    """Whether the whole file system is read-only, not only this mount."""
 
 
 def read_mounts(pid: int | str) -> list[Mount]:
@@ -77,9 +80,28 @@ def read_mounts(pid: int | str) -> list[Mount]:
     for line in filter(None, os.fsdecode(read_file(f"/proc/{pid}/mountinfo") or b"").split("\n")):
         fields, _, options = line.partition(" - ")
         _, _, device, root, point, *_ = fields.split(" ")
-        filesystem, source, *_ = options.split(" ")
-        mounts.append(Mount(device, _unescape(root), _unescape(point), filesystem, _unescape(source)))
+        filesystem, source, flags, *_ = options.split(" ")
+        is_read_only = flags.partition(",")[0] == "ro"
+        mounts.append(Mount(device, _unescape(root), _unescape(point), filesystem, _unescape(source), is_read_only))
     return mounts
+
+
+def read_mount_tables() -> Iterator[tuple[int, list[Mount]]]:
+    """Yield a process of each mount namespace, beginning with this process, and the namespace's mount table."""
+    seen = set()
+    for pid in (os.getpid(), *sorted(pids())):
+        namespace = read_link(f"/proc/{pid}/ns/mnt")
+        if not namespace or namespace in seen:
+            continue
+        try:
+            mounts = read_mounts(pid)
+        except OSError as error:
+            if error.errno != errno.EINVAL:  # the process has just become a zombie
+                raise
+            continue
+        if mounts:
+            seen.add(namespace)
+            yield pid, mounts
 
 
 def _unescape(text: str) -> str:

@@ -11,6 +11,7 @@ update          `hacore update`, while it updates a node
 manager/status  the master
 lrm/<node>      that node's LRM
 presence/<node> that node's LRM, while services are new or about to be changed
+containment/*   each node's LRM: see hacore.manager.reset_forecast
 lock/*          see hacore.protocol.locks
 expiry/*        each node's CRM, for its own node
 heartbeat/*     each node's daemons, for their own node
@@ -48,6 +49,8 @@ PROPOSAL_PREFIX = "proposal "
 """The beginning of each ``Resource.proposal_id``."""
 
 
+NOT_RUNNING_STATES = frozenset({"stopped", "request_start", "recovery"})
+"""The states of a record in which its service is known not to run."""
 UNREADABLE = "unreadable"
 """The state of a record if it or the service's configuration is invalid: see hacore.manager.invalid_parts."""
 

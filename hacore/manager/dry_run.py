@@ -27,6 +27,7 @@ from hacore.manager.documents import (
     status_of,
 )
 from hacore.manager.placement import choose_node
+from hacore.manager.reset_forecast import ResetForecast, forecast_reset
 from hacore.manager.round import decide
 from hacore.manager.round_state import Event, NodeObservations, RoundState
 from hacore.manager.rules import compile_rules, rules_of
@@ -58,6 +59,8 @@ class Plan:
     """Rules that could not be followed, by id, and the reasons."""
     converged: bool
     """Whether the cluster reaches a state in which nothing changes any more."""
+    resets: Mapping[str, ResetForecast]
+    """What an isolation does to the nodes that fail, and afterwards to the nodes on which services start."""
 
     @property
     def refused_commands(self) -> list[Mapping[str, JSON]]:
@@ -86,6 +89,8 @@ def plan(snapshot: Snapshot, change: Callable[[Snapshot], Snapshot], failed_node
         after, later, converged = _run_until_idle(after, frozenset(failed_nodes), after_delays=True)
         events += tuple(event for event in later if event.fields.get("sid") not in unrelated)
     records = status_of(after).services
+    affected = {node for _, node in _list_started(after) - _list_started(before)}
+    affected |= {record.node for record in status_of(before).services.values() if record.node in failed_nodes}
     return Plan(
         events,
         {sid: record.node for sid, record in sorted(records.items()) if record.state in {"recovery", "fence"}},
@@ -93,7 +98,12 @@ def plan(snapshot: Snapshot, change: Callable[[Snapshot], Snapshot], failed_node
         {sid: record.node for sid, record in sorted(records.items())},
         compile_rules(rules_of(after), members_of(after)).infeasible,
         converged,
+        {node: forecast_reset(before if node in failed_nodes else after, node) for node in sorted(affected)},
     )
+
+
+def _list_started(snapshot: Snapshot) -> set[tuple[str, str]]:
+    return {(sid, record.node) for sid, record in status_of(snapshot).services.items() if record.state == "started"}
 
 
 def find_delayed_returns(snapshot: Snapshot) -> dict[str, str]:

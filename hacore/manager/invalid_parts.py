@@ -47,6 +47,7 @@ from hacore.manager.documents import (
     lrm_key,
     presence_key,
 )
+from hacore.manager.reset_forecast import ContainmentReport, containment_key
 from hacore.manager.rules import Rule
 from hacore.protocol.disarm import DISARM
 from hacore.protocol.locks import expiry_key
@@ -146,6 +147,8 @@ def type_of(key: str) -> DocumentType | None:
     """Return the type of the document with this key; None if its content is not checked, or the key is unknown."""
     if key.startswith(presence_key("")):
         return _PRESENCE
+    if key.startswith(containment_key("")):
+        return DocumentType(ContainmentReport)
     if key.startswith(expiry_key("")):
         return _EXPIRY
     return _LRM_STATUS if key.startswith(lrm_key("")) else DOCUMENT_TYPES.get(key)

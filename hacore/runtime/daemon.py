@@ -11,6 +11,7 @@ import os
 import signal
 import threading
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -54,6 +55,7 @@ from hacore.protocol.timing import Timing
 from hacore.runtime.background_writer import BackgroundWriter
 from hacore.runtime.cluster import read_settings
 from hacore.runtime.config import Config, load_config, open_store, state_path
+from hacore.runtime.containment import ContainmentReporter
 from hacore.runtime.fencing import FencingWorkers
 from hacore.runtime.log import Log
 from hacore.runtime.multiplexer_record import MultiplexerRecord
@@ -99,7 +101,8 @@ def run_daemon(
     with ProcessLock(home / f"{daemon_name}.lock"):
         daemon: Daemon = Crm(node, timing) if daemon_name == "crm" else Lrm(node, timing)
         watch = TimingWatch(directory, node, timing, init_pid) if init_pid else None
-        _DaemonHost(daemon, open_store(directory, timing.call_timeout_s), home, load_config(directory), watch).run()
+        connect = partial(open_store, directory, timing.call_timeout_s)
+        _DaemonHost(daemon, connect, home, load_config(directory), watch).run()
 
 
 def _read_timing(directory: Path) -> Timing:
@@ -111,8 +114,10 @@ def _read_timing(directory: Path) -> Timing:
 class _DaemonHost:
     """Runs a daemon on real devices."""
 
-    def __init__(self, daemon: Daemon, store: Store, home: Path, config: Config, watch: TimingWatch | None) -> None:
-        self.daemon, self.store, self.background = daemon, store, BackgroundWriter()
+    def __init__(
+        self, daemon: Daemon, connect: Callable[[], Store], home: Path, config: Config, watch: TimingWatch | None
+    ) -> None:
+        self.daemon, self.store, self.background = daemon, connect(), BackgroundWriter()
         self.notifier = Notifier(config.notify, daemon.node, daemon.name)
         self.log = Log(daemon.name, self.background)
         self.trace = Trace(home / "trace" / f"{daemon.name}.jsonl", daemon.node, daemon.name)
@@ -123,9 +128,10 @@ class _DaemonHost:
         self.fencing = FencingWorkers(self.wake)
         self.workers = Workers(daemon.node, home, self.trace, self.emit)
         self.service_killer = ServiceKiller(self.workers)
+        self.containment = ContainmentReporter(self.service_killer.examiner, connect)
         self.service_finder = ServiceFinder(self.workers, self.wake)
         self.peers = (
-            LeaseServer(daemon.node, config, home, store, wake=self.wake, watchdog_s=daemon.timing.watchdog_s)
+            LeaseServer(daemon.node, config, home, self.store, wake=self.wake, watchdog_s=daemon.timing.watchdog_s)
             if isinstance(daemon, Crm)
             else LeaseClient(daemon.node, config)
         )
@@ -148,6 +154,8 @@ class _DaemonHost:
         while sleep := self._run_round():
             systemd.feed_watchdog()
             systemd.notify(STATUS=f"{self.daemon.public_state}.")
+            if isinstance(self.daemon, Lrm) and self.daemon.quorate:
+                self.containment.observe(self.daemon.duties)
             self._sleep(sleep)
         self.trace.close()
         self.store.close()

@@ -1,36 +1,39 @@
 """Kill a node's services in place of a reset, and verify that nothing is left.
 
-The answer True closes the watchdog, so each error and each doubt is False. All work is done in threads, because a disk
-or an agent may hang beyond the deadline.
+The answers decide whether the watchdog is closed, so each error and each doubt counts against that. Services are
+examined and killed in threads, because a disk or an agent may hang beyond the deadline.
 """
 
 from __future__ import annotations
 
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
 from hacore.devices.clock import now_s
-from hacore.devices.resources import Config, GroupResource, NotInstalledError, ResourceError, list_members, resource_for
+from hacore.devices.orphaned_connections import abort_orphaned_connections
+from hacore.devices.resources import Config, NotInstalledError, ResourceError, resource_for
 from hacore.devices.resources.commands import Orphans, find_commands
 from hacore.devices.resources.operation import OperationThread
-from hacore.protocol.requests import EndOrphans, FindResetReasons, KillServices, Migrate, Start
+from hacore.manager.reset_forecast import explain_reset
+from hacore.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Migrate, Start
+from hacore.runtime.containment import Examiner, ResetRecord
 from hacore.runtime.started_configs import possible_configs, with_timeouts_of
 from hacore.runtime.workers import Workers
 
 WORKER_WAIT_S = 0.2
 """How long a cancelled worker may delay the kill of its service."""
-GUEST_PREFIXES = ("vm:", "ct:")
-"""Services whose starts and migrations are continued by other daemons and nodes when the command is killed."""
 
 
 class ServiceKiller:
-    """Answers :class:`KillServices` and :class:`EndOrphans` for the node of ``workers``."""
+    """Answers :class:`FindResetReasons`, :class:`KillServices` and :class:`EndOrphans` for one node."""
 
     def __init__(self, workers: Workers) -> None:
         self._workers = workers
         self._orphans = Orphans(workers.home)
+        self.examiner = Examiner(workers.home, workers.node)
+        self._reset = ResetRecord(workers.home)
         self._attempt: threading.Thread | None = None
         self._verified: set[str] | None = None
         """The services of the last attempt, once it has succeeded."""
@@ -44,21 +47,49 @@ class ServiceKiller:
 
     def find_reset_reasons(self, request: FindResetReasons) -> tuple[str, ...]:
         """See :class:`FindResetReasons`."""
-        return request.known
+        if not self._reset.reasons and (reasons := (*request.known, *self._examine(request.jobs, request.until_s))):
+            self._reset.write(reasons)
+        return tuple(dict.fromkeys((*self._reset.reasons, *request.known)))
+
+    def _examine(self, jobs: Sequence[Job], until_s: float) -> list[str]:
+        jobs = self._with_unfinished_starts(jobs)
+        if not jobs:
+            return []
+        self._workers.cancel()
+        storage, survivors = self.examiner.find_storage(), {job.sid: "its check took too long" for job in jobs}
+
+        def examine(job: Job) -> None:
+            survivors[job.sid] = self.examiner.find_survivor(job)
+
+        threads = [threading.Thread(target=examine, args=(job,), daemon=True) for job in jobs]
+        for thread in threads:
+            thread.start()
+        for thread in threads:
+            thread.join(max(0.0, until_s - now_s()))
+        reasons = (explain_reset(job.sid, survivors[job.sid], storage if job.shared_storage else ()) for job in jobs)
+        return list(filter(None, reasons))
+
+    def _with_unfinished_starts(self, jobs: Sequence[Job]) -> list[Job]:
+        """Add the services that a worker is starting, although their records are gone."""
+        starts = (request for request in self._workers.unfinished.copy().values() if isinstance(request, Start))
+        unlisted = [Job("", start.sid, "request_stop", start.config) for start in starts]
+        return list({job.sid: job for job in (*unlisted, *jobs)}.values())
 
     def kill(self, request: KillServices) -> bool:
         """See :class:`KillServices`. An attempt in progress is continued: a new one would kill the agents' stops."""
-        cancelled, configs = self._workers.cancel(), {job.sid: job.config for job in request.jobs}
+        if not self._reset.is_saved:  # the next LRM must find the same reasons for the reset
+            return False
+        cancelled, jobs = self._workers.cancel(), self._with_unfinished_starts(request.jobs)
         if not (self._attempt and self._attempt.is_alive()):
             self._verified = None
-            self._attempt = threading.Thread(target=self._kill_all, args=(configs, cancelled), name="kill", daemon=True)
+            self._attempt = threading.Thread(target=self._kill_all, args=(jobs, cancelled), name="kill", daemon=True)
             self._attempt.start()
         self._attempt.join(max(0.0, request.until_s - now_s()))
-        return self._verified is not None and self._verified >= configs.keys()
+        return self._verified is not None and self._verified >= {job.sid for job in jobs}
 
-    def _kill_all(self, configs: Mapping[str, Config], cancelled: Sequence[OperationThread]) -> None:
+    def _kill_all(self, jobs: Sequence[Job], cancelled: Sequence[OperationThread]) -> None:
         home, unfinished = self._workers.home, self._workers.unfinished
-        configs = {sid: it.config for sid, it in unfinished.copy().items() if isinstance(it, Start)} | dict(configs)
+        configs = {job.sid: job.config for job in jobs}
         killed: set[str] = set()
 
         def kill(sid: str) -> None:
@@ -73,6 +104,12 @@ class ServiceKiller:
             thread.start()
         for thread in (*threads, *cancelled):
             thread.join()
+        if writer := next((job.sid for job in jobs if job.shared_storage), None):
+            try:
+                abort_orphaned_connections()
+            except OSError as error:
+                self._workers.report_problem(writer, ResourceError(f"{writer}: cannot discard unsent data: {error}"))
+                return
         with suppress(OSError):
             if killed == configs.keys() and not unfinished and not find_commands(home):
                 self._verified = killed
@@ -86,8 +123,8 @@ class ServiceKiller:
                     self._kill_service(sid, config)
                 worker.join()
         self._kill_service(sid, config)
-        request = self._workers.unfinished.get(sid)
-        if request and any(member.sid.startswith(GUEST_PREFIXES) for member in list_members(sid, request.config)):
+        request, driver = self._workers.unfinished.get(sid), resource_for(sid, self._workers.home, self._workers.node)
+        if request and driver.can_continue_elsewhere(sid, request.config):
             operation = "migration" if isinstance(request, Migrate) else "start"
             raise ResourceError(f"{sid}: cannot verify that its interrupted {operation} has ended")
         self._workers.unfinished.pop(sid, None)
@@ -106,6 +143,6 @@ class ServiceKiller:
         except NotInstalledError:
             if recorded is not None:  # otherwise hacore has not started it here since the node booted
                 raise
-        if isinstance(resource, GroupResource):  # a member that was added since the start may run already
-            for changed in possible_configs(config, recorded)[1:]:
+        for changed in possible_configs(config, recorded)[1:]:  # such as a new member of a group, which may run already
+            with suppress(NotInstalledError):
                 resource.kill(sid, changed)

@@ -30,4 +30,13 @@ class OneFile(mfusepy.Operations):  # type: ignore[misc]
 
 
 if __name__ == "__main__":
-    mfusepy.FUSE(OneFile(), sys.argv[1], foreground=True, nothreads=True, debug=True, allow_other=True, attr_timeout=0)
+    mfusepy.FUSE(
+        OneFile(),
+        sys.argv[1],
+        foreground=True,
+        nothreads=True,
+        debug=True,
+        allow_other=True,
+        attr_timeout=0,
+        subtype="server",
+    )

@@ -103,7 +103,7 @@ def test_start_in_progress_is_ended_even_without_a_job(node: Node, action: str) 
     (node.home / f"hang-{action}").touch()
     node.spawn(SID, CONFIG)
     assert node.is_alive("agent")
-    assert node.kill({})
+    assert node.kill({}) == (action == "monitor"), "an unknown agent may have passed its start on"
     assert not node.is_alive("agent")
     assert ServiceProcesses(node.home, SID).find_remaining() is None
     assert not any(worker.is_alive() for worker in node.workers.cancel())
@@ -147,13 +147,17 @@ def test_commands_of_a_killed_lrm_are_ended_but_not_their_daemons(node: Node) ->
     assert node.is_alive("daemon")
 
 
-def test_orphaned_start_of_a_guest_must_finish_by_itself(node: Node) -> None:
+def test_orphaned_migration_of_a_guest_must_finish_by_itself(node: Node) -> None:
     (node.home / "qm").write_text('cd "${0%/*}"; echo $$ > new; mv new tool; until [ -e done ]; do sleep 0.05; done')
     script = f"""
-import pathlib, subprocess
-from hacore.devices.resources.commands import mark_command
-prefix, variables = mark_command(pathlib.Path({str(node.home)!r}))
-subprocess.run([*prefix, "/bin/sh", "{node.home}/qm", "start", "100"], env=variables, start_new_session=True)
+import os, pathlib, time
+from hacore.devices.resources import resource_for
+from hacore.devices.resources.operation import OperationThread
+home = pathlib.Path({str(node.home)!r})
+(home / "qm").chmod(0o755)
+os.environ["PATH"] = f"{{home}}:{{os.environ['PATH']}}"
+OperationThread(home, "vm:100", lambda: resource_for("vm:100", home, "node1").migrate("vm:100", {{}}, "node2")).start()
+time.sleep(1000)
 """
     with subprocess.Popen([sys.executable, "-c", script], cwd=ROOT) as lrm:
         assert node.is_alive("tool")

@@ -120,6 +120,10 @@ class ResourceDriver(ABC):
     def check_starters(self, sid: str, config: Config) -> Starters:
         """Search for anything else that would start the service here. Raises :class:`ResourceError`."""
 
+    def find_output(self, sid: str, config: Config) -> Path | str | None:
+        """Return the service's log file, or the systemd unit whose journal has its output; None if it has neither."""
+        return None
+
     @abstractmethod
     def probe(self, sid: str, config: Config) -> bool:
         """Whether any part of the service runs on this node, or may still come up because a start is in progress.

@@ -25,6 +25,8 @@ from hacore.devices.resources import process_search
 SIGNAL_WAIT_S = 0.3
 """How long orphans get to exit after each signal. It is short because the killed LRM's deadline is running."""
 POLL_INTERVAL_S = 0.005
+MUST_FINISH_VARIABLE = "HACORE_MUST_FINISH"
+"""A driver sets this to 1 for a command that the next LRM must not kill, because another daemon would continue it."""
 
 _MARK_SCRIPT = """[ "$PPID" = "$0" ] && read -r hacore_stat < /proc/self/stat || exit 126
 mark() { HACORE_COMMAND="$HACORE_COMMAND $1 ${22}"; }; mark $hacore_stat; exec "$@"
@@ -71,7 +73,7 @@ class Orphans:
     def end(self) -> bool:
         """Send SIGTERM and then SIGKILL to their process groups; return whether none is left. Raises OSError."""
         found = [command for command in find_commands(self._home) if command.parent != os.getpid()]
-        if any(map(_starts_guest, found)):
+        if process_search.with_environment(found, f"{MUST_FINISH_VARIABLE}=1".encode()):
             return False
         groups = {process.session for process in (*found, *filter(proc.is_alive, self._left))}
         self._left = _find_members(groups) if groups else []
@@ -84,12 +86,6 @@ class Orphans:
                 time.sleep(POLL_INTERVAL_S)
                 self._left = _find_members(groups)
         return not self._left
-
-
-def _starts_guest(command: Process) -> bool:
-    """Whether Proxmox may continue the command's work if it is killed, so that it must finish by itself."""
-    words = {Path(word).name for word in process_search.command_line(command)}
-    return bool(words & {"qm", "pct"} and words & {"start", "migrate"})
 
 
 def _find_members(groups: Collection[int]) -> list[Process]:

@@ -196,10 +196,5 @@ def _locate(path: str, mounts: list[Mount]) -> tuple[str, str]:
 
 def _mount_tables() -> Iterator[tuple[str, list[Mount]]]:
     """Yield the mount table of each namespace, this process's first, with a text that names the namespace."""
-    yield "", proc.read_mounts("self")
-    seen = {proc.read_link("/proc/self/ns/mnt")}
-    for pid in sorted(proc.pids()):
-        namespace = proc.read_link(f"/proc/{pid}/ns/mnt")
-        if namespace and namespace not in seen:
-            seen.add(namespace)
-            yield f" in the mount namespace of process {process_search.describe(pid)}", proc.read_mounts(pid)
+    for pid, mounts in proc.read_mount_tables():
+        yield "" if pid == os.getpid() else f" in the mount namespace of process {process_search.describe(pid)}", mounts

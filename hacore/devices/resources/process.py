@@ -144,6 +144,10 @@ class ProcessResource(ResourceDriver):
             processes.kill()
         _reap()
 
+    def find_output(self, sid: str, config: Config) -> Path:
+        """Return the file with its standard output and standard error."""
+        return self._file(sid, ".log")
+
     def migrate(self, sid: str, config: Config, target: str) -> bool:
         """Return False: a plain process cannot be migrated."""
         return False

@@ -35,6 +35,7 @@ from hacore.devices.resources.base import (
     Starters,
     as_resource_error,
 )
+from hacore.devices.resources.commands import MUST_FINISH_VARIABLE
 from hacore.devices.resources.helper_process import ProcessResult, run
 from hacore.devices.resources.operation import pause
 from hacore.devices.resources.proc_config import get_duration_s, validate_durations, validate_keys
@@ -254,7 +255,8 @@ def _guest_id(sid: str) -> str:
 
 
 def _run_checked(sid: str, timeout_s: float, *command: str) -> ProcessResult:
-    result = run(sid, command, timeout_s, {"LC_ALL": "C.UTF-8"})
+    starts_task = command[1] in {"start", "migrate"}
+    result = run(sid, command, timeout_s, {"LC_ALL": "C.UTF-8", MUST_FINISH_VARIABLE: f"{starts_task:d}"})
     if result.code != 0:
         raise ResourceError(f"{sid}: {' '.join(command[:2])}: {result.reason}")
     return result

@@ -196,6 +196,10 @@ class SystemdResource(ResourceDriver):
                 pause(POLL_INTERVAL_S / 10)
                 remaining = _remaining_processes(properties)
 
+    def find_output(self, sid: str, config: Config) -> str:
+        """Return the unit's name."""
+        return unit_name(sid, config)
+
     def migrate(self, sid: str, config: Config, target: str) -> bool:
         """Return False: a unit cannot be migrated."""
         return False

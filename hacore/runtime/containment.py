@@ -1,0 +1,123 @@
+"""Examine what a kill of this node's services would leave: right before the kill, and in advance for operators."""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Callable, Sequence
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from hacore.daemons.lrm_duties import NodeDuties
+from hacore.devices import proc
+from hacore.devices.clock import boot_id, now_s
+from hacore.devices.file_access import replace_private
+from hacore.devices.resources import NotInstalledError, ResourceError, resource_for
+from hacore.devices.shared_storage import SharedStorage
+from hacore.devices.store import Store, StoreError
+from hacore.manager.documents import dump
+from hacore.manager.reset_forecast import ContainmentReport, ServiceFinding, containment_key
+from hacore.protocol.requests import Committed, Job
+from hacore.runtime.started_configs import StartedConfigs, possible_configs
+
+MIN_INTERVAL_S, MAX_INTERVAL_S = 2.0, 300.0
+"""A service is examined less and less often after its start, because most services delegate their work early."""
+STORAGE_INTERVAL_S = 5.0
+
+
+class Examiner:
+    """Examines the services and the storage of a node. Every error is a finding against staying up."""
+
+    def __init__(self, home: Path, node: str) -> None:
+        self._home, self._node, self._storage = home, node, SharedStorage()
+
+    def find_storage(self) -> list[str]:
+        """Return the storage that is not known to be local."""
+        try:
+            return [storage.description for storage in self._storage.find()]
+        except OSError as problem:
+            return [f"storage that cannot be examined ({problem})"]
+
+    def find_survivor(self, job: Job) -> str:
+        """Return why a part of the service may survive a kill unnoticed; "" if it is contained."""
+        recorded = None
+        try:
+            recorded, driver = StartedConfigs(self._home).read(job.sid), resource_for(job.sid, self._home, self._node)
+            for config in possible_configs(job.config, recorded):
+                if not (containment := driver.check_containment(job.sid, config)).is_contained:
+                    return containment.reason or "its driver gives no reason"
+        except Exception as problem:
+            if recorded is not None or not isinstance(problem, NotInstalledError):  # otherwise it cannot run here
+                return f"its check failed: {problem if isinstance(problem, ResourceError) else repr(problem)}"
+        return ""
+
+
+class ResetRecord:
+    """The reasons for a reset that is due. They outlive the LRM, but not the node's main process, its parent."""
+
+    def __init__(self, home: Path) -> None:
+        parent = proc.read_process(os.getppid())
+        self._path, self._owner = home / "reset-reasons", f"{boot_id()} {parent and (parent.pid, parent.start_ticks)}"
+        self.is_saved = True
+        self.reasons: tuple[str, ...] = ()
+        with suppress(FileNotFoundError):
+            owner, *reasons = self._path.read_text(errors="replace").split("\0")
+            self.reasons = tuple(reasons) if owner == self._owner else ()
+
+    def write(self, reasons: Sequence[str]) -> None:
+        """Record the reasons; ``is_saved`` shows whether the next LRM would find them."""
+        self.reasons, self.is_saved = tuple(reasons), False
+        with suppress(OSError):
+            replace_private(self._path, "\0".join((self._owner, *reasons)).encode(errors="replace"))
+            self.is_saved = True
+
+
+@dataclass(frozen=True)
+class _Examination:
+    job: Job
+    finding: ServiceFinding
+    interval_s: float
+    due_s: float
+
+
+class ContainmentReporter:
+    """Keeps the node's :class:`ContainmentReport` up to date, in a thread with its own connection to the store."""
+
+    def __init__(self, examiner: Examiner, open_store: Callable[[], Store]) -> None:
+        self._examiner, self._open_store = examiner, open_store
+        self._thread: threading.Thread | None = None
+        self._duties: NodeDuties | None = None
+        self._due_s = 0.0
+        self._examinations: dict[str, _Examination] = {}
+        self._published: ContainmentReport | None = None
+
+    def observe(self, duties: NodeDuties) -> None:
+        """Begin an update if the duties have changed or an examination is due. Does not wait."""
+        if (duties is self._duties and now_s() < self._due_s) or (self._thread and self._thread.is_alive()):
+            return
+        self._duties, self._due_s = duties, now_s() + STORAGE_INTERVAL_S
+        self._thread = threading.Thread(target=self._update, args=(duties,), name="containment", daemon=True)
+        with suppress(RuntimeError):  # no thread can be started; the LRM's rounds must continue
+            self._thread.start()
+
+    def _update(self, duties: NodeDuties) -> None:
+        records = duties.status.services
+        self._examinations = {job.sid: self._examine(job, records[job.sid].running) for job in duties.kill_jobs()}
+        self._due_s = min([self._due_s, *(examination.due_s for examination in self._examinations.values())])
+        findings = {sid: examination.finding for sid, examination in self._examinations.items()}
+        report = ContainmentReport(self._examiner.find_storage(), findings)
+        if report != self._published:
+            self._published = None  # a write without an answer may take effect
+            with suppress(StoreError), closing(self._open_store()) as store:
+                if isinstance(store.transact({}, {containment_key(duties.node): dump(report)}), Committed):
+                    self._published = report
+
+    def _examine(self, job: Job, is_running: bool) -> _Examination:
+        interval_s, last = MIN_INTERVAL_S, self._examinations.get(job.sid)
+        if last and (last.job, last.finding.was_running) == (job, is_running):
+            if now_s() < last.due_s:
+                return last
+            interval_s = min(2 * last.interval_s, MAX_INTERVAL_S)
+        finding = ServiceFinding(self._examiner.find_survivor(job), is_running)
+        return _Examination(job, finding, interval_s, now_s() + interval_s)
