@@ -21,6 +21,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from hacore.devices.resources import describe_service
 from hacore.manager.decision_cache import DecisionCache
 from hacore.manager.documents import (
     DYNAMIC_STATS,
@@ -133,7 +134,10 @@ def measure(case: BenchmarkCase, turns: int) -> dict[str, float]:
     text = msgspec.json.encode(snapshot[STATUS].value)
     decode_ms = min(measure_cpu_ms(lambda: msgspec.json.decode(text, type=Status)) for _ in range(turns))
     cache = DecisionCache()
-    round_ms = min(measure_cpu_ms(lambda: simulate_round("node1", snapshot, observations, cache)) for _ in range(turns))
+    round_ms = min(
+        measure_cpu_ms(lambda: simulate_round("node1", snapshot, observations, cache, describe=describe_service))
+        for _ in range(turns)
+    )
     return {"ms": round_ms, "x_decode": round_ms / decode_ms}
 
 

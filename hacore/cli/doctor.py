@@ -17,8 +17,10 @@ import click
 from msgspec.structs import replace
 
 from hacore.cli.document import repair_command
+from hacore.cli.documents import describe_service
 from hacore.cli.output import format_columns, print_json
 from hacore.devices.store import Store, StoreError
+from hacore.manager.change_rules import explain_admissions
 from hacore.manager.documents import Settings, members_of, resources_of, settings_of, status_of
 from hacore.manager.invalid_parts import DocumentFilter
 from hacore.manager.reset_forecast import containment_of, describe_reset, explain_reset, forecast_reset
@@ -365,10 +367,12 @@ def _check_store(directory: Path, node: str) -> Iterator[Finding]:
 def _check_documents(directory: Path, unchecked: Snapshot, took_s: float) -> Iterator[Finding]:
     """Check the documents, and the timing in them. ``took_s``: the latency of a write."""
     documents = DocumentFilter()
-    settings = settings_of(documents.apply(unchecked))
+    valid = documents.apply(unchecked)
     for part in documents.invalid_parts:
         yield fail("document", str(part), repair_command(unchecked, part))
-    timing = _timing_of(settings)
+    for sid, problem in sorted(explain_admissions(valid, describe_service).items()):
+        yield fail("conflict", problem, f"check its configuration: hacore config {sid}")
+    timing = _timing_of(settings_of(valid))
     if isinstance(timing, str):
         yield fail("timing", timing, "restore the default: hacore settings set timing.NAME=")
     else:

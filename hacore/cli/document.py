@@ -8,12 +8,14 @@ from pathlib import Path
 
 import click
 
-from hacore.cli.documents import connect_store, read_unchecked
+from hacore.cli.documents import connect_store, describe_service, read_unchecked
 from hacore.cli.output import print_json
 from hacore.devices.store import Store, StoreError
 from hacore.devices.store.encoding import parse_json
+from hacore.manager.change_rules import check_change
 from hacore.manager.documents import MEMBERS, RESOURCES, STATUS
-from hacore.manager.invalid_parts import InvalidPart, find_invalid_parts, type_of
+from hacore.manager.dry_run import with_documents
+from hacore.manager.invalid_parts import DocumentFilter, InvalidPart, find_invalid_parts, type_of
 from hacore.manager.secret_values import mask_document
 from hacore.protocol.requests import JSON, Committed, Document, Snapshot, Unavailable
 
@@ -70,7 +72,8 @@ def show(directory: Path, key: str | None, path: tuple[str, ...], secrets: bool)
 def set_part(directory: Path, key: str, path: tuple[str, ...], value: str) -> None:
     """Replace the part of the document KEY at PATH by VALUE: JSON, or text.
 
-    Refused if the document has other invalid parts afterwards than before.
+    Refused if the document has other invalid parts afterwards than before. Also refused if two services would manage
+    the same thing, or if a service or node may not be removed or moved now.
     """
     try:
         parsed = parse_json(value)
@@ -144,8 +147,16 @@ def _change(directory: Path, key: str, path: tuple[str, ...], value: object) -> 
         new = _replace(_get_document(seen, key), path, value)
         if found := _find_new(seen, key, _invalid_parts(key, new)):
             raise click.ClickException(f"nothing was changed, because the result is invalid: {found[0]}")
+        _check_rules(seen, key, new)
         _write(store, seen, key, new)
     click.echo(f"{' '.join((key, *path))}: {'deleted' if value is REMOVED else 'replaced'}")
+
+
+def _check_rules(seen: Snapshot, key: str, value: JSON) -> None:
+    """Apply the rules of the other commands, unless the change repairs a whole document."""
+    if all(part.path for part in _invalid_parts(key, seen[key].value)):
+        before, after = (DocumentFilter().apply(each) for each in (seen, with_documents(seen, {key: value})))
+        check_change(before, after, describe_service)
 
 
 def _write(store: Store, seen: Snapshot, key: str, value: JSON) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, TypeVar
@@ -13,7 +13,7 @@ from hacore.devices.store import Store, StoreError
 from hacore.devices.store.encoding import UnstorableValueError
 from hacore.manager.documents import dump
 from hacore.manager.invalid_parts import keep_unread_parts, leave_out_invalid
-from hacore.protocol.requests import Committed, Snapshot, Unavailable
+from hacore.protocol.requests import JSON, Committed, ServiceDescription, Snapshot, Unavailable
 
 MAX_ATTEMPTS = 100
 """How often a change is tried. A conflict means that another writer succeeded, so few attempts are needed."""
@@ -44,6 +44,13 @@ def has_cluster(directory: Path) -> bool:
     from hacore.runtime.config import load_config
 
     return load_config(directory).store.exists(directory)
+
+
+def describe_service(sid: str, config: Mapping[str, JSON]) -> ServiceDescription:
+    """Return the driver's description. The drivers are imported on first use, so that other commands start quickly."""
+    from hacore.devices import resources
+
+    return resources.describe_service(sid, config)
 
 
 def read(store: Store) -> Snapshot:

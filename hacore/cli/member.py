@@ -7,8 +7,9 @@ from pathlib import Path
 import click
 
 from hacore.cli.documents import connect_store, update
-from hacore.manager.documents import MEMBERS, RESOURCES, STATUS, members_of, resources_of, status_of
-from hacore.protocol.locks import Lock, agent_lock_key
+from hacore.manager.change_rules import check_node_can_leave
+from hacore.manager.documents import MEMBERS, RESOURCES, STATUS, members_of
+from hacore.protocol.locks import agent_lock_key
 from hacore.protocol.names import check_node
 from hacore.protocol.requests import Snapshot
 
@@ -59,22 +60,7 @@ def remove(directory: Path, node: str) -> None:
 
     def change(snapshot: Snapshot) -> list[str]:
         require_member(snapshot, node)
-        records = status_of(snapshot).services
-        here = {sid for sid, it in resources_of(snapshot).items() if it.node == node}
-        here |= {sid for sid, it in records.items() if node in {it.node, it.target}}
-        if here:
-            is_online = status_of(snapshot).nodes.get(node) == "online"
-            states = {records[sid].state for sid in here & records.keys()}
-            if is_online and "started" in states:  # a maintenance moves no other services
-                advice = f"node-maintenance enable {node}"
-            else:
-                advice = f"relocate {min(here)} NODE" if states == {"stopped"} else "status"
-            raise click.ClickException(f"{node} still has services: {', '.join(sorted(here))}; run `hacore {advice}`")
-        if Lock.from_document(snapshot[agent_lock_key(node)]).owner or status_of(snapshot).nodes.get(node) in {
-            "online",
-            "maintenance",
-        }:
-            raise click.ClickException(f"{node} is online; stop hacore on it and wait until `hacore status` shows that")
+        check_node_can_leave(snapshot, node)
         return [it for it in members_of(snapshot) if it != node]
 
     with connect_store(directory) as store:

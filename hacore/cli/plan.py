@@ -10,7 +10,7 @@ from typing import IO, Any
 import click
 
 from hacore.cli.completion import complete_node, complete_service
-from hacore.cli.documents import connect_store, read, read_unchecked
+from hacore.cli.documents import connect_store, describe_service, read, read_unchecked
 from hacore.cli.output import format_columns, print_json
 from hacore.manager import commands
 from hacore.manager.documents import (
@@ -208,7 +208,7 @@ def _print_plan(
     ctx: click.Context, change: Change, source: IO[str] | None, as_json: bool, down: Collection[str] = ()
 ) -> None:
     try:
-        found = plan(_load_documents(ctx.obj, source), change, down)
+        found = plan(_load_documents(ctx.obj, source), change, down, describe=describe_service)
     except commands.CommandError as problem:
         raise click.ClickException(str(problem)) from None
     if as_json:

@@ -10,7 +10,7 @@ from typing import IO, Any
 import click
 
 from hacore.cli.completion import complete_node, complete_service
-from hacore.cli.documents import connect_store, read, update
+from hacore.cli.documents import connect_store, describe_service, read, update
 from hacore.cli.output import format_columns, print_json
 from hacore.cli.plan import describe_moves
 from hacore.cli.services import refuse_group_member, require_member
@@ -159,7 +159,9 @@ def add(
         return {**current, id_: rule}
 
     with connect_store(directory) as store:
-        expected = plan(read(store), lambda seen: with_documents(seen, {RULES: dump(change(seen))}))
+        expected = plan(
+            read(store), lambda seen: with_documents(seen, {RULES: dump(change(seen))}), describe=describe_service
+        )
         if not dry_run:
             update(store, RULES, change, depends_on=(MEMBERS,))
     click.echo(f"{'would add' if dry_run else 'added'} {id_}: {describe_rule(rule)}")

@@ -14,12 +14,19 @@ import msgspec
 
 from hacore.cli import change_check, wait
 from hacore.cli.completion import complete_node, complete_service
-from hacore.cli.documents import connect_store, read, update
+from hacore.cli.documents import connect_store, describe_service, read, update
 from hacore.cli.output import format_columns, format_value, print_json
 from hacore.cli.service_options import apply_options, changed_start_settings, count_change, service_options
 from hacore.devices.clock import time_of_day_s
 from hacore.devices.store import Store
 from hacore.manager import commands
+from hacore.manager.change_rules import (
+    UNSTABLE_STATES,
+    check_absent_elsewhere,
+    check_resources,
+    check_stable,
+    is_search_needed,
+)
 from hacore.manager.documents import (
     COMMANDS,
     MEMBERS,
@@ -44,10 +51,6 @@ from hacore.protocol.requests import Snapshot
 
 REMOVE_MARGIN_S = 30.0
 """How long `hacore remove --stop` waits in addition to the service's stop timeout: master and LRM act in rounds."""
-UNSTABLE_STATES = frozenset(
-    {"fence", "recovery", "freeze", "migrate", "relocate", "request_start_balance", "request_stop"}
-)
-"""States in which a service is moved or stopped, or in which it is unknown where it runs."""
 MAX_EXAMINATION_WAIT_S = 5.0
 """How long `add` waits for the start of a service, after which its node can examine it."""
 RESTARTABLE_STATES = frozenset({"started", "freeze"})
@@ -159,8 +162,7 @@ def add(directory: Path, /, sid: str, node: str, wait_s: float, **options: Any) 
         if sid in configured:
             raise click.ClickException(f"{sid} already exists; change it with `hacore set {sid}`")
         require_member(snapshot, node)
-        _require_exclusive_use(configured, sid, resource)
-        return {**configured, sid: resource}
+        return check_resources(snapshot, {**configured, sid: resource}, describe_service)
 
     def mark_outdated(snapshot: Snapshot) -> dict[str, Resource]:
         configured = resources_of(snapshot)
@@ -266,11 +268,8 @@ def change(directory: Path, /, sid: str, restart: str, no_check: bool, **options
         old = get_configured(configured, sid)
         new = apply_options(old, options)
         validate(sid, new.config)
-        if new.state == "ignored":
-            _require_stable(snapshot, sid)
+        check_resources(snapshot, {**configured, sid: new}, describe_service)
         changed = changed_start_settings(old, new)
-        if changed or old.state == "ignored":
-            _require_exclusive_use(configured, sid, new)
         if changed:
             effect = _explain_effect(snapshot, sid, changed, restart)
         elif any(value is not None for name, value in options.items() if name != "state"):
@@ -281,9 +280,11 @@ def change(directory: Path, /, sid: str, restart: str, no_check: bool, **options
         new = make_change(snapshot)
         obstacle = _find_obstacle_to_request(snapshot, sid)
         warnings[:] = [obstacle] if obstacle and new.state == "started" else []
-        if not no_check and change_check.is_check_needed(snapshot, sid, new):
-            change_check.require_absent_elsewhere(snapshot, sid, new)
-            warnings.extend(_describe_unchecked_nodes(snapshot, sid))
+        if is_search_needed(snapshot, sid, new, describe_service):
+            new = msgspec.structs.replace(new, searched_version=new.version)
+            if not no_check:
+                check_absent_elsewhere(snapshot, sid, new)
+                warnings.extend(_describe_unchecked_nodes(snapshot, sid))
         return {**resources_of(snapshot), sid: change_check.without_proposal(new)}
 
     with (
@@ -344,7 +345,7 @@ def remove(directory: Path, sid: str, wait_s: float | None, *, stop_first: bool,
         configured = resources_of(snapshot)
         resource = get_configured(configured, sid)
         record = status_of(snapshot).services.get(sid)
-        _require_stable(snapshot, sid)
+        check_stable(snapshot, sid)
         if record and record.state != "stopped" and not leave_running:
             raise click.ClickException(
                 f"{sid} may be running on {record.node} (state {record.state}); run `hacore remove {sid} --stop`, or "
@@ -373,7 +374,7 @@ def _disable_and_wait(store: Store, sid: str, wait_s: float | None) -> None:
         resource = get_configured(configured, sid)
         if resource.state == "ignored":
             raise click.ClickException(f"{sid} is not managed, so hacore does not stop it; remove it without --stop")
-        _require_stable(snapshot, sid, UNSTABLE_STATES - {"request_stop"})
+        check_stable(snapshot, sid, UNSTABLE_STATES - {"request_stop"})
         return {**configured, sid: msgspec.structs.replace(resource, state="disabled")}
 
     resource = update(store, RESOURCES, disable, depends_on=(STATUS,))[sid]
@@ -400,7 +401,7 @@ def config(directory: Path, only: str, as_json: bool) -> None:
     resources = {sid: msgspec.structs.asdict(it) for sid, it in sorted(shown.items())}
     for fields in resources.values():
         del fields["version"], fields["restart_version"]  # counters, which `hacore status` evaluates
-        del fields["proposed_config"], fields["proposal_id"]
+        del fields["proposed_config"], fields["proposal_id"], fields["searched_version"]
         fields["config"] = mask_secrets(fields["config"])
     if as_json:
         print_json(resources)
@@ -473,7 +474,9 @@ def _warn_of_return(snapshot: Snapshot, make_command: Callable[[Snapshot], str],
     """Print a warning if the service would move to the node, but not stay there."""
     text = make_command(snapshot)
     found = plan(
-        snapshot, lambda seen: with_documents(seen, {COMMANDS: dump(commands.append(commands_of(seen), text))})
+        snapshot,
+        lambda seen: with_documents(seen, {COMMANDS: dump(commands.append(commands_of(seen), text))}),
+        describe=describe_service,
     )
     is_moved = any(event.fields.get("sid") == sid and event.fields.get("target") == node for event in found.events)
     if not is_moved or found.nodes.get(sid) == node:
@@ -608,35 +611,11 @@ def queue_command(store: Store, make_command: Callable[[Snapshot], str], goal: w
         wait.wait_until_done(store, progress, wait_s, "the command remains in effect; see `hacore status`")
 
 
-def _require_stable(snapshot: Snapshot, sid: str, unstable_states: frozenset[str] = UNSTABLE_STATES) -> None:
-    """Raise ClickException while it is unknown where the service runs, or whether its node still guards it."""
-    record = status_of(snapshot).services.get(sid)
-    if record and record.state in unstable_states:
-        raise click.ClickException(
-            f"{sid} is in state {record.state}; wait until that has changed (see `hacore status`)"
-        )
-
-
 def require_member(snapshot: Snapshot, node: str) -> None:
     """Raise ClickException unless the node belongs to the cluster."""
     members = members_of(snapshot)
     if check_node(node) not in members:
         raise click.ClickException(f"{node} is not a node of this cluster; its nodes: {', '.join(members) or 'none'}")
-
-
-def _require_exclusive_use(configured: dict[str, Resource], sid: str, resource: Resource) -> None:
-    """Raise ClickException if another service manages the same member, unit, address or disk: it could run twice."""
-    from hacore.devices.resources import list_exclusive_uses
-
-    uses = list_exclusive_uses(sid, resource.config) if resource.state != "ignored" else []
-    if twice := next((used for used in uses if uses.count(used) > 1), ""):
-        raise click.ClickException(f"two members of {sid} manage {twice}; remove one of them")
-    for other, it in configured.items():
-        used = next((used for used in list_exclusive_uses(other, it.config) if used in uses), "")
-        if used and other != sid and it.state != "ignored":
-            raise click.ClickException(
-                f"{other} manages {used} already; change that service with `hacore set {other}`, or remove it first"
-            )
 
 
 def refuse_group_member(configured: dict[str, Resource], sid: str) -> None:

@@ -11,12 +11,13 @@ from typing import Any
 import click
 
 from hacore.cli.document import repair_command
-from hacore.cli.documents import connect_store, read_unchecked
+from hacore.cli.documents import connect_store, describe_service, read_unchecked
 from hacore.cli.master_watch import MasterWatch, timing_or_default
 from hacore.cli.output import format_columns, print_json
 from hacore.cli.peers import describe_extensions, format_outage, report_peers
 from hacore.devices.clock import time_of_day_s
 from hacore.devices.store import Store, StoreError
+from hacore.manager.change_rules import explain_admissions
 from hacore.manager.documents import (
     RESOURCES,
     SETTINGS,
@@ -166,6 +167,7 @@ def cluster_report(snapshot: Snapshot, power: Mapping[str, str] | None, *, has_m
     status, lock = status_of(snapshot), Lock.from_document(snapshot[MANAGER_LOCK_KEY])
     resources, members = resources_of(snapshot), members_of(snapshot)
     returns, waits = find_delayed_returns(snapshot), describe_waits(snapshot)
+    admissions = explain_admissions(snapshot, describe_service)
     report: dict[str, Any] = {
         "revision": snapshot.revision,
         "local_cluster": None if power is None else {"power": dict(power)},
@@ -182,6 +184,7 @@ def cluster_report(snapshot: Snapshot, power: Mapping[str, str] | None, *, has_m
                 **_service_report(snapshot, sid, resources.get(sid), status.services.get(sid)),
                 "returns_to": returns.get(sid),
                 "start_order": waits.get(sid),
+                "conflict": admissions.get(sid),
                 "found": reports_on_new_service(snapshot, status, sid),
             }
             for sid in sorted({*resources, *status.services})
@@ -336,6 +339,8 @@ def warnings(report: Mapping[str, Any]) -> Iterator[str]:
     for id_, reasons in report["infeasible_rules"].items():
         yield f"rule {id_} is not followed: {reasons[0]}; see `hacore rules check`"
     for sid, it in services.items():
+        if it["conflict"]:
+            yield it["conflict"]
         yield from _service_warnings(sid, it, report)
         yield from _departure_warnings(sid, it, report)
 
@@ -356,7 +361,7 @@ def _service_warnings(sid: str, service: Mapping[str, Any], report: Mapping[str,
     elif state == "freeze" and report["disarm"] is None:
         unless = f"; if {node} is powered off, run `hacore fencing confirm {node}`" if is_away else ""
         yield f"{sid} is frozen until the LRM of {node} is active again{unless}"
-    elif state is None and service["requested"] != "ignored":
+    elif state is None and service["requested"] != "ignored" and not service["conflict"]:
         yield f"{sid} has not been processed by a master yet"
     elif state == "new" and node not in report["nodes"]:
         yield (
@@ -381,7 +386,7 @@ def _start_warnings(sid: str, service: Mapping[str, Any]) -> Iterator[str]:
         yield service["start_order"]
     elif later := service["returns_to"]:
         yield f"{sid} returns to {later} when {later} has been online for a while, because it has failed recently"
-    if service["restart"] == "needed":
+    if service["restart"] == "needed" and not service["conflict"]:
         yield f"{sid} still runs with its old configuration; run `hacore restart {sid}`"
 
 

@@ -12,8 +12,9 @@ from hacore.daemons.failure_timer import FailureTimer
 from hacore.manager.decision_cache import DecisionCache
 from hacore.manager.documents import STATUS, dump, members_of, settings_of, status_summary_of
 from hacore.manager.invalid_parts import keep_unread_parts
-from hacore.manager.round import NO_DECISION, can_be_master, decide, has_pending_work
+from hacore.manager.round import NO_DECISION, Decision, can_be_master, decide, has_pending_work
 from hacore.manager.round_state import Event, NodeObservations
+from hacore.manager.service_facts import get_facts_basis
 from hacore.protocol import crm as protocol
 from hacore.protocol.locks import (
     FENCING_OWNER,
@@ -31,6 +32,7 @@ from hacore.protocol.requests import (
     CollectLeaseRequests,
     CollectPowerOutcomes,
     Committed,
+    DescribeServices,
     Document,
     EmitEvent,
     LeaseMessage,
@@ -39,6 +41,7 @@ from hacore.protocol.requests import (
     RequestGenerator,
     RowDecision,
     SendAgreement,
+    ServiceFacts,
     Sleep,
     Snapshot,
     Unavailable,
@@ -91,6 +94,8 @@ class Crm(Daemon):
         self.decision = self.chosen_decision = NO_DECISION
         self._decision_basis: object = None
         """The inputs of the decision. While they are the same, so is the decision."""
+        self.service_facts: Mapping[str, ServiceFacts] = {}
+        self._facts_basis: object = None
         self.node_to_fence = ""
         self.power_off_revisions: dict[str, int] = {}
         """The nodes whose power-off was requested, and the revision of each node's lock before that."""
@@ -170,7 +175,7 @@ class Crm(Daemon):
         if self.documents.is_blocked:
             self.quorate = False
         else:
-            self._process_snapshot(self.snapshot, facts)
+            yield from self._process_snapshot(self.snapshot, facts)
 
     def _collect_lease_requests(self) -> RequestGenerator[None]:
         """Collect requests once per round, so that the round ends however many arrive."""
@@ -182,7 +187,7 @@ class Crm(Daemon):
 
     def forget_documents(self) -> None:
         self.cache = DecisionCache()
-        self._decision_basis = None
+        self._decision_basis = self._facts_basis = None
 
     def _collect_power_offs(self) -> RequestGenerator[None]:
         """Collect the outcomes of power-offs.
@@ -200,7 +205,7 @@ class Crm(Daemon):
                 reason = outcome.reason or "the answer came too late"
                 yield from ask(EmitEvent("power_off_failed", {"node": outcome.target, "reason": reason}))
 
-    def _process_snapshot(self, snapshot: Snapshot, facts: tuple[Fact, ...]) -> None:
+    def _process_snapshot(self, snapshot: Snapshot, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         nodes = set(members_of(snapshot)) | set(status_summary_of(snapshot).nodes)
         keys = [MANAGER_LOCK_KEY, *map(agent_lock_key, nodes), *map(heartbeat_key, nodes)]
         self.tracker.observe(snapshot, keys, self.now_s)
@@ -221,10 +226,13 @@ class Crm(Daemon):
             self.can_be_master = protocol.ELIGIBLE in facts and can_be_master(
                 self.node, snapshot, self.observations, self.cache
             )
-            self.decision = (
-                decide(self.node, snapshot, self.observations, self.tables, self.cache) if is_master else NO_DECISION
-            )
+            self.decision = (yield from self._decide(snapshot)) if is_master else NO_DECISION
             self._decision_basis = basis
+
+    def _decide(self, snapshot: Snapshot) -> RequestGenerator[Decision]:
+        if (basis := get_facts_basis(snapshot)) != self._facts_basis:
+            self.service_facts, self._facts_basis = (yield from ask(DescribeServices(snapshot))), basis
+        return decide(self.node, snapshot, self.observations, self.tables, self.cache, facts=self.service_facts)
 
     def _observe_nodes(self, snapshot: Snapshot, nodes: Iterable[str]) -> NodeObservations:
         timing, now = self.timing, self.now_s

@@ -16,6 +16,7 @@ from hacore.daemons.leases import LeaseExtension, PeerSelection
 from hacore.daemons.lrm_duties import NodeDuties
 from hacore.daemons.presence_checks import PresenceChecks
 from hacore.manager.documents import (
+    ADMITTED,
     MEMBERS,
     PEERS,
     RELEASE_MODES,
@@ -25,6 +26,7 @@ from hacore.manager.documents import (
     STATUS,
     DocumentCache,
     LrmStatus,
+    admitted_of,
     dump,
     lrm_key,
     lrm_of,
@@ -149,7 +151,7 @@ class Lrm(Daemon):
             return
         self.outcomes += yield from ask(CollectOutcomes())
         keys = (STATUS, RESOURCES, SETTINGS, MEMBERS, PEERS, lrm_key(""), agent_lock_key(""), heartbeat_key(""))
-        answer = yield from ask(Read((*keys, RULES, presence_key(self.node))))
+        answer = yield from ask(Read((*keys, ADMITTED, RULES, presence_key(self.node))))
         self.now_s = yield from ask(Clock())
         self.quorate = not isinstance(answer, Unavailable)
         if isinstance(answer, Unavailable):
@@ -227,7 +229,8 @@ class Lrm(Daemon):
         targets = {record.target for record in status.services.values() if record.state == "migrate"}
         guarding_nodes = frozenset([node for node in targets if _is_guarding(snapshot, node)])
         ordered_starts = find_ordered_starts(snapshot, status, self.cache.read(snapshot, RULES, start_orders_of))
-        inputs = (status, resources, lrm_status, settings, guarding_nodes, ordered_starts)
+        admitted = self.cache.read(snapshot, ADMITTED, admitted_of)
+        inputs = (status, resources, lrm_status, settings, guarding_nodes, ordered_starts, admitted)
         if self._cached_duties is None or inputs != self._cached_duties[0]:
             self._cached_duties = inputs, NodeDuties(self.node, *inputs)
         return self._cached_duties[1]

@@ -9,9 +9,11 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 
+from hacore.manager.admission import apply_admitted
 from hacore.manager.documents import (
     NOT_RUNNING_STATES,
     UNREADABLE,
+    Admitted,
     LrmStatus,
     Resource,
     ServiceRecord,
@@ -38,12 +40,18 @@ class NodeDuties:
 
     node: str
     status: Status
-    resources: Mapping[str, Resource]
+    configured: Mapping[str, Resource]
     lrm_status: LrmStatus
     settings: Settings
     guarding_nodes: frozenset[str] = frozenset()
     """Nodes whose LRM owns its lock and has published a mode in which it guards services that arrive."""
     ordered_starts: OrderedStarts = field(default_factory=OrderedStarts)
+    admitted: Mapping[str, Admitted] = field(default_factory=dict)
+
+    @cached_property
+    def resources(self) -> Mapping[str, Resource]:
+        """The services without the changes that the master has not admitted."""
+        return apply_admitted(self.configured, self.admitted)
 
     def records(self) -> Sequence[tuple[str, ServiceRecord]]:
         """The records whose node or target is this node, or may be: an unreadable record may have no node."""
@@ -154,6 +162,11 @@ class NodeDuties:
             Job(resource.proposal_id, sid, "new", resource.proposed_config, here=False)
             for sid, resource in sorted(self.resources.items())
             if resource.proposal_id and resource.node != self.node
+        ]
+        proposed += [
+            Job(entry.proposal_id, sid, "new", entry.proposed_config, here=False)
+            for sid, entry in sorted(self.admitted.items())
+            if entry.proposal_id and sid not in dict(self.local_records())
         ]
         return proposed + [
             Job(record.request_id, sid, record.state, self.resources[sid].config, here=False)

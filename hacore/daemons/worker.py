@@ -5,9 +5,19 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from hacore.daemons.base import StateMachine, evaluates, performs
-from hacore.manager.documents import COLD_TYPES
 from hacore.protocol import worker as protocol
-from hacore.protocol.requests import EmitEvent, Job, Migrate, Outcome, Probe, RequestGenerator, Start, Stop, ask
+from hacore.protocol.requests import (
+    CanMigrate,
+    EmitEvent,
+    Job,
+    Migrate,
+    Outcome,
+    Probe,
+    RequestGenerator,
+    Start,
+    Stop,
+    ask,
+)
 from hacore.protocol.table import Fact, Table
 
 _STATES_BY_FACT = {
@@ -46,7 +56,7 @@ class Worker(StateMachine):
     def __init__(self, node: str, job: Job, tables: Mapping[str, Table] | None = None) -> None:
         super().__init__(tables)
         self.node, self.job = node, job
-        self.running = self.was_running = self.moved_away = self.started = False
+        self.running = self.is_live = self.moved_away = self.started = False
 
     def work(self) -> RequestGenerator[Outcome]:
         """Execute the job and return its outcome."""
@@ -70,8 +80,7 @@ class Worker(StateMachine):
 
     @property
     def _move_command(self) -> str:
-        cold = self.job.sid.partition(":")[0] in COLD_TYPES and self.was_running
-        return "migrate" if self.job.state == "migrate" and not cold else "relocate"
+        return "migrate" if self.is_live else "relocate"
 
     def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         self.running = yield from ask(Probe(self.job.sid, self.job.config))
@@ -122,6 +131,7 @@ class Worker(StateMachine):
 
     @performs(protocol.MOVE_SERVICE)
     def _move_service(self) -> RequestGenerator[None]:
-        sid, target, self.was_running = self.job.sid, self.job.target, self.running
+        sid, target = self.job.sid, self.job.target
+        self.is_live = self.job.state == "migrate" and (not self.running or (yield from ask(CanMigrate(sid))))
         yield from ask(EmitEvent("move_started", {"sid": sid, "how": self._move_command, "target": target}))
-        self.moved_away = yield from ask(Migrate(sid, self.job.config, target, live=self._move_command == "migrate"))
+        self.moved_away = yield from ask(Migrate(sid, self.job.config, target, live=self.is_live))

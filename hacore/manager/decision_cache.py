@@ -39,7 +39,8 @@ from hacore.manager.documents import (
 from hacore.manager.load import Load
 from hacore.manager.placement import Placement
 from hacore.manager.rules import NO_RULES, CompiledRules, compile_rules, rules_of
-from hacore.protocol.requests import Snapshot
+from hacore.manager.service_facts import Describer, collect_facts, get_facts_basis
+from hacore.protocol.requests import ServiceFacts, Snapshot
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +89,7 @@ class DecisionCache(DocumentCache):
     def __init__(self) -> None:
         super().__init__()
         self._rules: tuple[tuple[int, frozenset[str]], CompiledRules] = (-1, frozenset()), NO_RULES
+        self._facts: tuple[object, dict[str, ServiceFacts]] = None, {}
         self._conditions: dict[str, NodeCondition] = {}
         self._skipped_steps: dict[str, SkippedStep] = {}
         self._skip_basis: object = None
@@ -125,6 +127,12 @@ class DecisionCache(DocumentCache):
     def presence(self, snapshot: Snapshot, node: str) -> dict[str, str]:
         """The node's answers about new services of other nodes. Raises DocumentError."""
         return self.read(snapshot, presence_key(node), lambda documents: presence_of(documents, node))
+
+    def facts(self, snapshot: Snapshot, describe: Describer) -> dict[str, ServiceFacts]:
+        """The facts of all services, for dry runs. A CRM requests them from its host."""
+        if (basis := get_facts_basis(snapshot)) != self._facts[0]:
+            self._facts = basis, collect_facts(snapshot, describe)
+        return self._facts[1]
 
     def rules(self, snapshot: Snapshot, members: frozenset[str]) -> CompiledRules:
         """The compiled rules. Raises DocumentError."""

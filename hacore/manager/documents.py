@@ -8,7 +8,7 @@ stats/dynamic   monitoring tools: the measured usage of nodes and services
 members         operators
 commands        operators append commands, the master removes them
 update          `hacore update`, while it updates a node
-manager/status  the master
+manager/*       the master
 lrm/<node>      that node's LRM
 presence/<node> that node's LRM, while services are new or about to be changed
 containment/*   each node's LRM: see hacore.manager.reset_forecast
@@ -30,7 +30,7 @@ from msgspec.structs import replace
 from hacore.protocol.requests import JSON, Document, Problem, Snapshot
 
 RESOURCES, SETTINGS, MEMBERS, COMMANDS, STATUS = "resources", "settings", "members", "commands", "manager/status"
-UPDATE = "update"
+ADMITTED, UPDATE = "manager/admitted", "update"
 PEERS = "peers/"
 """Begins the keys of the documents by which nodes reach each other: see hacore.runtime.peer_directory."""
 RULES, STATIC_STATS, DYNAMIC_STATS = "rules", "stats/static", "stats/dynamic"
@@ -39,10 +39,6 @@ REQUESTED_STATES = ("started", "stopped", "disabled", "ignored")
 SHUTDOWN_POLICIES = ("conditional", "freeze", "failover", "migrate")
 SCHEDULERS = ("basic", "static", "dynamic")
 REBALANCE_METHODS = ("bruteforce", "topsis")
-LIVE_TYPES = frozenset({"vm"})
-"""Types of services that can move while they run."""
-COLD_TYPES = frozenset({"ct"})
-"""Types of services that are always stopped before they move, even if a live migration was requested."""
 RELEASE_MODES = frozenset({"restart", "disarm"})
 """Modes by which an LRM requests release from guarding its services; each request has its own generation."""
 PROPOSAL_PREFIX = "proposal "
@@ -87,6 +83,8 @@ class Resource(msgspec.Struct, omit_defaults=True):
     """The configuration that `hacore set` is about to write. The other nodes report whether it runs there already."""
     proposal_id: str = ""
     """The request id of these reports; empty if no change is proposed."""
+    searched_version: int = 0
+    """The version for which `hacore set` has collected these reports or waived them, so that the master need not."""
 
     def __post_init__(self) -> None:
         if self.state not in REQUESTED_STATES:
@@ -98,6 +96,21 @@ class Resource(msgspec.Struct, omit_defaults=True):
         """The members of a group, in start order. Only for display, because traces hide the configuration."""
         members = self.config.get("members")
         return [str(it) for it in members] if isinstance(members, list) else []
+
+
+class Admitted(msgspec.Struct, omit_defaults=True):
+    """The fields of a :class:`Resource` as the master has admitted them: see hacore.manager.admission."""
+
+    config: dict[str, Any]
+    revision: int
+    """That of the resources document. It distinguishes copies in traces, which hide configurations."""
+    version: int = 0
+    restart_version: int = 0
+    earlier_configs: list[dict[str, Any]] = []
+    """Configurations with other exclusive uses, with which the service may still run."""
+    proposed_config: dict[str, Any] = {}
+    """The configuration that the master is about to admit."""
+    proposal_id: str = ""
 
 
 class ServiceRecord(msgspec.Struct, omit_defaults=True):
@@ -167,6 +180,8 @@ class Status(msgspec.Struct, omit_defaults=True):
     """The last few commands that were refused."""
     failures: dict[str, dict[str, int]] = {}
     """By node and service (see :class:`NodeFailure`): how often the node has failed recently."""
+    held_back: dict[str, str] = {}
+    """By service: why the master has not admitted the service, or its change."""
 
     def online_nodes(self) -> list[str]:
         """The nodes on which services may be placed."""
@@ -434,6 +449,10 @@ def status_summary_of(snapshot: Snapshot) -> StatusSummary:
 
 def resources_of(snapshot: Snapshot) -> dict[str, Resource]:
     return parse(snapshot[RESOURCES], dict[str, Resource], RESOURCES, {})
+
+
+def admitted_of(snapshot: Snapshot) -> dict[str, Admitted]:
+    return parse(snapshot[ADMITTED], dict[str, Admitted], ADMITTED, {})
 
 
 def settings_of(snapshot: Snapshot) -> Settings:

@@ -31,6 +31,7 @@ from hacore.manager.reset_forecast import ResetForecast, forecast_reset
 from hacore.manager.round import decide
 from hacore.manager.round_state import Event, NodeObservations, RoundState
 from hacore.manager.rules import compile_rules, rules_of
+from hacore.manager.service_facts import Describer
 from hacore.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.protocol.requests import JSON, Document, Snapshot
 
@@ -74,19 +75,25 @@ def with_documents(snapshot: Snapshot, values: Mapping[str, JSON]) -> Snapshot:
     return Snapshot({**snapshot.documents, **written}, revision)
 
 
-def plan(snapshot: Snapshot, change: Callable[[Snapshot], Snapshot], failed_nodes: Collection[str] = ()) -> Plan:
+def plan(
+    snapshot: Snapshot,
+    change: Callable[[Snapshot], Snapshot],
+    failed_nodes: Collection[str] = (),
+    *,
+    describe: Describer,
+) -> Plan:
     """Return the effects of applying ``change`` to the documents while ``failed_nodes`` fail.
 
     Raises DocumentError if a document is malformed, and the errors of ``change``.
     """
     start = with_documents(snapshot, {SETTINGS: dump(changed(settings_of(snapshot), rebalance=False))})
-    before, _, _ = _run_until_idle(start, frozenset())
+    before, _, _ = _run_until_idle(start, frozenset(), describe)
     on_failed_nodes = {sid for sid, record in status_of(before).services.items() if record.node in failed_nodes}
     stranded_before = _find_stranded(before).keys() - on_failed_nodes
-    after, events, converged = _run_until_idle(change(before), frozenset(failed_nodes))
+    after, events, converged = _run_until_idle(change(before), frozenset(failed_nodes), describe)
     if converged and status_of(after).failures:
         unrelated = find_delayed_returns(before).keys() - {event.fields.get("sid") for event in events}
-        after, later, converged = _run_until_idle(after, frozenset(failed_nodes), after_delays=True)
+        after, later, converged = _run_until_idle(after, frozenset(failed_nodes), describe, after_delays=True)
         events += tuple(event for event in later if event.fields.get("sid") not in unrelated)
     records = status_of(after).services
     affected = {node for _, node in _list_started(after) - _list_started(before)}
@@ -136,7 +143,12 @@ def _find_stranded(snapshot: Snapshot) -> dict[str, str]:
 
 
 def simulate_round(
-    own_node: str, snapshot: Snapshot, observations: NodeObservations, cache: DecisionCache | None = None
+    own_node: str,
+    snapshot: Snapshot,
+    observations: NodeObservations,
+    cache: DecisionCache | None = None,
+    *,
+    describe: Describer,
 ) -> tuple[Snapshot, tuple[Event, ...]]:
     """Run one round of the master; return the documents after it, and the events that the master reports.
 
@@ -144,8 +156,9 @@ def simulate_round(
     RuntimeError if that does not happen within MAX_DECISIONS.
     """
     events: list[Event] = []
+    cache = cache or DecisionCache()
     for _ in range(MAX_DECISIONS):
-        decision = decide(own_node, snapshot, observations, cache=cache)
+        decision = decide(own_node, snapshot, observations, cache=cache, facts=cache.facts(snapshot, describe))
         writes = dict(decision.writes)
         if decision.node_to_fence:
             key = agent_lock_key(decision.node_to_fence)
@@ -158,7 +171,7 @@ def simulate_round(
 
 
 def _run_until_idle(
-    snapshot: Snapshot, failed_nodes: frozenset[str], *, after_delays: bool = False
+    snapshot: Snapshot, failed_nodes: frozenset[str], describe: Describer, *, after_delays: bool = False
 ) -> tuple[Snapshot, tuple[Event, ...], bool]:
     """Run rounds until nothing changes any more; return the documents, the events, and whether that was reached.
 
@@ -174,7 +187,7 @@ def _run_until_idle(
         if not observations.online:
             return snapshot, tuple(events), True  # without a master nothing changes
         master = status.master if status.master in observations.online else min(observations.online)
-        written, round_events = simulate_round(master, snapshot, observations, cache)
+        written, round_events = simulate_round(master, snapshot, observations, cache, describe=describe)
         events += round_events
         answered = _answer_requests(written, observations.online)
         if answered is snapshot:

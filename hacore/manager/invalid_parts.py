@@ -23,6 +23,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from hacore.manager.documents import (
+    ADMITTED,
     COMMANDS,
     DYNAMIC_STATS,
     MEMBERS,
@@ -33,6 +34,7 @@ from hacore.manager.documents import (
     STATUS,
     UNREADABLE,
     UPDATE,
+    Admitted,
     Commands,
     DocumentError,
     DynamicStats,
@@ -108,6 +110,7 @@ _EACH_ENTRY = (("*",),)
 _NODES_AND_SERVICES = (("nodes", "*"), ("services", "*"), ("*",))
 DOCUMENT_TYPES: Mapping[str, DocumentType] = {
     RESOURCES: DocumentType(dict[str, Resource], _EACH_ENTRY, required=True),
+    ADMITTED: DocumentType(dict[str, Admitted], _EACH_ENTRY),
     RULES: DocumentType(dict[str, Rule], _EACH_ENTRY),
     SETTINGS: DocumentType(Settings, (("fencing", "*"), ("*",))),
     MEMBERS: DocumentType(list[str]),
@@ -127,6 +130,7 @@ DOCUMENT_TYPES: Mapping[str, DocumentType] = {
             ("master",),
             ("imbalanced_rounds",),
             ("failures",),
+            ("held_back",),
         ),
         _find_unknown_state,
         required=True,

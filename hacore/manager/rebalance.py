@@ -11,7 +11,7 @@ from math import sqrt, trunc
 from typing import NamedTuple
 
 from hacore.manager import topsis
-from hacore.manager.documents import LIVE_TYPES, ServiceRecord, Settings
+from hacore.manager.documents import ServiceRecord, Settings
 from hacore.manager.placement import Placement
 from hacore.manager.topsis import Loads
 
@@ -22,8 +22,6 @@ _ROUNDING_FACTOR = 1e15
 class RebalanceMove(NamedTuple):
     """A move to command, and the imbalance before and after it."""
 
-    command: str
-    """``migrate`` for services that can move while they run, otherwise ``relocate``."""
     sid: str
     target: str
     before: float
@@ -85,8 +83,7 @@ def _find_worthwhile_move(
     after = imbalance_after(move, loads)
     if (before - after) / before < settings.rebalance_margin:
         return None
-    command = "migrate" if move.sid.partition(":")[0] in LIVE_TYPES else "relocate"
-    return RebalanceMove(command, move.sid, placement.load.nodes[move.target], before, after)
+    return RebalanceMove(move.sid, placement.load.nodes[move.target], before, after)
 
 
 def _node_loads(cpu: Loads, mem: Loads) -> Loads:

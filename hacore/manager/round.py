@@ -12,13 +12,24 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from hacore.manager import commands, disarm, nodes, services
+from hacore.manager.admission import admit
 from hacore.manager.decision_cache import DecisionCache
-from hacore.manager.documents import COMMANDS, RESOURCES, STATUS, UNREADABLE, Command, dump, status_summary_of
+from hacore.manager.documents import (
+    ADMITTED,
+    COMMANDS,
+    RESOURCES,
+    STATUS,
+    UNREADABLE,
+    Command,
+    admitted_of,
+    dump,
+    status_summary_of,
+)
 from hacore.manager.invalid_parts import keep_unread_parts
 from hacore.manager.rebalance import rebalance
 from hacore.manager.round_state import Event, NodeObservations, RoundState
 from hacore.protocol.locks import Lock, agent_lock_key
-from hacore.protocol.requests import JSON, RowDecision, Snapshot
+from hacore.protocol.requests import JSON, RowDecision, ServiceFacts, Snapshot
 from hacore.protocol.table import Table
 from hacore.protocol.tables import TABLES
 
@@ -80,13 +91,16 @@ def decide(
     observations: NodeObservations,
     tables: Mapping[str, Table] = TABLES,
     cache: DecisionCache | None = None,
+    *,
+    facts: Mapping[str, ServiceFacts],
 ) -> Decision:
     """Run one round of the master on ``own_node``. Raises DocumentError if a document is malformed.
 
+    ``facts`` must be those of this snapshot: see :mod:`hacore.manager.service_facts`.
     A ``cache`` that is kept from round to round makes this faster; the decision is the same.
     """
     round_state = RoundState.from_snapshot(own_node, snapshot, observations, tables, cache)
-    round_state.status.master = own_node
+    round_state.facts, round_state.status.master = facts, own_node
     nodes.step_all(round_state)
     if own_node not in observations.online:
         return NO_DECISION
@@ -103,20 +117,23 @@ def decide(
 
 
 def _update_records(round_state: RoundState) -> None:
-    """Create records for new services, and remove those of services that are no longer configured.
+    """Admit changes, create records for new services, and remove those of services that are no longer managed.
 
-    Happens once per round, and not while the cluster is disarmed.
+    Records are created and removed once per round, and not while the cluster is disarmed.
     """
     if round_state.is_disarming() or round_state.observations.repeated:
+        admit(round_state, ())
         return
     records, table = round_state.status.services, round_state.tables["service"]
     managed = {sid for sid, resource in round_state.resources.items() if resource.state != "ignored"}
-    for sid in sorted(managed - records.keys()):
+    removed = sorted(sid for sid in records.keys() - managed if records[sid].state != UNREADABLE)
+    for sid in removed:
+        del records[sid]
+    for sid in admit(round_state, managed - records.keys()):
         records[sid] = round_state.new_record(sid, table.initial, round_state.resources[sid].node)
         if table.states_by_name[table.initial].parent:  # a phase: records must not stay there
             services.step(round_state, sid)
-    for sid in sorted(sid for sid in records.keys() - managed if records[sid].state != UNREADABLE):
-        del records[sid]
+    for sid in removed:
         round_state.add_event(
             "service_removed", sid=sid, reason="ignored" if sid in round_state.resources else "unconfigured"
         )
@@ -136,11 +153,10 @@ def _rebalance(round_state: RoundState) -> None:
     )
     status.imbalanced_rounds = imbalanced_rounds
     if move:
+        how = "migrate" if round_state.facts[move.sid].can_migrate else "relocate"
         before, after = f"{move.before:.2f}", f"{move.after:.2f}"
-        round_state.add_event(
-            "rebalance", how=move.command, sid=move.sid, target=move.target, before=before, after=after
-        )
-        command = Command(0, f"{move.command} {move.sid} {move.target}")
+        round_state.add_event("rebalance", how=how, sid=move.sid, target=move.target, before=before, after=after)
+        command = Command(0, f"{how} {move.sid} {move.target}")
         commands.request_move(round_state, move.sid, command, move.target)
 
 
@@ -201,6 +217,8 @@ def _build_decision(round_state: RoundState) -> Decision:
         COMMANDS: dump(round_state.commands),
     }
     writes = {key: value for key, value in written.items() if _is_changed(key, round_state.snapshot[key].value, value)}
+    if round_state.admitted != round_state.cache.read(round_state.snapshot, ADMITTED, admitted_of):
+        writes[ADMITTED] = dump(round_state.admitted)
     for node in round_state.released_nodes:
         writes[agent_lock_key(node)] = (
             Lock.from_document(round_state.snapshot[agent_lock_key(node)]).release().to_document()

@@ -9,7 +9,9 @@ from msgspec.structs import replace
 
 from hacore.manager.decision_cache import DecisionCache, NodeCondition, SkippedStep, VersionFunction
 from hacore.manager.documents import (
+    ADMITTED,
     SETTINGS,
+    Admitted,
     Command,
     Commands,
     LrmStatus,
@@ -19,6 +21,7 @@ from hacore.manager.documents import (
     ServiceRecord,
     Settings,
     Status,
+    admitted_of,
     commands_of,
     members_of,
     settings_of,
@@ -28,7 +31,7 @@ from hacore.manager.placement import Placement
 from hacore.manager.rules import CompiledRules
 from hacore.protocol.compiled_table import Match
 from hacore.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
-from hacore.protocol.requests import JSON, RowDecision, Snapshot
+from hacore.protocol.requests import JSON, RowDecision, ServiceFacts, Snapshot
 from hacore.protocol.table import Table
 from hacore.protocol.tables import TABLES
 
@@ -88,6 +91,7 @@ class RoundState:
     cache: DecisionCache
     resources: dict[str, Resource]
     """Replaced by :meth:`configure`, never changed in place."""
+    admitted: dict[str, Admitted]
     settings: Settings
     members: frozenset[str]
     commands: Commands
@@ -96,6 +100,8 @@ class RoundState:
     lrms: dict[str, LrmStatus]
     fenced: frozenset[str]
     """Nodes whose lock is held for fencing."""
+    facts: Mapping[str, ServiceFacts] = field(default_factory=dict)
+    """By service; only decisions need them."""
     pending: dict[str, Command] = field(default_factory=dict)
     """This round's command to each service, until a row takes it."""
     fence_commands: dict[str, Command] = field(default_factory=dict)
@@ -138,6 +144,7 @@ class RoundState:
             rules=cache.rules(snapshot, members),
             cache=cache,
             resources=dict(resources),
+            admitted=dict(cache.read(snapshot, ADMITTED, admitted_of)),
             settings=cache.read(snapshot, SETTINGS, settings_of),
             members=members,
             commands=commands_of(snapshot),
@@ -189,7 +196,7 @@ class RoundState:
     def begin_steps(self) -> None:
         """Prepare for the steps of services: everything that all of them depend on is final now."""
         disarm = self.status.disarm and replace(self.status.disarm)
-        self.cache.set_skip_basis((self.tables["service"], self.rules, self.settings, disarm))
+        self.cache.set_skip_basis((self.tables["service"], self.rules, self.settings, disarm, self.status.held_back))
 
     def can_skip(self, sid: str) -> bool:
         """Whether a step would change nothing, because the last one changed nothing and all its inputs are the same."""
@@ -244,11 +251,17 @@ class RoundState:
     def lrm(self, node: str) -> LrmStatus:
         return self.lrms.get(node) or NO_LRM
 
-    def reports_on_new(self, record: ServiceRecord) -> dict[str, str]:
-        """The answers of all other nodes that are not lost, whether this new service runs there; "" if there is none
-        yet. Raises DocumentError."""
-        nodes = (self.members | self.status.nodes.keys()) - self.observations.lost - {record.node}
-        return {node: self.cache.presence(self.snapshot, node).get(record.request_id, "") for node in sorted(nodes)}
+    def is_managed(self, sid: str) -> bool:
+        return sid in self.resources and self.resources[sid].state != "ignored"
+
+    def collect_reports(self, request_id: str, home: str) -> dict[str, str]:
+        """The answers of all nodes but ``home`` to a search; "" if there is none yet. Raises DocumentError."""
+        nodes = (self.members | self.status.nodes.keys()) - self.find_ended_nodes() - {home}
+        return {node: self.cache.presence(self.snapshot, node).get(request_id, "") for node in sorted(nodes)}
+
+    def find_ended_nodes(self) -> frozenset[str]:
+        """The lost nodes whose guarded services have ended. Another lost node may still run a removed service."""
+        return self.observations.lost & (self.observations.expired | self.fenced | self.powered_off)
 
     def node_state(self, node: str) -> str:
         return self.status.nodes.get(node, "unknown")

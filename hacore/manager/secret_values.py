@@ -1,6 +1,6 @@
 """Hides what may be secret in documents and requests, before they are written to a trace or shown.
 
-The configuration of a service or a fence device may contain passwords under any name. No decision depends on it, so all
+The configuration of a service or a fence device may contain passwords under any name. No daemon examines it, so all
 of it is hidden; only the fields that are known to be public are not.
 
 Hidden values keep their types, and texts their number of lines. So a daemon that is replayed with them finds the same
@@ -14,14 +14,15 @@ from collections.abc import Callable, Collection
 from dataclasses import fields, replace
 from typing import Any, TypeVar
 
-from hacore.manager.documents import RESOURCES, SETTINGS, Resource, Settings
+from hacore.manager.documents import ADMITTED, RESOURCES, SETTINGS, Admitted, Resource, Settings
 from hacore.manager.invalid_parts import type_of
 from hacore.protocol.requests import JSON, Document, Job, Request, Snapshot, Transact
 
 MASK = "***"
 """Stands for a hidden text."""
 
-_PUBLIC_SERVICE_FIELDS = {*Resource.__struct_fields__} - {"config", "proposed_config"}
+_CONFIG_FIELDS = {"config", "proposed_config", "earlier_configs"}
+_PUBLIC_SERVICE_FIELDS = {*Resource.__struct_fields__, *Admitted.__struct_fields__} - _CONFIG_FIELDS
 _PUBLIC_SETTINGS = {*Settings.__struct_fields__} - {"fencing"}
 _PUBLIC_DEVICE_FIELDS = {"agent"}
 _DAEMONS_DOCUMENTS = ("lock/", "heartbeat/")
@@ -51,7 +52,7 @@ def hide_document(key: str, value: JSON) -> JSON:
     """Return the value of the document ``key`` without its secrets."""
     if _is_public(key):
         return value
-    if key == RESOURCES and isinstance(value, dict):
+    if key in {RESOURCES, ADMITTED} and isinstance(value, dict):
         return {sid: _hide_fields(service, _PUBLIC_SERVICE_FIELDS) for sid, service in value.items()}
     if key == SETTINGS and isinstance(value, dict):
         hidden = _hide_fields(value, _PUBLIC_SETTINGS)
@@ -111,7 +112,9 @@ def _hide_fields(value: JSON, public: Collection[str]) -> JSON:
 
 def _is_public(key: str) -> bool:
     """Whether a document contains no secrets. An unknown one may be a copy of another, made by an operator."""
-    return key not in {RESOURCES, SETTINGS} and (type_of(key) is not None or key.startswith(_DAEMONS_DOCUMENTS))
+    return key not in {RESOURCES, ADMITTED, SETTINGS} and (
+        type_of(key) is not None or key.startswith(_DAEMONS_DOCUMENTS)
+    )
 
 
 # ---------------------------------------------------------------------------------------------- output for operators

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from hacore.manager.decision_cache import VersionFunction
 from hacore.manager.documents import (
-    LIVE_TYPES,
     RELEASE_MODES,
     Resource,
     ServiceRecord,
@@ -105,7 +104,7 @@ class ServiceStep:
     def reports(self) -> dict[str, str]:
         """By other node: whether this new service runs there."""
         if self._reports is None:
-            self._reports = self.round_state.reports_on_new(self.old)
+            self._reports = self.round_state.collect_reports(self.old.request_id, self.old.node)
         return self._reports
 
     @property
@@ -156,7 +155,7 @@ FACTS: dict[Fact, Callable[[ServiceStep], bool]] = {
     table.DISARMING: lambda case: case.round_state.is_disarming(),
     table.REBALANCE: lambda case: case.round_state.settings.rebalance_on_start,
     table.BETTER_NODE_FOUND: ServiceStep.should_move,
-    table.LIVE_MIGRATABLE: lambda case: case.sid.partition(":")[0] in LIVE_TYPES,
+    table.LIVE_MIGRATABLE: lambda case: case.round_state.facts[case.sid].can_migrate,
     pve.RELOCATIONS_EXHAUSTED: lambda case: len(case.old.failed_nodes) + 1 > case.resource.max_relocate,
     table.STOP_REQUESTED: lambda case: case.verb == "stop",
     table.MIGRATE_REQUESTED: lambda case: case.is_allowed_to("migrate"),

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Generator, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Generic, TypeAlias, TypeVar
+from typing import Any, Generic, NamedTuple, TypeAlias, TypeVar
 
 JSON: TypeAlias = Any
 """The value of a document: anything that ``json`` can write and read back unchanged."""
@@ -396,6 +396,59 @@ class Migrate(Request[bool]):
     config: Mapping[str, JSON]
     target: str
     live: bool = True
+
+
+# ------------------------------------------------------------------------------------------- the types of services
+
+
+class ServiceDescription(NamedTuple):
+    """A driver's answers about a service with one configuration. They may contain secrets."""
+
+    can_migrate: bool
+    is_identified_by_config: bool
+    uses: tuple[str, ...]
+    """Its id, and what no other service may manage."""
+    instances: tuple[str, ...]
+    """What a probe searches for, per member."""
+
+    def includes(self, other: ServiceDescription) -> bool:
+        """Whether the other configuration manages no instance that this one does not."""
+        return set(other.instances) <= set(self.instances)
+
+
+class ServiceFacts(NamedTuple):
+    """What the master needs of a service's configurations. Exclusive uses are numbers, valid within one answer."""
+
+    can_migrate: bool
+    is_identified_by_config: bool
+    wanted_uses: tuple[int, ...]
+    """Those of the configuration in the resources document."""
+    admitted_uses: tuple[int, ...]
+    earlier_uses: tuple[int, ...]
+    is_changed: bool
+    """Whether the wanted configuration differs from the admitted one."""
+    is_proposed: bool
+    """Whether the master's current search is for the wanted configuration."""
+    needs_search: bool
+    """Whether the wanted configuration manages an instance that the admitted one does not."""
+
+    @property
+    def held_uses(self) -> tuple[int, ...]:
+        return self.admitted_uses + self.earlier_uses
+
+
+@dataclass(frozen=True, slots=True)
+class DescribeServices(Request[Mapping[str, ServiceFacts]]):
+    """The facts of each service that is configured or has a record, from its driver. Answered without waiting."""
+
+    snapshot: Snapshot = field(repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class CanMigrate(Request[bool]):
+    """Whether the service's driver moves it without stopping it."""
+
+    sid: str
 
 
 # ------------------------------------------------------------------------------------------------- power fencing

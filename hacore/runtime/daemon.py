@@ -21,9 +21,11 @@ from hacore.daemons.lrm import Lrm
 from hacore.devices.clock import now_s, time_of_day_s
 from hacore.devices.file_access import make_private_directory
 from hacore.devices.process_tree import die_with_parent
+from hacore.devices.resources import describe_service
 from hacore.devices.store import Store, StoreError
 from hacore.devices.surviving_record import SurvivingRecord
 from hacore.devices.watchdog.client import WatchdogClient
+from hacore.manager.service_facts import collect_facts
 from hacore.protocol.requests import (
     Clock,
     CloseWatchdog,
@@ -31,6 +33,7 @@ from hacore.protocol.requests import (
     CollectPowerOutcomes,
     Committed,
     Conflict,
+    DescribeServices,
     EmitEvent,
     EndOrphans,
     FindResetReasons,
@@ -200,6 +203,7 @@ class _DaemonHost:
             KillServices: self.service_killer.kill,
             EndOrphans: self.service_killer.end_orphans,
             FindServices: self.service_finder.find,
+            DescribeServices: lambda request: collect_facts(request.snapshot, describe_service),
             PowerOff: self.fencing.power_off,
             CollectPowerOutcomes: self.fencing.collect_outcomes,
             RowFired: _no_answer,

@@ -70,6 +70,9 @@ EVENTS = {
     ),
     # decisions of the master about services
     "service_added": EventType("A service is managed from now on.", "sid node"),
+    "service_held_back": EventType(
+        "A new service or a change takes no effect, because something could run twice.", "sid reason", WARNING
+    ),
     "already_running": EventType(
         "A new service is not started, because it runs, or may run, on other nodes.", "sid node elsewhere", WARNING
     ),

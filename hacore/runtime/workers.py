@@ -23,11 +23,13 @@ from hacore.devices.resources import (
     ResourceDriver,
     ResourceError,
     ServiceBrokenError,
+    describe_service,
     resource_for,
     split_config,
 )
 from hacore.devices.resources.operation import OperationThread, pause, raise_if_cancelled
 from hacore.protocol.requests import (
+    CanMigrate,
     CollectOutcomes,
     EmitEvent,
     Job,
@@ -123,6 +125,7 @@ class Workers:
             Probe: partial(self._probe, job),
             Start: self._start,
             Stop: self._stop,
+            CanMigrate: lambda _: describe_service(job.sid, job.config).can_migrate,
             Migrate: self._migrate,
             RowFired: _no_answer,
             EmitEvent: self.emit,

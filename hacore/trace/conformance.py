@@ -22,7 +22,7 @@ from hacore.trace.problem import Problem
 from hacore.trace.reader import Line, ProcessRun
 
 STATUS_KEY = "manager/status"
-MASTER_DOCUMENTS = frozenset({STATUS_KEY, "resources", "commands"})
+MASTER_DOCUMENTS = frozenset({STATUS_KEY, "manager/admitted", "resources", "commands"})
 """The documents that a master writes, except the locks that it releases."""
 Writes = Mapping[str, Any]
 

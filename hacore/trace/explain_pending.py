@@ -232,6 +232,9 @@ def _find_pending(history: History, sid: str, away: Collection[str]) -> PendingS
     record: Mapping[str, Any] | None = history.document(STATUS_KEY).get("services", {}).get(sid)
     resource = history.document(RESOURCES_KEY).get(sid, {})
     requested = resource.get("state", "started")
+    if reason := history.document(STATUS_KEY).get("held_back", {}).get(sid):
+        text = f"{'its change is ' if record else ''}held back, because {reason}; see `hacore status`"
+        return PendingService(sid, (record or resource).get("node", ""), text)
     if record is None:
         text = f"requested {requested}, but no master has a record of it yet"
         return PendingService(sid, resource["node"], text) if requested != "ignored" else None

@@ -38,6 +38,7 @@ from hacore.protocol.requests import (
     Reply,
     Request,
     RowFired,
+    ServiceFacts,
     ShortenTimeout,
     Snapshot,
     Unavailable,
@@ -49,7 +50,7 @@ ANSWER_KINDS = {
     kind.__name__: kind for kind in (Accepted, Committed, Conflict, Message, Refused, Snapshot, Unavailable)
 }
 """Kinds of answers that are written with the kind's name."""
-UNNAMED_KINDS = frozenset({"float", "bool", "NoneType", "tuple", "frozenset"})
+UNNAMED_KINDS = frozenset({"float", "bool", "NoneType", "tuple", "frozenset", "dict"})
 ROUNDING_S = 2e-6
 """By how much rounding may change the difference of two recorded times."""
 
@@ -111,18 +112,22 @@ def _public_fields(kind: type[Any]) -> tuple[str, ...]:
     return tuple(each.name for each in fields(kind) if each.repr)
 
 
+_ANSWER_TYPES: dict[str, Any] = {
+    "CollectAgreements": tuple[LeaseMessage, ...],
+    "CollectLeaseRequests": tuple[LeaseMessage, ...],
+    "CollectOutcomes": tuple[Outcome, ...],
+    "CollectPowerOutcomes": tuple[PowerOutcome, ...],
+    "DescribeServices": dict[str, ServiceFacts],
+    "FindResetReasons": tuple[str, ...],
+    "FindServices": tuple[Outcome, ...],
+    "PendingSignals": frozenset[str],
+}
+
+
 def decode_answer(kind: str, raw: Any) -> Any:
     """Decode the recorded answer to a request of this kind. Raises ValidationError."""
-    if kind in {"CollectOutcomes", "FindServices"}:
-        return tuple(msgspec.convert(raw, list[Outcome]))
-    if kind == "CollectPowerOutcomes":
-        return tuple(msgspec.convert(raw, list[PowerOutcome]))
-    if kind in {"CollectAgreements", "CollectLeaseRequests"}:
-        return tuple(msgspec.convert(raw, list[LeaseMessage]))
-    if kind == "FindResetReasons":
-        return msgspec.convert(raw, tuple[str, ...])
-    if kind == "PendingSignals":
-        return frozenset(raw)
+    if kind in _ANSWER_TYPES:
+        return msgspec.convert(raw, _ANSWER_TYPES[kind])
     if isinstance(raw, dict) and len(raw) == 1:
         ((name, value),) = raw.items()
         if name in ANSWER_KINDS:

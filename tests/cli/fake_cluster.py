@@ -24,10 +24,10 @@ from hacore.manager.documents import (
     presence_key,
     status_of,
 )
-from hacore.manager.round import decide
 from hacore.manager.round_state import NodeObservations
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.protocol.requests import JSON, Committed, Snapshot
+from tests.manager.cluster_state import decide
 
 NODES = ["node1", "node2", "node3"]
 

@@ -12,7 +12,7 @@ from tests.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster
 SID = "unit:web"
 SET = ("set", SID, "--set", "unit=other.service")
 OLD = {SID: {"node": "node1"}}
-NEW = {SID: {"node": "node1", "config": {"unit": "other.service"}, "version": 1}}
+NEW = {SID: {"node": "node1", "config": {"unit": "other.service"}, "version": 1, "searched_version": 1}}
 
 
 @pytest.fixture

@@ -118,6 +118,7 @@ def test_json_report(busy_cluster: FakeCluster) -> None:
         "outcome": None,
         "comment": "",
         "returns_to": None,
+        "conflict": None,
         "found": {},
     }
     assert report["services"]["proc:g"]["requested"] is None

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hacore.daemons.worker import Worker
-from hacore.protocol.requests import EmitEvent, Job, Migrate, Outcome, Probe, Request, RowFired, Start, Stop
+from hacore.protocol.requests import CanMigrate, EmitEvent, Job, Migrate, Outcome, Probe, Request, RowFired, Start, Stop
 from hacore.protocol.worker import WORKER
 from tests.daemons.drive import drive, fired_rows
 
@@ -35,6 +35,8 @@ class FakeService:
                 self.runs = self.starts
             case Stop():
                 self.runs = self.runs and not self.stops
+            case CanMigrate():
+                return True
             case Migrate():
                 self.runs = self.runs and not self.moves
                 return self.moves or self.reports_false_success
@@ -114,7 +116,10 @@ def test_row_fires_with_the_expected_effects(case: WorkerCase) -> None:
     outcome, asked = run_worker(case.state, FakeService(**case.service), **case.job)
     assert case.row in fired_rows(asked)
     assert outcome == Outcome("7", "proc:web", case.code, started=Start in case.requests)
-    assert tuple(type(each) for each in asked if not isinstance(each, RowFired | EmitEvent | Probe)) == case.requests
+    assert (
+        tuple(type(each) for each in asked if not isinstance(each, CanMigrate | RowFired | EmitEvent | Probe))
+        == case.requests
+    )
     assert tuple(each.event for each in asked if isinstance(each, EmitEvent)) == case.events
 
 

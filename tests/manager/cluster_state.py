@@ -6,6 +6,8 @@ from dataclasses import dataclass, field
 from typing import Any
 from unittest.mock import patch
 
+from hacore.devices.resources import describe_service
+from hacore.manager import round as master
 from hacore.manager.commands import append
 from hacore.manager.documents import (
     COMMANDS,
@@ -23,8 +25,9 @@ from hacore.manager.documents import (
     lrm_key,
     presence_key,
 )
-from hacore.manager.round import Decision, decide
+from hacore.manager.round import Decision
 from hacore.manager.round_state import NodeObservations
+from hacore.manager.service_facts import collect_facts
 from hacore.protocol.compiled_table import CompiledTable, Match
 from hacore.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.protocol.requests import Document, Snapshot
@@ -99,6 +102,11 @@ class ClusterState:
 
     def decide(self) -> Decision:
         return decide(MASTER_NODE, self.snapshot(), self.observations)
+
+
+def decide(node: str, snapshot: Snapshot, *arguments: Any, **options: Any) -> Decision:
+    """The master's decision, with the facts of the real drivers."""
+    return master.decide(node, snapshot, *arguments, facts=collect_facts(snapshot, describe_service), **options)
 
 
 def apply_decision(snapshot: Snapshot, decision: Decision) -> Snapshot:

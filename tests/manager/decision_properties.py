@@ -17,12 +17,19 @@ from hacore.manager.documents import (
     resources_of,
     status_of,
 )
-from hacore.manager.round import Decision, decide
+from hacore.manager.round import Decision
 from hacore.manager.round_state import RoundState
 from hacore.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.protocol.requests import Document, Snapshot
 from hacore.protocol.table import Row
-from tests.manager.cluster_state import LAST_REQUEST_ID, MASTER_NODE, ClusterState, apply_decision, run_until_idle
+from tests.manager.cluster_state import (
+    LAST_REQUEST_ID,
+    MASTER_NODE,
+    ClusterState,
+    apply_decision,
+    decide,
+    run_until_idle,
+)
 
 MOVING_STATES = {"migrate", "relocate", "request_start_balance"}
 UNSETTLED = {"fence", "recovery", "migrate", "relocate"}

@@ -23,7 +23,6 @@ from hacore.manager.documents import (
     status_of,
 )
 from hacore.manager.dry_run import with_documents
-from hacore.manager.round import decide
 from hacore.manager.round_state import MAX_REFUSALS
 from hacore.protocol.names import InvalidNameError
 from hacore.protocol.requests import Document, Snapshot
@@ -33,6 +32,7 @@ from tests.manager.cluster_state import (
     WEB,
     ClusterState,
     apply_decision,
+    decide,
     event_kinds,
     only_event,
     run_until_idle,

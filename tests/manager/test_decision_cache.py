@@ -9,10 +9,9 @@ from hypothesis import strategies as st
 from hacore.manager import round_state, services
 from hacore.manager.decision_cache import DecisionCache
 from hacore.manager.documents import STATUS, DocumentError, ServiceRecord, Status, status_of
-from hacore.manager.round import decide
 from hacore.manager.round_state import RoundState
 from hacore.protocol.requests import Document, Snapshot
-from tests.manager.cluster_state import MASTER_NODE, WEB, ClusterState, apply_decision
+from tests.manager.cluster_state import MASTER_NODE, WEB, ClusterState, apply_decision, decide
 from tests.manager.cluster_strategies import clusters
 
 

@@ -5,7 +5,6 @@ from dataclasses import dataclass
 import pytest
 
 from hacore.manager.documents import Disarm, LrmStatus, Resource, ServiceRecord, Status, status_of
-from hacore.manager.round import decide
 from hacore.manager.round_state import RoundState
 from hacore.protocol.disarm import DISARM
 from hacore.protocol.locks import Lock
@@ -16,6 +15,7 @@ from tests.manager.cluster_state import (
     WEB,
     ClusterState,
     apply_decision,
+    decide,
     event_kinds,
     record_fired_rows,
     run_until_idle,

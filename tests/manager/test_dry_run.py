@@ -2,12 +2,14 @@
 
 from collections.abc import Callable
 from copy import deepcopy
+from functools import partial
 from typing import Any
 from unittest.mock import patch
 
 import pytest
 from hypothesis import given, settings
 
+from hacore.devices.resources import describe_service
 from hacore.manager import dry_run as module
 from hacore.manager.commands import append
 from hacore.manager.documents import (
@@ -21,10 +23,13 @@ from hacore.manager.documents import (
     commands_of,
     dump,
 )
-from hacore.manager.dry_run import Plan, plan, simulate_round, with_documents
+from hacore.manager.dry_run import Plan, with_documents
 from hacore.protocol.requests import Snapshot
 from tests.manager.cluster_state import MASTER_NODE, VM, WEB, ClusterState
 from tests.manager.cluster_strategies import clusters
+
+plan = partial(module.plan, describe=describe_service)
+simulate_round = partial(module.simulate_round, describe=describe_service)
 
 STRICT = {"type": "node-affinity", "resources": [WEB], "nodes": {"n1": 1}, "strict": True}
 

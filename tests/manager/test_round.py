@@ -21,7 +21,7 @@ from hacore.manager.documents import (
     resources_of,
     status_of,
 )
-from hacore.manager.round import can_be_master, decide, has_pending_work
+from hacore.manager.round import can_be_master, has_pending_work
 from hacore.manager.round_state import NodeObservations
 from hacore.protocol import service
 from hacore.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
@@ -36,6 +36,7 @@ from tests.manager.cluster_state import (
     WEB,
     ClusterState,
     apply_decision,
+    decide,
     event_kinds,
     only_event,
     record_fired_rows,

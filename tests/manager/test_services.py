@@ -6,7 +6,6 @@ from typing import Any
 import pytest
 
 from hacore.manager.documents import Disarm, LrmStatus, Resource, ServiceRecord, dump
-from hacore.manager.round import decide
 from hacore.manager.round_state import RoundState
 from hacore.protocol.requests import Problem
 from hacore.protocol.service import SERVICE
@@ -17,6 +16,7 @@ from tests.manager.cluster_state import (
     WEB,
     ClusterState,
     apply_decision,
+    decide,
     record_fired_rows,
 )
 

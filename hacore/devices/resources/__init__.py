@@ -5,6 +5,7 @@ The part of a service's id before the colon is its type (``proc:web``), which de
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
 from pathlib import Path
 
@@ -19,7 +20,7 @@ from hacore.devices.resources.base import (
 )
 from hacore.devices.resources.drivers import MEMBER_TYPES, find_driver
 from hacore.devices.resources.group import GroupResource, MemberFailedError, list_members
-from hacore.protocol.requests import EmitEvent
+from hacore.protocol.requests import EmitEvent, ServiceDescription
 
 __all__ = [
     "Config",
@@ -29,6 +30,7 @@ __all__ = [
     "ResourceDriver",
     "ResourceError",
     "ServiceBrokenError",
+    "describe_service",
     "join_config",
     "list_exclusive_uses",
     "list_members",
@@ -62,6 +64,25 @@ def list_exclusive_uses(sid: str, config: Config) -> list[str]:
         return [sid, *find_driver(sid, _TYPES).list_exclusive_uses(sid, config)]
     except ResourceError:
         return [sid]
+
+
+def describe_service(sid: str, config: Config) -> ServiceDescription:
+    """Return the driver's answers for the master. Does no input or output, and accepts any id and configuration."""
+    try:
+        driver = find_driver(sid, _TYPES)
+        instances = tuple(_name_instance(*member) for member in list_members(sid, config))
+    except ResourceError:  # it cannot be started, and its repair must be admitted like any change
+        return ServiceDescription(can_migrate=False, is_identified_by_config=True, uses=(sid,), instances=())
+    uses = tuple(list_exclusive_uses(sid, config))
+    return ServiceDescription(driver.can_migrate, driver.is_identified_by_config, uses, instances)
+
+
+def _name_instance(sid: str, config: Config) -> str:
+    """Return what a probe searches for. Without exclusive uses, any setting may name the instance."""
+    if not find_driver(sid, _TYPES).is_identified_by_config:
+        return sid
+    uses = list_exclusive_uses(sid, config)[1:]
+    return ", ".join(uses) or f"{sid} {json.dumps(split_config(config)[0], sort_keys=True)}"
 
 
 def stop_timeout_s(sid: str, config: Config) -> float:

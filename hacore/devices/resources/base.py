@@ -84,9 +84,16 @@ class ResourceDriver(ABC):
 
     stop_timeout_s: ClassVar[float]
     """How long a service may take to stop before it is killed, if neither request nor configuration sets a timeout."""
+    can_migrate: ClassVar[bool]
+    """Whether :meth:`migrate` moves a service while it runs."""
+    is_identified_by_config: ClassVar[bool]
+    """Whether the configuration determines which instance is managed. Otherwise the id alone does, and determines the
+    exclusive uses, too."""
 
     def __init__(self, home: Path, node: str) -> None:
         """Manage the services of ``node``, whose files are below ``home``."""
+        if missing := [name for name in ResourceDriver.__annotations__ if not hasattr(self, name)]:
+            raise TypeError(f"{type(self).__name__} does not define {', '.join(missing)}")
         self.home, self.node = home.resolve(), node
 
     @staticmethod

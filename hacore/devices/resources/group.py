@@ -85,6 +85,8 @@ def _name(sid: str) -> str:
 class GroupResource(ResourceDriver):
     """Manages the groups of one node. ``emit`` receives an event for each start and stop of a member."""
 
+    can_migrate = False
+    is_identified_by_config = True
     stop_timeout_s: ClassVar[float] = 0.0
     """Only members have timeouts."""
 
@@ -117,7 +119,9 @@ class GroupResource(ResourceDriver):
         """Return the ids of the members, and what each uses exclusively."""
         uses = []
         for member in list_members(sid, config):
-            uses += [member.sid, *find_driver(member.sid, MEMBER_TYPES).list_exclusive_uses(*member)]
+            uses.append(member.sid)
+            with suppress(ResourceError):  # the members before an invalid one are started all the same
+                uses += find_driver(member.sid, MEMBER_TYPES).list_exclusive_uses(*member)
         return uses
 
     @staticmethod

@@ -40,7 +40,7 @@ from hacore.devices.resources.base import (
     StartRefusedError,
     as_resource_error,
 )
-from hacore.devices.resources.exclusive_use import find_exclusive_value
+from hacore.devices.resources.exclusive_use import list_agent_uses
 from hacore.devices.resources.helper_process import ProcessResult, run
 from hacore.devices.resources.proc_config import get_duration_s, read_text, validate_durations, validate_keys
 from hacore.devices.resources.service_processes import ServiceProcesses
@@ -82,6 +82,8 @@ class OcfResource(ResourceDriver):
     """Manages the ``ocf`` services of one node. Agents identify a service by its name, without ``ocf:``, and
     parameters."""
 
+    can_migrate = False
+    is_identified_by_config = True
     stop_timeout_s: ClassVar[float] = 60.0
 
     @staticmethod
@@ -104,8 +106,11 @@ class OcfResource(ResourceDriver):
     @staticmethod
     def list_exclusive_uses(sid: str, config: Config) -> list[str]:
         """Return the address, disk or directory that the agent's parameters name."""
-        used = find_exclusive_value(agent_id(sid, config), config.get("parameters"))
-        return [used] if used else []
+        parameters = {
+            name: str(value).lower() if isinstance(value, bool) else str(value)
+            for name, value in _check_parameters(sid, config).items()
+        }
+        return list_agent_uses(agent_id(sid, config), _instance_name(sid), parameters)
 
     @staticmethod
     def can_continue_elsewhere(sid: str, config: Config) -> bool:

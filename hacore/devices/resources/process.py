@@ -69,6 +69,8 @@ class ProcessResource(ResourceDriver):
     A service gets its id in the environment variable HACORE_SID, and the node in HACORE_NODE_NAME.
     """
 
+    can_migrate = False
+    is_identified_by_config = False
     stop_timeout_s: ClassVar[float] = 10.0
 
     @staticmethod

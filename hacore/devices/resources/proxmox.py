@@ -54,6 +54,7 @@ MIN_GUEST_ID = 100
 class _Guest(ResourceDriver):
     """Base class of virtual machines and containers."""
 
+    is_identified_by_config = False
     stop_timeout_s: ClassVar[float]
     tool: ClassVar[str]
     config_dir: ClassVar[str]
@@ -228,6 +229,7 @@ class _Guest(ResourceDriver):
 class VmResource(_Guest):
     """Manages the ``vm`` services of one node."""
 
+    can_migrate = True
     stop_timeout_s = 180.0
     tool, config_dir, api_type, start_task, cgroup = "qm", "qemu-server", "qemu", "qmstart", "/qemu.slice/{}.scope"
 
@@ -238,6 +240,7 @@ class VmResource(_Guest):
 class ContainerResource(_Guest):
     """Manages the ``ct`` services of one node."""
 
+    can_migrate = False
     stop_timeout_s = 60.0
     tool, config_dir, api_type, start_task, cgroup = "pct", "lxc", "lxc", "vzstart", "/lxc/{}"
 

@@ -78,6 +78,8 @@ UnitProperties: TypeAlias = dict[str, str]
 class SystemdResource(ResourceDriver):
     """Manages the ``unit`` services of one node."""
 
+    can_migrate = False
+    is_identified_by_config = True
     stop_timeout_s: ClassVar[float] = 90.0
 
     @staticmethod

@@ -8,12 +8,13 @@ from functools import partial
 from typing import Any
 
 from hacore.daemons.worker import undetermined_outcome
-from hacore.manager.documents import COLD_TYPES
+from hacore.manager.service_facts import collect_facts
 from hacore.protocol.locks import Lock
 from hacore.protocol.requests import (
     NO_ANSWER,
     Accepted,
     AskPeers,
+    CanMigrate,
     Clock,
     CloseHardware,
     CloseWatchdog,
@@ -21,6 +22,7 @@ from hacore.protocol.requests import (
     CollectLeaseRequests,
     CollectOutcomes,
     CollectPowerOutcomes,
+    DescribeServices,
     EmitEvent,
     EndOrphans,
     FeedHardware,
@@ -53,6 +55,7 @@ from hacore.protocol.requests import (
     Unavailable,
     WallClock,
 )
+from hacore.sim.drivers import describe_service, survives_migration
 from hacore.sim.event_driven.fence_devices import FenceDevices
 from hacore.sim.event_driven.peer_network import PeerNetwork
 from hacore.sim.event_driven.processes import (
@@ -114,6 +117,8 @@ class RequestHandler:
             Probe: self._probe,
             Start: self._start,
             Stop: self._stop,
+            DescribeServices: lambda _, request: (False, collect_facts(request.snapshot, describe_service)),
+            CanMigrate: lambda _, request: (False, survives_migration(request.sid)),
             Migrate: self._migrate,
             Receive: self._receive,
             Reply: self._reply,
@@ -493,7 +498,7 @@ class RequestHandler:
             if not self.sim.services.move(process.node.name, request.sid):
                 return False
             self.sim.log(process, f"MOVES {request.sid} to {target.name}")
-            if request.live or not (self.sim.stops_cold_moves or request.sid.partition(":")[0] in COLD_TYPES):
+            if request.live or (survives_migration(request.sid) and not self.sim.stops_cold_moves):
                 target.running.add(request.sid)
                 self.sim.checker.on_service_running(target, request.sid)
             return True

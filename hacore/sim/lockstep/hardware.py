@@ -12,15 +12,18 @@ from typing import Any, TypeVar
 
 from hacore.daemons.worker import Worker
 from hacore.manager.documents import DYNAMIC_STATS, RESOURCES, STATIC_STATS, STATUS, dump, status_of
+from hacore.manager.service_facts import collect_facts
 from hacore.protocol.locks import MANAGER_LOCK_KEY, heartbeat_key
 from hacore.protocol.requests import (
     JSON,
     Accepted,
+    CanMigrate,
     Clock,
     CloseWatchdog,
     CollectOutcomes,
     Committed,
     Conflict,
+    DescribeServices,
     Document,
     EmitEvent,
     Job,
@@ -43,6 +46,7 @@ from hacore.protocol.requests import (
     Unavailable,
     WallClock,
 )
+from hacore.sim.drivers import describe_service, survives_migration
 from hacore.sim.event_driven.processes import use_table_stepper
 from hacore.sim.load_stats import LoadStats
 from hacore.sim.lockstep.daemon_slots import DaemonRunner, DaemonSlot
@@ -111,6 +115,8 @@ class Hardware:
             Probe: lambda slot, request: self.services.is_running(slot.node, request.sid),
             Start: self._start,
             Stop: self._stop,
+            DescribeServices: lambda _, request: collect_facts(request.snapshot, describe_service),
+            CanMigrate: lambda _, request: survives_migration(request.sid),
             Migrate: self._migrate,
         }
 
