@@ -38,6 +38,7 @@ EFFECTS = {
     "lock_expiry": {"0": "", "*": "restarts the lock's lifetime"},
     "mode": {"*": "publishes mode {new}"},
     "runs": {"True": "starts service {1} on node {0}", "False": "ends service {1} on node {0}"},
+    "pending_write": {"True": "leaves a write of service {1} pending"},
     "job_service": {"None": "", "*": "chooses a job for service {new}"},
     "worker": {"begin": "spawns a worker to {job} service {1}"},
     "manager_lock_owner": {"None": "releases the manager lock", "*": "takes the manager lock and becomes master"},
@@ -55,6 +56,7 @@ EVENTS = {
     "world.node_crashes": "Node {n} crashes, which ends everything on it",
     "world.node_is_cut_off": "Node {n} is cut off from the store",
     "world.lrm_dies": "The LRM of node {n} is killed; its services keep running",
+    "world.write_arrives": "The pending write of service {s} on node {n} reaches the storage",
     "world.lrm_starts": "The LRM of node {n} starts again",
     "world.crm_dies": "CRM {m} is killed, and starts again",
     "world.restart_requested": "A package update requests a restart of the LRM of node {n}",
@@ -83,6 +85,7 @@ CONSEQUENCES = {
         "No watchdog would reset this node. If it now hangs or is cut off, the master recovers its service on another "
         "node, so the service can run twice."
     ),
+    properties.NO_LATE_WRITE.name: "The pending write can overwrite data that the service has synced on its next node.",
     properties.ONE_MASTER.name: "Two masters can overwrite each other's decisions, and start a service on two nodes.",
     properties.ONE_PLACE.name: "No record shows this copy, so it is not stopped before the service starts elsewhere.",
     properties.FROZEN_UNTOUCHED.name: "A service can be started or stopped while its node is being updated.",

@@ -33,6 +33,14 @@ def single_owner(c: Context, dims: Dimensions) -> Expr:
     )
 
 
+def no_late_write(c: Context, dims: Dimensions) -> Expr:
+    def is_bound_to(n: Expr, s: Expr) -> Expr:
+        is_free = c.state[s].isin("recovery", "stopped", "request_start")
+        return (c.node_of[s] == n) & ~is_free & every(dims.node, lambda k: (k == n) | ~c.runs[k, s])
+
+    return every(dims.node, lambda n: every(dims.service, lambda s: implies(c.pending_write[n, s], is_bound_to(n, s))))
+
+
 def fence_before_recover(c: Context, dims: Dimensions) -> Expr:
     def runs_nowhere(s: Expr) -> Expr:
         def starting(n: Expr) -> Expr:
@@ -111,6 +119,7 @@ SAFETY_PROPERTIES = (
     Property(*properties.ACK_ONCE, ack_once),
     Property(*properties.ERROR_UNTOUCHED, error_untouched),
     Property(*properties.ONE_PLACE, one_place),
+    Property(*properties.NO_LATE_WRITE, no_late_write),
 )
 
 

@@ -55,6 +55,11 @@ ASSUMPTIONS = (
     Assumption("Peers", "Agreements to extend a lease are authentic, and every CRM respects the peers of a lock."),
     Assumption("Stopped services", "If an LRM finds a service stopped or killed, nothing of the service is left."),
     Assumption(
+        "Pending writes",
+        "A kill leaves writes to shared storage pending only if the node has recorded a reason for a reset. A reset "
+        "discards them, and a service that was stopped or has exited leaves none.",
+    ),
+    Assumption(
         "Other starters",
         "Only hacore starts services, except that a newly configured service may already be running on its record's "
         "node.",

@@ -213,9 +213,9 @@ class Explanation:
 def explain(protocol: WeakenedProtocol, with_example: bool = True) -> Explanation:
     """Run the script of a weakened protocol. Raises LookupError if it does not end in the expected violation."""
     model = protocol.with_time().model()
-    run, single = SymbolicRun(model, protocol.script), model.invariants["SingleOwner"]
+    run, single = SymbolicRun(model, protocol.script), model.invariants["SingleOwner"] & model.invariants["NoLateWrite"]
     if not run.impossible_step and (run.holds(single) or run.holds(model.invariants[protocol.broken_property])):
-        raise LookupError(f"the script of {protocol.name} does not break SingleOwner and {protocol.broken_property}")
+        raise LookupError(f"the script of {protocol.name} does not break {protocol.broken_property} with two writers")
     condition = timing_condition(run)
     example = find_example(run) if with_example and condition != IMPOSSIBLE else None
     return Explanation(protocol, condition, timing_condition(run, model.premises), _on_own_tables(protocol), example)
@@ -232,6 +232,7 @@ def _on_own_tables(protocol: WeakenedProtocol) -> str:
 
 SHOWN_FIELDS = (
     "runs",
+    "pending_write",
     "armed",
     "reset_at",
     "lock",
@@ -250,9 +251,10 @@ SHOWN_FIELDS = (
 def render(explanation: Explanation) -> str:
     """Format an explanation: the weakness, its consequence and condition, hacore's safeguard, and an example."""
     protocol = explanation.protocol
+    harm = "a write arrives late" if protocol.broken_property == "NoLateWrite" else "two nodes run the service"
     lines = [
         f"{protocol.name}: {protocol.sentence}",
-        f"  two nodes run the service: {explanation.condition}"
+        f"  {harm}: {explanation.condition}"
         f"{'' if explanation.is_expected else f', expected: {protocol.possible_if}'}",
         f"  if lock_ttl_s >= watchdog_s + reset_s: {explanation.condition_if_safe}",
         f"  hacore {protocol.safeguard}",

@@ -34,7 +34,7 @@ CONSTANTS
   Failing = {{{nodes}}}
   Updated = {{{nodes}}}
   OperatorsAct = TRUE
-  Features = {{"extend", "join", "kill", "resume"}}
+  Features = {{"extend", "join", "kill", "writes", "resume"}}
   Survivors = {{}}
   RecheckAfterArming = TRUE
   ActiveOnlyGuarded = TRUE
@@ -48,6 +48,8 @@ CONSTANTS
   RequestsNumbered = TRUE
   ExtendedFromRequest = TRUE
   KillVerified = TRUE
+  ResetAwaited = TRUE
+  ResetRemembered = TRUE
   OrphansEnded = TRUE
   DeadlineKept = TRUE
 SPECIFICATION TraceSpec

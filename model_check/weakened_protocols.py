@@ -56,7 +56,7 @@ class WeakenedProtocol:
     change_model: Callable[[Model, Dimensions], None] | None = None
     """Changes the meaning of facts and actions, for weaknesses that no row expresses."""
     broken_property: str = "SingleOwner"
-    """The first property that fails. At the end of the script the service runs on two nodes."""
+    """The first property that fails. At the end of the script two nodes can write the service's data."""
     prefix_length: int = 0
     """How many steps of the script the explorer may skip, to find the rest quickly."""
 
@@ -569,6 +569,22 @@ WEAKENED_PROTOCOLS: tuple[WeakenedProtocol, ...] = (
         ),
         LEASE_CONFIG,
         count_old_agreements,
+    ),
+    WeakenedProtocol(
+        "kill.late_write",
+        "An LRM closes its watchdog once the processes of its services are gone. Its kernel still holds a write, which "
+        "can arrive after the service has started on another node.",
+        "lets the watchdog reset the node, unless no write to shared storage can be pending",
+        (
+            *(*start_steps(0), *election_steps(0), *NODE_MARKED, "lrm.active.marked n=0"),
+            *lrm_steps(0, "lost", "fenced", "kill (leaves writes)", "killed"),
+            *(*LOCK_TAKEN, *RECOVERED_ELSEWHERE, *start_steps(1)),
+        ),
+        "always",
+        replace(PAUSE_CONFIG, events=PAUSE_CONFIG.events | {"pending_writes"}),
+        substitute_rows(LRM, {"lrm.lost.reset_needed": ()}),
+        broken_property="NoLateWrite",
+        prefix_length=len(start_steps(0)),
     ),
     WeakenedProtocol(
         "short_lock",

@@ -33,7 +33,7 @@ CONSTANTS
   Failing,      \* nodes that may crash, be slow or cut off, or seem dead when they are not
   Updated,      \* nodes whose LRM is restarted, for package updates
   OperatorsAct, \* whether operators stop, start and move services
-  Features,     \* a subset of "extend", "join", "kill" and "resume", which keeps configurations small
+  Features,     \* a subset of "extend", "join", "kill", "writes" and "resume", which keeps configurations small
   Survivors     \* nodes and CRMs that run, or return, once nothing fails any more
 
 (* The safeguards. Each of these is TRUE. With any one of them FALSE, a property is     *)
@@ -51,11 +51,13 @@ CONSTANTS
   RequestsNumbered,    \* an agreement counts only for the request that it answers
   ExtendedFromRequest, \* an extension counts from when its request was sent
   KillVerified,        \* after a kill, the LRM closes its watchdog only if nothing is left
+  ResetAwaited,        \* nor does it if the kill may have left writes pending
+  ResetRemembered,     \* a new LRM does not resume after such a kill
   OrphansEnded,        \* a new LRM ends the workers of a killed one before it resumes
   DeadlineKept         \* resuming does not move the deadline
 
 VARIABLES
-  node,    \* what a reset erases: node[n] = [phase, reset, due, release_requested, jobs, orphans, lease]
+  node,    \* what a reset erases: node[n] is a record of
            \*   phase: the LRM's state, as in its table, or "off" if the node is down
            \*   reset: ticks until the watchdog resets the node, 0 if it is closed
            \*   due: ticks until the deadline that a granted lock request allows
@@ -64,6 +66,8 @@ VARIABLES
            \*   orphans: the same, of an LRM that was killed
            \*   lease.needed: the CRMs that must agree to an extension; {} if none is possible
            \*   lease.due, lease.agreed: the deadline that the open request allows, and its agreements
+           \*   writes: the killed services whose writes the kernel may still deliver
+           \*   reset_needed: an LRM has killed services that may use shared storage
   runs,    \* runs[s] is the set of nodes on which service s is actually running
   lock,    \* in the store: lock[n] = [owner, peers, left, reported, late, delayed]
            \*   owner: "free", "lrm", or "fencing" (the master holds it as evidence)
@@ -85,7 +89,7 @@ vars == <<node, runs, lock, mode, record, master, plan, stable>>
 store == <<lock, mode, record, master>>
 NoLease == [needed |-> {}, due |-> 0, agreed |-> {}]
 Dead == [phase |-> "off", reset |-> 0, due |-> 0, release_requested |-> FALSE, jobs |-> {},
-         orphans |-> {}, lease |-> NoLease]
+         orphans |-> {}, lease |-> NoLease, writes |-> {}, reset_needed |-> FALSE]
 FreeLock == [owner |-> "free", peers |-> {}, left |-> [c \in Crm |-> 0], reported |-> FALSE,
              late |-> FALSE, delayed |-> {}]
 Records == [state : ServiceStates, home : Node, acked : BOOLEAN, answered : BOOLEAN]
@@ -286,16 +290,23 @@ ReportExpiry(c, n) ==  \* crm.standby.end_round: for a master that the lock does
 (* Killing instead of a reset. An LRM whose lease ends, or whose node is marked, ends   *)
 (* its workers and services. If it cannot verify that, it takes no step, and the        *)
 (* watchdog resets the node. A new service that the LRM has not read of survives.       *)
+(* A kill does not discard writes to shared storage. The LRM detects such storage, but  *)
+(* not the writes, so it repeats the kill until the reset.                              *)
 Known(n) == {s \in At(n) : record[s].state = "new" => record[s].answered}
 KillServices(n) ==  \* lrm.lost.give_up or lrm.lost.fenced, then lrm.lost.kill
-  /\ "kill" \in Features /\ In(n, "lost_agent_lock") /\ Reads(n, Marked(n))
-  /\ \E killed \in SUBSET Service :
+  /\ "kill" \in Features /\ Reads(n, Marked(n))
+  /\ In(n, "lost_agent_lock") \/ (In(n, "lost.kill_answered") /\ node[n].reset_needed)  \* lrm.lost.reset_needed
+  /\ \E killed \in SUBSET Service, shared \in {FALSE, "writes" \in Features} :
        /\ KillVerified => Known(n) \subseteq killed
        /\ runs' = [s \in Service |-> IF s \in killed THEN runs[s] \ {n} ELSE runs[s]]
-  /\ node' = [node EXCEPT ![n].phase = "lost.kill_answered", ![n].jobs = {}, ![n].lease = NoLease]
+       /\ node' = [node EXCEPT ![n].phase = "lost.kill_answered", ![n].jobs = {}, ![n].lease = NoLease,
+                               ![n].writes = @ \cup {s \in killed : shared /\ n \in runs[s]},
+                               ![n].reset_needed = @ \/ shared]
   /\ UNCHANGED <<store, plan, stable>>
+WriteArrives(n) == \E s \in node[n].writes : Becomes(n, [node[n] EXCEPT !.writes = @ \ {s}])
 CloseAfterKill(n) ==  \* lrm.lost.killed
-  /\ In(n, "lost.kill_answered") /\ Becomes(n, [node[n] EXCEPT !.phase = "lost.releasing", !.reset = Closed(n)])
+  /\ In(n, "lost.kill_answered") /\ (ResetAwaited => ~node[n].reset_needed)
+  /\ Becomes(n, [node[n] EXCEPT !.phase = "lost.releasing", !.reset = Closed(n)])
 ReleaseAfterKill(n) ==  \* lrm.lost.release
   /\ In(n, "lost.releasing") /\ Releases(n, [node[n] EXCEPT !.phase = "wait_for_agent_lock"])
 
@@ -305,6 +316,7 @@ LrmDies(n) ==
   /\ "resume" \in Features /\ MayFail(n) /\ On(n)
   /\ \E started \in SUBSET node[n].jobs :
        Becomes(n, [Dead EXCEPT !.phase = "wait_for_agent_lock", !.reset = node[n].reset,
+                               !.writes = node[n].writes, !.reset_needed = node[n].reset_needed,
                                !.orphans = node[n].orphans \cup started])
 OrphanWorks(n) ==
   /\ \E job \in node[n].orphans : Performs(n, job) /\ node' = [node EXCEPT ![n].orphans = @ \ {job}]
@@ -312,11 +324,11 @@ OrphanWorks(n) ==
 EndOrphans(n) ==  \* lrm.wait.end_orphans
   /\ "resume" \in Features /\ In(n, "wait_for_agent_lock") /\ node[n].reset > 0
   /\ Becomes(n, [node[n] EXCEPT !.phase = "wait.orphans_answered", !.orphans = IF OrphansEnded THEN {} ELSE @])
-Resume(n) ==  \* lrm.wait.resume, then lrm.wait.resumed or lrm.wait.not_resumed
+Resume(n) ==  \* lrm.wait.resume, then lrm.wait.resumed or lrm.wait.not_resumed; lrm.wait.reset_needed
   /\ In(n, "wait.orphans_answered")
-  /\ \/ /\ Ahead(n)
+  /\ \/ /\ Ahead(n) /\ (ResetRemembered => ~node[n].reset_needed)
         /\ Becomes(n, [node[n] EXCEPT !.phase = "lost_agent_lock", !.reset = IF DeadlineKept THEN @ ELSE W + R])
-     \/ (Ahead(n) => MayFail(n)) /\ Goes(n, "wait_for_agent_lock")
+     \/ (Ahead(n) => MayFail(n) \/ node[n].reset_needed) /\ Goes(n, "wait_for_agent_lock")
 
 ----------------------------------------------------------------------------
 (* The master. It decides on what it has read, and writes later. Until the cluster is   *)
@@ -393,7 +405,7 @@ RestartLrm(n) == RequestRelease(n) \/ LoseAnswer(n) \/ StartExitLost(n) \/ Quit(
 Manage(c) == \/ TakeManagerLock(c) \/ Write(c) \/ \E s \in Service : Decide(c, s)
              \/ \E n \in Node : TakeAgentLock(c, n)
 Next == \/ Tick \/ \E c \in Crm : Manage(c)
-        \/ \E n \in Node : \/ Lrm(n) \/ RestartLrm(n) \/ Work(n) \/ ReleaseArrives(n)
+        \/ \E n \in Node : \/ Lrm(n) \/ RestartLrm(n) \/ Work(n) \/ ReleaseArrives(n) \/ WriteArrives(n)
                            \/ Crash(n) \/ PowerOn(n) \/ StartLrm(n) \/ LrmDies(n) \/ OrphanWorks(n)
                            \/ RenewalArrives(n) \/ \E c \in Crm : Agree(c, n) \/ ReportExpiry(c, n)
 Spec == Init /\ [][Next]_vars

@@ -11,7 +11,7 @@ JobSets == {{}} \cup {{<<s, what>>} : s \in Service, what \in {"start", "stop"}}
 
 TypeOK ==
   /\ node \in [Node -> [phase : LrmStates \cup {"off"}, reset : 0..W+R, due : 0..W, release_requested : BOOLEAN,
-                        jobs : JobSets, orphans : JobSets,
+                        jobs : JobSets, orphans : JobSets, writes : SUBSET Service, reset_needed : BOOLEAN,
                         lease : [needed : SUBSET Crm, due : 0..W, agreed : SUBSET Crm]]]
   /\ runs \in [Service -> SUBSET Node]
   /\ lock \in [Node -> [owner : {"free", "lrm", "fencing"}, peers : SUBSET Crm, left : [Crm -> 0..L],
@@ -35,6 +35,10 @@ ResetBeforeTakeover ==  \* Why: a running service ends before its node's lock ca
 FenceBeforeRecover ==  \* A service in recovery runs nowhere, and no worker is about to start it.
   \A s \in Service : record[s].state = "recovery" =>
     runs[s] = {} /\ \A n \in Node : \A job \in Workers(n) : job[1] # s
+
+NoLateWrite ==  \* No write of a killed service can reach shared storage once the service may run on another node.
+  \A n \in Node : \A s \in node[n].writes :
+    record[s].home = n /\ record[s].state \notin {"recovery", "stopped"} /\ runs[s] \subseteq {n}
 
 OneMaster ==  \* Only the owner of the manager lock changes records.
   [][\A c \in Crm : plan[c] # {} /\ plan'[c] = {} /\ record' # record => c = master]_vars

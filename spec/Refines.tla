@@ -18,7 +18,8 @@ Phase(n) ==
     [] lrm[n] = "active.deadline_answered" -> IF watchdog_accepted[n] THEN "active.working" ELSE "lost_agent_lock"
     [] lrm[n] = "wait.orphans_answered" -> IF nothing_left[n] THEN lrm[n] ELSE "wait_for_agent_lock"
     [] lrm[n] = "wait.resume_answered" -> IF watchdog_accepted[n] THEN "lost_agent_lock" ELSE "wait_for_agent_lock"
-    [] lrm[n] = "lost.kill_answered" -> IF nothing_left[n] THEN lrm[n] ELSE "lost_agent_lock"
+    [] lrm[n] \in {"lost.killing", "lost.kill_answered"} ->
+         IF nothing_left[n] \/ reset_needed[n] THEN "lost.kill_answered" ELSE "lost_agent_lock"
     [] lrm[n] \in {"wait.lock_answered", "active.lock_answered", "lost.retake_answered", "active.closing_to_exit",
                     "active.releasing_to_exit", "lost.closing_to_exit", "lost.releasing"} ->
          lrm[n]
@@ -44,6 +45,8 @@ Nodes == [n \in Node |-> [
   release_requested |-> release_published[n] /\ lrm[n] # "exited",
   jobs |-> IF orphaned[n] THEN {} ELSE Jobs(n),
   orphans |-> IF orphaned[n] THEN Jobs(n) ELSE {},
+  writes |-> {s \in Service : pending_write[n][s]},
+  reset_needed |-> reset_needed[n],
   lease |-> Lease(n)]]
 
 Runs == [s \in Service |-> {n \in Node : runs[n][s]}]
@@ -89,6 +92,7 @@ Abstract == INSTANCE HACluster WITH  \* with every possible fault
   MarkFirst <- TRUE, ReleaseChecked <- TRUE, TokenChecked <- TRUE,
   CountRestarted <- TRUE, OnlyListedCount <- TRUE, UnansweredIncluded <- TRUE, RequestsNumbered <- TRUE,
   ExtendedFromRequest <- TRUE, KillVerified <- TRUE, OrphansEnded <- TRUE, DeadlineKept <- TRUE,
+  ResetAwaited <- TRUE, ResetRemembered <- TRUE,
   node <- mapped.node, runs <- mapped.runs, lock <- mapped.lock, mode <- mapped.mode, record <- mapped.record,
   plan <- mapped.plan, master <- mapped.master, stable <- FALSE
 

@@ -68,6 +68,7 @@ LrmWithin == [
 LrmStates == UNION {LrmWithin[shown] : shown \in DOMAIN LrmWithin}
 LrmRows == {
   <<"lrm.wait.end_orphans", "wait_for_agent_lock", "wait.orphans_answered", "END_ORPHANS">>,
+  <<"lrm.wait.reset_needed", "wait.orphans_answered", "wait_for_agent_lock", "">>,
   <<"lrm.wait.resume", "wait.orphans_answered", "wait.resume_answered", "RESUME_WATCHDOG">>,
   <<"lrm.wait.orphans_left", "wait.orphans_answered", "wait_for_agent_lock", "">>,
   <<"lrm.wait.resumed", "wait.resume_answered", "lost_agent_lock", "">>,
@@ -172,6 +173,7 @@ LrmRows == {
   <<"lrm.lost.done", "lost.working", "lost.extending", "">>,
   <<"lrm.lost.spawn", "lost.spawning", "lost.working", "SPAWN_WORKER">>,
   <<"lrm.lost.kill", "lost.killing", "lost.kill_answered", "KILL_SERVICES">>,
+  <<"lrm.lost.reset_needed", "lost.kill_answered", "lost.killing", "">>,
   <<"lrm.lost.killed", "lost.kill_answered", "lost.releasing", "CLOSE_WATCHDOG">>,
   <<"lrm.lost.not_killed", "lost.kill_answered", "lost.killing", "">>,
   <<"lrm.lost.release", "lost.releasing", "wait.round_done", "RELEASE_LOCK">>}

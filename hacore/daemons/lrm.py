@@ -53,6 +53,7 @@ from hacore.protocol.requests import (
     EndOrphans,
     FindResetReasons,
     FindServices,
+    Job,
     KeepAlive,
     KillServices,
     OpenWatchdog,
@@ -129,6 +130,7 @@ class Lrm(Daemon):
         self.may_have_orphan = True
         """Whether the multiplexer may have a deadline of a client that has vanished."""
         self.resume_due = self.nothing_left = False
+        self.reset_reasons: tuple[str, ...] = ()
         self.peer_selection = PeerSelection(node, timing)
         self.peers: tuple[str, ...] = ()
         """The nodes to list in the lock."""
@@ -355,6 +357,10 @@ class Lrm(Daemon):
     def _nothing_left(self) -> bool:
         return self.nothing_left
 
+    @evaluates(protocol.RESET_NEEDED)
+    def _reset_needed(self) -> bool:
+        return bool(self.reset_reasons)
+
     @evaluates(protocol.PEERS_KNOWN)
     def _peers_known(self) -> bool:
         return bool(self.extension.needed)
@@ -483,18 +489,32 @@ class Lrm(Daemon):
     def _kill_services(self) -> RequestGenerator[None]:
         """Without documents, the services of this node are unknown, so their end cannot be verified."""
         jobs = self.duties.kill_jobs()
-        sids, marked = [job.sid for job in jobs], self.duties.is_fence_requested()
         self.outcomes = ()
-        self.jobs.record_kill(sids)
-        reasons = yield from ask(FindResetReasons(jobs, self.deadline_s, self.duties.list_reset_reasons()))
-        killed = self.snapshot_s is not None and (yield from ask(KillServices(jobs, self.deadline_s)))
-        self.nothing_left = killed and not reasons
+        self.jobs.record_kill([job.sid for job in jobs])
+        yield from self._find_reset_reasons(jobs)
+        self.nothing_left = self.snapshot_s is not None and (yield from ask(KillServices(jobs, self.deadline_s)))
+        if self.nothing_left:  # until the kill, a worker could still start a service that mounts shared storage
+            yield from self._find_reset_reasons(jobs)
+        if not self.reset_reasons:
+            yield from self._report_kill("services_killed" if self.nothing_left else "kill_failed", jobs)
+
+    def _find_reset_reasons(self, jobs: tuple[Job, ...]) -> RequestGenerator[None]:
+        """The reasons are reported at once, because the kill may last until the reset."""
+        if self.reset_reasons:
+            return
+        self.reset_reasons = yield from ask(FindResetReasons(jobs, self.deadline_s, self.duties.list_reset_reasons()))
+        if self.reset_reasons:
+            yield from self._report_kill("reset_needed", jobs, reasons=list(self.reset_reasons))
+
+    def _report_kill(self, event: str, jobs: tuple[Job, ...], **more: JSON) -> RequestGenerator[None]:
+        sids, marked = [job.sid for job in jobs], self.duties.is_fence_requested()
         about = {"services": sids, "marked": marked, "missing_peers": [] if marked else list(self.extension.missing)}
-        yield from ask(EmitEvent("services_killed" if self.nothing_left else "kill_failed", about))
+        yield from ask(EmitEvent(event, about | more))
 
     @performs(protocol.END_ORPHANS)
     def _end_orphans(self) -> RequestGenerator[None]:
         self.resume_due = False
+        self.reset_reasons = yield from ask(FindResetReasons((), 0.0))
         self.nothing_left = yield from ask(EndOrphans())
 
     # ----------------------------------------------------------------------------------- publishing and workers

@@ -30,8 +30,9 @@ One local resource manager (LRM) runs on each node. It starts, stops and moves s
    the lock *may* list, because a renewal without an answer may have been written. Meanwhile the LRM only restarts
    services that it already runs: without its answer or its end, no master can have given them to another node.
 4. When the deadline comes close nevertheless, or the master has marked this node (or a service on it) for fencing, the
-   LRM kills its services. Only if it has verified that nothing is left does it close the watchdog. Otherwise the
-   watchdog resets the node.
+   LRM kills its services. It closes the watchdog only if it has verified that nothing is left, and if a kill is as good
+   as a reset. A kill is not if a service can survive it unnoticed, or if the kernel can still deliver a write to shared
+   storage. In all other cases the watchdog resets the node.
 5. To be released from guarding while services run (package update, disarm), the LRM publishes a request with a new
    *generation* and waits until each of its services is frozen **with that generation**. An older freeze answers an
    older request and does not count. The publication of the request must be confirmed, with no attempt to publish
@@ -44,7 +45,8 @@ One local resource manager (LRM) runs on each node. It starts, stops and moves s
 8. A decision based on a document that was read, and the effect that follows from it, are two rows, because the document
    may change between them.
 9. If an LRM is killed, the next one ends the commands that its workers have left, and takes over its deadline. It then
-   continues as if it had lost the lock: it must retake the lock, or kill the services, before that deadline.
+   continues as if it had lost the lock: it must retake the lock, or kill the services, before that deadline. Once a
+   reset is needed, no LRM takes over the deadline, because what the kill has left can no longer be seen.
 """
 
 # ---------------------------------------------------------------------------------------------------------- facts
@@ -117,6 +119,12 @@ RESUME_DUE = Fact(
     "An earlier client may have left a deadline with the multiplexer, and this round has not tried to take it over.",
 )
 NOTHING_LEFT = Fact("NOTHING_LEFT", FactSource.LOCAL, "Everything that was just to be ended is verified to have ended.")
+RESET_NEEDED = Fact(
+    "RESET_NEEDED",
+    FactSource.LOCAL,
+    "Since the node booted, an LRM had to kill a service without evidence that the service is contained and leaves no "
+    "write to shared storage pending.",
+)
 PEERS_KNOWN = Fact(
     "PEERS_KNOWN",
     FactSource.LOCAL,
@@ -301,6 +309,13 @@ def work_rows(state: str, job_guard: Guard) -> tuple[Row, ...]:
 
 RESUME_ROWS = (
     Row("lrm.wait.end_orphans", "wait_for_agent_lock", RESUME_DUE, "wait.orphans_answered", do=(END_ORPHANS,)),
+    Row(
+        "lrm.wait.reset_needed",
+        "wait.orphans_answered",
+        RESET_NEEDED,
+        "wait_for_agent_lock",
+        why="with the deadline, this LRM could regain the lock and prevent the reset",
+    ),
     Row(
         "lrm.wait.resume",
         "wait.orphans_answered",
@@ -584,6 +599,14 @@ OUTAGE_ROWS = (
     Row("lrm.lost.done", "lost.working", ALWAYS, "lost.extending"),
     Row("lrm.lost.spawn", "lost.spawning", ALWAYS, "lost.working", do=(SPAWN_WORKER,)),
     Row("lrm.lost.kill", "lost.killing", ALWAYS, "lost.kill_answered", do=(KILL_SERVICES,)),
+    Row(
+        "lrm.lost.reset_needed",
+        "lost.kill_answered",
+        RESET_NEEDED,
+        "lost.killing",
+        ends_round=True,
+        why="only a reset discards pending writes, and ends a service that is not contained",
+    ),
     Row(
         "lrm.lost.killed",
         "lost.kill_answered",

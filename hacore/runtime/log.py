@@ -51,6 +51,11 @@ EVENTS = {
         "services marked missing_peers",
         ERROR,
     ),
+    "reset_needed": EventType(
+        "The LRM must give up its services, and a kill is not enough, so the watchdog will reset the machine.",
+        "services marked missing_peers reasons",
+        ERROR,
+    ),
     "kill_failed": EventType(
         "The LRM could not verify the end of its services, so the watchdog will reset the machine.",
         "services marked missing_peers",

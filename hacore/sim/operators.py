@@ -128,6 +128,10 @@ class Operator:
             self.configure(sid, Resource(node, state))
             if runs == "1":
                 self.cluster.services.running[node].add(sid)
+        elif verb == "shared-storage":
+            self.cluster.services.on_shared_storage.add(sid)
+        elif verb == "uncontained":
+            self.cluster.services.uncontained.add(sid)
         elif verb == "delete":
             self.configure(sid, None)
         elif verb in {"set-static-stats", "set-dynamic-stats"}:

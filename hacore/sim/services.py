@@ -40,6 +40,10 @@ class Services:
     """Services that currently take long to start, stop or move."""
     unresponsive: set[str] = field(default_factory=set)
     """Services whose monitor currently hangs, whether they run or not."""
+    on_shared_storage: set[str] = field(default_factory=set)
+    """Services whose kill leaves a write pending."""
+    uncontained: set[str] = field(default_factory=set)
+    """Services that survive a kill unnoticed."""
     failed_tries: Counter[tuple[str, str]] = field(default_factory=Counter)
     """The number of failed attempts in a row, by service and action."""
 

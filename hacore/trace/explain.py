@@ -22,7 +22,7 @@ from hacore.trace.failure_detection import (
 )
 from hacore.trace.history import STATUS_KEY, History, StateChange
 from hacore.trace.merge import TimedLine
-from hacore.trace.outages import describe_event, explain_reset, has_closed_watchdog, outage_events
+from hacore.trace.outages import describe_event, explain_reset, find_kill, has_closed_watchdog, outage_events
 from hacore.trace.problem import Problem
 from hacore.trace.wording import Evidence, describe_decisions, evidence, explain_row
 
@@ -159,7 +159,7 @@ def _describe_end(history: History, node: str, fence: FencingEvent, because: str
         obstacle = explain_reset(history, node, *fence.span)
         return f"its watchdog reset it{because}" + (f"; {obstacle}" if obstacle else "")
     events = outage_events(history, node, *fence.span)
-    kill = events.get("services_killed") or events.get("kill_failed")
+    kill = find_kill(events)
     how = "it gave up its services without a reset" if has_closed_watchdog(history, kill) else "it was lost"
     return f"{how}{because}" + (f"; {describe_event(history, kill).text}" if kill else "")
 

@@ -30,7 +30,7 @@ from hacore.trace.explain import (
 from hacore.trace.failure_detection import find_failed_assumptions, has_exited_cleanly, silence_limit_s
 from hacore.trace.history import RESOURCES_KEY, STATUS_KEY, History
 from hacore.trace.merge import TimedLine
-from hacore.trace.outages import describe_event, is_agreement, lease_answers, outage_events
+from hacore.trace.outages import describe_event, find_kill, is_agreement, lease_answers, outage_events
 from hacore.trace.wording import Evidence, describe_decisions, evidence, explain_row, join_names, lower_first
 
 
@@ -147,7 +147,7 @@ def _explain_lease(history: History, node: str, away: Collection[str]) -> Iterat
         return
     renewed_at = _last_change(history, key)
     events = outage_events(history, node, renewed_at, inf)
-    kill = events.get("services_killed") or events.get("kill_failed")
+    kill = find_kill(events)
     if kill:
         yield describe_event(history, kill)
     agreements = (it for peer in lock.peers for it in lease_answers(history, peer, node) if is_agreement(it))

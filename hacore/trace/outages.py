@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from itertools import takewhile
 
 from hacore.trace.history import History
 from hacore.trace.merge import TimedLine
 from hacore.trace.wording import Evidence, evidence, join_names
 
-KILL_EVENTS = frozenset({"services_killed", "kill_failed"})
-OUTAGE_EVENTS = KILL_EVENTS | {"lease_extended", "lrm_resumed"}
+KILL_EVENTS = ("services_killed", "reset_needed", "kill_failed")
+"""A failed kill comes last, because it is repeated until one of the others follows."""
+OUTAGE_EVENTS = frozenset({*KILL_EVENTS, "lease_extended", "lrm_resumed"})
 CLOCK_ERROR_S = 0.1
 """By how much an answer may seem to precede its request, because the two are timed on different nodes."""
 
@@ -29,6 +30,11 @@ def outage_events(history: History, node: str, begin: float, end: float) -> dict
     return found
 
 
+def find_kill(events: Mapping[str, TimedLine]) -> TimedLine | None:
+    """Return the one of :func:`outage_events` that shows the result of a kill."""
+    return next((events[name] for name in KILL_EVENTS if name in events), None)
+
+
 def describe_event(history: History, moment: TimedLine) -> Evidence:
     """Describe one of :data:`OUTAGE_EVENTS`; a kill with its reasons."""
     node, event, about = moment.line.node, moment.line.fields["event"], moment.line.fields["about"]
@@ -39,6 +45,8 @@ def describe_event(history: History, moment: TimedLine) -> Evidence:
     services, reasons = join_names(about["services"]), _kill_reasons(history, moment)
     if event == "services_killed":
         result = f"killed {services or 'its workers'}"
+    elif event == "reset_needed":
+        result = f"had to give up {services or 'its services'}"
     elif any(
         line.read_revision >= 0 and line.t <= moment.line.t for line in history.run_by_line[moment.line.place].lines
     ):
@@ -46,6 +54,8 @@ def describe_event(history: History, moment: TimedLine) -> Evidence:
     else:
         result = "had restarted and could not read from the store which services it had to kill"
     text = f"the LRM of {node} {result} ({'; '.join(it.text for it in reasons)})"
+    if event == "reset_needed":
+        text += f", and a kill was not enough: {'; '.join(about['reasons'])}"
     return Evidence(moment.at, text, (moment.line.place, *(place for it in reasons for place in it.lines)))
 
 
@@ -108,8 +118,8 @@ def explain_reset(history: History, node: str, begin: float, end: float) -> str:
     rows = {it.line.row for it in moments}
     if "services_killed" in events:
         return "its LRM had killed the services, but did not close the watchdog in time"
-    if "kill_failed" in events:
-        return describe_event(history, events["kill_failed"]).text
+    if kill := find_kill(events):
+        return describe_event(history, kill).text
     if "lrm.lost.kill" in rows:
         return "its LRM was still killing the services"
     if "lrm_resumed" in events:

@@ -19,7 +19,13 @@ from model_check.world.configs import TLC_CONFIGS, ModelConfig
 
 SLOW_CONFIGS = frozenset({"MCAll", "MCJoining", "MCLiveFailover", "MCLiveUpdate", "MCOperators", "MCOutage"})
 """Configurations of the specification for which TLC takes minutes."""
-FEATURE_BY_EVENT = {"lease_extension": "extend", "lrm_dies": "resume", "time_passes": "kill", "suspect": "kill"}
+FEATURE_BY_EVENT = {
+    "lease_extension": "extend",
+    "lrm_dies": "resume",
+    "time_passes": "kill",
+    "suspect": "kill",
+    "pending_writes": "writes",
+}
 """The feature of the specification that an event of the model needs."""
 
 

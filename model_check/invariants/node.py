@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from hacore.protocol import properties
 from model_check.invariants.predicates import (
+    HOLDING_STATES,
     about_to_start,
     active_in_flight,
     arriving,
+    can_write,
     frozen_here,
     guarding,
     has_job,
@@ -75,7 +77,7 @@ NODE_INVARIANTS = (
         "A service is started only on its record's node, and runs only there or on its target.",
         per_node_service(
             lambda c, d, n, s: (
-                implies(c.runs[n, s], (c.node_of[s] == n) | arriving(c, n, s))
+                implies(can_write(c, n, s), (c.node_of[s] == n) | arriving(c, n, s))
                 & implies(about_to_start(c, n, s), c.node_of[s] == n)
             )
         ),
@@ -94,7 +96,7 @@ NODE_INVARIANTS = (
         "A service that already runs on its target is started nowhere else.",
         per_node_service(
             lambda c, d, n, s: implies(
-                c.runs[n, s] & ~(c.node_of[s] == n), every(d.node, lambda k: ~has_job(c, k, s, "start"))
+                can_write(c, n, s) & ~(c.node_of[s] == n), every(d.node, lambda k: ~has_job(c, k, s, "start"))
             )
         ),
     ),
@@ -156,6 +158,29 @@ NODE_INVARIANTS = (
         ),
     ),
     Property(
+        "ArmedUntilClosed",
+        "The watchdog is armed from before an LRM takes its lock until that LRM closes it, so also during a kill.",
+        per_node(
+            lambda c, d, n: implies(
+                c.lrm[n].isin(*HOLDING_STATES, "wait.lock_answered")
+                | (c.lrm[n].isin("wait.watchdog_answered", "wait.resume_answered") & c.watchdog_accepted[n]),
+                c.armed[n],
+            )
+        ),
+    ),
+    Property(
+        "WritesAwaitReset",
+        "Where a write is pending, no worker runs, and the deadline is orphaned or its LRM only repeats the kill.",
+        per_node_service(
+            lambda c, d, n, s: implies(
+                c.pending_write[n, s],
+                c.reset_needed[n]
+                & (c.worker[n, s] == "none")
+                & (c.orphaned[n] | c.lrm[n].isin("lost.killing", "lost.kill_answered")),
+            )
+        ),
+    ),
+    Property(
         "WorkersGuarded",
         "Where a worker runs, the watchdog is open; if the worker's request is current, the node is shielded.",
         per_node_service(
@@ -182,7 +207,7 @@ NODE_INVARIANTS = (
         "A service that runs without a shield is frozen or new there, and no published mode claims that it is guarded.",
         per_node_service(
             lambda c, d, n, s: implies(
-                c.runs[n, s] | about_to_start(c, n, s),
+                can_write(c, n, s) | about_to_start(c, n, s),
                 securely_shielded(c, n)
                 | frozen_here(c, n, s)
                 | (not_taken_on(c, n, s) & (c.orphaned[n] | ~about_to_start(c, n, s))),
@@ -204,7 +229,7 @@ NODE_INVARIANTS = (
                 releasing(c, n),
                 ((c.worker[n, s] == "none") | ((c.lrm[n] == "wait.releasing") & c.orphaned[n]))
                 & (
-                    ~(c.runs[n, s] | about_to_start(c, n, s))
+                    ~(can_write(c, n, s) | about_to_start(c, n, s))
                     | (frozen_here(c, n, s) & ~thaw_planned(c, d, s))
                     | not_taken_on(c, n, s)
                 ),
@@ -237,7 +262,7 @@ NODE_INVARIANTS = (
         per_node_service(
             lambda c, d, n, s: implies(
                 c.stopped_for_shutdown[n, s],
-                (~c.runs[n, s] | not_taken_on(c, n, s))
+                (~can_write(c, n, s) | not_taken_on(c, n, s))
                 & (c.worker[n, s] == "none")
                 & implies(c.node_of[s] == n, ~c.startable_by_hand[s]),
             )
@@ -248,7 +273,7 @@ NODE_INVARIANTS = (
         "Where the published mode is active, or may become so, every running service is shielded, new or arriving.",
         per_node_service(
             lambda c, d, n, s: implies(
-                (c.runs[n, s] | about_to_start(c, n, s)) & ((c.mode[n] == "active") | active_in_flight(c, n)),
+                (can_write(c, n, s) | about_to_start(c, n, s)) & ((c.mode[n] == "active") | active_in_flight(c, n)),
                 securely_shielded(c, n) | not_taken_on(c, n, s),
             )
         ),

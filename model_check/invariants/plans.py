@@ -12,6 +12,7 @@ from model_check.invariants.predicates import (
     THAW_ROWS,
     about_to_start,
     about_to_write,
+    can_write,
     freeze_acknowledged,
     guarding,
     not_taken_on,
@@ -47,7 +48,7 @@ ARRIVAL_ROWS = tuple(
 def nothing_started_since_off(c: Context, n: Expr, s: Expr) -> Expr:
     """Whether the node was off and its LRM has not held its lock since, so that it has started nothing."""
     idle = ~guarding(c, n) & ~renewal_granted(c, n) & (c.worker[n, s] == "none") & ~about_to_start(c, n, s)
-    return idle & ~c.peers_known[n] & (~c.runs[n, s] | not_taken_on(c, n, s))
+    return idle & ~c.peers_known[n] & (~can_write(c, n, s) | not_taken_on(c, n, s))
 
 
 def plan_matches(c: Context, dims: Dimensions) -> Expr:
@@ -114,7 +115,8 @@ PLAN_INVARIANTS = (
         per_plan(
             lambda c, d, m, n, s: implies(
                 row_planned(c, m, s, *THAW_ROWS) & (c.node_of[s] == n),
-                ~freeze_acknowledged(c, n, s) & (securely_shielded(c, n) | ~(c.runs[n, s] | about_to_start(c, n, s))),
+                ~freeze_acknowledged(c, n, s)
+                & (securely_shielded(c, n) | ~(can_write(c, n, s) | about_to_start(c, n, s))),
             )
         ),
     ),
@@ -124,7 +126,7 @@ PLAN_INVARIANTS = (
         per_plan(
             lambda c, d, m, n, s: implies(
                 row_planned(c, m, s, *TAKE_ON_ROWS) & (c.node_of[s] == n),
-                (securely_shielded(c, n) | ~c.runs[n, s])
+                (securely_shielded(c, n) | ~can_write(c, n, s))
                 & ~c.startable_by_hand[s]
                 & (c.published_outcome[s] == "success"),
             )

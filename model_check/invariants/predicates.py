@@ -53,6 +53,12 @@ THAW_ROWS = ("service.freeze.thaw", "service.freeze.thaw_stop")
 # ------------------------------------------------------------------------------------------------------- predicates
 
 
+def can_write(c: Context, n: Expr, s: Expr) -> Expr:
+    """Whether the service runs on the node, or has left a write there. In the invariants, both count as running."""
+    writes: Expr = c.runs[n, s] | c.pending_write[n, s]
+    return writes
+
+
 def shielded(c: Context, n: Expr) -> Expr:
     """Whether the watchdog resets the node before its lock can be taken."""
     return c.armed[n] & owns_lock(c, n) & is_no_later(c.reset_at[n], c.lock_expiry[n])
@@ -82,7 +88,8 @@ def lock_not_held(c: Context, n: Expr) -> Expr:
 
 def releasing(c: Context, n: Expr) -> Expr:
     """Whether the LRM is about to close its watchdog, or to release its lock afterwards."""
-    return c.lrm[n].isin(*RELEASING_STATES) | ((c.lrm[n] == "lost.kill_answered") & c.nothing_left[n])
+    has_ended_all = (c.lrm[n] == "lost.kill_answered") & c.nothing_left[n] & ~c.reset_needed[n]
+    return c.lrm[n].isin(*RELEASING_STATES) | has_ended_all
 
 
 def securely_shielded(c: Context, n: Expr) -> Expr:
@@ -118,7 +125,7 @@ def job_chosen(c: Context, n: Expr, s: Expr) -> Expr:
 
 def runs_nowhere(c: Context, dims: Dimensions, s: Expr) -> Expr:
     """Whether the service runs nowhere, and no worker may start it."""
-    return every(dims.node, lambda n: ~c.runs[n, s] & ~about_to_start(c, n, s))
+    return every(dims.node, lambda n: ~can_write(c, n, s) & ~about_to_start(c, n, s))
 
 
 def frozen_here(c: Context, n: Expr, s: Expr) -> Expr:
@@ -144,12 +151,12 @@ def not_taken_on(c: Context, n: Expr, s: Expr) -> Expr:
 
 def runs_only_at_target(c: Context, dims: Dimensions, s: Expr) -> Expr:
     """Whether the service runs at most on its target, and no worker may start or move it."""
-    return every(dims.node, lambda n: ~about_to_start(c, n, s) & (~c.runs[n, s] | (c.target[s] == n)))
+    return every(dims.node, lambda n: ~about_to_start(c, n, s) & (~can_write(c, n, s) | (c.target[s] == n)))
 
 
 def runs_only_at_source(c: Context, dims: Dimensions, s: Expr) -> Expr:
     """Whether the service runs at most on its node, and no worker may start or move it."""
-    return every(dims.node, lambda n: ~about_to_start(c, n, s) & (~c.runs[n, s] | (c.node_of[s] == n)))
+    return every(dims.node, lambda n: ~about_to_start(c, n, s) & (~can_write(c, n, s) | (c.node_of[s] == n)))
 
 
 def freeze_acknowledged(c: Context, n: Expr, s: Expr) -> Expr:

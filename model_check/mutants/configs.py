@@ -52,6 +52,7 @@ SMALL_CONFIGS = (
     _config("one renewing", "time_passes suspect", "lrm crm worker", nodes=1, **LONG_TIMEOUTS),
     _config("one renewing, emptied", "time_passes suspect maintenance", "lrm", nodes=1, **LONG_TIMEOUTS),
     _config("one not killed", "suspect stop_fails", "lrm", nodes=1),
+    _config("one writing", "pending_writes suspect lrm_dies", "lrm", nodes=1),
     _config("one extended", "lease_extension", "lrm crm", nodes=1),
     _config("stop", "stop", "lrm service worker", faulty_nodes=0),
     _config("one crash, late", "crash late_requests suspect", "lrm crm service node", nodes=1),
@@ -84,6 +85,7 @@ SMALL_CONFIGS = (
 
 PAIRED_CONFIGS = (
     _config("one extended, suspect", "lease_extension time_passes suspect", "lrm crm", nodes=1, **LONG_TIMEOUTS),
+    _config("one writing, stopped", "pending_writes lrm_dies time_passes stop", "lrm", nodes=1),
     _config("one killed, disarm", "lrm_dies disarm suspect", "lrm", nodes=1),
     _config("one shut down, stuck", "shutdown stop stop_fails", "lrm service worker", nodes=1, policy="freeze"),
     _config("one emptied, stuck", "maintenance stop stop_fails", "lrm", nodes=1),

@@ -28,6 +28,7 @@ EVENTS = {
     "start_fails": "starting a service fails",
     "check_fails": "it cannot be determined whether a service runs, so its worker ends early",
     "stop_fails": "stopping a service fails",
+    "pending_writes": "a killed service leaves writes to shared storage, until they arrive or its node is reset",
     "restart": "the init system restarts an LRM, as for a package update",
     "timing_change": "a node starts its daemons with another timing than before",
     "shutdown": "a node is shut down",
@@ -45,6 +46,7 @@ EVENTS = {
 
 EVENT_BY_FACT = {
     lrm.RESUME_DUE: "lrm_dies",
+    lrm.RESET_NEEDED: "pending_writes",
     lrm.KILL_DUE: "time_passes",
     **dict.fromkeys((lrm.PEERS_KNOWN, lrm.PEERS_AGREED, lrm.UPKEEP_READY, crm.LEASE_REQUESTED), "lease_extension"),
 }
@@ -129,8 +131,9 @@ QUICK_CONFIGS = (
     ),
     _config(
         "killed",
-        "One node, whose LRM is killed and takes over its own deadline. Its service cannot always be killed.",
-        "time_passes suspect lrm_dies stop_fails",
+        "One node, whose LRM is killed and takes over its own deadline. Its service cannot always be killed, or "
+        "leaves writes pending.",
+        "time_passes suspect lrm_dies stop_fails pending_writes",
         nodes=1,
         services_running=True,
     ),
@@ -447,6 +450,9 @@ LONG_REFINEMENT_CONFIGS = (
     _config("updated", "As update, and the node may be fenced.", "suspect restart", nodes=1, generations=1),
     _config("outage", "One node, whose lease is extended, or ends.", "time_passes lease_extension", nodes=1),
     _config(
-        "killed", "One node, whose LRM is killed, and resumes or kills its service.", "time_passes lrm_dies", nodes=1
+        "killed",
+        "One node, whose LRM is killed, and resumes or kills its service, which may leave writes pending.",
+        "time_passes lrm_dies pending_writes",
+        nodes=1,
     ),
 )

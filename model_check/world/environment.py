@@ -76,6 +76,8 @@ class Environment:
     def end_node(self, c: Context, n: Expr) -> None:
         """End everything on the node. Requests that it has sent may still take effect. It may boot later, or never."""
         c.runs[n, :] = False
+        c.pending_write[n, :] = False
+        c.reset_needed[n] = False
         c.stray_start[n, :] = False
         end_workers(c, n)
         c.outcome[n, :] = "none"
@@ -172,6 +174,12 @@ class Environment:
             c.when(~(c.worker[n, s] == "none"))
             c.worker[n, s] = end_worker(c, "unknown", n, s)
 
+        def write_arrives(c: Context, n: Expr, s: Expr) -> None:
+            c.when(c.pending_write[n, s])
+            c.pending_write[n, s] = False
+
+        if self.config.has("pending_writes"):
+            self.model.add_action("world.write_arrives", write_arrives, {"n": self.dims.node, "s": self.dims.service})
         if self.config.has("check_fails"):
             self.model.add_action("world.check_fails", check_fails, {"n": self.dims.node, "s": self.dims.service})
         if self.config.has("service_dies"):

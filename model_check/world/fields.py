@@ -123,6 +123,8 @@ def _lrm_fields(dims: Dimensions, lrm: Type) -> list[Field]:
     far = Timer(dims.watchdog.ticks + dims.reset.ticks)
     return [
         Field("runs", BOOL, both, False, "The service is running on this node."),
+        Field("pending_write", BOOL, both, False, "The node's kernel may still deliver a write of the killed service."),
+        Field("reset_needed", BOOL, node, False, "The node has recorded that a kill may have left writes pending."),
         Field("armed", BOOL, node, False, "The watchdog multiplexer has a deadline of this node's LRM."),
         Field("orphaned", BOOL, node, False, "The LRM process that set this deadline is gone: nothing moves it."),
         Field("nothing_left", BOOL, node, False, "The LRM has verified the end of what it has just killed."),

@@ -210,6 +210,7 @@ class LrmSemantics:
             # Without a deadline to take over, the attempt changes nothing.
             protocol.RESUME_DUE: lambda c, n: unknown_if(c.orphaned[n]),
             protocol.NOTHING_LEFT: lambda c, n: c.nothing_left[n],
+            protocol.RESET_NEEDED: lambda c, n: c.reset_needed[n],
             protocol.KILL_DUE: lambda c, n: UNKNOWN,
             protocol.PEERS_KNOWN: lambda c, n: unknown_if(c.peers_known[n]),
             protocol.PEERS_AGREED: lambda c, n: unknown_if(self.leases.is_agreed(c, n)),
@@ -330,10 +331,11 @@ class LrmSemantics:
 
     def _outage_effects(self) -> Mapping[Action, Sequence[ActionOutcome]]:
         failed_kill = [ActionOutcome(" (fails)", _fail_to_kill)] if self.config.has("stop_fails") else []
+        writers = [ActionOutcome(" (leaves writes)", _kill_writers)] if self.config.has("pending_writes") else []
         return {
             protocol.ASK_PEERS: [ActionOutcome("", self.leases.ask)],
             protocol.EXTEND_DEADLINE: [ActionOutcome("", self._extend), ActionOutcome(" (refused)", self._not_extend)],
-            protocol.KILL_SERVICES: [ActionOutcome("", _kill), *failed_kill],
+            protocol.KILL_SERVICES: [ActionOutcome("", _kill), *failed_kill, *writers],
             protocol.END_ORPHANS: [ActionOutcome("", _end_orphans), ActionOutcome(" (fails)", _forget_kill)],
             protocol.RESUME_WATCHDOG: [
                 ActionOutcome("", self._resume),
@@ -523,18 +525,25 @@ def _needs_upkeep(c: Context, n: Expr, s: Expr) -> Expr:
     return due
 
 
+def _escapes_kill(c: Context, n: Expr, s: Expr) -> Expr:
+    """Whether the service is new or arriving, so that the LRM may not have read of it."""
+    unanswered = (c.state[s] == "new") & (c.published_outcome[s] != "success") & (c.outcome[n, s] != "success")
+    escapes: Expr = unanswered | (c.node_of[s] != n)
+    return escapes
+
+
 def _kill(c: Context, n: Expr) -> None:
-    """Kill the services that the LRM has read of. Those that are new or arriving may be unknown to it, and survive."""
-
-    def survives(s: Expr) -> Expr:
-        unanswered = (c.state[s] == "new") & (c.published_outcome[s] != "success") & (c.outcome[n, s] != "success")
-        left: Expr = c.runs[n, s] & (unanswered | (c.node_of[s] != n))
-        return left
-
-    c.runs[n, :] = survives
+    c.runs[n, :] = lambda s: c.runs[n, s] & _escapes_kill(c, n, s)
     c.outcome[n, :] = "none"
     c.kept[n, :] = False
     _end_orphans(c, n)
+
+
+def _kill_writers(c: Context, n: Expr) -> None:
+    """Kill services that use shared storage. The LRM detects the storage, but neither the writes nor their arrival."""
+    c.reset_needed[n] = True
+    c.pending_write[n, :] = lambda s: c.pending_write[n, s] | (c.runs[n, s] & ~_escapes_kill(c, n, s))
+    _kill(c, n)
 
 
 def _fail_to_kill(c: Context, n: Expr) -> None:

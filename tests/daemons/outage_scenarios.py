@@ -170,11 +170,43 @@ def repeat_an_old_agreement(**options: Any) -> None:
     cluster.wait_for_failover("ct:2", "n2")
 
 
-def isolate_with_an_unkillable_service(**options: Any) -> None:
-    cluster = OutageCluster(**options)
-    cluster.sim.services.stuck.add("ct:2")
+def _isolate_until_reset(cluster: OutageCluster, affected: set[str]) -> None:
+    affected.add("ct:2")
     cluster.sim.cut("n2")
     cluster.wait_for_failover("ct:2", "n2")
+    assert cluster.boot_numbers() == [1, 2, 1]
+
+
+def isolate_with_an_unkillable_service(**options: Any) -> None:
+    cluster = OutageCluster(**options)
+    _isolate_until_reset(cluster, cluster.sim.services.stuck)
+
+
+def isolate_with_a_pending_write(**options: Any) -> None:
+    cluster = OutageCluster(**options)
+    _isolate_until_reset(cluster, cluster.sim.services.on_shared_storage)
+
+
+def isolate_with_an_uncontained_service(**options: Any) -> None:
+    cluster = OutageCluster(**options)
+    _isolate_until_reset(cluster, cluster.sim.services.uncontained)
+
+
+def replace_an_lrm_that_awaits_a_reset(**options: Any) -> None:
+    """The network returns in time for the next LRM to regain the lock, and an operator moves the service."""
+    cluster = OutageCluster(**options)
+    sim, n2 = cluster.sim, cluster.sim.nodes["n2"]
+    sim.services.on_shared_storage.add("ct:2")
+    for name in sim.nodes:  # so that no master marks n2
+        sim.cut(name)
+    cluster.wait_until(sim.timing.watchdog_s, lambda: not n2.running)
+    n2.disabled_daemons.add("lrm")
+    sim.kill(cluster.get_daemon("n2", "lrm"))
+    sim.start(n2, "lrm")
+    for name in sim.nodes:
+        sim.heal(name)
+    cluster.operator.give_command("relocate ct:2 n3")
+    sim.run(sim.timing.failover_with_master_s)
     assert cluster.boot_numbers() == [1, 2, 1]
 
 

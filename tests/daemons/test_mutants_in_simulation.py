@@ -53,6 +53,7 @@ FAULT_KINDS = {
     "service_dies": "crash",
     "start_fails": "failing",
     "stop_fails": "stuck hanging",
+    "pending_writes": "shared_storage",
     "maintenance": "maintenance",
     "disarm": "disarm",
     "lrm_idle": "configure",

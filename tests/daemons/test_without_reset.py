@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from hacore.manager.documents import Resource
+from hacore.protocol.requests import KillServices
 from hacore.protocol.timing import Timing
 from hacore.sim.event_driven.safety_checker import ViolationError
 from tests.daemons.outage_scenarios import OutageCluster
@@ -41,6 +43,40 @@ def test_isolated_node_is_reset_unless_the_end_of_its_services_is_verified(timin
         cluster.on_row("n2/lrm", "lrm.lost.kill", lambda lrm: cluster.sim.pause(lrm, 60))
     cluster.sim.cut("n2")
     cluster.wait_until(timing.watchdog_s + timing.reset_s, lambda: not cluster.sim.nodes["n2"].powered)
+
+
+def test_false_declaration_of_no_shared_storage_allows_a_late_write() -> None:
+    cluster = OutageCluster()
+    cluster.operator.configure("ct:2", Resource("n2", shared_storage=False))
+    cluster.sim.services.on_shared_storage.add("ct:2")
+    cluster.sim.run(2)
+    cluster.sim.cut("n2")
+    with pytest.raises(ViolationError, match="NoLateWrite"):
+        cluster.wait_for_failover("ct:2", "n2")
+
+
+def test_storage_that_is_mounted_just_before_the_kill_causes_a_reset() -> None:
+    cluster = OutageCluster()
+
+    def mount(_: object, request: object) -> None:
+        if isinstance(request, KillServices):
+            cluster.sim.services.on_shared_storage.add("ct:2")
+
+    cluster.sim.before_request = mount
+    cluster.sim.cut("n2")
+    cluster.wait_for_failover("ct:2", "n2")
+    assert cluster.boot_numbers() == [1, 2, 1]
+
+
+@pytest.mark.parametrize("signal", ["restart", "shutdown"])
+def test_signal_does_not_prevent_a_needed_reset(signal: str) -> None:
+    cluster = OutageCluster()
+    sim, n2 = cluster.sim, cluster.sim.nodes["n2"]
+    sim.services.on_shared_storage.add("ct:2")
+    cluster.operator.give_command("fence n2")
+    cluster.wait_until(sim.timing.watchdog_s, lambda: bool(n2.pending_writes))
+    sim.send_signal(n2, "lrm", signal)
+    cluster.wait_until(sim.timing.watchdog_s + sim.timing.reset_s, lambda: not n2.powered)
 
 
 @pytest.mark.parametrize("kind", ["lrm", "crm", "mux"])

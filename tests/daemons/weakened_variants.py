@@ -257,6 +257,13 @@ VARIANTS = (
         "keep a stale state of a node", SAFETY_PROPERTIES, 40, lambda: {"crm": StaleCrm}, ("power", "cut", "stuck")
     ),
     WeakenedVariant(
+        "trust the kill of any service",
+        frozenset({"SingleOwner"}),
+        20,
+        lambda: {"tables": mutate_tables("lrm.lost.reset_needed: left out")},
+        ("cut", "uncontained"),
+    ),
+    WeakenedVariant(
         "write without token", frozenset({"OneMaster"}), 40, lambda: {"crm": TokenlessCrm}, ("pause_writer", "relocate")
     ),
 )
@@ -284,6 +291,7 @@ MUTANTS = (
     make_mutant("lrm.active.disarm: without DISARM_REQUESTED", "ServicesGuarded", "disarm", "update"),
     make_mutant("lrm.maintenance.emptied: without RELEASABLE", "ServicesGuarded", "maintenance", "stuck"),
     make_mutant("lrm.lost.killed: without NOTHING_LEFT", "ServicesGuarded", "cut", "stuck"),
+    make_mutant("lrm.lost.reset_needed: left out", "NoLateWrite", "cut", "shared_storage"),
 )
 """Some of the mutants of daemons that the model checker detects."""
 
@@ -365,6 +373,21 @@ MISSING_PRECAUTIONS = (
         "close the watchdog without verification",
         outage_scenarios.isolate_with_an_unkillable_service,
         {"tables": mutate_tables("lrm.lost.killed: without NOTHING_LEFT")},
+    ),
+    MissingPrecaution(
+        "close the watchdog once the processes are gone",
+        outage_scenarios.isolate_with_a_pending_write,
+        {"tables": mutate_tables("lrm.lost.reset_needed: left out")},
+    ),
+    MissingPrecaution(
+        "trust the kill of an uncontained service",
+        outage_scenarios.isolate_with_an_uncontained_service,
+        {"tables": mutate_tables("lrm.lost.reset_needed: left out")},
+    ),
+    MissingPrecaution(
+        "resume although a reset is needed",
+        outage_scenarios.replace_an_lrm_that_awaits_a_reset,
+        {"tables": mutate_tables("lrm.wait.reset_needed: left out")},
     ),
     MissingPrecaution(
         "resume although commands are left",

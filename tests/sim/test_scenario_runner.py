@@ -79,6 +79,15 @@ def test_disconnected_node_with_a_locked_service_is_reset_and_boots_without_netw
     assert run.operator.find_nodes("ct:2") != ["node2"]
 
 
+@pytest.mark.parametrize(("kind", "broken"), [("shared-storage", "NoLateWrite"), ("uncontained", "SingleOwner")])
+def test_disconnected_node_is_reset_if_a_kill_is_not_enough(tmp_path: Path, kind: str, broken: str) -> None:
+    run = run_scenario(tmp_path, (f"service ct:2 {kind}", "network node2 off"))
+    assert [event["node"] for event in find_events(run, "watchdog_reset")] == ["node2"]
+    assert [len(find_events(run, name)) for name in ("reset_needed", "kill_failed", "services_killed")] == [1, 0, 0]
+    with pytest.raises(ViolationError, match=broken):
+        ScenarioRun(run.scenario, tables=tables_without("lrm", "lrm.lost.reset_needed")).run()
+
+
 def test_without_a_majority_nothing_runs(tmp_path: Path) -> None:
     run = run_scenario(tmp_path, ("network node2 off", "network node3 off"))
     assert run.operator.find_nodes("vm:1") == run.operator.find_nodes("ct:2") == []

@@ -101,6 +101,11 @@ class Node:
     """The node has no network."""
     unreachable_peers: set[str] = field(default_factory=set)
     """The nodes that this node's messages do not reach."""
+    pending_writes: set[str] = field(default_factory=set)
+    """Killed services whose writes the kernel has yet to deliver."""
+    survivors: set[str] = field(default_factory=set)
+    """Killed services that still run, where no probe finds them."""
+    reset_reasons: tuple[str, ...] = ()
     operations: set[int] = field(default_factory=set)
     """The numbers of the workers whose start, stop or move is in progress, even if their LRM was killed."""
     loses_answers: bool = False

@@ -77,6 +77,8 @@ PROBE_GIVE_UP_S = 62.0
 """The time after which a worker gives up on a monitor that hangs: three tries of 20 s, with pauses of 1 s."""
 MAX_KILL_S = 0.2
 """The longest time that it takes to kill all services of a node."""
+RETRANSMIT_S = 30.0
+"""The interval in which a kernel sends its pending writes again."""
 SHORTEST_TIMEOUT_S = 1.0
 """The shortest timeout of the hardware watchdogs."""
 ANSWER_LATER = (True, None)
@@ -102,7 +104,7 @@ class RequestHandler:
             SendAgreement: peers.agree,
             CollectAgreements: peers.collect,
             CollectLeaseRequests: peers.collect,
-            FindResetReasons: lambda _, request: (False, request.known),
+            FindResetReasons: self._find_reset_reasons,
             KillServices: self._kill_services,
             EndOrphans: self._end_orphans,
             OpenWatchdog: lambda process, request: self._connect(process, "open", request.deadline_s),
@@ -432,6 +434,25 @@ class RequestHandler:
             self.sim.disturb(lrm.node)
         return False, not lrm.node.operations
 
+    def _find_reset_reasons(self, lrm: Process, request: FindResetReasons) -> tuple[bool, Any]:
+        node, services = lrm.node, self.sim.services
+        writers = services.on_shared_storage & {job.sid for job in request.jobs if job.shared_storage}
+        node.reset_reasons = node.reset_reasons or (
+            *request.known,
+            *(f"{sid} uses shared storage" for sid in sorted(writers)),
+            *(f"{job.sid} is not contained" for job in request.jobs if job.sid in services.uncontained),
+        )
+        return False, node.reset_reasons
+
+    def _retransmit_later(self, node: Node) -> None:
+        def retransmit() -> None:
+            if not node.cut_off:
+                node.pending_writes.clear()
+            self._retransmit_later(node)
+
+        if node.pending_writes:
+            self.sim.schedule(RETRANSMIT_S, retransmit)
+
     def _kill_services(self, lrm: Process, request: KillServices) -> tuple[bool, Any]:
         """Services that are stuck survive, and the end of those whose monitor hangs cannot be verified."""
         node, services = lrm.node, self.sim.services
@@ -441,6 +462,9 @@ class RequestHandler:
         for ended in (node.workers, node.operations, lrm.outcomes):
             ended.clear()
         self.sim.checker.on_workers_ended(lrm)
+        node.survivors |= sids & node.running & services.uncontained
+        node.pending_writes |= sids & node.running & services.on_shared_storage
+        self._retransmit_later(node)
 
         def kill() -> bool:
             for sid in sorted(sids):

@@ -11,7 +11,8 @@ Details that the names do not express:
 - NoNeedlessReset: in the last ``RESET_GRACE_S`` the LRM or the multiplexer was paused, or a service or a command could
   not be killed. A killed LRM or multiplexer justifies a reset only if it is not restarted, or together with a second
   kill or a failed call to the store; or if the multiplexer has opened the hardware and not yet saved its client.
-  Faults of the network, the store or a CRM never do by themselves.
+  Faults of the network, the store or a CRM never do by themselves, unless a service needs a reset instead of a kill.
+- NoLateWrite: checked when the service starts on another node.
 
 :mod:`hacore.sim.event_driven.invariant_checker` also checks invariants, which fail earlier.
 """
@@ -86,9 +87,11 @@ class SafetyChecker:
         return [sid for sid in sorted(node.running) if not self._may_run_unguarded(node, sid)]
 
     def on_service_running(self, node: Node, sid: str) -> None:
-        others = [other.name for other in self.sim.nodes.values() if other is not node and sid in other.running]
-        if others:
-            self.fail(properties.SINGLE_OWNER, f"{sid} runs on {node.name} and on {', '.join(others)}")
+        others = [other for other in self.sim.nodes.values() if other is not node]
+        if owners := [other.name for other in others if sid in other.running or sid in other.survivors]:
+            self.fail(properties.SINGLE_OWNER, f"{sid} runs on {node.name} and on {', '.join(owners)}")
+        if writers := [other.name for other in others if sid in other.pending_writes]:
+            self.fail(properties.NO_LATE_WRITE, f"{sid} runs on {node.name}, and a write is pending on {writers[0]}")
         self.check_guarded()
 
     def on_service_action(self, node: Node, sid: str, action: str) -> None:
@@ -160,7 +163,7 @@ class SafetyChecker:
         self._outcomes = {key: code for key, code in self._outcomes.items() if key[0] != lrm.number}
 
     def on_reset(self, node: Node) -> None:
-        if not self._is_reset_justified(node):
+        if not node.reset_reasons and not self._is_reset_justified(node):
             self.fail(properties.NO_NEEDLESS_RESET, f"{node.name} is reset without a fault that requires a reset")
 
     def _is_reset_justified(self, node: Node) -> bool:

@@ -138,6 +138,9 @@ class Simulator(SimulatorCore):
         node.workers.clear()
         node.operations.clear()
         node.running.clear()
+        node.pending_writes.clear()
+        node.survivors.clear()
+        node.reset_reasons = ()
 
     def pause(self, process: Process, duration_s: float) -> None:
         """Send SIGSTOP to a process, and SIGCONT later."""

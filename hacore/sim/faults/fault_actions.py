@@ -52,6 +52,8 @@ class FaultActions:
             "disarm": self._disarm,
             "policy": self._change_settings,
             "configure": self._configure,
+            "shared_storage": lambda: self._require_reset(sim.services.on_shared_storage, "uses shared storage"),
+            "uncontained": lambda: self._require_reset(sim.services.uncontained, "survives a kill unnoticed"),
         }
 
     def _pause_process(self, process: Process | None) -> str:
@@ -191,6 +193,13 @@ class FaultActions:
         affected.add(sid)
         self.sim.schedule(duration_s, lambda: affected.discard(sid))
         return f"{sid} {description} for {duration_s:.2f} s"
+
+    def _require_reset(self, affected: set[str], description: str) -> str:
+        """A service does not change between its examination and its kill: the assumption "Pending writes"."""
+        lrms = [node.daemons["lrm"] for node in self.sim.nodes.values() if "lrm" in node.daemons]
+        if any(lrm.machine.state == "lost.kill_answered" for lrm in lrms):
+            return ""
+        return self._disturb_service(affected, description)
 
     def _crash_service(self) -> str:
         """Let a running service exit by itself."""
