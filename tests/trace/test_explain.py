@@ -127,6 +127,10 @@ def resist_kills(sim: Simulator) -> None:
     sim.services.stuck.add("vm:2")
 
 
+def share_storage(sim: Simulator) -> None:
+    sim.services.on_shared_storage.add("vm:2")
+
+
 def isolate_peers(sim: Simulator) -> None:
     sim.nodes["n2"].unreachable_peers.update({"n1", "n3"})
 
@@ -206,6 +210,7 @@ def test_allowed_clock_drift_is_no_cause(tmp_path: Path) -> None:
     [
         (combine(cut_all, resist_kills), "could not verify the end of vm:2"),
         (combine(cut_all, kill("lrm")), "could not read from the store which services it had to kill"),
+        (combine(cut_all, share_storage), "a kill was not enough: vm:2 uses shared storage"),
         (kill_lrm_for_long, "did not pass the deadline on"),
     ],
 )
@@ -233,6 +238,7 @@ OUTAGE_CASES: dict[str, tuple[Action, float, str, str]] = {
     "refused": (lose_store("n2"), 27.0, KILLED, "refused to extend the lease after isolation_s"),
     "invalid document": (kill_lrm_without_resources, 9.0, "n2 was reset", "the document resources was invalid"),
     "invalid lock": (damage(agent_lock_key("n2")), 6.0, "n2 ", "was invalid (it names no owner)"),
+    "reset needed": (combine(cut_all, share_storage), 7.0, "n2 was reset", "vm:2 uses shared storage"),
     "reset": (combine(cut_all, resist_kills), 7.0, "n2 was reset", "could not verify the end of vm:2"),
 }
 

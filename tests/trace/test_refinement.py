@@ -14,6 +14,7 @@ from hacore.sim.event_driven.simulator import Simulator
 from hacore.sim.event_driven.trace_writer import write_traces
 from hacore.sim.faults.fault_injection import FaultRun, assign_round_robin
 from hacore.sim.operators import Operator
+from hacore.trace.check import check
 from hacore.trace.merge import merge_traces
 from hacore.trace.reader import Traces, read_traces
 from hacore.trace.refinement import SpecTrace, find_services, to_spec_trace
@@ -97,6 +98,22 @@ def test_runs_with_faults_follow_the_specification(
 def read_spec_trace(directory: Path, sid: str) -> SpecTrace:
     traces = read_traces([directory])
     return to_spec_trace(traces, merge_traces(traces), sid)
+
+
+@pytest.mark.slow
+def test_kills_until_a_needed_reset_follow_the_specification(tmp_path: Path) -> None:
+    require_tlc()
+    sim = Simulator(1)
+    sim.services.on_shared_storage.add("ct:1")
+    with write_traces(sim, tmp_path):
+        sim.start_cluster({"ct:1": "n1"})
+        sim.schedule(4.0, lambda: sim.cut("n1"))
+        sim.run(20.0)
+    assert check([tmp_path]).problems == ()
+    trace = read_spec_trace(tmp_path, "ct:1")
+    assert [step.action for step in trace.steps].count("kill") > 1
+    [matched] = count_matched_events(trace.nodes, [(trace.home, [step.fields() for step in trace.steps])])
+    assert (matched, trace.end) == (len(trace.steps), "")
 
 
 def test_outage_follows_the_specification(tmp_path: Path) -> None:
