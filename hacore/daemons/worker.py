@@ -11,9 +11,11 @@ from hacore.protocol.requests import (
     EmitEvent,
     Job,
     Migrate,
+    Observation,
     Outcome,
     Probe,
     RequestGenerator,
+    RestartMembers,
     Start,
     Stop,
     ask,
@@ -38,6 +40,10 @@ _END_EVENTS = {
     ("moving", "stuck"): "move_failed",
     ("begin", "down"): "service_exited",
     ("begin", "failed"): "service_crash_looping",
+    ("cleaning", "down"): "service_exited",
+    ("cleaning", "failed"): "service_crash_looping",
+    ("cleaning", "success"): "service_stopped",
+    ("undoing", "unknown"): "start_failed",
     ("begin", "wrong_node"): "wrong_node",
 }
 """The event that reports the end of a worker, by its last state and its outcome."""
@@ -56,7 +62,9 @@ class Worker(StateMachine):
     def __init__(self, node: str, job: Job, tables: Mapping[str, Table] | None = None) -> None:
         super().__init__(tables)
         self.node, self.job = node, job
-        self.running = self.is_live = self.moved_away = self.started = False
+        self.observation = Observation("stopped")
+        self.failed_member = ""
+        self.is_live = self.moved_away = self.started = self.stopped = False
 
     def work(self) -> RequestGenerator[Outcome]:
         """Execute the job and return its outcome."""
@@ -65,11 +73,11 @@ class Worker(StateMachine):
             last_state = self.state
             yield from self.step()
         yield from self._report_end(last_state)
-        return Outcome(self.job.request_id, self.job.sid, self.state, self.started)
+        return Outcome(self.job.request_id, self.job.sid, self.state, self.started, failed_member=self.failed_member)
 
     def _report_end(self, last_state: str) -> RequestGenerator[None]:
         sid, tries = self.job.sid, self.job.tries
-        if last_state == "starting" and self.state != "success":
+        if last_state in {"starting", "undoing"} and self.state in {"retry", "failed"}:
             yield from ask(EmitEvent("start_failed", {"sid": sid}))
             retried = self.state == "retry"
             kind = "start_retried" if retried else "start_given_up"
@@ -83,7 +91,7 @@ class Worker(StateMachine):
         return "migrate" if self.is_live else "relocate"
 
     def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
-        self.running = yield from ask(Probe(self.job.sid, self.job.config))
+        self.observation = yield from ask(Probe(self.job.sid, self.job.config))
 
     @evaluates(*_STATES_BY_FACT)
     def _wants(self, fact: Fact) -> bool:
@@ -111,7 +119,19 @@ class Worker(StateMachine):
 
     @evaluates(protocol.RUNNING)
     def _running(self) -> bool:
-        return self.running
+        return self.observation.state != "stopped"
+
+    @evaluates(protocol.BROKEN)
+    def _broken(self) -> bool:
+        return self.observation.state == "broken"
+
+    @evaluates(protocol.REPAIRABLE)
+    def _repairable(self) -> bool:
+        return self.observation.is_repairable
+
+    @evaluates(protocol.STOP_DONE)
+    def _stop_done(self) -> bool:
+        return self.stopped
 
     @evaluates(protocol.MOVE_DONE)
     def _move_done(self) -> bool:
@@ -125,13 +145,26 @@ class Worker(StateMachine):
 
     @performs(protocol.STOP_SERVICE)
     def _stop(self) -> RequestGenerator[None]:
-        timeout = {} if self.job.timeout_s is None else {"timeout": self.job.timeout_s}
-        yield from ask(EmitEvent("service_stopping", {"sid": self.job.sid, **timeout}))
-        yield from ask(Stop(self.job.sid, self.job.config, self.job.timeout_s))
+        if self.state == "stopping":
+            timeout = {} if self.job.timeout_s is None else {"timeout": self.job.timeout_s}
+            yield from ask(EmitEvent("service_stopping", {"sid": self.job.sid, **timeout}))
+        else:
+            yield from self._report_failed_member()
+        self.stopped = yield from ask(Stop(self.job.sid, self.job.config, self.job.timeout_s))
+
+    @performs(protocol.RESTART_MEMBERS)
+    def _restart_members(self) -> RequestGenerator[None]:
+        yield from self._report_failed_member()
+        yield from ask(RestartMembers(self.job.sid, self.job.config, self.failed_member))
+
+    def _report_failed_member(self) -> RequestGenerator[None]:
+        if self.observation.failed_member and not self.failed_member:
+            self.failed_member = self.observation.failed_member
+            yield from ask(EmitEvent("member_failed", {"sid": self.job.sid, "member": self.failed_member}))
 
     @performs(protocol.MOVE_SERVICE)
     def _move_service(self) -> RequestGenerator[None]:
         sid, target = self.job.sid, self.job.target
-        self.is_live = self.job.state == "migrate" and (not self.running or (yield from ask(CanMigrate(sid))))
+        self.is_live = self.job.state == "migrate" and (not self._running() or (yield from ask(CanMigrate(sid))))
         yield from ask(EmitEvent("move_started", {"sid": sid, "how": self._move_command, "target": target}))
         self.moved_away = yield from ask(Migrate(sid, self.job.config, target, live=self.is_live))

@@ -96,7 +96,7 @@ def _find_unknown_state(status: Status) -> str:
     return next((f"state '{it}' is unknown to this version of hacore - at `${place}`" for it, place in unknown), "")
 
 
-_OUTCOMES = frozenset({state.name for state in WORKER.states if state.final} | {"unknown"})
+_OUTCOMES = frozenset(state.name for state in WORKER.states if state.final)
 """The outcomes that an LRM can publish: see :class:`hacore.protocol.requests.Outcome`."""
 
 

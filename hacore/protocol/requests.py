@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Generator, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Generic, NamedTuple, TypeAlias, TypeVar
+from typing import Any, Generic, Literal, NamedTuple, TypeAlias, TypeVar
 
 JSON: TypeAlias = Any
 """The value of a document: anything that ``json`` can write and read back unchanged."""
@@ -288,8 +288,8 @@ class Problem:
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """The result of a job: a final state of the worker's table, or ``unknown`` if the host could not determine whether
-    the service runs."""
+    """The result of a job: a final state of the worker's table. It is ``unknown``, too, if the host could not determine
+    whether the service runs."""
 
     request_id: str
     sid: str
@@ -298,8 +298,8 @@ class Outcome:
     """Whether the worker has requested a start. Otherwise a running service was started earlier."""
     problem: Problem | None = field(default=None, compare=False)
     """Added by the host: the last operation that failed."""
-    failed_member: str = field(default="", compare=False)
-    """Added by the host: the member of a group that was found to have failed."""
+    failed_member: str = ""
+    """The member of a group that was found to have failed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -361,8 +361,20 @@ class FindServices(Request[tuple[Outcome, ...]]):
 
 
 @dataclass(frozen=True, slots=True)
-class Probe(Request[bool]):
-    """Check whether any part of the service runs on this node."""
+class Observation:
+    """The state of a service on one node."""
+
+    state: Literal["running", "stopped", "broken"]
+    """``broken``: it has failed, or it was started here and is no longer found; only a stop can show its end."""
+    failed_member: str = ""
+    """In a group of which some members run: the first that does not."""
+    is_repairable: bool = False
+    """Whether :class:`RestartMembers` may be used: see the worker's fact REPAIRABLE."""
+
+
+@dataclass(frozen=True, slots=True)
+class Probe(Request[Observation]):
+    """Check the service on this node, without starting or stopping anything."""
 
     sid: str
     config: Mapping[str, JSON]
@@ -377,8 +389,15 @@ class Start(Request[None]):
 
 
 @dataclass(frozen=True, slots=True)
-class Stop(Request[None]):
-    """Stop the service on this node, by force after ``timeout_s``."""
+class RestartMembers(Start):
+    """Stop a member of a group and those after it, and start them again if these stops succeed."""
+
+    member: str
+
+
+@dataclass(frozen=True, slots=True)
+class Stop(Request[bool]):
+    """Stop the service on this node, by force after ``timeout_s``. Answers whether the stop succeeded."""
 
     sid: str
     config: Mapping[str, JSON]

@@ -11,6 +11,11 @@ THEORY = """
 The LRM gives each request (a record with its request id) to a worker. The worker probes the service before and after it
 acts, so it reports the observed state, not the requested one. It never starts a service that the resources document
 places on another node. Its final state is the outcome that the LRM publishes under the request id.
+
+A probe only observes: it answers *running*, *stopped* or *broken*. A service that was started on the node is *stopped*
+only after a stop that succeeded, because a missing sign of life does not show that it has ended. Until then it is
+*broken*, and counts as running. So a crash and a failed start are followed by a stop, the *cleanup*. If the cleanup
+fails, the service stays on the node, and the LRM's next check tries again.
 """
 
 ASSIGNED_HERE = Fact("ASSIGNED_HERE", FactSource.LOCAL, "The resources document places the service on this node.")
@@ -42,10 +47,18 @@ CRASH_LOOPING = Fact(
     FactSource.LOCAL,
     "With one more unexpected exit, the service has exited crash_limit times within crash_window_s.",
 )
-RUNNING = Fact("RUNNING", FactSource.DEVICE, "Something of the service runs on this node.")
+STOP_DONE = Fact("STOP_DONE", FactSource.LOCAL, "The stop was reported to have succeeded.")
+RUNNING = Fact("RUNNING", FactSource.DEVICE, "Something of the service may run on this node: it is running or broken.")
+BROKEN = Fact("BROKEN", FactSource.DEVICE, "The service has failed or exited here, and no stop has succeeded since.")
+REPAIRABLE = Fact(
+    "REPAIRABLE",
+    FactSource.DEVICE,
+    "The service is a broken group whose first member runs, and whose configuration is unchanged since its start.",
+)
 
 START_SERVICE = Action("START_SERVICE", Scope.SERVICE, "Start the service here.")
 STOP_SERVICE = Action("STOP_SERVICE", Scope.SERVICE, "Stop the service here, by force after its timeout.")
+RESTART_MEMBERS = Action("RESTART_MEMBERS", Scope.SERVICE, "Stop and start the failed member and those after it.")
 MOVE_SERVICE = Action("MOVE_SERVICE", Scope.SERVICE, "Move the running service to the target.")
 
 WORKER = Table(
@@ -56,12 +69,16 @@ WORKER = Table(
         State("starting", "The start was requested."),
         State("stopping", "The stop was requested."),
         State("moving", "The move was requested."),
+        State("repairing", "The restart of some members of a group was requested."),
+        State("cleaning", "The stop of a broken service was requested."),
+        State("undoing", "The stop after a failed start was requested."),
         State("success", "The service is as requested.", final=True),
         State(
             "retry", "The start failed; it is retried here before the failure is reported to the master.", final=True
         ),
         State("failed", "The start failed, and no retries are left; or the service keeps exiting.", final=True),
         State("stuck", "The service could not be stopped or moved.", final=True),
+        State("unknown", "The service is broken and could not be stopped; the LRM checks it again.", final=True),
         State("down", "The service ran before, and no longer runs.", final=True),
         State("wrong_node", "The service does not belong on this node.", final=True),
         State("ignored", "The service already runs here, so it is not moved before its start.", final=True),
@@ -91,6 +108,22 @@ WORKER = Table(
         ),
         Row("worker.begin.found_down", "begin", WANT_MONITORED & ~RUNNING, "down"),
         Row(
+            "worker.begin.repair",
+            "begin",
+            (WANT_RUNNING | WANT_MONITORED) & REPAIRABLE & ~CRASH_LOOPING & ~RESTART_DUE,
+            "repairing",
+            do=(RESTART_MEMBERS,),
+            why="the members before the failed one are left alone",
+        ),
+        Row(
+            "worker.begin.clean_up",
+            "begin",
+            (WANT_RUNNING | WANT_MONITORED | WANT_MOVED) & BROKEN,
+            "cleaning",
+            do=(STOP_SERVICE,),
+            why="only a stop shows that nothing of the service is left",
+        ),
+        Row(
             "worker.begin.restart",
             "begin",
             WANT_MONITORED & RUNNING & RESTART_DUE,
@@ -113,10 +146,11 @@ WORKER = Table(
             why="relocate: stop here, then start on the target",
         ),
         Row("worker.begin.idle", "begin", ALWAYS, "success", why="the service does not run here, as requested"),
+        Row("worker.starting.undo", "starting", BROKEN, "undoing", do=(STOP_SERVICE,), why="a part may have started"),
         Row("worker.starting.up", "starting", RUNNING, "success"),
         Row("worker.starting.retry", "starting", RETRIES_LEFT, "retry"),
         Row("worker.starting.failed", "starting", ALWAYS, "failed"),
-        Row("worker.stopping.stuck", "stopping", RUNNING, "stuck"),
+        Row("worker.stopping.stuck", "stopping", ~STOP_DONE | RUNNING, "stuck"),
         Row(
             "worker.stopping.restart",
             "stopping",
@@ -127,5 +161,22 @@ WORKER = Table(
         Row("worker.stopping.done", "stopping", ALWAYS, "success"),
         Row("worker.moving.done", "moving", MOVE_DONE & ~RUNNING, "success"),
         Row("worker.moving.stuck", "moving", ALWAYS, "stuck"),
+        Row("worker.repairing.up", "repairing", RUNNING & ~BROKEN, "success"),
+        Row("worker.repairing.clean_up", "repairing", ALWAYS, "cleaning", do=(STOP_SERVICE,)),
+        Row(
+            "worker.cleaning.stuck",
+            "cleaning",
+            ~STOP_DONE,
+            "unknown",
+            why="the service may run well, as while its container engine is unreachable",
+        ),
+        Row("worker.cleaning.start", "cleaning", WANT_RUNNING, "starting", do=(START_SERVICE,)),
+        Row("worker.cleaning.hand_over", "cleaning", WANT_MOVED, "success", why="the target starts the service"),
+        Row("worker.cleaning.crash_looping", "cleaning", CRASH_LOOPING, "failed"),
+        Row("worker.cleaning.down", "cleaning", ALWAYS, "down"),
+        Row("worker.undoing.stuck", "undoing", ~STOP_DONE, "unknown"),
+        Row("worker.undoing.retry", "undoing", RETRIES_LEFT, "retry"),
+        Row("worker.undoing.failed", "undoing", ALWAYS, "failed"),
     ),
+    assumptions=(~(BROKEN & ~RUNNING), ~(REPAIRABLE & ~BROKEN)),
 )

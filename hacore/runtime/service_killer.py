@@ -128,8 +128,7 @@ class ServiceKiller:
             operation = "migration" if isinstance(request, Migrate) else "start"
             raise ResourceError(f"{sid}: cannot verify that its interrupted {operation} has ended")
         self._workers.unfinished.pop(sid, None)
-        with suppress(ResourceError):  # the next probe removes it
-            self._workers.started.remove(sid)
+        self._workers.started.remove(sid)
 
     def _kill_service(self, sid: str, config: Config) -> None:
         resource = resource_for(sid, self._workers.home, self._workers.node)

@@ -2,7 +2,8 @@
 
 Services must be probed, stopped and moved with the configuration with which they were started. An OCF agent that gets
 another address or data directory reports that nothing runs, while the old instance does. So the configuration is
-recorded before the start, and the record is removed when the service is verified to be stopped.
+recorded before the start, and the record is removed only after a stop, kill or migration that succeeded, or a start
+that was refused. While the record exists, the service does not count as stopped on this node.
 
 A record is valid for one boot, because nothing survives a reboot. Only this user can read it, because a configuration
 may contain passwords.
@@ -10,6 +11,7 @@ may contain passwords.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
@@ -30,6 +32,8 @@ class StartedConfigs:
 
     def __init__(self, home: Path) -> None:
         self.home = home
+        self.unsaved: dict[str, Config | None] = {}
+        """The changes that the disk has rejected. They count until this process ends."""
 
     def path(self, sid: str) -> Path:
         """Return the file that has the record of this service."""
@@ -37,9 +41,11 @@ class StartedConfigs:
 
     def read(self, sid: str) -> Config | None:
         """Return the recorded configuration; None if there is none of this boot. Raises :class:`ResourceError`."""
+        with suppress(KeyError):
+            return self.unsaved[sid]
         try:
             record = msgspec.json.decode(self.path(sid).read_bytes(), type=_Record)
-        except FileNotFoundError:
+        except (FileNotFoundError, NotADirectoryError):
             return None
         except (OSError, ValueError, msgspec.DecodeError) as problem:
             raise ResourceError(f"{sid}: cannot read {self.path(sid)}: {problem}") from problem
@@ -52,14 +58,17 @@ class StartedConfigs:
             make_private_directory(path.parent)
             replace_private(path, msgspec.json.encode(_Record(boot_id(), dict(config))))
         except OSError as problem:
+            self.unsaved[sid] = config
             raise ResourceError(f"{sid}: cannot write {path}: {problem}") from problem
+        self.unsaved.pop(sid, None)
 
     def remove(self, sid: str) -> None:
-        """Remove the record, if there is one. Raises :class:`ResourceError`."""
+        """Remove the record, if there is one. A file that cannot be removed only causes another stop later."""
         try:
             self.path(sid).unlink(missing_ok=True)
-        except OSError as problem:
-            raise ResourceError(f"{sid}: cannot remove {self.path(sid)}: {problem}") from problem
+            self.unsaved.pop(sid, None)
+        except OSError:
+            self.unsaved[sid] = None
 
 
 def with_timeouts_of(config: Config, started: Config | None) -> Config:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import threading
 from collections import deque
-from collections.abc import Callable
-from contextlib import nullcontext
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -17,12 +17,12 @@ from hacore.daemons.worker import Worker, undetermined_outcome
 from hacore.devices.clock import time_of_day_s
 from hacore.devices.resources import (
     Config,
-    GroupResource,
     MemberFailedError,
     NotInstalledError,
     ResourceDriver,
     ResourceError,
     ServiceBrokenError,
+    StartRefusedError,
     describe_service,
     resource_for,
     split_config,
@@ -34,10 +34,12 @@ from hacore.protocol.requests import (
     EmitEvent,
     Job,
     Migrate,
+    Observation,
     Outcome,
     Probe,
     Problem,
     Request,
+    RestartMembers,
     RowFired,
     Spawn,
     Start,
@@ -51,10 +53,6 @@ PROBE_TRIES = 3
 PROBE_RETRY_DELAY_S = 1.0
 MAX_REASON_LENGTH = 300
 """How many characters of a problem are published."""
-
-
-class CleanupError(ResourceError):
-    """A broken service could not be stopped."""
 
 
 class Workers:
@@ -76,8 +74,6 @@ class Workers:
         self._outcomes: deque[Outcome] = deque()
         self._problems: dict[str, Problem] = {}
         """By service: the last failed operation of its worker."""
-        self._failed_members: dict[str, str] = {}
-        """By group: the member that its worker has found to have failed."""
         self._threads: dict[OperationThread, Job] = {}
         self.unfinished: dict[str, Start | Migrate] = {}
         """By service: the start or migration that is in progress, or was when its worker was cancelled."""
@@ -110,20 +106,21 @@ class Workers:
 
     def _run_job(self, job: Job, outcomes: deque[Outcome]) -> None:
         self._problems.pop(job.sid, None)
-        self._failed_members.pop(job.sid, None)
         try:
             with self._check_turns if is_check(job) else nullcontext():
                 outcome = run_requests(Worker(self.node, job).work(), self._handlers(job), self.trace.for_job(job))
+            if outcome.code == "unknown":  # the table's outcome of a failed cleanup
+                self._problems[job.sid] = replace(self._problems[job.sid], is_cleanup=True)
         except Exception as problem:  # the service's state is unknown, so nothing may be assumed about it
             self.report_problem(job.sid, problem)
             outcome = undetermined_outcome(job)
-        failed_member = self._failed_members.pop(job.sid, "")
-        outcomes.append(replace(outcome, problem=self._problems.pop(job.sid, None), failed_member=failed_member))
+        outcomes.append(replace(outcome, problem=self._problems.pop(job.sid, None)))
 
     def _handlers(self, job: Job) -> Handlers:
         handlers: Handlers = {
             Probe: partial(self._probe, job),
             Start: self._start,
+            RestartMembers: self._restart_members,
             Stop: self._stop,
             CanMigrate: lambda _: describe_service(job.sid, job.config).can_migrate,
             Migrate: self._migrate,
@@ -143,119 +140,126 @@ class Workers:
             raise_if_cancelled()
             self.unfinished.pop(sid, None)
 
-    def _probe(self, job: Job, request: Probe) -> bool:
-        """Whether the service runs, as it was started or as it is configured now; what is found is recorded."""
-        sid, recorded = request.sid, self._read_record(request.sid)
-        configs = possible_configs(request.config, recorded)
-        try:
-            found = next((config for config in configs if self._runs_as(job, config)), None)
-        except NotInstalledError:
-            if job.state == "watch" or self.started.read(sid) is not None:
-                raise
-            found = None  # hacore has not started it here since the node booted
-        try:
-            if found is None:
-                self.started.remove(sid)
-            elif (settings := split_config(found)[0]) != recorded:
-                if sid.startswith("group:"):
-                    GroupResource(self.home, self.node).adopt(sid, found)
-                self.started.write(sid, settings)
-        except ResourceError as problem:  # a full disk does not change whether the service runs
-            self.report_problem(sid, problem)
-        return found is not None
+    def _probe(self, job: Job, request: Probe) -> Observation:
+        """Observe the service as it was started, and else as it is configured now; record what is found."""
+        sid, recorded = request.sid, self._read_record(request)
+        for config in possible_configs(request.config, recorded):
+            try:
+                observation = self._observe_with_retries(job, config)
+            except NotInstalledError:
+                if job.state == "watch" or recorded is not None:
+                    raise
+                break  # hacore has not started it here since the node booted
+            replaces_record = recorded not in (None, split_config(config)[0])
+            if observation.state == "running" or (observation.state == "broken" and not replaces_record):
+                self._try(sid, partial(self._adopt, sid, config))
+                return observation
+        return Observation("stopped" if recorded is None else "broken")
 
-    def _runs_as(self, job: Job, config: Config) -> bool:
-        """Whether the service runs with this configuration. Failed probes are retried, because a transient error must
-        not put a service into state error.
-
-        A broken service counts as running. If it should run on this node, it is stopped first, and then counts as down.
-        A group keeps running if a restart of some members fixes it.
-        """
-        sid, resource = job.sid, resource_for(job.sid, self.home, self.node, self._report)
+    def _observe_with_retries(self, job: Job, config: Config) -> Observation:
+        """Retry failed probes, because a transient error must not put a service into state error."""
         for _ in range(PROBE_TRIES - 1):
             try:
-                return resource.probe(sid, config)
-            except ServiceBrokenError as problem:
-                self.report_problem(sid, problem)
-                if not job.here or job.state not in {"started", "watch"}:
-                    return True
-                if isinstance(problem, MemberFailedError) and self._restart_members(job, config, problem):
-                    return True
-                try:
-                    resource.stop(sid, config, None)
-                except ResourceError as failure:
-                    raise CleanupError(str(failure)) from failure
-                return False
+                return self._observe(job, config)
             except ResourceError as problem:
-                self.report_problem(sid, problem)
+                self.report_problem(job.sid, problem)
                 pause(PROBE_RETRY_DELAY_S)
+        with self._naming_outdated_record(job.sid, config, job.config):
+            return self._observe(job, config)
+
+    def _observe(self, job: Job, config: Config) -> Observation:
         try:
-            return resource.probe(sid, config)
+            return Observation("running" if self._driver(job.sid).probe(job.sid, config) else "stopped")
+        except MemberFailedError as problem:
+            self.report_problem(job.sid, problem)
+            # After a change, a former member may belong to another service.
+            is_current = split_config(config)[0] == split_config(job.config)[0]
+            return Observation("broken", problem.member, is_repairable=problem.position > 0 and is_current)
+        except ServiceBrokenError as problem:
+            self.report_problem(job.sid, problem)
+            return Observation("broken")
+
+    def _adopt(self, sid: str, config: Config) -> None:
+        """Record a service that was found here as started, unless the disk has that record."""
+        settings = split_config(config)[0]
+        with suppress(ResourceError):
+            if self.started.read(sid) == settings and sid not in self.started.unsaved:
+                return
+        try:
+            self._driver(sid).adopt(sid, config)
+        finally:
+            self.started.write(sid, settings)
+
+    def _start(self, request: Start) -> None:
+        sid, config = request.sid, request.config
+        if not self._try(sid, partial(self.started.write, sid, split_config(config)[0])):  # first: a kill may follow
+            self.started.remove(sid)
+            return
+        try:
+            self._driver(sid).start(sid, config)
         except ResourceError as problem:
-            if config == job.config:
+            self.report_problem(sid, problem)
+            if isinstance(problem, NotInstalledError | StartRefusedError):
+                self.started.remove(sid)
+
+    def _restart_members(self, request: RestartMembers) -> None:
+        sid = request.sid
+        self._try(sid, partial(self._driver(sid).restart_members, sid, request.config, request.member))
+
+    def _stop(self, request: Stop) -> bool:
+        def stop() -> None:
+            config = self._started_config(request)
+            with self._naming_outdated_record(request.sid, config, request.config):
+                self._driver(request.sid).stop(request.sid, config, request.timeout_s)
+            self.started.remove(request.sid)
+
+        return self._try(request.sid, stop)
+
+    def _migrate(self, request: Migrate) -> bool:
+        has_moved = self._driver(request.sid).migrate(request.sid, self._started_config(request), request.target)
+        if has_moved:
+            self.started.remove(request.sid)
+        return has_moved
+
+    def _driver(self, sid: str) -> ResourceDriver:
+        return resource_for(sid, self.home, self.node, self._report)
+
+    def _started_config(self, request: Stop | Migrate) -> Config:
+        return with_timeouts_of(request.config, self._read_record(request))
+
+    def _read_record(self, request: Probe | Stop | Migrate) -> Config | None:
+        """Return the recorded configuration. An unreadable record counts as a start with the current one."""
+        try:
+            return self.started.read(request.sid)
+        except ResourceError as problem:
+            self.report_problem(request.sid, problem)
+            return split_config(request.config)[0]
+
+    @contextmanager
+    def _naming_outdated_record(self, sid: str, used: Config, current: Config) -> Iterator[None]:
+        """Add the way out to errors that no change of the current configuration can fix."""
+        try:
+            yield
+        except ResourceError as problem:
+            if split_config(used)[0] == split_config(current)[0]:
                 raise
             raise ResourceError(
                 f"{problem}; this is the configuration it was started with. If it does not run any more, "
                 f"delete {self.started.path(sid)}"
             ) from problem
 
-    def _restart_members(self, job: Job, config: Config, failure: MemberFailedError) -> bool:
-        """Restart a failed member and those after it; return False if the whole group must be stopped instead."""
-        self._failed_members[job.sid] = failure.member
-        self._report(EmitEvent("member_failed", {"sid": job.sid, "member": failure.member}))
-        settings = split_config(config)[0]
-        is_outdated = settings != split_config(job.config)[0]  # a former member may belong to another service by now
-        if failure.position == 0 or is_outdated or job.crash_looping or job.restart:
-            return False
-        self.unfinished[job.sid] = Start(job.sid, config)
+    def _try(self, sid: str, operation: Callable[[], None]) -> bool:
+        """Run an operation, report its failure, and return whether it succeeded."""
         try:
-            self.started.write(job.sid, settings)
-            GroupResource(self.home, self.node, self._report).restart_from(job.sid, config, failure.position)
+            operation()
         except ResourceError as problem:
-            self.report_problem(job.sid, problem)
+            self.report_problem(sid, problem)
             return False
         return True
 
-    def _start(self, request: Start) -> None:
-        def start(resource: ResourceDriver) -> None:
-            self.started.write(request.sid, split_config(request.config)[0])  # first: this process may be killed
-            try:
-                resource.start(request.sid, request.config)
-            except NotInstalledError:
-                self.started.remove(request.sid)
-                raise
-
-        self._try(request.sid, start)
-
-    def _stop(self, request: Stop) -> None:
-        config = self._started_config(request)
-        self._try(request.sid, lambda resource: resource.stop(request.sid, config, request.timeout_s))
-
-    def _migrate(self, request: Migrate) -> bool:
-        config = self._started_config(request)
-        return resource_for(request.sid, self.home, self.node).migrate(request.sid, config, request.target)
-
-    def _started_config(self, request: Stop | Migrate) -> Config:
-        return with_timeouts_of(request.config, self._read_record(request.sid))
-
-    def _read_record(self, sid: str) -> Config | None:
-        """Return the recorded configuration. An unreadable record is reported, and replaced after the next probe."""
-        try:
-            return self.started.read(sid)
-        except ResourceError as problem:
-            self.report_problem(sid, problem)
-            return None
-
-    def _try(self, sid: str, operation: Callable[[ResourceDriver], None]) -> None:
-        """Run an operation and report its failure; the next probe shows whether the service runs."""
-        try:
-            operation(resource_for(sid, self.home, self.node, self._report))
-        except ResourceError as problem:
-            self.report_problem(sid, problem)
-
     def report_problem(self, sid: str, problem: Exception) -> None:
         text = str(problem) if isinstance(problem, ResourceError) else repr(problem)
-        self._problems[sid] = Problem(_shorten(text), time_of_day_s(), is_cleanup=isinstance(problem, CleanupError))
+        self._problems[sid] = Problem(_shorten(text), time_of_day_s())
         self._report(EmitEvent("operation_failed", {"sid": sid, "problem": text}))
 
     def _report(self, event: EmitEvent) -> None:

@@ -173,10 +173,13 @@ class Operator:
         return [node for node, running in self.cluster.services.running.items() if sid in running]
 
     def is_running(self, *sids: str) -> bool:
-        """Return whether each service is started according to its record, and runs only on the record's node."""
+        """Return whether each service is started according to its record, and runs whole and only on its node."""
         records = self.status.get("services", {})
         return all(
-            sid in records and records[sid]["state"] == "started" and self.find_nodes(sid) == [records[sid]["node"]]
+            sid in records
+            and records[sid]["state"] == "started"
+            and self.find_nodes(sid) == [records[sid]["node"]]
+            and not self.cluster.services.down_members.get((records[sid]["node"], sid))
             for sid in sids
         )
 

@@ -7,15 +7,28 @@ The digits in the id of a service of type ``fa`` determine how it fails. After t
 3. whether it cannot be stopped
 4. unused
 5. the number of the only node on which starts and moves fail (0: all nodes)
+
+A service of type ``group`` has the members :data:`MEMBERS`. It runs on a node while any member does, so a group with a
+single owner has no member on a second node.
 """
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
+from collections.abc import Collection
 from dataclasses import dataclass, field
 
 from hacore.manager.documents import RESOURCES
+from hacore.protocol.requests import Observation
 from hacore.sim.store import MemoryStore
+
+MEMBERS = ("ocf:address", "ocf:disk", "proc:server")
+"""The members of each group, in start order."""
+
+
+def list_members(sid: str) -> tuple[str, ...]:
+    """Return the members of a group, or else the service itself."""
+    return MEMBERS if sid.startswith("group:") else (sid,)
 
 
 def failure_digit(sid: str, position: int) -> int:
@@ -44,26 +57,90 @@ class Services:
     """Services whose kill leaves a write pending."""
     uncontained: set[str] = field(default_factory=set)
     """Services that survive a kill unnoticed."""
+    hidden: set[str] = field(default_factory=set)
+    """Services that currently seem not to run and cannot be stopped, as while their container engine is unreachable."""
+    started: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
+    """By node: the services that were started or found there, and not stopped since."""
+    down_members: dict[tuple[str, str], set[str]] = field(default_factory=dict)
+    """By node and running service: the members that do not run."""
     failed_tries: Counter[tuple[str, str]] = field(default_factory=Counter)
     """The number of failed attempts in a row, by service and action."""
 
     def is_running(self, node: str, sid: str) -> bool:
         return sid in self.running[node]
 
-    def start(self, node: str, sid: str) -> None:
-        if sid not in self.failing and not self.is_locked(sid) and not self._should_fail(node, sid, "start", 1):
-            self.running[node].add(sid)
+    def running_members(self, node: str, sid: str) -> list[str]:
+        """Return the members that run on the node, in start order."""
+        down = self.down_members.get((node, sid), ())
+        return [member for member in list_members(sid) if member not in down] if self.is_running(node, sid) else []
 
-    def stop(self, node: str, sid: str) -> None:
-        if sid not in self.stuck and not self.is_locked(sid) and not failure_digit(sid, 3):
+    def _set_running_members(self, node: str, sid: str, members: Collection[str]) -> None:
+        if members:
+            self.running[node].add(sid)
+            self.down_members[node, sid] = {*list_members(sid)}.difference(members)
+        else:
             self.running[node].discard(sid)
+            self.down_members.pop((node, sid), None)
+
+    def probe(self, node: str, sid: str) -> Observation:
+        """Answer as a real node does, and record a service that is found."""
+        if self._is_hidden(node, sid) or not self.is_running(node, sid):
+            return Observation("broken" if sid in self.started[node] else "stopped")
+        self.started[node].add(sid)
+        if down := self.down_members.get((node, sid)):
+            failed = min(down, key=MEMBERS.index)
+            return Observation("broken", failed, is_repairable=failed != MEMBERS[0])
+        return Observation("running")
+
+    def crash(self, node: str, sid: str, member: str) -> None:
+        """End one member without a stop."""
+        self._set_running_members(node, sid, {*self.running_members(node, sid)} - {member})
+
+    def start(self, node: str, sid: str, position: int = 0) -> None:
+        """Start the members from this position on. If the start fails, it fails at the last member."""
+        self.started[node].add(sid)
+        fails = sid in self.failing or self.is_locked(sid) or self._should_fail(node, sid, "start", 1)
+        starting = list_members(sid)[position : -1 if fails else None]
+        self._set_running_members(node, sid, {*self.running_members(node, sid), *starting})
+
+    def restart_members(self, node: str, sid: str, member: str) -> None:
+        if self._stop_members(node, sid, MEMBERS.index(member)):
+            self.start(node, sid, MEMBERS.index(member))
+
+    def stop(self, node: str, sid: str) -> bool:
+        """Stop a service. Returns whether it succeeded."""
+        has_stopped = self._stop_members(node, sid, 0)
+        if has_stopped:
+            self.started[node].discard(sid)
+        return has_stopped
+
+    def _stop_members(self, node: str, sid: str, position: int) -> bool:
+        """Stop the members from this position on, in reverse order. The last one to stop is the one that gets stuck."""
+        if self._is_hidden(node, sid):
+            return False
+        running = self.running_members(node, sid)
+        stopping = [member for member in running if member in list_members(sid)[position:]]
+        stuck = stopping[:1] if sid in self.stuck or self.is_locked(sid) or failure_digit(sid, 3) else []
+        self._set_running_members(node, sid, {*running}.difference(stopping).union(stuck))
+        return not stuck
 
     def move(self, node: str, sid: str) -> bool:
         """Move a service away from the node. Returns whether it succeeded."""
-        if sid in self.stuck or self.is_locked(sid) or self._should_fail(node, sid, "move", 2):
+        if sid in self.stuck | self.hidden or self.is_locked(sid) or self._should_fail(node, sid, "move", 2):
             return False
-        self.running[node].discard(sid)
+        self._set_running_members(node, sid, ())
+        self.started[node].discard(sid)
         return True
+
+    def end_all(self, node: str) -> None:
+        """End the services of a node that loses its power, and forget their starts."""
+        for sid in self.running[node].copy():
+            self._set_running_members(node, sid, ())
+        self.started[node].clear()
+
+    def _is_hidden(self, node: str, sid: str) -> bool:
+        """Only a recorded service is hidden: hacore assumes that a probe finds a service that it has not started."""
+        return sid in self.hidden and sid in self.started[node]
 
     def is_locked(self, sid: str) -> bool:
         return bool((self.store[RESOURCES].value or {}).get(sid, {}).get("lock"))

@@ -82,6 +82,7 @@ REQUEST_OF_ACTION = {
     "END_ORPHANS": "EndOrphans",
     "SPAWN_WORKER": "Spawn",
     "START_SERVICE": "Start",
+    "RESTART_MEMBERS": "RestartMembers",
     "STOP_SERVICE": "Stop",
     "MOVE_SERVICE": "Migrate",
     "OPEN_HARDWARE": "OpenHardware",

@@ -434,12 +434,6 @@ def _first_start(history: History, sid: str, node: str, after: float) -> Iterato
     """Yield when the service was first found running on its new node."""
     for moment in history.by_daemon.get((node, "lrm"), []):
         line = moment.line
-        if (
-            moment.at >= after
-            and line.worker
-            and line.worker[0] == sid
-            and line.request == "Probe"
-            and line.fields["answer"]
-        ):
+        if moment.at >= after and line.worker and line.worker[0] == sid and line.observed_state == "running":
             yield evidence(moment, f"{sid} runs on {node}")
             return

@@ -240,7 +240,7 @@ def _find_pending(history: History, sid: str, away: Collection[str]) -> PendingS
         return PendingService(sid, resource["node"], text) if requested != "ignored" else None
     state, node = TABLES["service"].states_by_name[record["state"]], record["node"]
     found = _last_probe(history, sid, node)
-    is_running = found is not None and bool(found.line.fields["answer"])
+    is_running = found is not None and found.line.observed_state == "running"
     answered = history.document(f"lrm/{node}").get("results", {}).get(record["request_id"]) == "success"
     if state.name == "started" and requested == "started" and answered and found and is_running:
         return _find_pending_after_start(history, sid, found, away)

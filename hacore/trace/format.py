@@ -31,6 +31,7 @@ from hacore.protocol.requests import (
     EmitEvent,
     LeaseMessage,
     Message,
+    Observation,
     OpenHardware,
     Outcome,
     PowerOutcome,
@@ -47,7 +48,8 @@ from hacore.protocol.tables import TABLES
 from hacore.protocol.timing import Timing
 
 ANSWER_KINDS = {
-    kind.__name__: kind for kind in (Accepted, Committed, Conflict, Message, Refused, Snapshot, Unavailable)
+    kind.__name__: kind
+    for kind in (Accepted, Committed, Conflict, Message, Observation, Refused, Snapshot, Unavailable)
 }
 """Kinds of answers that are written with the kind's name."""
 UNNAMED_KINDS = frozenset({"float", "bool", "NoneType", "tuple", "frozenset", "dict"})

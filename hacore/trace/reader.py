@@ -66,6 +66,15 @@ class Line:
         """Whether the line shows that all workers of an LRM have ended, and the services that it has killed."""
         return self.request == "KillServices" and self.fields["answer"] is True
 
+    @property
+    def observed_state(self) -> str:
+        """The state that a probe has found; "" in other lines. Earlier versions recorded whether the service runs."""
+        if self.request != "Probe":
+            return ""
+        if observation := self.answer("Observation"):
+            return str(observation["state"])
+        return "running" if self.fields["answer"] else "stopped"
+
     def answer(self, kind: str) -> Any:
         """Return the content of the answer if it is of this kind, otherwise None."""
         answer = self.fields.get("answer")

@@ -316,6 +316,8 @@ class _SpecTraceBuilder:
             return
         if line.row == "worker.begin.start" and _is_upkeep(line):
             raise OutsideSpecError(f"a service that crashed during an outage ({line.place})")
+        if line.request == "Stop" and not line.fields["answer"]:
+            raise OutsideSpecError(f"a stop that failed ({line.place})")
         if line.request in {"Start", "Stop"}:
             yield SpecStep("work", line.node, line)
         elif line.row in {
@@ -324,6 +326,9 @@ class _SpecTraceBuilder:
             "worker.starting.failed",
             "worker.begin.found_down",
             "worker.begin.restart",
+            "worker.begin.repair",
+            "worker.begin.clean_up",
+            "worker.starting.undo",
         }:
             raise OutsideSpecError(f"{line.row} ({line.place})")
 

@@ -26,7 +26,7 @@ from hacore.trace.format import decode_answer, request_fields
 from hacore.trace.problem import Problem
 from hacore.trace.reader import Line, ProcessRun
 
-_HOST_EVENTS = ("operation_failed", "member_")
+_HOST_EVENTS = ("operation_failed", "member_start", "member_stop")
 """Beginnings of the events that drivers emit, not daemons."""
 
 DAEMON_CLASSES: dict[str, type[Crm] | type[Lrm]] = {"crm": Crm, "lrm": Lrm}

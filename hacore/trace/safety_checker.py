@@ -246,16 +246,19 @@ class SafetyChecker:
         if line.row == "worker.begin.move":
             nodes.pop(line.node, None)  # it may run here or on the target until the next probe
         elif (
-            line.request == "Start"
-            or line.row == "worker.begin.start"
-            or (line.request == "Probe" and line.fields["answer"])
+            line.request in {"Start", "RestartMembers"}
+            or line.row in {"worker.begin.start", "worker.cleaning.start"}
+            or line.observed_state == "running"
+            or (line.answer("Observation") or {}).get("failed_member")
         ):
             for node, since in nodes.items():
                 if node != line.node and not self._may_have_ended(since, line):
                     text = f"{sid} runs on {line.node} and on {node}"
                     yield Problem.at(properties.SINGLE_OWNER, text, line, since.line)
             nodes[line.node] = moment
-        elif line.request == "Probe" or (line.request == "Migrate" and line.fields["answer"]):
+        elif line.observed_state == "broken" and not nodes:  # otherwise a live move may have left only its record
+            nodes[line.node] = moment
+        elif line.observed_state == "stopped" or (line.request in {"Stop", "Migrate"} and line.fields["answer"]):
             nodes.pop(line.node, None)
 
     def _check_spawn(self, process: _Process, line: Line) -> Iterator[Problem]:

@@ -127,12 +127,17 @@ NODE_INVARIANTS = (
     ),
     Property(
         "StartingMatchesJob",
-        "Only a worker whose job is a start starts a service.",
-        per_node_service(lambda c, d, n, s: implies(c.worker[n, s] == "starting", c.worker_job[n, s] == "start")),
+        "Only a worker whose job is a start starts a service; one that monitors a group may also restart members.",
+        per_node_service(
+            lambda c, d, n, s: (
+                implies(c.worker[n, s].isin("starting", "undoing"), c.worker_job[n, s] == "start")
+                & implies(c.worker[n, s] == "repairing", c.worker_job[n, s].isin("start", "watch"))
+            )
+        ),
     ),
     Property(
         "MovingMatchesJob",
-        "Only a worker whose job is a live move moves a service, and it does not stop it.",
+        "Only a worker whose job is a live move moves a service, and it stops the service only in a cleanup.",
         per_node_service(
             lambda c, d, n, s: (
                 implies(c.worker[n, s] == "moving", c.worker_job[n, s] == "migrate")

@@ -70,6 +70,8 @@ SMALL_CONFIGS = (
     _config("powered off", "suspect power_fencing", "crm service node"),
     _config("one restart, confirmed", "restart suspect confirmed_off", "service", nodes=1),
     _config("one disarm, late", "disarm late_requests", "lrm service disarm", nodes=1),
+    _config("one broken", "service_dies service_breaks start_fails stop_fails", "worker", nodes=1, faulty_nodes=0),
+    _config("live, broken", "live_migration move service_breaks stop_fails", "worker", faulty_nodes=0),
     _config("one disarm, restart", "disarm restart", "lrm service disarm", nodes=1, generations=2, large=True),
     _config("update", "suspect restart", "lrm service crm", large=True),
     _config("one, two masters", "suspect", "crm service node disarm", nodes=1, managers=2, large=True),

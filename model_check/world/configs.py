@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-from hacore.protocol import crm, lrm
+from hacore.protocol import crm, lrm, worker
 from hacore.protocol.table import Fact
 
 EVENTS = {
@@ -25,6 +25,7 @@ EVENTS = {
     "suspect": "a master presumes a node lost, rightly or not",
     "already_running": "a newly configured service is already running",
     "service_dies": "a service ends unexpectedly, or an operator requests its restart",
+    "service_breaks": "a probe finds a service or a member of a group broken, whether or not it still runs",
     "start_fails": "starting a service fails",
     "check_fails": "it cannot be determined whether a service runs, so its worker ends early",
     "stop_fails": "stopping a service fails",
@@ -363,6 +364,20 @@ DEFAULT_CONFIGS = (
             "worker.begin.move",
             "worker.moving.done",
             "worker.moving.stuck",
+        ),
+    ),
+    _config(
+        "broken",
+        "A service dies or is found broken, and is moved; starts and stops may fail. Nodes do not fail.",
+        "move live_migration service_dies service_breaks start_fails stop_fails",
+        faulty_nodes=0,
+        services_running=True,
+        reaches=("move",),
+        new_rows=(
+            "worker.begin.repair",
+            "worker.begin.clean_up",
+            "worker.starting.undo",
+            *(row.id for row in worker.WORKER.rows if row.state in {"repairing", "cleaning", "undoing"}),
         ),
     ),
     _config(

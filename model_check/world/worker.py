@@ -1,4 +1,9 @@
-"""The meaning of the worker table's facts and actions in the cluster model: one worker per node and service."""
+"""The meaning of the worker table's facts and actions in the cluster model: one worker per node and service.
+
+With the event ``service_breaks``, any probe may answer *broken*, whether or not anything of the service is left, and
+any stop may be reported as failed. Only *stopped* and a stop that succeeded are reliable. A group runs if any member
+does.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +11,7 @@ from hacore.protocol import worker as protocol
 from model_check.lang import FALSE, TRUE, Context, Expr, ite
 from model_check.world.configs import ModelConfig
 from model_check.world.fields import OUTCOMES, Dimensions
-from model_check.world.rows import UNKNOWN, ActionOutcome, TableSemantics, unknown_if
+from model_check.world.rows import UNKNOWN, ActionOutcome, TableSemantics, ThreeValued, unknown_if
 
 
 def build_semantics(dims: Dimensions, config: ModelConfig) -> TableSemantics:
@@ -25,6 +30,12 @@ def build_semantics(dims: Dimensions, config: ModelConfig) -> TableSemantics:
 
     def do_nothing(c: Context, n: Expr, s: Expr) -> None:
         pass
+
+    may_break = TRUE if config.has("service_breaks") else FALSE
+
+    def running(c: Context, n: Expr, s: Expr) -> ThreeValued:
+        # For a live move, BROKEN alone stands for that answer, because its row precedes all that test RUNNING.
+        return ThreeValued(c.runs[n, s] | (may_break & (c.worker_job[n, s] != "migrate")), c.runs[n, s])
 
     failures = {
         "start": [ActionOutcome(" (fails)", do_nothing)] if config.has("start_fails") else [],
@@ -48,10 +59,14 @@ def build_semantics(dims: Dimensions, config: ModelConfig) -> TableSemantics:
             protocol.RETRIES_LEFT: lambda c, n, s: UNKNOWN if config.has("start_fails") else unknown_if(FALSE),
             protocol.RESTART_DUE: lambda c, n, s: unknown_if(TRUE if config.has("service_dies") else FALSE),
             protocol.CRASH_LOOPING: lambda c, n, s: unknown_if(TRUE if config.has("service_dies") else FALSE),
-            protocol.RUNNING: lambda c, n, s: c.runs[n, s],
+            protocol.RUNNING: running,
+            protocol.BROKEN: lambda c, n, s: unknown_if(may_break),
+            protocol.REPAIRABLE: lambda c, n, s: unknown_if(may_break & c.runs[n, s]),
+            protocol.STOP_DONE: lambda c, n, s: ThreeValued(~c.runs[n, s], ~c.runs[n, s] & ~may_break),
         },
         effects={
             protocol.START_SERVICE: [ActionOutcome("", start), *failures["start"]],
+            protocol.RESTART_MEMBERS: [ActionOutcome("", start)],
             protocol.STOP_SERVICE: [ActionOutcome("", stop), *failures["stop"]],
             protocol.MOVE_SERVICE: [ActionOutcome("", move), *failures["stop"]],
         },

@@ -8,7 +8,20 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hacore.daemons.worker import Worker
-from hacore.protocol.requests import CanMigrate, EmitEvent, Job, Migrate, Outcome, Probe, Request, RowFired, Start, Stop
+from hacore.protocol.requests import (
+    CanMigrate,
+    EmitEvent,
+    Job,
+    Migrate,
+    Observation,
+    Outcome,
+    Probe,
+    Request,
+    RestartMembers,
+    RowFired,
+    Start,
+    Stop,
+)
 from hacore.protocol.worker import WORKER
 from tests.daemons.drive import drive, fired_rows
 
@@ -26,15 +39,24 @@ class FakeService:
     """Whether a move succeeds, so that the service no longer runs here."""
     reports_false_success: bool = False
     """The move is reported as successful, although the service still runs here."""
+    broken: bool = False
+    repairable: bool = False
+    starts_partly: bool = False
+    vanishes: bool = False
+    """After a stop that has failed, no probe finds the service."""
 
     def answer(self, request: Request[Any]) -> Any:
         match request:
+            case Probe() if self.broken:
+                return Observation("broken", "proc:db" if self.repairable else "", self.repairable)
             case Probe():
-                return self.runs
+                return Observation("running" if self.runs else "stopped")
             case Start():
-                self.runs = self.starts
+                self.runs, self.broken = self.starts, self.starts_partly
             case Stop():
-                self.runs = self.runs and not self.stops
+                if self.stops or self.vanishes:
+                    self.runs = self.broken = False
+                return self.stops
             case CanMigrate():
                 return True
             case Migrate():
@@ -59,6 +81,8 @@ class WorkerCase:
 RUNS = {"runs": True}
 STARTED, STOPPED = ("service_starting", "service_started"), ("service_stopping", "service_stopped")
 MOVED = ("move_started", "move_finished")
+BROKEN, MEMBER_FAILED = {"broken": True}, {"broken": True, "repairable": True}
+PARTLY, FAILED_START = {"starts_partly": True}, ("service_starting", "start_failed")
 CASES = [
     WorkerCase("worker.begin.error", "error", "success", RUNS, {"here": False}),
     WorkerCase("worker.begin.wrong_node", "started", "wrong_node", job={"here": False}, events=("wrong_node",)),
@@ -103,6 +127,31 @@ CASES = [
          ("move_started", "move_failed")),
     WorkerCase("worker.moving.stuck", "migrate", "stuck", {"runs": True, "moves": False, "reports_false_success": True},
          {"target": "n2"}, (Migrate,), ("move_started", "move_failed")),
+    WorkerCase("worker.stopping.stuck", "relocate", "stuck", {"runs": True, "stops": False, "vanishes": True},
+         {"target": "n2"}, (Stop,), ("service_stopping", "stop_failed")),
+    WorkerCase("worker.begin.hand_over", "relocate", "success", BROKEN, {"target": "n2"}, (Stop,), STOPPED),
+    WorkerCase("worker.begin.repair", "started", "success", MEMBER_FAILED, {}, (RestartMembers,), ("member_failed",)),
+    WorkerCase("worker.repairing.up", "watch", "success", MEMBER_FAILED, {}, (RestartMembers,), ("member_failed",)),
+    WorkerCase("worker.repairing.clean_up", "watch", "down", MEMBER_FAILED | PARTLY, {}, (RestartMembers, Stop),
+         ("member_failed", "service_exited")),
+    WorkerCase("worker.begin.clean_up", "watch", "down", MEMBER_FAILED, {"restart": True}, (Stop,),
+         ("member_failed", "service_exited")),
+    WorkerCase("worker.cleaning.stuck", "watch", "unknown", BROKEN | {"stops": False}, {}, (Stop,)),
+    WorkerCase("worker.cleaning.stuck", "migrate", "unknown", BROKEN | {"stops": False}, {"target": "n2"}, (Stop,)),
+    WorkerCase("worker.cleaning.start", "started", "success", BROKEN, {}, (Stop, Start), STARTED),
+    WorkerCase("worker.cleaning.hand_over", "migrate", "success", BROKEN, {"target": "n2"}, (Stop,),
+         ("service_stopped",)),
+    WorkerCase("worker.cleaning.crash_looping", "watch", "failed", MEMBER_FAILED, {"crash_looping": True}, (Stop,),
+         ("member_failed", "service_crash_looping")),
+    WorkerCase("worker.cleaning.down", "watch", "down", BROKEN, {}, (Stop,), ("service_exited",)),
+    WorkerCase("worker.starting.undo", "started", "failed", PARTLY | {"starts": False}, {}, (Start, Stop),
+         (*FAILED_START, "start_given_up")),
+    WorkerCase("worker.undoing.stuck", "started", "unknown", PARTLY | {"stops": False}, {}, (Start, Stop),
+         FAILED_START),
+    WorkerCase("worker.undoing.retry", "started", "retry", PARTLY, {"retries_left": 1}, (Start, Stop),
+         (*FAILED_START, "start_retried")),
+    WorkerCase("worker.undoing.failed", "started", "failed", PARTLY, {}, (Start, Stop),
+         (*FAILED_START, "start_given_up")),
 ]  # fmt: skip
 
 
@@ -115,11 +164,12 @@ def run_worker(state: str, service: FakeService, **job: Any) -> tuple[Outcome, l
 def test_row_fires_with_the_expected_effects(case: WorkerCase) -> None:
     outcome, asked = run_worker(case.state, FakeService(**case.service), **case.job)
     assert case.row in fired_rows(asked)
-    assert outcome == Outcome("7", "proc:web", case.code, started=Start in case.requests)
     assert (
         tuple(type(each) for each in asked if not isinstance(each, CanMigrate | RowFired | EmitEvent | Probe))
         == case.requests
     )
+    member = "proc:db" if "member_failed" in case.events else ""
+    assert outcome == Outcome("7", "proc:web", case.code, started=Start in case.requests, failed_member=member)
     assert tuple(each.event for each in asked if isinstance(each, EmitEvent)) == case.events
 
 
@@ -161,3 +211,13 @@ def test_worker_reports_the_observed_state(
     if outcome.code == "success" and state in {"migrate", "relocate", "request_start_balance"} and target != "n1":
         assert not service.runs
     assert not any(isinstance(each, Start) for each in effects) or state == "started"
+
+
+@given(
+    st.sampled_from(["started", "watch", "request_stop", "stopped", "migrate", "relocate", "request_start_balance"]),
+    st.builds(FakeService, stops=st.just(False), broken=st.just(True), vanishes=st.booleans()),
+    st.booleans(),
+)
+def test_broken_service_stays_until_a_stop_succeeds(state: str, service: FakeService, crash_looping: bool) -> None:
+    outcome, _ = run_worker(state, service, target="n2", crash_looping=crash_looping)
+    assert outcome.code in {"stuck", "unknown", "ignored"}

@@ -99,7 +99,7 @@ def test_order_of_start_restart_and_stop_with_a_changed_member_list(node: Node) 
     node.set_running("ip", "db")
     outcome = node.run("watch")
     assert (outcome.code, outcome.failed_member) == ("success", "ocf:disk")
-    assert node.calls() == "stop db, start disk, start db"
+    assert node.calls() == "stop db, stop disk, start disk, start db"
     assert (node.run("request_stop", changed).code, node.calls()) == ("success", "stop db, stop disk, stop ip")
     assert (node.run("started", changed).code, node.calls()) == ("success", "start other, start ip")
     wait_until(lambda: '"member":"ocf:other"' in (node.home / "trace").read_text())
@@ -135,10 +135,29 @@ def test_failed_restart_of_a_member_stops_the_whole_group(node: Node) -> None:
     assert (node.run("watch").code, node.running()) == ("down", set())
 
 
+@pytest.mark.parametrize("found", [(), ("ip", "disk")])
+def test_member_that_is_no_longer_found_keeps_the_group_until_its_stop_succeeds(
+    node: Node, found: tuple[str, ...]
+) -> None:
+    node.run("started")
+    node.set_running(*found)
+    node.write("stop-db", 1)
+    assert (node.run("watch").code, node.running()) == ("unknown", {*found})
+    assert (node.run("relocate").code, node.calls()) == ("stuck", "stop db")
+    (node.home / "stop-db").unlink()
+    assert (node.run("relocate").code, node.calls()) == ("success", "stop db, stop disk, stop ip")
+
+
+def test_member_whose_start_and_stop_fail_keeps_the_group(node: Node) -> None:
+    node.write("start-ip", 1)
+    node.write("stop-ip", 1)
+    assert (node.run("started").code, node.run("relocate").code) == ("unknown", "stuck")
+
+
 def test_former_member_is_never_started_again(node: Node) -> None:
     node.run("started")
     node.set_running("ip", "disk")
-    assert (node.run("watch", make_group("ip", "disk")).code, node.calls()) == ("down", "stop disk, stop ip")
+    assert (node.run("watch", make_group("ip", "disk")).code, node.calls()) == ("down", "stop db, stop disk, stop ip")
 
 
 def test_crash_loop_stops_the_whole_group(node: Node) -> None:

@@ -21,13 +21,16 @@ CONFIG = {"agent": "test:it"}
 AGENT = """#!/bin/sh
 cd {place}
 echo $1 >> asked
+[ -e fail-$1 ] && echo 7 > monitor && exit $(cat fail-$1)
 case $1 in
 monitor) code=$(head -n 1 monitor); sed -i '1{{$!d}}' monitor; exit $code;;
 start) [ "$(cat monitor)" = 5 ] && exit 5; echo 0 > monitor;;
 stop) echo 7 > monitor;;
 esac
 """
-"""An agent whose ``monitor`` returns the codes in a file, one per call; the last one is repeated."""
+"""An agent whose ``monitor`` returns the codes in a file, one per call; the last one is repeated.
+
+An action exits with the code in the file fail-ACTION if that exists; ``monitor`` then reports "not running"."""
 
 
 ADDRESS_AGENT = """#!/bin/sh
@@ -58,7 +61,7 @@ class WorkerNode:
         assert becomes_true(lambda: bool(self.workers.peek_outcomes()))
         (outcome,) = self.workers.collect_outcomes(CollectOutcomes())
         self.has_failed_cleanup = outcome.problem is not None and outcome.problem.is_cleanup
-        assert outcome == Outcome("request_id", SID, outcome.code, started="start" in self.agent_calls())
+        assert outcome == Outcome("request_id", SID, outcome.code, started="validate-all" in self.agent_calls())
         return outcome.code
 
     def run_address_job(self, state: str, ip: str, **more: Any) -> str:
@@ -144,6 +147,61 @@ def test_probe_errors_are_reported(node: WorkerNode) -> None:
     assert len(failures) == 2
     assert "a required program is not installed on this node" in failures[0]
     assert "the service has failed" in failures[1]
+
+
+# ------------------------------------------------------------------------------- only a stop shows a service's end
+
+
+@pytest.mark.parametrize("state", ["request_stop", "relocate"])
+def test_failed_stop_counts_although_the_service_is_no_longer_found(node: WorkerNode, state: str) -> None:
+    (node.directory / "fail-stop").write_text("1")
+    assert node.run_job(state, 0) == "stuck"
+    node.workers = Workers("node1", node.directory, node.workers.trace)
+    assert node.run_job(state, 7) == "stuck"
+    (node.directory / "fail-stop").unlink()
+    assert (node.run_job(state, 7), node.agent_calls()) == ("success", ["monitor", "stop", "monitor"])
+    assert (node.run_job(state, 7), node.agent_calls()) == ("success", ["monitor"])
+
+
+@pytest.mark.parametrize("state", ["request_stop", "stopped", "relocate", "migrate", "watch", "started"])
+def test_service_that_is_no_longer_found_stays_if_its_stop_fails(node: WorkerNode, state: str) -> None:
+    assert node.run_job("started", 7) == "success"
+    (node.directory / "fail-stop").write_text("1")
+    assert node.run_job(state, 7) in {"stuck", "unknown"}
+    assert (node.run_job("watch", 0), node.agent_calls()) == ("success", ["monitor"]), "found again, and left alone"
+
+
+def test_crash_is_followed_by_a_stop(node: WorkerNode) -> None:
+    node.run_job("started", 7)
+    assert (node.run_job("watch", 7), node.agent_calls()) == ("down", ["monitor", "stop"])
+
+
+def test_failed_start_is_followed_by_a_stop(node: WorkerNode) -> None:
+    (node.directory / "fail-start").write_text("1")
+    assert (node.run_job("started", 7), node.agent_calls()[-1]) == ("failed", "stop")
+    (node.directory / "fail-stop").write_text("1")
+    assert (node.run_job("started", 7), node.has_failed_cleanup) == ("unknown", True)
+    assert node.run_job("relocate", 7) == "stuck"
+
+
+def test_refused_start_needs_no_stop(node: WorkerNode) -> None:
+    for action in ("validate-all", "stop"):
+        (node.directory / f"fail-{action}").write_text("6")
+    assert (node.run_job("started", 7), node.run_job("relocate", 7)) == ("failed", "success")
+
+
+def test_record_that_the_disk_rejects_still_counts(node: WorkerNode) -> None:
+    node.workers.started.path(SID).parent.mkdir(mode=0o700)
+    node.workers.started.path(SID).mkdir()
+    assert node.run_job("watch", 0) == "success"
+    assert (node.run_job("relocate", 7), node.agent_calls()) == ("success", ["monitor", "stop", "monitor"])
+
+
+def test_operator_can_declare_the_end_by_deleting_the_record(node: WorkerNode) -> None:
+    (node.directory / "fail-stop").write_text("1")
+    assert node.run_job("request_stop", 0) == "stuck"
+    node.workers.started.path(SID).unlink()
+    assert node.run_job("request_stop", 7) == "success"
 
 
 # ------------------------------------------------------------------------------- a configuration that has changed

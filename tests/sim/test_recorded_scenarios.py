@@ -65,6 +65,10 @@ UNREACHABLE_ROWS = {
         *("service.relocate.fence", "service.request_stop.fence", "service.started.fence"),
     ),
     "a start has no other outcome": ("service.started.error",),
+    "as in Proxmox VE HA, no probe finds a service broken": (
+        *("worker.begin.repair", "worker.begin.clean_up", "worker.starting.undo"),
+        *(row.id for row in PVE_TABLES["worker"].rows if row.state in {"repairing", "cleaning", "undoing"}),
+    ),
     "no record stays in state new": ("worker.begin.guard",),
 }
 """Rows that no scenario can fire in the lockstep simulator, by the reason."""

@@ -15,6 +15,7 @@ from hacore.devices.resources.base import (
     ResourceDriver,
     ResourceError,
     ServiceBrokenError,
+    StartRefusedError,
     join_config,
     split_config,
 )
@@ -30,6 +31,7 @@ __all__ = [
     "ResourceDriver",
     "ResourceError",
     "ServiceBrokenError",
+    "StartRefusedError",
     "describe_service",
     "join_config",
     "list_exclusive_uses",

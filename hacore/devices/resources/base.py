@@ -164,3 +164,18 @@ class ResourceDriver(ABC):
     @abstractmethod
     def migrate(self, sid: str, config: Config, target: str) -> bool:
         """Migrate the running service to the node ``target``; True if it now runs there and no longer here."""
+
+    def probe_without_prerequisites(self, sid: str, config: Config) -> bool:
+        """Like :meth:`probe`, for a member of a group that was not started here, while an earlier member is stopped."""
+        return self.probe(sid, config)
+
+    def wait_for_start(self, sid: str, config: Config, within_s: float) -> bool:
+        """Wait until a start that continues after :meth:`start` has succeeded or failed; False after ``within_s``."""
+        return True
+
+    def adopt(self, sid: str, config: Config) -> None:  # noqa: B027 - most drivers record nothing
+        """Record what :meth:`start` records, for a service that was found running. Raises :class:`ResourceError`."""
+
+    def restart_members(self, sid: str, config: Config, member: str) -> None:
+        """Restart the member that :meth:`probe` has found failed, and those after it. Raises :class:`ResourceError`."""
+        raise ResourceError(f"{sid}: it has no member {member}")

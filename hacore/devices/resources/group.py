@@ -3,11 +3,11 @@
     {"members": ["ocf:disk", "proc:db"], "disk": {"agent": ...}, "db": {"command": ...}}
 
 To the protocol a group is one service. The proof requires of a driver that "not running" is true, so a group is not
-running only if no member is. A restart of some members is invisible to the protocol: the group runs all the time.
+running only if no member is. If only some run, the group is broken, and the worker requests their restart or a stop.
 
 The agent of a member often cannot work without the members before it, for example because its configuration is on their
 disk. Its errors must not make a stopped group count as failed, and must not be ignored while the member may run. So the
-file ``MEMBER.member`` exists from before a member's start, or its adoption, until a probe finds the member stopped.
+file ``MEMBER.member`` exists from before a member's start, or its adoption, until a stop of the member succeeds.
 Without that file, and after a stopped member, the kernel answers in place of an agent that fails.
 """
 
@@ -32,14 +32,12 @@ from hacore.devices.resources.base import (
     as_resource_error,
 )
 from hacore.devices.resources.drivers import MEMBER_TYPES, find_driver
-from hacore.devices.resources.ocf import OcfResource
 from hacore.devices.resources.proc_config import get_duration_s
 from hacore.devices.resources.service_processes import service_file
-from hacore.devices.resources.systemd import SystemdResource
 from hacore.protocol.requests import EmitEvent
 
-MAX_UNIT_START_S = 3600.0
-"""How long a group waits for a unit whose own TimeoutStartSec= is longer, or infinite."""
+MAX_START_S = 3600.0
+"""How long a group waits for a member whose own timeout is longer, such as a unit with TimeoutStartSec=infinity."""
 
 
 class Member(NamedTuple):
@@ -171,10 +169,10 @@ class GroupResource(ResourceDriver):
             except ResourceError as problem:
                 # An agent that rejects its configuration also fails to stop, which would keep the others running.
                 affected = members[:position] if isinstance(problem, StartRefusedError) else members
-                with suppress(ResourceError):  # the next probe finds what is left
+                with suppress(ResourceError):  # the worker's cleanup tries again
                     for unstopped in self._find_unstopped(affected):
                         self._stop_member(sid, unstopped, None)
-                raise
+                raise ResourceError(str(problem)) from problem  # never a refusal: earlier members were started
 
     def adopt(self, sid: str, config: Config) -> None:
         """Treat the members that run already as started, so that errors of their agents count from now on."""
@@ -183,14 +181,15 @@ class GroupResource(ResourceDriver):
             if state is True:
                 self._record_start(member)
 
-    def restart_from(self, sid: str, config: Config, position: int) -> None:
-        """Restart the member at ``position`` and those after it. Raises :class:`ResourceError`."""
+    def restart_members(self, sid: str, config: Config, member: str) -> None:
+        """See :meth:`ResourceDriver.restart_members`."""
         members = list_members(sid, config)
-        for member in self._find_unstopped(members):
-            if member in members[position:]:
-                self._stop_member(sid, member, None)
-        for member in members[position:]:
-            self._start_member(sid, member)
+        affected = members[config["members"].index(member) :]
+        for unstopped in self._find_unstopped(members):
+            if unstopped in affected:
+                self._stop_member(sid, unstopped, None)
+        for stopped in affected:
+            self._start_member(sid, stopped)
 
     def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
         """Stop the members in reverse order; they share ``timeout_s`` in proportion to their own timeouts.
@@ -233,24 +232,29 @@ class GroupResource(ResourceDriver):
         except StartRefusedError:
             self._forget_start(member)
             raise
-        if isinstance(driver, SystemdResource) and not driver.wait_for_start(*member, MAX_UNIT_START_S):
-            raise ResourceError(f"{member.sid}: it is still starting after {MAX_UNIT_START_S:g} s")
+        if not driver.wait_for_start(*member, MAX_START_S):
+            raise ResourceError(f"{member.sid}: it is still starting after {MAX_START_S:g} s")
         if not self._probe_member(member):
             raise ResourceError(f"{member.sid}: it is not running after its start")
         self.emit(EmitEvent("member_started", {"sid": sid, "member": member.sid}))
 
     def _stop_member(self, sid: str, member: Member, timeout_s: float | None) -> None:
         self.emit(EmitEvent("member_stopping", {"sid": sid, "member": member.sid}))
+        with suppress(ResourceError):  # so that a failed stop is retried; a full disk must not prevent the stop
+            if not self._was_started(member):
+                self._record_start(member)
         self._driver(member).stop(*member, timeout_s)
         if self._probe_member(member):
             raise ResourceError(f"{member.sid}: it still runs after its stop")
+        self._forget_start(member)
         self.emit(EmitEvent("member_stopped", {"sid": sid, "member": member.sid}))
 
     def _find_unstopped(self, members: Sequence[Member]) -> list[Member]:
         """Return the members that may run, in stop order."""
         if all(map(self._was_started, members)):
             return [*reversed(members)]
-        return [member for member, state in zip(members, self._probe_all(members), strict=True) if state][::-1]
+        states = zip(members, self._probe_all(members), strict=True)
+        return [member for member, state in states if state or self._was_started(member)][::-1]
 
     def _probe_all(self, members: Sequence[Member]) -> list[bool | ResourceError]:
         """Return for each member whether it runs, or the error of its probe."""
@@ -265,21 +269,19 @@ class GroupResource(ResourceDriver):
     def _probe_member(self, member: Member, *, follows_stopped: bool = False) -> bool:
         driver, was_started = self._driver(member), self._was_started(member)
         try:
-            if follows_stopped and not was_started and isinstance(driver, OcfResource):
-                return driver.probe(*member, expects_errors=True)
-            if driver.probe(*member):
-                return True
+            if follows_stopped and not was_started:
+                return driver.probe_without_prerequisites(*member)
+            return driver.probe(*member)
         except NotInstalledError as problem:
             if was_started:
                 raise ResourceError(str(problem)) from problem
-        self._forget_start(member)
         return False
 
     def _start_file(self, member: Member) -> Path:
         return service_file(self.home, member.sid, ".member")
 
     def _was_started(self, member: Member) -> bool:
-        """Whether the member was started in this boot and not found stopped since; True in doubt."""
+        """Whether the member was started in this boot and not stopped since; True in doubt."""
         try:
             return self._start_file(member).read_bytes() == boot_id().encode()
         except OSError as error:

@@ -144,6 +144,10 @@ class OcfResource(ResourceDriver):
                 raise ServiceBrokenError(f"{sid}: {_agent_name(config)} reports that it is not running, but {remains}")
         return False
 
+    def probe_without_prerequisites(self, sid: str, config: Config) -> bool:
+        """Let the kernel answer if the agent fails, as it does without the disk that has its configuration."""
+        return self.probe(sid, config, expects_errors=True)
+
     def start(self, sid: str, config: Config) -> None:
         """Run the agent's actions ``validate-all`` and ``start``, which returns when the service is up."""
         if self._is_being_started(sid, config):

@@ -43,6 +43,7 @@ from hacore.protocol.requests import (
     Refused,
     Reply,
     Request,
+    RestartMembers,
     ResumeWatchdog,
     RowFired,
     SaveDeadlines,
@@ -118,6 +119,7 @@ class RequestHandler:
             CollectPowerOutcomes: self.fence_devices.collect_outcomes,
             Probe: self._probe,
             Start: self._start,
+            RestartMembers: self._start,
             Stop: self._stop,
             DescribeServices: lambda _, request: (False, collect_facts(request.snapshot, describe_service)),
             CanMigrate: lambda _, request: (False, survives_migration(request.sid)),
@@ -481,13 +483,13 @@ class RequestHandler:
         """Answer at once; if the monitor hangs, answer or end the worker after ``PROBE_GIVE_UP_S``."""
         sid, unresponsive = request.sid, self.sim.services.unresponsive
         if sid not in unresponsive:
-            return False, sid in process.node.running
+            return False, self.sim.services.probe(process.node.name, sid)
 
         def finish() -> None:
             if sid in unresponsive:
                 self.sim.finish(process, undetermined_outcome(process.machine.job))
             else:
-                self.sim.answer(process, sid in process.node.running)
+                self.sim.answer(process, self.sim.services.probe(process.node.name, sid))
 
         self.sim.schedule(PROBE_GIVE_UP_S, lambda: self.sim.proceed(process, finish))
         return ANSWER_LATER
@@ -495,7 +497,10 @@ class RequestHandler:
     def _start(self, process: Process, request: Start) -> tuple[bool, Any]:
         def start() -> None:
             self.sim.checker.on_service_action(process.node, request.sid, "start")
-            self.sim.services.start(process.node.name, request.sid)
+            if isinstance(request, RestartMembers):
+                self.sim.services.restart_members(process.node.name, request.sid, request.member)
+            else:
+                self.sim.services.start(process.node.name, request.sid)
             if request.sid in process.node.running:
                 self.sim.log(process, f"STARTS {request.sid}")
                 self.sim.checker.on_service_running(process.node, request.sid)
@@ -503,12 +508,15 @@ class RequestHandler:
         return self._finish_later(process, self._draw_duration_s(request.sid, 0.01, 0.4), start)
 
     def _stop(self, process: Process, request: Stop) -> tuple[bool, Any]:
-        def stop() -> None:
+        def stop() -> bool:
             self.sim.checker.on_service_action(process.node, request.sid, "stop")
-            self.sim.services.stop(process.node.name, request.sid)
-            if request.sid not in process.node.running:
+            has_stopped = self.sim.services.stop(process.node.name, request.sid)
+            if has_stopped:
                 self.sim.log(process, f"STOPS {request.sid}")
+            return has_stopped
 
+        if request.sid not in process.node.running:
+            return False, stop()
         return self._finish_later(process, self._draw_duration_s(request.sid, 0.01, 1.5), stop)
 
     def _migrate(self, process: Process, request: Migrate) -> tuple[bool, Any]:

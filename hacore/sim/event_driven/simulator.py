@@ -137,10 +137,10 @@ class Simulator(SimulatorCore):
         node.daemons.clear()
         node.workers.clear()
         node.operations.clear()
-        node.running.clear()
         node.pending_writes.clear()
         node.survivors.clear()
         node.reset_reasons = ()
+        self.services.end_all(name)
 
     def pause(self, process: Process, duration_s: float) -> None:
         """Send SIGSTOP to a process, and SIGCONT later."""

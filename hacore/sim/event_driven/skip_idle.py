@@ -55,7 +55,7 @@ def state_fingerprint(sim: Simulator) -> Any:
         if not key.startswith(heartbeat_key(""))
     }
     nodes = [(it.powered, it.armed, it.running.copy(), _daemon_states(it.daemons)) for it in sim.nodes.values()]
-    return documents, nodes
+    return documents, nodes, sim.services.down_members.copy()
 
 
 def _daemon_states(daemons: Any) -> Any:

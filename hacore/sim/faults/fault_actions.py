@@ -183,7 +183,10 @@ class FaultActions:
         return self._disturb_service(self.sim.services.failing, "cannot be started")
 
     def _block_stops(self) -> str:
-        return self._disturb_service(self.sim.services.stuck, "can neither be stopped nor moved")
+        services = self.sim.services
+        if self.rng.random() < COIN_FLIP:
+            return self._disturb_service(services.hidden, "seems not to run, and cannot be stopped")
+        return self._disturb_service(services.stuck, "can neither be stopped nor moved")
 
     def _hang_service(self) -> str:
         return self._disturb_service(self.sim.services.hanging, "hangs when it is started, stopped or moved")
@@ -202,13 +205,14 @@ class FaultActions:
         return self._disturb_service(affected, description)
 
     def _crash_service(self) -> str:
-        """Let a running service exit by itself."""
+        """Let a running service, or a member of a group, exit by itself."""
         node = self.sim.nodes[self._pick_node()]
         if not node.running:
             return ""
         sid = self.rng.choice(sorted(node.running))
-        node.running.discard(sid)
-        return f"{sid} crashes on {node.name}"
+        member = self.rng.choice(self.sim.services.running_members(node.name, sid))
+        self.sim.services.crash(node.name, sid, member)
+        return f"{sid if member == sid else f'{member} of {sid}'} crashes on {node.name}"
 
     def _give_command(self, text: str) -> str:
         self.operator.give_command(text)

@@ -52,7 +52,7 @@ MAX_OFF_TIME_S = 20.0
 """The maximum time after which a node that was shut down or fenced is powered on again."""
 TIMING = Timing(idle_rounds=8, master_idle_rounds=8, failback_delay_s=0.1, reboot_s=12.0, isolation_s=6.0)
 """Short waits, which also end during faults: for idle daemons, and for preferred, rebooting and isolated nodes."""
-SERVICES = {"ct:1": "n1", "ct:2": "n2", "ct:3": "n1", "ct:4": "n3"}
+SERVICES = {"ct:1": "n1", "ct:2": "n2", "ct:3": "n1", "group:4": "n3"}
 
 
 class TimerOnlyCrm(Crm):
@@ -91,8 +91,9 @@ PROFILES: Mapping[str, Mapping[str, Any]] = {
 
 
 def assign_round_robin(services: int, nodes: int) -> dict[str, str]:
-    """Assign services to nodes in turn. Every second service can move while it runs."""
-    return {f"{'vm' if i % 2 else 'ct'}:{i}": f"n{i % nodes + 1}" for i in range(1, services + 1)}
+    """Assign services to nodes in turn. Every second service can move while it runs; every fourth is a group."""
+    types = ("group", "vm", "ct", "vm")
+    return {f"{types[i % len(types)]}:{i}": f"n{i % nodes + 1}" for i in range(1, services + 1)}
 
 
 @dataclass(frozen=True)
@@ -281,6 +282,7 @@ class FaultInjector(FaultActions):
         self.stop_faults()
         sim.services.failing.clear()
         sim.services.stuck.clear()
+        sim.services.hidden.clear()
         sim.services.hanging.clear()
         sim.log("", "---- no more faults ----")
         for node in sim.nodes.values():

@@ -29,6 +29,7 @@ from hacore.protocol.requests import (
     Job,
     KeepAlive,
     Migrate,
+    Observation,
     OpenWatchdog,
     Outcome,
     PendingSignals,
@@ -112,7 +113,7 @@ class Hardware:
             CloseWatchdog: self._close_watchdog,
             Spawn: self._spawn,
             CollectOutcomes: self._collect_outcomes,
-            Probe: lambda slot, request: self.services.is_running(slot.node, request.sid),
+            Probe: self._probe,
             Start: self._start,
             Stop: self._stop,
             DescribeServices: lambda _, request: collect_facts(request.snapshot, describe_service),
@@ -148,7 +149,7 @@ class Hardware:
                 self.daemons.start(slot)
         elif changed:
             self.daemons.kill(node)
-            self.services.running[node].clear()
+            self.services.end_all(node)
 
     def handle_exit(self, slot: DaemonSlot) -> None:
         """Continue a requested restart or shutdown after a daemon has exited."""
@@ -258,13 +259,17 @@ class Hardware:
         else:
             self.daemons.log_event(slot, request.event, request.fields)
 
+    def _probe(self, slot: DaemonSlot, request: Probe) -> Observation:
+        """As in Proxmox VE HA, a service that does not run counts as stopped."""
+        return Observation("running" if self.services.is_running(slot.node, request.sid) else "stopped")
+
     def _start(self, slot: DaemonSlot, request: Start) -> None:
         self._log_action("started")
         self.services.start(slot.node, request.sid)
 
-    def _stop(self, slot: DaemonSlot, request: Stop) -> None:
+    def _stop(self, slot: DaemonSlot, request: Stop) -> bool:
         self._log_action("stopped")
-        self.services.stop(slot.node, request.sid)
+        return self.services.stop(slot.node, request.sid)
 
     def _log_action(self, action: str) -> None:
         if self._job:
