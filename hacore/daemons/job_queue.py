@@ -21,6 +21,14 @@ def is_check(job: Job) -> bool:
     return job.state in {"watch", "stopped"} and not job.restart
 
 
+def is_retried(state: str, code: str) -> bool:
+    """Whether a job with this outcome is executed again, instead of being answered.
+
+    After a live move with an unknown outcome, the service may run on either node, so the master must get no answer.
+    """
+    return code == "retry" or (state, code) == ("migrate", "unknown")
+
+
 class JobQueue:
     """The jobs of one LRM. A service has at most one worker at a time."""
 
@@ -94,8 +102,7 @@ class JobQueue:
                 continue
             if outcome.request_id.startswith("shutdown "):
                 self._stopped_services |= {outcome.sid} if outcome.code == "success" else set()
-            elif outcome.code == "retry" or (job.state, outcome.code) == ("migrate", "unknown"):
-                # After a live move it may run on either node, so the master must not rely on an answer: look again.
+            elif is_retried(job.state, outcome.code):
                 self._failed_starts_s.setdefault(outcome.request_id, []).append(now_s)
             else:
                 self._failed_starts_s.pop(outcome.request_id, None)

@@ -19,7 +19,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from hacore.daemons.job_queue import UPKEEP_PREFIX
+from hacore.daemons.job_queue import UPKEEP_PREFIX, is_retried
 from hacore.manager.documents import PROPOSAL_PREFIX, lrm_key
 from hacore.manager.invalid_parts import valid_value
 from hacore.protocol import properties
@@ -277,7 +277,7 @@ class SafetyChecker:
                 properties.ACTIVE_ONLY_ARMED, f"a worker is started for {job['sid']}, but no watchdog is armed", line
             )
         outcome = process.outcomes.get(job["request_id"]) or process.results.get(job["request_id"], "retry")
-        if outcome != "retry" and not stopping and job["state"] not in {"watch", "stopped"}:
+        if not is_retried(job["state"], outcome) and not stopping and job["state"] not in {"watch", "stopped"}:
             text = f"request {job['request_id']} of {job['sid']} is executed again, although its outcome was {outcome}"
             yield Problem.at(properties.ACK_ONCE, text, line)
         process.workers[job["sid"], job["request_id"]] = line

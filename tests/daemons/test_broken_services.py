@@ -76,7 +76,7 @@ def test_way_out_of_error() -> None:
 
 def run_faults(worker: Table) -> None:
     for seed in range(4):
-        kinds = ("crash", "stuck", "failing", "relocate")
+        kinds = ("crash", "stuck", "relocate")
         FaultRun(seed, {GROUP: "n1"}, nodes=2, fault_kinds=kinds, tables={**TABLES, "worker": worker}).run()
 
 

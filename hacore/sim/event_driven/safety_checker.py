@@ -22,7 +22,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from hacore.daemons.job_queue import UPKEEP_PREFIX
+from hacore.daemons.job_queue import UPKEEP_PREFIX, is_retried
 from hacore.manager.documents import STATUS
 from hacore.protocol import properties
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock
@@ -143,7 +143,7 @@ class SafetyChecker:
     def on_worker_spawned(self, lrm: Process, job: Job) -> None:
         self._check_untouched(lrm, job)
         protecting = job.state in {"watch", "stopped"} or job.request_id.startswith(("shutdown ", UPKEEP_PREFIX))
-        if not protecting and self._outcomes.get((lrm.number, job.request_id), "retry") != "retry":
+        if not protecting and not is_retried(job.state, self._outcomes.get((lrm.number, job.request_id), "retry")):
             self.fail(properties.ACK_ONCE, f"{lrm} executes request {job.request_id} of {job.sid} again ({job.state})")
 
     def _check_untouched(self, lrm: Process, job: Job) -> None:
