@@ -472,7 +472,7 @@ class RequestHandler:
             for sid in sorted(sids):
                 services.stop(node.name, sid)
             self.sim.log(lrm, f"KILLS {sorted(sids - node.running)}")
-            is_verified = sids.isdisjoint(node.running | services.unresponsive)
+            is_verified = sids.isdisjoint(node.running | services.started[node.name] | services.unresponsive)
             if not is_verified:
                 self.sim.disturb(node)
             return is_verified

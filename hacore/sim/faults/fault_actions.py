@@ -180,19 +180,22 @@ class FaultActions:
         return f"a package update restarts {name}'s {kind}"
 
     def _fail_starts(self) -> str:
-        return self._disturb_service(self.sim.services.failing, "cannot be started")
+        return self._disturb_service((self.sim.services.failing, "cannot be started"))
 
     def _block_stops(self) -> str:
         services = self.sim.services
-        if self.rng.random() < COIN_FLIP:
-            return self._disturb_service(services.hidden, "seems not to run, and cannot be stopped")
-        return self._disturb_service(services.stuck, "can neither be stopped nor moved")
+        return self._disturb_service(
+            (services.stuck, "can neither be stopped nor moved"),
+            (services.hidden, "seems not to run, and cannot be stopped"),
+        )
 
     def _hang_service(self) -> str:
-        return self._disturb_service(self.sim.services.hanging, "hangs when it is started, stopped or moved")
+        return self._disturb_service((self.sim.services.hanging, "hangs when it is started, stopped or moved"))
 
-    def _disturb_service(self, affected: set[str], description: str) -> str:
+    def _disturb_service(self, *faults: tuple[set[str], str]) -> str:
+        """Inject one of these faults: the set of the affected services, and a description."""
         sid, duration_s = self._pick_sid(), self.rng.uniform(1, 20)
+        affected, description = self.rng.choice(faults)
         affected.add(sid)
         self.sim.schedule(duration_s, lambda: affected.discard(sid))
         return f"{sid} {description} for {duration_s:.2f} s"
@@ -202,7 +205,7 @@ class FaultActions:
         lrms = [node.daemons["lrm"] for node in self.sim.nodes.values() if "lrm" in node.daemons]
         if any(lrm.machine.state == "lost.kill_answered" for lrm in lrms):
             return ""
-        return self._disturb_service(affected, description)
+        return self._disturb_service((affected, description))
 
     def _crash_service(self) -> str:
         """Let a running service, or a member of a group, exit by itself."""
