@@ -254,8 +254,7 @@ def render(explanation: Explanation) -> str:
     harm = "a write arrives late" if protocol.broken_property == "NoLateWrite" else "two nodes run the service"
     lines = [
         f"{protocol.name}: {protocol.sentence}",
-        f"  {harm}: {explanation.condition}"
-        f"{'' if explanation.is_expected else f', expected: {protocol.possible_if}'}",
+        f"  {harm}: {explanation.condition}{'' if explanation.is_expected else f', expected: {protocol.possible_if}'}",
         f"  if lock_ttl_s >= watchdog_s + reset_s: {explanation.condition_if_safe}",
         f"  hacore {protocol.safeguard}",
         f"  the same steps with hacore's own tables: {explanation.on_own_tables}",
