@@ -25,7 +25,7 @@ from tests.needs import needs, needs_fuse
 ENGINE_ROOT = BUILD_DIR.with_name("engines")
 BUILD = Path(os.environ.get("HACORE_TEST_BUILD", ROOT))
 MAX_WAIT_S = 150.0
-WATCHDOG_S = 24
+WATCHDOG_S = 16
 """A quarter of it is the time for kills, which must suffice for the engines on a busy machine."""
 
 LAB_MARKS = [
@@ -104,7 +104,7 @@ END_OF_FILE""").strip()
 
 
 class EngineCluster:
-    """The nodes ``a`` and ``b``, with an etcd outside of them. ``b`` starts first, so it is the master."""
+    """The nodes ``a`` and ``b``, with an etcd outside of them."""
 
     def __init__(self, path: Path, cleanup: ExitStack) -> None:
         self.net = cleanup.enter_context(closing(Network(2)))
@@ -119,9 +119,9 @@ class EngineCluster:
         for machine in self.machines:
             machine.run_ok(f"hacore init --endpoint {etcd.url}; sed -i '1i {risks}' /etc/hacore/hacore.toml")
         self.b.run_ok(f"hacore create --node a --node b --set watchdog_s={WATCHDOG_S} --set call_timeout_s=1")
-        for machine in (self.b, self.a):
+        for machine in self.machines:
             machine.run_ok("systemctl enable --now hacore || ! journalctl -u hacore")
-        self.wait_for("both nodes", lambda: self.b.has("test $(hacore status | grep -cE '^node +. +online') = 2"))
+        self.wait_for("both nodes", lambda: self.b.has("test $(hacore status | grep -cE '^node.* heartbeat [0-9]') = 2"))
 
     def add(self, sid: str, options: str = "") -> None:
         """Add a service on ``a``."""
