@@ -30,7 +30,8 @@ def in_own_namespaces(test: Callable[..., None]) -> Callable[..., None]:
             pytest.skip("this machine has disks that are not known to be local")
         assert code.returncode == 0, "see the captured output"
 
-    return needs("ip", namespaces=True)(run)
+    marked: Callable[..., None] = needs("ip", namespaces=True)(run)
+    return marked
 
 
 def run_shell(script: str) -> None:

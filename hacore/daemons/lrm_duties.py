@@ -206,7 +206,16 @@ class NodeDuties:
             for sid in self.possibly_running
             if sid in self.resources or self.status.services[sid].state == UNREADABLE
         }
-        return [Job(f"shutdown {sid}", sid, "request_stop", config) for sid, config in configs.items()]
+        return [
+            Job(
+                f"shutdown {sid}",
+                sid,
+                "request_stop",
+                config,
+                shared_storage=self._resource_or_default(sid).shared_storage,
+            )
+            for sid, config in configs.items()
+        ]
 
 
 def needs_monitoring(state: str, outcome: str) -> bool:

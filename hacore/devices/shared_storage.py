@@ -56,7 +56,7 @@ class SharedStorage:
             raise OSError("cannot read the mount table")
         mounts = [mount for _, table in proc.read_mount_tables() for mount in table]
         found: dict[str, Storage] = {}
-        for mount in filter(_may_be_shared, mounts):
+        for mount in filter(is_shared, mounts):
             path = mount.point if mount in own else ""
             found.setdefault(mount.device, Storage(f"{mount.point} ({mount.filesystem})", path))
         self._seen.update({device: storage.description for device, storage in found.items()})
@@ -76,7 +76,8 @@ class SharedStorage:
                 yield Storage(f"the unmounted file system {self._seen.get(name, target.name)}", "")
 
 
-def _may_be_shared(mount: Mount) -> bool:
+def is_shared(mount: Mount) -> bool:
+    """Whether the file system is writable, and its type is not known to be local."""
     is_local = mount.filesystem in LOCAL_FILESYSTEMS or mount.point.startswith(KERNEL_INTERFACES)
     return not is_local and not mount.is_read_only
 

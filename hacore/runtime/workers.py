@@ -28,6 +28,7 @@ from hacore.devices.resources import (
     split_config,
 )
 from hacore.devices.resources.operation import OperationThread, pause, raise_if_cancelled
+from hacore.devices.resources.storage_flush import flush_shared_file_systems
 from hacore.protocol.requests import (
     CanMigrate,
     CollectOutcomes,
@@ -121,7 +122,7 @@ class Workers:
             Probe: partial(self._probe, job),
             Start: self._start,
             RestartMembers: self._restart_members,
-            Stop: self._stop,
+            Stop: partial(self._stop, job),
             CanMigrate: lambda _: describe_service(job.sid, job.config).can_migrate,
             Migrate: self._migrate,
             RowFired: _no_answer,
@@ -206,11 +207,13 @@ class Workers:
         sid = request.sid
         self._try(sid, partial(self._driver(sid).restart_members, sid, request.config, request.member))
 
-    def _stop(self, request: Stop) -> bool:
+    def _stop(self, job: Job, request: Stop) -> bool:
         def stop() -> None:
             config = self._started_config(request)
             with self._naming_outdated_record(request.sid, config, request.config):
                 self._driver(request.sid).stop(request.sid, config, request.timeout_s)
+            if job.shared_storage:
+                flush_shared_file_systems(request.sid)
             self.started.remove(request.sid)
 
         return self._try(request.sid, stop)

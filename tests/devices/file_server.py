@@ -11,7 +11,7 @@ def mount_file_server(point: Path) -> subprocess.Popen[bytes]:
     """Mount it, and return its server. Call this only in a test's own namespaces, with which both end."""
     point.mkdir()
     server = subprocess.Popen(
-        [sys.executable, "-m", "tests.devices.fuse_file", point], cwd=ROOT, stderr=subprocess.DEVNULL
+        [sys.executable, "-m", "tests.devices.fuse_file", point, "subtype=server"], cwd=ROOT, stderr=subprocess.DEVNULL
     )
     wait_until((point / "file").exists)
     return server

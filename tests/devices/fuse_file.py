@@ -1,6 +1,6 @@
 """A file system with one file, ``file``. Each request of the kernel is logged to standard error.
 
-python -m tests.devices.fuse_file MOUNTPOINT
+python -m tests.devices.fuse_file MOUNTPOINT [OPTION=VALUE ...]
 """
 
 from __future__ import annotations
@@ -30,13 +30,7 @@ class OneFile(mfusepy.Operations):  # type: ignore[misc]
 
 
 if __name__ == "__main__":
+    options = dict(option.split("=") for option in sys.argv[2:])
     mfusepy.FUSE(
-        OneFile(),
-        sys.argv[1],
-        foreground=True,
-        nothreads=True,
-        debug=True,
-        allow_other=True,
-        attr_timeout=0,
-        subtype="server",
+        OneFile(), sys.argv[1], foreground=True, nothreads=True, debug=True, allow_other=True, attr_timeout=0, **options
     )

@@ -166,9 +166,8 @@ class ProcessCluster:
         """Return the configuration of a service with an overlap detector, on ``node``."""
         serve = shlex.join([sys.executable, "-I", "-S", overlap_detector.__file__, "serve", str(self.detector_dir)])
         command = f'exec {serve} {sid} "${{{NODE_VARIABLE}##*/}}"'
-        return Resource(
-            node, shared_storage=False, config={"command": command, "environment": {"COLOUR": SECRET}}, **limits
-        )  # type: ignore[arg-type]
+        config = {"command": command, "environment": {"COLOUR": SECRET}}
+        return Resource(node, shared_storage=False, config=config, **limits)  # type: ignore[arg-type]
 
     def configure(self, services: Mapping[str, Resource]) -> None:
         """Add services, or change them."""

@@ -1,15 +1,18 @@
 """A node that gives up its services stays up only if no write can be pending, and announces that in advance."""
 
+import signal
 import socket
 import subprocess
 import sys
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
 from hacore.devices.clock import now_s
-from hacore.protocol.requests import FindResetReasons, Job
+from hacore.devices.resources import storage_flush
+from hacore.protocol.requests import CollectOutcomes, FindResetReasons, Job, Spawn
 from tests.devices.file_server import mount_file_server
 from tests.devices.watchdog_machine import ROOT, wait_until
 from tests.needs import needs, needs_fuse
@@ -108,3 +111,23 @@ def test_unsent_data_of_a_killed_service_never_arrives(tmp_path: Path, server: s
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 1)
     with pytest.raises(ConnectionResetError):
         print(connection.recv(100))
+
+
+@needs_fuse
+@in_own_namespaces
+def test_stop_fails_while_a_file_server_does_not_answer(tmp_path: Path) -> None:
+    def stop(sid: str, *, shared_storage: bool) -> str:
+        node.workers.collect_outcomes(CollectOutcomes())
+        node.workers.spawn(Spawn(Job("2", sid, "request_stop", config, shared_storage=shared_storage)))
+        wait_until(lambda: bool(node.workers.peek_outcomes()))
+        return node.workers.peek_outcomes()[0].code
+
+    node, config, server = Node(tmp_path), {"command": "sleep 1000"}, mount_file_server(tmp_path / "share")
+    node.start("proc:writer", config)
+    node.start("proc:local", config)
+    server.send_signal(signal.SIGSTOP)
+    with patch.object(storage_flush, "FLUSH_TIMEOUT_S", 0.3):
+        assert stop("proc:local", shared_storage=False) == "success"
+        assert [stop("proc:writer", shared_storage=True) for _ in range(2)] == ["stuck", "stuck"]
+    server.send_signal(signal.SIGCONT)
+    assert stop("proc:writer", shared_storage=True) == "success"
