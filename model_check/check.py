@@ -26,7 +26,7 @@ from model_check.checks.pmxcfs import explore_pmxcfs, prove_pmxcfs
 from model_check.checks.proof import check_proof
 from model_check.checks.pve_deviations import check_deviation
 from model_check.checks.reachability import check_reachability
-from model_check.checks.safety import explore_config, explore_watchdog_mux, find_violation
+from model_check.checks.safety import explore_config, explore_second_copy, explore_watchdog_mux, find_violation
 from model_check.checks.tla_spec import check_refinement, check_spec, check_state_count, spec_configs
 from model_check.lint import lint
 from model_check.outcome import Check, Verdict
@@ -80,6 +80,7 @@ def run_checks(
             yield check
         yield check_reachability(configs, explored, loaded)
         yield explore_watchdog_mux(loaded)
+        yield explore_second_copy(loaded)
         yield from _run_liveness_checks(level, tables, on_progress)
         on_progress("proving")
         yield proof.result()

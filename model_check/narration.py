@@ -23,6 +23,7 @@ ACTORS = {
     "lrm": "The LRM of node {n}",
     "crm": "CRM {m}",
     "worker": "A worker on node {n}",
+    "copy": "The LRM",
     "watchdog": "The watchdog multiplexer",
 }
 """By table."""

@@ -380,6 +380,22 @@ WorkerRows == {
   <<"worker.undoing.retry", "undoing", "retry", "">>,
   <<"worker.undoing.failed", "undoing", "failed", "">>}
 
+CopyWithin == [
+  searching |-> {"searching"},
+  found |-> {"found"},
+  stopping |-> {"stopping"}]
+CopyStates == UNION {CopyWithin[shown] : shown \in DOMAIN CopyWithin}
+CopyRows == {
+  <<"copy.searching.found", "searching", "found", "">>,
+  <<"copy.searching.wait", "searching", "searching", "">>,
+  <<"copy.found.wait", "found", "found", "">>,
+  <<"copy.found.unmanaged", "found", "searching", "">>,
+  <<"copy.found.belongs_here", "found", "searching", "">>,
+  <<"copy.found.stop", "found", "stopping", "STOP_COPY">>,
+  <<"copy.stopping.done", "stopping", "searching", "">>,
+  <<"copy.stopping.stuck", "stopping", "searching", "">>,
+  <<"copy.stopping.wait", "stopping", "stopping", "">>}
+
 WatchdogWithin == [
   closed |-> {"closed", "opening"},
   armed |-> {"armed", "closing"},

@@ -40,6 +40,7 @@ FAULT_COMBINATIONS = (
     "outage stop power",
     "relocate lost_answers maintenance",
     "shutdown power",
+    "copy stuck power relocate",
 )
 """Kinds of faults that together reach rows which are otherwise rare."""
 COMBINATION_SEEDS = range(6)
@@ -151,11 +152,11 @@ def demo_coverage() -> Coverage:
 
 
 def model_rows() -> set[str]:
-    """Return the rows that fire in some configuration of `hacore protocol check`, and those of the multiplexer."""
+    """Return the rows that fire in some configuration of `hacore protocol check`, or in a model of their own."""
     from model_check.checks.reachability import UNREACHABLE_ROWS, observable_rows
 
     return {row.id for row in observable_rows(TABLES)} - UNREACHABLE_ROWS.keys() | {
-        row.id for row in TABLES["watchdog"].rows
+        row.id for name in ("watchdog", "copy") for row in TABLES[name].rows
     }
 
 

@@ -65,6 +65,12 @@ METRICS = {
     "hacore_service_running": Metric("gauge", "Whether a service in state started has been started.", "service"),
     "hacore_unexpected_exits_total": Metric("counter", "Unexpected exits of a service on all nodes.", "service"),
     "hacore_member_exits_total": Metric("counter", "Failures of a group's member while others ran.", "service member"),
+    "hacore_second_copies_total": Metric(
+        "counter", "Second copies of a service that other nodes have found.", "service"
+    ),
+    "hacore_second_copy_running": Metric(
+        "gauge", "Whether a second copy that was found may still run.", "service node"
+    ),
     "hacore_lock_token": Metric("counter", "Grows when a lock is taken.", "lock"),
     "hacore_manager_lock_renewals": Metric("gauge", "Grows while a master is alive."),
     "hacore_heartbeat_revision": Metric("gauge", "Changes while a node is alive.", "node"),
@@ -217,6 +223,7 @@ def cluster_metrics(report: Mapping[str, Any]) -> Iterator[MetricFamily]:
     yield _family("hacore_unexpected_exits_total", {_labels(service=sid): it["exits"] for sid, it in services.items()})
     exits = {_labels(service=sid, member=it["id"]): it["exits"] for sid in services for it in services[sid]["members"]}
     yield _family("hacore_member_exits_total", exits)
+    yield from _copy_metrics(report)
     yield _family("hacore_lock_token", {_labels(lock=k): n for k, n in tokens.items()})
     yield _family("hacore_manager_lock_renewals", {(): master["renewals"]})
     yield _family("hacore_heartbeat_revision", beats)
@@ -225,6 +232,16 @@ def cluster_metrics(report: Mapping[str, Any]) -> Iterator[MetricFamily]:
         "hacore_disarmed",
         {(): report["disarm"] is not None},
     )
+
+
+def _copy_metrics(report: Mapping[str, Any]) -> Iterator[MetricFamily]:
+    """Every service has a counter from the beginning, because increase() misses the first value of a series."""
+    counts, running = Counter[str](), dict[Labels, float]()
+    for copy in report["second_copies"]:
+        counts[copy["service"]] += copy["count"]
+        running[_labels(service=copy["service"], node=copy["node"])] = copy["may_run"]
+    yield _family("hacore_second_copies_total", {_labels(service=sid): counts[sid] for sid in report["services"]})
+    yield _family("hacore_second_copy_running", running)
 
 
 def _family(name: str, values: Mapping[Labels, float]) -> MetricFamily:

@@ -26,6 +26,7 @@ from hacore.manager.documents import (
     ServiceRecord,
     Status,
     commands_of,
+    copies_of,
     dump,
     lrm_of,
     member_key,
@@ -78,6 +79,8 @@ Examples:
 """
 
 REFRESH_INTERVAL_S = 1.0
+COPY_WARNING_S = 86400.0
+"""For how long a second copy that has ended is still a warning: its starter remains, and it may have done damage."""
 PENDING_RESTARTS = {None: "", "needed": "changes wait for a restart", "requested": "restart requested"}
 
 
@@ -189,6 +192,11 @@ def cluster_report(snapshot: Snapshot, power: Mapping[str, str] | None, *, has_m
             }
             for sid in sorted({*resources, *status.services})
         },
+        "second_copies": [
+            {"service": sid, "node": node, "may_run": copy.may_run, "problem": "", **dump(copy)}
+            for node in sorted(members)
+            for sid, copy in copies_of(snapshot, node).items()
+        ],
         "commands": dump(commands_of(snapshot).queue),
         "refusals": dump(status.refusals),
         "disarm": dump(status.disarm),
@@ -320,6 +328,8 @@ def _pending_restart(snapshot: Snapshot, sid: str, resource: Resource | None, re
 def warnings(report: Mapping[str, Any]) -> Iterator[str]:
     """Yield the conditions that may need an operator's attention."""
     nodes, services = report["nodes"], report["services"]
+    for copy in report["second_copies"]:
+        yield from _copy_warnings(copy)
     for it in report["invalid"]:
         place = " ".join(map(str, (it["document"], *it["path"])))
         effect = "; until it is repaired, nothing is started, stopped or recovered" if it["blocks"] else ""
@@ -343,6 +353,19 @@ def warnings(report: Mapping[str, Any]) -> Iterator[str]:
             yield it["conflict"]
         yield from _service_warnings(sid, it, report)
         yield from _departure_warnings(sid, it, report)
+
+
+def _copy_warnings(copy: Mapping[str, Any]) -> Iterator[str]:
+    node, age_s = copy["node"], max(0.0, time_of_day_s() - copy["at_s"])
+    subject = f"a second copy of {copy['service']}"
+    if copy["state"] == "stuck":
+        reason = copy["problem"] or "the stop was interrupted"
+        yield f"{subject} runs on {node} and CANNOT BE STOPPED: {reason}; stop it there now, or power {node} off"
+    elif copy["may_run"]:
+        yield f"{subject} runs on {node}, and is being stopped"
+    elif age_s < COPY_WARNING_S:
+        end = f"was stopped on {node}" if copy["state"] == "stopped" else f"ran on {node} until"
+        yield f"{subject} {end} {format_age(age_s)} ago; check its data, and run `hacore doctor` there for its starter"
 
 
 def _service_warnings(sid: str, service: Mapping[str, Any], report: Mapping[str, Any]) -> Iterator[str]:

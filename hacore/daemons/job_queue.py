@@ -37,6 +37,8 @@ class JobQueue:
         self.start_gate = StartGate()
         self.running: dict[str, Job] = {}
         """By service."""
+        self.blocked: set[str] = set()
+        """Services that get no worker, because a second copy is being stopped."""
         self.unpublished: dict[str, str] = {}
         """Outcome by request id."""
         self._started_versions: dict[str, int] = {}
@@ -170,11 +172,14 @@ class JobQueue:
         stops = [
             job
             for job in duties.shutdown_jobs()
-            if job.sid not in self._stopped_services and job.sid not in self.running
+            if job.sid not in self._stopped_services and not self._is_busy(job.sid)
         ]
         stops.sort(key=lambda job: job.sid in self._stop_attempted)
         self.stop_job = stops[0] if stops and can_spawn else None
         self.stop_untried = self.stop_job is not None and self.stop_job.sid not in self._stop_attempted
+
+    def _is_busy(self, sid: str) -> bool:
+        return sid in self.running or sid in self.blocked
 
     def find_routine_checks(self, duties: NodeDuties) -> frozenset[str]:
         """The services whose running check, if it succeeds, leaves nothing to publish and no job to start."""
@@ -198,7 +203,7 @@ class JobQueue:
             if record.state == "started"
             and sid in self._kept_services
             and sid in duties.resources
-            and sid not in self.running
+            and not self._is_busy(sid)
             and now_s - self._last_started_s[sid] >= self.timing.monitor_s
         ]
         self.upkeep_job = None
@@ -230,7 +235,7 @@ class JobQueue:
             restart = runs and self._is_restart_due(sid, duties)
             is_awaited = runs and self.start_gate.is_check_due(sid, duties)
             check_due = restart or is_awaited or self._is_check_due(sid, record.state, outcome, round_start_s)
-            if sid in self.running or (executed and not check_due):
+            if self._is_busy(sid) or (executed and not check_due):
                 continue
             failed_starts_s = self._failed_starts_s.get(record.request_id, [])
             if failed_starts_s and self._last_started_s.get(sid, 0.0) >= round_start_s:

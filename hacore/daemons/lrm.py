@@ -15,6 +15,7 @@ from hacore.daemons.job_queue import JobQueue
 from hacore.daemons.leases import LeaseExtension, PeerSelection
 from hacore.daemons.lrm_duties import NodeDuties
 from hacore.daemons.presence_checks import PresenceChecks
+from hacore.daemons.second_copies import SecondCopies
 from hacore.manager.documents import (
     ADMITTED,
     MEMBERS,
@@ -27,6 +28,8 @@ from hacore.manager.documents import (
     DocumentCache,
     LrmStatus,
     admitted_of,
+    copies_key,
+    copies_of,
     dump,
     lrm_key,
     lrm_of,
@@ -37,6 +40,7 @@ from hacore.manager.documents import (
 )
 from hacore.manager.start_order import find_ordered_starts, start_orders_of
 from hacore.protocol import lrm as protocol
+from hacore.protocol.copy import COPY
 from hacore.protocol.locks import Lock, agent_lock_key, heartbeat_key
 from hacore.protocol.pve import names as pve
 from hacore.protocol.requests import (
@@ -125,6 +129,7 @@ class Lrm(Daemon):
         """Whether an exception has interrupted this round, and the one before."""
         self._reported_exception = ""
         self.presence_checks = PresenceChecks(timing.monitor_s)
+        self.copies = SecondCopies((tables or {}).get(COPY.name, COPY), self.jobs)
         self.deadline_s = 0.0
         """The last deadline that the multiplexer has accepted."""
         self.may_have_orphan = True
@@ -153,7 +158,7 @@ class Lrm(Daemon):
             return
         self.outcomes += yield from ask(CollectOutcomes())
         keys = (STATUS, RESOURCES, SETTINGS, MEMBERS, PEERS, lrm_key(""), agent_lock_key(""), heartbeat_key(""))
-        answer = yield from ask(Read((*keys, ADMITTED, RULES, presence_key(self.node))))
+        answer = yield from ask(Read((*keys, ADMITTED, RULES, presence_key(self.node), copies_key(self.node))))
         self.now_s = yield from ask(Clock())
         self.quorate = not isinstance(answer, Unavailable)
         if isinstance(answer, Unavailable):
@@ -544,6 +549,16 @@ class Lrm(Daemon):
             self.jobs.mark_published()
 
     def make_reports(self) -> RequestGenerator[dict[str, JSON]]:
+        return (yield from self._check_presence()) | (yield from self._check_copies())
+
+    def _check_copies(self) -> RequestGenerator[dict[str, JSON]]:
+        published = copies_of(self.snapshot, self.node)
+        self.copies.reports = published | self.copies.reports
+        is_fresh = self.quorate and self.public_state != "lost_agent_lock"
+        yield from self.copies.run_round(self.duties, self.now_s, is_fresh=is_fresh)
+        return {copies_key(self.node): dump(self.copies.reports)} if self.copies.reports != published else {}
+
+    def _check_presence(self) -> RequestGenerator[dict[str, JSON]]:
         checks, gate = self.presence_checks, self.jobs.start_gate
         if jobs := checks.select([*self.duties.services_to_find, *gate.searches], self.jobs.running, self.now_s):
             checks.record((yield from ask(FindServices(jobs))), self.now_s)

@@ -174,6 +174,31 @@ class NodeDuties:
             if record.state == "new" and not record.arrived and record.node != self.node and sid in self.resources
         ]
 
+    def is_managed(self, sid: str) -> bool:
+        """Whether only hacore may start the service, on the node that the documents name."""
+        record, resource = self.status.services.get(sid), self.resources.get(sid)
+        if record is None or resource is None or self.status.disarm is not None:
+            return False
+        return record.state not in {"new", UNREADABLE} and resource.state != "ignored"
+
+    def belongs_here(self, sid: str) -> bool:
+        """Whether the service's record or its configuration names this node."""
+        record, resource = self.status.services.get(sid), self.resources.get(sid)
+        return self.node in (record and record.node, record and record.target, resource and resource.node)
+
+    @cached_property
+    def foreign_services(self) -> Sequence[str]:
+        """The services that must not run here."""
+        return [sid for sid in sorted(self.resources) if self.is_managed(sid) and not self.belongs_here(sid)]
+
+    @cached_property
+    def own_services(self) -> tuple[Job, ...]:
+        """The services of which no part may be taken for a copy of another one."""
+        return tuple(self.make_copy_job(sid) for sid in sorted(self.resources) if self.belongs_here(sid))
+
+    def make_copy_job(self, sid: str) -> Job:
+        return Job(f"copy {sid}", sid, "stopped", self.resources[sid].config)
+
     def shutdown_jobs(self) -> Sequence[Job]:
         """Jobs that stop every service on this node, because the node shuts down."""
         return self._shutdown_jobs

@@ -12,6 +12,7 @@ manager/*       the master
 lrm/<node>      that node's LRM
 presence/<node> that node's LRM, while services are new or about to be changed
 containment/*   each node's LRM: see hacore.manager.reset_forecast
+copies/<node>   that node's LRM, when it finds or stops a second copy
 lock/*          see hacore.protocol.locks
 expiry/*        each node's CRM, for its own node
 heartbeat/*     each node's daemons, for their own node
@@ -207,6 +208,22 @@ class LrmStatus(msgspec.Struct):
     """By service that does not run or cannot be monitored: the last operation that failed on this node."""
     cleared: dict[str, list[str]] = {}
     """By service: the starts, by request id, for which it was found running. See hacore.manager.start_order."""
+
+
+class CopyReport(msgspec.Struct, omit_defaults=True):
+    """The last second copy of a service on a node, for operators. No decision depends on it."""
+
+    state: str
+    """``found``, ``stopped``, ``stuck``, or ``gone`` if it has ended otherwise, or belongs on the node now."""
+    at_s: float
+    """When it reached that state, by the node's time of day."""
+    count: int
+    """How many copies of the service were found on the node so far."""
+    problem: str = ""
+
+    @property
+    def may_run(self) -> bool:
+        return self.state in {"found", "stuck"}
 
 
 class Secret(msgspec.Struct, forbid_unknown_fields=True):
@@ -437,6 +454,15 @@ def member_key(sid: str, member: str) -> str:
 def presence_key(node: str) -> str:
     """The key of a node's answers to the question which new services of other nodes run there."""
     return f"presence/{node}"
+
+
+def copies_key(node: str) -> str:
+    """The key of a node's reports of second copies."""
+    return f"copies/{node}"
+
+
+def copies_of(snapshot: Snapshot, node: str) -> dict[str, CopyReport]:
+    return parse(snapshot[copies_key(node)], dict[str, CopyReport], copies_key(node), {})
 
 
 def status_of(snapshot: Snapshot) -> Status:

@@ -36,6 +36,7 @@ from hacore.manager.documents import (
     UPDATE,
     Admitted,
     Commands,
+    CopyReport,
     DocumentError,
     DynamicStats,
     LrmStatus,
@@ -45,6 +46,7 @@ from hacore.manager.documents import (
     StaticStats,
     Status,
     Update,
+    copies_key,
     dump,
     lrm_key,
     presence_key,
@@ -144,6 +146,7 @@ _LRM_STATUS = DocumentType(
 
 
 _PRESENCE = DocumentType(dict[str, str], _EACH_ENTRY)
+_COPIES = DocumentType(dict[str, CopyReport], _EACH_ENTRY)
 _EXPIRY = DocumentType(dict[str, int], _EACH_ENTRY)
 
 
@@ -153,6 +156,8 @@ def type_of(key: str) -> DocumentType | None:
         return _PRESENCE
     if key.startswith(containment_key("")):
         return DocumentType(ContainmentReport)
+    if key.startswith(copies_key("")):
+        return _COPIES
     if key.startswith(expiry_key("")):
         return _EXPIRY
     return _LRM_STATUS if key.startswith(lrm_key("")) else DOCUMENT_TYPES.get(key)

@@ -49,7 +49,7 @@ SERVICES_GUARDED = PropertyDeclaration(
     "A node without an armed watchdog runs only services that are frozen, new, arriving there or not managed.",
 )
 ACTIONS_GUARDED = PropertyDeclaration(
-    "ActionsGuarded", "A service is started, stopped or moved only on a node whose watchdog is armed."
+    "ActionsGuarded", "A worker starts, stops or moves a service only on a node whose watchdog is armed."
 )
 ACTIVE_ONLY_ARMED = PropertyDeclaration(
     "ActiveOnlyArmed", "An LRM starts workers and publishes mode active only while it has an armed watchdog."
@@ -57,6 +57,12 @@ ACTIVE_ONLY_ARMED = PropertyDeclaration(
 SAFE_WATCHDOG_CLOSE = PropertyDeclaration(
     "SafeWatchdogClose",
     "An LRM closes its watchdog only without a worker, and if every running service is frozen or new.",
+)
+ONLY_COPIES_STOPPED = PropertyDeclaration(
+    "OnlyCopiesStopped", "A service is stopped as a second copy only if it belonged elsewhere after it was found."
+)
+STOP_EXCLUDES_WORKERS = PropertyDeclaration(
+    "StopExcludesWorkers", "While a second copy is being stopped, its node has no worker for that service."
 )
 ONE_LOCK_OWNER = PropertyDeclaration(
     "OneLockOwner", "A node's lock is written only by the process that its token belongs to."

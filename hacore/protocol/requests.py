@@ -132,13 +132,20 @@ class Sleep(Request[None]):
 
 @dataclass(frozen=True, slots=True)
 class RowDecision:
-    """A row by which the master changes a service's record, a node's state or the disarm request."""
+    """A row that changes a service's record, a node's state, the disarm request, or the state of a second copy."""
 
     row: str
     subject: str
     """The service or node that the row changes; "" for the disarm request."""
     facts: tuple[str, ...]
     """The facts that held, of those that were evaluated to find the row."""
+
+
+@dataclass(frozen=True, slots=True)
+class RowsDecided(Request[None]):
+    """A notification without an answer: rows of the copy table fired."""
+
+    decided: tuple[RowDecision, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -348,6 +355,26 @@ class EndOrphans(Request[bool]):
 
     Answers whether none is left.
     """
+
+
+@dataclass(frozen=True, slots=True)
+class FindCopies(Request[tuple[Outcome, ...]]):
+    """Search in the background for parts of these services that run on this node, and belong to none of ``own``.
+
+    Answers the outcomes since the last request, each once. Of searches: ``running``, ``absent`` if nothing shows a
+    copy, or ``unknown`` after an interruption. Of :class:`StopCopy`: ``success`` or ``stuck``.
+    """
+
+    jobs: tuple[Job, ...]
+    own: tuple[Job, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class StopCopy(Request[None]):
+    """Stop in the background what :class:`FindCopies` would find."""
+
+    job: Job
+    own: tuple[Job, ...]
 
 
 @dataclass(frozen=True, slots=True)

@@ -30,6 +30,8 @@ CALLS_PER_ROUND = 6
 heartbeat, read. After round_s it begins no further work (row lrm.active.round_late)."""
 KILL_SHARE = 0.25
 """The last part of watchdog_s, which is reserved for killing services."""
+CHECKS_PER_SEARCH = 6
+"""How many times a node checks its own services between two searches for those of other nodes."""
 MAX_FAILBACK_DOUBLINGS = 6
 """How many further failures of a node double the time until services return to it."""
 COUNTS = frozenset({"missed_rounds", "crash_limit", "idle_rounds", "master_idle_rounds"})
@@ -139,7 +141,7 @@ class Timing:
     election_s: float = 0.0
     """How long the store may be unavailable after the loss of a node; derived timeouts are long enough for that."""
     monitor_s: float = 5.0
-    """Time between checks of a running service."""
+    """Time between checks of a running service. Other nodes search for a second copy once per six checks."""
     max_start_pause_s: float = 60.0
     """The longest pause before a failed start is tried again."""
     crash_limit: int = 3
@@ -241,6 +243,11 @@ class Timing:
     def failure_memory_s(self) -> float:
         """How long a node must be online until its failures no longer count: twice the longest such time."""
         return 2 * self.failback_wait_s(MAX_FAILBACK_DOUBLINGS + 1)
+
+    @property
+    def search_s(self) -> float:
+        """The time between two searches of a node for second copies."""
+        return CHECKS_PER_SEARCH * self.monitor_s
 
     def is_safe(self) -> bool:
         """The safety inequality."""

@@ -36,6 +36,7 @@ from hacore.protocol.requests import (
     DescribeServices,
     EmitEvent,
     EndOrphans,
+    FindCopies,
     FindResetReasons,
     FindServices,
     KeepAlive,
@@ -47,9 +48,11 @@ from hacore.protocol.requests import (
     Request,
     ResumeWatchdog,
     RowFired,
+    RowsDecided,
     Sleep,
     Snapshot,
     Spawn,
+    StopCopy,
     Transact,
     Unavailable,
     WallClock,
@@ -59,6 +62,7 @@ from hacore.runtime.background_writer import BackgroundWriter
 from hacore.runtime.cluster import read_settings
 from hacore.runtime.config import Config, load_config, open_store, state_path
 from hacore.runtime.containment import ContainmentReporter
+from hacore.runtime.copy_finder import CopyFinder
 from hacore.runtime.fencing import FencingWorkers
 from hacore.runtime.log import Log
 from hacore.runtime.multiplexer_record import MultiplexerRecord
@@ -133,6 +137,7 @@ class _DaemonHost:
         self.service_killer = ServiceKiller(self.workers)
         self.containment = ContainmentReporter(self.service_killer.examiner, connect)
         self.service_finder = ServiceFinder(self.workers, self.wake)
+        self.copy_finder = CopyFinder(self.workers, self.wake, shares_machine=config.is_local)
         self.peers = (
             LeaseServer(daemon.node, config, home, self.store, wake=self.wake, watchdog_s=daemon.timing.watchdog_s)
             if isinstance(daemon, Crm)
@@ -204,6 +209,9 @@ class _DaemonHost:
             EndOrphans: self.service_killer.end_orphans,
             FindServices: self.service_finder.find,
             DescribeServices: lambda request: collect_facts(request.snapshot, describe_service),
+            FindCopies: self.copy_finder.find,
+            StopCopy: self.copy_finder.stop,
+            RowsDecided: _no_answer,
             PowerOff: self.fencing.power_off,
             CollectPowerOutcomes: self.fencing.collect_outcomes,
             RowFired: _no_answer,

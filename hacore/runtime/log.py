@@ -114,6 +114,11 @@ EVENTS = {
     "move_started": EventType("The service is being moved.", "sid how target"),
     "move_finished": EventType("The service was moved.", "sid how target"),
     "move_failed": EventType("The service could not be moved.", "sid how target", WARNING),
+    "second_copy": EventType(
+        "A service of another node was `found` here, was `stopped`, is `stuck`, or is `gone` without hacore's stop.",
+        "sid to problem",
+        NOTICE,
+    ),
     "wrong_node": EventType("A start was requested on a node that does not have the service.", "sid", WARNING),
     "operation_failed": EventType("A start, stop, move or check of the service failed.", "sid problem", WARNING),
 }
@@ -122,6 +127,8 @@ EVENTS = {
 STATE_SEVERITY = {
     ("node_state", "fence"): ERROR,
     ("service_state", "error"): ERROR,
+    ("second_copy", "found"): ERROR,
+    ("second_copy", "stuck"): ERROR,
     ("watchdog_state", "expired"): ERROR,
     ("daemon_state", "lost_agent_lock"): WARNING,
     ("daemon_state", "lost_manager_lock"): WARNING,

@@ -76,6 +76,8 @@ class Workers:
         self._problems: dict[str, Problem] = {}
         """By service: the last failed operation of its worker."""
         self._threads: dict[OperationThread, Job] = {}
+        self.copy_threads: dict[str, OperationThread] = {}
+        """By service: the last search for a second copy, or its stop. They are cancelled with the workers."""
         self.unfinished: dict[str, Start | Migrate] = {}
         """By service: the start or migration that is in progress, or was when its worker was cancelled."""
 
@@ -91,9 +93,10 @@ class Workers:
     def cancel(self) -> list[OperationThread]:
         """Cancel all workers, discard their outcomes, and return their threads, which may not have ended yet."""
         self._outcomes = deque()  # the workers keep the old queue
-        for thread in self._threads:
+        threads = [*self._threads, *self.copy_threads.values()]
+        for thread in threads:
             thread.cancelled.set()
-        return list(self._threads)
+        return threads
 
     def peek_outcomes(self) -> tuple[Outcome, ...]:
         """Return the outcomes that are not collected yet."""
@@ -106,6 +109,9 @@ class Workers:
         return tuple(outcomes)
 
     def _run_job(self, job: Job, outcomes: deque[Outcome]) -> None:
+        if search := self.copy_threads.get(job.sid):  # it must neither delay a start, nor probe during one
+            search.cancelled.set()
+            search.join()
         self._problems.pop(job.sid, None)
         try:
             with self._check_turns if is_check(job) else nullcontext():
@@ -268,6 +274,11 @@ class Workers:
     def _report(self, event: EmitEvent) -> None:
         self.trace.write_request(event, None)
         self.emit(event)
+
+
+def make_problem(error: Exception) -> Problem:
+    """Return an error that has just occurred, as it is published."""
+    return Problem(_shorten(str(error) if isinstance(error, ResourceError) else repr(error)), time_of_day_s())
 
 
 def _shorten(text: str) -> str:

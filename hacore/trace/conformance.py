@@ -12,8 +12,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
 from hacore.manager.invalid_parts import valid_value
+from hacore.protocol.copy import COPY, STOP_COPY
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, agent_lock_key, expiry_key, heartbeat_key
-from hacore.protocol.properties import TABLE_CONFORMANCE
+from hacore.protocol.properties import ONLY_COPIES_STOPPED, STOP_EXCLUDES_WORKERS, TABLE_CONFORMANCE
 from hacore.protocol.shared_names import HEARTBEAT
 from hacore.protocol.table import FactSource, Row, Table
 from hacore.protocol.tables import TABLES
@@ -67,7 +68,9 @@ ALLOWED_WRITES: dict[str, Callable[[str, Writes], bool]] = {
     "TAKE_AGENT_LOCK": _writes_fencing_lock,
     "WRITE_CHANGES": _writes_changes,
     "PUBLISH": lambda node, writes: writes.keys() == {f"lrm/{node}"},
-    "HEARTBEAT": lambda node, writes: writes.keys() - {f"presence/{node}", expiry_key(node)} == {heartbeat_key(node)},
+    "HEARTBEAT": lambda node, writes: (
+        writes.keys() - {f"presence/{node}", f"copies/{node}", expiry_key(node)} == {heartbeat_key(node)}
+    ),
 }
 """Checks what each of these actions writes, given the node."""
 REQUEST_OF_ACTION = {
@@ -217,12 +220,13 @@ class TableChecker:
 def check_steps(process_run: ProcessRun) -> Iterator[Problem]:
     """Yield the lines of a process run that do not follow the tables."""
     daemon = TableChecker(TABLES[process_run.daemon], process_run.lines[0], process_run.has_start)
-    decisions = DecisionChecker()
+    decisions, copies = DecisionChecker(), CopyChecker(process_run.has_start)
     workers: dict[tuple[str, str], TableChecker] = {}
     for line in process_run.lines:
         if line.worker is None:
             yield from daemon.check_line(line)
             yield from decisions.check_line(line)
+            yield from copies.check_line(line)
             if line.is_verified_kill:
                 workers.clear()
             elif line.request == "CollectOutcomes":
@@ -251,7 +255,7 @@ class DecisionChecker:
         seen = line.answer("Snapshot") if line.request == "Read" and line.daemon == "crm" else None
         if seen is not None:
             self.status_read = valid_value(STATUS_KEY, seen["documents"].get(STATUS_KEY, {}).get("value"))
-        elif line.fields.get("decided"):
+        elif line.row and line.fields.get("decided"):
             self.states, self.decision_line = _machine_states(self.status_read), line
             for decided in line.fields["decided"]:
                 yield from self._check_decision(decided, line)
@@ -288,6 +292,51 @@ class DecisionChecker:
             if state != decided:
                 text = f"{subject or name} is written as {state}, but was decided to be {decided}"
                 yield Problem.at(TABLE_CONFORMANCE, text, line, self.decision_line)
+
+
+class CopyChecker:
+    """Checks an LRM's steps through the copy table, and its stops against the manager status that it has read."""
+
+    def __init__(self, from_start: bool) -> None:
+        self.from_start = from_start
+        self.last_rows: dict[str, Row] = {}
+        """By service."""
+        self.statuses: dict[str, Any] = {}
+        """By service: the last manager status, if it was read after the service was found."""
+
+    def check_line(self, line: Line) -> Iterator[Problem]:
+        if line.request == "RowsDecided":
+            for decision in line.fields["decided"]:
+                yield from self._check_decision(decision["subject"], decision["row"], decision["facts"], line)
+        elif line.request == "Read" and (seen := line.answer("Snapshot")):
+            self.statuses = dict.fromkeys(self.statuses, seen["documents"].get(STATUS_KEY, {}).get("value"))
+        elif line.request == "StopCopy":
+            yield from self._check_stop(line.fields["job"]["sid"], line)
+        elif line.request == "Spawn" and self._is_stopping(sid := line.fields["job"]["sid"]):
+            yield Problem.at(STOP_EXCLUDES_WORKERS, f"{sid} gets a worker while its copy is being stopped", line)
+
+    def _is_stopping(self, sid: str) -> bool:
+        return sid in self.last_rows and self.last_rows[sid].effect is STOP_COPY
+
+    def _check_decision(self, sid: str, row_id: str, facts: list[str], line: Line) -> Iterator[Problem]:
+        first_state = COPY.initial if self.from_start or row_id not in COPY.by_id else COPY.by_id[row_id].state
+        state = self.last_rows[sid].target if sid in self.last_rows else first_state
+        row = self.last_rows[sid] = COPY.find_row(state, lambda fact: fact.name in facts)
+        if row.id != row_id:
+            text = f"{sid}: given {_format_facts(facts)}, {row.id} fires, not {row_id}"
+            yield Problem.at(TABLE_CONFORMANCE, text, line)
+        if state == COPY.initial:
+            self.statuses[sid] = None
+
+    def _check_stop(self, sid: str, line: Line) -> Iterator[Problem]:
+        if not self.from_start and sid not in self.statuses:
+            return  # it was found before the trace begins
+        if not self._is_stopping(sid):
+            yield Problem.at(TABLE_CONFORMANCE, "StopCopy is not the effect of a row", line)
+        status = valid_value(STATUS_KEY, self.statuses.pop(sid, None))
+        record = status.get("services", {}).get(sid, {"state": "new"})
+        if status.get("disarm") or record["state"] == "new" or line.node in {record["node"], record.get("target")}:
+            yield Problem.at(ONLY_COPIES_STOPPED, f"{sid} is stopped, but was not read to belong elsewhere", line)
 
 
 def _format_facts(facts: Iterable[str]) -> str:

@@ -122,6 +122,7 @@ _ANSWER_TYPES: dict[str, Any] = {
     "DescribeServices": dict[str, ServiceFacts],
     "FindResetReasons": tuple[str, ...],
     "FindServices": tuple[Outcome, ...],
+    "FindCopies": tuple[Outcome, ...],
     "PendingSignals": frozenset[str],
 }
 

@@ -57,7 +57,7 @@ class History:
         for moment in merged.moments:
             line = moment.line
             history.by_daemon.setdefault((line.node, line.daemon), []).append(moment)
-            if line.fields.get("decided"):
+            if line.row and line.fields.get("decided"):
                 decisions[line.node] = line
             if line.read_revision >= 0:
                 for key, document in line.answer("Snapshot")["documents"].items():

@@ -237,6 +237,8 @@ REQUIRED_KEYS: dict[str, tuple[str, ...]] = {
     "worker": ("request_id",),
     "Transact": ("checks", "writes"),
     "Spawn": ("job",),
+    "StopCopy": ("job",),
+    "RowsDecided": ("decided",),
     "Reply": ("client", "reply"),
     "OpenWatchdog": ("deadline_s",),
     "KeepAlive": ("deadline_s",),

@@ -28,6 +28,7 @@ from model_check.world.multiplexer import (
 )
 from model_check.world.pmxcfs import PMXCFS_PROPERTIES
 from model_check.world.rolling_upgrade import acting_version, mixed_version_model
+from model_check.world.second_copy import build_copy_model
 
 PROPERTY_SENTENCES = {
     **{prop.name: prop.sentence for prop in (*SAFETY_PROPERTIES, NO_NEEDLESS_RESET)},
@@ -91,6 +92,12 @@ def explore_watchdog_mux(
         tables=tables,
         on_progress=on_progress,
     )
+
+
+def explore_second_copy(tables: Mapping[str, Table]) -> Check:
+    """Check the copy table in its own model."""
+    sentence = "The stop of a second copy spares a service that belongs on the node, or is being assigned to it."
+    return explore_model(build_copy_model(tables["copy"]), "explore", "second copy", sentence, {}, tables=tables)
 
 
 def explore_model(

@@ -65,6 +65,18 @@ groups:
         annotations:
           summary: "{{ $labels.service }} keeps crashing"
           description: "Run: hacore logs {{ $labels.service }}"
+      - alert: HacoreSecondCopyRunning
+        expr: max by (job, service, node) (hacore_second_copy_running) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "A second copy of {{ $labels.service }} runs on {{ $labels.node }}"
+          description: "Run: hacore status"
+      - alert: HacoreSecondCopyFound
+        expr: max by (job, service) (increase(hacore_second_copies_total[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.service }} was started outside hacore; check its data"
+          description: "Run: hacore status"
       - alert: HacoreLockUnstable
         expr: max by (job, lock) (increase(hacore_lock_token[1h])) > 10
         labels: {severity: warning}

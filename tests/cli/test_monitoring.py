@@ -38,6 +38,8 @@ FAULTS = [
     ("ServiceDown", 'hacore_service_state{service="proc:web",node="node1",state="error"}', "1"),
     ("ServiceFrozen", 'hacore_service_state{service="proc:web",node="node1",state="freeze"}', "1"),
     ("ServiceCrashing", 'hacore_unexpected_exits_total{service="proc:web"}', "0+1"),
+    ("SecondCopyRunning", 'hacore_second_copy_running{service="proc:web",node="node2"}', "1"),
+    ("SecondCopyFound", 'hacore_second_copies_total{service="proc:web"}', "0+1"),
     ("LockUnstable", 'hacore_lock_token{lock="manager"}', "0+1"),
     ("Disarmed", "hacore_disarmed", "1"),
     ("EtcdFillingUp", 'hacore_etcd_near_quota{endpoint="a"}', "1"),

@@ -139,6 +139,10 @@ class ResourceDriver(ABC):
         stop.
         """
 
+    def probe_copy(self, sid: str, config: Config) -> bool:
+        """Like :meth:`probe`, on a node where the service does not belong. If this is true, :meth:`stop` follows."""
+        return self.probe(sid, config)
+
     @abstractmethod
     def start(self, sid: str, config: Config) -> None:
         """Start the service unless it is running; return as soon as the start is in progress.

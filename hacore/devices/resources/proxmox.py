@@ -104,6 +104,10 @@ class _Guest(ResourceDriver):
                 return True
         return self._find_node(sid) == self.node and self._status(sid) != "stopped"
 
+    def probe_copy(self, sid: str, config: Config) -> bool:
+        """Return False: Proxmox runs a guest only where its configuration is, or is migrating to. That is no copy."""
+        return False
+
     def start(self, sid: str, config: Config) -> None:
         """Start the guest; move its configuration to this node first if necessary."""
         if self.probe(sid, config):

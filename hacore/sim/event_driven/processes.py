@@ -131,6 +131,10 @@ class Node:
     fed_s: float = 0.0
     """When the hardware watchdog was last fed, in simulated time."""
     running: set[str] = field(default_factory=set)
+    copies: set[str] = field(default_factory=set)
+    """Services that something else has started here. The safety properties are about ``running``, hacore's starts."""
+    autostart: set[str] = field(default_factory=set)
+    """Services of which the next boot starts a copy."""
     daemons: dict[str, Process] = field(default_factory=dict)
     workers: list[Process] = field(default_factory=list)
     shutdown_kind: str = ""

@@ -26,6 +26,7 @@ from hacore.protocol.requests import (
     EmitEvent,
     EndOrphans,
     FeedHardware,
+    FindCopies,
     FindResetReasons,
     FindServices,
     KeepAlive,
@@ -46,12 +47,14 @@ from hacore.protocol.requests import (
     RestartMembers,
     ResumeWatchdog,
     RowFired,
+    RowsDecided,
     SaveDeadlines,
     SendAgreement,
     ShortenTimeout,
     Spawn,
     Start,
     Stop,
+    StopCopy,
     Transact,
     Unavailable,
     WallClock,
@@ -92,6 +95,8 @@ class RequestHandler:
     def __init__(self, sim: SimulatorCore) -> None:
         self.sim = sim
         self.fence_devices = FenceDevices(sim)
+        self._copy_outcomes: dict[int, list[Outcome]] = {}
+        """By the number of an LRM's process."""
         peers = PeerNetwork(sim)
         self._handlers: dict[type[Request[Any]], Callable[[Process, Any], tuple[bool, Any]]] = {
             RowFired: self._log_row,
@@ -115,6 +120,9 @@ class RequestHandler:
             Spawn: self._spawn,
             CollectOutcomes: self._collect_outcomes,
             FindServices: self._find_services,
+            FindCopies: self._find_copies,
+            StopCopy: self._stop_copy,
+            RowsDecided: lambda *_: (False, None),
             PowerOff: self.fence_devices.power_off,
             CollectPowerOutcomes: self.fence_devices.collect_outcomes,
             Probe: self._probe,
@@ -155,6 +163,28 @@ class RequestHandler:
     def _collect_outcomes(self, process: Process, _: CollectOutcomes) -> tuple[bool, Any]:
         ended, process.outcomes = tuple(process.outcomes), []
         return False, ended
+
+    def _find_copies(self, lrm: Process, request: FindCopies) -> tuple[bool, Any]:
+        """Like a real probe, the search cannot tell a copy from an instance that hacore has brought here."""
+        found = lrm.node.running | lrm.node.copies
+        searches = (
+            Outcome(job.request_id, job.sid, "running" if job.sid in found else "absent") for job in request.jobs
+        )
+        return False, (*self._copy_outcomes.pop(lrm.number, ()), *searches)
+
+    def _stop_copy(self, lrm: Process, request: StopCopy) -> tuple[bool, None]:
+        sid, copies = request.job.sid, lrm.node.copies
+
+        def stop() -> None:
+            self.sim.checker.on_copy_stop(lrm.node, sid)
+            if sid not in self.sim.services.stuck:
+                copies.discard(sid)
+                self.sim.log(lrm, f"STOPS a copy of {sid}")
+            outcome = Outcome(request.job.request_id, sid, "stuck" if sid in copies else "success")
+            self._copy_outcomes.setdefault(lrm.number, []).append(outcome)
+
+        self.sim.schedule(self._draw_duration_s(sid, 0.01, 1.5), lambda: stop() if lrm.alive else None)
+        return False, None
 
     def _find_services(self, process: Process, request: FindServices) -> tuple[bool, Any]:
         running = process.node.running
@@ -502,6 +532,7 @@ class RequestHandler:
             else:
                 self.sim.services.start(process.node.name, request.sid)
             if request.sid in process.node.running:
+                process.node.copies.discard(request.sid)  # it is the legitimate instance now
                 self.sim.log(process, f"STARTS {request.sid}")
                 self.sim.checker.on_service_running(process.node, request.sid)
 

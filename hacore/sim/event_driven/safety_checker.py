@@ -98,6 +98,12 @@ class SafetyChecker:
         if not node.armed:
             self.fail(properties.ACTIONS_GUARDED, f"{sid}: {action} on {node.name}, which is not guarded")
 
+    def on_copy_stop(self, node: Node, sid: str) -> None:
+        if any(worker.machine.job.sid == sid for worker in node.workers):
+            self.fail(properties.STOP_EXCLUDES_WORKERS, f"{sid} has a worker on {node.name} while its copy is stopped")
+        if sid in node.running:
+            self.fail(properties.ONLY_COPIES_STOPPED, f"{sid} is stopped on {node.name}, but is no copy")
+
     def on_deadline_accepted(self, node: Node, deadline_s: float) -> None:
         """The node's multiplexer has accepted this deadline, on the node's clock."""
 

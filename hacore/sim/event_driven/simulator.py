@@ -10,7 +10,7 @@ What is simulated:
   it had requested before continues without it (a command that starts a service, a pending transaction).
 - *The hardware watchdog* resets its node ``hardware_s`` after it was last fed. If the multiplexer is killed, the next
   one continues with the hardware and its clients.
-- *Services* are sets of running ids, one set per node. Only workers start them.
+- *Services* are sets of running ids, one set per node. Only workers start them, except for second copies.
 
 :class:`hacore.sim.event_driven.safety_checker.SafetyChecker` checks the safety properties after each event.
 """
@@ -141,6 +141,7 @@ class Simulator(SimulatorCore):
         node.survivors.clear()
         node.reset_reasons = ()
         self.services.end_all(name)
+        node.copies, node.autostart = node.autostart, set()
 
     def pause(self, process: Process, duration_s: float) -> None:
         """Send SIGSTOP to a process, and SIGCONT later."""

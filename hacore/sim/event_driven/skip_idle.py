@@ -93,6 +93,7 @@ def longest_timer_s(sim: Simulator) -> float:
         timing.max_start_pause_s if _has_failed_starts(sim, services) else 0.0,
         timing.crash_window_s if _has_exits(sim) else 0.0,
         timing.failure_memory_s if status.get("failures") else 0.0,
+        timing.search_s if any(node.copies for node in sim.nodes.values()) else 0.0,
         timing.reboot_s if is_frozen else 0.0,
         timing.isolation_s + timing.lock_ttl_s if is_extending else 0.0,
         *(

@@ -55,6 +55,9 @@ class FaultActions:
             "shared_storage": lambda: self._require_reset(sim.services.on_shared_storage, "uses shared storage"),
             "uncontained": lambda: self._require_reset(sim.services.uncontained, "survives a kill unnoticed"),
         }
+        self.default_kinds = list(self.actions)
+        """The kinds that occur unless others are selected. They do not violate the protocol's assumptions."""
+        self.actions["copy"] = self._start_copy
 
     def _pause_process(self, process: Process | None) -> str:
         if not process:
@@ -216,6 +219,15 @@ class FaultActions:
         member = self.rng.choice(self.sim.services.running_members(node.name, sid))
         self.sim.services.crash(node.name, sid, member)
         return f"{sid if member == sid else f'{member} of {sid}'} crashes on {node.name}"
+
+    def _start_copy(self) -> str:
+        """Start a second copy, at once or at the next boot. Proxmox prevents that for services that can move live."""
+        node, sid = self.sim.nodes[self._pick_node()], self._pick_sid()
+        if sid.startswith("vm:") or sid in node.running:
+            return ""
+        at_boot = self.rng.random() < COIN_FLIP
+        (node.autostart if at_boot else node.copies).add(sid)
+        return f"a copy of {sid} is started on {node.name} {'at its next boot' if at_boot else 'by hand'}"
 
     def _give_command(self, text: str) -> str:
         self.operator.give_command(text)

@@ -194,8 +194,8 @@ class FaultInjector(FaultActions):
         rng = Random(f"{sim.seed} bout {self._phases}")  # another text would change the faults of every seed
         self.active_kinds = (
             self.fault_kinds
-            or [name for name in self.actions if rng.random() < FAULT_KIND_PROBABILITY]
-            or list(self.actions)
+            or [name for name in self.default_kinds if rng.random() < FAULT_KIND_PROBABILITY]
+            or self.default_kinds
         )
         self.pause_rate, self.kill_rate = rng.choice(PAUSE_RATES), rng.choice(KILL_RATES)
         self.fault_interval_s, sim.slow_call_probability = (
@@ -289,6 +289,7 @@ class FaultInjector(FaultActions):
             sim.heal(node.name)
             node.loses_answers = node.store_refuses = node.store_is_full = node.store_fails = False
             node.unreachable_peers.clear()
+            node.autostart.clear()
             for process in list(node.daemons.values()):
                 sim.resume(process)
         sim.write(SETTINGS, {})
@@ -351,6 +352,8 @@ class FaultInjector(FaultActions):
         for sid, resource in operator.resources.items():
             if resource.state == "started" and not operator.is_running(sid):
                 return f"{sid} is {operator.service_state(sid) or 'unknown'} and runs on {operator.find_nodes(sid)}"
+            if copies := [name for name, node in self.sim.nodes.items() if sid in node.copies]:
+                return f"{sid} has a second copy on {copies}"
             if resource.state != "started":
                 return f"{sid} has the requested state {resource.state}"
         states = operator.status.get("nodes", {})

@@ -26,6 +26,7 @@ from hacore.protocol.requests import (
     DescribeServices,
     Document,
     EmitEvent,
+    FindCopies,
     Job,
     KeepAlive,
     Migrate,
@@ -114,6 +115,7 @@ class Hardware:
             Spawn: self._spawn,
             CollectOutcomes: self._collect_outcomes,
             Probe: self._probe,
+            FindCopies: lambda *_: (),  # Proxmox VE HA does not search
             Start: self._start,
             Stop: self._stop,
             DescribeServices: lambda _, request: collect_facts(request.snapshot, describe_service),

@@ -4,7 +4,7 @@ import { Diagram } from "./diagram.js";
 import { badge, h, link, note, update } from "./dom.js";
 import { isCurrent, known, traceNote, traces } from "./live.js";
 
-export const TABLES = { node: "Node", service: "Service", crm: "CRM", lrm: "LRM", watchdog: "Watchdog", worker: "Worker", disarm: "Disarm" };
+export const TABLES = { node: "Node", service: "Service", crm: "CRM", lrm: "LRM", watchdog: "Watchdog", worker: "Worker", disarm: "Disarm", copy: "Second copy" };
 
 /** The machines whose states are in the store; those of the others are in the traces. */
 const IN_STORE = {

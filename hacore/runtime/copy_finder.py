@@ -1,0 +1,117 @@
+"""Find and stop second copies: services of other nodes that run on this one.
+
+Unlike the check of a new service, this needs positive evidence, because a stop follows. On a node without the service's
+disk many agents fail, or report a failure, and their stop may delete files of the legitimate instance. For the same
+reason the members of a group are probed and stopped one by one.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections import defaultdict, deque
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+
+from hacore.daemons.lrm_duties import MAX_WORKERS
+from hacore.devices.resources import ResourceDriver, ResourceError, list_members, resource_for
+from hacore.devices.resources.group import Member
+from hacore.devices.resources.operation import OperationThread, raise_if_cancelled
+from hacore.protocol.requests import FindCopies, Job, Outcome, StopCopy
+from hacore.runtime.started_configs import possible_configs
+from hacore.runtime.workers import Workers, make_problem
+
+CANCEL_POLL_S = 0.1
+NO_NODE = "_none"
+"""Stands for a node that has never started anything."""
+
+
+class CopyFinder:
+    """Answers :class:`FindCopies` and :class:`StopCopy`. ``wake`` is set when the LRM must act on an outcome.
+
+    ``shares_machine``: other nodes run on this machine, as in a local cluster.
+    """
+
+    def __init__(self, workers: Workers, wake: threading.Event, *, shares_machine: bool) -> None:
+        self.workers, self.wake, self.shares_machine = workers, wake, shares_machine
+        self._turns = threading.Semaphore(MAX_WORKERS)
+        self._outcomes: deque[Outcome] = deque()
+        self._found: defaultdict[str, bool] = defaultdict(bool)
+        """By member: whether it ran at its last probe without an error, and was not stopped since."""
+
+    def find(self, request: FindCopies) -> tuple[Outcome, ...]:
+        for job in request.jobs:
+            self._begin(job, partial(self._search, job, request.own), "unknown")
+        return tuple(self._outcomes.popleft() for _ in range(len(self._outcomes)))
+
+    def stop(self, request: StopCopy) -> None:
+        self._begin(request.job, partial(self._stop, request.job, request.own), "stuck")
+
+    def _begin(self, job: Job, operate: Callable[[], str], failure_code: str) -> None:
+        """Run the operation in a thread. It always has an outcome, because workers may be blocked until then."""
+
+        def run() -> None:
+            code, problem = failure_code, None
+            try:
+                code = operate()
+            except Exception as error:
+                problem = make_problem(error)
+            finally:
+                self._outcomes.append(Outcome(job.request_id, job.sid, code, problem=problem))
+                if code not in {"absent", "unknown"}:  # each further round would write to the store
+                    self.wake.set()
+
+        thread = OperationThread(self.workers.home, job.sid, run)
+        try:
+            thread.start()
+            self.workers.copy_threads[job.sid] = thread
+        except RuntimeError as error:
+            self._outcomes.append(Outcome(job.request_id, job.sid, failure_code, problem=make_problem(error)))
+
+    def _search(self, job: Job, own: Sequence[Job]) -> str:
+        while not self._turns.acquire(timeout=CANCEL_POLL_S):
+            raise_if_cancelled()
+        try:
+            raise_if_cancelled()
+            return "running" if self._list_copies(job, own) else "absent"
+        finally:
+            self._turns.release()
+
+    def _stop(self, job: Job, own: Sequence[Job]) -> str:
+        """If a member cannot be stopped, the members before it keep running, because it may still use them."""
+        for member in reversed(self._list_copies(job, own)):
+            self._driver(member).stop(*member, None)
+            self._found[member.sid] = False
+            if self._runs(member):
+                raise ResourceError(f"{member.sid}: it still runs after its stop")
+        return "success"
+
+    def _list_copies(self, job: Job, own: Sequence[Job]) -> list[Member]:
+        running = filter(self._runs, list_members(job.sid, job.config))
+        return [member for member in running if not any(self._is_part_of(member, service) for service in own)]
+
+    def _runs(self, member: Member) -> bool:
+        with suppress(ResourceError):  # an error shows neither a copy nor the end of one
+            self._found[member.sid] = self._driver(member).probe_copy(*member) and not self._is_shared(member)
+        return self._found[member.sid]
+
+    def _is_shared(self, member: Member) -> bool:
+        """Whether any node on this machine would find the same instance, as with a unit or an address."""
+        if not self.shares_machine:
+            return False
+        stranger = resource_for(member.sid, self.workers.home / NO_NODE, NO_NODE)
+        return stranger.probe_copy(*member) or not self._driver(member).probe_copy(*member)  # it may just have ended
+
+    def _is_part_of(self, member: Member, service: Job) -> bool:
+        """Whether a service of this node manages the same thing, perhaps with the configuration of its last start."""
+        parts: set[str] = set()
+        with suppress(ResourceError):  # an invalid configuration starts nothing
+            for config in possible_configs(service.config, self.workers.started.read(service.sid)):
+                parts.update(*map(self._identify, list_members(service.sid, config)))
+        return not parts.isdisjoint(self._identify(member))
+
+    def _identify(self, member: Member) -> set[str]:
+        return {member.sid, *self._driver(member).list_exclusive_uses(*member)}
+
+    def _driver(self, member: Member) -> ResourceDriver:
+        return resource_for(member.sid, self.workers.home, self.workers.node)

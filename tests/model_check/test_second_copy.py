@@ -1,0 +1,31 @@
+"""The copy table keeps its properties, and needs each of its precautions."""
+
+import pytest
+
+from hacore.protocol.copy import BELONGS_HERE, COPY, HAS_WORKER, STOP_COPY
+from hacore.protocol.table import ALWAYS
+from hacore.protocol.tables import TABLES
+from model_check.checks.safety import explore_second_copy
+from model_check.outcome import Verdict
+
+
+def test_properties_hold_and_every_row_fires() -> None:
+    check = explore_second_copy(TABLES)
+    assert check.verdict is Verdict.PASSED
+    assert {row for row, count in check.fired.items() if count} >= COPY.by_id.keys()
+
+
+@pytest.mark.parametrize(
+    ("row", "change", "broken"),
+    [
+        ("copy.found.wait", {"guard": ~ALWAYS}, "OnlyCopiesStopped"),
+        ("copy.found.unmanaged", {"guard": ~ALWAYS}, "OnlyCopiesStopped"),
+        ("copy.found.belongs_here", {"guard": HAS_WORKER}, "OnlyCopiesStopped"),
+        ("copy.found.belongs_here", {"guard": BELONGS_HERE}, "StopExcludesWorkers"),
+        ("copy.found.stop", {"do": (STOP_COPY,)}, "StopExcludesWorkers"),
+        ("copy.stopping.stuck", {"guard": ALWAYS}, "StopExcludesWorkers"),
+    ],
+)
+def test_each_precaution_is_needed(row: str, change: dict[str, object], broken: str) -> None:
+    weakened = COPY.replace_rows({row: COPY.copy_row(row, **change)})
+    assert [found.property for found in explore_second_copy({**TABLES, "copy": weakened}).violations] == [broken]
