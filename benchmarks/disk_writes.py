@@ -67,11 +67,11 @@ class MeasuredStore:
 @contextmanager
 def run_pmxcfs(directory: Path, guest_configs: int) -> Iterator[MeasuredStore]:
     with pmxcfs_cluster(directory) as pmxcfs:
-        os.environ["PATH"] = f"{pmxcfs.bin_dir}:{os.environ['PATH']}"
+        pmxcfs.set_environment(os.environ.__setitem__)
         for number in range(guest_configs):
             (pmxcfs.mount / f"pve1/nodes/{number}.conf").write_text("#" * GUEST_CONFIG_BYTES)
         config = f'engine = "pmxcfs"\npath = "{pmxcfs.path("pve1")}"'
-        yield MeasuredStore(config, pmxcfs.server.pid, pmxcfs.read_version, pmxcfs.mount)
+        yield MeasuredStore(config, pmxcfs.servers["pve1"].pid, pmxcfs.read_version, pmxcfs.mount)
 
 
 @contextmanager

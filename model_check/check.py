@@ -22,7 +22,7 @@ from model_check.checks.liveness import (
     check_short_watchdog,
 )
 from model_check.checks.mutation import check_mutants
-from model_check.checks.pmxcfs import explore_pmxcfs, prove_pmxcfs
+from model_check.checks.pmxcfs import explore_pmxcfs, explore_pmxcfs_processes, prove_pmxcfs
 from model_check.checks.proof import check_proof
 from model_check.checks.pve_deviations import check_deviation
 from model_check.checks.reachability import check_reachability
@@ -86,6 +86,7 @@ def run_checks(
         yield proof.result()
     if not tables.path:
         yield explore_pmxcfs()
+        yield explore_pmxcfs_processes()
         yield prove_pmxcfs()
     if level is Level.QUICK:
         on_progress(f"TLC enumerates {TLC_CONFIGS[-1].name}")

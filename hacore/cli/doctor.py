@@ -379,6 +379,7 @@ def _check_documents(directory: Path, unchecked: Snapshot, took_s: float) -> Ite
         yield ok("timing", f"safe; a failover takes at most {timing.failover_with_master_s:.1f} s")
         yield _check_latency(took_s, timing)
         yield from check_corosync(directory)
+        yield from _check_pmxcfs_group(directory)
         yield from _check_clock_rate(timing)
 
 
@@ -499,6 +500,31 @@ def check_corosync(directory: Path, planned: Settings | None = None, *, is_new: 
         yield warn("corosync", f"{text}, services survive a network outage of only {int(outage_s)} s", fix)
     else:
         yield ok("corosync", f"{text}, services survive a network outage of {int(outage_s)} s")
+
+
+def _check_pmxcfs_group(directory: Path) -> Iterator[Finding]:
+    """On pmxcfs, check that the store keeps its majority if any one node is lost."""
+    from hacore.devices.store.pmxcfs import PmxcfsStore
+    from hacore.runtime.config import load_config
+    from hacore.runtime.store_backends import MAKE_TIMEOUT_S, PmxcfsBackend
+
+    backend = load_config(directory).store
+    if not isinstance(backend, PmxcfsBackend):
+        return
+    try:
+        group = PmxcfsStore.read_group(Path(backend.path), MAKE_TIMEOUT_S)
+    except StoreError as problem:
+        yield fail("pmxcfs", str(problem), "run `hacore doctor` again")
+        return
+    text = f"pmxcfs runs on {len(group.pids)} of {len(group.votes)} nodes"
+    if needed := [node for node in group.pids if not group.is_majority(group.pids.keys() - {node})]:
+        text += f"; the loss of {' or '.join(needed)} would stop the store and all services"
+    if group.absent:
+        yield warn("pmxcfs", text, f"run `systemctl status pve-cluster corosync` on {', '.join(group.absent)}")
+    elif needed:
+        yield warn("pmxcfs", text, "add a node with `pvecm add`, or use etcd; a QDevice and two_node do not count")
+    else:
+        yield ok("pmxcfs", f"{text}, and keeps its majority without any one of them")
 
 
 def _check_latency(took_s: float, timing: Timing) -> Finding:

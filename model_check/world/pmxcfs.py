@@ -14,6 +14,7 @@ Clients follow :mod:`hacore.devices.store.pmxcfs_worker`, with pauses of any len
 
 An abandoned call whose rename arrives late is a slow client here. Left out are overlapping partitions, repeated
 messages, and the files to which heads refer. The last three members of :class:`Weakness` are assumed not to occur.
+Every pmxcfs process runs here; in :mod:`model_check.world.pmxcfs_processes`, they stop and start.
 """
 
 from __future__ import annotations

@@ -14,7 +14,7 @@ from hacore.runtime.corosync import THREE_NODE_TIMEOUTS, read_timeouts
 from hacore.runtime.node import NodeSupervisor
 from tests.cli.test_create import run_hacore
 from tests.deploy.corosync_config import format_corosync_config
-from tests.devices.pmxcfs_cluster import pmxcfs_cluster
+from tests.devices.pmxcfs_cluster import PmxcfsCluster, pmxcfs_cluster
 from tests.devices.watchdog_machine import wait_until
 from tests.needs import SEARCH_PATH, needs, needs_fuse
 
@@ -29,13 +29,19 @@ exec corosync -f -c "$0"
 
 
 @pytest.fixture
-def directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+def pmxcfs(tmp_path: Path) -> Iterator[PmxcfsCluster]:
+    with pmxcfs_cluster(tmp_path) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pmxcfs: PmxcfsCluster) -> Path:
     """The directory of the node pve1, which is also in PATH."""
-    with pmxcfs_cluster(tmp_path) as pmxcfs:
-        monkeypatch.setenv("PATH", f"{tmp_path}:{pmxcfs.bin_dir}:{SEARCH_PATH}")
-        store = f'[store]\nengine = "pmxcfs"\npath = "{pmxcfs.path("pve1")}"\n'
-        (tmp_path / CONFIG_NAME).write_text(f'node = "pve1"\n{store}')
-        yield tmp_path
+    monkeypatch.setenv("PATH", f"{tmp_path}:{SEARCH_PATH}")
+    pmxcfs.set_environment(monkeypatch.setenv)
+    store = f'[store]\nengine = "pmxcfs"\npath = "{pmxcfs.path("pve1")}"\n'
+    (tmp_path / CONFIG_NAME).write_text(f'node = "pve1"\n{store}')
+    return tmp_path
 
 
 @contextmanager
@@ -46,7 +52,8 @@ def run_corosync(directory: Path, nodes: int) -> Iterator[None]:
     with subprocess.Popen(["unshare", "--net", "--mount", "sh", "-ec", START_SCRIPT, config]) as corosync:
         try:
             real = shutil.which(tool.name, path=SEARCH_PATH)
-            tool.write_text(f'#!/bin/sh\nexec nsenter --target {corosync.pid} --net --mount {real} "$@"\n')
+            enter = f"env -u LD_LIBRARY_PATH nsenter --target {corosync.pid} --net --mount"
+            tool.write_text(f'#!/bin/sh\nexec {enter} {real} "$@"\n')
             tool.chmod(0o755)
             wait_until(lambda: subprocess.run([tool], capture_output=True, check=False).returncode == 0)
             yield
@@ -83,3 +90,14 @@ def test_timing_is_checked_when_the_cluster_has_grown(directory: Path, monkeypat
         run_hacore(directory, *fix.split())
         assert run_hacore(directory, "member", "add", "pve3").stderr == ""
     assert read_members(directory) == ["pve1", "pve2", "pve3"]
+
+
+def test_doctor_reports_missing_pmxcfs_processes(directory: Path, pmxcfs: PmxcfsCluster) -> None:
+    run_hacore(directory, "create", "--node", "pve1")
+    assert "pmxcfs runs on 3 of 3 nodes, and keeps its majority" in run_hacore(directory, "doctor").output
+    pmxcfs.stop("pve3")
+    assert "the loss of pve1 or pve2 would stop the store" in run_hacore(directory, "doctor").output
+    (directory / "nodelist.node.2.nodeid").unlink()
+    assert "a QDevice and two_node do not count" in run_hacore(directory, "doctor").output
+    pmxcfs.stop("pve2")
+    assert "no majority of pmxcfs processes" in run_hacore(directory, "doctor").output

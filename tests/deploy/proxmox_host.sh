@@ -20,6 +20,9 @@ printf '[Unit]\nWants=corosync.service pve-storage.target\n' > $units/pve.target
 cp /lib/systemd/system/corosync.service $units
 # Without corosync, pmxcfs is of no use.
 printf '[Service]\nExecStopPost=umount -l /etc/pve\n' > $units/corosync.service.d/quorum.conf
+# A process takes the place of pmxcfs in its process group.
+echo "ExecStartPost=systemd-run -p DefaultDependencies=no python3 -I $PWD/tests/devices/cpg_member.py" \
+    >> $units/corosync.service.d/quorum.conf
 # Mounts end after local-fs.target, which precedes all services on a real host.
 unit pve-cluster 'Before=corosync.service\nWants=local-fs.target\nAfter=local-fs.target' \
     'ExecStart=mount --bind /srv/pve /etc/pve'

@@ -101,7 +101,7 @@ def test_move_to_hacore_and_back(cluster: ProxmoxCluster) -> None:
     cluster.follow(move, "Release the guests")
     cluster.follow(set_up, "configuration")
     assert "Proxmox's HA manager is active" in pve1.run("hacore create --node pve1").stderr
-    cluster.pmxcfs.control(advance_s=120)
+    cluster.pmxcfs.advance_clocks(120)
     cluster.follow(set_up, "Guests")
     cluster.settle()
     assert "survive a network outage of 40 s" in pve1.run_ok("hacore doctor")

@@ -56,7 +56,7 @@ def location(request: pytest.FixtureRequest) -> StoreLocation:
         return SqliteLocation(request.getfixturevalue("path"), request.getfixturevalue("template"))
     if request.param == "pmxcfs":
         cluster = request.getfixturevalue("pmxcfs")
-        request.getfixturevalue("monkeypatch").setenv("PATH", str(cluster.bin_dir), prepend=":")
+        cluster.set_environment(request.getfixturevalue("monkeypatch").setenv)
         return PmxcfsLocation(cluster.path("pve1")).create_another()
     return EtcdLocation(request.getfixturevalue("etcd_url"), "").create_another()
 

@@ -1,8 +1,10 @@
-"""A fake pmxcfs, served by FUSE: it behaves as observed on a real cluster of three nodes.
+"""The fake pmxcfs of one node, served by FUSE: it behaves as observed on a real cluster of three nodes.
 
-Below the mount point each node has a directory, in which it sees what it would see below /etc/pve. All nodes see the
-same files. A write is done for all at once, in one order; and:
+Each node has its own process and database. A write is a message, appended to a file that stands for corosync's order.
+It returns when this node has applied it; the other nodes apply it up to ``LAG_S`` later. Quorum does not depend on
+the other processes. :mod:`tests.devices.pmxcfs_cluster` synchronizes the databases when the members change.
 
+- The kernel caches names and attributes for 1 s. A guest's id can have only one configuration: EEXIST.
 - ``mkdir`` of an existing directory fails with EEXIST. Directories below ``priv/lock`` are locks. The node that made
   one renews it by setting its time to now or later; an earlier time, or a time set by another node, is refused with
   EACCES. Setting the time to 0 requests the lock: EACCES while it is younger than 120 s; otherwise the directory is
@@ -14,18 +16,20 @@ same files. A write is done for all at once, in one order; and:
   on both sides. Then, without quorum, the first fails with EPERM and all others with EACCES, and modes lack write
   permission. When the node rejoins, the files with the higher version win, whichever side had quorum.
 - A node whose pmxcfs is stopped does not answer.
-- The files survive this process, which stands for the pmxcfs of all nodes. After SIGKILL, a new one cannot mount while
-  any process has something open in the old mount.
+- The files survive this process. After SIGKILL, a new one cannot mount while any process has something open in the
+  old mount.
 
-Commands are JSON objects on standard input, one per line, and each is acknowledged when it has taken effect. The keys:
+Commands are JSON lists on standard input, one per line, and each is answered with the database's version and time:
 
-    cut, heal: NODE       disconnect the node, or end all its faults; writes wait for "wait_s"
-    cut_at_rename: NODE   its next rename succeeds, but reaches no other node; then as after "cut"
-    stop, resume: NODE    SIGSTOP and SIGCONT for its pmxcfs
-    hold, release: NODE   delay its renames; with "call": "write", its writes of content; with "other", all else
-    await_held: NODE      wait until one of its calls has been delayed
-    hang: NODE            its next change is applied, but not answered until the node sends another write
-    advance_s: SECONDS    advance the clock
+    cut, heal          lose the quorum; end all faults
+    cut_at_rename S    the next rename succeeds, but reaches no other node; then as after "cut" and "pause S"
+    pause S            apply all messages; writes wait for S seconds from now on
+    join DATABASE      replace the files by those of that database, and receive messages from now on
+    stop, resume       SIGSTOP and SIGCONT
+    hold CALL, release delay renames ("rename"), writes of content ("write"), or all else ("other")
+    await_held         wait until a call has been delayed
+    hang               the next change is applied, but not answered until the node sends another write
+    clock S            set the clock S seconds ahead
 
 A process that waits for a file system cannot be killed, and the kernel and libfuse make other processes wait, too, if
 they look up a name that is being renamed, or a new name in a directory that is being changed. So faults are not ended
@@ -33,7 +37,7 @@ through a file, and tests observe a hanging node from another one. Nothing hangs
 this process exits, as it does at the end of its standard input, and the kernel returns an error to all waiting
 processes.
 
-    python -m tests.devices.fuse_pmxcfs MOUNTPOINT DATABASE NODE...
+    python -m tests.devices.fuse_pmxcfs CLUSTER_DIRECTORY NODE
 """
 
 from __future__ import annotations
@@ -43,13 +47,15 @@ import errno
 import json
 import os
 import posixpath
+import re
 import stat
 import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from dataclasses import dataclass, field, replace
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import Any, NoReturn
 
 import mfusepy
@@ -60,6 +66,8 @@ LOCKS_PATH = "/priv/lock/"
 LOCK_LIFETIME_S = 120
 MAX_FILE_BYTES = 1024 * 1024
 MAX_HANG_S = 60.0
+LAG_S = 0.02
+GUEST_CONFIG = re.compile(r"/nodes/[^/]+/(qemu-server|lxc)/\d+\.conf")
 WWW_DATA_GID = 33
 MNT_FORCE = 1
 
@@ -72,6 +80,7 @@ def raise_errno(number: int) -> NoReturn:
 class Faults:
     """The current faults of one node."""
 
+    is_cut_off: bool = False
     has_refused_write: bool = False
     """Whether it has rejected a write without quorum, the first time with EPERM."""
     stopped: bool = False
@@ -83,12 +92,12 @@ class Faults:
 
 
 @dataclass
-class NodeView:
-    """One node's pmxcfs. All nodes with quorum share one database."""
+class Delivery:
+    """Applies one message to a database, with the same result on every node."""
 
-    number: int
     database: Database
-    faults: Faults = field(default_factory=Faults)
+    writer: int
+    now: int
 
     def get_entry(self, path: str) -> Entry:
         return self.database.files.get(path) or raise_errno(errno.ENOENT)
@@ -97,24 +106,69 @@ class NodeView:
         if self.database.list_names(path):
             raise_errno(errno.ENOTEMPTY)
 
+    def require_unused_guest_id(self, path: str, source: str = "") -> None:
+        others = filter(GUEST_CONFIG.fullmatch, self.database.files.keys() - {path, source})
+        if GUEST_CONFIG.fullmatch(path) and posixpath.basename(path) in map(posixpath.basename, others):
+            raise_errno(errno.EEXIST)
 
-@dataclass
+    def make(self, path: str, kind: str) -> None:
+        if path in self.database.files:
+            raise_errno(errno.EEXIST)
+        self.require_unused_guest_id(path)
+        self.get_entry(posixpath.dirname(path))
+        self.database.put(path, Entry(self.writer, self.now, b"" if kind == "file" else None))
+
+    def write(self, path: str, offset: int, data_hex: str | None) -> None:
+        """Write at an offset, or truncate there if there are no data."""
+        data = bytes.fromhex(data_hex or "")
+        if (end := offset + len(data)) > MAX_FILE_BYTES:
+            raise_errno(errno.EFBIG)
+        entry = self.get_entry(path)
+        old = (entry.content or b"").ljust(end, b"\0")
+        content = old[:offset] + (b"" if data_hex is None else data + old[end:])
+        self.database.put(path, Entry(self.writer, self.now, content, entry.inode))
+
+    def remove(self, path: str) -> None:
+        self.get_entry(path)
+        self.require_empty(path)
+        self.database.remove(path, self.writer, self.now)
+
+    def set_time(self, path: str, mtime: int) -> None:
+        entry = self.get_entry(path)
+        if path.startswith(LOCKS_PATH):
+            if mtime == 0 and self.now - entry.mtime > LOCK_LIFETIME_S:
+                self.remove(path)
+                raise_errno(errno.ENOENT)
+            if mtime < entry.mtime or entry.writer != self.writer:
+                raise_errno(errno.EACCES)
+        self.database.put(path, replace(entry, writer=self.writer, mtime=mtime))
+
+    def rename(self, source: str, target: str) -> None:
+        if source.startswith(LOCKS_PATH):
+            raise_errno(errno.EACCES)
+        entry = self.get_entry(source)
+        self.require_empty(source)
+        self.require_empty(target)
+        self.require_unused_guest_id(target, source)
+        self.database.put(target, replace(entry, writer=self.writer, mtime=self.now), old_path=source)
+
+
 class FakePmxcfs(mfusepy.Operations):  # type: ignore[misc]
-    """The file systems of all nodes. One lock provides the order of messages."""
+    """One node's file system."""
 
     use_ns = True
 
-    database: Database
-    names: list[str]
-    clock_offset_s: float = 0.0
-    writes_wait_until_s: float = 0.0
-    changed: threading.Condition = field(default_factory=threading.Condition)
-
-    def __post_init__(self) -> None:
+    def __init__(self, directory: Path, name: str) -> None:
+        self.directory, self.name, self.number = directory, name, int(name.removeprefix("pve"))
+        self.database = Database(str(directory / f"{name}.db"))
+        self.outbox = (directory / "messages").open("ab", buffering=0)
+        self.inbox = (directory / "messages").open("rb")
+        self.faults = Faults(is_cut_off=True)
+        self.clock_offset_s = self.writes_wait_until_s = 0.0
+        self.changed = threading.Condition()
         if not self.database.version:
             for path in ("/ha", "/nodes", "/priv", "/priv/lock"):
                 self.database.put(path, Entry(0, self.now()))
-        self.nodes = {name: NodeView(number, self.database) for number, name in enumerate(self.names, 1)}
 
     def now(self) -> int:
         return int(time.time() + self.clock_offset_s)
@@ -123,120 +177,124 @@ class FakePmxcfs(mfusepy.Operations):  # type: ignore[misc]
         if not self.changed.wait_for(condition, MAX_HANG_S):
             os._exit(1)
 
-    def has_quorum(self, node: NodeView) -> bool:
-        return node.database is self.database
-
     @contextmanager
-    def resolve(self, path: str) -> Iterator[tuple[NodeView, str]]:
-        """Yield the node that a path belongs to, and the path on it; waits until the node answers."""
-        name, _, rest = path.lstrip("/").partition("/")
-        node = self.nodes.get(name) or raise_errno(errno.ENOENT)
+    def answer(self) -> Iterator[None]:
         with self.changed:
-            self.wait_until(lambda: not node.faults.stopped)
-            yield node, f"/{rest}"
+            self.wait_until(lambda: not self.faults.stopped)
+            yield
 
-    @contextmanager
-    def deliver(self, path: str, call: str = "other") -> Iterator[tuple[NodeView, str]]:
-        """Resolve the path of a write when its message is delivered. Raises without quorum."""
-        with self.resolve(path) as (node, rest):
-            while (left_s := self.writes_wait_until_s - time.monotonic()) > 0:
-                self.changed.wait(left_s)
-            node.faults.has_held_call |= node.faults.held_call == call
-            self.changed.notify_all()
-            self.wait_until(lambda: node.faults.held_call != call)
-            faults = node.faults
-            if not self.has_quorum(node):
+    # ---------------------------------------------------------------------------------------------------- messages
+
+    def send(self, *message: object, call: str = "other") -> None:
+        """Send a call of a method of :class:`Delivery`, and apply it in its turn. Raises without quorum."""
+        with self.answer():
+            self.wait_for_turn(call)
+            faults, line = self.faults, json.dumps([self.number, self.now(), *message]).encode() + b"\n"
+            if faults.is_cut_off:
                 first, faults.has_refused_write = not faults.has_refused_write, True
                 raise_errno(errno.EPERM if first else errno.EACCES)
             if call == "rename" and faults.cut_at_rename_wait_s is not None:
-                self.cut(node, faults.cut_at_rename_wait_s)
+                self.pause(faults.cut_at_rename_wait_s)
+                faults.is_cut_off = True
+            else:
+                self.outbox.write(line)
+                self.receive(until=line)
             faults.is_hanging = False
             self.changed.notify_all()
-            yield node, rest
+            self.apply(line)
             faults.is_hanging, faults.hangs_at_change = faults.hangs_at_change, False
-            self.wait_until(lambda: not node.faults.is_hanging)
+            self.wait_until(lambda: not self.faults.is_hanging)
 
-    def make_entry(self, path: str, content: bytes | None) -> None:
-        with self.deliver(path) as (node, rest):
-            if rest in node.database.files:
-                raise_errno(errno.EEXIST)
-            node.get_entry(posixpath.dirname(rest))
-            node.database.put(rest, Entry(node.number, self.now(), content))
+    def wait_for_turn(self, call: str) -> None:
+        self.faults.has_held_call |= self.faults.held_call == call
+        self.changed.notify_all()
+        self.wait_until(lambda: self.faults.held_call != call)
+        while (left_s := self.writes_wait_until_s - time.monotonic()) > 0:
+            self.changed.wait(left_s)
 
-    def change_content(self, path: str, end: int, change: Callable[[bytes], bytes]) -> None:
-        """Change a file's content, which is first extended to the offset ``end``."""
-        with self.deliver(path, "write" if end <= MAX_FILE_BYTES else "other") as (node, rest):
-            if end > MAX_FILE_BYTES:
-                raise_errno(errno.EFBIG)
-            entry = node.get_entry(rest)
-            content = change((entry.content or b"").ljust(end, b"\0"))
-            node.database.put(rest, Entry(node.number, self.now(), content, entry.inode))
+    def receive(self, until: bytes = b"") -> None:
+        """Apply the messages of other nodes: all, or those before this node's message ``until``."""
+        while not self.faults.is_cut_off and (line := self.inbox.readline()) != until:
+            if not line.endswith(b"\n"):  # it is still being appended
+                self.inbox.seek(-len(line), os.SEEK_CUR)
+                return
+            with suppress(mfusepy.FuseOSError):
+                self.apply(line)
 
-    # --------------------------------------------------------------------------------------- directories and files
+    def apply(self, line: bytes) -> None:
+        writer, now, method, *arguments = json.loads(line)
+        getattr(Delivery(self.database, writer, now), method)(*arguments)
+
+    def receive_forever(self) -> None:
+        while True:
+            time.sleep(LAG_S)
+            with self.changed:
+                if not self.faults.stopped:
+                    self.receive()
+
+    # ------------------------------------------------------------------------------------------------------- reads
+
+    def get_entry(self, path: str) -> Entry:
+        with self.answer():
+            if path == "/.members":
+                return Entry(0, self.now(), self.format_members().encode())
+            return self.database.files.get(path) or raise_errno(errno.ENOENT)
+
+    def format_members(self) -> str:
+        nodes = json.loads((self.directory / "nodelist").read_text())
+        if self.faults.is_cut_off:
+            nodes = {name: {**node, "online": int(name == self.name)} for name, node in nodes.items()}
+        cluster = {"nodes": len(nodes), "quorate": int(not self.faults.is_cut_off)}
+        return json.dumps({"nodename": self.name, "cluster": cluster, "nodelist": nodes})
 
     def getattr(self, path: str, fh: int | None = None) -> dict[str, Any]:
-        if path == "/":
-            return {"st_mode": stat.S_IFDIR | 0o755, "st_nlink": 1}
-        with self.resolve(path) as (node, rest):
-            entry = node.get_entry(rest)
-            mode = (stat.S_IFDIR | 0o700) if entry.content is None else (stat.S_IFREG | 0o600)
-            return {
-                "st_mode": mode if self.has_quorum(node) else mode & ~0o222,
-                "st_nlink": 1,
-                "st_gid": WWW_DATA_GID,
-                "st_size": len(entry.content or b""),
-                "st_mtime": entry.mtime * 10**9,
-            }
+        entry = self.get_entry(path)
+        mode = (stat.S_IFDIR | 0o755) if entry.content is None else (stat.S_IFREG | 0o640)
+        mode &= ~0o077 if path.startswith("/priv") else ~0
+        return {
+            "st_mode": mode & ~0o222 if self.faults.is_cut_off else mode,
+            "st_nlink": 1,
+            "st_gid": WWW_DATA_GID,
+            "st_size": len(entry.content or b""),
+            "st_mtime": entry.mtime * 10**9,
+        }
+
+    def readdir(self, path: str, fh: int) -> list[str]:
+        with self.answer():
+            return [".", "..", *self.database.list_names(path)]
+
+    def read(self, path: str, size: int, offset: int, fh: int) -> bytes:
+        return (self.get_entry(path).content or b"")[offset : offset + size]
+
+    def statfs(self, path: str) -> dict[str, int]:
+        return {"f_namemax": 256}
+
+    # ------------------------------------------------------------------------------------------------------ writes
 
     def chmod(self, path: str, mode: int) -> None:
-        if stat.S_IMODE(mode) != 0o600:
+        if mode != self.getattr(path)["st_mode"]:
             raise_errno(errno.EPERM)
 
     def chown(self, path: str, uid: int, gid: int) -> None:
         if uid not in {0, -1} or gid not in {WWW_DATA_GID, -1}:
             raise_errno(errno.EPERM)
 
-    def readdir(self, path: str, fh: int) -> list[str]:
-        if path == "/":
-            return [".", "..", *self.nodes]
-        with self.resolve(path) as (node, rest):
-            return [".", "..", *node.database.list_names(rest)]
-
     def mkdir(self, path: str, mode: int) -> None:
-        self.make_entry(path, None)
+        self.send("make", path, "directory")
 
     def unlink(self, path: str) -> None:
-        with self.deliver(path) as (node, rest):
-            node.get_entry(rest)
-            node.require_empty(rest)
-            node.database.remove(rest, node.number, self.now())
+        self.send("remove", path)
 
     rmdir = unlink
 
     def utimens(self, path: str, times: tuple[int, int]) -> None:
-        with self.deliver(path) as (node, rest):
-            entry, mtime = node.get_entry(rest), times[1] // 10**9
-            if rest.startswith(LOCKS_PATH):
-                if mtime == 0 and self.now() - entry.mtime > LOCK_LIFETIME_S:
-                    node.database.remove(rest, node.number, self.now())
-                    raise_errno(errno.ENOENT)
-                if mtime < entry.mtime or entry.writer != node.number:
-                    raise_errno(errno.EACCES)
-            node.database.put(rest, replace(entry, writer=node.number, mtime=mtime))
+        self.send("set_time", path, times[1] // 10**9)
 
     def rename(self, old: str, new: str) -> None:
-        with self.deliver(old, "rename") as (node, source), self.resolve(new) as (_, target):
-            if source.startswith(LOCKS_PATH):
-                raise_errno(errno.EACCES)
-            entry = node.get_entry(source)
-            node.require_empty(source)
-            node.require_empty(target)
-            node.database.put(target, replace(entry, writer=node.number, mtime=self.now()), old_path=source)
-
-    # ----------------------------------------------------------------------------------------------------- content
+        self.send("rename", old, new, call="rename")
 
     def create(self, path: str, mode: int, fi: Any = None) -> int:
-        self.make_entry(path, b"")
+        self.send("make", path, "file")
         return 0
 
     def open(self, path: str, flags: int) -> int:
@@ -244,70 +302,78 @@ class FakePmxcfs(mfusepy.Operations):  # type: ignore[misc]
             self.truncate(path, 0)
         return 0
 
-    def read(self, path: str, size: int, offset: int, fh: int) -> bytes:
-        with self.resolve(path) as (node, rest):
-            return (node.get_entry(rest).content or b"")[offset : offset + size]
-
     def write(self, path: str, data: bytes, offset: int, fh: int) -> int:
-        end = offset + len(data)
-        self.change_content(path, end, lambda content: content[:offset] + data + content[end:])
+        self.send("write", path, offset, data.hex(), call="write" if offset < MAX_FILE_BYTES else "other")
         return len(data)
 
     def truncate(self, path: str, length: int, fh: int | None = None) -> None:
-        self.change_content(path, length, lambda content: content[:length])
+        self.send("write", path, length, None, call="write")
 
-    # ------------------------------------------------------------------------------------------------------ faults
+    # ---------------------------------------------------------------------------------------------------- commands
 
-    def cut(self, node: NodeView, wait_s: float) -> None:
-        node.database, self.writes_wait_until_s = Database(":memory:"), time.monotonic() + wait_s
-        node.database.copy_from(self.database)
+    def init(self, path: str) -> None:
+        """Start the threads, once the file system is mounted."""
+        for target in (self.serve_commands, self.receive_forever):
+            threading.Thread(target=target, daemon=True).start()
 
-    def heal(self, node: NodeView, wait_s: float) -> None:
-        if node.database.version > self.database.version:
-            self.database.copy_from(node.database)
-        node.database, node.faults, self.writes_wait_until_s = self.database, Faults(), time.monotonic() + wait_s
-
-    def serve_control(self) -> None:
+    def serve_commands(self) -> None:
         """Execute the commands from standard input until it ends."""
-        for line in sys.stdin:
-            with self.changed:
-                self.control(**json.loads(line))
-                self.changed.notify_all()
-            print("done", flush=True)
-        os._exit(0)
+        try:
+            for line in sys.stdin:
+                with self.changed:
+                    self.execute(json.loads(line))
+                    self.changed.notify_all()
+                    print(json.dumps(self.database.read_rank()), flush=True)
+        finally:
+            os._exit(0)
 
-    def control(self, *, wait_s: float = 0.0, advance_s: float = 0.0, call: str = "rename", **commands: str) -> None:
-        self.clock_offset_s += advance_s
-        for command, name in commands.items():
-            self.execute(command, self.nodes[name], wait_s, call)
+    def pause(self, wait_s: float) -> None:
+        self.receive()
+        self.writes_wait_until_s = time.monotonic() + wait_s
 
-    def execute(self, command: str, node: NodeView, wait_s: float, call: str) -> None:
+    def execute(self, command: list[Any]) -> None:
         match command:
-            case "cut":
-                self.cut(node, wait_s)
-            case "heal":
-                self.heal(node, wait_s)
-            case "cut_at_rename":
-                node.faults.cut_at_rename_wait_s = wait_s
-            case "stop" | "resume":
-                node.faults.stopped = command == "stop"
-            case "hold" | "release":
-                node.faults.held_call = call if command == "hold" else ""
-            case "await_held":
-                self.wait_until(lambda: node.faults.has_held_call)
-            case "hang":
-                node.faults.hangs_at_change = True
+            case ["pause", wait_s]:
+                self.pause(wait_s)
+            case ["join", database]:
+                self.database.copy_from(database)
+                self.inbox.seek(0, os.SEEK_END)
+                self.faults.is_cut_off = False
+            case ["clock", offset_s]:
+                self.clock_offset_s = offset_s
+            case ["await_held"]:
+                self.wait_until(lambda: self.faults.has_held_call)
+            case _:
+                self.change_faults(command)
+
+    def change_faults(self, command: list[Any]) -> None:
+        match command:
+            case ["cut"]:
+                self.faults.is_cut_off = True
+            case ["heal"]:
+                self.faults = Faults(is_cut_off=self.faults.is_cut_off)
+            case ["cut_at_rename", wait_s]:
+                self.faults.cut_at_rename_wait_s = wait_s
+            case ["stop" | "resume" as signal]:
+                self.faults.stopped = signal == "stop"
+            case ["hold", call]:
+                self.faults.held_call = call
+            case ["release"]:
+                self.faults.held_call = ""
+            case ["hang"]:
+                self.faults.hangs_at_change = True
             case _:
                 raise ValueError(f"unknown command {command}")
 
 
-def main(mount: str, database: str, *names: str) -> None:
-    pmxcfs = FakePmxcfs(Database(database), list(names))
+def main(directory: str, name: str) -> None:
+    mount = f"{directory}/mount/{name}"
     ctypes.CDLL(None).umount2(os.fsencode(mount), MNT_FORCE)  # like pmxcfs, which ignores a failure, too
-    if not posixpath.isdir(mount):
+    try:
+        os.statvfs(mount)
+    except OSError:
         sys.exit(f"{mount}: the previous mount is still in use")
-    threading.Thread(target=pmxcfs.serve_control, daemon=True).start()
-    mfusepy.FUSE(pmxcfs, mount, foreground=True, fsname="pmxcfs", attr_timeout=0, entry_timeout=0)
+    mfusepy.FUSE(FakePmxcfs(Path(directory), name), mount, foreground=True, fsname="pmxcfs", direct_io=True)
 
 
 if __name__ == "__main__":

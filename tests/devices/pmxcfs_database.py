@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import posixpath
 import sqlite3
+from contextlib import closing
 from dataclasses import dataclass, replace
 
 DIRECTORY_TYPE, FILE_TYPE = 4, 8
@@ -36,6 +37,7 @@ class Database:
     """A tree of files, read from memory and written through to SQLite."""
 
     def __init__(self, file: str) -> None:
+        self.file = file
         self.connection = sqlite3.connect(file, check_same_thread=False)
         self.connection.executescript(SCHEMA)
         self._load()
@@ -52,9 +54,15 @@ class Database:
             self.files[path] = Entry(*fields)
             self._load_below(path)
 
-    def copy_from(self, other: Database) -> None:
-        other.connection.backup(self.connection)
-        self._load()
+    def read_rank(self) -> tuple[int, int]:
+        """Return the version and the time of the last change. Of several databases, the highest replaces the others."""
+        return self.version, self.connection.execute("SELECT mtime FROM tree WHERE inode = 0").fetchone()[0]
+
+    def copy_from(self, file: str) -> None:
+        if file != self.file:
+            with closing(sqlite3.connect(file)) as other:
+                other.backup(self.connection)
+            self._load()
 
     def list_names(self, directory: str) -> list[str]:
         return [name for parent, name in map(posixpath.split, self.files) if parent == directory and name]

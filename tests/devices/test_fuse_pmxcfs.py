@@ -1,6 +1,7 @@
 """The fake pmxcfs behaves as pve-cluster 9.1.6 did on three nodes."""
 
 import errno
+import json
 import os
 import subprocess
 from collections.abc import Iterator
@@ -31,6 +32,7 @@ def file(cluster: PmxcfsCluster) -> Path:
     file = cluster.path("pve1") / "old"
     file.parent.mkdir()
     file.write_text("content")
+    assert becomes_true(lambda: cluster.read_version("pve2") == cluster.read_version("pve1"))
     return file
 
 
@@ -81,10 +83,10 @@ def test_mode_and_owner_can_be_set_but_not_changed(file: Path) -> None:
 def test_open_file_prevents_a_start_only_after_sigkill(cluster: PmxcfsCluster, file: Path) -> None:
     for end, can_start in ((cluster.stop, True), (cluster.kill, False)):
         directory = os.open(file.parent, os.O_RDONLY)
-        end()
-        assert cluster.start() == can_start
+        end("pve1")
+        assert cluster.start("pve1") == can_start
         os.close(directory)
-    assert cluster.start()
+    assert cluster.start("pve1")
     assert file.read_text() == "content"
 
 
@@ -99,6 +101,28 @@ def test_last_write_before_a_cut_survives_only_with_the_highest_version(
         cluster.path("pve2", f"other{number}").mkdir()
     cluster.control(heal="pve1")
     assert list_names(cluster, "pve1") == list_names(cluster, "pve2") == [winner]
+
+
+def test_lone_process_writes_and_the_others_start_from_their_own_databases(cluster: PmxcfsCluster, file: Path) -> None:
+    cluster.stop("pve2", "pve3")
+    file.rename(file.with_name("new"))
+    members = json.loads((cluster.mount / "pve1/.members").read_text())
+    assert (members["cluster"]["quorate"], [node["online"] for node in members["nodelist"].values()]) == (1, [1, 0, 0])
+    cluster.stop("pve1")
+    cluster.start("pve2", "pve3")
+    assert list_names(cluster, "pve2") == ["old"]
+    cluster.start("pve1")
+    assert list_names(cluster, "pve2") == ["new"]
+
+
+def test_guest_has_one_configuration(cluster: PmxcfsCluster) -> None:
+    here, there = (cluster.mount / "pve1/nodes" / node / "lxc/100.conf" for node in ("pve1", "pve2"))
+    for config in (here, there):
+        config.parent.mkdir(parents=True)
+    here.write_text("")
+    with fails_with(errno.EEXIST):
+        there.write_text("")
+    assert here.rename(there).stat().st_mode & 0o777 == 0o640
 
 
 def test_unanswered_write_blocks_its_directory_until_a_write_elsewhere(cluster: PmxcfsCluster, file: Path) -> None:
@@ -137,7 +161,7 @@ def test_locks_are_as_in_the_real_pmxcfs(cluster: PmxcfsCluster) -> None:
             os.utime(path, (0, when))
     with pytest.raises(PermissionError):
         mine.rename(mine.with_name("moved"))
-    cluster.control(advance_s=2000)
+    cluster.advance_clocks(2000)
     with pytest.raises(FileNotFoundError):
         os.utime(other, (0, 0))
     other.mkdir()
@@ -150,4 +174,4 @@ def test_locks_are_as_in_the_real_pmxcfs(cluster: PmxcfsCluster) -> None:
         with pytest.raises(PermissionError) as caught:
             mine.rmdir()
         assert caught.value.errno == error
-    assert mine.stat().st_mode & 0o777 == 0o500
+    assert becomes_true(lambda: mine.stat().st_mode & 0o777 == 0o500)

@@ -1,5 +1,6 @@
 """The store in pmxcfs under faults: delays, hangs, no quorum, not mounted, or together with Proxmox's HA manager."""
 
+import ctypes
 import os
 import subprocess
 import sys
@@ -9,7 +10,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from functools import partial
-from itertools import count
+from itertools import count, product
 from pathlib import Path
 from typing import TypeVar
 
@@ -19,7 +20,7 @@ from hacore.devices.store import StoreError, pmxcfs_client, pmxcfs_worker
 from hacore.devices.store.pmxcfs import PmxcfsStore
 from hacore.devices.store.pmxcfs_content import REMOVALS_KEPT
 from hacore.protocol.requests import Committed, Conflict, Document, Snapshot, Unavailable
-from tests.devices.pmxcfs_cluster import PmxcfsCluster, pmxcfs_cluster
+from tests.devices.pmxcfs_cluster import LIBRARIES, NODES, PmxcfsCluster, pmxcfs_cluster
 from tests.devices.store_locations import MAX_WAIT_S, becomes_true, committed_revision, read_snapshot
 from tests.needs import needs_fuse
 
@@ -34,15 +35,18 @@ _numbers = count(1)
 @pytest.fixture(scope="module")
 def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PmxcfsCluster]:
     with pmxcfs_cluster(tmp_path_factory.mktemp("pmxcfs")) as cluster:
+        for library in LIBRARIES:  # for tests that call the worker's functions in this process
+            ctypes.CDLL(str(cluster.bin_dir / library))
         yield cluster
 
 
 @pytest.fixture
 def cluster(shared_cluster: PmxcfsCluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[PmxcfsCluster]:
     """A cluster without faults, before and after each test."""
-    monkeypatch.setenv("PATH", str(shared_cluster.bin_dir), prepend=":")
+    shared_cluster.set_environment(monkeypatch.setenv)
     yield shared_cluster
-    for node in ("pve1", "pve2", "pve3"):
+    shared_cluster.start(*NODES - shared_cluster.servers.keys())
+    for node in NODES:
         shared_cluster.control(heal=node)
     shared_cluster.set_unit_states("inactive", "inactive")
     (shared_cluster.mount / "pve1/ha/manager_status").unlink(missing_ok=True)
@@ -53,6 +57,8 @@ def name(cluster: PmxcfsCluster) -> str:
     """A new store for each test."""
     name = f"store{next(_numbers)}"
     PmxcfsStore.create(cluster.path("pve1", name), MAX_WAIT_S)
+    for node in NODES:
+        os.utime(cluster.path(node).parent)  # the node applies all earlier writes first
     return name
 
 
@@ -136,7 +142,7 @@ def test_checking_and_then_replacing_a_file_is_not_safe(cluster: PmxcfsCluster) 
     cluster.path("pve2", "file").write_text("other")
     cluster.control(release="pve1")
     assert slow.wait() == 0
-    assert cluster.path("pve2", "file").read_text() == "slow"
+    assert file.read_text() == "slow"
 
 
 def test_old_documents_are_removed_unless_a_transaction_may_use_them(
@@ -148,7 +154,7 @@ def test_old_documents_are_removed_unless_a_transaction_may_use_them(
     for of in ("0.killed", "1.lost", "2.lost", "3.next", "30.later"):
         (directory / f"documents.{of}").touch()
     committed_revision(store.transact({}, {"a": None}))
-    left = {it.name for it in directory.glob("*.*")}
+    left = {it.name for it in directory.glob("[dh]*.*")}
     (head,) = (it for it in left if it.startswith("head.2."))
     assert left == {head, head.replace("head", "documents"), "documents.3.next", "documents.30.later"}
 
@@ -178,8 +184,8 @@ def test_read_stores_nothing_and_a_small_transaction_one_change(cluster: PmxcfsC
 
 def test_store_of_an_older_version_keeps_its_format(cluster: PmxcfsCluster, open_store: Opener, name: str) -> None:
     directory = cluster.path("pve1", name)
-    for file in ("patches", "barrier"):
-        (directory / file).unlink()
+    for file in (directory / "patches", directory / "barrier", *directory.glob("member.*")):
+        file.unlink()
     committed_revision(open_store("pve1").transact({}, {"a": 1}))
     (head,) = directory.glob("head.*")
     assert '"a":[1,1]' in (directory / head.name.replace("head", "documents")).read_text()
@@ -223,7 +229,6 @@ def test_lost_write_is_not_confirmed_by_rejoining(cluster: PmxcfsCluster, open_s
     with ThreadPoolExecutor() as pool:
         lost = pool.submit(store.transact, {"a": 0}, {"a": "lost"})
         assert becomes_true(lambda: any(cluster.path("pve1", name).glob("head.1.*")))
-        cluster.control(hold="pve1", call="other", heal="pve2")
         assert open_store("pve2").transact({"a": 0}, {"a": "other"}) == Committed(1)
         time.sleep(pmxcfs_worker.MIN_REJOIN_S)
         cluster.control(heal="pve1")
@@ -280,17 +285,127 @@ def test_unconfirmed_head_causes_no_removal(cluster: PmxcfsCluster, name: str) -
 # ------------------------------------------------------------------------------------------------ it restarts
 
 
-@pytest.mark.usefixtures("cluster")
 @pytest.mark.parametrize("end", [PmxcfsCluster.kill, PmxcfsCluster.stop])
-def test_pmxcfs_restarts_while_a_store_is_open(tmp_path: Path, end: Callable[[PmxcfsCluster], None]) -> None:
-    with pmxcfs_cluster(tmp_path) as pmxcfs, closing(PmxcfsStore(pmxcfs.path("pve1"), MAX_WAIT_S)) as store:
-        PmxcfsStore.create(pmxcfs.path("pve1"), MAX_WAIT_S)
-        assert store.transact({}, {"a": 1}) == Committed(1)
-        assert becomes_true(lambda: store.has_changed(0, ("a",)))
-        end(pmxcfs)
-        assert pmxcfs.start()
-        assert store.transact({"a": 1}, {"a": 2}) == Committed(2)
-        assert becomes_true(lambda: store.has_changed(1, ("a",)))
+def test_pmxcfs_restarts_while_a_store_is_open(
+    cluster: PmxcfsCluster, open_store: Opener, end: Callable[[PmxcfsCluster, str], None]
+) -> None:
+    store = open_store("pve1")
+    assert store.transact({}, {"a": 1}) == Committed(1)
+    assert becomes_true(lambda: store.has_changed(0, ("a",)))
+    end(cluster, "pve1")
+    assert cluster.start("pve1")
+    assert store.transact({"a": 1}, {"a": 2}) == Committed(2)
+    assert becomes_true(lambda: store.has_changed(1, ("a",)))
+
+
+def skip_recovery(directory: Path) -> None:
+    """Move the start of a recovery into the past."""
+    os.utime(directory)
+    for file in list(directory.glob("recovery.*")):
+        file.rename(file.with_name(".".join([*file.name.split(".")[:3], "-1000"])))
+
+
+def read_after_recovery(store: PmxcfsStore, directory: Path) -> Snapshot:
+    store.read(("",))
+    skip_recovery(directory)
+    return read_snapshot(store, "")
+
+
+def test_stopping_and_starting_all_in_order_does_not_fork(
+    cluster: PmxcfsCluster, open_store: Opener, name: str
+) -> None:
+    stores, revisions = {node: open_store(node) for node in NODES}, []
+    for step, node in product((cluster.stop, cluster.start), NODES):
+        step(node)
+        for writer in cluster.servers:
+            stores[writer].read(("",))
+            skip_recovery(cluster.path(writer, name))
+            if isinstance(answer := stores[writer].transact({}, {"a": writer}), Committed):
+                revisions.append(answer.revision)
+    assert revisions == [1, 2, 3, 4, 5, 6, 7]
+
+
+@pytest.mark.parametrize("is_cut_off", [False, True], ids=["stopped", "cut_off"])
+def test_lone_process_neither_takes_nor_renews_a_lock(
+    cluster: PmxcfsCluster, open_store: Opener, name: str, *, is_cut_off: bool
+) -> None:
+    """The others start while the lone node is away, so they would not see the change."""
+    lone = open_store("pve3")
+    assert lone.transact({}, {"lock": "old"}) == Committed(1)
+    cluster.stop("pve1", "pve2")
+    version = cluster.read_version("pve3")
+    for answer in (lone.transact({"lock": 1}, {"lock": "new"}), lone.read(("",))):
+        assert "pmxcfs is stopped or unreachable on pve1, pve2" in unavailable_reason(answer)
+    with pytest.raises(StoreError, match="no majority"):
+        PmxcfsStore.create(cluster.path("pve3", "lone"), MAX_WAIT_S)
+    assert cluster.read_version("pve3") == version
+    if is_cut_off:
+        cluster.control(cut="pve3")
+    else:
+        cluster.stop("pve3")
+    cluster.start("pve1", "pve2")
+    assert read_after_recovery(open_store("pve1"), cluster.path("pve1", name))["lock"] == Document("old", 1)
+
+
+def test_commit_does_not_count_if_the_others_stop_during_it(cluster: PmxcfsCluster, open_store: Opener) -> None:
+    cluster.control(hold="pve3")
+    with ThreadPoolExecutor() as pool:
+        commit = pool.submit(open_store("pve3").transact, {}, {"a": 1})
+        cluster.control(await_held="pve3")
+        cluster.stop("pve1", "pve2")
+        cluster.control(release="pve3")
+    assert "no majority" in unavailable_reason(commit.result())
+
+
+@pytest.fixture
+def witnesses(cluster: PmxcfsCluster, open_store: Opener, name: str) -> list[PmxcfsStore]:
+    """The stores that committed the revisions 1 and 2, before pve3 returned with a higher version and undid both."""
+    cluster.stop("pve1", "pve2")
+    for _ in range(100):
+        os.utime(cluster.mount / "pve3/nodes")
+    cluster.stop("pve3")
+    cluster.start("pve1", "pve2")
+    stores = [open_store("pve1"), open_store("pve2")]
+    read_after_recovery(stores[0], cluster.path("pve1", name))
+    for store, key in zip(stores, "ab", strict=True):
+        committed_revision(store.transact({}, {key: "kept"}))
+    cluster.start("pve3")
+    assert [head.name for head in cluster.path("pve1", name).glob("head.*")] == ["head.0.new"]
+    return stores
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_commits_that_a_returning_node_undoes_are_restored(
+    cluster: PmxcfsCluster, open_store: Opener, name: str, witnesses: list[PmxcfsStore], order: int
+) -> None:
+    stores = [open_store("pve3"), *witnesses[::order]]
+    for store in stores:
+        assert "has restarted" in unavailable_reason(store.transact({}, {"a": "too early"}))
+    skip_recovery(cluster.path("pve3", name))
+    for store in stores:
+        assert read_snapshot(store, "") == Snapshot({"a": Document("kept", 1), "b": Document("kept", 2)}, 2)
+    assert not any(cluster.path("pve3", name).glob("recovery.*"))
+
+
+def test_process_that_missed_the_recovery_stops_using_the_store(
+    cluster: PmxcfsCluster, open_store: Opener, name: str, witnesses: list[PmxcfsStore]
+) -> None:
+    """The second witness finds a higher revision than its own."""
+    other = open_store("pve3")
+    read_after_recovery(other, cluster.path("pve3", name))
+    for witness, keys in zip([*witnesses, witnesses[0]], ("", "xyz", "ab"), strict=True):
+        for key in keys:
+            committed_revision(other.transact({}, {key: "other"}))
+        with pytest.raises(StoreError, match="has lost confirmed writes"):
+            witness.read(("",))
+
+
+def test_restarts_one_at_a_time_need_no_recovery(cluster: PmxcfsCluster, open_store: Opener) -> None:
+    store = open_store("pve1")
+    for node in NODES:
+        cluster.stop(node)
+        cluster.start(node)
+        committed_revision(store.transact({}, {"a": node}))
 
 
 # ----------------------------------------------------------------------------------------------- it hangs
@@ -388,7 +503,7 @@ def test_store_is_refused_while_proxmox_ha_runs_here(
 def test_store_is_refused_while_proxmox_ha_runs_elsewhere(cluster: PmxcfsCluster, open_store: Opener) -> None:
     (cluster.mount / "pve2" / "ha" / "manager_status").write_text("{}")
     assert "is active (" in required_action(open_store("pve1"))
-    cluster.control(advance_s=pmxcfs_worker.MAX_STATUS_AGE_S + 1)
+    cluster.advance_clocks(pmxcfs_worker.MAX_STATUS_AGE_S + 1)
     assert read_snapshot(open_store("pve1"), "").revision == 0
 
 
@@ -431,7 +546,9 @@ def test_concurrent_creates_make_one_store(cluster: PmxcfsCluster) -> None:
         thread.start()
     for thread in threads:
         thread.join()
-    assert sorted(it.name for it in paths[0].iterdir()) == ["barrier", "documents.0.new", "head.0.new", "patches"]
+    expected = ["barrier", "documents.0.new", "head.0.new", "patches"]
+    expected += [f"member.{node}.{server.pid}" for node, server in cluster.servers.items()]
+    assert becomes_true(lambda: {file.name for file in paths[0].iterdir()} == set(expected))
     with closing(PmxcfsStore(paths[0], MAX_WAIT_S)) as store:
         committed_revision(store.transact({}, {"a": 1}))
         PmxcfsStore.create(paths[1], MAX_WAIT_S)

@@ -2,12 +2,13 @@
 
 import pytest
 
-from model_check.checks.pmxcfs import explore_pmxcfs, prove_pmxcfs
+from model_check.checks.pmxcfs import explore_pmxcfs, explore_pmxcfs_processes, prove_pmxcfs
 from model_check.explore import explore
 from model_check.ground import GroundModel
-from model_check.lang import has_passed
+from model_check.lang import every, has_passed
 from model_check.outcome import Verdict
 from model_check.world.pmxcfs import Weakness, build_pmxcfs_model
+from model_check.world.pmxcfs_processes import NODE, ProcessWeakness, build_process_model
 
 OTHER_PROPERTIES = {Weakness.SHORT_FIRST_BARRIER: "FreshAnswers", Weakness.MINORITY_OVERWRITES: "OneHistory"}
 
@@ -42,3 +43,21 @@ def test_each_weakness_of_pmxcfs_breaks_a_property(weakness: Weakness) -> None:
 @pytest.mark.parametrize("weakness", Weakness, ids=lambda weakness: weakness.name)
 def test_each_weakness_refutes_the_proof(weakness: Weakness) -> None:
     assert prove_pmxcfs(weakness).verdict is Verdict.SAFETY
+
+
+def test_properties_hold_although_processes_stop_and_start() -> None:
+    model = build_process_model()
+    ground, c = GroundModel(model), model.state()
+    cases = {
+        "a confirmed head is undone everywhere": c.was_answered[1] & every(NODE, lambda n: c.stored_head[n] == 0),
+        "a write is confirmed after another was lost": c.was_answered[1] & (c.revision[1] == c.revision[2]),
+        "two writes are confirmed": c.was_answered[1] & c.was_answered[2],
+    }
+    found = explore(ground, sometimes={name: ground.encode_expr(case) for name, case in cases.items()}, keep=False)
+    assert (found.complete, found.violated) == (True, None)
+    assert dict(found.seen) == dict.fromkeys(cases, True)
+
+
+@pytest.mark.parametrize("weakness", ProcessWeakness, ids=lambda weakness: weakness.name)
+def test_each_weakness_with_restarts_breaks_a_property(weakness: ProcessWeakness) -> None:
+    assert "FreshAnswers" in {violation.property for violation in explore_pmxcfs_processes(weakness).violations}

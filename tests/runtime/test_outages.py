@@ -16,7 +16,7 @@ from hacore.protocol.requests import Committed
 from hacore.runtime.cluster import read_settings, store_path, timing_of
 from hacore.runtime.config import CONFIG_NAME
 from hacore.runtime.spare_process import is_waiting_spare
-from tests.devices.pmxcfs_cluster import pmxcfs_cluster
+from tests.devices.pmxcfs_cluster import NODES, pmxcfs_cluster
 from tests.needs import needs_fuse
 from tests.runtime.process_cluster import MAX_WAIT_S, ProcessCluster
 
@@ -111,9 +111,9 @@ def test_services_run_on_without_pmxcfs(tmp_path: Path, monkeypatch: pytest.Monk
     @contextmanager
     def lose_pmxcfs() -> Iterator[None]:
         if fault in {"kill", "stop"}:
-            getattr(pmxcfs, fault)()
+            getattr(pmxcfs, fault)(*NODES)
             yield
-            assert pmxcfs.start()
+            assert pmxcfs.start(*NODES)
         else:
             pmxcfs.control(**{fault: "pve1"}, wait_s=1)
             yield
@@ -121,7 +121,7 @@ def test_services_run_on_without_pmxcfs(tmp_path: Path, monkeypatch: pytest.Monk
         cluster.wait_for("the quorum", lambda: isinstance(cluster.store.transact({}, {"tests/up": 0}), Committed))
 
     with pmxcfs_cluster(tmp_path) as pmxcfs:
-        monkeypatch.setenv("PATH", str(pmxcfs.bin_dir), prepend=":")
+        pmxcfs.set_environment(monkeypatch.setenv)
         (tmp_path / "cluster").mkdir()
         (tmp_path / "cluster" / CONFIG_NAME).write_text(f'[store]\nengine = "pmxcfs"\npath = "{pmxcfs.path("pve1")}"\n')
         timing = {"round_s": 2, "hardware_s": 1, "offline_s": 8, "election_s": 0}

@@ -16,10 +16,15 @@
 4. **Calls that hang.** A call blocks for about 8 s when the quorum is lost, and forever while pmxcfs is stopped. So a
    separate process makes all calls, and is killed at the deadline (:mod:`hacore.devices.store.pmxcfs_worker`). Its last
    call may still be carried out later; then rule 2 rejects it unless nothing was written in between.
-5. **Limits.** The store is as reliable as corosync's quorum: it cannot detect a node that pmxcfs wrongly allows to
-   write. Root on any node can remove the files. All documents together may have 1 MiB. The last transactions may be
-   lost if all nodes lose power at once.
-6. **Proxmox's own HA manager must not run**: it would start and stop the same guests, and move their files. Every
+5. **Majority.** pmxcfs accepts writes whenever corosync has quorum, even if no other pmxcfs runs. So a call counts only
+   if the same pmxcfs processes were in corosync's process group before and after it, and have most of the votes.
+6. **Recovery.** When a pmxcfs joins, the database with the most changes replaces all others, even if other programs
+   made those changes on a minority. So the directory records the group's processes. Unless a majority of them is left,
+   no call counts for ``RECOVERY_S``, and each process that has confirmed a newer revision restores it. A process that
+   finds a loss at any other time stops using the store.
+7. **Limits.** A member of the group is assumed to store the writes that it receives. Root on any node can remove the
+   files. All documents together may have 1 MiB. The last transactions may be lost if all nodes lose power at once.
+8. **Proxmox's own HA manager must not run**: it would start and stop the same guests, and move their files. Every
    worker process checks that before its first answer.
 """
 
@@ -30,7 +35,7 @@ import os
 import threading
 from base64 import urlsafe_b64encode
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 from hacore.devices.clock import now_s
@@ -38,11 +43,15 @@ from hacore.devices.store import StoreError
 from hacore.devices.store.encoding import encode_key, encode_value
 from hacore.devices.store.pmxcfs_client import NoAnswerError, PmxcfsClient, PmxcfsWatch
 from hacore.devices.store.pmxcfs_content import Content
-from hacore.devices.store.pmxcfs_worker import base_of, revision_of
+from hacore.devices.store.pmxcfs_worker import ProcessGroup, base_of, revision_of
 from hacore.protocol.requests import ABSENT, JSON, Committed, Conflict, Snapshot, Unavailable
 
 INITIAL_HEAD = "0.new"
 """The head of an empty store."""
+
+
+def _name_head(revision: int) -> str:
+    return f"{revision}.{urlsafe_b64encode(os.urandom(6)).decode()}"
 
 
 class PmxcfsStore:
@@ -56,7 +65,7 @@ class PmxcfsStore:
         self._closed = False
         self._client, self._watch = PmxcfsClient(path), PmxcfsWatch(path)
         self._head = self._base_text = ""
-        self._may_patch = False
+        self._may_patch = self._has_lost_writes = False
 
     @staticmethod
     def create(path: Path, timeout_s: float) -> None:
@@ -68,6 +77,15 @@ class PmxcfsStore:
             raise StoreError(f"cannot create the store {path}: {problem}; fix that and try again") from None
         finally:
             client.close()
+
+    @staticmethod
+    def read_group(path: Path, timeout_s: float) -> ProcessGroup:
+        """Return the pmxcfs processes that this node reaches. Raises StoreError."""
+        with closing(PmxcfsClient(path)) as client:
+            try:
+                return ProcessGroup(**client.ask({"do": "group"}, now_s() + timeout_s))
+            except NoAnswerError as problem:
+                raise StoreError(str(problem)) from None
 
     def read(self, prefixes: tuple[str, ...]) -> Snapshot | Unavailable:
         """See :meth:`hacore.devices.store.Store.read`."""
@@ -126,19 +144,47 @@ class PmxcfsStore:
 
     def _read_content(self, until_s: float) -> Content:
         """Return the store's content, including all transactions committed before this call."""
-        answer = self._client.ask({"do": "read", "known": self._head}, until_s)
-        self._move_to(answer["head"], answer["content"])
-        self._may_patch = answer["patches"]
+        while not self._has_lost_writes:
+            answer = self._client.ask({"do": "read", "known": self._head}, until_s)
+            head = answer["head"]
+            content = self._parse(head, self._base_text if answer["content"] is None else answer["content"])
+            is_complete = self._is_complete(head, content)
+            if "recovery" in answer:
+                if is_complete or revision_of(head) > revision_of(self._head) or self._restore(head, until_s):
+                    raise NoAnswerError(answer["recovery"])
+            elif is_complete:
+                self._move_to(head, answer["content"])
+                self._may_patch = answer["patches"]
+                return content
+            else:
+                self._has_lost_writes = True
+        raise StoreError(
+            f"the store {self._path} has lost confirmed writes up to revision {revision_of(self._head)}; "
+            "check that no service runs twice, then run `systemctl reload hacore` on all nodes"
+        )
+
+    def _parse(self, head: str, base_text: str) -> Content:
         try:
-            return Content.of(self._head, self._base_text)
+            return Content.of(head, base_text)
         except ValueError as problem:
-            raise StoreError(
-                f"the documents of {self._head} in {self._path} are damaged; restore a backup"
-            ) from problem
+            raise StoreError(f"the documents of {head} in {self._path} are damaged; restore a backup") from problem
+
+    def _is_complete(self, head: str, content: Content) -> bool:
+        """Whether a head's content shows no loss of a transaction that this process has confirmed."""
+        if self._head in {"", head}:
+            return True
+        revision, confirmed = revision_of(self._head), self._parse(self._head, self._base_text)
+        return revision_of(head) >= revision and content.can_follow(confirmed, revision)
+
+    def _restore(self, head: str, until_s: float) -> bool:
+        """Replace ``head`` by the last confirmed revision; False if that head or the recovery is no longer current."""
+        text = self._parse(self._head, self._base_text).to_json()
+        request = {"do": "restore", "head": head, "next": _name_head(revision_of(self._head)), "content": text}
+        return bool(self._client.ask(request, until_s)["done"])
 
     def _commit(self, content: Content, until_s: float) -> bool:
         """Make ``content`` the store's next revision; False if another transaction was committed since it was read."""
-        name = f"{revision_of(self._head) + 1}.{urlsafe_b64encode(os.urandom(6)).decode()}"
+        name = _name_head(revision_of(self._head) + 1)
         patched = self._may_patch and content.patched_head(name, base_of(self._head), self._base_text)
         next_head, text = (patched, None) if patched else (name, content.to_json())
         request = {"do": "commit", "head": self._head, "next": next_head, "content": text}

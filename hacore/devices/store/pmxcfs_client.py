@@ -60,7 +60,7 @@ class PmxcfsClient:
         except BaseException:  # the answer may still come, and must not be taken for the next one
             self.close()
             raise
-        if "done" in answer or "head" in answer:
+        if "error" not in answer and "action_required" not in answer:
             return answer
         self.close()
         if "action_required" in answer:

@@ -64,6 +64,14 @@ class Content:
         revisions = {**self.removed, **{key: document.revision for key, document in self.documents.items()}}
         return since < self.forgotten or any(it > since and key.startswith(prefixes) for key, it in revisions.items())
 
+    def can_follow(self, earlier: Content, revision: int) -> bool:
+        """Whether all differences from ``earlier``, the content at ``revision``, were written after that revision."""
+        revisions = {**self.removed, **{key: document.revision for key, document in self.documents.items()}}
+        return all(
+            revisions.get(key, self.forgotten) > revision or self.documents.get(key) == earlier.documents.get(key)
+            for key in self.documents.keys() | earlier.documents.keys()
+        )
+
     def to_json(self) -> str:
         """Return the text of a base. Recent documents come last, because a patch can refer to the last 32 kB only."""
         by_age = sorted(self.documents.items(), key=lambda item: item[1].revision)

@@ -9,7 +9,10 @@ Run as a plain file by :mod:`hacore.devices.store.pmxcfs_client`, so it imports 
     {"do": "create", "head": HEAD, "content": TEXT}                 -> {"done": whether there was no store yet}
     {"do": "read", "known": HEAD}                                   -> {"head": HEAD, "content": TEXT, "patches": BOOL}
     {"do": "commit", "head": HEAD, "next": HEAD, "content": TEXT}   -> {"done": whether HEAD was still current}
+    {"do": "restore", ...}                                          -> like a commit, but only during a recovery
+    {"do": "group"}                                                 -> {"votes": {NODE: N}, "pids": {NODE: PID}}
 
+During a recovery, the answer to a read also has {"recovery": REASON}, and its head does not count.
 TEXT is the content of the head's base, or null if the other side has that already. The answer to any request may be
 {"error": REASON}, or {"action_required": REASON} if an operator must fix something. ``watch`` writes an answer
 like that of a read whenever there is a new head. ``nudge`` ends a write that pmxcfs has left unanswered.
@@ -19,16 +22,20 @@ like that of a read whenever there is a new head. ``nudge`` ends a write that pm
 
 from __future__ import annotations
 
+import ctypes
 import errno
 import json
 import os
 import select
+import struct
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+import zlib
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
-from typing import Any
+from functools import cache
+from typing import Any, NamedTuple
 
 BARRIER_FILE = "barrier"
 BARRIER_OFFSET = 1 << 30
@@ -37,6 +44,8 @@ PATCHES_FILE = "patches"
 """Exists if all nodes can read heads with patches. An older version of hacore cannot."""
 MIN_REJOIN_S = 1.0
 """No node is excluded and admitted again within this time: corosync's token timeout alone is 3 s by default."""
+RECOVERY_S = 10.0
+"""How long processes may restore lost transactions: two default rounds, in each of which every daemon reads."""
 WATCH_INTERVAL_S = 0.2
 REOPEN_INTERVAL_S = 1.0
 PVE_HA_UNITS = ("pve-ha-lrm.service", "pve-ha-crm.service")
@@ -44,9 +53,103 @@ SYSTEMCTL_TIMEOUT_S = 5.0
 MAX_STATUS_AGE_S = 120
 """If the status file of Proxmox's HA manager is younger than this, that manager is active on some node."""
 
+GROUP_NAME = b"pve_dcdb_v1\0"
+"""The process group that replicates the files. `.members` shows another, in which a pmxcfs stays after a disk error."""
+CPG_NAME = struct.pack("I128s", len(GROUP_NAME), GROUP_NAME)
+CPG_MEMBERS_MAX = 128
+CS_OK, CS_ERR_TRY_AGAIN, CS_ERR_NOT_EXIST = 1, 6, 12
+COROSYNC_RETRY_S = 0.02
+
 
 class ActionRequiredError(Exception):
     """A problem that an operator must fix."""
+
+
+class ProcessGroup(NamedTuple):
+    """The pmxcfs processes that receive this node's writes."""
+
+    votes: dict[str, int]
+    """The votes of all nodes in corosync.conf. A QDevice stores nothing, so its votes are left out."""
+    pids: dict[str, int]
+
+    @property
+    def absent(self) -> list[str]:
+        return sorted(self.votes.keys() - self.pids.keys())
+
+    def is_majority(self, nodes: Collection[str]) -> bool:
+        return 2 * sum(self.votes[node] for node in nodes) > sum(self.votes.values())
+
+
+@cache
+def _connect(service: str) -> tuple[ctypes.CDLL, ctypes.c_uint64]:
+    """Connect to a service of corosync. Its command-line tools would cost several processes per transaction."""
+    try:
+        library, handle = ctypes.CDLL(f"lib{service}.so.4"), ctypes.c_uint64()
+    except OSError as problem:
+        raise ActionRequiredError(f"cannot count the pmxcfs processes: {problem}; install corosync") from None
+    callbacks = [None] if service == "cpg" else []
+    _require_ok(library[f"{service}_initialize"](ctypes.byref(handle), *callbacks))
+    return library, handle
+
+
+def _call(service: str, function: str, *arguments: object) -> int:
+    library, handle = _connect(service)
+    while (code := library[f"{service}_{function}"](handle, *arguments)) == CS_ERR_TRY_AGAIN:
+        time.sleep(COROSYNC_RETRY_S)  # corosync is forming a new membership
+    return int(code)
+
+
+def _require_ok(code: int) -> None:
+    if code != CS_OK:
+        raise OSError(errno.EAGAIN, f"corosync does not answer (error {code}); run `systemctl status corosync`")
+
+
+def _read_node_setting(index: int, key: str) -> bytes:
+    """Return a value of corosync's node list; empty if it is not set."""
+    value = ctypes.create_string_buffer(256)
+    size = ctypes.c_size_t(len(value))
+    code = _call("cmap", "get", f"nodelist.node.{index}.{key}".encode(), value, ctypes.byref(size), None)
+    if code == CS_ERR_NOT_EXIST:
+        return b""
+    _require_ok(code)
+    return value.raw[: size.value]
+
+
+def read_group() -> ProcessGroup:
+    """Return the group of this node's pmxcfs, without joining it. Raises OSError if there is none."""
+    local_id, size = ctypes.c_uint32(), ctypes.c_int(CPG_MEMBERS_MAX)
+    members = (ctypes.c_uint32 * 3 * CPG_MEMBERS_MAX)()
+    _require_ok(_call("cpg", "local_get", ctypes.byref(local_id)))
+    _require_ok(_call("cpg", "membership_get", CPG_NAME, members, ctypes.byref(size)))
+    pids = {node_id: pid for node_id, pid, _ in members[: size.value]}
+    if local_id.value not in pids:
+        raise OSError(errno.EAGAIN, "this node's pmxcfs has not joined the others; run `systemctl status pve-cluster`")
+    group, index = ProcessGroup({}, {}), 0
+    while node_id := int.from_bytes(_read_node_setting(index, "nodeid"), sys.byteorder):
+        name = _read_node_setting(index, "name").rstrip(b"\0").decode() or str(node_id)
+        group.votes[name] = int.from_bytes(_read_node_setting(index, "quorum_votes") or b"\1", sys.byteorder)
+        if node_id in pids:
+            group.pids[name] = pids[node_id]
+        index += 1
+    return group
+
+
+def read_majority() -> ProcessGroup:
+    """Return the group. Raises OSError unless it is a majority: pmxcfs itself only requires corosync's quorum."""
+    group = read_group()
+    if not group.is_majority(group.pids):
+        raise OSError(
+            errno.EAGAIN,
+            f"no majority of pmxcfs processes, because pmxcfs is stopped or unreachable on {', '.join(group.absent)}; "
+            "run `systemctl status pve-cluster corosync` there",
+        )
+    return group
+
+
+def require_unchanged(group: ProcessGroup) -> None:
+    """Raise OSError if a process has left, and may lack a write, or has joined, and may have replaced the files."""
+    if read_majority() != group:
+        raise OSError(errno.EAGAIN, "a pmxcfs process has joined or left during the call; try again")
 
 
 @contextmanager
@@ -147,12 +250,40 @@ class StoreDirectory:
 
     def read_latest(self, known: str) -> dict[str, Any]:
         """Return the newest head, confirmed. ``known`` is a head that was confirmed before."""
+        group = read_majority()
         while True:
             since_s = _now_s()
             self.pass_barrier()
+            names = os.listdir(self.fd)  # before the head, which may be restored until the recovery ends
+            left_s = self._measure_recovery_left_s(group, names) if needs_recovery(group, names) else 0.0
             answer = self.read_local(known)
             if answer["head"] == known or self.confirm(answer["head"], since_s):
-                return {**answer, "patches": PATCHES_FILE in os.listdir(self.fd)}
+                break
+        require_unchanged(group)
+        if left_s > 0:
+            reason = f"pmxcfs has restarted or rejoined on too many nodes to trust its files; wait {left_s:.1f} s"
+            return {**answer, "recovery": f"{self.path}: {reason}"}
+        self.record_members(group, names)
+        return {**answer, "patches": PATCHES_FILE in names}
+
+    def _measure_recovery_left_s(self, group: ProcessGroup, names: list[str]) -> float:
+        """Return the rest of this group's recovery. A file has its start, because processes may be short-lived."""
+        with open("/proc/sys/kernel/random/boot_id") as boot_id:  # identifies the clock
+            prefix = f"recovery.{boot_id.read().strip()}.{zlib.crc32(repr(group).encode())}."
+        starts_s = [float(name.removeprefix(prefix)) for name in names if name.startswith(prefix)]
+        if not starts_s:
+            self.write(f"{prefix}{_now_s()}", "")
+        return min(starts_s, default=_now_s()) + RECOVERY_S - _now_s()
+
+    def record_members(self, group: ProcessGroup, names: list[str]) -> None:
+        """Record that these processes have all transactions. ``names`` are the directory's files."""
+        wanted = _name_member_files(group).keys()
+        found = {name for name in names if name.startswith(("member.", "recovery."))}
+        with suppress(FileExistsError, FileNotFoundError):  # another process is doing the same
+            for name in sorted(wanted - found):
+                self.write(name, "")
+            for name in sorted(found - wanted):
+                os.unlink(name, dir_fd=self.fd)
 
     def read_local(self, known: str) -> dict[str, Any]:
         """Return the head on this node, which may be outdated, and its base unless ``known`` has the same."""
@@ -167,13 +298,15 @@ class StoreDirectory:
                         f"the store {self.path} is damaged (documents.{base} is missing); restore a backup"
                     ) from None
 
-    def commit(self, head: str, next_head: str, content: str | None) -> dict[str, Any]:
+    def commit(self, head: str, next_head: str, content: str | None, *, is_restore: bool = False) -> dict[str, Any]:
         """Make ``next_head`` the head if ``head`` still is. ``content`` is that of a new base."""
-        since_s = _now_s()
+        group, since_s = read_majority(), _now_s()
         try:
             if content is not None:  # the winner of a race may remove this file while it is being written
                 self.write(f"documents.{next_head}", content)
             self.pass_barrier()
+            if needs_recovery(group, os.listdir(self.fd)) != is_restore:
+                return {"done": False}
             if content is not None and self._read(f"documents.{next_head}") != content:
                 return {"done": False}  # a part was lost, and the node has rejoined
             os.rename(f"head.{head}", f"head.{next_head}", src_dir_fd=self.fd, dst_dir_fd=self.fd)
@@ -182,7 +315,9 @@ class StoreDirectory:
             done = self.read_head() == next_head  # pmxcfs may repeat a message that it may not have sent
         if done and not self.confirm(next_head, since_s):
             return {"error": f"{self.path}: the other nodes may not have received the write"}
-        self._remove_old_documents(next_head if done else head)
+        require_unchanged(group)
+        if not is_restore:
+            self._remove_old_documents(next_head if done else head)
         return {"done": done}
 
     def _remove_old_documents(self, head: str) -> None:
@@ -191,9 +326,11 @@ class StoreDirectory:
         ``head`` must be confirmed: if it were lost, the base of the head before it would be needed again.
         """
         with suppress(OSError, ValueError):
-            for name in os.listdir(self.fd):
+            names = os.listdir(self.fd)
+            used = {base_of(head), *(base_of(name) for name in names if name.startswith("head."))}
+            for name in names:
                 kind, _, base = name.partition(".")
-                if kind == "documents" and base != base_of(head) and revision_of(base) <= revision_of(head):
+                if kind == "documents" and base not in used and revision_of(base) <= revision_of(head):
                     os.unlink(name, dir_fd=self.fd)
 
     def _read(self, name: str) -> str:
@@ -203,6 +340,17 @@ class StoreDirectory:
     def write(self, name: str, content: str) -> None:
         with open(os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=self.fd), "wb") as file:
             file.write(content.encode("ascii"))
+
+
+def _name_member_files(group: ProcessGroup) -> dict[str, str]:
+    return {f"member.{node}.{pid}": node for node, pid in group.pids.items()}
+
+
+def needs_recovery(group: ProcessGroup, names: list[str]) -> bool:
+    """Whether the files may be those of a minority: too few of the processes that they record are still members."""
+    if not any(name.startswith("member.") for name in names):  # written by an older version of hacore
+        return False
+    return not group.is_majority([node for name, node in _name_member_files(group).items() if name in names])
 
 
 def revision_of(head: str) -> int:
@@ -223,12 +371,14 @@ def create(path: str, head: str, content: str) -> bool:
     """Create a store with this head and content; False if ``path`` exists already."""
     parent, name = os.path.split(path)
     with open_directory(parent) as directory:
+        group = read_majority()
         try:
             os.mkdir(name, 0o700, dir_fd=directory.fd)
         except FileExistsError:
             return False
     with open_directory(path) as directory:
         directory.pass_barrier()
+        directory.record_members(group, [])
         directory.write(PATCHES_FILE, "")
         directory.write(f"documents.{head}", content)
         directory.write(f"head.{head}", "")
@@ -236,14 +386,18 @@ def create(path: str, head: str, content: str) -> bool:
 
 
 def _answer(path: str, request: dict[str, Any], *, is_first: bool) -> dict[str, Any]:
+    if request["do"] == "group":
+        return read_group()._asdict()
     if request["do"] == "create":
         return {"done": create(path, request["head"], request["content"])}
     with open_directory(path) as directory:
         if is_first:
+            read_majority()  # the next check writes, and writes raise a minority's version above the others'
             directory.require_pve_ha_stopped()
         if request["do"] == "read":
             return directory.read_latest(request["known"])
-        return directory.commit(request["head"], request["next"], request["content"])
+        is_restore = request["do"] == "restore"
+        return directory.commit(request["head"], request["next"], request["content"], is_restore=is_restore)
 
 
 def serve_requests(path: str) -> None:
