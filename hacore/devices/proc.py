@@ -115,6 +115,12 @@ def is_alive(process: Process) -> bool:
     return now is not None and now == process and now.was_alive
 
 
+def is_idle(pid: int) -> bool:
+    """Whether all threads of the process wait for an event, and none for a processor or a disk."""
+    states = {(read_file(f"{thread}/stat") or b"").rpartition(b") ")[2][:1] for thread in thread_dirs(pid)}
+    return bool(states) and not states & {b"R", b"D"}
+
+
 def send_signal(process: Process, number: signal.Signals) -> None:
     """Signal this process if it exists and permissions allow; never another process that has been given its pid.
 

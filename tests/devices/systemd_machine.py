@@ -54,7 +54,7 @@ for line in sys.stdin:
     do, sid, *arguments = json.loads(line)
     try:
         answer = getattr(resource_for(sid, Path("/run/hacore"), "node1"), do)(sid, *arguments)
-        print(json.dumps([answer, ""]), flush=True)
+        print(json.dumps([answer, ""], default=vars), flush=True)
     except ResourceError as problem:
         print(json.dumps([None, str(problem)]), flush=True)
 """

@@ -10,7 +10,7 @@ import pytest
 
 from hacore.devices import proc
 from hacore.devices.proc import read_file
-from hacore.devices.resources import ResourceError, helper_process, resource_for, systemd
+from hacore.devices.resources import ResourceError, helper_process, resource_for, systemctl, systemd
 from tests.devices.systemd_machine import ROOT, UNITS, SystemdMachine, unavailable_reason
 
 needs_systemd = pytest.mark.skipif(unavailable_reason() != "", reason=f"a machine with systemd {unavailable_reason()}")
@@ -297,7 +297,7 @@ def install_systemctl(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: s
 )
 def test_unclear_state_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str, message: str) -> None:
     install_systemctl(tmp_path, monkeypatch, script)
-    monkeypatch.setattr(systemd, "CALL_TIMEOUT_S", 0.5)
+    monkeypatch.setattr(systemctl, "CALL_TIMEOUT_S", 0.5)
     monkeypatch.setattr(helper_process, "GRACE_S", 0.1)
     resource = resource_for("unit:it", tmp_path, "node1")
     for unclear in (

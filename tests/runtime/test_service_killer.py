@@ -90,14 +90,6 @@ def test_services_are_killed_as_they_were_started(node: Node) -> None:
     assert [it.code for it in node.workers.collect_outcomes(CollectOutcomes())] == ["success"]
 
 
-def test_client_of_a_container_is_never_reported_as_killed(node: Node) -> None:
-    (node.home / "docker").symlink_to("/bin/sh")
-    node.start("proc:it", {"command": f"{node.home}/docker -c 'sleep 1000; true'"})
-    answers = [node.kill({"proc:it": {}}) for _ in range(2)]
-    ServiceProcesses(node.home, "proc:it").kill()
-    assert answers == [False, False]
-
-
 @pytest.mark.parametrize("action", ["monitor", "start"])
 def test_start_in_progress_is_ended_even_without_a_job(node: Node, action: str) -> None:
     (node.home / f"hang-{action}").touch()

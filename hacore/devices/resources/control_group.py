@@ -42,6 +42,10 @@ class ControlGroup:
         """Whether any process is in the group or below it. Zombies do not count."""
         return "populated 1" in _read(self.path / "cgroup.events")
 
+    def has_own_processes(self) -> bool:
+        """Whether any process is in the group itself."""
+        return _read(self.path / "cgroup.procs") != ""
+
     def pids(self) -> set[int]:
         """Return the pids of all processes in the group and below it."""
         return {
@@ -110,6 +114,12 @@ def find_group(pid: int | str) -> Path | None:
     if group is None or ".." in group.parts:
         return None
     return next((Path(it.point) / group.relative_to(it.root) for it in mounts if group.is_relative_to(it.root)), None)
+
+
+def find_root() -> Path | None:
+    """Return the control group that contains all processes of this machine; None like :func:`find_group`."""
+    init = find_group(1)
+    return init.parent if init and init.name == "init.scope" else init
 
 
 def unavailable_reason(pid: int | str) -> str:

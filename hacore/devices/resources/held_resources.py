@@ -41,6 +41,9 @@ _OPEN_EXCLUSIVELY = "import os, sys\ntry: os.open(sys.argv[1], os.O_EXCL)\nexcep
 class HeldResourceCheck(Protocol):
     """Asks the kernel whether this node holds the resource of a service."""
 
+    def get_name(self, parameters: Parameters) -> str:
+        """Return the address or mount point, as the kernel writes it."""
+
     def find_holder(self, sid: str, parameters: Parameters) -> str:
         """Return how the resource is held, for operators; "" if it is not. Raises :class:`ResourceError`."""
 
@@ -53,6 +56,13 @@ class AddressCheck:
     """An IP address, on any interface. ``parameter`` is the agent's parameter that contains it."""
 
     parameter: str
+
+    def get_name(self, parameters: Parameters) -> str:
+        """See :meth:`HeldResourceCheck.get_name`."""
+        try:
+            return str(ip_address(parameters.get(self.parameter, "").partition("/")[0]))
+        except ValueError:  # the agent refuses it, too
+            return ""
 
     def find_holder(self, sid: str, parameters: Parameters) -> str:
         """See :meth:`HeldResourceCheck.find_holder`."""
@@ -69,9 +79,7 @@ class AddressCheck:
         namespace = parameters.get("network_namespace")
         if namespace and not Path("/run/netns", namespace).exists():
             return []
-        try:
-            wanted = ip_address(parameters.get(self.parameter, "").partition("/")[0])
-        except ValueError:  # the agent refuses it, too
+        if not (wanted := self.get_name(parameters)):
             return []
         # With lvs_support a stopped address remains on the loopback interface, where it is not announced.
         may_be_on_loopback = parameters.get("lvs_support", "").lower() in TRUE_WORDS
@@ -79,13 +87,17 @@ class AddressCheck:
             (interface["ifname"], f"{address['local']}/{address['prefixlen']}")
             for interface in json.loads(_run_ip(sid, parameters, "-json", "address", "show"))
             for address in interface.get("addr_info", ())
-            if "local" in address and ip_address(address["local"]) == wanted
+            if "local" in address and str(ip_address(address["local"])) == wanted
             if not (may_be_on_loopback and interface["link_type"] == "loopback")
         ]
 
 
 class MountCheck:
     """A mounted file system: its disk, or its mounts in all namespaces if it has none."""
+
+    def get_name(self, parameters: Parameters) -> str:
+        """See :meth:`HeldResourceCheck.get_name`."""
+        return os.path.normpath(parameters.get("directory", ""))
 
     def find_holder(self, sid: str, parameters: Parameters) -> str:
         """See :meth:`HeldResourceCheck.find_holder`."""
@@ -174,7 +186,7 @@ def _find_mount(source: str, directory: str) -> str:
     is_bind = source.startswith("/") and not source.startswith("//")
     if not is_bind and ":" not in source and "/" not in source:
         return ""  # tmpfs and the like exist on this machine only
-    origin = _locate(source, own) if is_bind else ("", "")
+    origin = locate(source, own) if is_bind else ("", "")
     own_points = {mount.point for mount in own} - {directory}
     for owner, mounts in _mount_tables():
         for mount in mounts:
@@ -187,7 +199,7 @@ def _find_mount(source: str, directory: str) -> str:
     return ""
 
 
-def _locate(path: str, mounts: list[Mount]) -> tuple[str, str]:
+def locate(path: str, mounts: list[Mount]) -> tuple[str, str]:
     """Return the file system of ``path``, and its path there."""
     above = [mount for mount in mounts if Path(path).is_relative_to(mount.point)]
     mount = max(reversed(above), key=lambda it: len(it.point))  # of mounts on the same point, the last one is visible

@@ -15,7 +15,8 @@ is stopped. With any other code the state is unknown. Agents are less strict abo
 Many agents report "not running" or "stopped" also when they cannot find out: the configuration is gone, or no process
 can be started. So the kernel has the last word. Agents run in the service's control group, and "not running" counts
 only if no process is left there, and if the kernel has released the service's disk or address. Otherwise the service
-has failed: it is stopped by its agent, then by force, and counts as stopped once nothing is left.
+has failed: it is stopped by its agent, then by force, and counts as stopped once nothing is left. That includes the
+containers and guests that appeared with its start (:mod:`hacore.devices.resources.footprint`).
 """
 
 from __future__ import annotations
@@ -23,12 +24,14 @@ from __future__ import annotations
 import errno
 import os
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
 from typing import ClassVar
 from xml.etree import ElementTree
 
-from hacore.devices.resources import held_resources, process_search, service_processes
+from hacore.devices.clock import now_s
+from hacore.devices.resources import held_resources, process_search, service_processes, side_effects
 from hacore.devices.resources.base import (
     Config,
     Containment,
@@ -41,6 +44,7 @@ from hacore.devices.resources.base import (
     as_resource_error,
 )
 from hacore.devices.resources.exclusive_use import list_agent_uses
+from hacore.devices.resources.footprint import Footprint
 from hacore.devices.resources.helper_process import ProcessResult, run
 from hacore.devices.resources.proc_config import get_duration_s, read_text, validate_durations, validate_keys
 from hacore.devices.resources.service_processes import ServiceProcesses
@@ -74,6 +78,16 @@ ERROR_MEANINGS = {
 }
 """The meaning of exit codes that do not report the service's state."""
 
+PROCESS_AGENTS = {
+    f"heartbeat:{name}" for name in ("Delay", "Dummy", "anything", "apache", "mysql", "nginx", "pgsql", "redis")
+}
+"""The agents that are known to start nothing but processes. Any other may leave something in the kernel or
+elsewhere."""
+DOCKER_AGENTS = {"heartbeat:docker", "heartbeat:docker-compose"}
+"""The agents that report "not running" if their engine does not answer."""
+PROMOTABLE_AGENTS = {"heartbeat:galera", "heartbeat:mariadb", "heartbeat:rabbitmq-server-ha"}
+"""The agents that work only as promotable clones, although their meta-data offers a monitor without a role."""
+
 _AGENT = re.compile(r"(?:ocf:)?(\w[\w.-]*):(\w[\w.-]*)\Z")
 _PARAMETER = re.compile(r"\w[\w-]*\Z")
 
@@ -101,7 +115,7 @@ class OcfResource(ResourceDriver):
             raise ResourceError(f"{sid}: 'validate' must be true or false")
         parameters = _check_parameters(sid, config)
         if _agent_path(sid, config).exists():
-            _validate_parameters(sid, config, parameters)
+            _validate_with_meta_data(sid, config, parameters)
 
     @staticmethod
     def list_exclusive_uses(sid: str, config: Config) -> list[str]:
@@ -115,11 +129,17 @@ class OcfResource(ResourceDriver):
     @staticmethod
     def can_continue_elsewhere(sid: str, config: Config) -> bool:
         """Whether the agent may have passed its start on to a daemon."""
-        return agent_id(sid, config) not in held_resources.CHECKS
+        return agent_id(sid, config) not in {*held_resources.CHECKS, *PROCESS_AGENTS}
 
     def check_containment(self, sid: str, config: Config) -> Containment:
         """See :meth:`ResourceDriver.check_containment`."""
-        return Containment(False, "its agent may leave something outside its control group")
+        agent = agent_id(sid, config)
+        if agent in held_resources.CHECKS:
+            return Containment(True, f"the kernel shows whether the resource of {agent} is released")
+        if agent not in PROCESS_AGENTS:
+            return Containment(False, f"hacore has no kernel check for what {agent} starts")
+        with as_resource_error(sid):
+            return self._footprint(sid, config).check_containment(ServiceProcesses(self.home, sid).find_pids())
 
     def check_starters(self, sid: str, config: Config) -> Starters:
         """See :meth:`ResourceDriver.check_starters`."""
@@ -142,6 +162,8 @@ class OcfResource(ResourceDriver):
         with as_resource_error(sid):
             if remains := self._find_remains(sid, config):
                 raise ServiceBrokenError(f"{sid}: {_agent_name(config)} reports that it is not running, but {remains}")
+            _require_engine(sid, config)
+            self._footprint(sid, config).require_no_remains()
         return False
 
     def probe_without_prerequisites(self, sid: str, config: Config) -> bool:
@@ -159,16 +181,19 @@ class OcfResource(ResourceDriver):
             if result.code in INVALID_CODES:
                 error = NotInstalledError if result.code == NOT_INSTALLED else StartRefusedError
                 raise error(f"{sid}: validate-all of {_agent_name(config)} failed: {_failure_reason(result)}")
-        self._run_action(sid, config, "start", timeout_s)
+        with as_resource_error(sid), self._watch_start(sid, config):
+            self._run_action(sid, config, "start", timeout_s)
 
     def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
         """Run the agent's action ``stop``, and end by force what it leaves behind. Without the agent the service cannot
         be stopped."""
         stop_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s)
         stop_s = stop_s if timeout_s is None else max(timeout_s, MIN_STOP_TIMEOUT_S)
-        processes = ServiceProcesses(self.home, sid)
-        failure = self._try_to_stop(sid, config, stop_s)
+        processes, footprint = ServiceProcesses(self.home, sid), self._footprint(sid, config)
         with as_resource_error(sid):
+            footprint.begin_stop(processes.group.pids())
+            until_s = now_s() + stop_s
+            failure = self._try_to_stop(sid, config, stop_s)
             if processes.wait_for_end(LEFTOVER_S) is not None:
                 processes.terminate(TERMINATE_S)
                 failure = self._try_to_stop(sid, config, stop_s)  # removes what the processes needed, such as mounts
@@ -178,6 +203,8 @@ class OcfResource(ResourceDriver):
                 check.release(sid, _parameters(sid, config))
             if remains := self._find_remains(sid, config):
                 raise ResourceError(f"{sid}: {_agent_name(config)} reports that it is stopped, but {remains}")
+            _require_engine(sid, config)
+            footprint.finish_stop(until_s, was_orderly=True)
 
     def kill(self, sid: str, config: Config) -> None:
         """Kill the service's processes, then run the agent's ``stop`` for addresses, mounts and the like."""
@@ -190,6 +217,22 @@ class OcfResource(ResourceDriver):
     def migrate(self, sid: str, config: Config, target: str) -> bool:
         """Return False: the migration actions that some agents have are not used."""
         return False
+
+    def _footprint(self, sid: str, config: Config) -> Footprint:
+        if agent_id(sid, config) in held_resources.CHECKS:
+            return Footprint(self.home, sid, "")
+        return Footprint(self.home, sid, " ".join(map(str, _check_parameters(sid, config).values())))
+
+    @contextmanager
+    def _watch_start(self, sid: str, config: Config) -> Iterator[None]:
+        agent, footprint = agent_id(sid, config), self._footprint(sid, config)
+        if check := held_resources.CHECKS.get(agent):
+            footprint.claim(check.get_name(_parameters(sid, config)))
+            yield
+        else:
+            with footprint.watch_start(hands_over=agent not in PROCESS_AGENTS):
+                yield
+                footprint.settle(ServiceProcesses(self.home, sid).group.pids, 0)
 
     def _is_being_started(self, sid: str, config: Config) -> bool:
         with as_resource_error(sid):
@@ -243,6 +286,16 @@ class OcfResource(ResourceDriver):
             variables |= processes.create_mark() if action == "start" else processes.read_mark()
             group = processes.create_group() if action == "start" else processes.group.entrance
         return run(sid, (str(agent), action), timeout_s, variables, group, leaves_daemons=action == "start")
+
+
+def _require_engine(sid: str, config: Config) -> None:
+    """Raise :class:`ResourceError` if containers run while Docker is down. An adopted one is in no footprint."""
+    if agent_id(sid, config) not in DOCKER_AGENTS:
+        return
+    if any(re.search(r"/docker[-/]", found.name) for found in side_effects.list_workloads()):
+        result = run(sid, ("docker", "version"), MONITOR_TIMEOUT_S)
+        if result.code != 0:
+            raise ResourceError(f"{sid}: containers run, but Docker does not answer: {result.reason}; start Docker")
 
 
 def _require_link(sid: str, config: Config) -> None:
@@ -322,14 +375,21 @@ def _agent_environment(sid: str, agent: Path, parameters: Mapping[str, str], nod
     }
 
 
-def _validate_parameters(sid: str, config: Config, parameters: Collection[str]) -> None:
-    """Raise :class:`ResourceError` for a parameter that the agent does not know, or a required one that is missing."""
+def _validate_with_meta_data(sid: str, config: Config, parameters: Collection[str]) -> None:
+    """Raise :class:`ResourceError` for an agent that needs promotion, and for unknown or missing parameters."""
     agent = _agent_path(sid, config)
     result = run(sid, (str(agent), "meta-data"), META_DATA_TIMEOUT_S, _agent_environment(sid, agent, {}, ""))
     try:
-        described = list(ElementTree.fromstring(result.output).iterfind("parameters/parameter"))  # noqa: S314 - printed by a program that root runs
+        meta_data = ElementTree.fromstring(result.output)  # noqa: S314 - printed by a program that root runs
     except ElementTree.ParseError as error:
         raise ResourceError(f"{sid}: cannot parse the meta-data of {_agent_name(config)}: {error}") from error
+    roles = [action.get("role", "Started") for action in meta_data.iterfind("actions/action[@name='monitor']")]
+    if (roles and "Started" not in roles) or agent_id(sid, config) in PROMOTABLE_AGENTS:
+        raise ResourceError(
+            f"{sid}: {_agent_name(config)} works only as a promotable clone, but hacore runs one instance and never "
+            "promotes it; use shared storage and an agent for a single instance"
+        )
+    described = meta_data.iterfind("parameters/parameter")
     known = {element.get("name", ""): element.get("required") == "1" for element in described}
     for name in parameters:
         if name not in known:

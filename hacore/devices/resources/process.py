@@ -39,7 +39,7 @@ from hacore.devices.resources.base import (
     Starters,
     as_resource_error,
 )
-from hacore.devices.resources.container_clients import refuse_container_clients
+from hacore.devices.resources.footprint import MAX_SETTLE_S, Footprint
 from hacore.devices.resources.helper_process import clean_environment
 from hacore.devices.resources.operation import pause, raise_if_cancelled
 from hacore.devices.resources.proc_config import ProcConfig, get_duration_s, read_text
@@ -47,7 +47,7 @@ from hacore.devices.resources.service_processes import KILL_WAIT_S, LAUNCH_BYTE,
 
 START_STOP_BYTE = 1
 """The byte of a service's lock file that starters and stoppers lock."""
-START_STOP_WAIT_S = 5.0
+START_STOP_WAIT_S = 5.0 + MAX_SETTLE_S
 """How long to wait for another start or stop of the same service, in addition to the timeout of a stop."""
 EXEC_WAIT_S = 10.0
 """How long a start waits for the exec of the command, which may be on a disk that hangs."""
@@ -91,8 +91,7 @@ class ProcessResource(ResourceDriver):
     def check_containment(self, sid: str, config: Config) -> Containment:
         """See :meth:`ResourceDriver.check_containment`."""
         with as_resource_error(sid):
-            refuse_container_clients(sid, ServiceProcesses(self.home, sid).find())
-        return Containment(True, "it consists of processes that hacore has started")
+            return self._footprint(sid, config).check_containment(ServiceProcesses(self.home, sid).find_pids())
 
     def check_starters(self, sid: str, config: Config) -> Starters:
         """See :meth:`ResourceDriver.check_starters`."""
@@ -101,6 +100,13 @@ class ProcessResource(ResourceDriver):
     def probe(self, sid: str, config: Config) -> bool:
         """See :meth:`ResourceDriver.probe`. Also true while a start is in progress: the service may run before the
         caller acts."""
+        if self._has_processes(sid):
+            return True
+        with as_resource_error(sid):
+            self._footprint(sid, config).require_no_remains()
+        return False
+
+    def _has_processes(self, sid: str) -> bool:
         _reap()
         with as_resource_error(sid):
             if ofd_locks.is_locked(self._file(sid, ".lock"), LAUNCH_BYTE):
@@ -110,41 +116,45 @@ class ProcessResource(ResourceDriver):
             return processes.group.is_populated() or processes.find_remaining() is not None
 
     def start(self, sid: str, config: Config) -> None:
-        """Start the service unless it is running; returns once it has run for MIN_UPTIME_S."""
+        """Start the service unless it is running; returns once it has run for MIN_UPTIME_S, and has settled."""
         settings, log = ProcConfig.from_config(sid, config), self._file(sid, ".log")
         log_start = log.stat().st_size if log.exists() else 0
         with as_resource_error(sid), self._start_stop_lock(sid, START_STOP_WAIT_S):
-            if self.probe(sid, config):
+            if self._has_processes(sid):
                 return
             ServiceProcesses(self.home, sid).forget()
             self._check_command(sid, settings)
             raise_if_cancelled()
-            with _open_fd(self._file(sid, ".lock"), os.O_RDWR) as launch_fd:
-                if ofd_locks.try_lock(launch_fd, LAUNCH_BYTE):
-                    self._launch(sid, settings, launch_fd)
-        stable_at_s = now_s() + MIN_UPTIME_S
-        while now_s() < stable_at_s:
-            if not self.probe(sid, config):
+            footprint = self._footprint(sid, config)
+            with footprint.watch_start():
+                with _open_fd(self._file(sid, ".lock"), os.O_RDWR) as launch_fd:
+                    if ofd_locks.try_lock(launch_fd, LAUNCH_BYTE):
+                        self._launch(sid, settings, launch_fd)
+                processes = ServiceProcesses(self.home, sid)
+                footprint.settle(lambda: processes.group.pids() or processes.find_pids(), MIN_UPTIME_S)
+            if not self._has_processes(sid):
                 raise ResourceError(f"{sid}: exited right after its start{_last_log_line(log, log_start)}; see {log}")
-            pause(MIN_UPTIME_S / 10)
 
     def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
-        """Send SIGTERM to all processes of the service, and SIGKILL after the timeout; return when all are gone."""
+        """Send SIGTERM to all processes of the service, and SIGKILL after the timeout; then await its side effects."""
         timeout_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s) if timeout_s is None else timeout_s
         with as_resource_error(sid), self._start_stop_lock(sid, timeout_s + KILL_WAIT_S + START_STOP_WAIT_S):
             processes = ServiceProcesses(self.home, sid)
             processes.restore_mark()
-            processes.terminate(timeout_s)
-        _reap()
+            footprint, until_s = self._footprint(sid, config), now_s() + timeout_s
+            footprint.begin_stop(processes.find_pids())
+            was_orderly = processes.terminate(timeout_s)
+            _reap()
+            footprint.finish_stop(until_s, was_orderly=was_orderly)
 
     def kill(self, sid: str, config: Config) -> None:
         """See :meth:`ResourceDriver.kill`. Does not wait for other starters and stoppers."""
         with as_resource_error(sid):
             processes = ServiceProcesses(self.home, sid)
             processes.restore_mark()
-            refuse_container_clients(sid, processes.find())
             processes.kill()
-        _reap()
+            _reap()
+            self._footprint(sid, config).finish_stop(now_s(), was_orderly=False)
 
     def find_output(self, sid: str, config: Config) -> Path:
         """Return the file with its standard output and standard error."""
@@ -155,6 +165,9 @@ class ProcessResource(ResourceDriver):
         return False
 
     # ------------------------------------------------------------------------------------------------- names and locks
+
+    def _footprint(self, sid: str, config: Config) -> Footprint:
+        return Footprint(self.home, sid, str(config.get("command", "")))
 
     def _file(self, sid: str, suffix: str) -> Path:
         return ServiceProcesses(self.home, sid).file(suffix)

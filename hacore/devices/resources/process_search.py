@@ -85,6 +85,12 @@ def with_open_files(processes: Iterable[Process], device: int) -> set[int]:
     return found
 
 
+def list_sockets(pids: Iterable[int]) -> set[int]:
+    """Return the inodes of the sockets that these processes have open."""
+    targets = (proc.read_link(path) for pid in pids for path in _descriptors(f"/proc/{pid}"))
+    return {int(target.removeprefix("socket:[")[:-1]) for target in targets if target.startswith("socket:[")}
+
+
 def command_line(process: Process) -> list[str]:
     """Return the process's command line; a single word if the process has replaced it by a title."""
     return os.fsdecode((proc.read_file(f"/proc/{process.pid}/cmdline") or b"").rstrip(b"\0")).split("\0")

@@ -132,6 +132,10 @@ class ServiceProcesses:
             found |= {process.pid for process in table.values() if process.session == pid}
         return process_search.with_descendants(table, found)
 
+    def find_pids(self) -> set[int]:
+        """Return the pids of all processes of the service."""
+        return {process.pid for process in self.find()}
+
     def find_remaining(self) -> list[Process] | None:
         """Return the service's processes, or None if there are none left: its group is empty, and no launch is in
         progress.
@@ -153,20 +157,21 @@ class ServiceProcesses:
             _wait_for_exit(remaining, deadline_s)
         return remaining
 
-    def terminate(self, timeout_s: float) -> None:
+    def terminate(self, timeout_s: float) -> bool:
         """Send SIGTERM to all processes, and SIGKILL after the timeout; return when all are gone.
 
-        Raises :class:`ResourceError` if some survive.
+        Returns whether SIGTERM was enough. Raises :class:`ResourceError` if some survive.
         """
         for process in self.find_remaining() or ():
             proc.send_signal(process, signal.SIGTERM)
             proc.send_signal(process, signal.SIGCONT)
-        self.wait_for_end(timeout_s)
+        has_ended = self.wait_for_end(timeout_s) is None
         self._kill()
         self.forget()
+        return has_ended
 
     def kill(self) -> None:
-        """Send SIGKILL to all processes at once; return and raise like :meth:`terminate`."""
+        """Send SIGKILL to all processes at once; wait and raise like :meth:`terminate`."""
         members = self.find()  # first, because some are found only through their parents
         if {process.pid for process in members} <= self.group.pids():  # much faster than freezing them one by one
             self.group.kill()

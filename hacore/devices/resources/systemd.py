@@ -10,6 +10,9 @@ process is left in its control group. A unit that systemd is stopping, is about 
 because systemd forgets the group of an inactive unit, though processes that ``KillMode=process`` has spared may still
 run in it.
 
+A unit that is down has stopped only if its stop commands have succeeded, and its side effects have ended
+(:mod:`hacore.devices.resources.footprint`).
+
 Only hacore may start the unit. If systemd starts it too (because it is enabled, another unit wants it, or a socket or
 timer triggers it), it would come up when its node boots, even if the service runs on another node by then. So
 :meth:`SystemdResource.start` refuses such a unit, and names what would start it.
@@ -18,14 +21,15 @@ timer triggers it), it would come up when its node boots, even if the service ru
 from __future__ import annotations
 
 import re
+import shlex
 import signal
 import time
-from typing import ClassVar, TypeAlias
+from typing import ClassVar
 
 from hacore.devices import proc
 from hacore.devices.clock import now_s
 from hacore.devices.proc import Process
-from hacore.devices.resources import process_search
+from hacore.devices.resources import process_search, systemctl
 from hacore.devices.resources.base import (
     Config,
     Containment,
@@ -35,14 +39,13 @@ from hacore.devices.resources.base import (
     Starters,
     as_resource_error,
 )
-from hacore.devices.resources.container_clients import refuse_container_clients
-from hacore.devices.resources.control_group import ControlGroup, find_group
-from hacore.devices.resources.helper_process import run
+from hacore.devices.resources.control_group import ControlGroup, find_root
+from hacore.devices.resources.footprint import Footprint
 from hacore.devices.resources.operation import pause
 from hacore.devices.resources.proc_config import get_duration_s, validate_durations, validate_keys
+from hacore.devices.resources.side_effects import TICK_S
+from hacore.devices.resources.systemctl import STARTER_PROPERTIES, UnitProperties
 
-CALL_TIMEOUT_S = 10.0
-"""How long systemd may take to answer."""
 START_WAIT_S = 10.0
 """How long a start waits for the unit to be up; after that the start continues in the background."""
 MIN_UPTIME_S = 0.3
@@ -55,8 +58,14 @@ RECENT_RESTART_S = 60.0
 
 _UNIT = re.compile(r"[A-Za-z0-9:_.\\@-]{1,247}\.service\Z")
 _STOPPED_STATES = {"inactive", "failed"}
-_STARTER_PROPERTIES = ("WantedBy", "RequiredBy", "BoundBy", "UpheldBy", "TriggeredBy")
-"""The properties that list the units that start this one."""
+_OTHER_UNIT = re.compile(r".*\.(mount|automount|swap|socket|timer|path|target|slice|scope|device)\Z")
+_FAILED_COMMAND = re.compile(r"path=(\S+) .* ignore_errors=no ;.* code=(exited|killed|dumped) ; status=([1-9]\S*) }")
+_START_COMMANDS = ("ExecCondition", "ExecStartPre", "ExecStart", "ExecStartPost")
+_STOP_COMMANDS = ("ExecStop", "ExecStopPost")
+_DEPENDENCIES = ("Requires", "Wants", "BindsTo", "Upholds")
+_MACHINE_TARGET = re.compile(
+    r"(sysinit|basic|multi-user|network(-online|-pre)?|(local|remote)-fs|nss(-user)?-lookup|time-(sync|set))\.target"
+)
 _PROPERTIES = (
     "Id",
     "LoadState",
@@ -68,11 +77,16 @@ _PROPERTIES = (
     "NRestarts",
     "ExecMainStartTimestampMonotonic",
     "UnitFileState",
-    *_STARTER_PROPERTIES,
+    "Type",
+    "RemainAfterExit",
+    "Delegate",
+    "InactiveExitTimestampMonotonic",
+    "ActiveEnterTimestampMonotonic",
+    *_START_COMMANDS,
+    *_STOP_COMMANDS,
+    *_DEPENDENCIES,
+    *STARTER_PROPERTIES,
 )
-
-UnitProperties: TypeAlias = dict[str, str]
-"""A unit's properties as systemd reports them; missing ones are empty."""
 
 
 class SystemdResource(ResourceDriver):
@@ -87,6 +101,9 @@ class SystemdResource(ResourceDriver):
         """Raise :class:`ResourceError` for an invalid unit name, an unknown key or an invalid timeout."""
         validate_keys(sid, config, "unit", "stop_timeout_s")
         validate_durations(sid, config, "stop_timeout_s")
+        if other := _OTHER_UNIT.match(str(config.get("unit", sid))):
+            advice = "use an ocf service with heartbeat:Filesystem" if "mount" in other[1] else "add a .service unit"
+            raise ResourceError(f"{sid}: 'unit' must be the name of a systemd service, not a .{other[1]}; {advice}")
         unit_name(sid, config)
 
     @staticmethod
@@ -101,7 +118,16 @@ class SystemdResource(ResourceDriver):
 
     def check_containment(self, sid: str, config: Config) -> Containment:
         """See :meth:`ResourceDriver.check_containment`."""
-        return Containment(False, "its unit may leave something outside its control group")
+        with as_resource_error(sid):
+            properties = _read_properties(sid, unit_name(sid, config))
+            footprint = self._footprint(sid, properties)
+            if _outlives_processes(properties):
+                return Containment(False, "its unit is oneshot or has RemainAfterExit=yes: it outlives its processes")
+            if failure := _find_failed_stop(properties, footprint):
+                return Containment(False, failure)
+            if pulled_in := _find_pulled_in(sid, properties):
+                return Containment(False, f"its unit pulls in {', '.join(pulled_in)}, which a kill would not end")
+            return footprint.check_containment(_list_pids(properties), properties["Id"])
 
     def check_starters(self, sid: str, config: Config) -> Starters:
         """See :meth:`ResourceDriver.check_starters`."""
@@ -116,7 +142,13 @@ class SystemdResource(ResourceDriver):
                 raise ServiceBrokenError(f"{sid}: {unit} has ended, and is {properties['SubState']}")
             if _has_just_restarted(properties):
                 raise ServiceBrokenError(f"{sid}: {unit} has ended, and systemd restarted it; see journalctl -u {unit}")
-            return not _is_down(properties)
+            if not _is_down(properties):
+                return True
+            footprint = self._footprint(sid, properties)
+            if failure := _find_failed_stop(properties, footprint):
+                raise ServiceBrokenError(f"{sid}: {failure}")
+            footprint.require_no_remains()
+            return False
 
     def require_no_autostart(self, sid: str, config: Config) -> None:
         """Raise :class:`ResourceError`, which says how to disable that, if systemd starts the unit automatically."""
@@ -135,15 +167,23 @@ class SystemdResource(ResourceDriver):
             if properties["ActiveState"] == "failed" or _has_restarts(
                 properties
             ):  # hacore counts failures, not systemd
-                _systemctl(sid, "reset-failed", unit)
-            _systemctl(sid, "start", "--no-block", unit)
-            self.wait_for_start(sid, config, START_WAIT_S)
-            pause(MIN_UPTIME_S)
+                systemctl.call(sid, "reset-failed", unit)
+            self._start_unit(sid, properties)
             properties = _read_properties(sid, unit)
             if _is_down(properties):
                 raise ResourceError(
                     f"{sid}: {unit} exited right after its start ({properties['Result']}); see journalctl -u {unit}"
                 )
+
+    def _start_unit(self, sid: str, properties: UnitProperties) -> None:
+        unit, footprint, give_up_s = properties["Id"], self._footprint(sid, properties), now_s() + START_WAIT_S
+        with footprint.watch_start(unit, hands_over=_outlives_processes(properties)):
+            systemctl.call(sid, "start", "--no-block", unit)
+            while _has_pending_job(_read_properties(sid, unit)) and now_s() < give_up_s:
+                if properties["Delegate"] != "yes":  # a Quadlet calls systemd, but keeps its container in the unit
+                    footprint.observe(_list_pids(properties))
+                pause(POLL_INTERVAL_S)
+            footprint.settle(lambda: _list_pids(properties), MIN_UPTIME_S)
 
     def wait_for_start(self, sid: str, config: Config, within_s: float) -> bool:
         """Wait until systemd has finished starting the unit, successfully or not; False after ``within_s``."""
@@ -156,14 +196,15 @@ class SystemdResource(ResourceDriver):
         return True
 
     def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
-        """Stop the unit with systemd, and after the timeout kill its remaining processes."""
+        """Stop the unit with systemd, kill its remaining processes after the timeout, and await its side effects."""
         unit = unit_name(sid, config)
         if timeout_s is None:
             timeout_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s)
         with as_resource_error(sid):
-            if _is_down(_read_properties(sid, unit)):
-                return
-            _systemctl(sid, "stop", "--no-block", unit)
+            properties = _read_properties(sid, unit)
+            footprint = self._begin_stop(sid, properties)
+            if not _is_down(properties):
+                systemctl.call(sid, "stop", "--no-block", unit)
             kill_s = now_s() + timeout_s
             while not _is_down(properties := _read_properties(sid, unit)):
                 if now_s() >= kill_s + KILL_WAIT_S:
@@ -175,6 +216,7 @@ class SystemdResource(ResourceDriver):
                 if now_s() >= kill_s or properties["ActiveState"] in _STOPPED_STATES:
                     _kill_remaining(properties)
                 pause(POLL_INTERVAL_S)
+            _finish_stop(sid, properties, footprint, kill_s)
 
     def kill(self, sid: str, config: Config) -> None:
         """Stop the unit, and kill its processes as soon as systemd has sent them SIGTERM.
@@ -186,9 +228,9 @@ class SystemdResource(ResourceDriver):
         with as_resource_error(sid):
             properties = _read_properties(sid, unit)
             remaining = _remaining_processes(properties)
-            refuse_container_clients(sid, remaining)
+            footprint = self._begin_stop(sid, properties)
             if properties["LoadState"] == "loaded" or not _is_down(properties):  # also cancels a queued start
-                _systemctl(sid, "stop", "--no-block", unit)
+                systemctl.call(sid, "stop", "--no-block", unit)
             while not _is_down(properties := _read_properties(sid, unit)):
                 if now_s() >= give_up_s:
                     raise ResourceError(f"{sid}: {unit} is still {properties['SubState']}; see journalctl -u {unit}")
@@ -197,6 +239,7 @@ class SystemdResource(ResourceDriver):
                         proc.send_signal(process, signal.SIGKILL)
                 pause(POLL_INTERVAL_S / 10)
                 remaining = _remaining_processes(properties)
+            _finish_stop(sid, properties, footprint, now_s())
 
     def find_output(self, sid: str, config: Config) -> str:
         """Return the unit's name."""
@@ -205,6 +248,20 @@ class SystemdResource(ResourceDriver):
     def migrate(self, sid: str, config: Config, target: str) -> bool:
         """Return False: a unit cannot be migrated."""
         return False
+
+    def _footprint(self, sid: str, properties: UnitProperties) -> Footprint:
+        commands = "\n".join(properties[name] for name in _START_COMMANDS)
+        return Footprint(self.home, sid, " ".join(re.findall(r"argv\[\]=(.*) ; ignore_errors=", commands)))
+
+    def _begin_stop(self, sid: str, properties: UnitProperties) -> Footprint:
+        footprint = self._footprint(sid, properties)
+        if properties["ActiveState"] in {"active", "reloading"}:
+            offset_s = now_s() - time.monotonic()  # from systemd's clock
+            began_s = offset_s + int(properties["InactiveExitTimestampMonotonic"]) / 1e6
+            ended_s = offset_s + int(properties["ActiveEnterTimestampMonotonic"]) / 1e6
+            footprint.include_period(began_s, ended_s + TICK_S)
+            footprint.begin_stop(_list_pids(properties), properties["Id"])
+        return footprint
 
 
 def unit_name(sid: str, config: Config) -> str:
@@ -215,21 +272,58 @@ def unit_name(sid: str, config: Config) -> str:
     return unit
 
 
-def _systemctl(sid: str, *arguments: str) -> str:
-    result = run(sid, ("systemctl", "--no-ask-password", *arguments), CALL_TIMEOUT_S, {"LC_ALL": "C.UTF-8"})
-    if result.code != 0:
-        raise ResourceError(f"{sid}: systemctl {arguments[0]}: {result.reason}")
-    return result.output
-
-
 def _read_properties(sid: str, unit: str) -> UnitProperties:
-    properties = dict.fromkeys(_PROPERTIES, "")
-    for line in _systemctl(sid, "show", "--property", ",".join(_PROPERTIES), "--", unit).splitlines():
-        name, _, value = line.partition("=")
-        properties[name] = value
+    (properties,) = systemctl.show(sid, [unit], _PROPERTIES)
     if not properties["Id"] or not properties["ActiveState"]:
         raise ResourceError(f"{sid}: systemctl does not report whether {unit} is active")
     return properties
+
+
+def _outlives_processes(properties: UnitProperties) -> bool:
+    return properties["Type"] == "oneshot" or properties["RemainAfterExit"] == "yes"
+
+
+def _find_pulled_in(sid: str, properties: UnitProperties) -> list[str]:
+    """Return the units that this one starts, and that the machine would not run without it."""
+    names = sorted({name for kind in _DEPENDENCIES for name in shlex.split(properties[kind])})
+    names = [name for name in names if not name.endswith((".slice", ".socket")) and not _MACHINE_TARGET.match(name)]
+    return [
+        unit["Id"]
+        for unit in systemctl.show(sid, names, ("Id", "FragmentPath", "UnitFileState", "WantedBy", "RequiredBy"))
+        if unit["FragmentPath"]  # without a file, as for devices and the mounts of others, systemd starts nothing
+        and unit["UnitFileState"] not in {"enabled", "masked"}
+        and not any(map(_MACHINE_TARGET.match, f"{unit['WantedBy']} {unit['RequiredBy']}".split()))
+    ]
+
+
+def _find_failed_stop(properties: UnitProperties, footprint: Footprint) -> str:
+    """Return which stop command has failed, and what to do; "" if none has, or if the operator has reset the unit.
+
+    ``Result`` is of no use, because a killed main process sets it, too. For a unit that consists of processes, the
+    kernel decides in two cases: after a crash, when commands such as ``kill $MAINPID`` must fail, and after a timeout.
+    """
+    if properties["ActiveState"] != "failed":
+        return ""
+    for name in _STOP_COMMANDS:
+        for program, code, status in _FAILED_COMMAND.findall(properties[name]):
+            if _outlives_processes(properties) or (footprint.is_stopping and code != "killed"):
+                return (
+                    f"{name}={program} has failed with status {status}; end what it should have ended, then run "
+                    f"`systemctl reset-failed {properties['Id']}`"
+                )
+    return footprint.stop_failure
+
+
+def _finish_stop(sid: str, properties: UnitProperties, footprint: Footprint, until_s: float) -> None:
+    """Raise :class:`ResourceError` unless the stop of a unit that is down has succeeded."""
+    if failure := _find_failed_stop(properties, footprint):
+        footprint.record_stop_failure(failure)  # systemd may drop the status of commands when it reloads
+        raise ResourceError(f"{sid}: {failure}")
+    footprint.finish_stop(until_s, was_orderly=now_s() < until_s and properties["Result"] != "timeout")
+
+
+def _list_pids(properties: UnitProperties) -> list[int]:
+    return [process.pid for process in _remaining_processes(properties)]
 
 
 def _has_pending_job(properties: UnitProperties) -> bool:
@@ -273,8 +367,7 @@ def _remaining_processes(properties: UnitProperties) -> list[Process]:
 
 def _kill_remaining(properties: UnitProperties) -> None:
     """Kill the unit's control group, and one by one what is left if there are no cgroups v2."""
-    if init := find_group(1):
-        root = init.parent if init.name == "init.scope" else init
+    if root := find_root():
         for path in _cgroup_paths(properties):
             ControlGroup(root / path.removeprefix("/")).kill()
     for process in _remaining_processes(properties):
@@ -294,7 +387,7 @@ def _require_no_autostart(sid: str, unit: str, properties: UnitProperties) -> No
     """Raise :class:`ResourceError` unless hacore can start the unit, and nothing else does."""
     if properties["LoadState"] != "loaded":
         raise ResourceError(f"{sid}: {unit} cannot be started: it is {properties['LoadState'] or 'unknown to systemd'}")
-    starters = " ".join(properties[name] for name in _STARTER_PROPERTIES if properties[name])
+    starters = " ".join(properties[name] for name in STARTER_PROPERTIES if properties[name])
     if starters or properties["UnitFileState"] in {"enabled", "enabled-runtime"}:
         reason = f"systemd starts {unit} automatically, with {starters or 'the machine'}"
         raise ResourceError(f"{sid}: {reason}, but only hacore may start it; use systemctl disable or mask")

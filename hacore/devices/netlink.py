@@ -1,0 +1,78 @@
+"""The addresses and Unix sockets of this network namespace (man 7 rtnetlink, man 7 sock_diag).
+
+The kernel is asked directly, because a ``proc`` service must not need iproute2. All functions raise OSError.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import struct
+from collections.abc import Iterator
+from typing import NamedTuple
+
+_HEADER = struct.Struct("IHHII")
+_NLMSG_ERROR, _NLMSG_DONE, _DUMP_REQUEST = 2, 3, 0x301
+_RTM_GETADDR, _IFA_ADDRESS, _IFA_LOCAL, _IFA_F_PERMANENT, _RT_SCOPE_LINK = 22, 1, 2, 0x80, 253
+_NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, _ESTABLISHED = 4, 20, 1 << 1
+_SHOW_NAME_PEER_UID, _UNIX_DIAG_NAME, _UNIX_DIAG_PEER, _UNIX_DIAG_UID = 0x45, 0, 2, 7
+
+
+class Server(NamedTuple):
+    """The end of a connection that a server has accepted."""
+
+    path: str
+    inode: int
+    uid: int
+
+
+def list_addresses() -> dict[str, int]:
+    """Return the static addresses that other networks can reach, each with the index of its interface."""
+    addresses = {}
+    for message in _dump(socket.NETLINK_ROUTE, _RTM_GETADDR, bytes(8)):
+        family, _, flags, scope, interface = struct.unpack_from("BBBBI", message)
+        if family in {socket.AF_INET, socket.AF_INET6} and flags & _IFA_F_PERMANENT and scope < _RT_SCOPE_LINK:
+            attributes = _parse_attributes(message[8:])
+            addresses[socket.inet_ntop(family, attributes.get(_IFA_LOCAL) or attributes[_IFA_ADDRESS])] = interface
+    return addresses
+
+
+def list_unix_servers() -> dict[int, Server]:
+    """Return the server of each connection, by the inode of the client's socket."""
+    request = struct.pack("BBHIIIII", socket.AF_UNIX, 0, 0, _ESTABLISHED, 0, _SHOW_NAME_PEER_UID, 0, 0)
+    servers = {}
+    for message in _dump(_NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, request):
+        attributes = _parse_attributes(message[16:])
+        if _UNIX_DIAG_NAME in attributes and _UNIX_DIAG_PEER in attributes:  # it has the name of its listener
+            path = os.fsdecode(attributes[_UNIX_DIAG_NAME]).rstrip("\0").replace("\0", "@")
+            numbers = message[4:8] + attributes[_UNIX_DIAG_PEER] + attributes[_UNIX_DIAG_UID]
+            inode, client, uid = struct.unpack("III", numbers)
+            servers[client] = Server(path, inode, uid)
+    return servers
+
+
+def _dump(protocol: int, request_type: int, request: bytes) -> Iterator[bytes]:
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, protocol) as kernel:
+        kernel.send(_HEADER.pack(_HEADER.size + len(request), request_type, _DUMP_REQUEST, 0, 0) + request)
+        data = b""
+        while True:
+            data = data or kernel.recv(65536)
+            size, answer_type, *_ = _HEADER.unpack_from(data)
+            message, data = data[_HEADER.size : size], data[_align(size) :]
+            if answer_type in {_NLMSG_ERROR, _NLMSG_DONE}:
+                if number := -struct.unpack_from("i", message)[0]:
+                    raise OSError(number, f"netlink: {os.strerror(number)}")
+                return
+            yield message
+
+
+def _parse_attributes(data: bytes) -> dict[int, bytes]:
+    attributes = {}
+    while data:
+        size, attribute = struct.unpack_from("HH", data)
+        attributes[attribute], data = data[4:size], data[_align(size) :]
+    return attributes
+
+
+def _align(size: int) -> int:
+    return (size + 3) & ~3

@@ -1,0 +1,132 @@
+"""The side effects that a service can have on this machine, and that survive its processes.
+
+These are mounts, addresses, and *workloads*: control groups in which another daemon runs something, such as a
+container, a guest or a unit. Everything counts unless it is known to be harmless, so no engine must be known by name.
+:mod:`hacore.devices.resources.footprint` decides to which service a side effect belongs.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Literal, NamedTuple
+
+from hacore.devices import netlink, proc
+from hacore.devices.netlink import Server
+from hacore.devices.resources import held_resources, process_search
+from hacore.devices.resources.control_group import ControlGroup, find_group, find_root
+
+TICK_S = 1 / os.sysconf("SC_CLK_TCK")
+"""The resolution of the start times of processes."""
+
+_NO_WORKLOAD = re.compile(r"hacore-.*(?<!\.service)|init\.scope|user\.slice|qemu\.slice|lxc|.*\.(mount|socket|swap)")
+"""The control groups of hacore's services, systemd, logins, and the guests of Proxmox VE."""
+_SHARED_HELPER = b"aardvark-dns\n"
+"""Podman's name server starts with the first container of a network, and serves all of them."""
+_DISKLESS = re.compile(r"tmpfs|ramfs|overlay|nsfs|autofs|proc|binfmt_misc|tracefs|rpc_pipefs|cgroup2?|fuse(\..*)?")
+"""File systems that the kernel connects to no storage of their own."""
+_PASSIVE_SERVER = re.compile(r"/dev/log|(/var)?/run/(systemd/(journal|userdb|resolve)|nscd/).*|/var/lib/sss/pipes/.*")
+"""The sockets of daemons that only log, or look up names."""
+
+
+class SideEffect(NamedTuple):
+    """A mount, an address or a workload."""
+
+    kind: Literal["mount", "address", "control group"]
+    name: str
+
+    def __str__(self) -> str:
+        return f"the {self.kind} {self.name}"
+
+    @property
+    def is_workload(self) -> bool:
+        return self.kind == "control group"
+
+    @property
+    def short_name(self) -> str:
+        """The mount point, the address, or the name of the unit."""
+        return Path(self.name).name if self.is_workload else self.name
+
+    def is_named_in(self, words: Collection[str]) -> bool:
+        """Whether a command with these words names it, as ``virsh start db`` does ``machine-qemu-1-db.scope``."""
+        stem = Path(self.name).stem.replace("\\x2d", "-") if self.is_workload else self.name
+        return self.short_name in words or re.sub(r"^machine-(\w+-\d+-)?", "", stem) in words
+
+
+def list_mounts() -> dict[SideEffect, bool]:
+    """Return all mounts, each with whether it is routine: engines, logins and automounters make such mounts."""
+    mounts = proc.read_mounts("self")
+    automatic = [mount.point for mount in mounts if mount.filesystem == "autofs"]
+
+    def is_routine(mount: proc.Mount) -> bool:
+        if mount.point == "/" or any(map(Path(mount.point).is_relative_to, automatic)):
+            return True
+        if mount.root == "/" or mount.filesystem == "nsfs":
+            return _DISKLESS.fullmatch(mount.filesystem) is not None
+        others = [other for other in mounts if other.point != mount.point]
+        return held_resources.locate(mount.point, others) == (mount.device, mount.root)  # bound onto itself
+
+    return {SideEffect("mount", _printable(mount.point)): is_routine(mount) for mount in mounts}
+
+
+def list_addresses(interfaces: Collection[int]) -> dict[SideEffect, bool]:
+    """Return all addresses, each with whether it is routine: on none of ``interfaces``, as on an engine's new
+    bridge."""
+    return {SideEffect("address", name): index not in interfaces for name, index in netlink.list_addresses().items()}
+
+
+def list_workloads() -> dict[SideEffect, float]:
+    """Return the workloads that have processes, each with the start time of its oldest one."""
+    workloads = {}
+    for group in _find_workload_groups():
+        pids = ControlGroup(group).pids()
+        started_s = find_start_s(pids)
+        if started_s is not None and any(proc.read_file(f"/proc/{pid}/comm") != _SHARED_HELPER for pid in pids):
+            workloads[SideEffect("control group", _printable(str(group)))] = started_s
+    return workloads
+
+
+def find_start_s(pids: Collection[int]) -> float | None:
+    """Return when the oldest of these processes started, rounded up; None if none exists."""
+    return min(((found.start_ticks + 1) * TICK_S for found in map(proc.read_process, pids) if found), default=None)
+
+
+def find_servers(pids: Collection[int]) -> list[Server]:
+    """Return the other daemons to which these processes are connected, unless they are known to start nothing."""
+    sockets = process_search.list_sockets(pids)
+    servers = netlink.list_unix_servers() if sockets else {}
+    connected = [servers[inode] for inode in sorted(sockets & servers.keys())]
+    return [server for server in connected if server.inode not in sockets and not _PASSIVE_SERVER.match(server.path)]
+
+
+def is_engine(server: Server) -> bool:
+    """Whether the server is a unit that manages control groups (``Delegate=yes``), as container engines do."""
+    for group in _find_workload_groups():
+        with suppress(OSError):  # it has no such attribute, or has just ended
+            if group.suffix == ".service" and os.getxattr(group, "trusted.delegate"):
+                pids = [int(pid) for pid in (group / "cgroup.procs").read_text().split()]
+                if server.inode in process_search.list_sockets(pids):
+                    return True
+    return False
+
+
+def _find_workload_groups() -> Iterator[Path]:
+    root, own = find_root(), find_group("self")
+    if root is None:
+        return
+    for directory, below, _ in os.walk(root):
+        group = Path(directory)
+        if group == root or (own and own.is_relative_to(group)):
+            continue
+        if _NO_WORKLOAD.fullmatch(group.name):
+            below.clear()
+        elif group.suffix in {".service", ".scope"} or ControlGroup(group).has_own_processes():
+            below.clear()
+            yield group
+
+
+def _printable(path: str) -> str:
+    return os.fsencode(path).decode(errors="backslashreplace")
