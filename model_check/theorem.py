@@ -64,7 +64,10 @@ ASSUMPTIONS = (
         "Only hacore starts services, except that a newly configured service may already be running on its record's "
         "node.",
     ),
-    Assumption("Daemons", "Each daemon runs at most once per node."),
+    Assumption(
+        "Daemons",
+        "Each daemon runs at most once per node: machines that run at the same time have different hardware ids.",
+    ),
     Assumption(
         "Facts and actions",
         "Facts and actions have the meaning that model_check/world gives them. The rows are read from the tables.",

@@ -357,11 +357,20 @@ def _check_store(directory: Path, node: str) -> Iterator[Finding]:
         yield ok("store", f"the store answers, and {node} is a node of its cluster")
     else:
         yield fail("store", f"{node} is not a node of the cluster in the store", "correct `node` in hacore.toml")
+    yield from _check_machine(directory, node, seen)
     yield from _check_documents(directory, unchecked, took_s)
     yield from _check_isolation(seen, node)
     yield from _check_peers(directory, seen)
     yield from _check_exclusive(directory, node, seen)
     yield from _check_fencing(directory, settings_of(seen))
+
+
+def _check_machine(directory: Path, node: str, snapshot: Snapshot) -> Iterator[Finding]:
+    from hacore.manager.registration import Registration, advise_refused_machine
+    from hacore.runtime.registration import identify_machine
+
+    if reason := Registration(node, identify_machine(directory, node)).explain_refusal(snapshot):
+        yield fail("machine", reason, advise_refused_machine(node))
 
 
 def _check_documents(directory: Path, unchecked: Snapshot, took_s: float) -> Iterator[Finding]:

@@ -136,7 +136,7 @@ def _get_part(value: JSON, path: tuple[str, ...]) -> JSON:
 
 
 def _change(directory: Path, key: str, path: tuple[str, ...], value: object) -> None:
-    if type_of(key) is None and (path or value is not REMOVED or key.startswith(("lock/", "heartbeat/"))):
+    if type_of(key) is None and (path or value is not REMOVED or key.startswith(("lock/", "heartbeat/", "machine/"))):
         raise click.ClickException(
             f"{key} cannot be changed: it is no document of hacore, or only its daemons write it"
         )

@@ -2,23 +2,26 @@
 
 from __future__ import annotations
 
+import time
 from pathlib import Path
 
 import click
 
-from hacore.cli.documents import connect_store, update
+from hacore.cli.documents import connect_store, read, update
 from hacore.manager.change_rules import check_node_can_leave
 from hacore.manager.documents import MEMBERS, RESOURCES, STATUS, members_of
+from hacore.manager.registration import Registration
 from hacore.protocol.locks import agent_lock_key
 from hacore.protocol.names import check_node
 from hacore.protocol.requests import Snapshot
 
-HELP = """Add nodes to the running cluster, or remove them.
+HELP = """Add nodes to the running cluster, remove them, or replace their machines.
 
 \b
 Examples:
   hacore member add delta        then start hacore on delta
   hacore member remove gamma     first move its services away and stop hacore on gamma
+  hacore member replace beta     on the new machine, when the old one is off
 """
 
 
@@ -66,3 +69,30 @@ def remove(directory: Path, node: str) -> None:
     with connect_store(directory) as store:
         left = update(store, MEMBERS, change, depends_on=(RESOURCES, STATUS, agent_lock_key(node)))
         click.echo(f"cluster nodes: {', '.join(left)}")
+
+
+@member.command(short_help="Make this machine NODE, in place of one that is off.")
+@click.argument("node")
+@click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
+@click.pass_obj
+def replace(directory: Path, node: str, yes: bool) -> None:
+    """Make this machine NODE, and confirm that the machine that was NODE is powered off.
+
+    A node belongs to one machine, so that a clone cannot run its services a second time. Run this as root on a new
+    machine, or after replacing a mainboard or a network card. A reboot needs no confirmation.
+
+    This is refused while the old machine writes heartbeats. If that machine is running but cut off, its services will
+    run twice and may corrupt data.
+    """
+    from hacore.cli.services import require_member
+    from hacore.runtime.cluster import POLL_INTERVAL_S
+    from hacore.runtime.registration import identify_machine, try_to_register
+
+    with connect_store(directory) as store:
+        require_member(read(store), node)
+    if not yes:
+        click.confirm(f"If the old {node} is still running, its services will run twice. Is it off?", abort=True)
+    registration = Registration(node, identify_machine(directory, node), is_confirmed=True)
+    while not try_to_register(directory, registration):
+        time.sleep(POLL_INTERVAL_S)
+    click.echo(f"{node} belongs to this machine: {registration.machine}")

@@ -74,6 +74,7 @@ METRICS = {
     "hacore_lock_token": Metric("counter", "Grows when a lock is taken.", "lock"),
     "hacore_manager_lock_renewals": Metric("gauge", "Grows while a master is alive."),
     "hacore_heartbeat_revision": Metric("gauge", "Changes while a node is alive.", "node"),
+    "hacore_refused_machines": Metric("gauge", "How many other machines have lately tried to run as a node.", "node"),
     "hacore_commands_queued": Metric("gauge", "Number of commands that the master has not taken yet."),
     "hacore_disarmed": Metric("gauge", "Whether the cluster is disarmed, or about to be."),
     "hacore_etcd_size_bytes": Metric("gauge", "The size of an etcd member's database.", "endpoint"),
@@ -227,6 +228,8 @@ def cluster_metrics(report: Mapping[str, Any]) -> Iterator[MetricFamily]:
     yield _family("hacore_lock_token", {_labels(lock=k): n for k, n in tokens.items()})
     yield _family("hacore_manager_lock_renewals", {(): master["renewals"]})
     yield _family("hacore_heartbeat_revision", beats)
+    refused = {_labels(node=node): len(nodes[node]["refused_machines"]) for node in nodes}
+    yield _family("hacore_refused_machines", refused)
     yield _family("hacore_commands_queued", {(): len(report["commands"])})
     yield _family(
         "hacore_disarmed",

@@ -39,6 +39,7 @@ from hacore.manager.documents import (
 from hacore.manager.dry_run import find_delayed_returns
 from hacore.manager.invalid_parts import DocumentFilter
 from hacore.manager.new_services import describe_obstacle, reports_on_new_service
+from hacore.manager.registration import advise_refused_machine, find_refused_machines
 from hacore.manager.rules import compile_rules, rules_of
 from hacore.manager.service_problems import describe_problem, find_last_reason, find_problem
 from hacore.manager.start_order import describe_waits
@@ -273,6 +274,7 @@ def _node_report(snapshot: Snapshot, status: Status, node: str, members: list[st
         "lock": {"owner": lock.owner or None, "token": lock.token},
         "heartbeat": snapshot[heartbeat_key(node)].revision,
         "last_seen_s": _heartbeat_age_s(snapshot, node),
+        "refused_machines": find_refused_machines(snapshot, node, time_of_day_s()),
     }
 
 
@@ -340,6 +342,10 @@ def warnings(report: Mapping[str, Any]) -> Iterator[str]:
         state = report["disarm"]["state"]
         yield f"the cluster is {state}: no service is started, stopped or recovered until `hacore arm`"
     for node, it in nodes.items():
+        yield from (
+            f"another machine has tried to run as {node}, and was refused: {machine}; {advise_refused_machine(node)}"
+            for machine in it["refused_machines"]
+        )
         if it["state"] == "fence":
             yield f"{node} is being fenced: its services are recovered when its lock has expired"
         elif it["state"] in {"unknown", "gone"}:

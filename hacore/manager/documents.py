@@ -14,6 +14,7 @@ presence/<node> that node's LRM, while services are new or about to be changed
 containment/*   each node's LRM: see hacore.manager.reset_forecast
 copies/<node>   that node's LRM, when it finds or stops a second copy
 lock/*          see hacore.protocol.locks
+machine/*       see hacore.manager.registration, also for refused/*
 expiry/*        each node's CRM, for its own node
 heartbeat/*     each node's daemons, for their own node
 """

@@ -25,7 +25,7 @@ _CONFIG_FIELDS = {"config", "proposed_config", "earlier_configs"}
 _PUBLIC_SERVICE_FIELDS = {*Resource.__struct_fields__, *Admitted.__struct_fields__} - _CONFIG_FIELDS
 _PUBLIC_SETTINGS = {*Settings.__struct_fields__} - {"fencing"}
 _PUBLIC_DEVICE_FIELDS = {"agent"}
-_DAEMONS_DOCUMENTS = ("lock/", "heartbeat/")
+_DAEMONS_DOCUMENTS = ("lock/", "heartbeat/", "machine/")
 """Prefixes of documents whose content is public, although :func:`type_of` does not know them."""
 
 _SECRET_NAME = re.compile(

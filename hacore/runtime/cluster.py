@@ -23,13 +23,10 @@ from hacore.devices.clock import now_s
 from hacore.devices.store import StoreError
 from hacore.manager.documents import MEMBERS, SETTINGS, STATUS, Settings, dump, members_of, settings_of
 from hacore.manager.invalid_parts import DocumentFilter
-from hacore.manager.timing_change import TimingChange
-from hacore.protocol.locks import heartbeat_key
 from hacore.protocol.names import check_node
 from hacore.protocol.requests import Committed, Snapshot, Unavailable
-from hacore.protocol.timing import Timing, TimingError, min_offline_s
+from hacore.protocol.timing import Timing, TimingError
 from hacore.runtime.config import load_config, open_store
-from hacore.runtime.process_lock import AlreadyRunningError
 
 OPERATOR_TIMEOUT_S = 2.0
 POLL_INTERVAL_S = 0.2
@@ -100,29 +97,6 @@ def require_readable_timing(snapshot: Snapshot) -> Snapshot:
 def read_members(directory: Path) -> list[str]:
     """Read the nodes of an existing cluster. Raises StoreError or ConfigError."""
     return members_of(DocumentFilter().apply(read_documents(directory, MEMBERS, STATUS)))
-
-
-def refuse_duplicate_node(directory: Path, node: str) -> None:
-    """Raise AlreadyRunningError if another machine runs this node, as after cloning a machine: its services would run
-    twice. Call this while none of the node's daemons runs on this machine.
-
-    The node's heartbeat must not change for as long as that of a running node may take. It may change once, because
-    the last one of this machine's own daemons may have been delayed.
-    """
-    change = TimingChange(require_readable_timing(read_documents(directory, "")))
-    key, longest_s = heartbeat_key(node), min_offline_s(change.in_use.get(node, change.target))
-    revision = read_documents(directory, key)[key].revision
-    for _ in range(2):
-        if not revision:
-            return
-        time.sleep(longest_s)
-        previous, revision = revision, read_documents(directory, key)[key].revision
-        if revision == previous:
-            return
-    raise AlreadyRunningError(
-        f"another machine is running as {node}; stop hacore there, or give this machine another name: "
-        "hacore init --help, hacore member --help"
-    )
 
 
 def read_documents(directory: Path, *keys: str) -> Snapshot:

@@ -11,7 +11,6 @@ import os
 import signal
 import threading
 from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -22,7 +21,7 @@ from hacore.devices.clock import now_s, time_of_day_s
 from hacore.devices.file_access import make_private_directory
 from hacore.devices.process_tree import die_with_parent
 from hacore.devices.resources import describe_service
-from hacore.devices.store import Store, StoreError
+from hacore.devices.store import StoreError
 from hacore.devices.surviving_record import SurvivingRecord
 from hacore.devices.watchdog.client import WatchdogClient
 from hacore.manager.service_facts import collect_facts
@@ -70,6 +69,7 @@ from hacore.runtime.node_timing import TimingWatch
 from hacore.runtime.notify import Notifier
 from hacore.runtime.peers import LeaseClient, LeaseServer
 from hacore.runtime.process_lock import ProcessLock
+from hacore.runtime.registration import NodeStore, identify_machine
 from hacore.runtime.request_loop import Handlers, run_requests
 from hacore.runtime.sd_notify import SystemdNotifier
 from hacore.runtime.service_finder import ServiceFinder
@@ -83,6 +83,8 @@ FLUSH_TIMEOUT_S = 1.0
 """How long an orderly exit waits for output that is not printed yet."""
 TIMING_VARIABLE = "HACORE_TIMING"
 """The timing that the node's main process has read. With it, a daemon restarts even while the store is unavailable."""
+INSTANCE_VARIABLE = "HACORE_INSTANCE"
+"""The instance of the machine that the node's main process has registered."""
 POLL_INTERVAL_S = 0.05
 """How often a sleeping daemon checks the store for changes, and the workers for outcomes."""
 
@@ -108,8 +110,12 @@ def run_daemon(
     with ProcessLock(home / f"{daemon_name}.lock"):
         daemon: Daemon = Crm(node, timing) if daemon_name == "crm" else Lrm(node, timing)
         watch = TimingWatch(directory, node, timing, init_pid) if init_pid else None
-        connect = partial(open_store, directory, timing.call_timeout_s)
-        _DaemonHost(daemon, connect, home, load_config(directory), watch).run()
+        instance = os.environ.pop(INSTANCE_VARIABLE, "") or identify_machine(directory, node).instance
+
+        def connect() -> NodeStore:
+            return NodeStore(open_store(directory, timing.call_timeout_s), node, instance)
+
+        _DaemonHost(daemon, connect, home, load_config(directory), watch).run(init_pid)
 
 
 def _read_timing(directory: Path) -> Timing:
@@ -122,13 +128,13 @@ class _DaemonHost:
     """Runs a daemon on real devices."""
 
     def __init__(
-        self, daemon: Daemon, connect: Callable[[], Store], home: Path, config: Config, watch: TimingWatch | None
+        self, daemon: Daemon, connect: Callable[[], NodeStore], home: Path, config: Config, watch: TimingWatch | None
     ) -> None:
         self.daemon, self.store, self.background = daemon, connect(), BackgroundWriter()
         self.notifier = Notifier(config.notify, daemon.node, daemon.name)
         self.log = Log(daemon.name, self.background)
         self.trace = Trace(home / "trace" / f"{daemon.name}.jsonl", daemon.node, daemon.name)
-        self.trace.write_start(daemon.timing)
+        self.trace.write_start(daemon.timing, self.store.instance)
         self.wake = threading.Event()
         self.pending_signals: set[str] = set()
         self.watchdog = WatchdogClient(home / "mux.sock", daemon.timing.call_timeout_s)
@@ -155,7 +161,7 @@ class _DaemonHost:
 
         return handle
 
-    def run(self) -> None:
+    def run(self, init_pid: int) -> None:
         """Run rounds until the daemon ends."""
         systemd = SystemdNotifier()
         systemd.notify(READY=1)
@@ -164,6 +170,8 @@ class _DaemonHost:
             systemd.notify(STATUS=f"{self.daemon.public_state}.")
             if isinstance(self.daemon, Lrm) and self.daemon.quorate:
                 self.containment.observe(self.daemon.duties)
+            if self.store.is_replaced and init_pid and not self.pending_signals:
+                os.kill(init_pid, signal.SIGUSR2)  # after that restart, the machine is refused and reported
             self._sleep(sleep)
         self.trace.close()
         self.store.close()

@@ -33,14 +33,15 @@ from hacore.devices.process_tree import become_subreaper, reap
 from hacore.devices.resources.service_logs import cap_logs
 from hacore.devices.store import StoreError
 from hacore.devices.surviving_record import SurvivingRecord
+from hacore.manager.registration import Registration
 from hacore.protocol.timing import TimingError
-from hacore.runtime.cluster import refuse_duplicate_node
 from hacore.runtime.config import ConfigError, state_path
-from hacore.runtime.daemon import TIMING_VARIABLE, signal_daemon
+from hacore.runtime.daemon import INSTANCE_VARIABLE, TIMING_VARIABLE, signal_daemon
 from hacore.runtime.node_timing import choose_timing
 from hacore.runtime.own_command import own_command
 from hacore.runtime.process_lock import ProcessLock, lock_holder_pid
 from hacore.runtime.realtime import set_realtime_priority
+from hacore.runtime.registration import identify_machine, try_to_register
 from hacore.runtime.sd_notify import SystemdNotifier
 from hacore.runtime.spare_process import SpareProcess
 
@@ -85,7 +86,7 @@ class NodeSupervisor:
         self._reported_problem = ""
 
     def run(self, lock: int | None = None) -> None:
-        """Run until the node has been shut down. Raises AlreadyRunningError, StoreError or TimingError.
+        """Run until the node has been shut down. Raises AlreadyRunningError or MachineRefusedError.
 
         ``lock`` is the descriptor of the node's lock, if this process held it before it executed itself again.
         """
@@ -95,9 +96,9 @@ class NodeSupervisor:
         )  # before other processes can find this one by its lock
         environment = dict(os.environ)
         with ProcessLock(self.home / "node.lock", lock) as lock_held:
-            if lock is None:
-                refuse_duplicate_node(self.directory, self.node)
-            self._supervise()
+            machine = identify_machine(self.directory, self.node)
+            os.environ[INSTANCE_VARIABLE] = machine.instance
+            self._supervise(Registration(self.node, machine, is_reload=lock is not None))
             if self.stop_request == "restart":
                 self._reexec(lock_held, environment)
 
@@ -105,14 +106,14 @@ class NodeSupervisor:
         os.set_inheritable(lock.fd, True)
         os.execve(sys.executable, own_command(self.directory, "node", self.node, "--lock", str(lock.fd)), environment)
 
-    def _supervise(self) -> None:
+    def _supervise(self, registration: Registration) -> None:
         become_subreaper()
         signal.signal(signal.SIGCHLD, lambda *_: None)  # sigtimedwait does not return ignored signals
         signal.signal(signal.SIGHUP, signal.SIG_DFL)  # the parent may have set it to be ignored
         threading.Thread(target=self._cap_service_logs, name="service logs", daemon=True).start()
         systemd = SystemdNotifier()  # before any daemon starts, because it removes systemd's variables
         while not self.stop_request or self.pids:
-            if self.started_s or self._choose_timing():
+            if self.started_s or self._join(registration):
                 self._start_due()
                 self._start_spare()
             systemd.notify(READY=1, STATUS=f"hacore {__version__} runs {', '.join(self.pids)}.")
@@ -126,21 +127,24 @@ class NodeSupervisor:
             os.kill(self.spare.pid, signal.SIGKILL)
             os.waitpid(self.spare.pid, 0)
 
-    def _choose_timing(self) -> bool:
-        """Choose the timing of all daemons; False if that must be tried again.
+    def _join(self, registration: Registration) -> bool:
+        """Register this machine, and choose the timing of all daemons; False if that must be tried again.
 
-        If the daemons read it themselves, the LRM's lock could be too short for the multiplexer's watchdog.
+        If the daemons read the timing themselves, the LRM's lock could be too short for the multiplexer's watchdog.
         """
         try:
-            os.environ[TIMING_VARIABLE] = json.dumps(choose_timing(self.directory, self.node).settings())
-        except (StoreError, ConfigError, TimingError) as problem:
-            if str(problem) != self._reported_problem:
-                self._reported_problem = str(problem)
-                print(f"the daemons wait for their timing: {problem}; see `hacore doctor`", file=sys.stderr)
-            self.start_at_s = dict.fromkeys(DAEMONS, now_s() + RESTART_INTERVAL_S)
-            return False
-        self.start_at_s = dict.fromkeys(DAEMONS, 0.0)
-        return True
+            if try_to_register(self.directory, registration):
+                os.environ[TIMING_VARIABLE] = json.dumps(choose_timing(self.directory, self.node).settings())
+                self.start_at_s = dict.fromkeys(DAEMONS, 0.0)
+                return True
+            problem = f"checking that no other machine is running as {self.node}"
+        except (StoreError, ConfigError, TimingError) as error:
+            problem = f"the daemons wait for their timing: {error}; see `hacore doctor`"
+        if problem != self._reported_problem:
+            self._reported_problem = problem
+            print(problem, file=sys.stderr)
+        self.start_at_s = dict.fromkeys(DAEMONS, now_s() + RESTART_INTERVAL_S)
+        return False
 
     def _cap_service_logs(self) -> None:
         """Limit the logs from this process, because it runs as long as the services. The thread may wait for the

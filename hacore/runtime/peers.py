@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from hacore.devices.clock import now_s
 from hacore.devices.peer_socket import Endpoint, PeerMessage, PeerSocket, find_addresses
-from hacore.devices.store import Store, StoreError
+from hacore.devices.store import StoreError
 from hacore.manager.documents import dump
 from hacore.protocol.requests import (
     AskPeers,
@@ -30,6 +30,7 @@ from hacore.protocol.requests import (
 from hacore.runtime.background_writer import BackgroundWriter
 from hacore.runtime.config import Config
 from hacore.runtime.peer_directory import LOOPBACK, MAX_ADDRESSES, SECRET_KEY, Listener, PeerDirectory, listener_key
+from hacore.runtime.registration import NodeStore
 from hacore.runtime.request_loop import Handlers
 
 PUBLISH_INTERVAL_S = 2.0
@@ -94,7 +95,7 @@ class LeaseServer:
     """
 
     def __init__(
-        self, node: str, config: Config, home: Path, store: Store, *, wake: threading.Event, watchdog_s: float
+        self, node: str, config: Config, home: Path, store: NodeStore, *, wake: threading.Event, watchdog_s: float
     ) -> None:
         self._node, self._config, self._home, self._store = node, config, home, store
         self._wake, self._watchdog_s = wake, watchdog_s
@@ -151,6 +152,8 @@ class LeaseServer:
             self._socket.send(PeerMessage("agree", self._node, request.peer, asked.nonce, request.number), source)
 
     def _on_message(self, message: PeerMessage, source: Endpoint) -> None:
+        if self._store.is_replaced:  # no lease is extended without the node's own CRM, so its services end, too
+            return
         if message.kind == "ping":
             extended = tuple(node for node, at_s in self._agreed_s.items() if now_s() - at_s < self._watchdog_s)
             pong = PeerMessage("pong", self._node, message.sender, message.nonce, message.number, extended=extended)

@@ -44,9 +44,9 @@ class Trace:
         self._snapshots = SnapshotHider()
         self._writer = _TraceWriter(path)
 
-    def write_start(self, timing: Timing) -> None:
+    def write_start(self, timing: Timing, instance: str = "") -> None:
         """Write the line that starts a process run; it is repeated at the beginning of each rotated file."""
-        line = {"t": round(now_s(), 6), **self.source, **process_start(boot_id(), timing)}
+        line = {"t": round(now_s(), 6), **self.source, **process_start(boot_id(), timing, instance)}
         self._writer.header = line
         self._write_line(line)
 

@@ -5,7 +5,8 @@ also have ``worker`` (the service) and ``request_id``. In addition, each line ha
 
 ``begin``    the start of a process: its ``boot`` (lines with the same boot have the same clock), its ``version``, the
              digest of its ``tables``, and its ``timing``. With ``again`` it is repeated, at the head of a file or after
-             ``lost`` lines, which could not be written because the disk was full or did not answer
+             ``lost`` lines, which could not be written because the disk was full or did not answer. A real CRM
+             or LRM also records the ``instance`` of its machine
 ``row``      a row that fired: the states ``from`` and ``to``, and the ``facts`` that held. If the row chooses changes
              of the documents, ``decided`` lists the rows behind these changes
 ``event``    an event for operators, with its fields in ``about``
@@ -63,10 +64,10 @@ def own_tables_digest() -> str:
     return digest(TABLES.values())
 
 
-def process_start(boot: str, timing: Timing) -> dict[str, Any]:
+def process_start(boot: str, timing: Timing, instance: str = "") -> dict[str, Any]:
     """Return the fields of a process's first line."""
     about = {"boot": boot, "version": __version__, "tables": own_tables_digest(), "timing": timing.settings()}
-    return {"begin": about}
+    return {"begin": {**about, "instance": instance} if instance else about}
 
 
 def recorded_timing(begin: dict[str, Any]) -> Timing:

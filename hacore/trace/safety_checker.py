@@ -4,6 +4,7 @@ Details that the sentences of the properties leave open:
 - OneMaster: the manager status is written only by the owner of the manager lock, with its current token.
 - FenceBeforeRecover: a node's lock is taken for fencing only when the node is marked; a record goes into recovery only
   while that lock is held and the service no longer runs on the node.
+- OneLockOwner: only the machine that is registered for a node commits transactions as that node.
 - AckOnce: retries, the upkeep of running services and the protection of stopped ones are exempt.
 - NoNeedlessReset is checked by :mod:`hacore.trace.explain`, ResetBeforeTakeover by
   :mod:`hacore.trace.lease_checker`.
@@ -22,6 +23,7 @@ from typing import Any
 from hacore.daemons.job_queue import UPKEEP_PREFIX, is_retried
 from hacore.manager.documents import PROPOSAL_PREFIX, lrm_key
 from hacore.manager.invalid_parts import valid_value
+from hacore.manager.registration import machine_key
 from hacore.protocol import properties
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, agent_lock_key
 from hacore.protocol.properties import UNTOUCHED_STATES
@@ -123,6 +125,7 @@ class SafetyChecker:
             if known and known[0] > revision:
                 text = f"committed on condition that '{key}' has revision {revision}, but it had {known[0]}"
                 yield Problem.at(properties.STORE_CONSISTENCY, text, line, known[2])
+        yield from self._check_machine(process, line)
         if MANAGER_LOCK_KEY in writes:
             yield from self._check_token(process, MANAGER_LOCK_KEY, line)
         lrm_status = writes.get(f"lrm/{line.node}", {})
@@ -138,6 +141,13 @@ class SafetyChecker:
             yield from self._check_recovery(line)
         for key, value in writes.items():
             self.documents[key] = line.commit_revision, value, line
+
+    def _check_machine(self, process: _Process, line: Line) -> Iterator[Problem]:
+        own = process.process_run.lines[0].fields.get("begin", {}).get("instance")
+        _, registered, shown = self.documents.get(machine_key(line.node)) or (0, None, line)
+        if own and isinstance(registered, dict) and registered.get("instance", own) != own:
+            text = f"the machine {own} writes as {line.node}, which belongs to {registered['instance']}"
+            yield Problem.at(properties.ONE_LOCK_OWNER, text, line, shown)
 
     def _check_token(self, process: _Process, key: str, line: Line) -> Iterator[Problem]:
         """Check that a lock gets a new token when it is taken, and keeps it when it is renewed or released."""

@@ -453,12 +453,6 @@ def test_node_that_is_not_a_member_is_refused(cluster: ProcessCluster) -> None:
     check_refusal(cluster.run_hacore("node", "node9"), "node9 is not a node of this cluster; its nodes: node1, node2")
 
 
-def test_clone_of_a_running_node_is_refused(cluster: ProcessCluster, tmp_path: Path) -> None:
-    """A cloned machine has the node's name, but its own processes and locks."""
-    store_path(tmp_path).symlink_to(store_path(cluster.directory))
-    check_refusal(run_hacore(tmp_path, "node", "node1"), "another machine is running as node1")
-
-
 def test_incomplete_cluster_is_completed(tmp_path: Path) -> None:
     """``hacore create`` was killed after creating the store, before writing its documents."""
     SqliteStore.create(store_path(tmp_path))

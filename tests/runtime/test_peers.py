@@ -23,6 +23,7 @@ from hacore.runtime.cluster import create, store_path
 from hacore.runtime.config import Config, ConfigError, parse_config
 from hacore.runtime.peer_directory import COPY_NAME, LOOPBACK, SECRET_KEY, PeerDirectory, listener_key
 from hacore.runtime.peers import LeaseClient, LeaseServer, ping_peers
+from hacore.runtime.registration import NodeStore
 from tests.runtime.process_cluster import MAX_WAIT_S, ProcessCluster, run_hacore
 
 ASK = PeerMessage("ask", "beta", "alpha", "nonce", 7, 1)
@@ -42,7 +43,8 @@ class Alpha:
     def __init__(self, home: Path) -> None:
         create(home, ["alpha", "beta"], {})
         self.home, self.store, self.wake = home, SqliteStore(store_path(home), 5.0), threading.Event()
-        self.server = LeaseServer("alpha", Config(), home, self.store, wake=self.wake, watchdog_s=MAX_WAIT_S)
+        store = NodeStore(self.store, "alpha", "this boot")
+        self.server = LeaseServer("alpha", Config(), home, store, wake=self.wake, watchdog_s=MAX_WAIT_S)
         self.directory = PeerDirectory()
         wait_for(self.refresh)
 

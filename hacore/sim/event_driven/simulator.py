@@ -30,6 +30,7 @@ from hacore.protocol.locks import MANAGER_LOCK_KEY
 from hacore.protocol.requests import JSON, Committed, Conflict, Job, Request, Sleep, Transact
 from hacore.protocol.table import Table
 from hacore.protocol.timing import Timing
+from hacore.sim.event_driven.clones import Clones
 from hacore.sim.event_driven.processes import Node, Process, use_table_stepper
 from hacore.sim.event_driven.request_handlers import RequestHandler
 from hacore.sim.event_driven.safety_checker import SafetyChecker
@@ -88,6 +89,7 @@ class Simulator(SimulatorCore):
         self.resets_on_any_fault = resets_on_any_fault
         self.checker: SafetyChecker = SafetyChecker(self)
         self.handler = RequestHandler(self)
+        self.clones = Clones(self)
 
     # -------------------------------------------------------------------------------------------- nodes and daemons
 
@@ -109,6 +111,9 @@ class Simulator(SimulatorCore):
         node.clock_offset_s = self.rng.uniform(0, 1000) - node.clock_rate * self.now
         node.disabled_daemons.clear()
         self.log(name, f"boot {node.boot_number}")
+        self.clones.boot_original(node, partial(self._start_daemons, node))
+
+    def _start_daemons(self, node: Node) -> None:
         for kind in self.daemon_factories:
             self.start(node, kind)
 

@@ -168,6 +168,11 @@ class FaultActions:
         self.sim.schedule(off_s, lambda: self.sim.boot(name))
         return f"{name} loses its power for {off_s:.2f} s"
 
+    def _boot_clone(self) -> str:
+        name, duration_s = self._pick_node(), self.rng.uniform(1, 60)
+        self.sim.clones.boot_clone(self.sim.nodes[name], duration_s)
+        return f"a clone of {name} runs for {duration_s:.2f} s"
+
     def _confirm_off(self, name: str) -> None:
         if not self.sim.nodes[name].powered:
             self.operator.confirm_off(name)

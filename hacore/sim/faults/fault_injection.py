@@ -208,6 +208,9 @@ class FaultInjector(FaultActions):
         self._schedules.clear()
         sim.before_request = self._before_request
         self._schedule_next()
+        if self._phases > 1 and sim.seed % 3 == 1:  # not always, because a cloned node never boots quickly again
+            name = f"clone {self._phases}"
+            self._inject(name, Random(f"{sim.seed} {name}"), self._boot_clone)
         return rng.uniform(0, MAX_IDLE_S)
 
     def stop_faults(self) -> None:
