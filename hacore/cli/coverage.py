@@ -61,6 +61,7 @@ SHORT_STATE_REASON = (
     "Another node is chosen for a start within a moment, and something else would have to happen just then."
 )
 NO_RESTARTS_REASON = "The simulated operators do not restart single services. A test lets them do so among faults."
+NO_HOLDER_REASON = "Simulated guests are moved only by hacore. A test with real processes migrates one by hand."
 UNSEEN_REASONS = {
     "watchdog.armed.admit": ONE_CLIENT_REASON,
     "watchdog.armed.remove_client": ONE_CLIENT_REASON,
@@ -69,6 +70,8 @@ UNSEEN_REASONS = {
     "worker.begin.ignore": SHORT_STATE_REASON,
     "worker.begin.restart": NO_RESTARTS_REASON,
     "worker.stopping.restart": NO_RESTARTS_REASON,
+    **{f"service.{state}.follow": NO_HOLDER_REASON for state in ("started", "request_stop", "stopped", "relocate")},
+    "service.new.node_off": NO_HOLDER_REASON,
 }
 """Why rows do not occur in runs, by the prefix of their ids."""
 CHANCE_REASON = "Two things would have to happen at the same moment, which did not occur in these runs."
@@ -242,7 +245,9 @@ def is_untraced(row_id: str) -> bool:
 
     name = row_id.partition(".")[0]
     row = TABLES[name].by_id[row_id]
-    return row_id in ROUTINE_ROWS or (name in {"service", "node", "disarm"} and row.state == row.target and not row.do)
+    return row_id in ROUTINE_ROWS or (
+        name in {"service", "node", "disarm", "copy"} and row.state == row.target and not row.do
+    )
 
 
 def _group_by_reason(rows: dict[str, str]) -> str:

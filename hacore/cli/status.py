@@ -289,6 +289,7 @@ def _service_report(
         "target": it.target or None,
         "requested": resource.state if resource else None,
         "running": it.running,
+        "followed": it.followed,
         "restart": _pending_restart(snapshot, sid, resource, it),
         "failed_nodes": it.failed_nodes,
         "failed_cycles": it.failed_cycles,
@@ -398,10 +399,9 @@ def _service_warnings(sid: str, service: Mapping[str, Any], report: Mapping[str,
             f"{sid} --leave-running` and add it on another node"
         )
     elif state == "new" and is_away:
-        yield (
-            f"{sid} waits for {node}, where it may already run; if {node} is off, run `hacore remove {sid} "
-            f"--leave-running` and add it on another node"
-        )
+        add_again = f"`hacore remove {sid} --leave-running` and add it on another node"
+        advice = f"`hacore fencing confirm {node}`" if service["followed"] else add_again
+        yield f"{sid} waits for {node}, where it may already run; if {node} is off, run {advice}"
     else:
         yield from _start_warnings(sid, service)
 

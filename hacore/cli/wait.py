@@ -308,7 +308,7 @@ def recovery_progress(node: str) -> Goal:
 
     def check_progress(snapshot: Snapshot) -> Progress:
         records = status_of(snapshot).services
-        frozen = [sid for sid, record in sorted(records.items()) if (record.state, record.node) == ("freeze", node)]
+        frozen = [sid for sid, record in sorted(records.items()) if record.needs_power_off and record.node == node]
         if not frozen and any((record.state, record.node) == ("fence", node) for record in records.values()):
             return Progress(f"{node} is not yet fenced", done=None)
         return Progress(f"frozen on {node}: {', '.join(frozen) or 'nothing'}", done=not frozen or None)

@@ -413,6 +413,7 @@ class Crm(Daemon):
 
     @performs(protocol.WRITE_CHANGES)
     def _write(self) -> RequestGenerator[None]:
+        self._forget_power_offs(self.chosen_decision.holders)  # first: the write may succeed without an answer
         yield from self.transact(
             {
                 key: keep_unread_parts(key, self.complete_snapshot[key].value, self.snapshot[key].value, value)

@@ -41,6 +41,8 @@ class JobQueue:
         """Services that get no worker, because a second copy is being stopped."""
         self.unpublished: dict[str, str] = {}
         """Outcome by request id."""
+        self._new_holders: dict[str, str] = {}
+        """By request id: the holder to publish with its outcome."""
         self._started_versions: dict[str, int] = {}
         """By service: the version of the configuration with which it was started, if not yet published."""
         self.ready_job: Job | None = None
@@ -91,7 +93,9 @@ class JobQueue:
             self._record_problem(job, outcome, duties)
             self.start_gate.record_outcome(job, outcome, duties)
             is_upkeep = job.request_id.startswith(UPKEEP_PREFIX)
-            found_down = job.state == "watch" and outcome.code in {"down", "failed"} and not job.restart
+            found_down = (
+                job.state == "watch" and outcome.code in {"down", "failed"} and not (job.restart or outcome.holder)
+            )
             restarted = outcome.code == "success" and ((is_upkeep and outcome.started) or outcome.failed_member)
             if (found_down or restarted) and job.sid not in self._killed_services:
                 self._record_exit(job, now_s)
@@ -107,11 +111,18 @@ class JobQueue:
             elif is_retried(job.state, outcome.code):
                 self._failed_starts_s.setdefault(outcome.request_id, []).append(now_s)
             else:
-                self._failed_starts_s.pop(outcome.request_id, None)
-                known = self.unpublished.get(outcome.request_id) or duties.lrm_status.results.get(outcome.request_id)
-                still_runs = job.state == "watch" and outcome.code == "success" and known != "unknown"
-                if outcome.code != known and not still_runs:
-                    self.unpublished[outcome.request_id] = outcome.code
+                self._record_result(job, outcome, duties)
+
+    def _record_result(self, job: Job, outcome: Outcome, duties: NodeDuties) -> None:
+        """Keep an outcome for the master, unless it is the same as before."""
+        self._failed_starts_s.pop(outcome.request_id, None)
+        known = self.unpublished.get(outcome.request_id) or duties.lrm_status.results.get(outcome.request_id)
+        still_runs = job.state == "watch" and outcome.code == "success" and known != "unknown"
+        if outcome.holder and outcome.request_id not in duties.lrm_status.holders:
+            self._new_holders[outcome.request_id] = outcome.holder
+        elif outcome.code == known or still_runs:
+            return
+        self.unpublished[outcome.request_id] = outcome.code
 
     def answer_frozen(self, duties: NodeDuties) -> None:
         """Answer the requests of frozen services that were stopped for the shutdown.
@@ -221,6 +232,7 @@ class JobQueue:
         self._killed_services = set(sids)
         for memory in (self.running, self.unpublished, self._last_started_s, self._kept_services, self._exits_s):
             memory.clear()
+        self._new_holders.clear()
         self.start_gate = StartGate()
 
     def _waiting_jobs(self, duties: NodeDuties, now_s: float, round_start_s: float) -> list[Job]:
@@ -303,6 +315,11 @@ class JobQueue:
         known = {**duties.lrm_status.results, **self.unpublished}
         return {request_id: code for request_id, code in sorted(known.items()) if request_id in named}
 
+    def holders_to_publish(self, duties: NodeDuties) -> dict[str, str]:
+        """The holders that belong to these outcomes."""
+        known, results = {**duties.lrm_status.holders, **self._new_holders}, self.results_to_publish(duties)
+        return {request_id: node for request_id, node in sorted(known.items()) if request_id in results}
+
     def versions_to_publish(self, duties: NodeDuties) -> dict[str, int]:
         """The versions with which this node's services were started."""
         known = self._known_versions(duties)
@@ -324,6 +341,7 @@ class JobQueue:
         """Clear what was not yet published. Outcomes left out belong to request ids that the master no longer uses."""
         self.unpublished.clear()
         self.start_gate.unpublished.clear()
+        self._new_holders.clear()
         self._new_exits.clear()
         self._new_problems.clear()
         self._started_versions.clear()

@@ -142,6 +142,7 @@ class NodeDuties:
             version=resource.version,
             restart=restart,
             crash_looping=crash_looping,
+            released_by=() if executed and record.state == "started" else tuple(record.released_by),
             shared_storage=resource.shared_storage,
         )
 

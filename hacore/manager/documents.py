@@ -139,6 +139,15 @@ class ServiceRecord(msgspec.Struct, omit_defaults=True):
     """In error: the service was disabled, and could not be stopped."""
     command: str = ""
     """A command that waits in the record; used only by tables that keep commands there."""
+    released_by: list[str] = []
+    """The nodes that have released the service since it last ran, or were fenced while they had it."""
+    followed: bool = False
+    """In new: the service was moved to its node without hacore."""
+
+    @property
+    def needs_power_off(self) -> bool:
+        """Whether the service may run unguarded, so that it is recovered when its lost node is verified to be off."""
+        return self.state == "freeze" or (self.state == "new" and self.followed)
 
 
 class Refusal(msgspec.Struct, omit_defaults=True):
@@ -209,6 +218,8 @@ class LrmStatus(msgspec.Struct):
     """By service that does not run or cannot be monitored: the last operation that failed on this node."""
     cleared: dict[str, list[str]] = {}
     """By service: the starts, by request id, for which it was found running. See hacore.manager.start_order."""
+    holders: dict[str, str] = {}
+    """By request id: the other node to which the service was moved without hacore."""
 
 
 class CopyReport(msgspec.Struct, omit_defaults=True):

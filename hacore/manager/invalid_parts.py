@@ -140,7 +140,7 @@ DOCUMENT_TYPES: Mapping[str, DocumentType] = {
 }
 _LRM_STATUS = DocumentType(
     LrmStatus,
-    (("results", "*"), ("versions", "*"), ("exits", "*"), ("problems", "*"), ("cleared",), ("mode",)),
+    (("results", "*"), ("versions", "*"), ("exits", "*"), ("problems", "*"), ("cleared",), ("holders",), ("mode",)),
     _find_unknown_outcome,
 )
 

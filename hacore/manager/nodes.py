@@ -95,11 +95,11 @@ def next_to_power_off(round_state: RoundState) -> str:
 
 
 def _overdue_nodes(round_state: RoundState) -> list[str]:
-    """The nodes that do not return, and whose frozen services may still run."""
+    """The nodes that do not return, and whose unguarded services may still run."""
     if round_state.is_disarming():
         return []
-    frozen = {record.node for record in round_state.status.services.values() if record.state == "freeze"}
-    return sorted(frozen & round_state.observations.overdue)
+    unguarded = {record.node for record in round_state.status.services.values() if record.needs_power_off}
+    return sorted(unguarded & round_state.observations.overdue)
 
 
 def _next_to_fence(round_state: RoundState, nodes_to_fence: Iterable[str]) -> str:

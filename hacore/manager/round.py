@@ -49,6 +49,8 @@ class Decision:
     """The rows that changed records, nodes and the disarm request."""
     confirmed_off: frozenset[str] = frozenset()
     """Nodes that an operator has just confirmed to be off. ``basis`` has the revisions of their locks."""
+    holders: frozenset[str] = frozenset()
+    """Nodes whose earlier power-offs no longer count: see :meth:`RoundState.forget_power_off`."""
 
 
 NO_DECISION = Decision({}, {}, (), "", "")
@@ -232,5 +234,6 @@ def _build_decision(round_state: RoundState) -> Decision:
         node_to_fence="" if writes else nodes.next_to_fence(round_state),
         node_to_power_off="" if writes else nodes.next_to_power_off(round_state),
         row_decisions=tuple(round_state.row_decisions),
+        holders=frozenset(round_state.holders),
         confirmed_off=frozenset(round_state.powered_off - round_state.observations.powered_off),
     )

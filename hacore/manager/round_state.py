@@ -110,6 +110,8 @@ class RoundState:
     """This round's command to disarm or to arm, until a row takes it."""
     powered_off: set[str] = field(default_factory=set)
     """Nodes that are verified to be off, and whose lock has not been written since."""
+    holders: set[str] = field(default_factory=set)
+    """Nodes that were found in this round to have a service that was moved there without hacore."""
     released_nodes: list[str] = field(default_factory=list)
     """Nodes whose lock is freed, because everything that required their fencing is decided."""
     events: list[Event] = field(default_factory=list)
@@ -222,6 +224,12 @@ class RoundState:
         """Discard the placement and the conditions of nodes, because the state of a node has changed."""
         self._placement = None
         self._conditions.clear()
+
+    def forget_power_off(self, holder: str) -> None:
+        """The node may have booted and received a service since it was off, without writing its lock."""
+        self.holders.add(holder)
+        self.powered_off.discard(holder)
+        self.invalidate_nodes()
 
     def set_record(self, sid: str, record: ServiceRecord) -> None:
         """Replace the service's record."""

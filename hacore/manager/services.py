@@ -137,11 +137,15 @@ FACTS: dict[Fact, Callable[[ServiceStep], bool]] = {
     table.UNDETERMINED: lambda case: case.answer == "unknown",
     table.RUNS_NOWHERE_ELSE: ServiceStep.runs_nowhere_else,
     table.FOUND_ELSEWHERE: lambda case: bool(case.find_elsewhere()),
+    table.HELD_ELSEWHERE: lambda case: case.old.request_id in case.condition.lrm.holders,
+    table.FOLLOWED: lambda case: case.old.followed,
     table.STOP_FAILED: lambda case: case.answer == "stuck",
     table.CLEANUP_FAILED: ServiceStep.has_failed_cleanup,
     table.FENCE_IF_STUCK: lambda case: case.resource.fence_if_stuck,
     table.ANSWERED: lambda case: case.answer != "",
-    table.START_RECORDED: lambda case: case.old.running and not case.old.failed_nodes and not case.old.failed_cycles,
+    table.START_RECORDED: lambda case: (
+        case.old.running and not (case.old.failed_nodes or case.old.failed_cycles or case.old.released_by)
+    ),
     table.NODE_ONLINE: lambda case: case.condition.online,
     table.NODE_LOST: lambda case: case.condition.lost,
     table.NODE_OVERDUE: lambda case: case.condition.overdue,
@@ -192,7 +196,16 @@ def _take_command(case: ServiceStep) -> None:
 
 def _move_to(case: ServiceStep, node: str) -> None:
     case.new.node = node
+    case.new.released_by = sorted({*case.old.released_by, case.old.node} - {node})
     case.round_state.configure(case.sid, node=node)
+
+
+def _assign_holder(case: ServiceStep) -> None:
+    holder = case.condition.lrm.holders[case.old.request_id]
+    case.round_state.add_event("service_followed", sid=case.sid, node=case.old.node, target=holder)
+    case.round_state.forget_power_off(holder)
+    case.new.followed = True
+    _move_to(case, holder)
 
 
 def _set_new_request_id(case: ServiceStep) -> None:
@@ -206,7 +219,7 @@ def _clear_failures(case: ServiceStep) -> None:
 
 
 def _record_running(case: ServiceStep) -> None:
-    case.new.running = True
+    case.new.running, case.new.released_by = True, []
     _clear_failures(case)
 
 
@@ -251,9 +264,10 @@ ACTIONS: dict[Action, Callable[[ServiceStep], None]] = {
     table.TAKE_COMMAND: _take_command,
     table.WANT_STOP: lambda case: case.round_state.configure(case.sid, state="stopped"),
     table.ASSIGN_TARGET_NODE: lambda case: _move_to(case, case.old.target),
+    table.ASSIGN_HOLDER: _assign_holder,
     table.KEEP_TARGET: lambda case: setattr(case.new, "target", case.old.target),
     table.ASSIGN_FOUND_NODE: _assign_found_node,
-    table.ADOPT_CONFIGURED_NODE: lambda case: setattr(case.new, "node", case.resource.node),
+    table.ADOPT_CONFIGURED_NODE: lambda case: _move_to(case, case.resource.node),
     table.RECORD_RUNNING: _record_running,
     table.RECORD_FAILURE: _record_failure,
     table.RECORD_FAILED_CYCLE: _record_failed_cycle,
@@ -328,19 +342,6 @@ def _next_record(round_state: RoundState, old: ServiceRecord, row: Row, *, chang
             failed_nodes=failed_nodes,
             failed_cycles=old.failed_cycles,
             maintenance_node=old.maintenance_node,
+            released_by=old.released_by,
         )
-    return ServiceRecord(
-        row.target,
-        old.node,
-        old.request_id,
-        old.target,
-        old.timeout_s,
-        old.running,
-        old.generation,
-        failed_nodes,
-        old.failed_cycles,
-        old.maintenance_node,
-        old.blocked_reported,
-        old.arrived,
-        old.stop_tried,
-    )
+    return replace(old, state=row.target, failed_nodes=failed_nodes, command="")

@@ -278,6 +278,8 @@ class Job:
     """Whether the service has exited so often lately that one more unexpected exit counts as a failed start."""
     shared_storage: bool = True
     """False if the operator has declared that the service uses no shared storage."""
+    released_by: tuple[str, ...] = ()
+    """The nodes from which the service may be taken over."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -307,6 +309,8 @@ class Outcome:
     """Added by the host: the last operation that failed."""
     failed_member: str = ""
     """The member of a group that was found to have failed."""
+    holder: str = field(default="", compare=False)
+    """Added by the host, if nothing of the service is left here: the node to which it was moved without hacore."""
 
 
 @dataclass(frozen=True, slots=True)

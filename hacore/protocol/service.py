@@ -40,6 +40,10 @@ transaction by the row ``crm.master.write``.
    on a healthy node no service leaves ``error`` by itself.
 9. A start that fails is never given up. Each LRM makes several attempts, then the next node is tried. When every
    available node has failed, a new cycle begins. The LRMs pause before an attempt, longer in each cycle.
+10. Some services are registered with one node outside hacore, such as a guest with its configuration file. An LRM takes
+    a service over only from the nodes that it has left as in 3, which the record lists until the service runs again.
+    Any other node that has it is its *holder*: the service was moved without hacore, and may run there unguarded. So
+    it becomes ``new`` there, and if that node is lost, it waits as in 7.
 """
 
 WANT_STARTED = Fact("WANT_STARTED", FactSource.READ, "The requested state is started.")
@@ -72,6 +76,12 @@ FOUND_ELSEWHERE = Fact(
     FactSource.READ,
     "Another node has reported for this request that the service runs there, or that this cannot be determined.",
 )
+HELD_ELSEWHERE = Fact(
+    "HELD_ELSEWHERE",
+    FactSource.READ,
+    "The LRM answered this request: nothing of the service is left here, and a node that has not released it has it.",
+)
+FOLLOWED = Fact("FOLLOWED", FactSource.READ, "The record notes that the service was moved to its node without hacore.")
 STOP_FAILED = Fact(
     "STOP_FAILED", FactSource.READ, "The LRM answered this request: the service could not be stopped or moved."
 )
@@ -85,7 +95,9 @@ FENCE_IF_STUCK = Fact(
 )
 ANSWERED = Fact("ANSWERED", FactSource.READ, "The LRM has answered this request, with any outcome.")
 START_RECORDED = Fact(
-    "START_RECORDED", FactSource.READ, "The record already shows the service as running, without failed starts."
+    "START_RECORDED",
+    FactSource.READ,
+    "The record already shows the service as running, without failed starts or releases.",
 )
 NODE_ONLINE = Fact("NODE_ONLINE", FactSource.READ, "The service's node is online.")
 NODE_LOST = Fact(
@@ -167,6 +179,11 @@ ASSIGN_TARGET_NODE = Action(
     Scope.LOCAL,
     "The target becomes the service's node, in the record and in the resources document.",
 )
+ASSIGN_HOLDER = Action(
+    "ASSIGN_HOLDER",
+    Scope.LOCAL,
+    "The holder becomes the service's node, and the record notes why. Earlier power-offs of that node no longer count.",
+)
 KEEP_TARGET = Action("KEEP_TARGET", Scope.LOCAL, "The record keeps its target.")
 ASSIGN_FOUND_NODE = Action(
     "ASSIGN_FOUND_NODE",
@@ -177,7 +194,9 @@ ADOPT_CONFIGURED_NODE = Action(
     "ADOPT_CONFIGURED_NODE", Scope.LOCAL, "The record's node becomes the one that the resources document names."
 )
 RECORD_RUNNING = Action(
-    "RECORD_RUNNING", Scope.LOCAL, "The record shows the service as running, and its failed starts are cleared."
+    "RECORD_RUNNING",
+    Scope.LOCAL,
+    "The record shows the service as running, and its failed starts and releases are cleared.",
 )
 RECORD_FAILURE = Action("RECORD_FAILURE", Scope.LOCAL, "The node is added to the record's failed nodes.")
 RECORD_FAILED_CYCLE = Action(
@@ -249,6 +268,18 @@ def fence_if_stuck_row(state: str) -> Row:
     )
 
 
+def follow_row(state: str) -> Row:
+    """A row that assigns the service to the node to which it was moved without hacore."""
+    return Row(
+        f"service.{state}.follow",
+        state,
+        HELD_ELSEWHERE,
+        "new",
+        do=(ASSIGN_HOLDER, RECORD_ARRIVAL),
+        why="it may run there, so that node's LRM must guard it",
+    )
+
+
 def move_rows(state: str, *success_rows: Row) -> tuple[Row, ...]:
     """Rows of a service that is being moved: the LRM of the source node reports the outcome.
 
@@ -310,6 +341,13 @@ START_ROWS = (
         why="a start would run it twice",
     ),
     Row(
+        "service.new.node_off",
+        "new",
+        FOLLOWED & NODE_LOST & NODE_OFF & ~DISARMING,
+        "recovery",
+        why="the node's lock is no evidence, because its LRM has never guarded the service",
+    ),
+    Row(
         "service.new.wait",
         "new",
         ALWAYS,
@@ -326,10 +364,12 @@ START_ROWS = (
     ),
     Row("service.request_start.start", "request_start", ALWAYS, "started"),
     Row("service.request_start_balance.disarm", "request_start_balance", DISARMING, "freeze", do=(ACKNOWLEDGE,)),
+    follow_row("request_start_balance"),
     *move_rows("request_start_balance"),
 )
 
 STARTED_ROWS = (
+    follow_row("started"),
     Row("service.started.lost", "started", NODE_LOST, "fence"),
     Row("service.started.disarm", "started", DISARMING, "freeze", do=(ACKNOWLEDGE,)),
     Row(
@@ -409,6 +449,7 @@ STARTED_ROWS = (
 )
 
 STOP_ROWS = (
+    follow_row("request_stop"),
     Row("service.request_stop.done", "request_stop", SUCCEEDED, "stopped", why="its LRM reports that it does not run"),
     fence_if_stuck_row("request_stop"),
     Row(
@@ -423,6 +464,7 @@ STOP_ROWS = (
     Row("service.request_stop.lost", "request_stop", NODE_LOST, "fence"),
     Row("service.request_stop.freeze", "request_stop", DISARMING | LRM_RESTARTING, "freeze", do=(ACKNOWLEDGE,)),
     Row("service.request_stop.wait", "request_stop", ALWAYS, "request_stop"),
+    follow_row("stopped"),
     Row(
         "service.stopped.configured_elsewhere",
         "stopped",
@@ -459,6 +501,7 @@ MOVE_ROWS = (
             why="it runs on the target, and only the target's LRM can confirm that it guards the service",
         ),
     ),
+    follow_row("relocate"),
     *move_rows("relocate"),
 )
 

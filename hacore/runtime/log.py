@@ -85,6 +85,9 @@ EVENTS = {
     "service_state": EventType("The master changed the state of a service.", "sid node from to target timeout"),
     "start_node_selected": EventType("The master chose the node on which a service starts.", "sid which node"),
     "service_recovered": EventType("A service moves from its fenced node to another.", "sid node target", NOTICE),
+    "service_followed": EventType(
+        "A guest was moved without hacore, and is assigned to the node that has it.", "sid node target", WARNING
+    ),
     "service_unlocked": EventType("A recovered guest had a stale lock, which was removed.", "sid lock"),
     "recovery_blocked": EventType("No node can take a service of a fenced node.", "sid node", ERROR),
     "failback": EventType("A service returns to its node after maintenance.", "sid node"),

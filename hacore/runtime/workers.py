@@ -121,12 +121,22 @@ class Workers:
         except Exception as problem:  # the service's state is unknown, so nothing may be assumed about it
             self.report_problem(job.sid, problem)
             outcome = undetermined_outcome(job)
-        outcomes.append(replace(outcome, problem=self._problems.pop(job.sid, None)))
+        outcomes.append(
+            replace(outcome, problem=self._problems.pop(job.sid, None), holder=self._find_holder(job, outcome))
+        )
+
+    def _find_holder(self, job: Job, outcome: Outcome) -> str:
+        """See :attr:`Outcome.holder`. An error may be ignored, because each start checks again."""
+        with suppress(Exception):
+            if outcome.code in {"success", "failed", "down"} and self.started.read(job.sid) is None:
+                with self._check_turns if is_check(job) else nullcontext():
+                    return self._driver(job.sid).find_holder(job.sid, job.config, job.released_by)
+        return ""
 
     def _handlers(self, job: Job) -> Handlers:
         handlers: Handlers = {
             Probe: partial(self._probe, job),
-            Start: self._start,
+            Start: partial(self._start, job),
             RestartMembers: self._restart_members,
             Stop: partial(self._stop, job),
             CanMigrate: lambda _: describe_service(job.sid, job.config).can_migrate,
@@ -197,8 +207,10 @@ class Workers:
         finally:
             self.started.write(sid, settings)
 
-    def _start(self, request: Start) -> None:
+    def _start(self, job: Job, request: Start) -> None:
         sid, config = request.sid, request.config
+        if not self._try(sid, lambda: self._driver(sid).take_over(sid, config, job.released_by)):
+            return
         if not self._try(sid, partial(self.started.write, sid, split_config(config)[0])):  # first: a kill may follow
             self.started.remove(sid)
             return

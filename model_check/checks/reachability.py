@@ -20,6 +20,7 @@ QUITS_LIKE_RETIRING = "A CRM that quits behaves like one that retires or is kill
 NO_OTHER_PLACE = "In the model, a worker's service is always on the node of its record."
 PERMANENT_MEMBERS = "In the model, nodes never leave the cluster."
 NO_MANUAL_MOVES = "Operators do not move services by hand while the cluster is disarmed."
+ONLY_HACORE_MOVES = "In the model, only hacore moves services."
 UNREACHABLE_ROWS = {
     "crm.wait.quit": QUITS_LIKE_RETIRING,
     "crm.standby.quit": QUITS_LIKE_RETIRING,
@@ -30,6 +31,12 @@ UNREACHABLE_ROWS = {
     "service.request_start_balance.wrong_node": NO_OTHER_PLACE,
     "worker.begin.arrived": "Placement and commands always name another node than the service's own.",
     "worker.begin.error": "No worker is started for a service in error, which is left to operators.",
+    "service.started.follow": ONLY_HACORE_MOVES,
+    "service.request_stop.follow": ONLY_HACORE_MOVES,
+    "service.stopped.follow": ONLY_HACORE_MOVES,
+    "service.relocate.follow": ONLY_HACORE_MOVES,
+    "service.request_start_balance.follow": ONLY_HACORE_MOVES,
+    "service.new.node_off": ONLY_HACORE_MOVES,
     "node.unknown.gone": PERMANENT_MEMBERS,
     "node.gone.fence": PERMANENT_MEMBERS,
     "node.gone.online": PERMANENT_MEMBERS,

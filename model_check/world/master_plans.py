@@ -9,6 +9,7 @@ guarantees it: a node's fencing lock is freed only after the services that depen
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
+from itertools import filterfalse
 
 from hacore.protocol import disarm, node, service
 from hacore.protocol.pve import names as pve
@@ -24,6 +25,8 @@ PLACEMENT_ACTIONS = (service.SET_TARGET, service.TAKE_COMMAND, service.ASSIGN_FO
 """Actions that need a node chosen by placement or by a command to move."""
 NEW_REQUEST_ID_ACTIONS = frozenset({service.NEW_REQUEST_ID, pve.RENEW_REQUEST_ID})
 """Actions that give a record a new request id without changing its state."""
+MOVED_WITHOUT_HACORE = frozenset({service.HELD_ELSEWHERE, service.FOLLOWED})
+"""Facts that never hold, because the model assumes that only hacore moves services."""
 
 
 class MasterPlans:
@@ -35,7 +38,12 @@ class MasterPlans:
         self.dims, self.config, self.episodes, self.tables = dims, config, episodes, tables
         self.semantics = {
             "service": TableSemantics(
-                "service", "state", {"s": dims.service}, self._service_facts(), call_conditions=_always_answered
+                "service",
+                "state",
+                {"s": dims.service},
+                self._service_facts(),
+                call_conditions=_always_answered,
+                false_facts=MOVED_WITHOUT_HACORE,
             ),
             "node": TableSemantics(
                 "node", "node_state", {"n": dims.node}, self._node_facts(), call_conditions=_always_answered
@@ -143,7 +151,7 @@ class MasterPlans:
         for semantics in self.semantics.values():
             for rows in self.tables[semantics.table].by_state.values():
                 fires = row_conditions(semantics, rows, c)
-                for row in filter(changes_record, rows):
+                for row in filterfalse(semantics.is_disabled, filter(changes_record, rows)):
                     extra = {"d": self.dims.node} if needs_placement(row) else {}
                     yield row.id, {**semantics.params, **extra}, self._build_plan(semantics, row, fires[row.id])
 
@@ -182,8 +190,8 @@ class MasterPlans:
 
     def iter_writes(self) -> Iterator[tuple[str, Effect]]:
         """Yield name and effect of writing each row that may be planned. ``m`` is the master."""
-        for name in self.semantics:
-            for row in filter(changes_record, self.tables[name].rows):
+        for name, semantics in self.semantics.items():
+            for row in filterfalse(semantics.is_disabled, filter(changes_record, self.tables[name].rows)):
                 yield row.id, self._build_write(name, row)
 
     def _build_write(self, table: str, row: Row) -> Effect:

@@ -100,6 +100,7 @@ def test_json_report(busy_cluster: FakeCluster) -> None:
     assert report["nodes"]["node1"]["maintenance_requested"]
     assert report["commands"] == [{"id": 9, "text": "stop proc:a 10"}]
     assert report["services"]["proc:b"] == {
+        "followed": False,
         "members": [],
         "start_order": None,
         "last_failure": None,

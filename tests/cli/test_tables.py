@@ -106,7 +106,7 @@ def test_every_name_has_a_declaration_and_an_implementation(table: Table) -> Non
 NOT_MODELLED = {
     *("HEARTBEAT", "CLEAR_FAILURES", "CLEAR_STOP_TRIED", "RECORD_BLOCKED", "RECORD_FAILURE", "RECORD_HOME_NODE"),
     *("RECORD_RUNNING", "RECORD_STOP_TRIED", "REPORT_BLOCKED", "ADOPT_CONFIGURED_NODES"),
-    *("RECORD_ARRIVAL", "RECORD_FAILED_CYCLE", "REPORT_FOUND_ELSEWHERE", "REPORT_COPY"),
+    *("RECORD_ARRIVAL", "RECORD_FAILED_CYCLE", "REPORT_FOUND_ELSEWHERE", "REPORT_COPY", "ASSIGN_HOLDER"),
     "LIST_PEERS",  # in the model, each lock request may list any nodes
 }
 """Actions without an effect on the model's state."""

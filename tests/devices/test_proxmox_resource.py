@@ -25,7 +25,8 @@ tool=${{0##*/}} verb=$1 id=$2
 echo "$tool $*" >> calls
 [ -e $verb.does ] && . ./$verb.does
 case $tool in qm) place=qemu-server;; pct) place=lxc;; esac
-conf=nodes/$(cat here)/$place/$id.conf
+here=${{HACORE_NODE:-$(cat here)}}
+conf=nodes/${{here##*/}}/$place/$id.conf
 if ! [ -e pve/$conf ]; then echo "Configuration file '$conf' does not exist" >&2; exit 2; fi
 state=state.$id
 case $verb in
@@ -297,21 +298,22 @@ def test_unclear_state_is_an_error(
 
 
 @EACH_SID
-def test_configuration_is_moved_from_a_lost_node(proxmox_cluster: FakeProxmox, sid: str) -> None:
+def test_configuration_is_moved_from_a_fenced_node(proxmox_cluster: FakeProxmox, sid: str) -> None:
     proxmox_cluster.write(f"state.{sid[3:]}", "stopped\n")
     proxmox_cluster.set_local_node("pve2")
     proxmox_cluster.write_members(offline="pve1")
     resource = proxmox_cluster.resource(sid)
     assert not resource.probe(sid, {})
-    resource.start(sid, {})
+    resource.take_over(sid, {}, ["pve1"])
     assert proxmox_cluster.nodes_with(sid) == ["pve2"]
+    resource.start(sid, {})
     assert resource.probe(sid, {})
 
 
 @EACH_SID
 def test_configuration_is_moved_from_an_online_node_if_stopped(proxmox_cluster: FakeProxmox, sid: str) -> None:
     proxmox_cluster.set_local_node("pve2")
-    proxmox_cluster.resource(sid).start(sid, {})
+    proxmox_cluster.resource(sid).take_over(sid, {}, ["pve1"])
     assert proxmox_cluster.nodes_with(sid) == ["pve2"]
     kind = "qemu" if sid == "vm:100" else "lxc"
     assert proxmox_cluster.calls("get") == [
@@ -325,8 +327,8 @@ def test_guest_that_runs_elsewhere_is_not_moved(proxmox_cluster: FakeProxmox, si
     proxmox_cluster.set_local_node("pve2")
     resource = proxmox_cluster.resource(sid)
     assert not resource.probe(sid, {})
-    with pytest.raises(ResourceError, match="it was moved to pve1 without hacore; run hacore relocate"):
-        resource.start(sid, {})
+    with pytest.raises(ResourceError, match="pve1 has its configuration, and it may run there"):
+        resource.take_over(sid, {}, ["pve1"])
     assert proxmox_cluster.nodes_with(sid) == ["pve1"]
 
 
@@ -334,10 +336,10 @@ def test_no_configuration_is_moved_without_quorum(proxmox_cluster: FakeProxmox) 
     proxmox_cluster.set_local_node("pve2")
     proxmox_cluster.write_members(quorate=0, offline="pve1")
     with pytest.raises(ResourceError, match="has no quorum"):
-        proxmox_cluster.resource("vm:100").start("vm:100", {})
+        proxmox_cluster.resource("vm:100").take_over("vm:100", {}, ["pve1"])
     proxmox_cluster.write("pve/.members", "{")
     with pytest.raises(ResourceError, match="did not print a JSON object"):
-        proxmox_cluster.resource("vm:100").start("vm:100", {})
+        proxmox_cluster.resource("vm:100").take_over("vm:100", {}, ["pve1"])
     assert proxmox_cluster.nodes_with("vm:100") == ["pve1"]
 
 
@@ -345,7 +347,29 @@ def test_unknown_guest_is_reported(proxmox_cluster: FakeProxmox) -> None:
     resource = proxmox_cluster.resource("vm:999")
     assert not resource.probe("vm:999", {})
     with pytest.raises(ResourceError, match="no node has a guest with this id"):
-        resource.start("vm:999", {})
+        resource.take_over("vm:999", {}, ["pve1"])
+
+
+@pytest.mark.parametrize("offline", ["", "pve1"])
+@pytest.mark.parametrize(("sid", "config"), [("vm:100", {}), ("group:both", {"members": ["ct:101", "vm:100"]})])
+def test_configuration_stays_on_a_node_that_has_not_released_it(
+    proxmox_cluster: FakeProxmox, offline: str, sid: str, config: dict[str, Any]
+) -> None:
+    proxmox_cluster.set_local_node("pve2")
+    proxmox_cluster.write_members(offline=offline)
+    resource = proxmox_cluster.resource(sid)
+    with pytest.raises(ResourceError):
+        resource.start(sid, config)
+    with pytest.raises(ResourceError, match="pve1 has its configuration"):
+        resource.take_over(sid, config, ["pve3"])
+    assert [resource.find_holder(sid, config, [node]) for node in ("pve3", "pve1")] == ["pve1", ""]
+    assert proxmox_cluster.nodes_with("vm:100") == ["pve1"]
+
+
+def test_arriving_guest_is_no_second_copy(proxmox_cluster: FakeProxmox) -> None:
+    proxmox_cluster.set_local_node("pve2")
+    proxmox_cluster.cgroups.add("/qemu.slice/100.scope")
+    assert not proxmox_cluster.resource("vm:100").probe_copy("vm:100", {})
 
 
 def test_virtual_machine_migrates_online(proxmox_cluster: FakeProxmox) -> None:

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from hacore.manager.documents import Disarm, LrmStatus, Resource, ServiceRecord, dump
+from hacore.manager.documents import Disarm, LrmStatus, Resource, ServiceRecord, dump, status_of
 from hacore.manager.round_state import RoundState
 from hacore.protocol.requests import Problem
 from hacore.protocol.service import SERVICE
@@ -54,6 +54,7 @@ class ServiceCase:
     """The LRM gets no new request."""
     presence: str = "absent"
     """What n2 reports, if the service is new."""
+    holder: str = ""
 
     @property
     def sid(self) -> str:
@@ -62,7 +63,9 @@ class ServiceCase:
     def build_cluster(self) -> ClusterState:
         cluster = ClusterState()
         results = {REQUEST_ID: self.lrm_result} if self.lrm_result else {}
-        cluster.lrms["n1"] = LrmStatus(self.mode, self.generation, results)
+        cluster.lrms["n1"] = LrmStatus(
+            self.mode, self.generation, results, holders={REQUEST_ID: self.holder} if self.holder else {}
+        )
         cluster.settings.rebalance_on_start = self.rebalance
         record = ServiceRecord(**{"node": "n1", "request_id": REQUEST_ID, **self.record})
         cluster.add_service(
@@ -153,10 +156,35 @@ def move_cases(state: str) -> list[ServiceCase]:
 
 
 FROZEN = record("freeze", node="n1", generation=4)
+FOLLOWED = {"arrived": True, "followed": True}
 WAS_STARTED = record("started", failed_nodes=["n2"], **STALE)
 AT_N1 = {"node": "n1", "failed_nodes": ["n2"]}
 
 CASES = [
+    *(
+        ServiceCase(
+            f"service.{state}.follow",
+            record(state),
+            record("new", node="n2", **FOLLOWED),
+            lrm_result="success",
+            holder="n2",
+            expected_node="n2",
+        )
+        for state in ("started", "request_stop", "stopped", "relocate", "request_start_balance")
+    ),
+    ServiceCase(
+        "service.new.node_off", record("new", **FOLLOWED), record("started", node="n2"), node="off", expected_node="n2"
+    ),
+    *(
+        ServiceCase(
+            "service.new.wait",
+            record("new", **notes),
+            record("new", node="n1", **notes),
+            node=node,
+            keeps_request_id=True,
+        )
+        for notes, node in ((FOLLOWED, "lost"), (FOLLOWED, "fenced"), ({}, "off"))
+    ),
     ServiceCase("service.new.start", record("new"), record("started", node="n1"), lrm_result="success"),
     ServiceCase(
         "service.new.balance",
@@ -550,6 +578,7 @@ def test_row_fires_with_the_expected_result(case: ServiceCase) -> None:
     made = dump(round_state.status.services[case.sid])
     request_id = made.pop("request_id")
     assert case.row in rows
+    assert made.pop("released_by", []) == ([] if made["node"] == "n1" else ["n1"])
     assert made == case.expected
     assert (request_id == REQUEST_ID) == case.keeps_request_id
     resource = cluster.resources[case.sid]
@@ -568,7 +597,12 @@ def test_outcomes_of_other_requests_change_nothing(case: ServiceCase) -> None:
     decision = cluster.decide()
     lrm_status = cluster.lrms["n1"]
     others = dict.fromkeys(("1", "6", f"{REQUEST_ID}0", "shutdown proc:web"), "success") | {"5": "failed", "4": "down"}
-    cluster.lrms["n1"] = LrmStatus(lrm_status.mode, lrm_status.generation, {**others, **lrm_status.results})
+    cluster.lrms["n1"] = LrmStatus(
+        lrm_status.mode,
+        lrm_status.generation,
+        {**others, **lrm_status.results},
+        holders={"6": "n2", **lrm_status.holders},
+    )
     cluster.lrms["n2"].results = {REQUEST_ID: "failed", **others}
     assert cluster.decide() == decision
 
@@ -598,3 +632,15 @@ def test_failed_cleanup_may_fence_but_a_failed_monitor_never_does(is_cleanup: bo
     cluster.lrms["n1"].problems[WEB] = Problem("no route", 1.0, is_cleanup=is_cleanup)
     is_fenced = any(event.kind == "fence_started" for event in cluster.decide().events)
     assert is_fenced == (is_cleanup and fence_if_stuck)
+
+
+def test_releases_add_up_until_the_service_runs() -> None:
+    def step(before: ServiceRecord) -> ServiceRecord:
+        cluster = ClusterState()
+        cluster.add_service(WEB, before, Resource("n1"))
+        cluster.lrms["n1"].results["1"] = "success"
+        return status_of(apply_decision(cluster.snapshot(), cluster.decide())).services[WEB]
+
+    assert step(ServiceRecord("relocate", "n1", "1", "n2", released_by=["n2", "n3"])).released_by == ["n1", "n3"]
+    assert step(ServiceRecord("request_stop", "n1", "1", released_by=["n2"])).released_by == ["n2"]
+    assert step(ServiceRecord("started", "n1", "1", released_by=["n2"])).released_by == []

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -142,6 +142,17 @@ class ResourceDriver(ABC):
     def probe_copy(self, sid: str, config: Config) -> bool:
         """Like :meth:`probe`, on a node where the service does not belong. If this is true, :meth:`stop` follows."""
         return self.probe(sid, config)
+
+    def find_holder(self, sid: str, config: Config, released_by: Collection[str]) -> str:
+        """Return the other node with which the service is registered outside hacore, and on which it may run; else "".
+
+        ``released_by``: the nodes on which hacore has ended it. Changes nothing. Raises :class:`ResourceError`.
+        """
+        return ""
+
+    def take_over(self, sid: str, config: Config, released_by: Collection[str]) -> None:
+        """Register the service with this node, before its start. Raises :class:`ResourceError` if it has a holder."""
+        return
 
     @abstractmethod
     def start(self, sid: str, config: Config) -> None:

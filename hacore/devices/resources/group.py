@@ -13,7 +13,7 @@ Without that file, and after a stopped member, the kernel answers in place of an
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import ClassVar, NamedTuple
@@ -159,6 +159,16 @@ class GroupResource(ResourceDriver):
             raise state
         failed = members[position].sid
         raise MemberFailedError(str(state or f"{failed}: it is not running"), failed, position)
+
+    def find_holder(self, sid: str, config: Config, released_by: Collection[str]) -> str:
+        """Return the holder of the first member that has one."""
+        holders = (self._driver(member).find_holder(*member, released_by) for member in list_members(sid, config))
+        return next(filter(None, holders), "")
+
+    def take_over(self, sid: str, config: Config, released_by: Collection[str]) -> None:
+        """Take over all members."""
+        for member in list_members(sid, config):
+            self._driver(member).take_over(*member, released_by)
 
     def start(self, sid: str, config: Config) -> None:
         """Start each member when the one before it runs. If one fails, stop them all again."""

@@ -5,9 +5,9 @@
 All are optional: ``vm:100`` is the guest 100. hacore's nodes must have the same names as in Proxmox.
 
 Theory of operation. The guest's configuration is a file below the directory of one node, /etc/pve/nodes/NODE, and
-Proxmox can start it only there. So when hacore starts a guest on another node, after the previous node was fenced or
-has released the guest, it moves the file. It refuses to if the previous node is online and does not report the guest as
-stopped: then the guest was moved without hacore. Its disks must be on storage that both nodes share.
+Proxmox can start it only there. So hacore moves the file before it starts a guest on another node, but only from a node
+that has released the guest, or was fenced while it had it. That a node is offline in Proxmox is no evidence, because
+its guests keep running. The guest's disks must be on storage that both nodes share.
 
 A guest is down when ``status`` reports it as stopped, no start is in progress, and its control group is empty. On a
 node that does not have the file there is no status, and the other two conditions suffice. Any unexpected answer is an
@@ -20,6 +20,7 @@ import json
 import math
 import os
 import signal
+from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 from typing import ClassVar
@@ -85,8 +86,9 @@ class _Guest(ResourceDriver):
         return True
 
     def check_containment(self, sid: str, config: Config) -> Containment:
-        """See :meth:`ResourceDriver.check_containment`."""
-        return Containment(False, "Proxmox may keep its disks in use")
+        """Never contained. The control group shows the end of the guest, but not that of a backup that will resume it,
+        or of writes that QEMU's own storage clients have left in a socket."""
+        return Containment(False, "Proxmox's tasks and storage connections are outside its control group")
 
     def check_starters(self, sid: str, config: Config) -> Starters:
         """See :meth:`ResourceDriver.check_starters`."""
@@ -109,10 +111,9 @@ class _Guest(ResourceDriver):
         return False
 
     def start(self, sid: str, config: Config) -> None:
-        """Start the guest; move its configuration to this node first if necessary."""
+        """Start the guest, whose configuration must be on this node."""
         if self.probe(sid, config):
             return
-        self._move_config_here(sid)
         self.require_no_autostart(sid, config)
         self._run_tool(sid, get_duration_s(config, "start_timeout_s", START_TIMEOUT_S), "start")
 
@@ -209,15 +210,24 @@ class _Guest(ResourceDriver):
             raise ResourceError(f"{sid}: its configuration exists on several nodes: {', '.join(nodes)}")
         return nodes[0] if nodes else ""
 
-    def _move_config_here(self, sid: str) -> None:
-        """Move the configuration to this node, unless the guest may be running on the node that has it."""
+    def find_holder(self, sid: str, config: Config, released_by: Collection[str]) -> str:
+        """Return the node that has the configuration, unless it may be taken from there."""
+        owner = self._find_node(sid)
+        return "" if owner in {"", self.node} or self._can_take_from(sid, owner, released_by) else owner
+
+    def _can_take_from(self, sid: str, owner: str, released_by: Collection[str]) -> bool:
+        """A released guest may have been started again by hand, which only a node that is online can show."""
+        return owner in released_by and not (_is_online(sid, owner) and self._status_on(sid, owner) != "stopped")
+
+    def take_over(self, sid: str, config: Config, released_by: Collection[str]) -> None:
+        """Move the configuration to this node."""
         owner = self._find_node(sid)
         if owner == self.node:
             return
         if not owner:
             raise ResourceError(f"{sid}: no node has a guest with this id")
-        if _is_online(sid, owner) and self._status_on(sid, owner) != "stopped":
-            raise ResourceError(f"{sid}: it was moved to {owner} without hacore; run hacore relocate {sid} {owner}")
+        if not self._can_take_from(sid, owner, released_by):
+            raise ResourceError(f"{sid}: {owner} has its configuration, and it may run there; see hacore status")
         source, target = (
             PVE_ROOT / "nodes" / node / self.config_dir / f"{_guest_id(sid)}.conf" for node in (owner, self.node)
         )

@@ -76,6 +76,8 @@ SERVICE_SUBSTITUTIONS = (
             "service.new.stop": _row("new", "stop", ALWAYS, "request_stop", WITHOUT_EVENT),
             "service.new.found_elsewhere": (),
             "service.new.wait": (),
+            "service.new.node_off": (),
+            **{row.id: () for row in service.SERVICE.rows if service.ASSIGN_HOLDER in row.do},
         },
         states={"service": (State("new", "Just configured.", "request_start"),)},
     ),
