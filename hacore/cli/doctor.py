@@ -21,7 +21,7 @@ from hacore.cli.documents import describe_service
 from hacore.cli.output import format_columns, print_json
 from hacore.devices.store import Store, StoreError
 from hacore.manager.change_rules import explain_admissions
-from hacore.manager.documents import Settings, members_of, resources_of, settings_of, status_of
+from hacore.manager.documents import Settings, members_of, resources_of, settings_of
 from hacore.manager.invalid_parts import DocumentFilter
 from hacore.manager.reset_forecast import containment_of, describe_reset, explain_reset, forecast_reset
 from hacore.protocol.requests import Snapshot, Unavailable
@@ -361,7 +361,7 @@ def _check_store(directory: Path, node: str) -> Iterator[Finding]:
     yield from _check_documents(directory, unchecked, took_s)
     yield from _check_isolation(seen, node)
     yield from _check_peers(directory, seen)
-    yield from _check_exclusive(directory, node, seen)
+    yield from _check_starters(directory, node, seen)
     yield from _check_fencing(directory, settings_of(seen))
 
 
@@ -625,31 +625,27 @@ def _check_unit(directory: Path, node: str) -> Iterator[Finding]:
         yield warn("version", text, "systemctl reload hacore (services keep running)")
 
 
-def _check_exclusive(directory: Path, node: str, snapshot: Snapshot) -> Iterator[Finding]:
-    """Check that neither systemd nor Proxmox starts a managed service: it could run twice."""
-    from hacore.devices.resources import ResourceError, list_members, resource_for
+def _check_starters(directory: Path, node: str, snapshot: Snapshot) -> Iterator[Finding]:
+    """Search for anything else that would start a service here, so that it could run twice."""
+    from hacore.devices.resources import ResourceError, resource_for
+    from hacore.devices.resources.starters import check_machine
     from hacore.runtime.config import state_path
 
-    records = status_of(snapshot).services
-    members = []
-    for owner, resource in resources_of(snapshot).items():
+    refusals = []
+    for sid, resource in resources_of(snapshot).items():
         try:
-            members += [(owner, member) for member in list_members(owner, resource.config)]
+            search = resource_for(sid, state_path(directory, node), node).check_starters(sid, resource.config)
         except ResourceError as problem:
-            yield fail("service", str(problem), f"correct it with `hacore set {owner}`")
-    for owner, (sid, config) in members:
-        here = sid.startswith("unit:") or (owner in records and records[owner].node == node)
-        require_no_autostart = getattr(
-            resource_for(sid, state_path(directory, node), node), "require_no_autostart", None
-        )
-        if not here or require_no_autostart is None:
+            yield fail("service", str(problem), f"fix that on this node, or run `hacore set {sid}`")
             continue
-        try:
-            require_no_autostart(sid, config)
-        except ResourceError as problem:
-            yield fail("service", str(problem), "make sure that only hacore starts it, on every node")
-        else:
-            yield ok("service", f"{sid} is started by hacore only")
+        if search.found:
+            refusals += search.found
+            yield fail("service", search.explain(sid), "do that on every node")
+        elif search.checked:
+            yield ok("service", f"{sid}: no other starter in {', '.join(search.checked)}; nothing else was checked")
+    for starter in check_machine().found:
+        if not any(starter in refusal for refusal in refusals):
+            yield warn("autostart", starter, "do that if it belongs to a service of hacore, which could run twice")
 
 
 def _check_fencing(directory: Path, settings: Settings) -> Iterator[Finding]:

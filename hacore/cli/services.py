@@ -156,6 +156,8 @@ def add(directory: Path, /, sid: str, node: str, wait_s: float, **options: Any) 
     check_sid(sid)
     resource = apply_options(Resource(check_node(node)), options)
     validate(sid, resource.config)
+    if resource.state != "ignored":
+        _refuse_starters(directory, sid, resource)
 
     def change(snapshot: Snapshot) -> dict[str, Resource]:
         configured = resources_of(snapshot)
@@ -185,6 +187,18 @@ def add(directory: Path, /, sid: str, node: str, wait_s: float, **options: Any) 
         click.echo(f"warning: {node} {describe_reset(forecast.reasons[sid])}; see `hacore doctor` there", err=True)
     elif containment_of(seen, node):
         click.echo(f"note: {node} {forecast.describe()[0]}", err=True)
+
+
+def _refuse_starters(directory: Path, sid: str, resource: Resource) -> None:
+    """Raise ClickException if this machine is a node that would refuse the service because of another starter."""
+    from hacore.devices.resources import ResourceError, resource_for
+    from hacore.runtime.config import load_config, state_path
+
+    if node := load_config(directory).node:
+        with suppress(ResourceError):  # the service may not be installed here, and each start checks again
+            search = resource_for(sid, state_path(directory, node), node).check_starters(sid, resource.config)
+            if search.found:
+                raise click.ClickException(search.explain(sid))
 
 
 def _describe_old_instance(directory: Path, sid: str, resource: Resource) -> Iterator[str]:

@@ -255,7 +255,7 @@ def test_unit_that_systemd_starts_automatically_is_refused(machine: SystemdMachi
     machine.run("rm", f"{UNITS}/multi-user.target.wants/it.service")
     machine.write_file(f"{UNITS}/it.timer", "[Timer]\nOnActiveSec=1000\n")
     machine.run("systemctl", "start", "it.timer")
-    assert "automatically, with it.timer, but only hacore may start it; use systemctl disable or mask" in refusal()
+    assert "automatically, with it.timer; use systemctl disable or mask" in refusal()
     machine.run("systemctl", "stop", "it.timer")
     machine.run("sh", "-c", f"rm {UNITS}/it.*; ln -s /dev/null {UNITS}/it.service; systemctl daemon-reload")
     assert "it.service cannot be started: it is masked" in refusal()

@@ -121,7 +121,9 @@ class EngineCluster:
         self.b.run_ok(f"hacore create --node a --node b --set watchdog_s={WATCHDOG_S} --set call_timeout_s=1")
         for machine in self.machines:
             machine.run_ok("systemctl enable --now hacore || ! journalctl -u hacore")
-        self.wait_for("both nodes", lambda: self.b.has("test $(hacore status | grep -cE '^node.* heartbeat [0-9]') = 2"))
+        self.wait_for(
+            "both nodes", lambda: self.b.has("test $(hacore status | grep -cE '^node.* heartbeat [0-9]') = 2")
+        )
 
     def add(self, sid: str, options: str = "") -> None:
         """Add a service on ``a``."""

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import ClassVar
@@ -75,6 +75,18 @@ class Starters:
     found: tuple[str, ...]
     """Each starter, and how to disable it: clauses for operators, without the service's id."""
 
+    @classmethod
+    def join(cls, searches: Iterable[Starters]) -> Starters:
+        """Return the result of all these searches, without duplicates."""
+        results = list(searches)
+        checked = dict.fromkeys(place for result in results for place in result.checked)
+        found = dict.fromkeys(starter for result in results for starter in result.found)
+        return cls(tuple(checked), tuple(found))
+
+    def explain(self, sid: str) -> str:
+        """Return why the service is refused; "" if no starter was found."""
+        return f"{sid}: only hacore may start it, but {'; '.join(self.found)}" if self.found else ""
+
 
 class ResourceDriver(ABC):
     """Manages the services of one type on one node. Several threads and processes may call it at the same time.
@@ -127,9 +139,28 @@ class ResourceDriver(ABC):
     def check_starters(self, sid: str, config: Config) -> Starters:
         """Search for anything else that would start the service here. Raises :class:`ResourceError`."""
 
-    def find_output(self, sid: str, config: Config) -> Path | str | None:
-        """Return the service's log file, or the systemd unit whose journal has its output; None if it has neither."""
-        return None
+    @contextmanager
+    def refusing_starters(self, sid: str, config: Config) -> Iterator[None]:
+        """Guard a start: raise :class:`StartRefusedError` before it if the service has another starter.
+
+        A starter may show only afterwards, such as the restart policy of a container that a program has created. The
+        service is then stopped again, and :class:`ResourceError` is raised.
+        """
+        try:
+            refusal = self.check_starters(sid, config).explain(sid)
+        except ResourceError as problem:
+            refusal = str(problem)
+        if refusal:
+            raise StartRefusedError(refusal)
+        yield
+        with suppress(ResourceError):  # the start has succeeded, even if the second search fails
+            refusal = self.check_starters(sid, config).explain(sid)
+        if refusal:
+            try:
+                self.stop(sid, config, None)
+            except ResourceError as problem:
+                refusal += f"; {problem}"
+            raise ResourceError(refusal)
 
     @abstractmethod
     def probe(self, sid: str, config: Config) -> bool:

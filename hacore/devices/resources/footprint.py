@@ -199,6 +199,14 @@ class Footprint:
 
     # --------------------------------------------------------------------------------------------------- ownership
 
+    def list_own_workloads(self) -> list[str]:
+        """Return the short names of the workloads that the start has requested, and that fit no other service."""
+        if (record := self._record) is None:
+            return []
+        requested = {found for found, level in record.appeared or () if level >= Suspicion.DURING_REQUEST}
+        rivals = self._find_rivals(record) if requested else {}
+        return sorted(found.short_name for found in requested if found.is_workload and rivals.get(found) == set())
+
     def _find_new(self, record: _Record) -> set[SideEffect]:
         """Return the side effects that are newer than the service, and that no driver and no dependency explains."""
         managed = self._list_managed()  # before and after the search, because other services start and stop meanwhile

@@ -31,7 +31,7 @@ from typing import ClassVar
 from xml.etree import ElementTree
 
 from hacore.devices.clock import now_s
-from hacore.devices.resources import held_resources, process_search, service_processes, side_effects
+from hacore.devices.resources import held_resources, process_search, service_processes, side_effects, starters
 from hacore.devices.resources.base import (
     Config,
     Containment,
@@ -142,8 +142,13 @@ class OcfResource(ResourceDriver):
             return self._footprint(sid, config).check_containment(ServiceProcesses(self.home, sid).find_pids())
 
     def check_starters(self, sid: str, config: Config) -> Starters:
-        """See :meth:`ResourceDriver.check_starters`."""
-        return Starters(checked=(), found=())
+        """Search the container or guest that the parameters name, and those that the agent has started."""
+        plain = {
+            name: str(value) for name, value in _check_parameters(sid, config).items() if not is_secret_file(value)
+        }
+        with as_resource_error(sid):
+            named = starters.check_agent(agent_id(sid, config), _instance_name(sid), plain)
+            return Starters.join([named, starters.check_workloads(self._footprint(sid, config).list_own_workloads())])
 
     def probe(self, sid: str, config: Config, *, expects_errors: bool = False) -> bool:
         """Run the agent's action ``monitor``, and check "not running" with the kernel. Also true while a start is in
@@ -181,7 +186,7 @@ class OcfResource(ResourceDriver):
             if result.code in INVALID_CODES:
                 error = NotInstalledError if result.code == NOT_INSTALLED else StartRefusedError
                 raise error(f"{sid}: validate-all of {_agent_name(config)} failed: {_failure_reason(result)}")
-        with as_resource_error(sid), self._watch_start(sid, config):
+        with as_resource_error(sid), self.refusing_starters(sid, config), self._watch_start(sid, config):
             self._run_action(sid, config, "start", timeout_s)
 
     def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:

@@ -30,7 +30,7 @@ from typing import ClassVar
 
 from hacore.devices.clock import now_s
 from hacore.devices.file_access import make_private_directory, open_lock_file
-from hacore.devices.resources import launch, ofd_locks
+from hacore.devices.resources import launch, ofd_locks, starters
 from hacore.devices.resources.base import (
     Config,
     Containment,
@@ -94,8 +94,12 @@ class ProcessResource(ResourceDriver):
             return self._footprint(sid, config).check_containment(ServiceProcesses(self.home, sid).find_pids())
 
     def check_starters(self, sid: str, config: Config) -> Starters:
-        """See :meth:`ResourceDriver.check_starters`."""
-        return Starters(checked=(), found=())
+        """Search the containers and guests that the command names, and those that it has started."""
+        settings = ProcConfig.from_config(sid, config)
+        environment = {name: value for name, value in settings.environment.items() if isinstance(value, str)}
+        with as_resource_error(sid):
+            named = starters.check_commands(" ".join(settings.command), settings.directory, environment)
+            return Starters.join([named, starters.check_workloads(self._footprint(sid, config).list_own_workloads())])
 
     def probe(self, sid: str, config: Config) -> bool:
         """See :meth:`ResourceDriver.probe`. Also true while a start is in progress: the service may run before the
@@ -119,7 +123,7 @@ class ProcessResource(ResourceDriver):
         """Start the service unless it is running; returns once it has run for MIN_UPTIME_S, and has settled."""
         settings, log = ProcConfig.from_config(sid, config), self._file(sid, ".log")
         log_start = log.stat().st_size if log.exists() else 0
-        with as_resource_error(sid), self._start_stop_lock(sid, START_STOP_WAIT_S):
+        with as_resource_error(sid), self.refusing_starters(sid, config), self._start_stop_lock(sid, START_STOP_WAIT_S):
             if self._has_processes(sid):
                 return
             ServiceProcesses(self.home, sid).forget()

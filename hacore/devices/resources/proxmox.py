@@ -91,8 +91,12 @@ class _Guest(ResourceDriver):
         return Containment(False, "Proxmox's tasks and storage connections are outside its control group")
 
     def check_starters(self, sid: str, config: Config) -> Starters:
-        """See :meth:`ResourceDriver.check_starters`."""
-        return Starters(checked=(), found=())
+        """Check ``onboot``, which Proxmox shows only on the node that has the guest's configuration."""
+        if self._find_node(sid) != self.node:
+            return Starters((), ())
+        settings = map(str.split, self._run_tool(sid, CALL_TIMEOUT_S, "config").output.splitlines())
+        starter = f"Proxmox starts it when its node boots; run {self.tool} set {_guest_id(sid)} --onboot 0"
+        return Starters(("its setting onboot",), (starter,) if ["onboot:", "1"] in settings else ())
 
     def probe(self, sid: str, config: Config) -> bool:
         """See :meth:`ResourceDriver.probe`. True in any state but ``stopped``, and during a start or an incoming
@@ -114,19 +118,8 @@ class _Guest(ResourceDriver):
         """Start the guest, whose configuration must be on this node."""
         if self.probe(sid, config):
             return
-        self.require_no_autostart(sid, config)
-        self._run_tool(sid, get_duration_s(config, "start_timeout_s", START_TIMEOUT_S), "start")
-
-    def require_no_autostart(self, sid: str, config: Config) -> None:
-        """Raise :class:`ResourceError`, which says how to disable that, if Proxmox starts the guest automatically."""
-        if any(
-            line.split() == ["onboot:", "1"]
-            for line in self._run_tool(sid, CALL_TIMEOUT_S, "config").output.splitlines()
-        ):
-            raise ResourceError(
-                f"{sid}: Proxmox starts it when its node boots, but only hacore may start it; run "
-                f"{self.tool} set {_guest_id(sid)} --onboot 0"
-            )
+        with self.refusing_starters(sid, config):
+            self._run_tool(sid, get_duration_s(config, "start_timeout_s", START_TIMEOUT_S), "start")
 
     def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
         """Shut the guest down, and power it off after the timeout, even if it is locked."""

@@ -24,12 +24,13 @@ import re
 import shlex
 import signal
 import time
+from pathlib import Path
 from typing import ClassVar
 
 from hacore.devices import proc
 from hacore.devices.clock import now_s
 from hacore.devices.proc import Process
-from hacore.devices.resources import process_search, systemctl
+from hacore.devices.resources import process_search, starters, systemctl
 from hacore.devices.resources.base import (
     Config,
     Containment,
@@ -80,6 +81,11 @@ _PROPERTIES = (
     "Type",
     "RemainAfterExit",
     "Delegate",
+    "SourcePath",
+    "User",
+    "WorkingDirectory",
+    "Environment",
+    "EnvironmentFiles",
     "InactiveExitTimestampMonotonic",
     "ActiveEnterTimestampMonotonic",
     *_START_COMMANDS,
@@ -130,8 +136,14 @@ class SystemdResource(ResourceDriver):
             return footprint.check_containment(_list_pids(properties), properties["Id"])
 
     def check_starters(self, sid: str, config: Config) -> Starters:
-        """See :meth:`ResourceDriver.check_starters`."""
-        return Starters(checked=(), found=())
+        """Search systemd, the containers and guests that the unit's commands name, and those that it has started."""
+        with as_resource_error(sid):
+            properties = _read_properties(sid, unit_name(sid, config))
+            _require_loaded(sid, properties)
+            directory = properties["WorkingDirectory"].removeprefix("!") or "/"
+            named = starters.check_commands(_join_start_commands(properties), directory, _read_variables(properties))
+            started = starters.check_workloads(self._footprint(sid, properties).list_own_workloads())
+        return Starters.join([_check_systemd_starters(properties), named, started])
 
     def probe(self, sid: str, config: Config) -> bool:
         """See :meth:`ResourceDriver.probe`. Also true while systemd starts the unit, or has a job queued to do so."""
@@ -150,12 +162,6 @@ class SystemdResource(ResourceDriver):
             footprint.require_no_remains()
             return False
 
-    def require_no_autostart(self, sid: str, config: Config) -> None:
-        """Raise :class:`ResourceError`, which says how to disable that, if systemd starts the unit automatically."""
-        unit = unit_name(sid, config)
-        with as_resource_error(sid):
-            _require_no_autostart(sid, unit, _read_properties(sid, unit))
-
     def start(self, sid: str, config: Config) -> None:
         """Start the unit; returns once it has been up for MIN_UPTIME_S, or after START_WAIT_S."""
         unit = unit_name(sid, config)
@@ -163,12 +169,10 @@ class SystemdResource(ResourceDriver):
             properties = _read_properties(sid, unit)
             if not _is_down(properties):
                 return
-            _require_no_autostart(sid, unit, properties)
-            if properties["ActiveState"] == "failed" or _has_restarts(
-                properties
-            ):  # hacore counts failures, not systemd
-                systemctl.call(sid, "reset-failed", unit)
-            self._start_unit(sid, properties)
+            with self.refusing_starters(sid, config):
+                if properties["ActiveState"] == "failed" or _has_restarts(properties):
+                    systemctl.call(sid, "reset-failed", unit)  # hacore counts failures, not systemd
+                self._start_unit(sid, properties)
             properties = _read_properties(sid, unit)
             if _is_down(properties):
                 raise ResourceError(
@@ -250,8 +254,7 @@ class SystemdResource(ResourceDriver):
         return False
 
     def _footprint(self, sid: str, properties: UnitProperties) -> Footprint:
-        commands = "\n".join(properties[name] for name in _START_COMMANDS)
-        return Footprint(self.home, sid, " ".join(re.findall(r"argv\[\]=(.*) ; ignore_errors=", commands)))
+        return Footprint(self.home, sid, _join_start_commands(properties))
 
     def _begin_stop(self, sid: str, properties: UnitProperties) -> Footprint:
         footprint = self._footprint(sid, properties)
@@ -383,11 +386,33 @@ def _cgroup_paths(properties: UnitProperties) -> tuple[str, str]:
     return f"{slices}/{properties['Id']}", f"{slices}/_{properties['Id']}"
 
 
-def _require_no_autostart(sid: str, unit: str, properties: UnitProperties) -> None:
-    """Raise :class:`ResourceError` unless hacore can start the unit, and nothing else does."""
-    if properties["LoadState"] != "loaded":
-        raise ResourceError(f"{sid}: {unit} cannot be started: it is {properties['LoadState'] or 'unknown to systemd'}")
-    starters = " ".join(properties[name] for name in STARTER_PROPERTIES if properties[name])
-    if starters or properties["UnitFileState"] in {"enabled", "enabled-runtime"}:
-        reason = f"systemd starts {unit} automatically, with {starters or 'the machine'}"
-        raise ResourceError(f"{sid}: {reason}, but only hacore may start it; use systemctl disable or mask")
+def _require_loaded(sid: str, properties: UnitProperties) -> None:
+    if (state := properties["LoadState"]) != "loaded":
+        raise ResourceError(f"{sid}: {properties['Id']} cannot be started: it is {state or 'unknown to systemd'}")
+
+
+def _join_start_commands(properties: UnitProperties) -> str:
+    """Return a line per command. systemd shows arguments without their quotes."""
+    commands = "\n".join(properties[name] for name in _START_COMMANDS)
+    return "\n".join(re.findall(r"argv\[\]=(.*) ; ignore_errors=", commands))
+
+
+def _read_variables(properties: UnitProperties) -> dict[str, str]:
+    """Return the variables of a unit of root. Those of other users must not reach the programs that hacore runs."""
+    if properties["User"] not in {"", "root", "0"}:
+        return {}
+    lines = [word.strip('"') for word in re.findall(r'"(?:\\.|[^"\\])*"|\S+', properties["Environment"])]
+    for path in re.findall(r"(.*) \(ignore_errors=", properties["EnvironmentFiles"]):
+        lines += starters.read_head(Path(path)).splitlines()
+    return {match[1]: match[2].strip("\"'") for line in lines if (match := re.match(r"(\w+)=(.*)", line.strip()))}
+
+
+def _check_systemd_starters(properties: UnitProperties) -> Starters:
+    units = " ".join(properties[name] for name in STARTER_PROPERTIES if properties[name])
+    advice = "use systemctl disable or mask"
+    # Quadlet generates the links of its units anew at each reload, so `systemctl disable` has no effect on them.
+    if "[Install]" in starters.read_head(Path(properties["SourcePath"])).splitlines():
+        advice = f"remove [Install] from {properties['SourcePath']}, and run systemctl daemon-reload"
+    starter = f"systemd starts {properties['Id']} automatically, with {units or 'the machine'}; {advice}"
+    is_automatic = units or properties["UnitFileState"] in {"enabled", "enabled-runtime"}
+    return Starters(("systemd's dependencies and triggers",), (starter,) if is_automatic else ())
