@@ -42,7 +42,8 @@ ONESHOT = "Type=oneshot\nRemainAfterExit=yes"
 _IMPORT_IMAGE = f"""
 mkdir -p /run/image/bin && cd /run/image && cp /usr/bin/busybox bin/
 for name in sh sleep true; do ln -s busybox bin/$name; done
-printf '#!/bin/sh\\n[ "$2" = slow ] || trap exit TERM\\nsleep 86400 & wait\\n' > bin/work && chmod +x bin/work
+printf '#!/bin/sh\\n[ "$2" = slow ] || trap exit TERM\\nwhile :; do sleep 86400 & wait; done\\n' > bin/work
+chmod +x bin/work
 for engine in docker podman; do tar -c . | $engine import -c 'ENV PATH=/bin' - {IMAGE}; done
 """
 
