@@ -631,7 +631,7 @@ def _check_starters(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
     from hacore.devices.resources.starters import check_machine
     from hacore.runtime.config import state_path
 
-    refusals = []
+    refusals: list[str] = []
     for sid, resource in resources_of(snapshot).items():
         try:
             search = resource_for(sid, state_path(directory, node), node).check_starters(sid, resource.config)

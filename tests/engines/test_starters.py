@@ -91,6 +91,9 @@ def test_stopped_engine_is_neither_started_nor_claimed_as_checked(machine: Engin
     assert "the container app" in machine.call_driver("check_starters", "unit:app", {})
     machine.run_ok("systemctl stop docker.service")
     assert "container" not in machine.call_driver("check_starters", "unit:app", {})
+    machine.write_project("app")
+    machine.run_ok("systemctl daemon-reload")
+    assert "its Compose files" in machine.call_driver("check_starters", "unit:app", {})
     assert not machine.has("pgrep dockerd")
 
 

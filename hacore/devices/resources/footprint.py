@@ -101,6 +101,11 @@ class Footprint:
             record.appeared = list(self._find_suspects(record).items())
             self._save(record)
 
+    def exclude_period(self, began_s: float, ended_s: float) -> None:
+        """Disregard the workloads of a period in which the start has only waited, unless an earlier run has remains."""
+        if (record := self._record) and began_s <= record.began_s < ended_s:
+            record.began_s = ended_s
+
     def observe(self, pids: Collection[int]) -> bool:
         """Note the daemons of root to which the processes are connected; return whether there are any."""
         try:

@@ -163,7 +163,8 @@ def _check_project(client: list[str], words: Sequence[str], directory: Path, var
     """Let Compose resolve its files, overrides and variables; also search the containers that it has created."""
     options = [word for pair in pairwise(words) if pair[0] in _COMPOSE_OPTIONS for word in pair]
     compose = ["env", f"--chdir={directory}", *client, *options]
-    resolved = _read_output([*compose, "config"], variables)
+    # Compose contacts the engine without need, which would make systemd start it.
+    resolved = _read_output([*compose, "config"], {**variables, "DOCKER_HOST": "unix:///dev/null"})
     policies = re.findall(rf"^(?: {{4}}restart| {{8}}condition): \W?({_POLICY}|any)", resolved, re.MULTILINE)
     files = Starters(
         ("its Compose files",) if resolved else (),

@@ -180,13 +180,16 @@ class SystemdResource(ResourceDriver):
                 )
 
     def _start_unit(self, sid: str, properties: UnitProperties) -> None:
-        unit, footprint, give_up_s = properties["Id"], self._footprint(sid, properties), now_s() + START_WAIT_S
+        unit, footprint, began_s = properties["Id"], self._footprint(sid, properties), now_s()
         with footprint.watch_start(unit, hands_over=_outlives_processes(properties)):
             systemctl.call(sid, "start", "--no-block", unit)
-            while _has_pending_job(_read_properties(sid, unit)) and now_s() < give_up_s:
+            while _has_pending_job(properties := _read_properties(sid, unit)) and now_s() < began_s + START_WAIT_S:
                 if properties["Delegate"] != "yes":  # a Quadlet calls systemd, but keeps its container in the unit
                     footprint.observe(_list_pids(properties))
                 pause(POLL_INTERVAL_S)
+            waited_until_s = _find_end_of_wait_s(properties)
+            if not _find_pulled_in(sid, properties):  # at boot it waits for dockerd, which starts other containers
+                footprint.exclude_period(began_s, waited_until_s)
             footprint.settle(lambda: _list_pids(properties), MIN_UPTIME_S)
 
     def wait_for_start(self, sid: str, config: Config, within_s: float) -> bool:
@@ -280,6 +283,13 @@ def _read_properties(sid: str, unit: str) -> UnitProperties:
     if not properties["Id"] or not properties["ActiveState"]:
         raise ResourceError(f"{sid}: systemctl does not report whether {unit} is active")
     return properties
+
+
+def _find_end_of_wait_s(properties: UnitProperties) -> float:
+    """Return when systemd began to run the unit's commands; now if the unit still waits for its dependencies."""
+    if properties["ActiveState"] == "inactive" and _has_pending_job(properties):
+        return now_s() - POLL_INTERVAL_S
+    return now_s() - time.monotonic() + int(properties["InactiveExitTimestampMonotonic"] or 0) / 1e6
 
 
 def _outlives_processes(properties: UnitProperties) -> bool:
