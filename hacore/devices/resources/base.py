@@ -162,6 +162,10 @@ class ResourceDriver(ABC):
                 refusal += f"; {problem}"
             raise ResourceError(refusal)
 
+    def find_output(self, sid: str, config: Config) -> Path | str | None:
+        """Return the service's log file, or the systemd unit whose journal has its output; None if it has neither."""
+        return None
+
     @abstractmethod
     def probe(self, sid: str, config: Config) -> bool:
         """Whether any part of the service runs on this node, or may still come up because a start is in progress.
