@@ -37,7 +37,8 @@ LAUNCH_BYTE = 0
 """The byte of a service's lock file that is locked while a launch is in progress."""
 KILL_WAIT_S = 10.0
 """How long to wait for processes to exit after SIGKILL: they may be in an uninterruptible sleep."""
-
+CLEANUP_S = 5.0
+"""How long a service gets to clean up after its killed containers."""
 
 _NO_PROCESS = -1, -1
 MAX_SCANS = 20
@@ -166,6 +167,8 @@ class ServiceProcesses:
             proc.send_signal(process, signal.SIGTERM)
             proc.send_signal(process, signal.SIGCONT)
         has_ended = self.wait_for_end(timeout_s) is None
+        if not has_ended:
+            self._kill_containers()
         self._kill()
         self.forget()
         return has_ended
@@ -179,6 +182,14 @@ class ServiceProcesses:
                 _wait_for_exit(members, now_s() + KILL_WAIT_S)
         self._kill()
         self.forget()
+
+    def _kill_containers(self) -> None:
+        """Kill the processes in other PID namespaces first. Podman would keep their names if it died with them."""
+        outside = {proc.read_link("/proc/self/ns/pid"), ""}
+        if inside := [member for member in self.find() if proc.read_link(f"/proc/{member.pid}/ns/pid") not in outside]:
+            for process in inside:
+                proc.send_signal(process, signal.SIGKILL)
+            self.wait_for_end(CLEANUP_S)
 
     def _kill(self) -> None:
         give_up_s = now_s() + KILL_WAIT_S
