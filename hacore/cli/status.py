@@ -38,7 +38,7 @@ from hacore.manager.documents import (
 )
 from hacore.manager.dry_run import find_delayed_returns
 from hacore.manager.invalid_parts import DocumentFilter
-from hacore.manager.new_services import describe_obstacle, reports_on_new_service
+from hacore.manager.new_services import describe_failed_check, describe_obstacle, reports_on_new_service
 from hacore.manager.registration import advise_refused_machine, find_refused_machines
 from hacore.manager.rules import compile_rules, rules_of
 from hacore.manager.service_problems import describe_problem, find_last_reason, find_problem
@@ -312,6 +312,8 @@ def _count_exits(snapshot: Snapshot, key: str) -> int:
 
 
 def _describe_problem(snapshot: Snapshot, sid: str, record: ServiceRecord) -> str | None:
+    if record.state == "new":
+        return describe_failed_check(snapshot, status_of(snapshot), sid, record) or None
     problem = find_problem(snapshot, status_of(snapshot), record, sid, timing_or_default(snapshot))
     if problem:
         return describe_problem(sid, problem, record, time_of_day_s())
@@ -408,7 +410,7 @@ def _service_warnings(sid: str, service: Mapping[str, Any], report: Mapping[str,
 
 def _start_warnings(sid: str, service: Mapping[str, Any]) -> Iterator[str]:
     if obstacle := describe_obstacle(sid, service["node"], service["found"]):
-        yield obstacle
+        yield from filter(None, (obstacle, service["problem"]))
     elif service["problem"]:
         yield f"{service['problem']}; see `hacore logs {sid}` and `hacore why waiting {sid}`"
     elif service["start_order"]:

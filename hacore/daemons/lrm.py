@@ -565,7 +565,7 @@ class Lrm(Daemon):
             checks.record((yield from ask(FindServices(jobs))), self.now_s)
             gate.record_searches(checks.answers, self.duties)
         published = self.snapshot[presence_key(self.node)].value or {}
-        return {presence_key(self.node): dict(checks.answers)} if checks.answers != published else {}
+        return {presence_key(self.node): report} if (report := checks.make_report()) != published else {}
 
     @performs(protocol.CHOOSE_JOB)
     def _choose_job(self) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from hacore.daemons.lrm_duties import MAX_WORKERS
+from hacore.manager.documents import reason_entry
 from hacore.protocol.requests import Job, Outcome
 
 
@@ -17,6 +18,7 @@ class PresenceChecks:
         self.answers: dict[str, str] = {}
         """By request id: ``running``, ``absent`` or ``unknown``."""
         self._answered_s: dict[str, float] = {}
+        self._reasons: dict[str, str] = {}
 
     def select(self, jobs: Sequence[Job], busy: Collection[str], now_s: float) -> tuple[Job, ...]:
         """Return the checks that are due, and forget answers that are no longer needed.
@@ -27,6 +29,7 @@ class PresenceChecks:
         request_ids = {job.request_id for job in needed}
         self.answers = {request_id: code for request_id, code in self.answers.items() if request_id in request_ids}
         self._answered_s = {request_id: self._answered_s[request_id] for request_id in self.answers}
+        self._reasons = {id_: reason for id_, reason in self._reasons.items() if id_ in self.answers}
         fresh = {request_id for request_id, at_s in self._answered_s.items() if now_s - at_s < self.monitor_s}
         return tuple(job for job in needed if job.request_id not in fresh)[:MAX_WORKERS]
 
@@ -35,3 +38,11 @@ class PresenceChecks:
         for outcome in outcomes:
             self.answers[outcome.request_id] = outcome.code
             self._answered_s[outcome.request_id] = now_s
+            if outcome.problem:  # the first one is kept, because a text with a time in it would cause a write per check
+                self._reasons.setdefault(outcome.request_id, outcome.problem.reason)
+            else:
+                self._reasons.pop(outcome.request_id, None)
+
+    def make_report(self) -> dict[str, str]:
+        """Return the node's presence document."""
+        return self.answers | {reason_entry(request_id): reason for request_id, reason in self._reasons.items()}

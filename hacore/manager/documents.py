@@ -526,6 +526,14 @@ def started_version(snapshot: Snapshot, sid: str, node: str) -> int:
     return lrm_of(snapshot, node).versions.get(sid, 0)
 
 
+def reason_entry(request_id: str) -> str:
+    """The entry of a presence document that has the reason for a failed check."""
+    return f"{request_id} reason"
+
+
 def presence_of(snapshot: Snapshot, node: str) -> dict[str, str]:
-    """Whether new services of other nodes run on this one, by request id: ``running``, ``absent`` or ``unknown``."""
+    """Whether new services of other nodes run on this one, by request id: ``running``, ``absent`` or ``unknown``.
+
+    The reason for ``unknown`` is in the entry that :func:`reason_entry` names.
+    """
     return parse(snapshot[presence_key(node)], dict[str, str], presence_key(node), {})

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from hacore.manager.documents import Status, presence_of
+from hacore.manager.documents import ServiceRecord, Status, presence_of, reason_entry
 from hacore.protocol.requests import Snapshot
 
 
@@ -23,6 +23,12 @@ def collect_reports(snapshot: Snapshot, status: Status, request_id: str, home: s
     """Return the answer to a request of each node in operation but ``home``; "" if the node has not reported yet."""
     others = (node for node, state in status.nodes.items() if state in {"online", "maintenance"} and node != home)
     return {node: presence_of(snapshot, node).get(request_id, "") for node in sorted(others)}
+
+
+def describe_failed_check(snapshot: Snapshot, status: Status, sid: str, record: ServiceRecord) -> str:
+    """Return why a node cannot check whether the new service runs there; "" if no node reports a reason."""
+    reasons = collect_reports(snapshot, status, reason_entry(record.request_id), record.node)
+    return next((f"the check of {sid} fails on {node}: {reason}" for node, reason in reasons.items() if reason), "")
 
 
 def describe_obstacle(sid: str, node: str, reports: Mapping[str, str]) -> str:

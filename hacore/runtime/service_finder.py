@@ -12,7 +12,7 @@ from collections import deque
 from hacore.devices.resources import MemberFailedError, NotInstalledError, ResourceError, list_members, resource_for
 from hacore.protocol.requests import FindServices, Job, Outcome
 from hacore.runtime.started_configs import possible_configs
-from hacore.runtime.workers import Workers
+from hacore.runtime.workers import Workers, make_problem
 
 
 def _member_ids(job: Job) -> set[str]:
@@ -44,12 +44,13 @@ class ServiceFinder:
         return tuple(outcomes)
 
     def _check(self, job: Job) -> None:
+        failure = None
         try:
             code = "running" if self._may_start(job) or self._runs(job) else "absent"
         except Exception as problem:  # whatever it is, the service may run
             self.workers.report_problem(job.sid, problem)
-            code = "unknown"
-        self._outcomes.append(Outcome(job.request_id, job.sid, code))
+            code, failure = "unknown", make_problem(problem)
+        self._outcomes.append(Outcome(job.request_id, job.sid, code, problem=failure))
         self.wake.set()
 
     def _may_start(self, job: Job) -> bool:

@@ -197,6 +197,16 @@ def test_service_left_running_is_not_added_elsewhere(cluster: ProcessCluster, tm
 
 
 @needs(str(AGENT))
+def test_status_shows_why_a_service_stays_new(cluster: ProcessCluster, tmp_path: Path) -> None:
+    sid, secret = "ocf:unchecked", tmp_path / "secret"
+    settings = "--set", "agent=heartbeat:Dummy", "--set", f"parameters.state={tmp_path}/state"
+    cluster.run_hacore("add", sid, "--node", "node2", *settings, "--set", f"parameters.fake.file={secret}")
+    reason = f"the check of {sid} fails on node1: {sid}: cannot read the secret"
+    cluster.wait_for("the reason", lambda: reason in " ".join(cluster.run_hacore("status").stdout.split()))
+    cluster.run_ok("remove", sid, "--leave-running")
+
+
+@needs(str(AGENT))
 def test_service_is_not_changed_to_one_that_runs_elsewhere(cluster: ProcessCluster, tmp_path: Path) -> None:
     sid, old, taken = "ocf:changed", tmp_path / "old", tmp_path / "taken"
     cluster.run_ok("add", sid, "--node", "node2", "--set", "agent=heartbeat:Dummy", "--set", f"parameters.state={old}")
