@@ -26,7 +26,7 @@ _NO_WORKLOAD = re.compile(r"hacore-.*(?<!\.service)|init\.scope|user\.slice|qemu
 """The control groups of hacore's services, systemd, logins, and the guests of Proxmox VE."""
 _SHARED_HELPER = b"aardvark-dns\n"
 """Podman's name server starts with the first container of a network, and serves all of them."""
-_DISKLESS = re.compile(r"tmpfs|ramfs|overlay|nsfs|autofs|proc|binfmt_misc|tracefs|rpc_pipefs|cgroup2?|fuse(\..*)?")
+_DISKLESS = re.compile(r"ramfs|nsfs|autofs|proc|binfmt_misc|tracefs|rpc_pipefs|cgroup2?|fuse(\..*)?")
 """File systems that the kernel connects to no storage of their own."""
 _PASSIVE_SERVER = re.compile(r"/dev/log|(/var)?/run/(systemd/(journal|userdb|resolve)|nscd/).*|/var/lib/sss/pipes/.*")
 """The sockets of daemons that only log, or look up names."""
@@ -64,8 +64,8 @@ def list_mounts() -> dict[SideEffect, bool]:
     def is_routine(mount: proc.Mount) -> bool:
         if mount.point == "/" or any(map(Path(mount.point).is_relative_to, automatic)):
             return True
-        if mount.root == "/" or mount.filesystem == "nsfs":
-            return _DISKLESS.fullmatch(mount.filesystem) is not None
+        if _DISKLESS.fullmatch(mount.filesystem) or (mount.root == "/" and mount.filesystem in {"tmpfs", "overlay"}):
+            return True
         others = [other for other in mounts if other.point != mount.point]
         return held_resources.locate(mount.point, others) == (mount.device, mount.root)  # bound onto itself
 
