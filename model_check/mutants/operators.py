@@ -8,6 +8,7 @@ from functools import cache, reduce
 from operator import and_
 
 from hacore.protocol.export import flatten
+from hacore.protocol.service import ASSIGN_HOLDER
 from hacore.protocol.table import ALWAYS, And, Guard, Row, Table, TableError
 from hacore.protocol.tables import TABLES
 from model_check.world import MODELLED_TABLES
@@ -67,7 +68,8 @@ def _changed_rows(table: Table, row: Row) -> Iterator[tuple[str, str, Row]]:
             others = [other for other in parts if other is not part]
             yield "without", str(part), replace(row, guard=_conjunction(others) if others else ALWAYS)
             yield "with the opposite of", str(part), replace(row, guard=_conjunction([~part, *others]))
-    targets = (other.target for other in table.by_state[row.state] if other.target != row.target)
+    modelled = (other for other in table.by_state[row.state] if ASSIGN_HOLDER not in other.do)
+    targets = (other.target for other in modelled if other.target != row.target)
     for target in list(targets)[:1]:
         yield "leads to", target, replace(row, target=target)
 
