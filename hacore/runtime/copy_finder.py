@@ -36,11 +36,13 @@ class CopyFinder:
         self.workers, self.wake, self.shares_machine = workers, wake, shares_machine
         self._turns = threading.Semaphore(MAX_WORKERS)
         self._outcomes: deque[Outcome] = deque()
-        self._found: defaultdict[str, bool] = defaultdict(bool)
-        """By member: whether it ran at its last probe without an error, and was not stopped since."""
+        self._found: defaultdict[str, dict[str, bool]] = defaultdict(dict)
+        """By service and member: whether it was a copy at the last conclusive probe, and was not stopped since."""
 
     def find(self, request: FindCopies) -> tuple[Outcome, ...]:
         for job in request.jobs:
+            if job.sid not in self.workers.copy_threads:  # it has had a worker since, so earlier findings are void
+                self._found.pop(job.sid, None)
             self._begin(job, partial(self._search, job, request.own), "unknown")
         return tuple(self._outcomes.popleft() for _ in range(len(self._outcomes)))
 
@@ -81,19 +83,24 @@ class CopyFinder:
         """If a member cannot be stopped, the members before it keep running, because it may still use them."""
         for member in reversed(self._list_copies(job, own)):
             self._driver(member).stop(*member, None)
-            self._found[member.sid] = False
-            if self._runs(member):
+            self._found[job.sid][member.sid] = False
+            if self._is_copy(job, member, own):
                 raise ResourceError(f"{member.sid}: it still runs after its stop")
         return "success"
 
     def _list_copies(self, job: Job, own: Sequence[Job]) -> list[Member]:
-        running = filter(self._runs, list_members(job.sid, job.config))
-        return [member for member in running if not any(self._is_part_of(member, service) for service in own)]
+        return [member for member in list_members(job.sid, job.config) if self._is_copy(job, member, own)]
 
-    def _runs(self, member: Member) -> bool:
+    def _is_copy(self, job: Job, member: Member, own: Sequence[Job]) -> bool:
+        """The end of a copy needs the evidence of a full probe."""
+        found = self._found[job.sid]
         with suppress(ResourceError):  # an error shows neither a copy nor the end of one
-            self._found[member.sid] = self._driver(member).probe_copy(*member) and not self._is_shared(member)
-        return self._found[member.sid]
+            driver = self._driver(member)
+            runs = driver.probe_copy(*member) or (found.get(member.sid, False) and driver.probe(*member))
+            found[member.sid] = runs and not self._is_shared(member)
+        if found.get(member.sid) and any(self._is_part_of(member, service) for service in own):
+            found[member.sid] = False
+        return found.get(member.sid, False)
 
     def _is_shared(self, member: Member) -> bool:
         """Whether any node on this machine would find the same instance, as with a unit or an address."""

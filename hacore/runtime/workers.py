@@ -77,7 +77,7 @@ class Workers:
         """By service: the last failed operation of its worker."""
         self._threads: dict[OperationThread, Job] = {}
         self.copy_threads: dict[str, OperationThread] = {}
-        """By service: the last search for a second copy, or its stop. They are cancelled with the workers."""
+        """By service: the last search for a second copy, or its stop, unless a worker has followed."""
         self.unfinished: dict[str, Start | Migrate] = {}
         """By service: the start or migration that is in progress, or was when its worker was cancelled."""
 
@@ -93,7 +93,7 @@ class Workers:
     def cancel(self) -> list[OperationThread]:
         """Cancel all workers, discard their outcomes, and return their threads, which may not have ended yet."""
         self._outcomes = deque()  # the workers keep the old queue
-        threads = [*self._threads, *self.copy_threads.values()]
+        threads = [*self._threads, *self.copy_threads.copy().values()]
         for thread in threads:
             thread.cancelled.set()
         return threads
@@ -112,6 +112,7 @@ class Workers:
         if search := self.copy_threads.get(job.sid):  # it must neither delay a start, nor probe during one
             search.cancelled.set()
             search.join()
+            self.copy_threads.pop(job.sid, None)
         self._problems.pop(job.sid, None)
         try:
             with self._check_turns if is_check(job) else nullcontext():

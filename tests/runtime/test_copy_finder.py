@@ -4,6 +4,7 @@ import threading
 
 import pytest
 
+from hacore.devices.resources import resource_for
 from hacore.protocol.requests import FindCopies, Job, StopCopy
 from hacore.runtime.copy_finder import CopyFinder
 from tests.devices.watchdog_machine import wait_until
@@ -25,7 +26,8 @@ def search(finder: CopyFinder, job: Job = JOB, *own: Job) -> str:
 
 
 def await_outcome(finder: CopyFinder, job: Job = JOB) -> str:
-    finder.workers.copy_threads[job.sid].join()
+    if thread := finder.workers.copy_threads.get(job.sid):
+        thread.join()
     return finder.find(FindCopies((), ()))[0].code
 
 
@@ -41,6 +43,14 @@ def test_failing_monitor_does_not_show_the_end_of_a_copy(node: Node, finder: Cop
     assert search(finder) == "running"
     node.write("monitor-db", 2)
     assert search(finder) == "running"
+
+
+def test_copy_that_a_worker_has_stopped_is_forgotten(node: Node, finder: CopyFinder) -> None:
+    node.write("up-db", "")
+    assert search(finder) == "running"
+    assert node.run("request_stop").code == "success"
+    node.write("monitor-db", 2)
+    assert search(finder) == "absent"
 
 
 def test_members_stop_in_reverse_order_until_one_survives(node: Node, finder: CopyFinder) -> None:
@@ -66,3 +76,11 @@ def test_hanging_search_delays_nothing(node: Node, finder: CopyFinder, *, kills:
     wait_until((node.home / "level").exists)
     assert node.kill() if kills else node.run("started").code == "success"
     assert await_outcome(finder) == "unknown"
+
+
+def test_command_that_was_left_running_is_stopped(node: Node, finder: CopyFinder) -> None:
+    job = Job("copy", "proc:left", "stopped", {"command": "sleep 100"})
+    resource_for(job.sid, node.home, "node1").start(job.sid, job.config)
+    assert search(finder, job) == "running"
+    finder.stop(StopCopy(job, ()))
+    assert (await_outcome(finder, job), search(finder, job)) == ("success", "absent")

@@ -175,7 +175,7 @@ class ResourceDriver(ABC):
         """
 
     def probe_copy(self, sid: str, config: Config) -> bool:
-        """Like :meth:`probe`, on a node where the service does not belong. If this is true, :meth:`stop` follows."""
+        """A cheap :meth:`probe` where the service does not belong. True leads to :meth:`stop`; False proves nothing."""
         return self.probe(sid, config)
 
     def find_holder(self, sid: str, config: Config, released_by: Collection[str]) -> str:

@@ -155,7 +155,7 @@ class OcfResource(ResourceDriver):
         progress, even one by an earlier process. With ``expects_errors``, the agent's errors mean "not running"."""
         if self._is_being_started(sid, config):
             return True
-        result = self._run_agent(sid, config, "monitor", get_duration_s(config, "monitor_timeout_s", MONITOR_TIMEOUT_S))
+        result = self._monitor(sid, config)
         if result.code in RUNNING_CODES:
             _require_link(sid, config)
             return True
@@ -174,6 +174,16 @@ class OcfResource(ResourceDriver):
     def probe_without_prerequisites(self, sid: str, config: Config) -> bool:
         """Let the kernel answer if the agent fails, as it does without the disk that has its configuration."""
         return self.probe(sid, config, expects_errors=True)
+
+    def probe_copy(self, sid: str, config: Config) -> bool:
+        """Ask only the agent. The kernel's checks never show that the service runs, and they scan all processes."""
+        result = self._monitor(sid, config)
+        if result.code not in {*RUNNING_CODES, NOT_RUNNING}:
+            raise ResourceError(f"{sid}: the monitor of {_agent_name(config)} failed: {_failure_reason(result)}")
+        return result.code != NOT_RUNNING
+
+    def _monitor(self, sid: str, config: Config) -> ProcessResult:
+        return self._run_agent(sid, config, "monitor", get_duration_s(config, "monitor_timeout_s", MONITOR_TIMEOUT_S))
 
     def start(self, sid: str, config: Config) -> None:
         """Run the agent's actions ``validate-all`` and ``start``, which returns when the service is up."""

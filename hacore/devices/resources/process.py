@@ -110,6 +110,10 @@ class ProcessResource(ResourceDriver):
             self._footprint(sid, config).require_no_remains()
         return False
 
+    def probe_copy(self, sid: str, config: Config) -> bool:
+        """Only what hacore has left running here can be found. Without a mark, the scan of all processes is saved."""
+        return self._file(sid, ".mark").exists() and self._has_processes(sid)
+
     def _has_processes(self, sid: str) -> bool:
         _reap()
         with as_resource_error(sid):
