@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from hacore.manager.documents import members_of
+from hacore.manager.documents import members_of, status_summary_of
 from hacore.protocol.locks import EXTENDS_LEASES, ChangeTracker, heartbeat_key
 from hacore.protocol.requests import AskPeers, LeaseMessage, Snapshot
 from hacore.protocol.timing import Timing
@@ -33,7 +33,11 @@ class PeerSelection:
         After an outage of the store, other nodes may reach it later than this one. So the last majority still counts
         for ``isolation_s``. Otherwise a node that is down would be listed, and a second outage would end the lease.
         """
-        members = sorted({self.node, *members_of(snapshot)})
+        # A node that was removed from the members while it runs can still be master.
+        running = (
+            node for node, state in status_summary_of(snapshot).nodes.items() if state in {"online", "maintenance"}
+        )
+        members = sorted({self.node, *members_of(snapshot), *running})
         if now_s - self._selected_s > self.timing.offline_s:
             self._tracker.record_outage(self._selected_s, now_s)
         self._selected_s = now_s

@@ -127,6 +127,8 @@ class NodeDuties:
         ``executed``: the request was executed before, so the job only checks whether the result still holds.
         """
         resource = self.resources.get(sid)
+        if resource is None and record.state == "migrate":  # the master keeps this record until it is answered
+            return Job(record.request_id, sid, record.state, {}, record.target, here=False)
         if resource is None or record.state in _STATES_WITHOUT_JOB:
             return None
         return Job(

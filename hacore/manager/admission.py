@@ -20,11 +20,18 @@ from functools import cached_property
 
 from msgspec.structs import replace
 
-from hacore.manager.documents import PROPOSAL_PREFIX, RESOURCES, UNREADABLE, Admitted, Resource, ServiceRecord
+from hacore.manager.documents import (
+    NOT_RUNNING_STATES,
+    PROPOSAL_PREFIX,
+    RESOURCES,
+    UNREADABLE,
+    Admitted,
+    Resource,
+    ServiceRecord,
+)
 from hacore.manager.round_state import RoundState
 from hacore.protocol.requests import ServiceFacts
 
-_STOPPED_STATES = frozenset({"stopped", "request_start", "recovery"})
 _STOPPED_ANSWERS = frozenset(
     {("started", "down"), ("started", "failed"), ("relocate", "success"), ("request_stop", "success")}
 )
@@ -132,11 +139,15 @@ class _Admission:
             ):
                 self._copy(sid)
             return
-        is_searched = not facts.needs_search or entry.version < resource.version == resource.searched_version
         if not self._reserve(sid):  # the holder may start it, so the reports so far are void
             self.admitted[sid] = replace(entry, proposed_config={}, proposal_id="")
-        elif is_searched or self._search(sid):
+        elif not facts.needs_search or self._is_searched(entry, resource) or self._search(sid):
             self._copy(sid)
+
+    def _is_searched(self, entry: Admitted, resource: Resource) -> bool:
+        """Whether the search of `hacore set` is enough. That search leaves out the nodes that are not online."""
+        is_complete = self.round_state.observations.lost <= self.round_state.find_ended_nodes()
+        return is_complete and entry.version < resource.version == resource.searched_version
 
     def _reserve(self, sid: str) -> bool:
         """Let the service hold what it is configured to use; return False if another service holds any of that."""
@@ -181,4 +192,4 @@ class _Admission:
     def _has_stopped(self, record: ServiceRecord) -> bool:
         answer = self.round_state.lrm(record.node).results.get(record.request_id)
         is_fenced = record.state == "fence" and record.node in self.round_state.fenced and not record.target
-        return is_fenced or record.state in _STOPPED_STATES or (record.state, answer) in _STOPPED_ANSWERS
+        return is_fenced or record.state in NOT_RUNNING_STATES or (record.state, answer) in _STOPPED_ANSWERS

@@ -17,10 +17,12 @@ from hacore.manager.decision_cache import DecisionCache
 from hacore.manager.documents import (
     ADMITTED,
     COMMANDS,
+    RELEASE_MODES,
     RESOURCES,
     STATUS,
     UNREADABLE,
     Command,
+    ServiceRecord,
     admitted_of,
     dump,
     status_summary_of,
@@ -30,6 +32,7 @@ from hacore.manager.rebalance import rebalance
 from hacore.manager.round_state import Event, NodeObservations, RoundState
 from hacore.protocol.locks import Lock, agent_lock_key
 from hacore.protocol.requests import JSON, RowDecision, ServiceFacts, Snapshot
+from hacore.protocol.service import RUNS_NOWHERE_ELSE
 from hacore.protocol.table import Table
 from hacore.protocol.tables import TABLES
 
@@ -128,7 +131,7 @@ def _update_records(round_state: RoundState) -> None:
         return
     records, table = round_state.status.services, round_state.tables["service"]
     managed = {sid for sid, resource in round_state.resources.items() if resource.state != "ignored"}
-    removed = sorted(sid for sid in records.keys() - managed if records[sid].state != UNREADABLE)
+    removed = sorted(sid for sid in records.keys() - managed if not _must_keep(round_state, records[sid]))
     for sid in removed:
         del records[sid]
     for sid in admit(round_state, managed - records.keys()):
@@ -139,6 +142,23 @@ def _update_records(round_state: RoundState) -> None:
         round_state.add_event(
             "service_removed", sid=sid, reason="ignored" if sid in round_state.resources else "unconfigured"
         )
+
+
+def _must_keep(round_state: RoundState, record: ServiceRecord) -> bool:
+    """Whether a service that is no longer managed keeps its record for now.
+
+    If the service is added again, the nodes search for it. That search would miss a service in the middle of a live
+    move, and a frozen one on a lost node, because the lock of that node is free.
+    """
+    lrm = round_state.lrm(record.node)
+    if record.state == UNREADABLE:
+        return True
+    if record.request_id in lrm.results or RUNS_NOWHERE_ELSE not in round_state.tables["service"].facts:
+        return False
+    if record.state == "freeze":
+        is_released = lrm.mode in RELEASE_MODES and lrm.generation == record.generation
+        return is_released and record.node not in round_state.powered_off
+    return record.state == "migrate" and record.node not in round_state.find_ended_nodes()
 
 
 def _rebalance(round_state: RoundState) -> None:
@@ -186,6 +206,8 @@ def _step_service(round_state: RoundState, sid: str) -> bool:
     before = round_state.status.services[sid].state
     if before == UNREADABLE or sid not in round_state.resources or round_state.can_skip(sid):
         return False
+    if before == "freeze" and not round_state.is_managed(sid) and not round_state.is_disarming():
+        return False  # a thaw would stop it
     services.step(round_state, sid)
     return round_state.status.services[sid].state != before
 

@@ -139,6 +139,7 @@ FACTS: dict[Fact, Callable[[ServiceStep], bool]] = {
     table.FOUND_ELSEWHERE: lambda case: bool(case.find_elsewhere()),
     table.HELD_ELSEWHERE: lambda case: case.old.request_id in case.condition.lrm.holders,
     table.FOLLOWED: lambda case: case.old.followed,
+    table.CHANGE_HELD_BACK: lambda case: case.sid in case.round_state.status.held_back,
     table.STOP_FAILED: lambda case: case.answer == "stuck",
     table.CLEANUP_FAILED: ServiceStep.has_failed_cleanup,
     table.FENCE_IF_STUCK: lambda case: case.resource.fence_if_stuck,

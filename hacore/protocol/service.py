@@ -68,8 +68,11 @@ UNDETERMINED = Fact(
 RUNS_NOWHERE_ELSE = Fact(
     "RUNS_NOWHERE_ELSE",
     FactSource.READ,
-    "A live move has brought the service to its node, or all other nodes, except lost ones, have reported for this "
-    "request that the service does not run there.",
+    "A live move has brought the service to its node, or all other nodes, except lost ones whose lock has ended, have "
+    "reported for this request that the service does not run there.",
+)
+CHANGE_HELD_BACK = Fact(
+    "CHANGE_HELD_BACK", FactSource.READ, "The service's configuration has a change that the master has not admitted."
 )
 FOUND_ELSEWHERE = Fact(
     "FOUND_ELSEWHERE",
@@ -480,7 +483,7 @@ STOP_ROWS = (
     Row(
         "service.stopped.start",
         "stopped",
-        WANT_STARTED,
+        WANT_STARTED & ~CHANGE_HELD_BACK,
         "request_start",
         do=(CLEAR_FAILURES,),
         why="an operator who requests a start does not wait for the pause after earlier failures",

@@ -8,18 +8,19 @@ from __future__ import annotations
 
 import threading
 from collections import deque
+from contextlib import suppress
+from dataclasses import replace
 
-from hacore.devices.resources import MemberFailedError, NotInstalledError, ResourceError, list_members, resource_for
+from hacore.devices.resources import (
+    MemberFailedError,
+    NotInstalledError,
+    ResourceError,
+    list_exclusive_uses,
+    resource_for,
+)
 from hacore.protocol.requests import FindServices, Job, Outcome
 from hacore.runtime.started_configs import possible_configs
 from hacore.runtime.workers import Workers, make_problem
-
-
-def _member_ids(job: Job) -> set[str]:
-    try:
-        return {member.sid for member in list_members(job.sid, job.config)}
-    except ResourceError:  # an invalid group starts nothing
-        return set()
 
 
 class ServiceFinder:
@@ -46,16 +47,31 @@ class ServiceFinder:
     def _check(self, job: Job) -> None:
         failure = None
         try:
-            code = "running" if self._may_start(job) or self._runs(job) else "absent"
+            code = "running" if self._is_used_by_another(job) or self._runs(job) else "absent"
         except Exception as problem:  # whatever it is, the service may run
             self.workers.report_problem(job.sid, problem)
             code, failure = "unknown", make_problem(problem)
         self._outcomes.append(Outcome(job.request_id, job.sid, code, problem=failure))
         self.wake.set()
 
-    def _may_start(self, job: Job) -> bool:
-        """Whether a worker may still start the service: it may be a former member of the worker's group."""
-        return any(_member_ids(job) & _member_ids(other) for other in self.workers.list_starting())
+    def _is_used_by_another(self, job: Job) -> bool:
+        """Whether a service that starts or runs here has an exclusive use of the job's service.
+
+        That service may have been removed, or be a group that has lost a member. The job's own probe may not find it.
+        """
+        uses, started = set(list_exclusive_uses(job.sid, job.config)), self.workers.started
+
+        def overlaps(other: Job) -> bool:
+            return not uses.isdisjoint(list_exclusive_uses(other.sid, other.config))
+
+        if any(map(overlaps, self.workers.list_starting())):
+            return True
+        others = []
+        for sid in started.list_sids() if uses != {job.sid} else ():
+            with suppress(ResourceError):  # one damaged record must not prevent all new services
+                if sid != job.sid and (config := started.read(sid)) is not None:
+                    others.append(replace(job, sid=sid, config=config))
+        return any(map(self._runs, filter(overlaps, others)))
 
     def _runs(self, job: Job) -> bool:
         recorded, resource = (

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from pathlib import Path
+from urllib.parse import unquote
 
 import msgspec
 
@@ -38,6 +39,10 @@ class StartedConfigs:
     def path(self, sid: str) -> Path:
         """Return the file that has the record of this service."""
         return service_file(self.home, sid, ".started")
+
+    def list_sids(self) -> list[str]:
+        """Return the services that have a record, which may be one of an earlier boot."""
+        return [*self.unsaved, *(unquote(path.stem) for path in self.path("").parent.glob("*.started"))]
 
     def read(self, sid: str) -> Config | None:
         """Return the recorded configuration; None if there is none of this boot. Raises :class:`ResourceError`."""

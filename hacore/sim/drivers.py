@@ -8,10 +8,14 @@ from hacore.protocol.requests import JSON, ServiceDescription
 
 
 def describe_service(sid: str, config: Mapping[str, JSON]) -> ServiceDescription:
-    """Describe a simulated service. One of type ``disk`` uses the ``device`` of its configuration exclusively."""
-    is_disk = sid.startswith("disk:")
-    instance = str(config.get("device", sid)) if is_disk else sid
-    return ServiceDescription(sid.startswith("vm:"), is_disk, (sid, instance), (instance,))
+    """Describe a simulated service."""
+    instance = name_instance(sid, config)
+    return ServiceDescription(sid.startswith("vm:"), sid.startswith("disk:"), (sid, instance), (instance,))
+
+
+def name_instance(sid: str, config: Mapping[str, JSON]) -> str:
+    """Return what must not run twice: the ``device`` of a service of type ``disk``, or else the service itself."""
+    return str(config.get("device", sid)) if sid.startswith("disk:") else sid
 
 
 def survives_migration(sid: str) -> bool:

@@ -78,6 +78,7 @@ class MasterPlans:
             # The model has no services that run on other nodes unmanaged, so these facts may have any value.
             service.RUNS_NOWHERE_ELSE: lambda c, s: UNKNOWN,
             service.FOUND_ELSEWHERE: lambda c, s: UNKNOWN,
+            service.CHANGE_HELD_BACK: lambda c, s: UNKNOWN,
             service.STOP_FAILED: answered("stuck"),
             service.CLEANUP_FAILED: self._if_allowed("stop_fails"),
             service.FENCE_IF_STUCK: self._if_allowed("stop_fails"),

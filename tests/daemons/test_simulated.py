@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from hacore.daemons.crm import Crm
 from hacore.manager.documents import lrm_key
-from hacore.protocol.requests import Request, RowFired, Snapshot, Start
+from hacore.protocol.requests import Request, RequestGenerator, RowFired, Snapshot, Start
 from hacore.protocol.table import Fact
 from hacore.sim.event_driven.processes import Process
 from hacore.sim.event_driven.safety_checker import ViolationError
@@ -384,9 +384,9 @@ def test_seed_reproduces_the_run_exactly() -> None:
 class AlwaysDecidingCrm(Crm):
     """Decides again after every read, even if nothing has changed."""
 
-    def _process_snapshot(self, snapshot: Snapshot, facts: tuple[Fact, ...]) -> None:
+    def _process_snapshot(self, snapshot: Snapshot, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         self._decision_basis = None
-        super()._process_snapshot(snapshot, facts)
+        yield from super()._process_snapshot(snapshot, facts)
 
 
 @pytest.mark.parametrize("seed", [3, 7])

@@ -5,9 +5,10 @@ from pathlib import Path
 
 import pytest
 
+from hacore.cli.demo import TIMING
 from hacore.cli.documents import update
 from hacore.manager.documents import RESOURCES, Resource
-from tests.runtime.process_cluster import SECRET, TIMING, ProcessCluster
+from tests.runtime.process_cluster import SECRET, ProcessCluster
 
 AGENT = """#!/bin/sh
 active="$OCF_ROOT/$OCF_RESKEY_vgname.$OCF_RESOURCE_INSTANCE.$OCF_RESKEY_CRM_meta_on_node"
@@ -50,6 +51,8 @@ def test_volume_group_is_activated_once_after_a_direct_write(cluster: ProcessClu
     assert "ocf:added is held back: ocf:owner manages the volume group data" in cluster.run_hacore("status").stdout
     assert "ocf:owner" in cluster.run_hacore("why", "waiting", "ocf:changed").stdout
 
-    cluster.run_ok("remove", "ocf:owner", "--stop")
+    cluster.run_ok("remove", "ocf:owner", "--leave-running")
+    cluster.wait_for("the search", lambda: "already runs on node1" in cluster.status().held_back["ocf:changed"])
+    (tmp_path / "data.owner.node1").unlink()
     cluster.wait_for("the change to take effect", (tmp_path / "data.changed.node2").exists)
     assert [path.name for path in tmp_path.glob("data.*")] == ["data.changed.node2"]

@@ -135,6 +135,8 @@ class Node:
     """Services that something else has started here. The safety properties are about ``running``, hacore's starts."""
     autostart: set[str] = field(default_factory=set)
     """Services of which the next boot starts a copy."""
+    instances: dict[str, str] = field(default_factory=dict)
+    """By service: the instance with which it was last started here."""
     daemons: dict[str, Process] = field(default_factory=dict)
     workers: list[Process] = field(default_factory=list)
     shutdown_kind: str = ""

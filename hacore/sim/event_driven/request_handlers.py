@@ -59,7 +59,7 @@ from hacore.protocol.requests import (
     Unavailable,
     WallClock,
 )
-from hacore.sim.drivers import describe_service, survives_migration
+from hacore.sim.drivers import describe_service, name_instance, survives_migration
 from hacore.sim.event_driven.fence_devices import FenceDevices
 from hacore.sim.event_driven.peer_network import PeerNetwork
 from hacore.sim.event_driven.processes import (
@@ -187,9 +187,10 @@ class RequestHandler:
         return False, None
 
     def _find_services(self, process: Process, request: FindServices) -> tuple[bool, Any]:
-        running = process.node.running
+        running = {process.node.instances.get(sid, sid) for sid in process.node.running}
         return False, tuple(
-            Outcome(job.request_id, job.sid, "running" if job.sid in running else "absent") for job in request.jobs
+            Outcome(job.request_id, job.sid, "running" if name_instance(job.sid, job.config) in running else "absent")
+            for job in request.jobs
         )
 
     # ------------------------------------------------------------------------------------------------------- calls
@@ -531,6 +532,7 @@ class RequestHandler:
                 self.sim.services.restart_members(process.node.name, request.sid, request.member)
             else:
                 self.sim.services.start(process.node.name, request.sid)
+                process.node.instances[request.sid] = name_instance(request.sid, request.config)
             if request.sid in process.node.running:
                 process.node.copies.discard(request.sid)  # it is the legitimate instance now
                 self.sim.log(process, f"STARTS {request.sid}")

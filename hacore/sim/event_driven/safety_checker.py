@@ -92,6 +92,12 @@ class SafetyChecker:
             self.fail(properties.SINGLE_OWNER, f"{sid} runs on {node.name} and on {', '.join(owners)}")
         if writers := [other.name for other in others if sid in other.pending_writes]:
             self.fail(properties.NO_LATE_WRITE, f"{sid} runs on {node.name}, and a write is pending on {writers[0]}")
+        for other in self.sim.nodes.values():
+            for user in sorted(other.running - {sid}):
+                if other.instances.get(user, user) == node.instances.get(sid, sid):
+                    self.fail(
+                        properties.SINGLE_OWNER, f"{sid} on {node.name} uses the device of {user} on {other.name}"
+                    )
         self.check_guarded()
 
     def on_service_action(self, node: Node, sid: str, action: str) -> None:
