@@ -6,7 +6,9 @@ test-long`` looks for new ones.
 
 from __future__ import annotations
 
+import ctypes
 import gc
+import subprocess
 from collections import Counter
 from collections.abc import Collection, Iterator
 from typing import Any
@@ -23,11 +25,13 @@ from hacore.sim.event_driven.trace_writer import record_in_memory
 from hacore.trace.check import check_merged
 from hacore.trace.merge import merge_traces
 from hacore.trace.reader import Traces
+from tests.needs import can_make_namespaces
 
 settings.register_profile("new", deadline=None)
 settings.register_profile("same", deadline=None, derandomize=True)
 settings.load_profile("same")
 
+CLONE_NEWNS = 0x20000
 HACORE_TABLES = dict(TABLES)
 FOREIGN_PROTOCOL_OPTIONS = frozenset({"tables", "crm", "lrm", "mux", "worker"})
 """A simulator with one of these options uses other tables or daemons than hacore's."""
@@ -63,6 +67,12 @@ def traces_of_simulated_runs(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[t
             assert [str(problem) for problem in check_merged(traces, merge_traces(traces)).problems] == [], (
                 f"seed {sim.seed}"
             )
+
+
+def pytest_sessionstart() -> None:
+    """Hide the mounts of parallel tests from each other: a mount that appears during a start belongs to the service."""
+    if can_make_namespaces() and ctypes.CDLL(None).unshare(CLONE_NEWNS) == 0:
+        subprocess.run(["mount", "--make-rprivate", "/"], check=True)
 
 
 def pytest_collection_finish() -> None:

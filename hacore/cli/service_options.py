@@ -58,68 +58,67 @@ def _set_path(config: dict[str, Any], path: list[str], value: Any) -> None:
         config[key] = value
 
 
+_OPTIONS = (
+    click.option("--command", metavar="TEXT", help="Shell command to run (proc services only)."),
+    click.option(
+        "--members",
+        metavar="SERVICE,...",
+        callback=lambda _, __, text: text and [member.strip() for member in text.split(",")],
+        help="All members, in start order (groups only).",
+    ),
+    click.option(
+        "--set",
+        "settings",
+        multiple=True,
+        metavar="KEY=VALUE",
+        callback=_parse_settings,
+        help="Type-specific setting; may be repeated. KEY= restores the default.",
+    ),
+    click.option(
+        "--secret",
+        "secrets",
+        multiple=True,
+        metavar="KEY=FILE",
+        callback=_parse_secrets,
+        help="Variable or parameter that each node reads from FILE.",
+    ),
+    click.option("--state", type=click.Choice(REQUESTED_STATES), help="The requested state."),
+    click.option(
+        "--max-restart",
+        type=click.IntRange(0),
+        metavar="N",
+        help="Further attempts to start it on a node before the next node is tried (default: 1).",
+    ),
+    click.option("--failback/--no-failback", default=None, help="Move back when a preferred node is available again."),
+    click.option(
+        "--fence-if-stuck/--no-fence-if-stuck",
+        default=None,
+        help="Fence the node if the service cannot be stopped there (default: no).",
+    ),
+    click.option(
+        "--reset-if-fenced/--no-reset-if-fenced",
+        default=None,
+        help="Reset a node that must give up the service, because a kill would not end it (default: no).",
+    ),
+    click.option(
+        "--shared-storage/--no-shared-storage",
+        default=None,
+        help="Whether it may write to storage that other nodes reach; an isolated node with such storage is "
+        "then reset (default: yes).",
+    ),
+    click.option("--comment", metavar="TEXT", help="A note, shown by `hacore config`."),
+    click.option(
+        "--stop-timeout",
+        type=click.FloatRange(0),
+        metavar="SECONDS",
+        help="Time to stop before the service is killed.",
+    ),
+)
+
+
 def service_options(command: F) -> F:
     """Add the options that configure a service. Options that are not given are None."""
-    for option in reversed(
-        (
-            click.option("--command", metavar="TEXT", help="Shell command to run (proc services only)."),
-            click.option(
-                "--members",
-                metavar="SERVICE,...",
-                callback=lambda _, __, text: text and [member.strip() for member in text.split(",")],
-                help="All members, in start order (groups only).",
-            ),
-            click.option(
-                "--set",
-                "settings",
-                multiple=True,
-                metavar="KEY=VALUE",
-                callback=_parse_settings,
-                help="Type-specific setting; may be repeated. KEY= restores the default.",
-            ),
-            click.option(
-                "--secret",
-                "secrets",
-                multiple=True,
-                metavar="KEY=FILE",
-                callback=_parse_secrets,
-                help="Variable or parameter that each node reads from FILE.",
-            ),
-            click.option("--state", type=click.Choice(REQUESTED_STATES), help="The requested state."),
-            click.option(
-                "--max-restart",
-                type=click.IntRange(0),
-                metavar="N",
-                help="Further attempts to start it on a node before the next node is tried (default: 1).",
-            ),
-            click.option(
-                "--failback/--no-failback", default=None, help="Move back when a preferred node is available again."
-            ),
-            click.option(
-                "--fence-if-stuck/--no-fence-if-stuck",
-                default=None,
-                help="Fence the node if the service cannot be stopped there (default: no).",
-            ),
-            click.option(
-                "--reset-if-fenced/--no-reset-if-fenced",
-                default=None,
-                help="Reset a node that must give up the service, because a kill would not end it (default: no).",
-            ),
-            click.option(
-                "--shared-storage/--no-shared-storage",
-                default=None,
-                help="Whether it may write to storage that other nodes reach; an isolated node with such storage is "
-                "then reset (default: yes).",
-            ),
-            click.option("--comment", metavar="TEXT", help="A note, shown by `hacore config`."),
-            click.option(
-                "--stop-timeout",
-                type=click.FloatRange(0),
-                metavar="SECONDS",
-                help="Time to stop before the service is killed.",
-            ),
-        )
-    ):
+    for option in reversed(_OPTIONS):
         command = option(command)
     return command
 

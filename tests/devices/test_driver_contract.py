@@ -94,9 +94,10 @@ def inspect(service: Service) -> None:
     before = service.observe()
     assert service.call("check_containment")["reason"]
     assert not service.call("check_starters")["found"]
-    for method in ("probe", "probe_copy"):
-        with suppress(ResourceError):  # it is broken
-            assert service.call(method) or not before
+    with suppress(ResourceError):  # it is broken
+        assert service.call("probe") or not before
+    with suppress(ResourceError):
+        assert before or not service.call("probe_copy")
     assert service.observe() == before
 
 
