@@ -34,6 +34,8 @@ client = socket.socket(socket.AF_UNIX)
 client.connect("/run/server.sock")
 time.sleep(1000)
 """
+ENTER_DAEMON_GROUP = "cd /sys/fs/cgroup; mkdir daemon; pgrep -f '[r]esource_for' > daemon/cgroup.procs"
+"""The process with the drivers comes from outside the machine's control groups, where it can create none."""
 START_TOGETHER = """
 import pathlib, sys, threading
 from hacore.devices.resources import resource_for
@@ -210,6 +212,8 @@ def test_container_of_an_agent_stays_in_its_scope_and_is_checked_there(machine: 
     machine.run("sh", "-c", f"mount -t tmpfs tmpfs {AGENTS}; install -D /dev/null {AGENTS}/test/it")
     machine.write_file(f"{AGENTS}/test/it", f"#!/bin/sh\ncase $1 in start) {start};; monitor) exit 7;; esac")
     config = {"agent": "test:it", "stop_timeout_s": 1}
+    machine.call_resource("probe", "ocf:it", config)
+    machine.run("sh", "-c", ENTER_DAEMON_GROUP)
     machine.call_resource("start", "ocf:it", config)
     assert "box.scope" in machine.run("sh", "-c", "grep ^0: /proc/$(pgrep -x sleep)/cgroup").stdout
     for action, *arguments in (("probe",), ("stop", None)):
