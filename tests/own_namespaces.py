@@ -12,7 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.devices.shared_storage import SharedStorage
+from hacore.devices.proc import read_mounts
+from hacore.devices.shared_storage import SharedStorage, is_shared
 from tests.needs import needs
 
 UNSHARE = ("unshare", "--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc")
@@ -40,8 +41,8 @@ def run_shell(script: str) -> None:
 
 if __name__ == "__main__":
     run_shell("ip link set lo up")
-    for storage in reversed(SharedStorage().find()):
-        if storage.path.startswith("/dev/"):
-            sys.exit(SKIPPED)
-        subprocess.run(["umount", "--lazy", "--no-canonicalize", storage.path], check=False)
+    for mount in filter(is_shared, reversed(read_mounts("self"))):
+        subprocess.run(["umount", "--lazy", "--no-canonicalize", mount.point], check=False)
+    if any(storage.path.startswith("/dev/") for storage in SharedStorage().find()):
+        sys.exit(SKIPPED)
     getattr(import_module(sys.argv[1]), sys.argv[2]).__wrapped__(**pickle.load(sys.stdin.buffer))

@@ -93,6 +93,7 @@ def test_healthy_machine_passes(host: HealthyHost) -> None:
         "clock",
         "unit",
         "groups",
+        "isolation",
     }
     assert findings_at(result, "ok") == passed
     assert not host.cluster.value("doctor/node1"), "the latency measurement must remove its key"
@@ -110,7 +111,7 @@ ERROR_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
     "slow store": ("latency", lambda it: it.set_write_latency(0.31)),
     "no watchdog": ("watchdog", lambda it: it.watchdog.update(problem="there is no watchdog")),
     "emulated watchdog": ("watchdog", lambda it: it.watchdog.update(uses=None)),
-    "coarse clock": ("clock", "isolation", lambda it: (it.path / "clock").write_text("jiffies\n")),
+    "coarse clock": ("clock", lambda it: (it.path / "clock").write_text("jiffies\n")),
     "service enabled in systemd": ("service", lambda it: it.program_outputs.update(web="enabled")),
     "group without members": ("service", lambda it: it.cluster.put("resources", {"group:a": {"node": "node1"}})),
     "world-writable config": ("config", lambda it: (it.directory / CONFIG_NAME).chmod(0o666)),

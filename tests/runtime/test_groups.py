@@ -190,7 +190,7 @@ def test_kill_during_the_restart_of_a_member(node: Node) -> None:
     node.write("hang-start-disk", "")
     node.spawn("watch")
     wait_until(lambda: "start disk" in node.calls())
-    assert node.kill(make_group("other"))
+    assert not node.kill(make_group("other")), "an unknown agent may have passed its start on"
     assert node.running() == set()
     assert "start db" not in node.calls()
 
