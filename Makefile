@@ -59,7 +59,7 @@ test-etcd: setup ## Test with the system's etcd, 3.5, 3.6 and 3.7, and the upgra
 		HACORE_TEST_ETCD=$$etcd $(BIN)/pytest -q $(ETCD_TESTS) || status=1; \
 	done; $(BIN)/pytest -q -m slow tests/deploy/test_upgrade_etcd_page.py && exit $$status
 
-test-vm: setup ## Test watchdogs that reset virtual machines: see docs/watchdog.md
+test-vm: setup ## Test watchdogs and late writes in virtual machines: see docs/watchdog.md
 	@$(BIN)/pytest -m vm --timeout 3600 tests/vm
 
 diagrams: setup ## Draw the tables into diagrams/

@@ -37,6 +37,10 @@ qemu-system-x86 # virtual machines with a real reset
 qemu-utils      # their snapshots
 kmod            # the index of their kernel's modules
 binutils        # strip, for smaller programs
+iproute2        # their network
+nftables        # and its faults
+etcd-server     # the store of a node that is isolated
+nfs-ganesha-vfs # its shared storage
 "
 fi
 apt-get install -y --no-install-recommends $(echo "$packages" | sed 's/#.*//')

@@ -33,10 +33,12 @@ MODULES = {
 }
 """The kernel's modules for each watchdog, in the order in which they are loaded."""
 DISK_MODULES = ("virtio_pci", "virtio_blk", "crc32c_generic", "ext4")
+NETWORK_MODULES = ("virtio_net", "nfsv4")
 DISK = "/dev/vda"
 SETTIMEOUT = 0xC0045706
 FINIT_MODULE = 313  # the system call's number on x86-64
 POWER_OFF = 0x4321FEDC
+BIND_RECURSIVELY = 0x5000  # MS_BIND | MS_REC
 DAY_S = 86400
 MULTIPLEXER_SOURCE = """
 import os, signal, sys
@@ -71,8 +73,8 @@ def report(event: str, detail: object = "") -> None:
     os.write(1, f"@ {now_s():.2f} {event} {detail}\n".encode())
 
 
-def mount(kind: str, path: str, source: str = "none") -> None:
-    if libc.mount(source.encode(), path.encode(), kind.encode(), 0, None) != 0:
+def mount(kind: str, path: str, source: str = "none", options: str = "", flags: int = 0) -> None:
+    if libc.mount(source.encode(), path.encode(), kind.encode(), flags, options.encode()) != 0:
         raise OSError(ctypes.get_errno(), "mount", path)
 
 
@@ -316,6 +318,54 @@ def open_only(timeout_s: str) -> None:
     survive()
 
 
+# --------------------------------------------------------------------------------------------- a node with a network
+
+
+def switch_root() -> None:
+    """Make the disk the system's, as on an installed machine: any other disk of a guest counts as shared storage."""
+    for directory in Path("/").iterdir():
+        if directory.is_dir():
+            Path("/var", directory.name).mkdir(exist_ok=True)
+            if directory.name != "var":
+                mount("none", f"/var{directory}", str(directory), flags=BIND_RECURSIVELY)
+    os.chroot("/var")
+    os.chdir("/")
+
+
+def connect(address: str) -> None:
+    for module in NETWORK_MODULES:
+        load_module(module)
+    for command in ("link set lo up", "link set eth0 up", f"address add {address}/24 dev eth0"):
+        subprocess.run(["ip", *command.split()], check=True)
+
+
+def mount_nfs(server: str, address: str, path: str) -> None:
+    Path(path).mkdir(parents=True)
+    mount("nfs4", path, f"{server}:/files", f"vers=4.2,addr={server},clientaddr={address}")
+
+
+def join_cluster(etcd_url: str) -> None:
+    mount("cgroup2", "/sys/fs/cgroup")
+    store = f'[store]\nengine = "etcd"\nendpoints = ["{etcd_url}"]\n'
+    (CLUSTER / "hacore.toml").write_text(f'state = "/var/hacore"\n{store}[watchdog]\ndevice = "auto"\n')
+    subprocess.Popen([sys.executable, "-m", "hacore", "-C", str(CLUSTER), "node", "alpha"])
+    report("joining")
+
+
+def await_disarming() -> None:
+    wait_until(lambda: watchdog_state() == "inactive")
+    report("disarmed")
+
+
+def await_writes() -> None:
+    """Wait until the kernel has no request for the NFS server left; `sync` does not wait for direct writes."""
+    mount("debugfs", "/sys/kernel/debug")
+    queues = list(Path("/sys/kernel/debug/sunrpc/rpc_clnt").glob("*/tasks"))
+    assert queues
+    wait_until(lambda: not any(queue.read_text() for queue in queues))
+    report("delivered")
+
+
 ACTIONS: dict[str, Callable[..., None]] = {
     "load-driver": load_driver,
     "log-passed-test": log_passed_test,
@@ -331,6 +381,12 @@ ACTIONS: dict[str, Callable[..., None]] = {
     "survive": survive,
     "run-multiplexer": run_multiplexer,
     "open-only": open_only,
+    "switch-root": switch_root,
+    "connect": connect,
+    "mount-nfs": mount_nfs,
+    "join-cluster": join_cluster,
+    "await-disarming": await_disarming,
+    "await-writes": await_writes,
 }
 
 if __name__ == "__main__":

@@ -18,7 +18,8 @@ import tempfile
 from importlib.util import find_spec
 from pathlib import Path
 
-from tests.vm.guest import DISK_MODULES, MODULES
+from tests.needs import needs
+from tests.vm.guest import DISK_MODULES, MODULES, NETWORK_MODULES
 
 ROOT = Path(__file__).parents[2]
 CACHE = Path(os.environ.get("HACORE_VM_CACHE") or Path.home() / ".cache" / "hacore-vm")
@@ -36,7 +37,9 @@ EXCLUDED_NAMES = {
     "lib2to3",
     "__pycache__",
 }
-PROGRAMS = ("/bin/sh", "/bin/sleep")
+PROGRAMS = ("/bin/sh", "/bin/sleep", "/bin/ip")
+
+needs_qemu = needs("qemu-system-x86_64", "dpkg", "apt-get", "depmod", "strip", "qemu-img", "mkfs.ext4", *PROGRAMS)
 
 
 def fetch_kernel() -> tuple[Path, Path]:
@@ -56,7 +59,8 @@ def fetch_kernel() -> tuple[Path, Path]:
 
 def write_initramfs(path: Path) -> None:
     """Write the archive; only its base is cached."""
-    base = CACHE / f"base-{sys.implementation.cache_tag}-{'-'.join(PACKAGES)}.cpio"
+    content = "-".join(Path(name).name for name in (*PACKAGES, *PROGRAMS))
+    base = CACHE / f"base-{sys.implementation.cache_tag}-{content}.cpio"
     with tempfile.TemporaryDirectory() as scratch:
         if not base.exists():
             _make_base(Path(scratch) / "base")
@@ -96,7 +100,7 @@ def _make_base(tree: Path) -> None:
 
 
 def _add_hacore(tree: Path) -> None:
-    """Add hacore, the init program, and the kernel's modules for the watchdogs and the disk."""
+    """Add hacore, the init program, and the kernel's modules for the watchdogs, the disk and the network."""
     shutil.copytree(ROOT / "hacore", tree / "app" / "hacore", ignore=_excluded_names)
     compile_tree(tree)
     init = tree / "init"
@@ -107,7 +111,7 @@ def _add_hacore(tree: Path) -> None:
     _run("depmod", "-b", str(system), release)
     modules = system / "lib" / "modules" / release
     needed = dict(line.split(":") for line in (modules / "modules.dep").read_text().splitlines())
-    wanted = {name for names in (*MODULES.values(), DISK_MODULES) for name in names}
+    wanted = {name for names in (*MODULES.values(), DISK_MODULES, NETWORK_MODULES) for name in names}
     for file in [file for file in needed if Path(file).stem.replace("-", "_") in wanted]:
         for name in (file, *needed[file].split()):
             copy = tree / "lib" / "modules" / release / name

@@ -18,10 +18,9 @@ from hacore.devices.watchdog.drivers import DRIVERS, IdentitySource
 from hacore.devices.watchdog.reset_log import MAX_LATENESS
 from hacore.protocol.timing import Timing, guarded_round_s
 from tests.vm.guest import MODULES, TIMING
-from tests.vm.image import fetch_kernel, write_initramfs
+from tests.vm.image import fetch_kernel, needs_qemu, write_initramfs
 from tests.vm.virtual_machine import VirtualMachine, new_disk, run_machine
 
-NEEDED = ("qemu-system-x86_64", "dpkg", "apt-get", "depmod", "strip", "qemu-img", "mkfs.ext4")
 T = Timing(**TIMING)
 SLACK_S = 1.0
 NODE_DRIVERS = ("i6300esb", "softdog")
@@ -29,11 +28,7 @@ NODE_DRIVERS = ("i6300esb", "softdog")
 IDENTITIES = {driver.module: identity for identity, driver in DRIVERS.items()}
 USABLE_DRIVERS = [driver.module for driver in DRIVERS.values() if driver.shows_facts_in != IdentitySource.NONE]
 
-pytestmark = [
-    pytest.mark.vm,
-    pytest.mark.timeout(3600),
-    pytest.mark.skipif(not all(map(shutil.which, NEEDED)), reason=f"needs {', '.join(NEEDED)}"),
-]
+pytestmark = [pytest.mark.vm, pytest.mark.timeout(3600), needs_qemu]
 
 
 class SavedMachines:

@@ -1,7 +1,8 @@
 """A virtual machine in QEMU, without KVM: its console output, and its resets.
 
 Its time is its own: so many instructions are a second (-icount), and while it has nothing to do, time jumps to when it
-has. So a busy host makes it slower, but never late, and waiting costs nothing.
+has. So a busy host makes it slower, but never late, and waiting costs nothing. Only a machine with a network runs in
+real time, like its peers.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ import socket
 import subprocess
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -70,8 +71,9 @@ class VirtualMachine:
         if lines is self._monitor:
             self._lines.put('{"timestamp": {}, "event": "GONE"}')
 
-    def wait_for(self, name: str) -> MachineEvent:
-        """Wait for an event and return it; fail with all events if the machine goes down before."""
+    def wait_for(self, *names: str) -> MachineEvent:
+        """Wait for one of these events and return it; fail with all events if the machine goes down before."""
+        name = " or ".join(names)
         while True:
             try:
                 line = self._lines.get(timeout=MAX_WAIT_S)
@@ -79,7 +81,7 @@ class VirtualMachine:
                 raise AssertionError(f"nothing happens any more, no '{name}':\n{self.format_events()}") from None
             moment = self._parse_line(line.strip())
             self.events.append(moment)
-            if moment.name == name:
+            if moment.name in names:
                 return moment
             assert moment.name not in {"SHUTDOWN", "GONE", "failed"}, (
                 f"it went down before '{name}':\n{self.format_events()}"
@@ -113,21 +115,34 @@ def new_disk(path: Path) -> None:
 
 @contextmanager
 def run_machine(
-    kernel: Path, initramfs: Path, disk: Path, *, from_snapshot: bool = False, reboots: bool = False, tco: bool = True
+    kernel: Path,
+    initramfs: Path,
+    disk: Path,
+    *,
+    from_snapshot: bool = False,
+    reboots: bool = False,
+    tco: bool = True,
+    network: Sequence[str] = (),
 ) -> Iterator[VirtualMachine]:
     """Boot a machine, or resume a saved one. A power-off ends it and, unless it ``reboots``, a reset, too.
 
     It has the hardware of all drivers in tests/vm/guest.py. Without ``tco``, that of iTCO_wdt never resets the machine,
-    which is QEMU's default up to version 7.2.
+    which is QEMU's default up to version 7.2. ``network`` is a command prefix that enters a network namespace;
+    the machine is plugged into the device tap0 there.
     """
     monitor = disk.with_suffix(".qmp")
-    command = ["qemu-system-x86_64", "-M", "q35", "-accel", "tcg", "-m", "384", "-cpu", "qemu64,+rdrand"]
-    command += ["-icount", "shift=2,sleep=off", "-nodefaults", "-nographic", *([] if reboots else ["-no-reboot"])]
+    command = [*network, "qemu-system-x86_64", "-M", "q35", "-accel", "tcg", "-m", "384", "-cpu", "qemu64,+rdrand"]
+    command += ["-nodefaults", "-nographic", *([] if reboots else ["-no-reboot"])]
+    if network:
+        command += ["-netdev", "tap,id=net,ifname=tap0,script=no,downscript=no"]
+        command += ["-device", "virtio-net-pci,netdev=net,romfile="]
+    else:
+        command += ["-icount", "shift=2,sleep=off"]
     command += ["-device", "i6300esb", "-device", "ib700", "-global", f"ICH9-LPC.noreboot={'off' if tco else 'on'}"]
     command += ["-device", "ipmi-bmc-sim,id=bmc", "-device", "isa-ipmi-kcs,bmc=bmc"]
     command += ["-action", "watchdog=reset", "-serial", "stdio", "-qmp", f"unix:{monitor},server=on,wait=off"]
     command += ["-kernel", str(kernel), "-initrd", str(initramfs)]
-    command += ["-append", "console=ttyS0 quiet panic=0"]
+    command += ["-append", "console=ttyS0 quiet panic=0 no_timer_check"]
     command += ["-drive", f"file={disk},format=qcow2,if=virtio", *(["-loadvm", SNAPSHOT_NAME] if from_snapshot else [])]
     with subprocess.Popen(
         command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace"
