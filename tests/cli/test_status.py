@@ -68,6 +68,7 @@ def test_fresh_cluster(cluster: FakeCluster) -> None:
     assert report["commands"] == []
     assert list(report["nodes"]) == ["node1", "node2", "node3"]
     assert report["nodes"]["node1"] == {
+        "refused_machines": [],
         "state": None,
         "member": True,
         "maintenance_requested": False,
