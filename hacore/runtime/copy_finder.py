@@ -118,7 +118,7 @@ class CopyFinder:
         return not parts.isdisjoint(self._identify(member))
 
     def _identify(self, member: Member) -> set[str]:
-        return {member.sid, *self._driver(member).list_exclusive_uses(*member)}
+        return set(self._driver(member).list_probed_names(*member))
 
     def _driver(self, member: Member) -> ResourceDriver:
         return resource_for(member.sid, self.workers.home, self.workers.node)

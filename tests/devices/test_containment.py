@@ -42,6 +42,20 @@ from hacore.devices.resources import resource_for
 for sid in sys.argv[1:]:
     threading.Thread(target=resource_for(sid, pathlib.Path("/run/hacore"), "node1").start, args=(sid, {})).start()
 """
+SEARCH_SHARE = """
+import pathlib, threading
+from hacore.protocol.requests import FindCopies, Job
+from hacore.runtime.copy_finder import CopyFinder
+from hacore.runtime.workers import Workers
+parameters = {"device": "/usr", "directory": "/run/data", "fstype": "none", "options": "bind"}
+own, other = (Job("", f"ocf:{name}", "", {"agent": "heartbeat:Filesystem", "parameters": parameters}) for name in "ab")
+finder = CopyFinder(Workers("node1", pathlib.Path("/run/hacore"), None), threading.Event(), shares_machine=False)
+for own_services in ((), (own,)):
+    early = finder.find(FindCopies((other,), own_services))
+    finder.workers.copy_threads[other.sid].join()
+    print((early or finder.find(FindCopies((), ())))[0].code)
+"""
+USER_MANAGER = "user.slice/user-7.slice/user@7.service"
 
 
 @pytest.fixture
@@ -72,6 +86,13 @@ def assert_stop_fails(machine: SystemdMachine, sid: str, config: Config, message
 def assert_stops(machine: SystemdMachine, sid: str, config: Config) -> None:
     machine.call_resource("stop", sid, config, 20)
     assert not machine.call_resource("probe", sid, config)
+
+
+def populate(machine: SystemdMachine, group: str) -> str:
+    """Run a process in a new control group; return the command that ends it."""
+    script = 'mkdir -p "$0"; sleep 1000 > /dev/null 2>&1 & echo $! | tee "$0/cgroup.procs"'
+    pid = int(machine.run("sh", "-c", script, f"/sys/fs/cgroup/{group}").stdout)
+    return f"kill {pid}; while [ -e /proc/{pid} ]; do sleep 0.01; done"
 
 
 def start_server(machine: SystemdMachine, settings: str = "") -> None:
@@ -120,6 +141,53 @@ def test_later_side_effect_requires_a_reset_but_does_not_prevent_a_stop(machine:
     assert "guest.service" in find_escape(machine, "proc:it", PLAIN)
     assert_stops(machine, "proc:it", PLAIN)
     machine.run("systemctl", "is-active", "guest")
+
+
+def test_workloads_of_users_and_guests_require_a_reset_but_logins_do_not(machine: SystemdMachine) -> None:
+    machine.write_unit("it.service", SLEEP)
+    machine.call_resource("start", "unit:it", {})
+    for group in ("../session-3.scope", "init.scope", "session.slice/dbus.service", "user.slice/podman-pause-1f.scope"):
+        populate(machine, f"{USER_MANAGER}/{group}")
+    assert not find_escape(machine, "unit:it", {})
+    for group in (
+        f"{USER_MANAGER}/user.slice/libpod-1f.scope",
+        f"{USER_MANAGER}/app.slice/it.service",
+        "qemu.slice/100.scope",
+        "lxc/100/ns/system.slice/it.service",
+    ):
+        end = populate(machine, group)
+        assert group in find_escape(machine, "unit:it", {})
+        machine.run("sh", "-c", end)
+
+
+@pytest.mark.parametrize(
+    ("command", "group", "is_own"),
+    [
+        ("podman run -d image", f"{USER_MANAGER}/user.slice/libpod-1f.scope", True),
+        ("docker exec db backup", "system.slice/docker-1f.scope", False),
+        pytest.param("podman run --cgroups=split image", "box.slice/libpod-1f.scope", False, marks=pytest.mark.slow),
+        pytest.param("qm start 100", "qemu.slice/100.scope", True, marks=pytest.mark.slow),
+        pytest.param("server start --port 100", "lxc.monitor/100", False, marks=pytest.mark.slow),
+    ],
+)
+def test_late_workload_prevents_the_stop_of_a_script_that_asks_for_it(
+    machine: SystemdMachine, command: str, group: str, is_own: bool
+) -> None:
+    machine.write_file("/run/script", f"sleep 1000 && {command}")
+    config = {"command": "sh /run/script"}
+    machine.call_resource("start", "proc:it", config)
+    end = populate(machine, group)
+    if is_own:
+        assert_stop_fails(machine, "proc:it", config, group)
+        machine.run("sh", "-c", end)
+    assert_stops(machine, "proc:it", config)
+
+
+@needs(f"{AGENTS}/heartbeat/Filesystem")
+def test_share_that_an_own_service_has_mounted_is_no_copy_of_another(machine: SystemdMachine) -> None:
+    machine.run("mount", "--mkdir", "--bind", "/usr", "/run/data")
+    outcomes = machine.run("env", f"PYTHONPATH={ROOT}", sys.executable, "-Bc", SEARCH_SHARE, within_s=60).stdout
+    assert outcomes.split() == ["running", "absent"]
 
 
 @pytest.mark.slow

@@ -38,6 +38,17 @@ def test_container_that_survives_its_command_fails_the_stop(machine: EngineMachi
 
 
 @pytest.mark.parametrize("engine", ["docker", "podman"])
+def test_late_container_of_a_wrapper_script_fails_the_stop(machine: EngineMachine, engine: str) -> None:
+    machine.write("/run/wrapper", f"sleep 4\n{engine} {RUN.replace('--rm', '--rm -d')}\nexec sleep 1000")
+    machine.write_unit("wrapper", "ExecStart=/bin/sh /run/wrapper")
+    assert machine.call_driver("start", "unit:wrapper", {}) == "None"
+    machine.run_ok(f"until {engine} top it; do sleep 0.2; done")
+    assert "it has left the control group" in machine.call_driver("stop", "unit:wrapper", {}, 5)
+    machine.run_ok(f"{engine} rm -f it")
+    assert machine.call_driver("stop", "unit:wrapper", {}, 30) == "None"
+
+
+@pytest.mark.parametrize("engine", ["docker", "podman"])
 def test_unrelated_container_does_not_fail_the_stop(machine: EngineMachine, engine: str) -> None:
     config = {"command": f"exec {engine} {RUN}"}
     assert machine.call_driver("start", "proc:it", config) == "None"

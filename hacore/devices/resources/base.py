@@ -178,6 +178,10 @@ class ResourceDriver(ABC):
         """A cheap :meth:`probe` where the service does not belong. True leads to :meth:`stop`; False proves nothing."""
         return self.probe(sid, config)
 
+    def list_probed_names(self, sid: str, config: Config) -> list[str]:
+        """Return what a probe recognizes the service by. It cannot tell apart services that share one of these."""
+        return [sid, *self.list_exclusive_uses(sid, config)]
+
     def find_holder(self, sid: str, config: Config, released_by: Collection[str]) -> str:
         """Return the other node with which the service is registered outside hacore, and on which it may run; else "".
 

@@ -66,6 +66,8 @@ class _Record(msgspec.Struct):
     """The socket of the engine to which the service was connected."""
     is_stopping: bool = False
     stop_failure: str = ""
+    requests: set[str] = set()
+    """The words with which its scripts ask for side effects. Recorded, because their disk may hang at the stop."""
 
 
 class Footprint:
@@ -76,9 +78,8 @@ class Footprint:
 
     def __init__(self, home: Path, sid: str, commands: str) -> None:
         self.sid, self.path = sid, service_file(home, sid, ".footprint")
-        self._words = {word.rstrip("/") for word in re.findall(r"[\w./:@+-]+", commands)}
-        self._words |= {word.partition("/")[0] for word in self._words}  # an address without its prefix length
         self._record = _read(self.path)
+        self._words = _split_words(commands) | (self._record.requests if self._record else set())
         self._was_attached = False
         self._suspects_at_stop: set[SideEffect] = set()
         self._rivals_at_stop: set[Path] = set()
@@ -90,10 +91,12 @@ class Footprint:
         self._save(self._reconstruct(now_s(), name))
 
     @contextmanager
-    def watch_start(self, *managed: str, hands_over: bool = False) -> Iterator[None]:
+    def watch_start(self, *managed: str, hands_over: bool = False, requests: str = "") -> Iterator[None]:
         """Record the side effects that appear during the block, even if the start fails."""
         record = self._record if self._record and self._find_remains() else _take_snapshot(now_s())
         record = _Record(record.boot, record.began_s, record.before, record.interfaces, [*managed], None, hands_over)
+        record.requests = _split_words(requests)
+        self._words |= record.requests
         self._save(record)
         try:
             yield
@@ -219,22 +222,26 @@ class Footprint:
         new = {found for found in held.keys() - record.before if not held[found] or found.is_named_in(self._words)}
         new |= {found for found, started_s in side_effects.list_workloads().items() if started_s > record.began_s}
         managed |= {*record.managed, *(self._list_managed() if new else ())}
-        new = {found for found in new if found.short_name.removeprefix("_") not in managed}
+        nested = {found for found in new if found.is_workload and not found.is_system_unit}
+        new = {found for found in new - nested if found.short_name.removeprefix("_") not in managed}
         units = [found.short_name for found in new if found.is_workload and found.name.endswith(".service")]
         automatic = systemctl.find_automatic(self.sid, units)
-        return {found for found in new if found.short_name not in automatic}
+        return nested | {found for found in new if found.short_name not in automatic}
 
     def _find_suspects(self, record: _Record) -> dict[SideEffect, Suspicion]:
         """Return the side effects that exist, and that may belong to the service."""
         suspects = {}
-        programs = {Path(word).name for word in self._words}
+        is_quadlet = {"--cgroups", "split"} <= self._words  # its container is in the service's own control group
+        programs = set() if is_quadlet else {Path(word).name for word in self._words}
         for found in self._find_new(record):
             if found.is_named_in(self._words):
                 suspects[found] = Suspicion.NAMED
+            elif found.guest_id:  # guests are services of their own, which start and arrive at any time
+                continue
             elif (suspicion := _get_suspicion(record, found)) is not None:
                 suspects[found] = suspicion
-            elif found.is_workload and (record.engine or found.short_name.partition("-")[0] in programs):
-                suspects[found] = Suspicion.LATER  # engines name their groups after themselves: docker-ID.scope
+            elif found.is_workload and (record.engine or found.is_made_by(programs)):
+                suspects[found] = Suspicion.LATER
         return suspects
 
     def _find_rivals(self, record: _Record) -> dict[SideEffect, set[Path]]:
@@ -298,6 +305,11 @@ def _get_suspicion(record: _Record, found: SideEffect) -> Suspicion | None:
     if record.appeared is None:
         return Suspicion.DURING_REQUEST if record.hands_over and found.is_workload else Suspicion.DURING_START
     return dict(record.appeared).get(found)
+
+
+def _split_words(commands: str) -> set[str]:
+    words = {word.rstrip("/") for word in re.findall(r"[\w./:@+-]+", commands)}
+    return words | {word.partition("/")[0] for word in words}  # an address without its prefix length
 
 
 def _take_snapshot(began_s: float) -> _Record:

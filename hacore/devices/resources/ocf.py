@@ -182,6 +182,12 @@ class OcfResource(ResourceDriver):
             raise ResourceError(f"{sid}: the monitor of {_agent_name(config)} failed: {_failure_reason(result)}")
         return result.code != NOT_RUNNING
 
+    def list_probed_names(self, sid: str, config: Config) -> list[str]:
+        """Add the mount point: two services may mount one share there, and the agent cannot tell which of them has."""
+        check = held_resources.CHECKS.get(agent_id(sid, config))
+        held = [f"{agent_id(sid, config)} at {check.get_name(_parameters(sid, config))}"] if check else []
+        return [*super().list_probed_names(sid, config), *held]
+
     def _monitor(self, sid: str, config: Config) -> ProcessResult:
         return self._run_agent(sid, config, "monitor", get_duration_s(config, "monitor_timeout_s", MONITOR_TIMEOUT_S))
 
@@ -307,7 +313,7 @@ def _require_engine(sid: str, config: Config) -> None:
     """Raise :class:`ResourceError` if containers run while Docker is down. An adopted one is in no footprint."""
     if agent_id(sid, config) not in DOCKER_AGENTS:
         return
-    if any(re.search(r"/docker[-/]", found.name) for found in side_effects.list_workloads()):
+    if any(re.match(r"(?!.*/user@).*/docker[-/]", found.name) for found in side_effects.list_workloads()):
         result = run(sid, ("docker", "version"), MONITOR_TIMEOUT_S)
         if result.code != 0:
             raise ResourceError(f"{sid}: containers run, but Docker does not answer: {result.reason}; start Docker")

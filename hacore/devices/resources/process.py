@@ -96,9 +96,8 @@ class ProcessResource(ResourceDriver):
     def check_starters(self, sid: str, config: Config) -> Starters:
         """Search the containers and guests that the command names, and those that it has started."""
         settings = ProcConfig.from_config(sid, config)
-        environment = {name: value for name, value in settings.environment.items() if isinstance(value, str)}
         with as_resource_error(sid):
-            named = starters.check_commands(" ".join(settings.command), settings.directory, environment)
+            named = starters.check_commands(*_describe_start(settings))
             return Starters.join([named, starters.check_workloads(self._footprint(sid, config).list_own_workloads())])
 
     def probe(self, sid: str, config: Config) -> bool:
@@ -134,7 +133,7 @@ class ProcessResource(ResourceDriver):
             self._check_command(sid, settings)
             raise_if_cancelled()
             footprint = self._footprint(sid, config)
-            with footprint.watch_start():
+            with footprint.watch_start(requests=starters.find_requests(*_describe_start(settings))):
                 with _open_fd(self._file(sid, ".lock"), os.O_RDWR) as launch_fd:
                     if ofd_locks.try_lock(launch_fd, LAUNCH_BYTE):
                         self._launch(sid, settings, launch_fd)
@@ -268,6 +267,12 @@ class ProcessResource(ResourceDriver):
             setsigmask=(),
             setsigdef=defaults,
         )
+
+
+def _describe_start(settings: ProcConfig) -> tuple[str, str, dict[str, str]]:
+    """Return the command, its directory, and its variables without those from secret files."""
+    environment = {name: value for name, value in settings.environment.items() if isinstance(value, str)}
+    return " ".join(settings.command), settings.directory, environment
 
 
 @contextmanager

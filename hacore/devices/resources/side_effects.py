@@ -22,8 +22,14 @@ from hacore.devices.resources.control_group import ControlGroup, find_group, fin
 TICK_S = 1 / os.sysconf("SC_CLK_TCK")
 """The resolution of the start times of processes."""
 
-_NO_WORKLOAD = re.compile(r"hacore-.*(?<!\.service)|init\.scope|user\.slice|qemu\.slice|lxc|.*\.(mount|socket|swap)")
-"""The control groups of hacore's services, systemd, logins, and the guests of Proxmox VE."""
+_NO_WORKLOAD = re.compile(r"hacore-.*(?<!\.service)|init\.scope|.*\.(mount|socket|swap)")
+"""The control groups of hacore's services and of systemd."""
+_LOGIN = re.compile(r"session\.slice|dbus(-broker)?\.service|(session|podman-pause|rootless-netns)-\w+\.scope")
+"""The control groups of logins, and of the helpers that all programs of a user share."""
+_USER_MANAGER = re.compile(r"user@\d+\.service")
+_PROXMOX_GUEST = re.compile(r"/(?:qemu\.slice/|lxc(?:\.monitor)?/|pve-container@)(\d+)\b")
+_ENGINE_CLIENTS = {"libpod": {"podman", "podman-compose"}, "docker": {"docker-compose"}, "run": {"systemd-run"}}
+"""By the first word of a control group: the programs of another name that ask for such groups."""
 _SHARED_HELPER = b"aardvark-dns\n"
 """Podman's name server starts with the first container of a network, and serves all of them."""
 _DISKLESS = re.compile(r"ramfs|nsfs|autofs|proc|binfmt_misc|tracefs|rpc_pipefs|cgroup2?|fuse(\..*)?")
@@ -50,8 +56,26 @@ class SideEffect(NamedTuple):
         """The mount point, the address, or the name of the unit."""
         return Path(self.name).name if self.is_workload else self.name
 
+    @property
+    def is_system_unit(self) -> bool:
+        """False for the units of a user or a container, which may have the names of this machine's units."""
+        parents = (parent for parent in Path(self.name).parents if parent.suffix != ".slice")
+        return self.is_workload and next(parents) == find_root()
+
+    @property
+    def guest_id(self) -> str:
+        """The id of the Proxmox VE guest that it is a part of; "" if there is none."""
+        return match[1] if self.is_workload and (match := _PROXMOX_GUEST.search(self.name)) else ""
+
+    def is_made_by(self, programs: set[str]) -> bool:
+        """Whether one of the programs asks for such workloads. Engines put their name first: docker-ID.scope."""
+        engine = self.short_name.partition("-")[0]
+        return not programs.isdisjoint({engine, *_ENGINE_CLIENTS.get(engine, ())})
+
     def is_named_in(self, words: Collection[str]) -> bool:
         """Whether a command with these words names it, as ``virsh start db`` does ``machine-qemu-1-db.scope``."""
+        if self.guest_id:  # a number alone may be a port or a duration
+            return self.guest_id in words and any(Path(word).name in {"qm", "pct"} for word in words)
         stem = Path(self.name).stem.replace("\\x2d", "-") if self.is_workload else self.name
         return self.short_name in words or re.sub(r"^machine-(\w+-\d+-)?", "", stem) in words
 
@@ -119,9 +143,9 @@ def _find_workload_groups() -> Iterator[Path]:
         return
     for directory, below, _ in os.walk(root):
         group = Path(directory)
-        if group == root or (own and own.is_relative_to(group)):
+        if group == root or (own and own.is_relative_to(group)) or _USER_MANAGER.fullmatch(group.name):
             continue
-        if _NO_WORKLOAD.fullmatch(group.name):
+        if _NO_WORKLOAD.fullmatch(group.name) or _LOGIN.fullmatch(group.name):
             below.clear()
         elif group.suffix in {".service", ".scope"} or ControlGroup(group).has_own_processes():
             below.clear()

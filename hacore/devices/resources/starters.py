@@ -30,6 +30,7 @@ MAX_SCRIPTS = 20
 
 _POLICY = "always|unless-stopped|on-failure"
 _COMPOSE_OPTIONS = {"-f", "--file", "-p", "--project-name", "--project-directory", "--env-file", "--profile"}
+_REQUEST = re.compile(r"\s(run|start|restart|up|add)(\s|$)|\b(mount|systemd-run)\s")
 _BEFORE_PROGRAM = re.compile(r"(.*/)?(env|nohup|sudo|(ba|da)?sh)|exec|source|if|then|else|do|[.!{]|-.*|\w+=.*")
 
 
@@ -37,6 +38,12 @@ def check_commands(text: str, directory: str, environment: Mapping[str, str]) ->
     """Search shell commands that run in ``directory``. Compose runs with ``environment``, which must be trusted."""
     search = _CommandSearch(Path(directory), environment)
     return Starters.join(search.check_script(text))
+
+
+def find_requests(text: str, directory: str, environment: Mapping[str, str]) -> str:
+    """Return those commands, also of the scripts that they call, that seem to start, mount or add something."""
+    commands = _CommandSearch(Path(directory), environment).read_script(text)
+    return "\n".join(command for _, command in commands if _REQUEST.search(command))
 
 
 def check_agent(agent: str, instance: str, parameters: Mapping[str, str]) -> Starters:
@@ -93,15 +100,20 @@ class _CommandSearch:
         self._scripts_left = MAX_SCRIPTS
 
     def check_script(self, text: str) -> Iterator[Starters]:
+        for line, command in self.read_script(text):
+            if creation := re.search(r"\b(docker|podman)\s(?:[^;&|]*?\s)??(?:run|create|update)\s(.*)", line):
+                yield _check_options(*creation.groups())
+            yield from self._check_clients(command.replace("=", " ").split())
+
+    def read_script(self, text: str) -> Iterator[tuple[str, str]]:
+        """Yield the line and the text of each command."""
         for source in re.sub(r"(^|\s)#.*", "", text.replace("\\\n", " ")).splitlines():
             line = Template(source).safe_substitute(self._variables)
             if assignment := re.fullmatch(r"\s*(?:export\s+)?(\w+)=(.*)", line):
                 self._variables[assignment[1]] = assignment[2]
             line = re.sub("[\"']", "", line)
-            if creation := re.search(r"\b(docker|podman)\s(?:[^;&|]*?\s)??(?:run|create|update)\s(.*)", line):
-                yield _check_options(*creation.groups())
             for command in re.split(r"[;&|()`]", line):
-                yield from self._check_clients(command.replace("=", " ").split())
+                yield line, command
                 yield from self._follow([word for word in command.split() if not _BEFORE_PROGRAM.fullmatch(word)])
 
     def _check_clients(self, words: Sequence[str]) -> Iterator[Starters]:
@@ -127,7 +139,7 @@ class _CommandSearch:
         name = next((word for word in arguments if not word.startswith("-")), "")
         return _check_guests(_read_guest_ids(self._directory / name) if verb == "create" else [name])
 
-    def _follow(self, words: Sequence[str]) -> Iterator[Starters]:
+    def _follow(self, words: Sequence[str]) -> Iterator[tuple[str, str]]:
         """Change the directory, or search the program if it is a shell script."""
         if words[:1] == ["cd"]:
             self._directory = self._directory.joinpath(*words[1:2])
@@ -137,7 +149,7 @@ class _CommandSearch:
             if text and re.match(r"#!.*sh\b|(?!#!)", text):
                 self._scripts_left -= 1
                 directory = self._directory
-                yield from self.check_script(re.sub(r'\$\(dirname "?\$0"?\)', lambda _: str(path.parent), text))
+                yield from self.read_script(re.sub(r'\$\(dirname "?\$0"?\)', lambda _: str(path.parent), text))
                 self._directory = directory
 
 

@@ -140,8 +140,7 @@ class SystemdResource(ResourceDriver):
         with as_resource_error(sid):
             properties = _read_properties(sid, unit_name(sid, config))
             _require_loaded(sid, properties)
-            directory = properties["WorkingDirectory"].removeprefix("!") or "/"
-            named = starters.check_commands(_join_start_commands(properties), directory, _read_variables(properties))
+            named = starters.check_commands(*_describe_start(properties))
             started = starters.check_workloads(self._footprint(sid, properties).list_own_workloads())
         return Starters.join([_check_systemd_starters(properties), named, started])
 
@@ -181,7 +180,8 @@ class SystemdResource(ResourceDriver):
 
     def _start_unit(self, sid: str, properties: UnitProperties) -> None:
         unit, footprint, began_s = properties["Id"], self._footprint(sid, properties), now_s()
-        with footprint.watch_start(unit, hands_over=_outlives_processes(properties)):
+        requests = starters.find_requests(*_describe_start(properties))
+        with footprint.watch_start(unit, hands_over=_outlives_processes(properties), requests=requests):
             systemctl.call(sid, "start", "--no-block", unit)
             while _has_pending_job(properties := _read_properties(sid, unit)) and now_s() < began_s + START_WAIT_S:
                 if properties["Delegate"] != "yes":  # a Quadlet calls systemd, but keeps its container in the unit
@@ -405,6 +405,12 @@ def _join_start_commands(properties: UnitProperties) -> str:
     """Return a line per command. systemd shows arguments without their quotes."""
     commands = "\n".join(properties[name] for name in _START_COMMANDS)
     return "\n".join(re.findall(r"argv\[\]=(.*) ; ignore_errors=", commands))
+
+
+def _describe_start(properties: UnitProperties) -> tuple[str, str, dict[str, str]]:
+    """Return the start commands, their directory and their variables."""
+    directory = properties["WorkingDirectory"].removeprefix("!") or "/"
+    return _join_start_commands(properties), directory, _read_variables(properties)
 
 
 def _read_variables(properties: UnitProperties) -> dict[str, str]:
