@@ -1,11 +1,14 @@
 """A file system with one file, ``file``. Each request of the kernel is logged to standard error.
 
 python -m tests.devices.fuse_file MOUNTPOINT [OPTION=VALUE ...]
+
+With STATFS_ERRNO in the environment, statfs fails with that error.
 """
 
 from __future__ import annotations
 
 import errno
+import os
 import stat
 import sys
 from typing import Any
@@ -24,6 +27,11 @@ class OneFile(mfusepy.Operations):  # type: ignore[misc]
         if path == "/file":
             return {"st_mode": stat.S_IFREG | 0o644, "st_nlink": 1, "st_size": 0}
         raise mfusepy.FuseOSError(errno.ENOENT)
+
+    def statfs(self, path: str) -> dict[str, int]:
+        if code := os.environ.get("STATFS_ERRNO"):
+            raise mfusepy.FuseOSError(int(code))
+        return {}
 
     def open(self, path: str, flags: int) -> int:
         return 0

@@ -183,6 +183,34 @@ def test_late_workload_prevents_the_stop_of_a_script_that_asks_for_it(
     assert_stops(machine, "proc:it", config)
 
 
+@pytest.mark.slow
+def test_session_belongs_only_to_a_service_that_changes_its_user(machine: SystemdMachine) -> None:
+    su = 'env -i systemd-run --scope --slice user-7 --unit session-c1 --uid 7 "$@"'  # the machine has no logind
+    machine.write_file("/run/su", su)
+    config = {"command": "sh /run/su setsid -f sleep 1000; exec sleep 1000"}
+    machine.call_resource("start", "proc:plain", PLAIN)
+    machine.call_resource("start", "proc:it", config)
+    assert not find_escape(machine, "proc:plain", PLAIN)
+    assert_stop_fails(machine, "proc:it", config, "session-c1")
+
+
+@pytest.mark.slow
+def test_unit_that_a_command_starts_requires_a_reset_although_it_has_a_timer(machine: SystemdMachine) -> None:
+    machine.write_unit("db.service", SLEEP)
+    machine.write_file(f"{UNITS}/db.timer", "[Timer]\nOnActiveSec=1000\n")
+    config = {"command": "systemctl start db.timer db; exec sleep 1000"}
+    machine.call_resource("start", "proc:it", config)
+    assert "db.service" in find_escape(machine, "proc:it", config)
+
+
+@pytest.mark.slow
+def test_end_of_a_set_up_workload_is_no_evidence(machine: SystemdMachine) -> None:
+    config = {"command": f"{GUEST}; exec sleep 1000"}
+    machine.call_resource("start", "proc:it", config)
+    machine.run("sh", "-c", "systemctl stop guest; systemd-run sleep 1000")
+    assert_stop_fails(machine, "proc:it", config, "/run-")
+
+
 @needs(f"{AGENTS}/heartbeat/Filesystem")
 def test_share_that_an_own_service_has_mounted_is_no_copy_of_another(machine: SystemdMachine) -> None:
     machine.run("mount", "--mkdir", "--bind", "/usr", "/run/data")

@@ -1,5 +1,7 @@
 """A node that gives up its services stays up only if no write can be pending, and announces that in advance."""
 
+import errno
+import os
 import signal
 import socket
 import subprocess
@@ -11,7 +13,7 @@ from unittest.mock import patch
 import pytest
 
 from hacore.devices.clock import now_s
-from hacore.devices.resources import storage_flush
+from hacore.devices.resources import ResourceError, storage_flush
 from hacore.protocol.requests import CollectOutcomes, FindResetReasons, Job, Spawn
 from tests.devices.file_server import mount_file_server
 from tests.devices.watchdog_machine import ROOT, wait_until
@@ -131,3 +133,15 @@ def test_stop_fails_while_a_file_server_does_not_answer(tmp_path: Path) -> None:
         assert [stop("proc:writer", shared_storage=True) for _ in range(2)] == ["stuck", "stuck"]
     server.send_signal(signal.SIGCONT)
     assert stop("proc:writer", shared_storage=True) == "success"
+
+
+@needs_fuse
+@in_own_namespaces
+def test_timeout_of_a_soft_mount_is_no_answer(tmp_path: Path) -> None:
+    with patch.dict(os.environ, STATFS_ERRNO=str(errno.ESTALE)):
+        mount_file_server(tmp_path / "stale")
+    storage_flush.flush_shared_file_systems("proc:writer")
+    with patch.dict(os.environ, STATFS_ERRNO=str(errno.EIO)):
+        mount_file_server(tmp_path / "soft")
+    with pytest.raises(ResourceError, match="soft, which does not answer"):
+        storage_flush.flush_shared_file_systems("proc:writer")

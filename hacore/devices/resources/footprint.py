@@ -147,7 +147,7 @@ class Footprint:
             return Containment(True, "nothing of it is on this node; its side effects show only while it runs")
         if path := record.engine or next((server.path for server in side_effects.find_servers(pids)), ""):
             return Containment(False, f"it is a client of {path}, whose server may work on for it")
-        if new := self._find_new(record):
+        if new := self._find_new(record, record.requests):
             return Containment(False, f"{_describe(new)} appeared since its start, and may belong to it")
         return Containment(True, "it consists of processes that hacore can kill, and has no visible side effects")
 
@@ -176,6 +176,8 @@ class Footprint:
         record.managed, record.is_stopping = record.managed or [*managed], True
         self._was_attached = self.observe(pids) and bool(record.engine)
         self._suspects_at_stop = set(self._find_suspects(record))
+        if pids and record.appeared:  # what the service has outlived, such as a set-up container, was not its work
+            record.appeared = [(found, level) for found, level in record.appeared if found in self._suspects_at_stop]
         self._rivals_at_stop = {path for found in self._find_rivals(record).values() for path in found}
         with suppress(OSError):  # a full disk must not prevent a stop
             self._save(record)
@@ -215,18 +217,23 @@ class Footprint:
         rivals = self._find_rivals(record) if requested else {}
         return sorted(found.short_name for found in requested if found.is_workload and rivals.get(found) == set())
 
-    def _find_new(self, record: _Record) -> set[SideEffect]:
-        """Return the side effects that are newer than the service, and that no driver and no dependency explains."""
+    def _find_new(self, record: _Record, requested: Collection[str] = ()) -> set[SideEffect]:
+        """Return the side effects that are newer than the service, and that no driver and no dependency explains.
+
+        No dependency explains a unit that the words ``requested`` name.
+        """
         managed = self._list_managed()  # before and after the search, because other services start and stop meanwhile
         held = side_effects.list_mounts() | side_effects.list_addresses(record.interfaces)
         new = {found for found in held.keys() - record.before if not held[found] or found.is_named_in(self._words)}
         new |= {found for found, started_s in side_effects.list_workloads().items() if started_s > record.began_s}
+        if not {"su", "runuser", "sudo"} & {Path(word).name for word in self._words}:
+            new = {found for found in new if not found.is_su_session}
         managed |= {*record.managed, *(self._list_managed() if new else ())}
         nested = {found for found in new if found.is_workload and not found.is_system_unit}
         new = {found for found in new - nested if found.short_name.removeprefix("_") not in managed}
         units = [found.short_name for found in new if found.is_workload and found.name.endswith(".service")]
         automatic = systemctl.find_automatic(self.sid, units)
-        return nested | {found for found in new if found.short_name not in automatic}
+        return nested | {found for found in new if found.short_name not in automatic or found.is_named_in(requested)}
 
     def _find_suspects(self, record: _Record) -> dict[SideEffect, Suspicion]:
         """Return the side effects that exist, and that may belong to the service."""

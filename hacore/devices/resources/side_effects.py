@@ -24,7 +24,7 @@ TICK_S = 1 / os.sysconf("SC_CLK_TCK")
 
 _NO_WORKLOAD = re.compile(r"hacore-.*(?<!\.service)|init\.scope|.*\.(mount|socket|swap)")
 """The control groups of hacore's services and of systemd."""
-_LOGIN = re.compile(r"session\.slice|dbus(-broker)?\.service|(session|podman-pause|rootless-netns)-\w+\.scope")
+_LOGIN = re.compile(r"session\.slice|dbus(-broker)?\.service|(session-\d+|(podman-pause|rootless-netns)-\w+)\.scope")
 """The control groups of logins, and of the helpers that all programs of a user share."""
 _USER_MANAGER = re.compile(r"user@\d+\.service")
 _PROXMOX_GUEST = re.compile(r"/(?:qemu\.slice/|lxc(?:\.monitor)?/|pve-container@)(\d+)\b")
@@ -61,6 +61,11 @@ class SideEffect(NamedTuple):
         """False for the units of a user or a container, which may have the names of this machine's units."""
         parents = (parent for parent in Path(self.name).parents if parent.suffix != ".slice")
         return self.is_workload and next(parents) == find_root()
+
+    @property
+    def is_su_session(self) -> bool:
+        """Whether it is a session without a login, such as ``su`` opens for a service: logind numbers these c1, c2."""
+        return self.short_name.startswith("session-c")
 
     @property
     def guest_id(self) -> str:

@@ -30,7 +30,7 @@ MAX_SCRIPTS = 20
 
 _POLICY = "always|unless-stopped|on-failure"
 _COMPOSE_OPTIONS = {"-f", "--file", "-p", "--project-name", "--project-directory", "--env-file", "--profile"}
-_REQUEST = re.compile(r"\s(run|start|restart|up|add)(\s|$)|\b(mount|systemd-run)\s")
+_REQUEST = re.compile(r"\s(run|start|restart|up|add)(\s|$)|\b(mount|systemd-run|su|runuser|sudo)\s")
 _BEFORE_PROGRAM = re.compile(r"(.*/)?(env|nohup|sudo|(ba|da)?sh)|exec|source|if|then|else|do|[.!{]|-.*|\w+=.*")
 
 

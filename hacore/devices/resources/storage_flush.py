@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import errno
+import os
+
 from hacore.devices import proc
 from hacore.devices.resources.base import ResourceError, as_resource_error
 from hacore.devices.resources.helper_process import run
@@ -13,17 +16,27 @@ PMXCFS_TYPE = "fuse"
 
 # sync misses the direct writes of a killed process. So a request follows that only the server can answer.
 _FLUSH = ("sh", "-c", 'sync -f "$0"; stat -f "$0"')
+_ANSWERS = tuple(
+    map(os.strerror, (errno.ESTALE, errno.EACCES, errno.EPERM, errno.ENOENT, errno.ENOSYS, errno.ENOTCONN))
+)
+"""The errors of a server that answers, and of a FUSE daemon that has ended. With others, a soft mount has given up."""
 
 
 def flush_shared_file_systems(sid: str) -> None:
-    """Write back their caches. Raises :class:`ResourceError` if a server does not answer; an error is an answer."""
+    """Write back their caches. Raises :class:`ResourceError` if a server does not answer."""
     with as_resource_error(sid):
         mounts = [mount for mount in proc.read_mounts("self") if is_shared(mount) and mount.filesystem != PMXCFS_TYPE]
     for point in {mount.device: mount.point for mount in mounts}.values():
         try:
-            run(sid, (*_FLUSH, point), FLUSH_TIMEOUT_S)
+            _flush(sid, point)
         except ResourceError as problem:
             raise ResourceError(
                 f"{sid}: it may have pending writes to {point}, which does not answer; reconnect the storage, or "
                 "reset this node with `hacore fencing off NODE`"
             ) from problem
+
+
+def _flush(sid: str, point: str) -> None:
+    result = run(sid, (*_FLUSH, point), FLUSH_TIMEOUT_S, {"LC_ALL": "C"})
+    if result.code != 0 and not result.errors.strip().endswith(_ANSWERS):
+        raise ResourceError(result.reason)
