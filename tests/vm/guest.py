@@ -33,7 +33,7 @@ MODULES = {
 }
 """The kernel's modules for each watchdog, in the order in which they are loaded."""
 DISK_MODULES = ("virtio_pci", "virtio_blk", "crc32c_generic", "ext4")
-NETWORK_MODULES = ("virtio_net", "nfsv4")
+NETWORK_MODULES = ("virtio_net", "tcp_diag", "nfsv4")
 DISK = "/dev/vda"
 SETTIMEOUT = 0xC0045706
 FINIT_MODULE = 313  # the system call's number on x86-64
