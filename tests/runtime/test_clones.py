@@ -27,7 +27,8 @@ def cluster(tmp_path: Path) -> Iterator[ProcessCluster]:
 @pytest.fixture
 def clone(cluster: ProcessCluster, tmp_path: Path) -> Iterator[Path]:
     directory = tmp_path / "clone"
-    shutil.copytree(cluster.home("node1"), directory / "nodes/node1", ignore=shutil.ignore_patterns("*.sock"))
+    kernel_objects = shutil.ignore_patterns("*.sock", "*.group")
+    shutil.copytree(cluster.home("node1"), directory / "nodes/node1", ignore=kernel_objects)
     store_path(directory).symlink_to(store_path(cluster.directory))
     (directory / "hacore.toml").write_text('node = "node1"')
     yield directory
