@@ -15,9 +15,14 @@ def start(cluster: EngineCluster, sid: str, options: str = "") -> None:
     cluster.wait_for("the start", lambda: cluster.a.is_running("app") and "running" in cluster.read_state(sid))
 
 
-def check_single_copy(cluster: EngineCluster, sid: str) -> None:
-    """Wait until the service has moved or is in state error; it must not run twice."""
-    cluster.wait_for("a move or an error", lambda: cluster.b.is_running("app") or "error" in cluster.read_state(sid))
+def check_move(cluster: EngineCluster, sid: str) -> None:
+    """Request a move to b, which may fail; the service must not run twice."""
+    cluster.a.run(f"hacore relocate {sid} b")
+    failure = "journalctl -u hacore | grep 'node=a from=relocate'"
+    cluster.wait_for(
+        "the end of the move",
+        lambda: cluster.b.is_running("app") or any(machine.has(failure) for machine in cluster.machines),
+    )
     assert not all(machine.is_running("app") for machine in cluster.machines), f"it runs twice\n{cluster.describe()}"
 
 
@@ -27,7 +32,9 @@ def test_container_of_a_stopped_engine_does_not_run_twice(cluster: EngineCluster
         machine.write_project("app")
     start(cluster, "ocf:app", f"--set agent=heartbeat:{agent} {AGENT_OPTIONS[agent]}")
     cluster.a.run_ok("systemctl stop docker.socket docker")
-    check_single_copy(cluster, "ocf:app")
+    warning = "hacore status | grep 'cannot be monitored'"
+    cluster.wait_for("a move or a warning", lambda: cluster.b.is_running("app") or cluster.b.has(warning))
+    check_move(cluster, "ocf:app")
 
 
 def test_guest_that_ignores_its_shutdown_is_not_reported_as_stopped(cluster: EngineCluster) -> None:
@@ -43,14 +50,13 @@ def test_container_whose_stop_command_fails_does_not_run_twice(cluster: EngineCl
     for machine in cluster.machines:
         machine.write_project("app")
     start(cluster, "unit:app", "--stop-timeout 3")
-    cluster.a.run("rm /srv/app/docker-compose.yml; hacore relocate unit:app b")
-    check_single_copy(cluster, "unit:app")
+    cluster.a.run_ok("rm /srv/app/docker-compose.yml")
+    check_move(cluster, "unit:app")
 
 
 def test_container_that_outlasts_its_client_does_not_run_twice(cluster: EngineCluster) -> None:
     start(cluster, "proc:app", f"--stop-timeout 2 --command 'exec docker run --rm --name app {IMAGE} work app slow'")
-    cluster.a.run("hacore relocate proc:app b")
-    check_single_copy(cluster, "proc:app")
+    check_move(cluster, "proc:app")
 
 
 def test_container_of_the_podman_agent_stays_in_its_scope(cluster: EngineCluster) -> None:
