@@ -200,7 +200,8 @@ class NodeDuties:
         return tuple(self.make_copy_job(sid) for sid in sorted(self.resources) if self.belongs_here(sid))
 
     def make_copy_job(self, sid: str) -> Job:
-        return Job(f"copy {sid}", sid, "stopped", self.resources[sid].config)
+        resource = self.resources[sid]
+        return Job(f"copy {sid}", sid, "stopped", resource.config, shared_storage=resource.shared_storage)
 
     def shutdown_jobs(self) -> Sequence[Job]:
         """Jobs that stop every service on this node, because the node shuts down."""

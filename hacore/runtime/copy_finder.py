@@ -17,6 +17,7 @@ from hacore.daemons.lrm_duties import MAX_WORKERS
 from hacore.devices.resources import ResourceDriver, ResourceError, list_members, resource_for
 from hacore.devices.resources.group import Member
 from hacore.devices.resources.operation import OperationThread, raise_if_cancelled
+from hacore.devices.resources.storage_flush import flush_shared_file_systems
 from hacore.protocol.requests import FindCopies, Job, Outcome, StopCopy
 from hacore.runtime.started_configs import possible_configs
 from hacore.runtime.workers import Workers, make_problem
@@ -86,6 +87,8 @@ class CopyFinder:
             self._found[job.sid][member.sid] = False
             if self._is_copy(job, member, own):
                 raise ResourceError(f"{member.sid}: it still runs after its stop")
+        if job.shared_storage:
+            flush_shared_file_systems(job.sid)
         return "success"
 
     def _list_copies(self, job: Job, own: Sequence[Job]) -> list[Member]:

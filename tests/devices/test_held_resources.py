@@ -12,10 +12,12 @@ from typing import Any
 import pytest
 
 from hacore.devices.resources import ResourceError, ServiceBrokenError, ocf
+from hacore.devices.resources.held_resources import MountCheck
 from hacore.devices.resources.ocf import OcfResource
 from hacore.devices.resources.service_processes import ServiceProcesses
 from tests.devices.systemd_machine import DRIVER
 from tests.needs import needs
+from tests.own_namespaces import in_own_namespaces, run_shell
 
 AGENTS = Path(ocf.DEFAULT_OCF_ROOT, "resource.d", "heartbeat")
 SID = "ocf:it"
@@ -234,3 +236,12 @@ def test_mount_without_a_disk_is_looked_up_in_all_namespaces(machine: MountMachi
     device = config["parameters"]["device"]
     holder = rf"{device} is mounted on /run/mnt in the mount namespace of process {{pid}} \(sleep\)$"
     check_holder_is_named(machine, config, holder, *PRIVATE_COPY)
+
+
+@in_own_namespaces
+def test_disk_that_cannot_be_opened_is_held_while_it_is_mounted(tmp_path: Path) -> None:
+    parameters = {"device": "/dev/shm/lost", "directory": str(tmp_path)}
+    run_shell("mount -t tmpfs tmpfs /dev/shm; mknod /dev/shm/lost b 60 0")  # a number without a driver
+    assert not MountCheck().find_holder("ocf:disk", parameters)
+    run_shell(f"mount -t tmpfs /dev/shm/lost {tmp_path}")
+    assert MountCheck().find_holder("ocf:disk", parameters) == f"/dev/shm/lost is mounted on {tmp_path}"

@@ -103,7 +103,10 @@ class MountCheck:
         """See :meth:`HeldResourceCheck.find_holder`."""
         device = _find_disk(parameters.get("device", ""))
         if device.is_block_device():
-            return _find_disk_user(device) if _is_in_use(sid, device) else ""
+            error = _open_exclusively(sid, device)
+            if error == errno.EBUSY:
+                return _find_disk_user(device)
+            return _find_mounted_disk(parameters.get("directory", "")) if error else ""
         if is_disk(parameters.get("device", "")):
             return _find_mounted_disk(parameters.get("directory", ""))
         return _find_mount(parameters.get("device", ""), parameters.get("directory", ""))
@@ -151,10 +154,11 @@ def _find_disk(device: str) -> Path:
     return Path(device if device.startswith("/dev/") else os.devnull)
 
 
-def _is_in_use(sid: str, disk: Path) -> bool:
-    """Whether the disk is mounted in any namespace, even if only an open file keeps it so, or is used by the kernel."""
+def _open_exclusively(sid: str, disk: Path) -> int:
+    """Return 0 or the number of the error. EBUSY: the disk is mounted in any namespace, even if only an open file keeps
+    it so, or is used by the kernel."""
     command = (sys.executable, "-I", "-S", "-c", _OPEN_EXCLUSIVELY, str(disk))
-    return run(sid, command, CALL_TIMEOUT_S).code == errno.EBUSY
+    return run(sid, command, CALL_TIMEOUT_S).code
 
 
 def _find_disk_user(disk: Path) -> str:
@@ -171,7 +175,7 @@ def _find_disk_user(disk: Path) -> str:
 
 
 def _find_mounted_disk(directory: str) -> str:
-    """Return where a disk is still mounted that has no path any more, as when udev removed its id because it could not
+    """Return where a disk is still mounted that cannot be opened, as when udev removed its id because it could not
     read the disk. The directory is all that is known of such a disk."""
     for owner, mounts in _mount_tables():
         for mount in mounts:
