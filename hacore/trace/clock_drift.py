@@ -73,8 +73,8 @@ def _clock_bounds(history: History, node: str, begin: float, end: float) -> Iter
     """Yield the bounds of the node's last boot between two times, in the store's order."""
     found = []
     for daemon in ("lrm", "crm"):
-        moments = [it for it in history.by_daemon.get((node, daemon), []) if it.line.worker is None]
-        for one, other in pairwise(it for it in moments if begin <= it.at <= end):
+        moments = history.between(node, daemon, begin, end)
+        for one, other in pairwise(moment for moment in moments if moment.line.worker is None):
             key = revision_key(other.line)
             if key and one.line.boot == other.line.boot:
                 found.append((ClockBound(key, one.line.t, other.line.t, other.at, other.line.place), other.line.boot))

@@ -204,10 +204,10 @@ def _failures_before(history: History, node: str, fence: FencingEvent) -> list[F
 
 def _fencing_commands(history: History, node: str, begin: float, end: float) -> Iterator[FailedAssumption]:
     """Yield the commands of operators to fence the node, which the masters have reported."""
-    for (_, daemon), moments in history.by_daemon.items():
-        for moment in moments if daemon == "crm" else ():
+    for master in history.nodes:
+        for moment in history.between(master, "crm", begin, end):
             is_request = moment.line.fields.get("event") == "fencing_requested"
-            if is_request and moment.line.fields["about"]["node"] == node and begin <= moment.at <= end:
+            if is_request and moment.line.fields["about"]["node"] == node:
                 text = f"an operator requested that {node} be fenced"
                 yield FailedAssumption("operator", moment.at, text, (moment.line.place,))
 

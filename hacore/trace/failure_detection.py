@@ -170,10 +170,10 @@ def _compare_other_nodes(
     """Return the other nodes that got answers to such calls after the first failure, and those that got none."""
     answered_nodes, failed_nodes = set[str](), set[str]()
     begin, failed, end = times
-    for (other, daemon), moments in history.by_daemon.items():
+    for other, daemon in history.by_daemon:
         if other != node and daemon in {"lrm", "crm"}:
-            for it in moments:
-                if begin < it.at <= end and it.line.request in asks:
+            for it in history.between(other, daemon, begin, end):
+                if begin < it.at and it.line.request in asks:
                     if it.line.answer("Unavailable") is not None:
                         failed_nodes.add(other)
                     elif it.at > failed:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
@@ -48,6 +49,7 @@ class History:
     """The transactions that wrote each document."""
     run_by_line: dict[str, ProcessRun] = field(default_factory=dict)
     """The process run of each line, by the line's place."""
+    _positions_by_time: dict[tuple[str, str], list[int]] = field(default_factory=dict)
 
     @classmethod
     def of(cls, traces: Traces, merged: MergedTrace) -> History:
@@ -96,6 +98,19 @@ class History:
             yield StateChange(moment, subject, tuple(fired), old, new, decision_line)
 
     # ------------------------------------------------------------------------------------------------- questions
+
+    def between(self, node: str, daemon: str, begin: float, end: float) -> list[TimedLine]:
+        """Return a daemon's lines from ``begin`` to ``end``, in the trace's order, without a scan of all its lines."""
+        moments = self.by_daemon.get((node, daemon), [])
+
+        def time_of(position: int) -> float:
+            return moments[position].at
+
+        if (node, daemon) not in self._positions_by_time:
+            self._positions_by_time[node, daemon] = sorted(range(len(moments)), key=time_of)
+        positions = self._positions_by_time[node, daemon]
+        found = positions[bisect_left(positions, begin, key=time_of) : bisect_right(positions, end, key=time_of)]
+        return [moments[position] for position in sorted(found)]
 
     def node_changes(self, node: str) -> list[StateChange]:
         """Return the changes of the node's state, in order."""
