@@ -69,7 +69,7 @@ def test_each_safeguard_is_removed_once() -> None:
     short = [config.stem for config in FAILING_CONFIGS if not is_safe(config)]
     declared = (SPEC / "HACluster.tla").read_text().partition("Each of these is TRUE")[2].partition("VARIABLES")[0]
     safeguards = re.findall(r"^  (\w+)", declared, re.MULTILINE)
-    assert len(safeguards) == 14
+    assert len(safeguards) == 16
     assert sorted(name for name in missing if name != "OperatorsAct") == sorted(safeguards)
     assert short == ["MCShortLock"]
     assert [config.stem for config in PASSING_CONFIGS if not is_safe(config)] == []
