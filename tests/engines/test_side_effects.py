@@ -39,12 +39,14 @@ def test_container_that_survives_its_command_fails_the_stop(machine: EngineMachi
 
 @pytest.mark.parametrize("engine", ["docker", "podman"])
 def test_late_container_of_a_wrapper_script_fails_the_stop(machine: EngineMachine, engine: str) -> None:
-    machine.write("/run/wrapper", f"sleep 4\n{engine} {RUN.replace('--rm', '--rm -d')}\nexec sleep 1000")
+    """The container ignores SIGTERM, because Podman's conmon stays in the unit and passes that signal on."""
+    machine.write("/run/wrapper", f"sleep 4\n{engine} {RUN.replace('--rm', '--rm -d')} slow\nexec sleep 1000")
     machine.write_unit("wrapper", "ExecStart=/bin/sh /run/wrapper")
     assert machine.call_driver("start", "unit:wrapper", {}) == "None"
     machine.run_ok(f"until {engine} top it; do sleep 0.2; done")
     assert "it has left the control group" in machine.call_driver("stop", "unit:wrapper", {}, 5)
-    machine.run_ok(f"{engine} rm -f it")
+    assert machine.is_running("it")
+    machine.run_ok(f"{engine} rm -f it || {engine} rm -f it")  # without conmon, Podman's first attempt fails
     assert machine.call_driver("stop", "unit:wrapper", {}, 30) == "None"
 
 
