@@ -85,7 +85,7 @@ def test_clocks_are_aligned_by_the_store(tmp_path: Path) -> None:
     )
 
 
-@pytest.mark.parametrize("seed", [6, 17])
+@pytest.mark.parametrize("seed", [11, 17])
 def test_boots_of_a_node_do_not_overlap(seed: int, traces_of_simulated_runs: list[tuple[Simulator, Traces]]) -> None:
     """Neither in the order nor on the common clock, even if a node's clock is unknown while it is cut off."""
     sim = FaultRun(seed, assign_round_robin(4, 3), duration_s=60.0).run()
