@@ -14,7 +14,7 @@ from contextlib import suppress
 from functools import partial
 
 from hacore.daemons.lrm_duties import MAX_WORKERS
-from hacore.devices.resources import ResourceDriver, ResourceError, list_members, resource_for
+from hacore.devices.resources import ResourceDriver, ResourceError, helper_process, list_members, resource_for
 from hacore.devices.resources.group import Member
 from hacore.devices.resources.operation import OperationThread, raise_if_cancelled
 from hacore.devices.resources.storage_flush import flush_shared_file_systems
@@ -23,6 +23,7 @@ from hacore.runtime.started_configs import possible_configs
 from hacore.runtime.workers import Workers, make_problem
 
 CANCEL_POLL_S = 0.1
+ENGINE_TIMEOUT_S = 120.0
 NO_NODE = "_none"
 """Stands for a node that has never started anything."""
 
@@ -83,6 +84,8 @@ class CopyFinder:
     def _stop(self, job: Job, own: Sequence[Job]) -> str:
         """If a member cannot be stopped, the members before it keep running, because it may still use them."""
         for member in reversed(self._list_copies(job, own)):
+            for command in self._list_revived(job, member):
+                helper_process.run(member.sid, command, ENGINE_TIMEOUT_S)  # the next probe shows the result
             self._driver(member).stop(*member, None)
             self._found[job.sid][member.sid] = False
             if self._is_copy(job, member, own):
@@ -99,11 +102,22 @@ class CopyFinder:
         found = self._found[job.sid]
         with suppress(ResourceError):  # an error shows neither a copy nor the end of one
             driver = self._driver(member)
-            runs = driver.probe_copy(*member) or (found.get(member.sid, False) and driver.probe(*member))
+            runs = bool(self._list_revived(job, member)) or driver.probe_copy(*member)
+            runs = runs or (found.get(member.sid, False) and driver.probe(*member))
             found[member.sid] = runs and not self._is_shared(member)
         if found.get(member.sid) and any(self._is_part_of(member, service) for service in own):
             found[member.sid] = False
         return found.get(member.sid, False)
+
+    def _list_revived(self, job: Job, member: Member) -> Sequence[Sequence[str]]:
+        """Return commands that stop what an engine has started again after this node failed with the service.
+
+        A probe misses the container of an inactive unit. The record of the last start outlasts the reboot as a file.
+        """
+        with suppress(ResourceError):
+            if not self.shares_machine and self.workers.started.path(job.sid).exists():
+                return self._driver(member).check_starters(*member).stop_commands
+        return ()
 
     def _is_shared(self, member: Member) -> bool:
         """Whether any node on this machine would find the same instance, as with a unit or an address."""

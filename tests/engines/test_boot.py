@@ -45,6 +45,24 @@ def test_guest_that_gets_autostart_later_is_stopped_after_the_boot(cluster: Engi
     assert cluster.b.is_running("app")
 
 
+def test_container_and_guest_of_inactive_units_are_stopped_after_the_boot(cluster: EngineCluster) -> None:
+    for machine in cluster.machines:
+        machine.write_project("app")
+        machine.define_guest("vm")
+        machine.write_unit("vm", "Type=oneshot\nRemainAfterExit=yes\nExecStart=virsh start vm")
+    cluster.add("group:both", "--members unit:app,unit:vm")
+    cluster.wait_for("the start", lambda: "running" in cluster.read_state("group:both"))
+    cluster.a.run_ok("docker update --restart=always app-web-1; virsh autostart vm")
+    cluster.a.power_off()
+    cluster.wait_for("the recovery", lambda: cluster.b.is_running("vm"))
+    cluster.a.boot()
+    cluster.a.run_ok("systemctl start docker")
+    cluster.wait_for("the report", lambda: cluster.a.has("journalctl -b | grep second_copy"))
+    cluster.wait_for("the end of both", lambda: not any(map(cluster.a.is_running, ("app", "vm"))))
+    assert cluster.a.has("journalctl -b | grep 'New machine qemu-.*-vm' && journalctl -b | grep 'Started docker-'")
+    assert all(map(cluster.b.is_running, ("app", "vm")))
+
+
 def test_running_service_with_a_restart_policy_is_not_added(cluster: EngineCluster) -> None:
     cluster.a.write_project("app", "always")
     cluster.a.define_guest("other")

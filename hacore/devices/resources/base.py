@@ -74,6 +74,8 @@ class Starters:
     """What was searched, such as "systemd's dependencies". Nothing is known about other starters."""
     found: tuple[str, ...]
     """Each starter, and how to disable it: clauses for operators, without the service's id."""
+    stop_commands: tuple[tuple[str, ...], ...] = ()
+    """A command for each container or guest that has such a starter, and is running."""
 
     @classmethod
     def join(cls, searches: Iterable[Starters]) -> Starters:
@@ -81,7 +83,8 @@ class Starters:
         results = list(searches)
         checked = dict.fromkeys(place for result in results for place in result.checked)
         found = dict.fromkeys(starter for result in results for starter in result.found)
-        return cls(tuple(checked), tuple(found))
+        commands = dict.fromkeys(command for result in results for command in result.stop_commands)
+        return cls(tuple(checked), tuple(found), tuple(commands))
 
     def explain(self, sid: str) -> str:
         """Return why the service is refused; "" if no starter was found."""

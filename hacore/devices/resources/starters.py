@@ -23,6 +23,7 @@ from hacore.devices.resources.helper_process import run
 
 ENGINES = ("docker", "podman")
 LIBVIRT_DIR = Path("/etc/libvirt")
+QEMU_PID_DIR = Path("/run/libvirt/qemu")
 CALL_TIMEOUT_S = 20.0
 MAX_FILE_BYTES = 64 * 1024
 MAX_SCRIPTS = 20
@@ -78,16 +79,17 @@ def check_machine() -> Starters:
 
 def _check_containers(engine: str, names: Sequence[str]) -> Starters:
     """Ask the engine for the restart policies of those of these containers that exist."""
-    template = "{{.Name}} {{.HostConfig.RestartPolicy.Name}}"
+    template = "{{.Name}} {{.HostConfig.RestartPolicy.Name}} {{.State.Running}}"
     answer = _ask_engine(engine, "container", "inspect", "--format", template, "--", *names) if names else ""
-    policies = dict(re.findall(r"^/?(\S+) (\S*)$", answer, re.MULTILINE))
+    containers = re.findall(r"^/?(\S+) (\S*) (true|false)$", answer, re.MULTILINE)
+    policies = {name: policy for name, policy, _ in containers if policy not in {"", "no", "never"}}
     return Starters(
-        tuple(f"the container {name}" for name in policies),
+        tuple(f"the container {name}" for name, _, _ in containers),
         tuple(
             f"the container {name} has the restart policy {policy}; run `{engine} update --restart=no {name}`"
             for name, policy in policies.items()
-            if policy not in {"", "no", "never"}
         ),
+        tuple((engine, "stop", name) for name, _, running in containers if name in policies and running == "true"),
     )
 
 
@@ -190,13 +192,11 @@ def _check_project(client: list[str], words: Sequence[str], directory: Path, var
 def _check_guests(ids: Sequence[str]) -> Starters:
     """Search libvirt's links for the guests with these names or UUIDs, which works while libvirt is down."""
     defined = {path.stem for path in LIBVIRT_DIR.glob("*/*.xml") if ids and {*ids} & {*_read_guest_ids(path)}}
+    guests = [link.stem for link in _list_autostart_links() if link.stem in defined]
     return Starters(
         tuple(f"libvirt's autostart of {name}" for name in sorted(defined)),
-        tuple(
-            f"libvirt starts the guest {link.stem} at boot; run `virsh autostart --disable {link.stem}`"
-            for link in _list_autostart_links()
-            if link.stem in defined
-        ),
+        tuple(f"libvirt starts the guest {name} at boot; run `virsh autostart --disable {name}`" for name in guests),
+        tuple(("virsh", "destroy", name) for name in guests if (QEMU_PID_DIR / f"{name}.pid").exists()),
     )
 
 
