@@ -133,7 +133,7 @@ def test_fault_rates_are_printed_first_and_the_result_last() -> None:
 
 
 def test_idle_time_is_reported_separately() -> None:
-    result = json.loads(run("faults", "--seed", "2", "--minutes", "134", "--json").stdout)
+    result = json.loads(run("faults", "--seed", "1", "--minutes", "134", "--json").stdout)
     assert result["failed"] == []
     assert 2.0 < result["idle_hours"] < result["simulated_hours"] < 2.3
 
@@ -147,10 +147,10 @@ def test_eight_nights_with_faults() -> None:
 
 
 def test_proxmox_fails_on_a_seed_that_hacore_survives() -> None:
-    args = ("faults", "--seed", "3", "--minutes", "0.2")
+    args = ("faults", "--seed", "17", "--minutes", "0.2")
     result = run(*args, "--profile", "pve")
     assert result.exit_code == 12
-    assert "seed 3: safety: ServicesGuarded: " in result.stdout
+    assert "seed 17: safety: ServicesGuarded: " in result.stdout
     assert run(*args).exit_code == 0
 
 

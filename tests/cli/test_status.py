@@ -295,7 +295,8 @@ def test_invalid_document_is_reported_with_the_rest(cluster: FakeCluster, key: s
 
 def test_watch_refreshes_until_ctrl_c(cluster: FakeCluster) -> None:
     words = [sys.executable, "-m", "hacore", "-C", str(cluster.directory), "status", "--watch"]
-    with subprocess.Popen(words, stdout=subprocess.PIPE, text=True) as process:
+    restore_ctrl_c = ["env", "--default-signal=INT"]  # a shell's background jobs ignore it
+    with subprocess.Popen([*restore_ctrl_c, *words], stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout
         revisions = []
         for line in process.stdout:

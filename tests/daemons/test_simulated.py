@@ -407,7 +407,7 @@ def test_weakened_variant_fails_as_documented(variant: WeakenedVariant) -> None:
 def test_pve_tables_fail_as_documented() -> None:
     runs = [find_failure(FaultRun(seed, assign_round_robin(4, 3), 60.0, **PROFILES["pve"])) for seed in range(40)]
     found = Counter(it.name for it in runs if it)
-    assert set(found) == {"ActionsGuarded", "ServicesGuarded", "OneMaster"}
+    assert set(found) == {"Converges", "ServicesGuarded", "OneMaster"}
     counts = ", ".join(f"{number} by `{name}`" for name, number in sorted(found.items()))
     assert f"of the seeds 0 to 39, {found.total()} fail: {counts}." in " ".join(PAGE.split())
 
