@@ -272,6 +272,4 @@ def test_too_many_facts_are_refused() -> None:
 
 
 def test_pve_tables_have_no_findings() -> None:
-    """Except for one outcome that its workers never have."""
-    findings = lint(PVE_TABLES.values(), ())
-    assert [(each.where, each.kind) for each in findings] == [("down", FindingKind.NEVER_ENTERED)]
+    assert not lint(PVE_TABLES.values(), ())
