@@ -12,6 +12,7 @@ from xml.etree.ElementTree import tostring
 
 from hacore.manager.documents import STATUS
 from hacore.manager.invalid_parts import valid_value
+from hacore.protocol.copy import COPY
 from hacore.protocol.tables import TABLES
 from model_check.report_diagrams import Diagrams
 
@@ -37,6 +38,16 @@ def machine_after(line: Mapping[str, Any]) -> Machine | None:
     state = table.states_by_name.get(table.initial if "begin" in line and not line.get("again") else line.get("to", ""))
     name = f"{line['worker']} on {node}" if "worker" in line else node
     return Machine(table.name, name, state.public_name, node) if state else None
+
+
+def list_copy_machines(line: Mapping[str, Any]) -> Iterator[Machine]:
+    """Yield the searches for second copies that a trace line shows. Only services that were found have their own."""
+    node = line["node"]
+    if line["daemon"] == "lrm" and "begin" in line:
+        yield Machine(COPY.name, node, COPY.initial, node)
+    for decision in line.get("decided", ()):
+        if row := COPY.by_id.get(decision["row"]):
+            yield Machine(COPY.name, f"{decision['subject']} on {node}", row.target, node)
 
 
 class StatusTracker:

@@ -158,7 +158,7 @@ class _FailoverRecorder:
         changed = [it for key, it in self._machines.items() if self._shown.get(key) != it]
         self._shown = dict(self._machines)
         diagram = machine.table if machine else "node"
-        if diagram == "service" and row:  # the overview of services is too large to follow a row in it
+        if diagram in {"service", "worker"} and row:  # their overviews are too large to follow a row in them
             diagram, _ = load_diagrams().diagram_of_row(row)
         entered = [f"{machine.table}/{machine.state}"] if machine else []
         label = f"+{max(0.0, at - self._first_at):.2f} s"

@@ -21,7 +21,7 @@ from hacore.trace.format import recorded_timing
 from hacore.trace.history import History
 from hacore.trace.merge import merge_traces
 from hacore.trace.reader import HARDWARE_EVENTS_FILE, decode_line, decode_lines, find_files, line_problem, read_traces
-from hacore.web.machines import Machine, StatusTracker, machine_after
+from hacore.web.machines import Machine, StatusTracker, list_copy_machines, machine_after
 
 MAX_EVENTS = 500
 SEVERITY_NAMES = {log.ERROR: "error", log.WARNING: "warning", log.NOTICE: "notice", log.INFO: "info"}
@@ -90,6 +90,7 @@ class _FileIndex:
             self.boot = line["begin"]["boot"]
             with suppress(TypeError):  # settings of another version
                 self.timing = recorded_timing(line["begin"])
+        self.machines |= {search.key: search for search in list_copy_machines(line)}
         if machine := machine_after(line):
             self.machines[machine.key] = machine
         elif "event" in line:

@@ -12,7 +12,6 @@ from hacore.sim.lockstep.daemon_slots import DaemonSlot
 from hacore.sim.lockstep.simulator import LockstepSimulator
 from hacore.sim.scenario import NodeAtStart, Scenario, ServiceAtStart
 from hacore.sim.services import Services
-from hacore.sim.store import MemoryStore
 
 NODES = ("n1", "n2", "n3")
 SIDS = ("vm:1", "ct:2", "fa:0110")
@@ -85,15 +84,5 @@ def test_services_that_survive_a_power_loss_are_detected() -> None:
         services={"vm:1": ServiceAtStart("n3", "started")},
     )
     run(scenario)
-
-    class UnclearableSet(set[str]):
-        def clear(self) -> None:
-            pass
-
-    original_init = Services.__init__
-
-    def init(services: Services, running: dict[str, set[str]], store: MemoryStore) -> None:
-        original_init(services, {node: UnclearableSet(sids) for node, sids in running.items()}, store)
-
-    with patch.object(Services, "__init__", init), pytest.raises(AssertionError, match="power n3 off"):
+    with patch.object(Services, "end_all"), pytest.raises(AssertionError, match="power n3 off"):
         run(scenario)
