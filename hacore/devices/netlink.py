@@ -1,4 +1,4 @@
-"""The addresses and Unix sockets of this network namespace (man 7 rtnetlink, man 7 sock_diag).
+"""The addresses and sockets of this network namespace (man 7 rtnetlink, man 7 sock_diag).
 
 The kernel is asked directly, because a ``proc`` service must not need iproute2. All functions raise OSError.
 """
@@ -12,7 +12,8 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 _HEADER = struct.Struct("IHHII")
-_NLMSG_ERROR, _NLMSG_DONE, _DUMP_REQUEST = 2, 3, 0x301
+_NLMSG_ERROR, _NLMSG_DONE, _DUMP_REQUEST, _ACKNOWLEDGED_REQUEST = 2, 3, 0x301, 0x5
+_SOCK_DESTROY, _ANY = 21, 0xFFFFFFFF
 _RTM_GETADDR, _IFA_ADDRESS, _IFA_LOCAL, _IFA_F_PERMANENT, _RT_SCOPE_LINK = 22, 1, 2, 0x80, 253
 _NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, _ESTABLISHED = 4, 20, 1 << 1
 _SHOW_NAME_PEER_UID, _UNIX_DIAG_NAME, _UNIX_DIAG_PEER, _UNIX_DIAG_UID = 0x45, 0, 2, 7
@@ -29,7 +30,7 @@ class Server(NamedTuple):
 def list_addresses() -> dict[str, int]:
     """Return the static addresses that other networks can reach, each with the index of its interface."""
     addresses = {}
-    for message in _dump(socket.NETLINK_ROUTE, _RTM_GETADDR, bytes(8)):
+    for message in _ask(socket.NETLINK_ROUTE, _RTM_GETADDR, bytes(8)):
         family, _, flags, scope, interface = struct.unpack_from("BBBBI", message)
         if family in {socket.AF_INET, socket.AF_INET6} and flags & _IFA_F_PERMANENT and scope < _RT_SCOPE_LINK:
             attributes = _parse_attributes(message[8:])
@@ -41,7 +42,7 @@ def list_unix_servers() -> dict[int, Server]:
     """Return the server of each connection, by the inode of the client's socket."""
     request = struct.pack("BBHIIIII", socket.AF_UNIX, 0, 0, _ESTABLISHED, 0, _SHOW_NAME_PEER_UID, 0, 0)
     servers = {}
-    for message in _dump(_NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, request):
+    for message in _ask(_NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, request):
         attributes = _parse_attributes(message[16:])
         if _UNIX_DIAG_NAME in attributes and _UNIX_DIAG_PEER in attributes:  # it has the name of its listener
             path = os.fsdecode(attributes[_UNIX_DIAG_NAME]).rstrip("\0").replace("\0", "@")
@@ -51,9 +52,19 @@ def list_unix_servers() -> dict[int, Server]:
     return servers
 
 
-def _dump(protocol: int, request_type: int, request: bytes) -> Iterator[bytes]:
+def abort_connection(family: int, endpoints: bytes, interface: int) -> bool:
+    """Abort a TCP connection, given as in struct inet_diag_sockid; False if the kernel does not find it."""
+    request = struct.pack("=BB2xI36s3I", family, socket.IPPROTO_TCP, _ANY, endpoints, interface, _ANY, _ANY)
+    try:
+        list(_ask(_NETLINK_SOCK_DIAG, _SOCK_DESTROY, request, _ACKNOWLEDGED_REQUEST))
+    except FileNotFoundError:
+        return False
+    return True
+
+
+def _ask(protocol: int, request_type: int, request: bytes, flags: int = _DUMP_REQUEST) -> Iterator[bytes]:
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, protocol) as kernel:
-        kernel.send(_HEADER.pack(_HEADER.size + len(request), request_type, _DUMP_REQUEST, 0, 0) + request)
+        kernel.send(_HEADER.pack(_HEADER.size + len(request), request_type, flags, 0, 0) + request)
         data = b""
         while True:
             data = data or kernel.recv(65536)

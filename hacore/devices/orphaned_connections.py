@@ -6,18 +6,14 @@ writes there. They would arrive when the network returns. See man 7 sock_diag.
 
 from __future__ import annotations
 
-import errno
-import os
 import socket
 import struct
 from collections.abc import Iterator
 from ipaddress import ip_address
 
-from hacore.devices import proc
+from hacore.devices import netlink, proc
 
-_NETLINK_SOCK_DIAG, _SOCK_DESTROY, _REQUEST_WITH_ANSWER = 4, 21, 5
 _CLOSING_STATES = {"04", "09", "0B"}  # FIN_WAIT1, LAST_ACK, CLOSING
-_ANY = 0xFFFFFFFF
 
 
 def abort_orphaned_connections() -> None:
@@ -29,7 +25,7 @@ def abort_orphaned_connections() -> None:
         for endpoints in _find_orphans(table):
             # The table omits the interface to which a socket may be bound.
             interfaces = (0, *(index for index, _ in socket.if_nameindex()))
-            is_destroyed = any(_destroy(family, endpoints, interface) for interface in interfaces)
+            is_destroyed = any(netlink.abort_connection(family, endpoints, interface) for interface in interfaces)
             if not is_destroyed and endpoints in _find_orphans(table):
                 raise OSError("the kernel cannot abort connections; load its module tcp_diag")
 
@@ -48,14 +44,3 @@ def _parse_endpoint(text: str) -> tuple[bytes, int]:
     address, port = text.split(":")
     words = struct.iter_unpack("!I", bytes.fromhex(address))
     return b"".join(struct.pack("=I", word) for (word,) in words), int(port, 16)
-
-
-def _destroy(family: int, endpoints: bytes, interface: int) -> bool:
-    """Abort a connection; False if the kernel does not find it."""
-    request = struct.pack("=BB2xI36s3I", family, socket.IPPROTO_TCP, _ANY, endpoints, interface, _ANY, _ANY)
-    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as kernel:
-        kernel.send(struct.pack("=IHH8x", 16 + len(request), _SOCK_DESTROY, _REQUEST_WITH_ANSWER) + request)
-        code: int = -struct.unpack_from("=16xi", kernel.recv(4096))[0]
-    if code not in {0, errno.ENOENT}:
-        raise OSError(code, os.strerror(code))
-    return code == 0
