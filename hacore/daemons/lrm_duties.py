@@ -200,8 +200,7 @@ class NodeDuties:
         return tuple(self.make_copy_job(sid) for sid in sorted(self.resources) if self.belongs_here(sid))
 
     def make_copy_job(self, sid: str) -> Job:
-        resource = self.resources[sid]
-        return Job(f"copy {sid}", sid, "stopped", resource.config, shared_storage=resource.shared_storage)
+        return self._make_stop_job("copy", sid, "stopped")
 
     def shutdown_jobs(self) -> Sequence[Job]:
         """Jobs that stop every service on this node, because the node shuts down."""
@@ -219,10 +218,11 @@ class NodeDuties:
     def kill_jobs(self) -> tuple[Job, ...]:
         """Jobs for all services that may run here. Without a configuration, the one of the last start is used."""
         sids = [sid for sid in self.possibly_running if self.status.services[sid].state not in NOT_RUNNING_STATES]
-        return tuple(
-            Job(f"kill {sid}", sid, "request_stop", resource.config, shared_storage=resource.shared_storage)
-            for sid, resource in zip(sids, map(self._resource_or_default, sids), strict=True)
-        )
+        return tuple(self._make_stop_job("kill", sid) for sid in sids)
+
+    def _make_stop_job(self, purpose: str, sid: str, state: str = "request_stop") -> Job:
+        resource = self._resource_or_default(sid)
+        return Job(f"{purpose} {sid}", sid, state, resource.config, shared_storage=resource.shared_storage)
 
     def _resource_or_default(self, sid: str) -> Resource:
         return self.resources.get(sid) or Resource(self.node)
@@ -230,20 +230,10 @@ class NodeDuties:
     @cached_property
     def _shutdown_jobs(self) -> Sequence[Job]:
         """A service whose configuration is invalid is stopped, too: with the one that was recorded when it started."""
-        configs = {
-            sid: self.resources[sid].config if sid in self.resources else {}
+        return [
+            self._make_stop_job("shutdown", sid)
             for sid in self.possibly_running
             if sid in self.resources or self.status.services[sid].state == UNREADABLE
-        }
-        return [
-            Job(
-                f"shutdown {sid}",
-                sid,
-                "request_stop",
-                config,
-                shared_storage=self._resource_or_default(sid).shared_storage,
-            )
-            for sid, config in configs.items()
         ]
 
 

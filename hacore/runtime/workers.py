@@ -281,7 +281,7 @@ class Workers:
 
     def report_problem(self, sid: str, problem: Exception) -> None:
         text = str(problem) if isinstance(problem, ResourceError) else repr(problem)
-        self._problems[sid] = Problem(_shorten(text), time_of_day_s())
+        self._problems[sid] = make_problem(problem)
         self._report(EmitEvent("operation_failed", {"sid": sid, "problem": text}))
 
     def _report(self, event: EmitEvent) -> None:

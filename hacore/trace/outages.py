@@ -18,7 +18,7 @@ CLOCK_ERROR_S = 0.1
 
 
 def lrm_lines(history: History, node: str, begin: float, end: float) -> list[TimedLine]:
-    return [it for it in history.by_daemon.get((node, "lrm"), []) if begin <= it.at <= end]
+    return history.between(node, "lrm", begin, end)
 
 
 def outage_events(history: History, node: str, begin: float, end: float) -> dict[str, TimedLine]:

@@ -262,9 +262,7 @@ class SystemdResource(ResourceDriver):
     def _begin_stop(self, sid: str, properties: UnitProperties) -> Footprint:
         footprint = self._footprint(sid, properties)
         if properties["ActiveState"] in {"active", "reloading"}:
-            offset_s = now_s() - time.monotonic()  # from systemd's clock
-            began_s = offset_s + int(properties["InactiveExitTimestampMonotonic"]) / 1e6
-            ended_s = offset_s + int(properties["ActiveEnterTimestampMonotonic"]) / 1e6
+            began_s, ended_s = _read_time_s(properties, "InactiveExit"), _read_time_s(properties, "ActiveEnter")
             footprint.include_period(began_s, ended_s + TICK_S)
             footprint.begin_stop(_list_pids(properties), properties["Id"])
         return footprint
@@ -289,7 +287,12 @@ def _find_end_of_wait_s(properties: UnitProperties) -> float:
     """Return when systemd began to run the unit's commands; now if the unit still waits for its dependencies."""
     if properties["ActiveState"] == "inactive" and _has_pending_job(properties):
         return now_s() - POLL_INTERVAL_S
-    return now_s() - time.monotonic() + int(properties["InactiveExitTimestampMonotonic"] or 0) / 1e6
+    return _read_time_s(properties, "InactiveExit")
+
+
+def _read_time_s(properties: UnitProperties, event: str) -> float:
+    """Return the time of the unit's event, converted from systemd's clock."""
+    return now_s() - time.monotonic() + int(properties[f"{event}TimestampMonotonic"] or 0) / 1e6
 
 
 def _outlives_processes(properties: UnitProperties) -> bool:
