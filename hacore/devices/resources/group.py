@@ -142,6 +142,7 @@ class GroupResource(ResourceDriver):
         return Starters(
             tuple(f"{place} for {member}" for member, search in searches.items() for place in search.checked),
             tuple(f"{member}: {starter}" for member, search in searches.items() for starter in search.found),
+            Starters.join(searches.values()).stop_commands,
         )
 
     def probe(self, sid: str, config: Config) -> bool:
