@@ -39,7 +39,7 @@ class Machine(msgspec.Struct, frozen=True):
     """A digest of the firmware's UUID or serial number; empty if there is none."""
     mac_addresses: list[str]
     directory: str
-    """Tells nodes apart that share their hardware."""
+    """Distinguishes nodes that share their hardware."""
 
     def has_hardware_of(self, other: Machine) -> bool:
         """Whether both are boots of one machine, so that the earlier one has ended.
@@ -133,7 +133,7 @@ class Registration:
         )
 
     def record_outage(self) -> None:
-        """Start to wait anew: while the store was unavailable, a running node could not write either."""
+        """Restart the wait: while the store was unavailable, a running node could not write either."""
         self._tracker = ChangeTracker()
 
     def explain_refusal(self, snapshot: Snapshot) -> str:

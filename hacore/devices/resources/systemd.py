@@ -429,7 +429,7 @@ def _read_variables(properties: UnitProperties) -> dict[str, str]:
 def _check_systemd_starters(properties: UnitProperties) -> Starters:
     units = " ".join(properties[name] for name in STARTER_PROPERTIES if properties[name])
     advice = "use systemctl disable or mask"
-    # Quadlet generates the links of its units anew at each reload, so `systemctl disable` has no effect on them.
+    # Quadlet regenerates the links of its units at each reload, so `systemctl disable` has no effect on them.
     if "[Install]" in starters.read_head(Path(properties["SourcePath"])).splitlines():
         advice = f"remove [Install] from {properties['SourcePath']}, and run systemctl daemon-reload"
     starter = f"systemd starts {properties['Id']} automatically, with {units or 'the machine'}; {advice}"
