@@ -363,11 +363,10 @@ def test_seed_passes(seed: int) -> None:
     FaultRun(seed).run()
 
 
-@pytest.mark.timeout(1800)
-@pytest.mark.parametrize("hours", [1, pytest.param(12, marks=pytest.mark.slow)])
-def test_long_run_passes(hours: int) -> None:
+@pytest.mark.timeout(600)
+def test_night_of_twelve_hours_passes() -> None:
     """The trace check accepts skipped idle time, too."""
-    FaultRun(2, duration_s=hours * 3600).run()
+    FaultRun(2, duration_s=12 * 3600).run()
 
 
 @pytest.mark.slow
