@@ -11,6 +11,7 @@ from hypothesis import given, settings
 from hacore.manager.documents import (
     COMMANDS,
     RESOURCES,
+    STATIC_STATS,
     STATUS,
     DocumentError,
     FenceDevice,
@@ -21,6 +22,7 @@ from hacore.manager.documents import (
     resources_of,
     status_of,
 )
+from hacore.manager.dry_run import with_documents
 from hacore.manager.round import can_be_master, has_pending_work
 from hacore.manager.round_state import NodeObservations
 from hacore.protocol import service
@@ -380,3 +382,16 @@ def test_nodes_are_marked_and_fenced_one_at_a_time() -> None:
     status = status_of(apply_decision(cluster.snapshot(), decision))
     assert (status.nodes["n2"], status.nodes["n1"]) == ("fence", "unknown")
     assert decide(MASTER_NODE, apply_decision(cluster.snapshot(), decision), cluster.observations).node_to_fence == "n2"
+
+
+@pytest.mark.parametrize(("type_name", "how"), [("vm", "migrate"), ("ct", "relocate")])
+def test_rebalancing_migrates_only_services_that_can_move_live(type_name: str, how: str) -> None:
+    cluster = ClusterState(settings=Settings(scheduler="static", rebalance=True, rebalance_hold_rounds=0))
+    for number in range(100, 104):
+        cluster.add_service(f"{type_name}:{number}", ServiceRecord("started", "n1", str(number), running=True))
+    sizes = {
+        "nodes": {node: {"maxcpu": 8, "maxmem": 8} for node in cluster.members},
+        "services": {sid: {"maxcpu": 1, "maxmem": 1} for sid in cluster.resources},
+    }
+    decision = decide(MASTER_NODE, with_documents(cluster.snapshot(), {STATIC_STATS: sizes}), cluster.observations)
+    assert only_event(decision, "rebalance")["how"] == how
