@@ -5,7 +5,7 @@ unexport PYTHONDONTWRITEBYTECODE # otherwise each process that the tests start c
 .PHONY: help setup run check check-long faults test lint types tests test-long test-deploy test-guides test-engines test-etcd test-vm diagrams docs recording screenshots format audit clean constraints
 
 BIN := .venv/bin
-ETCD_TESTS := tests/etcd tests/cluster tests/devices/test_stores.py tests/cli/test_doctor.py
+ETCD_TESTS := tests/system/etcd tests/system/cluster tests/system/drivers/test_stores.py tests/unit/cli/test_doctor.py
 PIP_QUIETLY := -qq --disable-pip-version-check
 
 help: ## List the targets
@@ -44,23 +44,23 @@ test-long: setup ## Run the tests that take minutes, and random tests with new e
 	@$(BIN)/pytest -n 2 -m "slow or hypothesis" --hypothesis-profile new --timeout 3600
 
 test-deploy: setup ## Follow docs/deploy.md and docs/proxmox.md on three machines of namespaces
-	@$(BIN)/pytest -m slow --timeout 1800 tests/deploy/test_deploy_page.py tests/deploy/test_proxmox_pages.py
+	@$(BIN)/pytest -m slow --timeout 1800 tests/system/deploy/test_deploy_page.py tests/system/deploy/test_proxmox_pages.py
 
 test-guides: setup ## Follow the guides for virtual addresses, PostgreSQL, NFS and a web server, with faults
-	@$(BIN)/pytest -m slow tests/guides
+	@$(BIN)/pytest -m slow tests/system/guides
 
 test-engines: setup ## Test services of Docker, Podman and libvirt, with faults
-	@$(BIN)/pytest -n 2 -m slow tests/engines
+	@$(BIN)/pytest -n 2 -m slow tests/system/engines
 
 test-etcd: setup ## Test with the system's etcd, 3.5, 3.6 and 3.7, and the upgrade between them; needs Go
 	@tools/build-etcd.sh
 	@status=0; for etcd in system 3.5 3.6 3.7; do \
 		echo "etcd: $$etcd"; \
 		HACORE_TEST_ETCD=$$etcd $(BIN)/pytest -q $(ETCD_TESTS) || status=1; \
-	done; $(BIN)/pytest -q -m slow tests/deploy/test_upgrade_etcd_page.py && exit $$status
+	done; $(BIN)/pytest -q -m slow tests/system/deploy/test_upgrade_etcd_page.py && exit $$status
 
 test-vm: setup ## Test watchdogs and late writes in virtual machines: see docs/watchdog.md
-	@$(BIN)/pytest -m vm --timeout 3600 tests/vm
+	@$(BIN)/pytest -m vm --timeout 3600 tests/system/vm
 
 diagrams: setup ## Draw the tables into diagrams/
 	@$(BIN)/hacore protocol diagram

@@ -24,17 +24,17 @@ from random import Random
 from statistics import mean
 from typing import NamedTuple, TypeAlias
 
-from hacore.manager.documents import RULES, Settings
+from hacore.config.directory import timing_of
+from hacore.config.store_backends import EtcdBackend
+from hacore.documents.schema import RULES, Settings
 from hacore.protocol import properties
 from hacore.protocol.pve.tables import pve_timing
 from hacore.protocol.timing import Timing
-from hacore.runtime.cluster import timing_of
-from hacore.runtime.store_backends import EtcdBackend
-from hacore.sim.event_driven.processes import Node
-from hacore.sim.event_driven.simulator import Simulator
-from hacore.sim.event_driven.skip_idle import advance
 from hacore.sim.faults.fault_injection import PROFILES, assign_round_robin
 from hacore.sim.operators import Operator
+from hacore.sim.processes import Node
+from hacore.sim.simulator import Simulator
+from hacore.sim.skip_idle import advance
 
 NODES, SERVICES = 3, 6
 BOOT_S = 120.0

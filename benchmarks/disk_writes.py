@@ -26,15 +26,15 @@ from itertools import product
 from pathlib import Path
 
 from benchmarks.failover import export_build
-from hacore.cli.documents import update
-from hacore.devices.store import Store
-from hacore.devices.store.etcd import EtcdStore
-from hacore.manager.documents import RESOURCES, Resource, status_of
-from hacore.runtime.config import CONFIG_NAME, open_store
-from hacore.runtime.local_cluster import LocalClusterError, call_cluster
-from tests.devices.pmxcfs_cluster import NODES, pmxcfs_cluster
-from tests.etcd.member import one_member, wait_for_answer
-from tests.runtime.process_cluster import MAX_WAIT_S, ROOT, hacore_command, kill_processes
+from hacore.cli.store_access import update
+from hacore.config.machine import CONFIG_NAME, open_store
+from hacore.documents.schema import RESOURCES, Resource, status_of
+from hacore.drivers.stores import Store
+from hacore.drivers.stores.etcd import EtcdStore
+from hacore.local.cluster import LocalClusterError, call_cluster
+from tests.system.drivers.pmxcfs_cluster import NODES, pmxcfs_cluster
+from tests.system.etcd.member import one_member, wait_for_answer
+from tests.system.runtime.process_cluster import MAX_WAIT_S, ROOT, hacore_command, kill_processes
 
 MAX_START_S = 300.0
 SETTLE_S = 15.0

@@ -21,12 +21,12 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from hacore.protocol.tables import TABLES
-from model_check import tla, tlc
 from model_check.checks.safety import build_checked_model
 from model_check.explore import explore
-from model_check.ground import GroundModel
-from model_check.lang import Model
-from model_check.world.configs import BENCHMARK_CONFIG, LONG_CONFIGS
+from model_check.language.ground import GroundModel
+from model_check.language.model import Model
+from model_check.models.configs import BENCHMARK_CONFIG, LONG_CONFIGS
+from model_check.tla import module_writer, tlc
 
 EVERYWHERE_CONFIG = next(config for config in LONG_CONFIGS if config.name == "everywhere")
 LARGE_CONFIG = replace(EVERYWHERE_CONFIG, events=EVERYWHERE_CONFIG.events | {"unanswered", "service_dies"})
@@ -57,8 +57,8 @@ def used_cpu_s() -> float:
 def run_tlc(model: Model, ground: GroundModel) -> int:
     with TemporaryDirectory() as folder:
         spec = Path(folder) / "Model.tla"
-        spec.write_text(tla.module_text(model, "Model", ground))
-        settings = tla.config_text(model, ground, model.invariants)
+        spec.write_text(module_writer.module_text(model, "Model", ground))
+        settings = module_writer.config_text(model, ground, model.invariants)
         return tlc.run_tlc(spec, settings, workers=2, deadlock=False, heap="2g").distinct
 
 

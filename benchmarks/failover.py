@@ -25,10 +25,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
 
-from tests.bmc import attach_bmcs
-from tests.cluster import outages
-from tests.cluster.namespace_cluster import ELECTION_TIMEOUT_MS, NamespaceCluster
-from tests.runtime.process_cluster import ROOT
+from tests.support.bmc import attach_bmcs
+from tests.system.cluster import outages
+from tests.system.cluster.namespace_cluster import ELECTION_TIMEOUT_MS, NamespaceCluster
+from tests.system.runtime.process_cluster import ROOT
 
 FAULTS = ("unplug", "suspend", "kill_node", "power_off")
 

@@ -24,8 +24,8 @@ from itertools import count, pairwise
 from pathlib import Path
 from statistics import median
 
-from hacore.devices.clock import now_s
-from tests.guides.guide_cluster import GuideCluster
+from hacore.linux.clock import now_s
+from tests.system.guides.guide_cluster import GuideCluster
 
 GROUP = "group:shop"
 PSQL = "/usr/lib/postgresql/15/bin/psql"

@@ -21,9 +21,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from hacore.devices.resources import describe_service
-from hacore.manager.decision_cache import DecisionCache
-from hacore.manager.documents import (
+from hacore.documents.schema import (
     DYNAMIC_STATS,
     MEMBERS,
     RESOURCES,
@@ -38,6 +36,8 @@ from hacore.manager.documents import (
     dump,
     lrm_key,
 )
+from hacore.drivers.services import describe_service
+from hacore.manager.decision_cache import DecisionCache
 from hacore.manager.dry_run import simulate_round
 from hacore.manager.round_state import NodeObservations
 from hacore.protocol.locks import Lock, agent_lock_key

@@ -18,9 +18,12 @@ from hacore.protocol.pve.substitution import Substitution, apply_substitutions
 from hacore.protocol.pve.tables import SUBSTITUTIONS_BY_NAME
 from hacore.protocol.table import Table
 from hacore.protocol.tables import TABLES
-from model_check.collapse_phases import collapse_phases
-from model_check.lang import Context, Expr
-from model_check.liveness import (
+from model_check.language.model import Context, Expr
+from model_check.language.script import Script
+from model_check.models.collapse_phases import collapse_phases
+from model_check.models.configs import ModelConfig
+from model_check.models.fields import Dimensions
+from model_check.models.liveness import (
     BASE_ASSUMPTIONS,
     DISARM_COMPLETES,
     ERROR_ENDS_WITH_NODE,
@@ -30,8 +33,7 @@ from model_check.liveness import (
     end_of,
     fault_episode_config,
 )
-from model_check.script import Script
-from model_check.weakened_protocols import (
+from model_check.models.weakened_protocols import (
     WEAKENED_PROTOCOLS,
     choose_steps,
     decision_steps,
@@ -40,8 +42,6 @@ from model_check.weakened_protocols import (
     lrm_steps,
     write_steps,
 )
-from model_check.world.configs import ModelConfig
-from model_check.world.fields import Dimensions
 
 
 @dataclass(frozen=True)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from model_check.properties import SAFETY_PROPERTIES
+from model_check.models.properties import SAFETY_PROPERTIES
 from model_check.pve_deviations import (
     DEVIATIONS,
     Deviation,

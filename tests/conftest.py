@@ -18,14 +18,14 @@ from hypothesis import settings
 
 from hacore.protocol.properties import PropertyDeclaration
 from hacore.protocol.tables import TABLES
-from hacore.sim.event_driven.safety_checker import SafetyChecker
-from hacore.sim.event_driven.simulator import Simulator
-from hacore.sim.event_driven.simulator_core import SimulatorCore
-from hacore.sim.event_driven.trace_writer import record_in_memory
-from hacore.trace.check import check_merged
+from hacore.sim.safety_checker import SafetyChecker
+from hacore.sim.simulator import Simulator
+from hacore.sim.simulator_core import SimulatorCore
+from hacore.sim.trace_writer import record_in_memory
+from hacore.trace.check.runner import check_merged
 from hacore.trace.merge import merge_traces
 from hacore.trace.reader import Traces
-from tests.needs import can_make_namespaces
+from tests.support.needs import can_make_namespaces
 
 settings.register_profile("new", deadline=None)
 settings.register_profile("same", deadline=None, derandomize=True)

@@ -11,7 +11,7 @@ from typing import Literal
 
 from playwright.sync_api import Page
 
-from tests.web.serving import HACORE, open_browser, serve
+from tests.system.web.serving import HACORE, open_browser, serve
 
 TARGET = Path(__file__).parents[1] / "docs" / "web"
 IDLE = "'exec sleep 1000'"

@@ -90,9 +90,9 @@ def check(
     github: bool,
 ) -> None:
     try:
-        from model_check import report
-        from model_check.check import Level, TableSource, run_checks, run_upgrade_checks
-        from model_check.outcome import Verdict, worst_verdict
+        from model_check.checks.runner import Level, TableSource, run_checks, run_upgrade_checks
+        from model_check.report import formats
+        from model_check.report.outcome import Verdict, worst_verdict
     except ModuleNotFoundError as missing:
         raise click.ClickException(f"{missing.name} is not installed: pip install hacore[check]") from None
     tables, old, chosen = TableSource(path), TableSource(before), Level(level or "default")
@@ -117,20 +117,20 @@ def check(
     if before:
         about["this run"] |= {"old tables": str(before)}
     if as_json:
-        print_json(report.as_json(done, about))
+        print_json(formats.as_json(done, about))
     else:
         failed = sum(bool(result.verdict) for result in done)
         click.echo(f"{len(done)} checks, {failed} failed, {time.monotonic() - begin:.0f} s{ending}")
     if junit:
-        junit.write_text(report.as_junit(done))
+        junit.write_text(formats.as_junit(done))
     if html:
-        from model_check.report_html import as_html
+        from model_check.report.html_page import as_html
 
         html.write_text(
             as_html(done, about, _draw_tables(tables()), tables(), None if path or before else _count_fired_rows())
         )
     if github:
-        click.echo("\n".join(report.as_github(done)))
+        click.echo("\n".join(formats.as_github(done)))
     raise SystemExit(int(worst_verdict(done)))
 
 
@@ -163,14 +163,14 @@ def _validate_tables(load: Callable[[], object]) -> None:
 
 
 def _print_result(result: Any, steps_shown: dict[str, str], *, all_steps: bool) -> None:
-    from model_check import report
-    from model_check.narration import abridge
+    from model_check.report import formats
+    from model_check.report.narration import abridge
 
     _clear_progress()
-    click.echo(report.format_check(result))
+    click.echo(formats.format_check(result))
     if result.verdict:
         shown = result if all_steps else replace(result, violations=tuple(map(abridge, result.violations)))
-        click.echo(report.format_problem(shown, steps_shown))
+        click.echo(formats.format_problem(shown, steps_shown))
 
 
 def _progress_printer() -> Callable[[str], None]:

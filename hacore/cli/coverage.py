@@ -13,8 +13,8 @@ import click
 from hacore.protocol.tables import TABLES
 
 if TYPE_CHECKING:
-    from hacore.sim.event_driven.scenario_runner import ScenarioRun
     from hacore.sim.faults.fault_injection import FaultRun
+    from hacore.sim.scenario_runner import ScenarioRun
     from hacore.trace.coverage import Coverage
 
 FAULT_SEEDS = range(16)
@@ -121,15 +121,15 @@ def focused_runs() -> Iterator[FaultRun]:
 
 
 def scenario_runs() -> Iterator[ScenarioRun]:
-    from hacore.sim.event_driven.scenario_runner import ScenarioRun
     from hacore.sim.scenario_reader import read_scenario
+    from hacore.sim.scenario_runner import ScenarioRun
 
     yield from (ScenarioRun(read_scenario(Path("tests/scenarios") / f"{name}.json")) for name in SCENARIOS)
 
 
 def simulated_coverage(runs: Iterable[FaultRun | ScenarioRun]) -> Coverage:
     """Run simulations and return their coverage."""
-    from hacore.sim.event_driven.trace_writer import record_in_memory
+    from hacore.sim.trace_writer import record_in_memory
     from hacore.trace.coverage import Coverage
 
     seen = Coverage()
@@ -143,7 +143,7 @@ def simulated_coverage(runs: Iterable[FaultRun | ScenarioRun]) -> Coverage:
 def demo_coverage() -> Coverage:
     """Run a demo with real processes and return its coverage."""
     from hacore.cli.demo import TIMING
-    from hacore.runtime.demo import Demo
+    from hacore.local.demo import Demo
     from hacore.trace.coverage import Coverage
     from hacore.trace.reader import read_traces
 

@@ -30,7 +30,7 @@ Examples:
 @click.pass_obj
 def create(directory: Path, nodes: tuple[str, ...], timing: dict[str, Any]) -> None:
     from hacore.cli.doctor import check_encryption, enforce
-    from hacore.runtime.cluster import create, read_members
+    from hacore.config.directory import create, read_members
 
     if repeated := sorted({node for node in nodes if nodes.count(node) > 1}):
         raise click.ClickException(f"nodes given twice: {', '.join(repeated)}")
@@ -45,11 +45,11 @@ def create(directory: Path, nodes: tuple[str, ...], timing: dict[str, Any]) -> N
 def _fit_to_corosync(directory: Path, timing: dict[str, Any]) -> dict[str, Any]:
     """Return the timing, on pmxcfs with the election_s that corosync needs. Raises ClickException or TimingError."""
     from hacore.cli.doctor import check_corosync, enforce
-    from hacore.manager.documents import Settings
-    from hacore.runtime.cluster import timing_of
-    from hacore.runtime.config import load_config
-    from hacore.runtime.corosync import CorosyncError, read_timeouts
-    from hacore.runtime.store_backends import PmxcfsBackend
+    from hacore.config.corosync import CorosyncError, read_timeouts
+    from hacore.config.directory import timing_of
+    from hacore.config.machine import load_config
+    from hacore.config.store_backends import PmxcfsBackend
+    from hacore.documents.schema import Settings
 
     backend = load_config(directory).store
     if isinstance(backend, PmxcfsBackend):

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, NamedTuple
 import click
 
 from hacore.cli.output import format_columns
-from hacore.devices.file_access import make_private_directory, replace_private
+from hacore.linux.file_access import make_private_directory, replace_private
 
 if TYPE_CHECKING:
-    from hacore.runtime.certificates import CertificateAuthority
+    from hacore.config.certificates import CertificateAuthority
 
 ETCD_DIRECTORY = Path("/etc/etcd")
 ROTATIONS = ("certificates", "new-authority", "drop-old-authority")
@@ -52,7 +52,7 @@ def create_credentials(directory: Path, nodes: Mapping[str, Sequence[str]], rota
 
 
 def _load_authority(path: Path, now: datetime) -> CertificateAuthority:
-    from hacore.runtime.certificates import CertificateAuthority
+    from hacore.config.certificates import CertificateAuthority
 
     if not path.exists():
         return CertificateAuthority.create(now)
@@ -112,7 +112,7 @@ def _pack(files: Sequence[ArchivedFile], now: datetime) -> bytes:
 
 def _names_in_archive(path: Path) -> list[str]:
     """Return the names and addresses for which the certificate in a node's archive was issued."""
-    from hacore.runtime.certificates import read_names
+    from hacore.config.certificates import read_names
 
     with tarfile.open(path) as archive:
         file = archive.extractfile(str((ETCD_DIRECTORY / "member.pem").relative_to("/")))

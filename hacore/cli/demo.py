@@ -38,7 +38,7 @@ TIMING = {"round_s": 0.5, "call_timeout_s": 0.25, "hardware_s": 0.75, "margin_s"
 @click.option("--json", "as_json", is_flag=True, help="Print the timeline and the verdict as JSON lines.")
 @timing_option
 def demo(keep: Path | None, timing: dict[str, Any], as_json: bool) -> None:
-    from hacore.runtime.demo import Demo
+    from hacore.local.demo import Demo
 
     def print_event(event: dict[str, Any]) -> None:
         click.echo(json.dumps(event) if as_json else _format_event(event))

@@ -17,19 +17,19 @@ import click
 from msgspec.structs import replace
 
 from hacore.cli.document import repair_command
-from hacore.cli.documents import describe_service
 from hacore.cli.output import format_columns, print_json
-from hacore.devices.store import Store, StoreError
+from hacore.cli.store_access import describe_service
+from hacore.documents.reset_forecast import containment_of, describe_reset, explain_reset, forecast_reset
+from hacore.documents.schema import Settings, members_of, resources_of, settings_of
+from hacore.documents.validation import DocumentFilter
+from hacore.drivers.stores import Store, StoreError
 from hacore.manager.change_rules import explain_admissions
-from hacore.manager.documents import Settings, members_of, resources_of, settings_of
-from hacore.manager.invalid_parts import DocumentFilter
-from hacore.manager.reset_forecast import containment_of, describe_reset, explain_reset, forecast_reset
 from hacore.protocol.requests import Snapshot, Unavailable
 from hacore.protocol.timing import Timing, TimingError
 
 if TYPE_CHECKING:
-    from hacore.devices.store.etcd_space import MemberSpace
-    from hacore.runtime.config import Config, Risk
+    from hacore.config.machine import Config, Risk
+    from hacore.drivers.stores.etcd_space import MemberSpace
 
 HELP = """Check whether this machine is ready to be a node, and how to fix it if not.
 
@@ -122,7 +122,7 @@ def run_checks(directory: Path) -> Iterator[Finding]:
 
 
 def _run_checks(directory: Path) -> Iterator[Finding]:
-    from hacore.runtime.config import CONFIG_NAME, ConfigError, find_exposure, load_config
+    from hacore.config.machine import CONFIG_NAME, ConfigError, find_exposure, load_config
     from hacore.trace.reader import HARDWARE_EVENTS_FILE
 
     if exposure := find_exposure(directory):
@@ -156,9 +156,9 @@ def _run_checks(directory: Path) -> Iterator[Finding]:
 
 
 def _check_local_cluster(directory: Path) -> Iterator[Finding]:
-    from hacore.cli.documents import connect_store
     from hacore.cli.master_watch import MasterWatch, timing_or_default
     from hacore.cli.status import cluster_report
+    from hacore.cli.store_access import connect_store
 
     yield ok("config", f"{directory} is a local cluster, with emulated watchdogs")
     try:
@@ -194,8 +194,8 @@ def _check_isolation(snapshot: Snapshot, node: str) -> Iterator[Finding]:
 
 def _check_local_nodes(directory: Path, report: Mapping[str, Any], offline_s: float) -> Iterator[Finding]:
     """Check the nodes and the master. ``report``: that of `hacore status`."""
-    from hacore.runtime.config import state_path
-    from hacore.runtime.local_cluster import ClusterNotRunningError, LocalClusterError, call_cluster
+    from hacore.config.machine import state_path
+    from hacore.local.cluster import ClusterNotRunningError, LocalClusterError, call_cluster
 
     try:
         machines = call_cluster(directory, {"do": "status"})["nodes"]
@@ -225,8 +225,8 @@ def _check_local_nodes(directory: Path, report: Mapping[str, Any], offline_s: fl
 
 def _check_files(directory: Path, node: str) -> Iterator[Finding]:
     from hacore.cli.notify import URLS_FILE
-    from hacore.runtime.config import load_config, state_path
-    from hacore.runtime.store_backends import EtcdBackend
+    from hacore.config.machine import load_config, state_path
+    from hacore.config.store_backends import EtcdBackend
 
     config = load_config(directory)
     secrets = [directory / URLS_FILE] if (directory / URLS_FILE).exists() else []
@@ -249,7 +249,7 @@ def _check_files(directory: Path, node: str) -> Iterator[Finding]:
 
 
 def _check_free_space(directory: Path, node: str) -> Iterator[Finding]:
-    from hacore.runtime.config import state_path
+    from hacore.config.machine import state_path
 
     state = state_path(directory, node)
     for path in filter(Path.exists, (state, state / "trace")):
@@ -279,9 +279,9 @@ def _unless_accepted(risk: Risk, config: Config, failure: Finding) -> Finding:
 
 def check_encryption(directory: Path) -> Iterator[Finding]:
     """Check how hacore connects to etcd, where every writer is root on all nodes."""
-    from hacore.devices.store.tls_files import read_expiry_s
-    from hacore.runtime.config import load_config
-    from hacore.runtime.store_backends import EtcdBackend
+    from hacore.config.machine import load_config
+    from hacore.config.store_backends import EtcdBackend
+    from hacore.drivers.stores.tls_files import read_expiry_s
 
     config = load_config(directory)
     store = config.store
@@ -310,7 +310,7 @@ def check_encryption(directory: Path) -> Iterator[Finding]:
 
 
 def _check_clock() -> Iterator[Finding]:
-    from hacore.devices.clock import now_s
+    from hacore.linux.clock import now_s
 
     source = CLOCKSOURCE_FILE.read_text().strip() if CLOCKSOURCE_FILE.exists() else "unknown"
     if source in COARSE_CLOCKS:
@@ -335,7 +335,7 @@ def _check_clock_rate(timing: Timing) -> Iterator[Finding]:
 
 
 def _check_store(directory: Path, node: str) -> Iterator[Finding]:
-    from hacore.cli.documents import connect_store, read_unchecked
+    from hacore.cli.store_access import connect_store, read_unchecked
 
     try:
         with connect_store(directory) as store:
@@ -411,10 +411,10 @@ def _check_peers(directory: Path, snapshot: Snapshot | None) -> Iterator[Finding
 
 def _check_endpoints(directory: Path) -> Iterator[Finding]:
     """Check each etcd member separately: the store answers as long as a majority does."""
-    from hacore.devices.store.etcd import EtcdStore, find_version_risk
-    from hacore.runtime.cluster import OPERATOR_TIMEOUT_S
-    from hacore.runtime.config import load_config
-    from hacore.runtime.store_backends import EtcdBackend
+    from hacore.config.directory import OPERATOR_TIMEOUT_S
+    from hacore.config.machine import load_config
+    from hacore.config.store_backends import EtcdBackend
+    from hacore.drivers.stores.etcd import EtcdStore, find_version_risk
 
     engine = load_config(directory).store
     for url in engine.endpoints if isinstance(engine, EtcdBackend) else ():
@@ -428,8 +428,8 @@ def _check_endpoints(directory: Path) -> Iterator[Finding]:
 
 def _check_etcd_space(directory: Path) -> Iterator[Finding]:
     """Check etcd's quota and compaction, also if the store has failed its check: the quota may be the reason."""
-    from hacore.cli.documents import connect_store
-    from hacore.devices.store.etcd import EtcdStore
+    from hacore.cli.store_access import connect_store
+    from hacore.drivers.stores.etcd import EtcdStore
 
     try:
         with connect_store(directory) as store:
@@ -461,7 +461,7 @@ def _check_compaction(member: MemberSpace) -> Finding:
 
 def _measure_write_s(store: Store, node: str) -> float:
     """Measure the latency of a write, such as the renewal of a lock. Raises StoreError."""
-    from hacore.devices.clock import now_s
+    from hacore.linux.clock import now_s
 
     key, begin_s = f"doctor/{node}", now_s()
     for value in ("latency probe", None):
@@ -472,7 +472,7 @@ def _measure_write_s(store: Store, node: str) -> float:
 
 def _timing_of(settings: Settings) -> Timing | str:
     """Return the cluster's timing, or why it is invalid."""
-    from hacore.runtime.cluster import timing_of
+    from hacore.config.directory import timing_of
 
     try:
         return timing_of(settings)
@@ -482,10 +482,10 @@ def _timing_of(settings: Settings) -> Timing | str:
 
 def check_corosync(directory: Path, planned: Settings | None = None, *, is_new: bool = False) -> Iterator[Finding]:
     """On pmxcfs, check the timing against corosync's timeouts: that in the store, or that of ``planned`` settings."""
-    from hacore.runtime.cluster import read_settings, timing_of
-    from hacore.runtime.config import load_config
-    from hacore.runtime.corosync import NETWORK_OUTAGE_S, CorosyncError, read_timeouts
-    from hacore.runtime.store_backends import PmxcfsBackend
+    from hacore.config.corosync import NETWORK_OUTAGE_S, CorosyncError, read_timeouts
+    from hacore.config.directory import read_settings, timing_of
+    from hacore.config.machine import load_config
+    from hacore.config.store_backends import PmxcfsBackend
 
     if not isinstance(load_config(directory).store, PmxcfsBackend):
         return
@@ -513,9 +513,9 @@ def check_corosync(directory: Path, planned: Settings | None = None, *, is_new: 
 
 def _check_pmxcfs_group(directory: Path) -> Iterator[Finding]:
     """On pmxcfs, check that the store keeps its majority if any one node is lost."""
-    from hacore.devices.store.pmxcfs import PmxcfsStore
-    from hacore.runtime.config import load_config
-    from hacore.runtime.store_backends import MAKE_TIMEOUT_S, PmxcfsBackend
+    from hacore.config.machine import load_config
+    from hacore.config.store_backends import MAKE_TIMEOUT_S, PmxcfsBackend
+    from hacore.drivers.stores.pmxcfs import PmxcfsStore
 
     backend = load_config(directory).store
     if not isinstance(backend, PmxcfsBackend):
@@ -579,9 +579,9 @@ def _check_watchdog(directory: Path) -> Iterator[Finding]:
 
 def _check_control_groups(directory: Path, node: str) -> Finding:
     """Check whether the node, or this process if the node is not running, can put services into control groups."""
-    from hacore.devices.resources.control_group import find_group, unavailable_reason
-    from hacore.runtime.config import state_path
-    from hacore.runtime.process_lock import lock_holder_pid
+    from hacore.config.machine import state_path
+    from hacore.drivers.services.control_group import find_group, unavailable_reason
+    from hacore.linux.process_lock import lock_holder_pid
 
     pid = lock_holder_pid(state_path(directory, node) / "node.lock") or "self"
     if reason := unavailable_reason(pid):
@@ -593,8 +593,8 @@ def _check_control_groups(directory: Path, node: str) -> Finding:
 
 def _check_unit(directory: Path, node: str) -> Iterator[Finding]:
     from hacore import __version__
-    from hacore.runtime.config import state_path
-    from hacore.runtime.process_lock import lock_holder_pid
+    from hacore.config.machine import state_path
+    from hacore.linux.process_lock import lock_holder_pid
 
     if lock_holder_pid(state_path(directory, node) / "node.lock") is None:
         yield warn("node", f"`hacore node {node}` is not running", "systemctl start hacore")
@@ -627,9 +627,9 @@ def _check_unit(directory: Path, node: str) -> Iterator[Finding]:
 
 def _check_starters(directory: Path, node: str, snapshot: Snapshot) -> Iterator[Finding]:
     """Search for anything else that would start a service here, so that it could run twice."""
-    from hacore.devices.resources import ResourceError, resource_for
-    from hacore.devices.resources.starters import check_machine
-    from hacore.runtime.config import state_path
+    from hacore.config.machine import state_path
+    from hacore.drivers.services import ResourceError, resource_for
+    from hacore.drivers.services.starters import check_machine
 
     refusals: list[str] = []
     for sid, resource in resources_of(snapshot).items():
@@ -650,8 +650,8 @@ def _check_starters(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
 
 def _check_fencing(directory: Path, settings: Settings) -> Iterator[Finding]:
     """Check all fence devices: each node can become master, and must then reach them."""
-    from hacore.cli.documents import connect_store
     from hacore.cli.fencing import query_devices
+    from hacore.cli.store_access import connect_store
 
     for node in sorted(settings.fencing):
         with connect_store(directory) as store:

@@ -8,15 +8,15 @@ from pathlib import Path
 
 import click
 
-from hacore.cli.documents import connect_store, describe_service, read_unchecked
 from hacore.cli.output import print_json
-from hacore.devices.store import Store, StoreError
-from hacore.devices.store.encoding import parse_json
+from hacore.cli.store_access import connect_store, describe_service, read_unchecked
+from hacore.documents.redaction import mask_document
+from hacore.documents.schema import MEMBERS, RESOURCES, STATUS
+from hacore.documents.validation import DocumentFilter, InvalidPart, find_invalid_parts, type_of
+from hacore.drivers.stores import Store, StoreError
+from hacore.drivers.stores.encoding import parse_json
 from hacore.manager.change_rules import check_change
-from hacore.manager.documents import MEMBERS, RESOURCES, STATUS
 from hacore.manager.dry_run import with_documents
-from hacore.manager.invalid_parts import DocumentFilter, InvalidPart, find_invalid_parts, type_of
-from hacore.manager.secret_values import mask_document
 from hacore.protocol.requests import JSON, Committed, Document, Snapshot, Unavailable
 
 HELP = """Show the documents in the store as they are, and repair invalid parts.

@@ -11,18 +11,18 @@ import click
 from msgspec.structs import replace
 
 from hacore.cli import wait
-from hacore.cli.documents import connect_store, read, update
 from hacore.cli.output import format_columns, print_json
 from hacore.cli.services import queue_command, require_member
-from hacore.devices.clock import now_s
-from hacore.devices.store import Store
-from hacore.manager.documents import MEMBERS, SETTINGS, FenceDevice, Secret, Settings, dump, settings_of, status_of
-from hacore.manager.secret_values import is_secret, mask_secrets
+from hacore.cli.store_access import connect_store, read, update
+from hacore.documents.redaction import is_secret, mask_secrets
+from hacore.documents.schema import MEMBERS, SETTINGS, FenceDevice, Secret, Settings, dump, settings_of, status_of
+from hacore.drivers.stores import Store
+from hacore.linux.clock import now_s
 from hacore.protocol.locks import agent_lock_key, heartbeat_key
 from hacore.protocol.requests import Snapshot
 
 if TYPE_CHECKING:
-    from hacore.devices.fence_agent_rules import AgentMetadata
+    from hacore.drivers.fencing.agent_rules import AgentMetadata
 
 HELP = """Show or change the fence devices of nodes, fence a node by hand, or confirm that a node is off.
 
@@ -134,7 +134,7 @@ def agents(as_json: bool) -> None:
 
     An agent can be used if it switches off the node itself, not only its storage or network, and can report the power.
     """
-    from hacore.devices.fence_agents import find_agents
+    from hacore.drivers.fencing.agents import find_agents
 
     reasons = find_agents(VALIDATION_TIMEOUT_S)
     if as_json:
@@ -194,7 +194,7 @@ def add(directory: Path, /, node: str, agent: str, level: int | None, **options:
 def _require_new_target(settings: Settings, device: FenceDevice, metadata: AgentMetadata) -> None:
     """Raise ClickException if the device switches what another one does already. If that is another node's, fencing
     would switch off the wrong node, and take the other one for off while its services run."""
-    from hacore.devices.fence_agent_rules import identify_target
+    from hacore.drivers.fencing.agent_rules import identify_target
 
     target = identify_target(metadata, device.parameters)
     for node, levels in settings.fencing.items():
@@ -207,7 +207,7 @@ def _require_new_target(settings: Settings, device: FenceDevice, metadata: Agent
 
 
 def _validate_device(device: FenceDevice) -> AgentMetadata:
-    from hacore.devices.fence_agents import PowerError, validate_device
+    from hacore.drivers.fencing.agents import PowerError, validate_device
 
     try:
         return validate_device(dump(device), now_s() + VALIDATION_TIMEOUT_S)
@@ -317,7 +317,7 @@ def test(ctx: click.Context, node: str, timeout_s: float, as_json: bool) -> None
 
 def query_devices(store: Store, node: str, timeout_s: float) -> list[dict[str, Any]]:
     """Query the power status from all devices of a node; each result has the state, the time taken, and the problem."""
-    from hacore.runtime.cluster import timing_of
+    from hacore.config.directory import timing_of
 
     settings = settings_of(read(store))
     devices = [(number, device) for number, its in enumerate(settings.fencing[node], 1) for device in its]
@@ -341,7 +341,7 @@ def _has_heartbeat(store: Store, node: str, within_s: float) -> bool:
 
 
 def _query_device(level: int, device: FenceDevice, timeout_s: float) -> dict[str, Any]:
-    from hacore.devices.fence_agents import PowerError, query_status
+    from hacore.drivers.fencing.agents import PowerError, query_status
 
     begin_s, state, problem = now_s(), "unknown", ""
     try:

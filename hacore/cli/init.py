@@ -144,8 +144,8 @@ def init(
         return
     if nodes or rotate:
         raise click.UsageError("--node and --rotate require --tls")
+    from hacore.config.machine import CONFIG_NAME, parse_config
     from hacore.protocol.names import check_node
-    from hacore.runtime.config import CONFIG_NAME, parse_config
 
     node = name or socket.gethostname().partition(".")[0]
     check_node(node)

@@ -34,7 +34,7 @@ Exit codes: 0 no findings; 1 findings, one per line; 2 usage error.
 @click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
 def lint(as_json: bool) -> None:
     try:
-        from model_check.lint import lint as findings_of
+        from model_check.proof.lint import lint as findings_of
     except ModuleNotFoundError as missing:
         raise click.ClickException(f"{missing.name} is not installed: pip install hacore[check]") from None
     findings = findings_of(TABLES.values(), declared_names())

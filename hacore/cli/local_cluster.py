@@ -57,9 +57,9 @@ local.add_command(demo)
 @click.option("--json", "as_json", is_flag=True, help="Print events as JSON lines.")
 @click.pass_obj
 def up(directory: Path, nodes: int, boot_s: float, timing: dict[str, Any], as_json: bool) -> None:
-    from hacore.runtime.cluster import create, read_members, read_settings, timing_of
-    from hacore.runtime.local_cluster import LocalCluster
-    from hacore.runtime.own_command import own_command
+    from hacore.config.directory import create, read_members, read_settings, timing_of
+    from hacore.linux.self_exec import own_command
+    from hacore.local.cluster import LocalCluster
 
     create(directory, [f"node{i + 1}" for i in range(nodes)], timing, STORE_START_TIMEOUT_S)
     timing_of(read_settings(directory))
@@ -87,7 +87,7 @@ def power(directory: Path, name: str, to: str) -> None:
     Example:
       hacore local power node1 off
     """
-    from hacore.runtime.local_cluster import call_cluster
+    from hacore.local.cluster import call_cluster
 
     call_cluster(directory, {"do": "power", "node": name, "to": to})
     click.echo(f"{name} is {to}; see `hacore status --watch`")
@@ -102,7 +102,7 @@ def restart_lrm(directory: Path, name: str) -> None:
     The master freezes the node's services, which keep running; the LRM releases its watchdog and its lock, and exits.
     After the restart it takes both again, and the services are no longer frozen.
     """
-    from hacore.runtime.local_cluster import call_cluster
+    from hacore.local.cluster import call_cluster
 
     nodes = call_cluster(directory, {"do": "status"})["nodes"]
     if name not in nodes:

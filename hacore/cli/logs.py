@@ -11,10 +11,10 @@ from pathlib import Path
 import click
 
 from hacore.cli.completion import complete_service
-from hacore.cli.documents import connect_store, has_cluster, read
 from hacore.cli.services import get_configured
-from hacore.devices.store import StoreError
-from hacore.manager.documents import Resource, resources_of
+from hacore.cli.store_access import connect_store, has_cluster, read
+from hacore.documents.schema import Resource, resources_of
+from hacore.drivers.stores import StoreError
 from hacore.protocol.names import check_sid
 
 HELP = """Show the last output of a service on this machine; in a local cluster, on all nodes.
@@ -40,8 +40,8 @@ Examples:
 @click.option("-n", "--lines", default=20, show_default=True, type=click.IntRange(0), help="Number of lines per log.")
 @click.pass_obj
 def logs(directory: Path, sid: str, follow: bool, lines: int) -> None:
-    from hacore.devices.resources import list_members, resource_for
-    from hacore.runtime.config import load_config, state_path
+    from hacore.config.machine import load_config, state_path
+    from hacore.drivers.services import list_members, resource_for
 
     resource, own_node = _read_resource(directory, sid), load_config(directory).node
     if own_node and resource and resource.node != own_node:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import time
 
-from hacore.cli.documents import read_unchecked
-from hacore.devices.clock import now_s
-from hacore.devices.store import Store
-from hacore.manager.documents import settings_of
-from hacore.manager.invalid_parts import DocumentFilter
+from hacore.cli.store_access import read_unchecked
+from hacore.documents.schema import settings_of
+from hacore.documents.validation import DocumentFilter
+from hacore.drivers.stores import Store
+from hacore.linux.clock import now_s
 from hacore.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock
 from hacore.protocol.requests import Snapshot
 from hacore.protocol.timing import Timing, TimingError
@@ -45,7 +45,7 @@ class MasterWatch:
 
 def timing_or_default(snapshot: Snapshot) -> Timing:
     """Return the cluster's timing, or the default if it is invalid: its state must be shown all the same."""
-    from hacore.runtime.cluster import timing_of
+    from hacore.config.directory import timing_of
 
     try:
         return timing_of(settings_of(snapshot))

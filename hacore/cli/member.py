@@ -7,9 +7,9 @@ from pathlib import Path
 
 import click
 
-from hacore.cli.documents import connect_store, read, update
+from hacore.cli.store_access import connect_store, read, update
+from hacore.documents.schema import MEMBERS, RESOURCES, STATUS, members_of
 from hacore.manager.change_rules import check_node_can_leave
-from hacore.manager.documents import MEMBERS, RESOURCES, STATUS, members_of
 from hacore.manager.registration import Registration
 from hacore.protocol.locks import agent_lock_key
 from hacore.protocol.names import check_node
@@ -85,7 +85,7 @@ def replace(directory: Path, node: str, yes: bool) -> None:
     run twice and may corrupt data.
     """
     from hacore.cli.services import require_member
-    from hacore.runtime.cluster import POLL_INTERVAL_S
+    from hacore.config.directory import POLL_INTERVAL_S
     from hacore.runtime.registration import identify_machine, try_to_register
 
     with connect_store(directory) as store:

@@ -10,12 +10,12 @@ from typing import Any, NamedTuple, TypeAlias
 
 import click
 
-from hacore.cli.documents import connect_store
 from hacore.cli.master_watch import MasterWatch
 from hacore.cli.options import open_listener
 from hacore.cli.peers import report_peers
 from hacore.cli.status import cluster_report
-from hacore.devices.store import Store, StoreError
+from hacore.cli.store_access import connect_store
+from hacore.drivers.stores import Store, StoreError
 
 HELP = """Print metrics of the cluster and of this machine for Prometheus.
 
@@ -147,9 +147,9 @@ class MetricsReader:
 @contextmanager
 def connect_read_only(directory: Path) -> Iterator[Store]:
     """Open the store as etcd's user for metrics, if there is one."""
-    from hacore.runtime.cluster import OPERATOR_TIMEOUT_S
-    from hacore.runtime.config import load_config
-    from hacore.runtime.store_backends import EtcdBackend
+    from hacore.config.directory import OPERATOR_TIMEOUT_S
+    from hacore.config.machine import load_config
+    from hacore.config.store_backends import EtcdBackend
 
     backend = load_config(directory).store
     if isinstance(backend, EtcdBackend):
@@ -161,9 +161,9 @@ def connect_read_only(directory: Path) -> Iterator[Store]:
 
 
 def _local_metrics(directory: Path) -> Iterator[MetricFamily]:
-    from hacore.devices.watchdog.sysfs import describe
-    from hacore.runtime.config import load_config, state_path
-    from hacore.runtime.process_lock import lock_holder_pid
+    from hacore.config.machine import load_config, state_path
+    from hacore.drivers.watchdogs.sysfs import describe
+    from hacore.linux.process_lock import lock_holder_pid
 
     config = load_config(directory)
     if config.node:
@@ -185,7 +185,7 @@ def _peer_metrics(directory: Path) -> Iterator[MetricFamily]:
 
 
 def _etcd_metrics(store: Store | None) -> Iterator[MetricFamily]:
-    from hacore.devices.store.etcd import EtcdStore
+    from hacore.drivers.stores.etcd import EtcdStore
 
     if not isinstance(store, EtcdStore):
         return

@@ -15,7 +15,7 @@ from http import HTTPStatus
 
 import click
 
-from hacore.devices.clock import now_s
+from hacore.linux.clock import now_s
 
 ACCEPT_RETRY_S = 1.0
 CACHE_S = 5.0

@@ -21,8 +21,8 @@ def node(directory: Path, name: str | None, check: bool, lock: int | None) -> No
     SIGUSR2 restarts all daemons with the installed version; services keep running.
     """
     from hacore.cli.doctor import check_corosync, enforce
-    from hacore.runtime.cluster import read_members
-    from hacore.runtime.config import CONFIG_NAME, load_config
+    from hacore.config.directory import read_members
+    from hacore.config.machine import CONFIG_NAME, load_config
     from hacore.runtime.node import NodeSupervisor
 
     config = load_config(directory)
@@ -52,7 +52,7 @@ def daemon(
 ) -> None:
     """Run one daemon of a node; `hacore node` starts all of them."""
     from hacore.runtime.daemon import run_daemon
-    from hacore.runtime.spare_process import wait_until_needed
+    from hacore.runtime.standby_mux import wait_until_needed
 
     if not spare or wait_until_needed():
         run_daemon(kind, directory, name, init_pid, record)

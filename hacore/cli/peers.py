@@ -18,7 +18,7 @@ OUTAGE_WARNING = (
 def report_peers(directory: Path, snapshot: Snapshot | None) -> dict[str, dict[str, Any]]:
     """Return by node: its CRM's ``port``, the ``addresses`` at which that answers, and ``extended_by`` which nodes its
     lease is. Without a snapshot, the copy of the addresses on this machine is used."""
-    from hacore.runtime.config import load_config, state_path
+    from hacore.config.machine import load_config, state_path
     from hacore.runtime.peer_directory import COPY_NAME, PeerDirectory
     from hacore.runtime.peers import ping_peers
 

@@ -10,10 +10,11 @@ from typing import IO, Any
 import click
 
 from hacore.cli.completion import complete_node, complete_service
-from hacore.cli.documents import connect_store, describe_service, read, read_unchecked
 from hacore.cli.output import format_columns, print_json
-from hacore.manager import commands
-from hacore.manager.documents import (
+from hacore.cli.store_access import connect_store, describe_service, read, read_unchecked
+from hacore.documents.redaction import hide_document
+from hacore.documents.rules import parse_rules, rules_of
+from hacore.documents.schema import (
     COMMANDS,
     REQUESTED_STATES,
     RESOURCES,
@@ -25,10 +26,9 @@ from hacore.manager.documents import (
     members_of,
     resources_of,
 )
+from hacore.documents.validation import leave_out_invalid
+from hacore.manager import commands
 from hacore.manager.dry_run import Plan, plan, with_documents
-from hacore.manager.invalid_parts import leave_out_invalid
-from hacore.manager.rules import parse_rules, rules_of
-from hacore.manager.secret_values import hide_document
 from hacore.protocol.names import check_sid
 from hacore.protocol.requests import JSON, Document, Snapshot
 

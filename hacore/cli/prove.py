@@ -34,7 +34,7 @@ Examples:
 Exit codes: 0 proved; 12 refuted; 3 undecided, or a weakened protocol has an unexpected result; 2 usage error.
 """
 EXIT_PROVED, EXIT_REFUTED, EXIT_UNKNOWN = 0, 12, 3
-"""Exit codes: those of model_check.outcome."""
+"""Exit codes: those of model_check.report.outcome."""
 
 
 @click.command(help=HELP, short_help="Prove the protocol safe, and show why weaker ones are not.")
@@ -62,7 +62,7 @@ def prove(
 
 
 def _prove(rows: tuple[str, ...], workers: int, timeout_s: float, quiet: bool, as_json: bool) -> int:
-    from model_check.theorem import make_prover
+    from model_check.proof.theorem import make_prover
 
     started_s, make = perf_counter(), partial(make_prover, rows, timeout_s)
     first = make()
@@ -87,14 +87,14 @@ def _prove(rows: tuple[str, ...], workers: int, timeout_s: float, quiet: bool, a
 
 def _prove_obligations(first: Any, make: Callable[[], Any], workers: int) -> Iterator[Any]:
     """Yield each obligation as soon as it is decided, by the given prover or by several processes."""
-    from model_check.prove import prove_all
+    from model_check.proof.induction import prove_all
 
     yield from first.prove() if workers == 1 else prove_all(make, workers)
 
 
 def _summary(rows: tuple[str, ...], counts: dict[str, int], seconds: float) -> list[str]:
-    from model_check.properties import SAFETY_PROPERTIES
-    from model_check.theorem import ASSUMPTIONS
+    from model_check.models.properties import SAFETY_PROPERTIES
+    from model_check.proof.theorem import ASSUMPTIONS
 
     total = sum(counts.values())
     line = f"{total} obligations in {seconds:.1f} s: {', '.join(f'{number} {it}' for it, number in counts.items())}"
@@ -109,9 +109,9 @@ def _summary(rows: tuple[str, ...], counts: dict[str, int], seconds: float) -> l
 
 
 def _json_report(rows: tuple[str, ...], found: list[Any], counts: dict[str, int], seconds: float) -> dict[str, Any]:
-    from model_check.counterexample import render
-    from model_check.properties import SAFETY_PROPERTIES
-    from model_check.theorem import ASSUMPTIONS
+    from model_check.models.properties import SAFETY_PROPERTIES
+    from model_check.proof.counterexample import render
+    from model_check.proof.theorem import ASSUMPTIONS
 
     return {
         "rows": list(rows),
@@ -135,9 +135,9 @@ def _json_report(rows: tuple[str, ...], found: list[Any], counts: dict[str, int]
 
 def _explain(name: str, as_json: bool) -> int:
     from hacore.protocol.pve.tables import SUBSTITUTIONS_BY_NAME
-    from model_check.timing_conditions import as_json as explanation_to_json
-    from model_check.timing_conditions import explain, render
-    from model_check.weakened_protocols import IMPOSSIBLE_RUNS, WEAKENED_PROTOCOLS
+    from model_check.models.weakened_protocols import IMPOSSIBLE_RUNS, WEAKENED_PROTOCOLS
+    from model_check.proof.timing_conditions import as_json as explanation_to_json
+    from model_check.proof.timing_conditions import explain, render
 
     protocols = (*WEAKENED_PROTOCOLS, *IMPOSSIBLE_RUNS)
     chosen = [it for it in protocols if not name or it.name == name or it.name.startswith(f"{name}.")]
@@ -163,8 +163,8 @@ def _explain(name: str, as_json: bool) -> int:
 def _explain_deviation(name: str, as_json: bool) -> int:
     """Show what would follow if hacore did one thing like Proxmox VE HA."""
     from model_check.checks.pve_deviations import check_deviation
-    from model_check.report import as_json as checks_to_json
-    from model_check.report import format_check, format_problem, format_violations
+    from model_check.report.formats import as_json as checks_to_json
+    from model_check.report.formats import format_check, format_problem, format_violations
 
     found = check_deviation(name)
     if as_json:

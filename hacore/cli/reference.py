@@ -16,15 +16,15 @@ import msgspec
 from hacore.cli import main
 from hacore.cli.metrics import METRICS
 from hacore.cli.output import field_docs
-from hacore.devices.watchdog.drivers import DRIVERS
+from hacore.config.machine import CONFIG_NAME, Config, PeerSettings, WatchdogDevice
+from hacore.config.store_backends import EtcdBackend, PmxcfsBackend, SqliteBackend
 from hacore.diagrams.dot import group_states
 from hacore.diagrams.markdown import markdown_table
-from hacore.manager.documents import ALLOWED_VALUES, Settings
+from hacore.documents.schema import ALLOWED_VALUES, Settings
+from hacore.drivers.watchdogs.drivers import DRIVERS
 from hacore.protocol.tables import TABLES
 from hacore.protocol.timing import DERIVABLE_NAMES, Timing
-from hacore.runtime.config import CONFIG_NAME, Config, PeerSettings, WatchdogDevice
 from hacore.runtime.log import ERROR, EVENTS, INFO, NOTICE, STATE_SEVERITY, WARNING
-from hacore.runtime.store_backends import EtcdBackend, PmxcfsBackend, SqliteBackend
 
 NOTICE_TEXT = "<!-- Generated from the program by `make docs`; do not edit. -->"
 SEVERITY_NAMES = {ERROR: "error", WARNING: "warning", NOTICE: "notice", INFO: "info"}

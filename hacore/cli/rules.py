@@ -10,13 +10,11 @@ from typing import IO, Any
 import click
 
 from hacore.cli.completion import complete_node, complete_service
-from hacore.cli.documents import connect_store, describe_service, read, update
 from hacore.cli.output import format_columns, print_json
 from hacore.cli.plan import describe_moves
 from hacore.cli.services import refuse_group_member, require_member
-from hacore.manager.documents import MEMBERS, RULES, DocumentError, dump, members_of, resources_of
-from hacore.manager.dry_run import plan, with_documents
-from hacore.manager.rules import (
+from hacore.cli.store_access import connect_store, describe_service, read, update
+from hacore.documents.rules import (
     CompiledRules,
     NodeAffinity,
     ResourceAffinity,
@@ -29,6 +27,8 @@ from hacore.manager.rules import (
     parse_rules,
     rules_of,
 )
+from hacore.documents.schema import MEMBERS, RULES, DocumentError, dump, members_of, resources_of
+from hacore.manager.dry_run import plan, with_documents
 from hacore.protocol.requests import Snapshot
 
 ADD_HELP = """Add the rule ID for one or more services.

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 import click
 import msgspec
 
-from hacore.manager.documents import REQUESTED_STATES, Resource
+from hacore.documents.schema import REQUESTED_STATES, Resource
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -125,7 +125,7 @@ def service_options(command: F) -> F:
 
 def changed_start_settings(old: Resource, new: Resource) -> list[str]:
     """Return the names of the settings that differ and take effect only when the service starts."""
-    from hacore.devices.resources import split_config
+    from hacore.drivers.services import split_config
 
     before, after = split_config(old.config)[0], split_config(new.config)[0]
     return sorted(key for key in {*before, *after} if before.get(key) != after.get(key))

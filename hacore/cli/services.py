@@ -12,22 +12,16 @@ from typing import Any
 import click
 import msgspec
 
-from hacore.cli import change_check, wait
+from hacore.cli import config_proposal, wait
 from hacore.cli.completion import complete_node, complete_service
-from hacore.cli.documents import connect_store, describe_service, read, update
 from hacore.cli.output import format_columns, format_value, print_json
 from hacore.cli.service_options import apply_options, changed_start_settings, count_change, service_options
-from hacore.devices.clock import time_of_day_s
-from hacore.devices.store import Store
-from hacore.manager import commands
-from hacore.manager.change_rules import (
-    UNSTABLE_STATES,
-    check_absent_elsewhere,
-    check_resources,
-    check_stable,
-    is_search_needed,
-)
-from hacore.manager.documents import (
+from hacore.cli.store_access import connect_store, describe_service, read, update
+from hacore.documents.presence_reports import describe_obstacle, reports_on_new_service
+from hacore.documents.redaction import mask_secrets
+from hacore.documents.reset_forecast import containment_of, describe_reset, forecast_reset
+from hacore.documents.rules import compile_rules, rules_of
+from hacore.documents.schema import (
     COMMANDS,
     MEMBERS,
     RESOURCES,
@@ -41,11 +35,17 @@ from hacore.manager.documents import (
     resources_of,
     status_of,
 )
+from hacore.drivers.stores import Store
+from hacore.linux.clock import time_of_day_s
+from hacore.manager import commands
+from hacore.manager.change_rules import (
+    UNSTABLE_STATES,
+    check_absent_elsewhere,
+    check_resources,
+    check_stable,
+    is_search_needed,
+)
 from hacore.manager.dry_run import plan, with_documents
-from hacore.manager.new_services import describe_obstacle, reports_on_new_service
-from hacore.manager.reset_forecast import containment_of, describe_reset, forecast_reset
-from hacore.manager.rules import compile_rules, rules_of
-from hacore.manager.secret_values import mask_secrets
 from hacore.protocol.names import check_node, check_sid
 from hacore.protocol.requests import Snapshot
 
@@ -151,7 +151,7 @@ Examples:
 )
 @click.pass_obj
 def add(directory: Path, /, sid: str, node: str, wait_s: float, **options: Any) -> None:
-    from hacore.devices.resources import validate
+    from hacore.drivers.services import validate
 
     check_sid(sid)
     resource = apply_options(Resource(check_node(node)), options)
@@ -191,8 +191,8 @@ def add(directory: Path, /, sid: str, node: str, wait_s: float, **options: Any) 
 
 def _refuse_starters(directory: Path, sid: str, resource: Resource) -> None:
     """Raise ClickException if this machine is a node that would refuse the service because of another starter."""
-    from hacore.devices.resources import ResourceError, resource_for
-    from hacore.runtime.config import load_config, state_path
+    from hacore.config.machine import load_config, state_path
+    from hacore.drivers.services import ResourceError, resource_for
 
     if node := load_config(directory).node:
         with suppress(ResourceError):  # the service may not be installed here, and each start checks again
@@ -203,8 +203,8 @@ def _refuse_starters(directory: Path, sid: str, resource: Resource) -> None:
 
 def _describe_old_instance(directory: Path, sid: str, resource: Resource) -> Iterator[str]:
     """Yield a warning if the service was left running with other settings. Only its own node has that record."""
-    from hacore.devices.resources import ResourceError
-    from hacore.runtime.config import load_config, state_path
+    from hacore.config.machine import load_config, state_path
+    from hacore.drivers.services import ResourceError
     from hacore.runtime.started_configs import StartedConfigs
 
     if load_config(directory).node not in {"", resource.node}:
@@ -266,7 +266,7 @@ def _describe_unchecked_nodes(snapshot: Snapshot, sid: str) -> Iterator[str]:
 @click.option("--no-check", is_flag=True, help="Do not check whether the new configuration runs on other nodes.")
 @click.pass_obj
 def change(directory: Path, /, sid: str, restart: str, no_check: bool, **options: Any) -> None:
-    from hacore.devices.resources import validate
+    from hacore.drivers.services import validate
 
     if all(value is None for value in options.values()):
         raise click.UsageError(
@@ -299,11 +299,11 @@ def change(directory: Path, /, sid: str, restart: str, no_check: bool, **options
             if not no_check:
                 check_absent_elsewhere(snapshot, sid, new)
                 warnings.extend(_describe_unchecked_nodes(snapshot, sid))
-        return {**resources_of(snapshot), sid: change_check.without_proposal(new)}
+        return {**resources_of(snapshot), sid: config_proposal.without_proposal(new)}
 
     with (
         connect_store(directory) as store,
-        nullcontext() if no_check else change_check.propose(store, sid, make_change),
+        nullcontext() if no_check else config_proposal.propose(store, sid, make_change),
     ):
         resource = update(store, RESOURCES, change_service, depends_on=(STATUS,))[sid]
     click.echo(f"{sid}: requested state {resource.state}{effect}")
@@ -381,7 +381,7 @@ def remove(directory: Path, sid: str, wait_s: float | None, *, stop_first: bool,
 
 def _disable_and_wait(store: Store, sid: str, wait_s: float | None) -> None:
     """Return when the service is stopped. Raises ClickException."""
-    from hacore.devices.resources import stop_timeout_s
+    from hacore.drivers.services import stop_timeout_s
 
     def disable(snapshot: Snapshot) -> dict[str, Resource]:
         configured = resources_of(snapshot)
@@ -599,7 +599,7 @@ def stop(directory: Path, sid: str, timeout_s: int | None, wait_s: float | None)
       hacore stop proc:web
       hacore stop proc:web --timeout 120 --wait 130
     """
-    from hacore.devices.resources import stop_timeout_s
+    from hacore.drivers.services import stop_timeout_s
 
     def make_command(snapshot: Snapshot) -> str:
         resource = _get_managed(snapshot, sid)

@@ -137,9 +137,9 @@ def _print_result(result: RunResult) -> None:
 
 
 def _run_hacore(scenario: Scenario, result: RunResult, trace: Path | None) -> EventLog:
-    from hacore.sim.event_driven.safety_checker import ConvergenceError, ViolationError
-    from hacore.sim.event_driven.scenario_runner import ScenarioRun
-    from hacore.sim.event_driven.trace_writer import write_traces
+    from hacore.sim.safety_checker import ConvergenceError, ViolationError
+    from hacore.sim.scenario_runner import ScenarioRun
+    from hacore.sim.trace_writer import write_traces
 
     scenario_run = ScenarioRun(scenario, result.seed)
     try:

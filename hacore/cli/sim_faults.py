@@ -146,7 +146,7 @@ def _load_tables(path: Path | None) -> dict[str, dict[str, Table]]:
     """Load the tables of a file as an argument for a simulation."""
     if path is None:
         return {}
-    from model_check.table_loader import load_tables
+    from model_check.checks.table_loader import load_tables
 
     try:
         return {"tables": load_tables(path)}
@@ -249,8 +249,8 @@ def _shrink_failure(seed: int, **options: Any) -> dict[str, list[str]]:
 
 def run_seed(seed: int, *, trace: Path | None = None, **options: Any) -> SeedResult:
     """Run one seed. Its traces go to a directory of its own below ``trace``."""
-    from hacore.sim.event_driven.trace_writer import write_traces
     from hacore.sim.faults.shrink import find_failure
+    from hacore.sim.trace_writer import write_traces
 
     gc.set_threshold(
         100_000, 20, 20

@@ -11,14 +11,13 @@ from typing import Any
 import click
 
 from hacore.cli.document import repair_command
-from hacore.cli.documents import connect_store, describe_service, read_unchecked
 from hacore.cli.master_watch import MasterWatch, timing_or_default
 from hacore.cli.output import format_columns, print_json
 from hacore.cli.peers import describe_extensions, format_outage, report_peers
-from hacore.devices.clock import time_of_day_s
-from hacore.devices.store import Store, StoreError
-from hacore.manager.change_rules import explain_admissions
-from hacore.manager.documents import (
+from hacore.cli.store_access import connect_store, describe_service, read_unchecked
+from hacore.documents.presence_reports import describe_failed_check, describe_obstacle, reports_on_new_service
+from hacore.documents.rules import compile_rules, rules_of
+from hacore.documents.schema import (
     RESOURCES,
     SETTINGS,
     UNREADABLE,
@@ -36,12 +35,13 @@ from hacore.manager.documents import (
     started_version,
     status_of,
 )
+from hacore.documents.service_problems import describe_problem, find_last_reason, find_problem
+from hacore.documents.validation import DocumentFilter
+from hacore.drivers.stores import Store, StoreError
+from hacore.linux.clock import time_of_day_s
+from hacore.manager.change_rules import explain_admissions
 from hacore.manager.dry_run import find_delayed_returns
-from hacore.manager.invalid_parts import DocumentFilter
-from hacore.manager.new_services import describe_failed_check, describe_obstacle, reports_on_new_service
 from hacore.manager.registration import advise_refused_machine, find_refused_machines
-from hacore.manager.rules import compile_rules, rules_of
-from hacore.manager.service_problems import describe_problem, find_last_reason, find_problem
 from hacore.manager.start_order import describe_waits
 from hacore.manager.timing_change import TimingChange
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key, heartbeat_key
@@ -144,9 +144,9 @@ def _render_status(master_watch: MasterWatch, store: Store, directory: Path) -> 
 
 def _power_states(directory: Path) -> dict[str, str] | None:
     """Return the power states of a local cluster's nodes: None if it is not running, {} for other clusters."""
-    from hacore.runtime.config import load_config
-    from hacore.runtime.local_cluster import ClusterNotRunningError, LocalClusterError, call_cluster
-    from hacore.runtime.store_backends import SqliteBackend
+    from hacore.config.machine import load_config
+    from hacore.config.store_backends import SqliteBackend
+    from hacore.local.cluster import ClusterNotRunningError, LocalClusterError, call_cluster
 
     try:
         answer = call_cluster(directory, {"do": "status"}, timeout_s=1.0)
@@ -226,7 +226,7 @@ def _describe_timing_change(snapshot: Snapshot) -> Iterator[str]:
 
 def _find_invalid_timing(snapshot: Snapshot) -> list[dict[str, Any]]:
     """Return why the timing cannot be used, if so. Daemons read it when they start."""
-    from hacore.runtime.cluster import timing_of
+    from hacore.config.directory import timing_of
 
     try:
         timing_of(settings_of(snapshot))

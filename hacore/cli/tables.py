@@ -10,7 +10,7 @@ from textwrap import shorten
 import click
 
 from hacore.cli.output import format_columns, print_json
-from hacore.cli.where import find_places, has_model
+from hacore.cli.symbol_lookup import find_places, has_model
 from hacore.protocol.export import export
 from hacore.protocol.table import Row, Table
 from hacore.protocol.tables import TABLES, declared_names

@@ -9,10 +9,10 @@ from typing import Any
 
 import click
 
-from hacore.cli.documents import has_cluster
 from hacore.cli.options import timing_option
 from hacore.cli.output import field_docs, format_columns, print_json
-from hacore.manager.documents import Settings
+from hacore.cli.store_access import has_cluster
+from hacore.documents.schema import Settings
 from hacore.protocol.timing import DERIVABLE_NAMES, SAFETY_INEQUALITY, Timing
 
 HELP = """Show all timeouts, whether they are safe together, and how long a failover takes.
@@ -45,7 +45,7 @@ DERIVED_NAMES = tuple(field.name for field in fields(Timing) if not field.init)
 
 def timing_with(settings: Settings, changes: Mapping[str, Any]) -> Timing:
     """Return the timing of a cluster with some settings changed. Raises TimingError if one is unknown or unsafe."""
-    from hacore.runtime.cluster import check_timing_names, timing_of
+    from hacore.config.directory import check_timing_names, timing_of
 
     check_timing_names(changes)
     return timing_of(Settings(timing={**settings.timing, **changes}))
@@ -63,7 +63,7 @@ def timing_with(settings: Settings, changes: Mapping[str, Any]) -> Timing:
 @click.pass_obj
 def timing(directory: Path, timing: dict[str, Any], synthesise: bool, power_s: float | None, as_json: bool) -> None:
     place = click.format_filename(directory)
-    from hacore.runtime.cluster import read_settings
+    from hacore.config.directory import read_settings
 
     settings, source = Settings(), f"the defaults: there is no cluster in {place}"
     if has_cluster(directory):
@@ -138,7 +138,7 @@ def _format_report(timing: Timing, given: Mapping[str, Any]) -> list[str]:
 def _synthesise(timing: Timing, fixed: Mapping[str, Any]) -> Any:
     """Compute the shortest safe timeouts for the settings of ``timing``; values in ``fixed`` are kept."""
     try:
-        from model_check.synthesise import INPUT_SETTINGS, synthesise
+        from model_check.proof.synthesise import INPUT_SETTINGS, synthesise
     except ModuleNotFoundError as missing:
         raise click.ClickException(f"{missing.name} is not installed: pip install hacore[check]") from None
     return synthesise({**{name: getattr(timing, name) for name in INPUT_SETTINGS}, **fixed})

@@ -12,8 +12,8 @@ from hacore.cli.output import print_json
 from hacore.cli.sim_faults import EXIT_UNSAFE
 
 if TYPE_CHECKING:
-    from hacore.trace.check import Report
-    from hacore.trace.refinement import SpecTrace
+    from hacore.trace.check.refinement import SpecTrace
+    from hacore.trace.check.runner import Report
 
 
 @click.group(short_help="Verify recorded traces against the protocol.")
@@ -48,7 +48,7 @@ Exit codes: 0 no problems; 12 a line does not follow the tables, or a safety pro
 @click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
 @click.pass_context
 def check(ctx: click.Context, /, files: tuple[Path, ...], *, tla: bool, as_json: bool) -> None:
-    from hacore.trace.check import check as check_traces
+    from hacore.trace.check.runner import check as check_traces
     from hacore.trace.reader import TraceError
 
     try:
@@ -95,13 +95,13 @@ class SpecResult:
 
 def _check_spec(ctx: click.Context, files: tuple[Path, ...]) -> list[SpecResult]:
     try:
-        from model_check.tlc import TlcError
-        from model_check.trace_tla import count_matched_events
+        from model_check.tla.tlc import TlcError
+        from model_check.tla.trace_validation import count_matched_events
     except ModuleNotFoundError as missing:
         raise click.ClickException(f"{missing.name} is not installed: pip install hacore[check]") from None
+    from hacore.trace.check.refinement import find_services, to_spec_trace
     from hacore.trace.merge import merge_traces
     from hacore.trace.reader import read_traces
-    from hacore.trace.refinement import find_services, to_spec_trace
 
     traces = read_traces(files)
     order = merge_traces(traces)

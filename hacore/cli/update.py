@@ -81,7 +81,7 @@ def update(
 
 
 def _update_node(directory: Path, node: str, command: Sequence[str], *, show_steps: bool) -> list[str]:
-    from hacore.runtime.update import UpdateIncompleteError, update_node
+    from hacore.api.update import UpdateIncompleteError, update_node
 
     steps: list[str] = []
 
@@ -98,7 +98,7 @@ def _update_node(directory: Path, node: str, command: Sequence[str], *, show_ste
 
 
 def _clear_update(directory: Path, node: str) -> None:
-    from hacore.runtime.update import clear_update_marker
+    from hacore.api.update import clear_update_marker
 
     if not clear_update_marker(directory, node):
         raise click.ClickException(f"no update of {node} is in progress")
@@ -106,8 +106,8 @@ def _clear_update(directory: Path, node: str) -> None:
 
 
 def _update_all(directory: Path, command: Sequence[str], via: str | None, as_json: bool) -> None:
-    from hacore.runtime.cluster import read_members
-    from hacore.runtime.own_command import own_command
+    from hacore.config.directory import read_members
+    from hacore.linux.self_exec import own_command
 
     done: list[str] = []
     for node in read_members(directory):

@@ -12,14 +12,14 @@ from typing import NamedTuple, TypeAlias
 
 import click
 
-from hacore.daemons.lrm_duties import IDLE_STATES
-from hacore.devices.clock import now_s
-from hacore.devices.store import Store
-from hacore.manager.documents import commands_of, lrm_of, resources_of, started_version, status_of
-from hacore.manager.invalid_parts import leave_out_invalid
-from hacore.manager.new_services import reports_on_new_service
-from hacore.manager.reset_forecast import containment_of, forecast_reset
-from hacore.manager.service_problems import find_last_reason
+from hacore.daemons.assignments import IDLE_STATES
+from hacore.documents.presence_reports import reports_on_new_service
+from hacore.documents.reset_forecast import containment_of, forecast_reset
+from hacore.documents.schema import commands_of, lrm_of, resources_of, started_version, status_of
+from hacore.documents.service_problems import find_last_reason
+from hacore.documents.validation import leave_out_invalid
+from hacore.drivers.stores import Store
+from hacore.linux.clock import now_s
 from hacore.manager.start_order import describe_waits
 from hacore.manager.timing_change import TimingChange
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock, heartbeat_key

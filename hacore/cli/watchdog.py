@@ -15,15 +15,15 @@ from typing import Any
 
 import click
 
-from hacore.cli.documents import has_cluster
 from hacore.cli.output import format_columns, print_json
-from hacore.devices import proc
-from hacore.devices.store import StoreError
-from hacore.devices.watchdog import sysfs
-from hacore.devices.watchdog.linux import LinuxWatchdog, unusable_reason
-from hacore.devices.watchdog.reset_log import create_log, log_reset_test
-from hacore.devices.watchdog.selection import choose_default, distrust_reason
-from hacore.devices.watchdog.sysfs import SOFTDOG_WARNING, WatchdogInfo, describe, holder_pids
+from hacore.cli.store_access import has_cluster
+from hacore.drivers.stores import StoreError
+from hacore.drivers.watchdogs import sysfs
+from hacore.drivers.watchdogs.linux import LinuxWatchdog, unusable_reason
+from hacore.drivers.watchdogs.reset_log import create_log, log_reset_test
+from hacore.drivers.watchdogs.selection import choose_default, distrust_reason
+from hacore.drivers.watchdogs.sysfs import SOFTDOG_WARNING, WatchdogInfo, describe, holder_pids
+from hacore.linux import procfs
 
 HELP = """Show and test this machine's watchdogs, which reset it if hacore fails.
 
@@ -91,7 +91,7 @@ def status(directory: Path, as_json: bool) -> None:
 
 def watchdog_report(directory: Path) -> dict[str, Any]:
     """Return what ``hacore watchdog status --json`` prints."""
-    from hacore.runtime.config import CONFIG_NAME, load_config
+    from hacore.config.machine import CONFIG_NAME, load_config
 
     configured, place = load_config(directory).watchdog.device, directory / CONFIG_NAME
     found = sysfs.find_watchdogs(sysfs.SYSTEM_ROOT)
@@ -160,7 +160,7 @@ def _find_problem(directory: Path, configured: str, watchdog: WatchdogInfo | Non
 
 def _timeout_s(directory: Path, watchdog: WatchdogInfo) -> float:
     """Return the cluster's ``hardware_s``; without an answer from its store, a timeout that the device supports."""
-    from hacore.runtime.cluster import read_settings, timing_of
+    from hacore.config.directory import read_settings, timing_of
 
     if has_cluster(directory):
         with suppress(StoreError):
@@ -170,9 +170,9 @@ def _timeout_s(directory: Path, watchdog: WatchdogInfo) -> float:
 
 def _describe_process(pid: int) -> str:
     """Return the pid and the name of a process."""
-    from hacore.runtime.demo import is_daemon
+    from hacore.local.demo import is_daemon
 
-    name = (proc.read_file(f"/proc/{pid}/comm") or b"?").decode(errors="replace").strip()
+    name = (procfs.read_file(f"/proc/{pid}/comm") or b"?").decode(errors="replace").strip()
     return f"{pid} ({'hacore' if is_daemon(pid, 'watchdog') else name})"
 
 

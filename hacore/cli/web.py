@@ -9,18 +9,18 @@ from typing import Any
 
 import click
 
-from hacore.cli.documents import has_cluster, read_unchecked
 from hacore.cli.master_watch import MasterWatch
 from hacore.cli.metrics import connect_read_only
 from hacore.cli.options import open_listener
 from hacore.cli.peers import OUTAGE_WARNING, report_peers
 from hacore.cli.status import read_report
+from hacore.cli.store_access import has_cluster, read_unchecked
 from hacore.cli.timing import timing_report
-from hacore.devices.clock import now_s
-from hacore.devices.secret_file import read_secret
-from hacore.devices.store import Store, StoreError
-from hacore.manager.documents import settings_of
-from hacore.manager.invalid_parts import DocumentFilter
+from hacore.documents.schema import settings_of
+from hacore.documents.validation import DocumentFilter
+from hacore.drivers.stores import Store, StoreError
+from hacore.linux.clock import now_s
+from hacore.linux.secret_file import read_secret
 from hacore.protocol.timing import Timing, TimingError
 
 HELP = """Serve a read-only status page, until Ctrl-C. Needs `pip install hacore[web]`.
@@ -84,7 +84,7 @@ def web(
     places: tuple[Path, ...],
     check: Path | None,
 ) -> None:
-    from hacore.runtime.config import load_config
+    from hacore.config.machine import load_config
     from hacore.web.access import Access
     from hacore.web.playback import read_counterexamples
 
@@ -142,7 +142,7 @@ class StatusReader:
 
     def read(self) -> dict[str, Any]:
         """Return ``report`` and ``timing``; or the ``problem``, with the answers of the ``peers``."""
-        from hacore.runtime.config import ConfigError
+        from hacore.config.machine import ConfigError
 
         try:
             return {"node": self._node, **self._read_cluster()}
@@ -171,7 +171,7 @@ class StatusReader:
 
 def _read_timing(store: Store) -> dict[str, Any] | None:
     """Return the report of the timing; None if the timing is invalid, of which the status warns."""
-    from hacore.runtime.cluster import timing_of
+    from hacore.config.directory import timing_of
 
     settings = settings_of(DocumentFilter().apply(read_unchecked(store)))
     try:

@@ -13,7 +13,7 @@ from hacore.cli.completion import complete_node, complete_service
 from hacore.cli.output import print_json
 
 if TYPE_CHECKING:
-    from hacore.trace.explain import Answer
+    from hacore.trace.explain.decisions import Answer
     from hacore.trace.history import History
 
 WIDTH = 110
@@ -45,7 +45,7 @@ def why() -> None:
 
 
 def _load_history(ctx: click.Context, places: tuple[Path, ...]) -> History:
-    from hacore.runtime.config import load_config
+    from hacore.config.machine import load_config
     from hacore.trace.history import History
     from hacore.trace.merge import merge_traces
     from hacore.trace.reader import TraceError, read_traces
@@ -80,7 +80,7 @@ def _add_options(command: click.Command) -> click.Command:
 @click.pass_context
 def fenced(ctx: click.Context, node: str, places: tuple[Path, ...], as_json: bool) -> None:
     """Explain why NODE was fenced last: what failed first, and what followed."""
-    from hacore.trace.explain import explain_fencing as answer
+    from hacore.trace.explain.decisions import explain_fencing as answer
 
     _print_answer(answer(_load_history(ctx, places), node), as_json)
 
@@ -91,7 +91,7 @@ def fenced(ctx: click.Context, node: str, places: tuple[Path, ...], as_json: boo
 @click.pass_context
 def outage(ctx: click.Context, node: str, places: tuple[Path, ...], as_json: bool) -> None:
     """Explain the last time that the LRM of NODE had its lease extended, killed its services, or resumed."""
-    from hacore.trace.explain_outage import explain_outage as answer
+    from hacore.trace.explain.last_outage import explain_outage as answer
 
     _print_answer(answer(_load_history(ctx, places), node), as_json)
 
@@ -102,7 +102,7 @@ def outage(ctx: click.Context, node: str, places: tuple[Path, ...], as_json: boo
 @click.pass_context
 def moved(ctx: click.Context, sid: str, places: tuple[Path, ...], as_json: bool) -> None:
     """Explain why SERVICE moved to another node last."""
-    from hacore.trace.explain import explain_move as answer
+    from hacore.trace.explain.decisions import explain_move as answer
 
     _print_answer(answer(_load_history(ctx, places), sid), as_json)
 
@@ -113,13 +113,13 @@ def moved(ctx: click.Context, sid: str, places: tuple[Path, ...], as_json: bool)
 @click.pass_context
 def waiting(ctx: click.Context, sid: str, places: tuple[Path, ...], as_json: bool) -> None:
     """Explain what SERVICE, or the whole cluster, waits for at the end of the traces."""
-    from hacore.trace.explain_pending import explain_pending as answer
+    from hacore.trace.explain.pending import explain_pending as answer
 
     _print_answer(answer(_load_history(ctx, places), sid), as_json)
 
 
 def _print_answer(answer: Answer, as_json: bool) -> None:
-    from hacore.trace.failure_detection import ASSUMPTIONS
+    from hacore.trace.explain.failure_detection import ASSUMPTIONS
 
     if as_json:
         print_json(asdict(answer))

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any, ClassVar, NamedTuple, TypeVar
 
 from hacore.daemons.stepper import Stepper
-from hacore.manager.invalid_parts import DocumentFilter
+from hacore.documents.validation import DocumentFilter
 from hacore.protocol.locks import EXTENDS_LEASES, heartbeat_key
 from hacore.protocol.requests import (
     JSON,

@@ -9,12 +9,12 @@ from typing import ClassVar
 
 from hacore.daemons.base import Daemon, evaluates, performs, store_checks
 from hacore.daemons.failure_timer import FailureTimer
+from hacore.documents.schema import STATUS, dump, members_of, settings_of, status_summary_of
+from hacore.documents.service_facts import get_facts_basis
+from hacore.documents.validation import keep_unread_parts
 from hacore.manager.decision_cache import DecisionCache
-from hacore.manager.documents import STATUS, dump, members_of, settings_of, status_summary_of
-from hacore.manager.invalid_parts import keep_unread_parts
 from hacore.manager.round import NO_DECISION, Decision, can_be_master, decide, has_pending_work
 from hacore.manager.round_state import Event, NodeObservations
-from hacore.manager.service_facts import get_facts_basis
 from hacore.protocol import crm as protocol
 from hacore.protocol.locks import (
     FENCING_OWNER,

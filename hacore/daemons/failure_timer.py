@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 
-from hacore.manager.documents import NodeFailure
+from hacore.documents.schema import NodeFailure
 
 
 class FailureTimer:

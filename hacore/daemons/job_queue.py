@@ -6,9 +6,9 @@ from collections import Counter
 from collections.abc import Iterable
 from dataclasses import replace
 
-from hacore.daemons.lrm_duties import MAX_CHECKS, MAX_WORKERS, NodeDuties, needs_monitoring
+from hacore.daemons.assignments import MAX_CHECKS, MAX_WORKERS, NodeDuties, needs_monitoring
 from hacore.daemons.start_gate import StartGate
-from hacore.manager.documents import LrmStatus, member_key
+from hacore.documents.schema import LrmStatus, member_key
 from hacore.protocol.requests import Job, Outcome, Problem
 from hacore.protocol.timing import Timing, start_pause_s
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from hacore.manager.documents import members_of, status_summary_of
+from hacore.documents.schema import members_of, status_summary_of
 from hacore.protocol.locks import EXTENDS_LEASES, ChangeTracker, heartbeat_key
 from hacore.protocol.requests import AskPeers, LeaseMessage, Snapshot
 from hacore.protocol.timing import Timing

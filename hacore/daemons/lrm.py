@@ -10,13 +10,13 @@ from typing import ClassVar
 
 from msgspec.structs import replace
 
+from hacore.daemons.assignments import NodeDuties
 from hacore.daemons.base import Daemon, evaluates, performs, store_checks
 from hacore.daemons.job_queue import JobQueue
 from hacore.daemons.leases import LeaseExtension, PeerSelection
-from hacore.daemons.lrm_duties import NodeDuties
 from hacore.daemons.presence_checks import PresenceChecks
 from hacore.daemons.second_copies import SecondCopies
-from hacore.manager.documents import (
+from hacore.documents.schema import (
     ADMITTED,
     MEMBERS,
     PEERS,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from hacore.daemons.lrm_duties import MAX_WORKERS
-from hacore.manager.documents import reason_entry
+from hacore.daemons.assignments import MAX_WORKERS
+from hacore.documents.schema import reason_entry
 from hacore.protocol.requests import Job, Outcome
 
 

@@ -6,9 +6,9 @@ from collections.abc import Callable
 from math import inf
 from typing import NamedTuple
 
+from hacore.daemons.assignments import NodeDuties
 from hacore.daemons.job_queue import JobQueue
-from hacore.daemons.lrm_duties import NodeDuties
-from hacore.manager.documents import CopyReport
+from hacore.documents.schema import CopyReport
 from hacore.protocol import copy as protocol
 from hacore.protocol.requests import (
     EmitEvent,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from hacore.daemons.lrm_duties import NodeDuties
+from hacore.daemons.assignments import NodeDuties
 from hacore.protocol.requests import Job, Outcome
 
 

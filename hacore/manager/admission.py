@@ -20,7 +20,7 @@ from functools import cached_property
 
 from msgspec.structs import replace
 
-from hacore.manager.documents import (
+from hacore.documents.schema import (
     NOT_RUNNING_STATES,
     PROPOSAL_PREFIX,
     RESOURCES,

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from hacore.manager.admission import Holdings
-from hacore.manager.documents import (
+from hacore.documents.presence_reports import collect_reports
+from hacore.documents.schema import (
     RESOURCES,
     UNREADABLE,
     Resource,
@@ -18,9 +18,9 @@ from hacore.manager.documents import (
     resources_of,
     status_of,
 )
+from hacore.documents.service_facts import Describer, collect_named_facts
+from hacore.manager.admission import Holdings
 from hacore.manager.dry_run import with_documents
-from hacore.manager.new_services import collect_reports
-from hacore.manager.service_facts import Describer, collect_named_facts
 from hacore.protocol.locks import Lock, agent_lock_key
 from hacore.protocol.requests import Snapshot
 

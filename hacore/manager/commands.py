@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from hacore.documents.schema import Command, Commands
 from hacore.manager import disarm
-from hacore.manager.documents import Command, Commands
 from hacore.manager.round_state import RoundState
 from hacore.protocol.locks import agent_lock_key
 from hacore.protocol.names import check_node, check_sid

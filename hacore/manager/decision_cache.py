@@ -13,7 +13,8 @@ from typing import NamedTuple, TypeAlias
 
 import msgspec
 
-from hacore.manager.documents import (
+from hacore.documents.rules import NO_RULES, CompiledRules, compile_rules, rules_of
+from hacore.documents.schema import (
     DYNAMIC_STATS,
     RESOURCES,
     RULES,
@@ -36,10 +37,9 @@ from hacore.manager.documents import (
     static_stats_of,
     status_of,
 )
-from hacore.manager.load import Load
-from hacore.manager.placement import Placement
-from hacore.manager.rules import NO_RULES, CompiledRules, compile_rules, rules_of
-from hacore.manager.service_facts import Describer, collect_facts, get_facts_basis
+from hacore.documents.service_facts import Describer, collect_facts, get_facts_basis
+from hacore.manager.placement.load import Load
+from hacore.manager.placement.selection import Placement
 from hacore.protocol.requests import ServiceFacts, Snapshot
 
 

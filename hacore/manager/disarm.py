@@ -7,7 +7,7 @@ from functools import cache
 
 from msgspec.structs import replace
 
-from hacore.manager.documents import Disarm
+from hacore.documents.schema import Disarm
 from hacore.manager.round_state import Event, RoundState
 from hacore.protocol import disarm as table
 from hacore.protocol.compiled_table import CompiledTable

@@ -12,8 +12,9 @@ from dataclasses import dataclass, replace
 
 from msgspec.structs import replace as changed
 
-from hacore.manager.decision_cache import DecisionCache
-from hacore.manager.documents import (
+from hacore.documents.reset_forecast import ResetForecast, forecast_reset
+from hacore.documents.rules import compile_rules, rules_of
+from hacore.documents.schema import (
     SETTINGS,
     LrmStatus,
     Status,
@@ -26,12 +27,11 @@ from hacore.manager.documents import (
     settings_of,
     status_of,
 )
-from hacore.manager.placement import choose_node
-from hacore.manager.reset_forecast import ResetForecast, forecast_reset
+from hacore.documents.service_facts import Describer
+from hacore.manager.decision_cache import DecisionCache
+from hacore.manager.placement.selection import choose_node
 from hacore.manager.round import decide
 from hacore.manager.round_state import Event, NodeObservations, RoundState
-from hacore.manager.rules import compile_rules, rules_of
-from hacore.manager.service_facts import Describer
 from hacore.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.protocol.requests import JSON, Document, Snapshot
 

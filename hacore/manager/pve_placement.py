@@ -1,6 +1,6 @@
 """Choose a node for a service as Proxmox VE HA does, for the profile ``pve``.
 
-It differs in four ways from :mod:`hacore.manager.placement`:
+It differs in four ways from :mod:`hacore.manager.placement.selection`:
 
 1. Only the online nodes of the highest priority are considered, even if none of them can take the service.
 2. A service leaves its node if one that it must be kept apart from is there, even if that one is leaving, too.
@@ -12,8 +12,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from hacore.manager.documents import ServiceRecord
-from hacore.manager.placement import Placement, Strategy, most_frequent
+from hacore.documents.schema import ServiceRecord
+from hacore.manager.placement.selection import Placement, Strategy, most_frequent
 
 
 def choose_pve_node(

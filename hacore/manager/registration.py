@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import msgspec
 
-from hacore.manager.documents import dump, lrm_of, status_of
+from hacore.documents.schema import dump, lrm_of, status_of
 from hacore.manager.timing_change import TimingChange
 from hacore.protocol.locks import ChangeTracker, Lock, agent_lock_key, heartbeat_key
 from hacore.protocol.requests import Snapshot, Transact

@@ -11,10 +11,7 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
-from hacore.manager import commands, disarm, nodes, services
-from hacore.manager.admission import admit
-from hacore.manager.decision_cache import DecisionCache
-from hacore.manager.documents import (
+from hacore.documents.schema import (
     ADMITTED,
     COMMANDS,
     RELEASE_MODES,
@@ -27,8 +24,11 @@ from hacore.manager.documents import (
     dump,
     status_summary_of,
 )
-from hacore.manager.invalid_parts import keep_unread_parts
-from hacore.manager.rebalance import rebalance
+from hacore.documents.validation import keep_unread_parts
+from hacore.manager import commands, disarm, nodes, services
+from hacore.manager.admission import admit
+from hacore.manager.decision_cache import DecisionCache
+from hacore.manager.placement.rebalance import rebalance
 from hacore.manager.round_state import Event, NodeObservations, RoundState
 from hacore.protocol.locks import Lock, agent_lock_key
 from hacore.protocol.requests import JSON, RowDecision, ServiceFacts, Snapshot
@@ -101,7 +101,7 @@ def decide(
 ) -> Decision:
     """Run one round of the master on ``own_node``. Raises DocumentError if a document is malformed.
 
-    ``facts`` must be those of this snapshot: see :mod:`hacore.manager.service_facts`.
+    ``facts`` must be those of this snapshot: see :mod:`hacore.documents.service_facts`.
     A ``cache`` that is kept from round to round makes this faster; the decision is the same.
     """
     round_state = RoundState.from_snapshot(own_node, snapshot, observations, tables, cache)

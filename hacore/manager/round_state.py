@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
-from hacore.manager.decision_cache import DecisionCache, NodeCondition, SkippedStep, VersionFunction
-from hacore.manager.documents import (
+from hacore.documents.rules import CompiledRules
+from hacore.documents.schema import (
     ADMITTED,
     SETTINGS,
     Admitted,
@@ -27,8 +27,8 @@ from hacore.manager.documents import (
     settings_of,
     working_copy,
 )
-from hacore.manager.placement import Placement
-from hacore.manager.rules import CompiledRules
+from hacore.manager.decision_cache import DecisionCache, NodeCondition, SkippedStep, VersionFunction
+from hacore.manager.placement.selection import Placement
 from hacore.protocol.compiled_table import Match
 from hacore.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.protocol.requests import JSON, RowDecision, ServiceFacts, Snapshot

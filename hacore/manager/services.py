@@ -8,13 +8,13 @@ from typing import TypeAlias
 
 from msgspec.structs import replace
 
-from hacore.manager.decision_cache import VersionFunction
-from hacore.manager.documents import (
+from hacore.documents.schema import (
     RELEASE_MODES,
     Resource,
     ServiceRecord,
 )
-from hacore.manager.placement import Placement, Strategy, choose_node
+from hacore.manager.decision_cache import VersionFunction
+from hacore.manager.placement.selection import Placement, Strategy, choose_node
 from hacore.manager.pve_placement import choose_pve_node
 from hacore.manager.round_state import RoundState
 from hacore.protocol import service as table

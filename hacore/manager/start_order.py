@@ -13,8 +13,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from math import inf
 
-from hacore.manager.documents import Status, lrm_of, status_of
-from hacore.manager.rules import StartOrder, find_cycles, rules_of
+from hacore.documents.rules import StartOrder, find_cycles, rules_of
+from hacore.documents.schema import Status, lrm_of, status_of
 from hacore.protocol.requests import Snapshot
 
 

@@ -14,7 +14,7 @@ from contextlib import suppress
 from dataclasses import asdict, replace
 from types import SimpleNamespace
 
-from hacore.manager.documents import members_of, settings_of, status_of, update_of
+from hacore.documents.schema import members_of, settings_of, status_of, update_of
 from hacore.manager.update_checks import HEALTHY_NODE_STATES, refusal_reason
 from hacore.protocol.requests import Snapshot
 from hacore.protocol.timing import REQUIREMENTS, Timing, TimingError, min_offline_s, min_watchdog_s

@@ -1,13 +1,13 @@
 """Checks before, during and after the package update of a node.
 
-Pure functions over the documents as read; :mod:`hacore.runtime.update` performs the update.
+Pure functions over the documents as read; :mod:`hacore.api.update` performs the update.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from hacore.manager.documents import lrm_of, members_of, resources_of, status_of, update_of
+from hacore.documents.schema import lrm_of, members_of, resources_of, status_of, update_of
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 from hacore.protocol.requests import Snapshot
 

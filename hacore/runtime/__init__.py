@@ -1,0 +1,1 @@
+"""The processes of a real node, which connect the daemons to the drivers."""

@@ -9,15 +9,15 @@ from contextlib import closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from hacore.daemons.lrm_duties import NodeDuties
-from hacore.devices import proc
-from hacore.devices.clock import boot_id, now_s
-from hacore.devices.file_access import replace_private
-from hacore.devices.resources import NotInstalledError, ResourceError, resource_for
-from hacore.devices.shared_storage import SharedStorage
-from hacore.devices.store import Store, StoreError
-from hacore.manager.documents import dump
-from hacore.manager.reset_forecast import ContainmentReport, ServiceFinding, containment_key
+from hacore.daemons.assignments import NodeDuties
+from hacore.documents.reset_forecast import ContainmentReport, ServiceFinding, containment_key
+from hacore.documents.schema import dump
+from hacore.drivers.services import NotInstalledError, ResourceError, resource_for
+from hacore.drivers.stores import Store, StoreError
+from hacore.linux import procfs
+from hacore.linux.clock import boot_id, now_s
+from hacore.linux.file_access import replace_private
+from hacore.linux.shared_storage import SharedStorage
 from hacore.protocol.requests import Committed, Job
 from hacore.runtime.started_configs import StartedConfigs, possible_configs
 
@@ -57,7 +57,7 @@ class ResetRecord:
     """The reasons for a reset that is due. They outlive the LRM, but not the node's main process, its parent."""
 
     def __init__(self, home: Path) -> None:
-        parent = proc.read_process(os.getppid())
+        parent = procfs.read_process(os.getppid())
         self._path, self._owner = home / "reset-reasons", f"{boot_id()} {parent and (parent.pid, parent.start_ticks)}"
         self.is_saved = True
         self.reasons: tuple[str, ...] = ()

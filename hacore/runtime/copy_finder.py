@@ -13,11 +13,11 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 
-from hacore.daemons.lrm_duties import MAX_WORKERS
-from hacore.devices.resources import ResourceDriver, ResourceError, helper_process, list_members, resource_for
-from hacore.devices.resources.group import Member
-from hacore.devices.resources.operation import OperationThread, raise_if_cancelled
-from hacore.devices.resources.storage_flush import flush_shared_file_systems
+from hacore.daemons.assignments import MAX_WORKERS
+from hacore.drivers.services import ResourceDriver, ResourceError, helper_process, list_members, resource_for
+from hacore.drivers.services.group import Member
+from hacore.drivers.services.operation import OperationThread, raise_if_cancelled
+from hacore.drivers.services.storage_flush import flush_shared_file_systems
 from hacore.protocol.requests import FindCopies, Job, Outcome, StopCopy
 from hacore.runtime.started_configs import possible_configs
 from hacore.runtime.workers import Workers, make_problem

@@ -14,17 +14,22 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from hacore.config.directory import read_settings
+from hacore.config.machine import Config, load_config, open_store, state_path
 from hacore.daemons.base import Daemon
 from hacore.daemons.crm import Crm
 from hacore.daemons.lrm import Lrm
-from hacore.devices.clock import now_s, time_of_day_s
-from hacore.devices.file_access import make_private_directory
-from hacore.devices.process_tree import die_with_parent
-from hacore.devices.resources import describe_service
-from hacore.devices.store import StoreError
-from hacore.devices.surviving_record import SurvivingRecord
-from hacore.devices.watchdog.client import WatchdogClient
-from hacore.manager.service_facts import collect_facts
+from hacore.documents.service_facts import collect_facts
+from hacore.drivers.services import describe_service
+from hacore.drivers.stores import StoreError
+from hacore.drivers.watchdogs.client import WatchdogClient
+from hacore.linux.background_writer import BackgroundWriter
+from hacore.linux.clock import now_s, time_of_day_s
+from hacore.linux.file_access import make_private_directory
+from hacore.linux.handover import SurvivingRecord
+from hacore.linux.process_lock import ProcessLock
+from hacore.linux.process_tree import die_with_parent
+from hacore.linux.sd_notify import SystemdNotifier
 from hacore.protocol.requests import (
     Clock,
     CloseWatchdog,
@@ -57,9 +62,6 @@ from hacore.protocol.requests import (
     WallClock,
 )
 from hacore.protocol.timing import Timing
-from hacore.runtime.background_writer import BackgroundWriter
-from hacore.runtime.cluster import read_settings
-from hacore.runtime.config import Config, load_config, open_store, state_path
 from hacore.runtime.containment import ContainmentReporter
 from hacore.runtime.copy_finder import CopyFinder
 from hacore.runtime.fencing import FencingWorkers
@@ -68,11 +70,9 @@ from hacore.runtime.multiplexer_record import MultiplexerRecord
 from hacore.runtime.node_timing import TimingWatch
 from hacore.runtime.notify import Notifier
 from hacore.runtime.peers import LeaseClient, LeaseServer
-from hacore.runtime.process_lock import ProcessLock
+from hacore.runtime.presence_probe import ServiceFinder
 from hacore.runtime.registration import NodeStore, identify_machine
 from hacore.runtime.request_loop import Handlers, run_requests
-from hacore.runtime.sd_notify import SystemdNotifier
-from hacore.runtime.service_finder import ServiceFinder
 from hacore.runtime.service_killer import ServiceKiller
 from hacore.runtime.trace import Trace
 from hacore.runtime.watchdog_mux import run_watchdog_mux

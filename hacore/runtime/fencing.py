@@ -11,10 +11,10 @@ from collections import deque
 from contextlib import suppress
 from math import inf
 
-from hacore.devices.clock import now_s
-from hacore.devices.fence_agents import FenceDevice, PowerError, is_bmc, power_off, query_status, read_metadata
-from hacore.manager.documents import SETTINGS, dump, settings_of
-from hacore.manager.invalid_parts import leave_out_invalid
+from hacore.documents.schema import SETTINGS, dump, settings_of
+from hacore.documents.validation import leave_out_invalid
+from hacore.drivers.fencing.agents import FenceDevice, PowerError, is_bmc, power_off, query_status, read_metadata
+from hacore.linux.clock import now_s
 from hacore.protocol.requests import CollectPowerOutcomes, PowerOff, PowerOutcome, Snapshot
 
 MONITOR_INTERVAL_S = 60.0

@@ -12,8 +12,8 @@ import os
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+from hacore.linux.background_writer import BackgroundWriter
 from hacore.protocol.requests import EmitEvent
-from hacore.runtime.background_writer import BackgroundWriter
 
 ERROR, WARNING, NOTICE, INFO = 3, 4, 5, 6
 """Severities as in syslog: needs action; a problem that is being handled; worth knowing; everything else."""

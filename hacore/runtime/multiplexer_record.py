@@ -1,7 +1,7 @@
 """What a killed multiplexer leaves to the next one: deadlines, the open watchdog, and its clients' connections.
 
 So clients notice at most that an answer is missing. The record is kept by the node's main process, see
-:mod:`hacore.devices.surviving_record`. If that is killed as well, the hardware resets the machine.
+:mod:`hacore.linux.handover`. If that is killed as well, the hardware resets the machine.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from typing import NamedTuple
 
 import msgspec
 
-from hacore.devices.surviving_record import SurvivingRecord
-from hacore.devices.watchdog import HardwareWatchdog
-from hacore.devices.watchdog.emulated import EmulatedWatchdogClient
-from hacore.devices.watchdog.linux import LinuxWatchdog
+from hacore.drivers.watchdogs import HardwareWatchdog
+from hacore.drivers.watchdogs.emulated import EmulatedWatchdogClient
+from hacore.drivers.watchdogs.linux import LinuxWatchdog
+from hacore.linux.handover import SurvivingRecord
 from hacore.protocol.timing import Timing
 
 

@@ -27,23 +27,23 @@ from pathlib import Path
 from typing import NoReturn
 
 from hacore import __version__
-from hacore.devices.clock import now_s
-from hacore.devices.file_access import make_private_directory
-from hacore.devices.process_tree import become_subreaper, reap
-from hacore.devices.resources.service_logs import cap_logs
-from hacore.devices.store import StoreError
-from hacore.devices.surviving_record import SurvivingRecord
+from hacore.config.machine import ConfigError, state_path
+from hacore.drivers.services.service_logs import cap_logs
+from hacore.drivers.stores import StoreError
+from hacore.linux.clock import now_s
+from hacore.linux.file_access import make_private_directory
+from hacore.linux.handover import SurvivingRecord
+from hacore.linux.process_lock import ProcessLock, lock_holder_pid
+from hacore.linux.process_tree import become_subreaper, reap
+from hacore.linux.realtime import set_realtime_priority
+from hacore.linux.sd_notify import SystemdNotifier
+from hacore.linux.self_exec import own_command
 from hacore.manager.registration import Registration
 from hacore.protocol.timing import TimingError
-from hacore.runtime.config import ConfigError, state_path
 from hacore.runtime.daemon import INSTANCE_VARIABLE, TIMING_VARIABLE, signal_daemon
 from hacore.runtime.node_timing import choose_timing
-from hacore.runtime.own_command import own_command
-from hacore.runtime.process_lock import ProcessLock, lock_holder_pid
-from hacore.runtime.realtime import set_realtime_priority
 from hacore.runtime.registration import identify_machine, try_to_register
-from hacore.runtime.sd_notify import SystemdNotifier
-from hacore.runtime.spare_process import SpareProcess
+from hacore.runtime.standby_mux import SpareProcess
 
 DAEMONS = ("watchdog", "crm", "lrm")
 """The daemons in the order in which they are started; they are stopped in reverse order."""

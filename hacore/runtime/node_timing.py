@@ -8,16 +8,16 @@ import subprocess
 from contextlib import closing, suppress
 from pathlib import Path
 
-from hacore.devices.clock import now_s
-from hacore.devices.store import StoreError
-from hacore.manager.documents import SETTINGS, settings_of
-from hacore.manager.invalid_parts import DocumentFilter
+from hacore.config.directory import OPERATOR_TIMEOUT_S, read_documents, require_readable_timing, timing_of
+from hacore.config.machine import open_store
+from hacore.documents.schema import SETTINGS, settings_of
+from hacore.documents.validation import DocumentFilter
+from hacore.drivers.stores import StoreError
+from hacore.linux.clock import now_s
+from hacore.linux.self_exec import own_command
 from hacore.manager.timing_change import TimingChange, timing_key
 from hacore.protocol.requests import Snapshot, Unavailable
 from hacore.protocol.timing import Timing, TimingError
-from hacore.runtime.cluster import OPERATOR_TIMEOUT_S, read_documents, require_readable_timing, timing_of
-from hacore.runtime.config import open_store
-from hacore.runtime.own_command import own_command
 
 CHECK_RETRY_S = 10.0
 """After this time an installation or configuration that has failed its check is checked again."""

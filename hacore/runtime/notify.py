@@ -14,9 +14,9 @@ from collections import deque
 from contextlib import suppress
 from typing import Any
 
-from hacore.devices.clock import now_s
+from hacore.linux.background_writer import MAX_QUEUED, BackgroundWriter
+from hacore.linux.clock import now_s
 from hacore.protocol.requests import EmitEvent
-from hacore.runtime.background_writer import MAX_QUEUED, BackgroundWriter
 
 COMMAND_TIMEOUT_S = 30.0
 """How long the command may take. After that its process group is killed."""

@@ -15,9 +15,9 @@ from typing import Annotated
 
 import msgspec
 
-from hacore.devices.file_access import replace_private
-from hacore.devices.peer_socket import Endpoint
-from hacore.manager.documents import MEMBERS, PEERS
+from hacore.documents.schema import MEMBERS, PEERS
+from hacore.linux.file_access import replace_private
+from hacore.linux.peer_socket import Endpoint
 from hacore.protocol.requests import Snapshot
 
 SECRET_KEY = f"{PEERS}key"

@@ -15,10 +15,12 @@ from itertools import count
 from pathlib import Path
 from typing import NamedTuple
 
-from hacore.devices.clock import now_s
-from hacore.devices.peer_socket import Endpoint, PeerMessage, PeerSocket, find_addresses
-from hacore.devices.store import StoreError
-from hacore.manager.documents import dump
+from hacore.config.machine import Config
+from hacore.documents.schema import dump
+from hacore.drivers.stores import StoreError
+from hacore.linux.background_writer import BackgroundWriter
+from hacore.linux.clock import now_s
+from hacore.linux.peer_socket import Endpoint, PeerMessage, PeerSocket, find_addresses
 from hacore.protocol.requests import (
     AskPeers,
     CollectAgreements,
@@ -27,8 +29,6 @@ from hacore.protocol.requests import (
     SendAgreement,
     Snapshot,
 )
-from hacore.runtime.background_writer import BackgroundWriter
-from hacore.runtime.config import Config
 from hacore.runtime.peer_directory import LOOPBACK, MAX_ADDRESSES, SECRET_KEY, Listener, PeerDirectory, listener_key
 from hacore.runtime.registration import NodeStore
 from hacore.runtime.request_loop import Handlers

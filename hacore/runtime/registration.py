@@ -11,14 +11,14 @@ from collections.abc import Mapping
 from contextlib import closing
 from pathlib import Path
 
-from hacore.devices.clock import boot_id, now_s, time_of_day_s
-from hacore.devices.hardware_ids import read_firmware_id, read_mac_addresses
-from hacore.devices.store import Store, StoreError
+from hacore.config.directory import OPERATOR_TIMEOUT_S, read_documents, require_readable_timing, store_path
+from hacore.config.machine import load_config, open_store, state_path
+from hacore.config.store_backends import SqliteBackend
+from hacore.drivers.stores import Store, StoreError
+from hacore.linux.clock import boot_id, now_s, time_of_day_s
+from hacore.linux.hardware_ids import read_firmware_id, read_mac_addresses
 from hacore.manager.registration import Machine, MachineRefusedError, Registration, machine_key, machine_of
 from hacore.protocol.requests import JSON, Committed, Conflict, Snapshot, Transact, Unavailable
-from hacore.runtime.cluster import OPERATOR_TIMEOUT_S, read_documents, require_readable_timing, store_path
-from hacore.runtime.config import load_config, open_store, state_path
-from hacore.runtime.store_backends import SqliteBackend
 
 SYSFS = Path("/sys")
 

@@ -11,12 +11,12 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
-from hacore.devices.clock import now_s
-from hacore.devices.orphaned_connections import abort_orphaned_connections
-from hacore.devices.resources import Config, NotInstalledError, ResourceError, resource_for
-from hacore.devices.resources.commands import Orphans, find_commands
-from hacore.devices.resources.operation import OperationThread
-from hacore.manager.reset_forecast import explain_reset
+from hacore.documents.reset_forecast import explain_reset
+from hacore.drivers.services import Config, NotInstalledError, ResourceError, resource_for
+from hacore.drivers.services.operation import OperationThread
+from hacore.drivers.services.orphans import Orphans, find_commands
+from hacore.linux.clock import now_s
+from hacore.linux.orphaned_connections import abort_orphaned_connections
 from hacore.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Migrate, Start
 from hacore.runtime.containment import Examiner, ResetRecord
 from hacore.runtime.started_configs import possible_configs, with_timeouts_of

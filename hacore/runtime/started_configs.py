@@ -17,10 +17,10 @@ from urllib.parse import unquote
 
 import msgspec
 
-from hacore.devices.clock import boot_id
-from hacore.devices.file_access import make_private_directory, replace_private
-from hacore.devices.resources import Config, ResourceError, join_config, split_config
-from hacore.devices.resources.service_processes import service_file
+from hacore.drivers.services import Config, ResourceError, join_config, split_config
+from hacore.drivers.services.service_processes import service_file
+from hacore.linux.clock import boot_id
+from hacore.linux.file_access import make_private_directory, replace_private
 
 
 class _Record(msgspec.Struct):

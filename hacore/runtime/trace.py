@@ -19,8 +19,8 @@ from typing import Any
 
 import msgspec
 
-from hacore.devices.clock import boot_id, now_s
-from hacore.manager.secret_values import SnapshotHider, hide_request
+from hacore.documents.redaction import SnapshotHider, hide_request
+from hacore.linux.clock import boot_id, now_s
 from hacore.protocol.requests import EmitEvent, Job, Request, Snapshot
 from hacore.protocol.timing import Timing
 from hacore.runtime import trace_file

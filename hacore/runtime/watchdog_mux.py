@@ -1,8 +1,8 @@
 """The watchdog multiplexer's process on a real node.
 
 If it stops feeding the watchdog, the machine is reset. So its loop waits only for clients and the hardware: not for a
-CPU or memory (:mod:`hacore.runtime.realtime`), not for the disk of its trace (:mod:`hacore.runtime.trace`), and not for
-the reader of its output (:mod:`hacore.runtime.background_writer`). Only this loop feeds systemd's own watchdog.
+CPU or memory (:mod:`hacore.linux.realtime`), not for the disk of its trace (:mod:`hacore.runtime.trace`), and not for
+the reader of its output (:mod:`hacore.linux.background_writer`). Only this loop feeds systemd's own watchdog.
 """
 
 from __future__ import annotations
@@ -14,9 +14,12 @@ from pathlib import Path
 from typing import Any
 
 from hacore.daemons.watchdog_mux import WatchdogMux
-from hacore.devices.clock import now_s
-from hacore.devices.watchdog import HardwareWatchdog
-from hacore.devices.watchdog.server import WatchdogServer
+from hacore.drivers.watchdogs import HardwareWatchdog
+from hacore.drivers.watchdogs.server import WatchdogServer
+from hacore.linux.background_writer import BackgroundWriter
+from hacore.linux.clock import now_s
+from hacore.linux.realtime import protect_process
+from hacore.linux.sd_notify import SystemdNotifier
 from hacore.protocol.requests import (
     Clock,
     CloseHardware,
@@ -31,12 +34,9 @@ from hacore.protocol.requests import (
     ShortenTimeout,
 )
 from hacore.protocol.timing import Timing
-from hacore.runtime.background_writer import BackgroundWriter
 from hacore.runtime.log import ERROR, INFO, WARNING, Log
 from hacore.runtime.multiplexer_record import MultiplexerRecord
-from hacore.runtime.realtime import protect_process
 from hacore.runtime.request_loop import Handlers, run_requests
-from hacore.runtime.sd_notify import SystemdNotifier
 from hacore.runtime.trace import Trace
 from hacore.trace.format import is_routine
 

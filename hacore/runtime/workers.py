@@ -11,11 +11,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from hacore.daemons.assignments import MAX_WORKERS
 from hacore.daemons.job_queue import is_check
-from hacore.daemons.lrm_duties import MAX_WORKERS
 from hacore.daemons.worker import Worker, undetermined_outcome
-from hacore.devices.clock import time_of_day_s
-from hacore.devices.resources import (
+from hacore.drivers.services import (
     Config,
     MemberFailedError,
     NotInstalledError,
@@ -27,8 +26,9 @@ from hacore.devices.resources import (
     resource_for,
     split_config,
 )
-from hacore.devices.resources.operation import OperationThread, pause, raise_if_cancelled
-from hacore.devices.resources.storage_flush import flush_shared_file_systems
+from hacore.drivers.services.operation import OperationThread, pause, raise_if_cancelled
+from hacore.drivers.services.storage_flush import flush_shared_file_systems
+from hacore.linux.clock import time_of_day_s
 from hacore.protocol.requests import (
     CanMigrate,
     CollectOutcomes,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-from hacore.manager.documents import Capacity, DynamicStats, StaticStats, Usage
+from hacore.documents.schema import Capacity, DynamicStats, StaticStats, Usage
 from hacore.sim.scenario import GIB, Scenario
 
 MIB = 1 << 20

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Protocol
 
+from hacore.documents.schema import COMMANDS, MEMBERS, RESOURCES, STATUS, Commands, Resource, dump, parse
 from hacore.manager import commands
-from hacore.manager.documents import COMMANDS, MEMBERS, RESOURCES, STATUS, Commands, Resource, dump, parse
 from hacore.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key
 from hacore.protocol.requests import JSON
 from hacore.sim.load_stats import LoadStats

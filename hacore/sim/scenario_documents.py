@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from hacore.manager.documents import (
+from hacore.documents.rules import parse_rules
+from hacore.documents.schema import (
     MEMBERS,
     RESOURCES,
     RULES,
@@ -17,7 +18,6 @@ from hacore.manager.documents import (
     Status,
     dump,
 )
-from hacore.manager.rules import parse_rules
 from hacore.protocol.requests import JSON
 from hacore.sim.scenario import Scenario
 

@@ -18,7 +18,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection
 from dataclasses import dataclass, field
 
-from hacore.manager.documents import RESOURCES
+from hacore.documents.schema import RESOURCES
 from hacore.protocol.requests import Observation
 from hacore.sim.store import MemoryStore
 

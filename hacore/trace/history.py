@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from hacore.manager.invalid_parts import valid_value
+from hacore.documents.validation import valid_value
 from hacore.protocol.locks import FENCING_OWNER, agent_lock_key
 from hacore.protocol.table import Row
 from hacore.protocol.tables import TABLES

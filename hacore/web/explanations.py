@@ -8,13 +8,13 @@ from dataclasses import asdict, replace
 from math import inf
 from typing import Any
 
-from hacore.trace.explain import LOOKBACK_S, Answer, NotInTraceError, explain_all_fencings, explain_all_moves
-from hacore.trace.explain_outage import explain_outage
-from hacore.trace.explain_pending import explain_pending
-from hacore.trace.failure_detection import ASSUMPTIONS
+from hacore.trace.explain.decisions import LOOKBACK_S, Answer, NotInTraceError, explain_all_fencings, explain_all_moves
+from hacore.trace.explain.failure_detection import ASSUMPTIONS
+from hacore.trace.explain.last_outage import explain_outage
+from hacore.trace.explain.outages import OUTAGE_EVENTS
+from hacore.trace.explain.pending import explain_pending
+from hacore.trace.explain.wording import describe_decisions
 from hacore.trace.history import History
-from hacore.trace.outages import OUTAGE_EVENTS
-from hacore.trace.wording import describe_decisions
 from hacore.web.trace_index import Event, TraceSummary
 
 EMIT_DELAY_S = 0.5

@@ -10,17 +10,17 @@ from pathlib import Path
 import msgspec
 
 from hacore.protocol.tables import TABLES
-from hacore.trace.explain import explain_all_fencings
+from hacore.trace.explain.decisions import explain_all_fencings
+from hacore.trace.explain.wording import Evidence, explain_row
 from hacore.trace.history import History, StateChange
 from hacore.trace.merge import TimedLine
 from hacore.trace.reader import NODE_DOWN_EVENTS
-from hacore.trace.wording import Evidence, explain_row
 from hacore.web.explanations import covers, load_around
-from hacore.web.machines import Machine, StatusTracker, load_diagrams, machine_after
+from hacore.web.state_machines import Machine, StatusTracker, load_diagrams, machine_after
 from hacore.web.trace_index import Event, TraceSummary
-from model_check.outcome import Violation
-from model_check.report import step_title, summarise_violation
-from model_check.report_diagrams import step_highlights
+from model_check.report.diagrams import step_highlights
+from model_check.report.formats import step_title, summarise_violation
+from model_check.report.outcome import Violation
 
 ACTORS = {"crm": "the CRM of", "lrm": "the LRM of", "watchdog": "the multiplexer of", "worker": "the worker for"}
 

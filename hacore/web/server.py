@@ -23,13 +23,13 @@ from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 
-from hacore.devices.clock import now_s
-from hacore.trace.explain import NotInTraceError
+from hacore.linux.clock import now_s
+from hacore.trace.explain.decisions import NotInTraceError
 from hacore.trace.reader import TraceError
 from hacore.web.access import Access
 from hacore.web.explanations import explain_event, explain_present
-from hacore.web.machines import report_diagram
 from hacore.web.playback import Playback, play_failover
+from hacore.web.state_machines import report_diagram
 from hacore.web.trace_index import Event, TraceIndex, TraceSummary
 
 CACHE_S = 0.9

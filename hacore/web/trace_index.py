@@ -14,14 +14,14 @@ from hashlib import sha256
 from pathlib import Path
 from typing import IO, Any
 
-from hacore.devices.clock import boot_id, now_s, time_of_day_s
+from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.protocol.timing import Timing
 from hacore.runtime import log
 from hacore.trace.format import recorded_timing
 from hacore.trace.history import History
 from hacore.trace.merge import merge_traces
 from hacore.trace.reader import HARDWARE_EVENTS_FILE, decode_line, decode_lines, find_files, line_problem, read_traces
-from hacore.web.machines import Machine, StatusTracker, list_copy_machines, machine_after
+from hacore.web.state_machines import Machine, StatusTracker, list_copy_machines, machine_after
 
 MAX_EVENTS = 500
 SEVERITY_NAMES = {log.ERROR: "error", log.WARNING: "warning", log.NOTICE: "notice", log.INFO: "info"}

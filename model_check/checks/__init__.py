@@ -1,1 +1,1 @@
-"""The checks of the protocol. Each returns a :class:`model_check.outcome.Check`."""
+"""The checks of the protocol. Each returns a :class:`model_check.report.outcome.Check`."""

@@ -11,22 +11,22 @@ from hacore.protocol.tables import TABLES
 from model_check.checks.safety import build_checked_model, config_figures, counterexamples, format_steps
 from model_check.explore import explore
 from model_check.explore.fair_cycles import Lasso, find_lasso
-from model_check.ground import GroundModel
-from model_check.lang import Expr, Model
-from model_check.liveness import (
+from model_check.language.ground import GroundModel
+from model_check.language.model import Expr, Model
+from model_check.models import build_cluster_model
+from model_check.models.configs import QUICK_CONFIGS
+from model_check.models.fields import Dimensions
+from model_check.models.liveness import (
     FAILED_IS_RECOVERED,
     FROZEN_IS_THAWED,
     MASTER_EMERGES,
     UPDATE_COMPLETES,
     LivenessProperty,
 )
-from model_check.narration import LIVENESS_CONSEQUENCE, narrate
-from model_check.outcome import Check, Verdict, Violation
-from model_check.properties import NO_NEEDLESS_RESET
-from model_check.weakened_protocols import substitute_rows
-from model_check.world import build_cluster_model
-from model_check.world.configs import QUICK_CONFIGS
-from model_check.world.fields import Dimensions
+from model_check.models.properties import NO_NEEDLESS_RESET
+from model_check.models.weakened_protocols import substitute_rows
+from model_check.report.narration import LIVENESS_CONSEQUENCE, narrate
+from model_check.report.outcome import Check, Verdict, Violation
 
 
 def check_liveness(prop: LivenessProperty, tables: Mapping[str, Table]) -> Check:

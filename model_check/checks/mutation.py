@@ -11,7 +11,7 @@ from model_check.mutants.pages import stale_pages
 from model_check.mutants.results import Results, load_results, run_mutants
 from model_check.mutants.runner import MutantStatus
 from model_check.mutants.selection import SELECTION_CONFIGS, select_mutants
-from model_check.outcome import Check, Verdict
+from model_check.report.outcome import Check, Verdict
 
 MAX_PROBLEMS_SHOWN = 10
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from model_check.checks.proof import summarise_proof
 from model_check.checks.safety import explore_model
-from model_check.outcome import Check
-from model_check.prove import Prover
-from model_check.world.pmxcfs import CLIENT, HEAD, NODE, Weakness, auxiliary_invariants, build_pmxcfs_model
-from model_check.world.pmxcfs_processes import ProcessWeakness, build_process_model
+from model_check.models.pmxcfs import CLIENT, HEAD, NODE, Weakness, auxiliary_invariants, build_pmxcfs_model
+from model_check.models.pmxcfs_processes import ProcessWeakness, build_process_model
+from model_check.proof.induction import Prover
+from model_check.report.outcome import Check
 
 CLAIM = "Clients of pmxcfs see a linearizable store, although the last writes of a minority are lost or return late"
 

@@ -9,12 +9,12 @@ from functools import partial
 from multiprocessing.connection import Connection
 
 from hacore.protocol.table import Table
-from model_check.invariants import INVARIANTS
-from model_check.outcome import Check, Figure, Verdict
-from model_check.properties import SAFETY_PROPERTIES
-from model_check.prove import Obligation, prove_all
-from model_check.prove import ProofVerdict as Proof
-from model_check.theorem import make_prover
+from model_check.models.properties import SAFETY_PROPERTIES
+from model_check.proof.induction import Obligation, prove_all
+from model_check.proof.induction import ProofVerdict as Proof
+from model_check.proof.invariants import INVARIANTS
+from model_check.proof.theorem import make_prover
+from model_check.report.outcome import Check, Figure, Verdict
 
 ObligationCallback = Callable[[Obligation, int], None]
 UPGRADE_SENTENCE = (

@@ -12,14 +12,18 @@ from hacore.protocol.tables import TABLES
 from model_check.checks.liveness import find_stalled_run, lasso_counterexample
 from model_check.checks.safety import counterexamples, find_violation
 from model_check.explore import explore
-from model_check.ground import GroundModel
-from model_check.invariants import INVARIANTS
-from model_check.invariants.predicates import row_planned
-from model_check.lang import Action, Context, Expr, Model, all_of, every, implies
-from model_check.outcome import Check, Figure, Verdict, Violation
-from model_check.properties import SAFETY_PROPERTIES, Property, add_safety
-from model_check.prove import Obligation, Prover
-from model_check.prove import ProofVerdict as Proof
+from model_check.language.ground import GroundModel
+from model_check.language.model import Action, Context, Expr, Model, all_of, every, implies
+from model_check.models import build_cluster_model
+from model_check.models.configs import SHUTDOWN_POLICIES, ModelConfig
+from model_check.models.fields import PLANNED_TABLES, Dimensions
+from model_check.models.properties import SAFETY_PROPERTIES, Property, add_safety
+from model_check.models.rolling_upgrade import extra_actions
+from model_check.proof.induction import Obligation, Prover
+from model_check.proof.induction import ProofVerdict as Proof
+from model_check.proof.invariants import INVARIANTS
+from model_check.proof.invariants.predicates import row_planned
+from model_check.proof.theorem import PROOF_CONFIG
 from model_check.pve_deviations import (
     DEVIATIONS,
     Deviation,
@@ -28,11 +32,7 @@ from model_check.pve_deviations import (
     StallingDeviation,
     UnsafeDeviation,
 )
-from model_check.theorem import PROOF_CONFIG
-from model_check.world import build_cluster_model
-from model_check.world.configs import SHUTDOWN_POLICIES, ModelConfig
-from model_check.world.fields import PLANNED_TABLES, Dimensions
-from model_check.world.rolling_upgrade import extra_actions
+from model_check.report.outcome import Check, Figure, Verdict, Violation
 
 MAX_OBLIGATIONS_SHOWN = 10
 """Unmet obligations in the report."""

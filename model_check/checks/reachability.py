@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from hacore.protocol.table import Row, Table
-from model_check.outcome import Check, Verdict
-from model_check.properties import REACHABILITY_PROPERTIES
-from model_check.world import MODELLED_TABLES
-from model_check.world.configs import LONG_CONFIGS, ModelConfig
-from model_check.world.fields import PLANNED_TABLES
-from model_check.world.master_plans import changes_record
+from model_check.models import MODELLED_TABLES
+from model_check.models.configs import LONG_CONFIGS, ModelConfig
+from model_check.models.fields import PLANNED_TABLES
+from model_check.models.master_plans import changes_record
+from model_check.models.properties import REACHABILITY_PROPERTIES
+from model_check.report.outcome import Check, Verdict
 
 QUITS_LIKE_RETIRING = "A CRM that quits behaves like one that retires or is killed."
 NO_OTHER_PLACE = "In the model, a worker's service is always on the node of its record."

@@ -11,24 +11,24 @@ from hacore.protocol.table import Table
 from hacore.protocol.tables import TABLES
 from model_check.explore import Exploration, Progress, explore, shortest_run
 from model_check.explore.result import RunStep
-from model_check.ground import GroundModel
-from model_check.lang import Expr, Model
-from model_check.narration import narrate
-from model_check.outcome import Check, Figure, Step, Verdict, Violation
-from model_check.properties import NO_NEEDLESS_RESET, REACHABILITY_PROPERTIES, SAFETY_PROPERTIES, add_safety
-from model_check.script import Script, run_script
-from model_check.world import build_cluster_model
-from model_check.world.configs import ModelConfig
-from model_check.world.fields import Dimensions
-from model_check.world.multiplexer import (
+from model_check.language.ground import GroundModel
+from model_check.language.model import Expr, Model
+from model_check.language.script import Script, run_script
+from model_check.models import build_cluster_model
+from model_check.models.configs import ModelConfig
+from model_check.models.fields import Dimensions
+from model_check.models.multiplexer import (
     MULTIPLEXER_PROPERTIES,
     SMALL_CONFIG,
     MultiplexerConfig,
     build_multiplexer_model,
 )
-from model_check.world.pmxcfs import PMXCFS_PROPERTIES
-from model_check.world.rolling_upgrade import acting_version, mixed_version_model
-from model_check.world.second_copy import build_copy_model
+from model_check.models.pmxcfs import PMXCFS_PROPERTIES
+from model_check.models.properties import NO_NEEDLESS_RESET, REACHABILITY_PROPERTIES, SAFETY_PROPERTIES, add_safety
+from model_check.models.rolling_upgrade import acting_version, mixed_version_model
+from model_check.models.second_copy import build_copy_model
+from model_check.report.narration import narrate
+from model_check.report.outcome import Check, Figure, Step, Verdict, Violation
 
 PROPERTY_SENTENCES = {
     **{prop.name: prop.sentence for prop in (*SAFETY_PROPERTIES, NO_NEEDLESS_RESET)},

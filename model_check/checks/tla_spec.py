@@ -9,13 +9,13 @@ from pathlib import Path
 from model_check.checks.proof import TableSource
 from model_check.checks.safety import build_checked_model
 from model_check.explore import explore
-from model_check.ground import GroundModel
-from model_check.outcome import Check, Step, Verdict, Violation
-from model_check.tlc import TlcError, TlcResult, run_tlc
-from model_check.tlc import TlcVerdict as Tlc
-from model_check.tlc_cross_check import SPEC_DIR, compare_with_spec, compare_with_tlc
-from model_check.world import build_cluster_model
-from model_check.world.configs import TLC_CONFIGS, ModelConfig
+from model_check.language.ground import GroundModel
+from model_check.models import build_cluster_model
+from model_check.models.configs import TLC_CONFIGS, ModelConfig
+from model_check.report.outcome import Check, Step, Verdict, Violation
+from model_check.tla.cross_check import SPEC_DIR, compare_with_spec, compare_with_tlc
+from model_check.tla.tlc import TlcError, TlcResult, run_tlc
+from model_check.tla.tlc import TlcVerdict as Tlc
 
 SLOW_CONFIGS = frozenset({"MCAll", "MCJoining", "MCLiveFailover", "MCLiveUpdate", "MCOperators", "MCOutage"})
 """Configurations of the specification for which TLC takes minutes."""

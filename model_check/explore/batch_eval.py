@@ -25,9 +25,9 @@ from model_check.explore.decision_tree import (
     place_shared,
 )
 from model_check.explore.result import Words
-from model_check.expr import Bool, Expr
-from model_check.ground import GroundModel
-from model_check.state_encoding import Instance
+from model_check.language.expr import Bool, Expr
+from model_check.language.ground import GroundModel
+from model_check.language.state_encoding import Instance
 
 Column: TypeAlias = npt.NDArray[np.uint64]
 Columns: TypeAlias = tuple[Column, ...]

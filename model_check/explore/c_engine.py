@@ -23,8 +23,8 @@ import numpy as np
 
 from model_check.explore.c_source import generate_source
 from model_check.explore.result import EngineResult, EngineTask, Progress, State, Words
-from model_check.expr import Expr
-from model_check.ground import GroundModel
+from model_check.language.expr import Expr
+from model_check.language.ground import GroundModel
 
 FLAGS = ("-std=gnu11", "-O1", "-shared", "-fPIC", "-pthread")
 """Compiler flags. -O2 takes twice as long to compile, and the result is not faster."""

@@ -21,9 +21,9 @@ from model_check.explore.decision_tree import (
     place_shared,
     split,
 )
-from model_check.expr import Expr
-from model_check.ground import GroundModel
-from model_check.state_encoding import Instance
+from model_check.language.expr import Expr
+from model_check.language.ground import GroundModel
+from model_check.language.state_encoding import Instance
 
 MAX_INSTANCES = 150
 """Instances per function, at most."""

@@ -15,9 +15,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from model_check.expr import TRUE, Expr
-from model_check.ground import GroundModel, conjuncts
-from model_check.state_encoding import Instance
+from model_check.language.expr import TRUE, Expr
+from model_check.language.ground import GroundModel, conjuncts
+from model_check.language.state_encoding import Instance
 
 Path: TypeAlias = tuple[tuple[int, ...], ...]
 """From the root: the position of the node in each block, and for a switch also the case."""

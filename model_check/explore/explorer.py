@@ -11,8 +11,8 @@ from model_check.explore.c_engine import CEngine, compiler_command
 from model_check.explore.numpy_engine import NumpyEngine
 from model_check.explore.result import Engine, EngineTask, Exploration, Progress, Seconds, State, Words
 from model_check.explore.symmetry import Symmetry
-from model_check.expr import Domain, Expr
-from model_check.ground import GroundModel
+from model_check.language.expr import Domain, Expr
+from model_check.language.ground import GroundModel
 
 
 def explore(

@@ -22,9 +22,9 @@ from model_check.explore.graph import UNREACHED, Graph, Mask, Numbers
 from model_check.explore.result import Exploration, RunStep, State, Words
 from model_check.explore.shortest_path import make_step, shortest_run
 from model_check.explore.state_set import retry_with_salt
-from model_check.expr import Expr
-from model_check.ground import GroundModel
-from model_check.state_encoding import Instance
+from model_check.language.expr import Expr
+from model_check.language.ground import GroundModel
+from model_check.language.state_encoding import Instance
 
 
 @dataclass(frozen=True)

@@ -15,7 +15,7 @@ from scipy.sparse.csgraph import connected_components
 from model_check.explore.batch_eval import CHUNK_SIZE, Expander, Rows, to_columns
 from model_check.explore.result import Words
 from model_check.explore.state_set import States, find_positions
-from model_check.ground import GroundModel
+from model_check.language.ground import GroundModel
 
 Mask: TypeAlias = npt.NDArray[np.bool_]
 Numbers: TypeAlias = npt.NDArray[np.int32]

@@ -13,8 +13,8 @@ import numpy.typing as npt
 from model_check.explore.batch_eval import ALL_ONES, CHUNK_SIZE, Batch, Columns, Expander, to_columns
 from model_check.explore.result import EngineResult, EngineTask, Progress, State, Words
 from model_check.explore.state_set import States, VisitedStates, concatenate, retry_with_salt
-from model_check.expr import Expr
-from model_check.ground import GroundModel
+from model_check.language.expr import Expr
+from model_check.language.ground import GroundModel
 
 PROGRESS_INTERVAL_S = 1.0
 """Interval between progress reports."""

@@ -9,7 +9,7 @@ from typing import Protocol, TypeAlias
 import numpy as np
 import numpy.typing as npt
 
-from model_check.state_encoding import Instance
+from model_check.language.state_encoding import Instance
 
 State: TypeAlias = tuple[int, ...]
 """A code for each slot; :meth:`GroundModel.decode` returns the values."""

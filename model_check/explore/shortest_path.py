@@ -5,8 +5,8 @@ from __future__ import annotations
 import numpy as np
 
 from model_check.explore.result import Exploration, RunStep, State
-from model_check.ground import GroundModel
-from model_check.state_encoding import Instance
+from model_check.language.ground import GroundModel
+from model_check.language.state_encoding import Instance
 
 
 def shortest_run(ground: GroundModel, exploration: Exploration, state: State) -> list[RunStep]:

@@ -18,9 +18,9 @@ import numpy as np
 from model_check.explore.batch_eval import Batch, Columns, Expander, to_columns
 from model_check.explore.decision_tree import subexpressions
 from model_check.explore.result import State, Words
-from model_check.expr import Domain, Expr, LangError, Ref, any_of, conjunction, disjunction, negation
-from model_check.ground import GroundModel
-from model_check.state_encoding import Slot
+from model_check.language.expr import Domain, Expr, LangError, Ref, any_of, conjunction, disjunction, negation
+from model_check.language.ground import GroundModel
+from model_check.language.state_encoding import Slot
 
 MAX_IMAGES = 5040
 MAX_SAMPLE_STATES = 1000

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-from model_check.world.configs import ANY_POLICY, ModelConfig
+from model_check.models.configs import ANY_POLICY, ModelConfig
 
 
 @dataclass(frozen=True)

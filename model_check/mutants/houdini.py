@@ -12,7 +12,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import TypeAlias
 
-from model_check.prove import Prover
+from model_check.proof.induction import Prover
 
 InvariantNames: TypeAlias = frozenset[str]
 ProofStep: TypeAlias = tuple[int, object]

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from model_check.explore import Exploration
-from model_check.ground import GroundModel
+from model_check.language.ground import GroundModel
 
 OBSERVED_FIELDS = {
     "lrm": "the LRM is never",

@@ -11,7 +11,7 @@ from hacore.protocol.export import flatten
 from hacore.protocol.service import ASSIGN_HOLDER
 from hacore.protocol.table import ALWAYS, And, Guard, Row, Table, TableError
 from hacore.protocol.tables import TABLES
-from model_check.world import MODELLED_TABLES
+from model_check.models import MODELLED_TABLES
 
 NEVER = ~ALWAYS
 

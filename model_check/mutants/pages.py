@@ -9,10 +9,10 @@ from collections.abc import Iterable, Iterator
 from itertools import groupby
 from pathlib import Path
 
+from model_check.models.properties import SAFETY_PROPERTIES
 from model_check.mutants.operators import Mutant, builtin_mutants
 from model_check.mutants.results import Results, StoredResult
 from model_check.mutants.runner import MutantStatus
-from model_check.properties import SAFETY_PROPERTIES
 
 DOCS = Path(__file__).parents[2] / "docs"
 UNTRIED = "not yet run"

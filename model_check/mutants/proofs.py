@@ -9,18 +9,18 @@ from functools import cache, cached_property
 import z3
 
 from hacore.protocol.table import Table
-from model_check.invariants import INVARIANTS
-from model_check.invariants.auxiliary import AUXILIARY_INVARIANTS
-from model_check.lang import Action, Model
-from model_check.lint import guard_to_z3
+from model_check.language.model import Action, Model
+from model_check.models.configs import SHUTDOWN_POLICIES
+from model_check.models.fields import Dimensions
+from model_check.models.properties import SAFETY_PROPERTIES, Property
 from model_check.mutants.houdini import InductiveSubset
 from model_check.mutants.operators import Mutant
 from model_check.mutants.schemata import MutantDelta, MutantModels
-from model_check.properties import SAFETY_PROPERTIES, Property
-from model_check.prove import Prover
-from model_check.theorem import PROOF_CONFIG
-from model_check.world.configs import SHUTDOWN_POLICIES
-from model_check.world.fields import Dimensions
+from model_check.proof.induction import Prover
+from model_check.proof.invariants import INVARIANTS
+from model_check.proof.invariants.auxiliary import AUXILIARY_INVARIANTS
+from model_check.proof.lint import guard_to_z3
+from model_check.proof.theorem import PROOF_CONFIG
 
 
 def fires_same_rows(table: Table, mutant: Mutant) -> bool:

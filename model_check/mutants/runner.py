@@ -17,16 +17,16 @@ from hacore.protocol.table import Table
 from model_check.checks.safety import steps_to
 from model_check.explore import Exploration, explore, prepare_engine
 from model_check.explore.result import Engine, State
-from model_check.ground import GroundModel
-from model_check.invariants import INVARIANTS
+from model_check.language.ground import GroundModel
+from model_check.models.configs import ModelConfig
+from model_check.models.properties import SAFETY_PROPERTIES
 from model_check.mutants.configs import DEEP_CONFIGS, PAIRED_CONFIGS, SMALL_CONFIGS, MutantConfig
 from model_check.mutants.lost_behaviour import ObservedBehaviour
 from model_check.mutants.operators import Mutant
 from model_check.mutants.proofs import MutantProver, fires_same_rows
 from model_check.mutants.schemata import MUTANT_FIELD, ORIGINAL, MutantDelta, MutantModels
-from model_check.outcome import Step
-from model_check.properties import SAFETY_PROPERTIES
-from model_check.world.configs import ModelConfig
+from model_check.proof.invariants import INVARIANTS
+from model_check.report.outcome import Step
 
 MAX_STATES = 2_500_000
 """Maximum number of states per run."""

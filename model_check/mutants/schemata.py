@@ -13,13 +13,13 @@ from functools import cached_property, partial
 from typing import Any, NamedTuple
 
 from hacore.protocol.table import ALWAYS, Row, Table
-from model_check.ground import GroundModel
-from model_check.lang import Action, Enum, Field, Model, any_of
+from model_check.language.ground import GroundModel
+from model_check.language.model import Action, Enum, Field, Model, any_of
+from model_check.models import build_cluster_model
+from model_check.models.configs import EVENT_BY_FACT, ModelConfig
+from model_check.models.fields import PLANNED_TABLES, Dimensions
+from model_check.models.properties import Property, add_safety
 from model_check.mutants.operators import Mutant
-from model_check.properties import Property, add_safety
-from model_check.world import build_cluster_model
-from model_check.world.configs import EVENT_BY_FACT, ModelConfig
-from model_check.world.fields import PLANNED_TABLES, Dimensions
 
 MUTANT_FIELD = "mutant"
 ORIGINAL = "none"

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TypeAlias
 
-from model_check.lang import (
+from model_check.language.model import (
     BOOL,
     TIMER_OFF,
     Context,
@@ -36,7 +36,7 @@ from model_check.lang import (
     outlasts,
     postpone,
 )
-from model_check.prove import Prover
+from model_check.proof.induction import Prover
 
 NODE, SERVICE, CRM = Domain("Node", 2), Domain("Service", 1), Domain("Crm", 2)
 PHASE = Enum("Phase", ("down", "off", "idle", "armed", "renewed", "active", "lost", "releasing"))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from model_check.lang import (
+from model_check.language.model import (
     BOOL,
     FALSE,
     TIMER_OFF,

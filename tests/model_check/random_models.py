@@ -8,7 +8,7 @@ from typing import Any
 
 from hypothesis import strategies as st
 
-from model_check.lang import (
+from model_check.language.model import (
     BOOL,
     TIMER_OFF,
     Bool,

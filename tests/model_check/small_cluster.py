@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from itertools import product
 
-from model_check.ground import GroundModel
-from model_check.lang import (
+from model_check.language.ground import GroundModel
+from model_check.language.model import (
     BOOL,
     TIMER_OFF,
     TRUE,

@@ -14,18 +14,18 @@ from hacore.protocol.export import export
 from hacore.protocol.shared_names import RESTART_REQUESTED
 from hacore.protocol.table import ALWAYS, Row, Table
 from hacore.protocol.tables import TABLES
-from model_check.check import lint_tables
 from model_check.checks.proof import check_proof
+from model_check.checks.runner import lint_tables
 from model_check.checks.safety import PROPERTY_SENTENCES, explore_config
+from model_check.checks.table_loader import TableFileError, load_tables
 from model_check.checks.tla_spec import check_state_count
-from model_check.invariants import INVARIANTS
-from model_check.narration import CONSEQUENCES, abridge
-from model_check.outcome import Verdict
-from model_check.table_loader import TableFileError, load_tables
-from model_check.theorem import PROOF_CONFIG, build_model
-from model_check.world.configs import DEFAULT_CONFIGS, LONG_CONFIGS, QUICK_CONFIGS, TLC_CONFIGS, ModelConfig
-from model_check.world.fields import Dimensions
-from model_check.world.pmxcfs import PMXCFS_PROPERTIES
+from model_check.models.configs import DEFAULT_CONFIGS, LONG_CONFIGS, QUICK_CONFIGS, TLC_CONFIGS, ModelConfig
+from model_check.models.fields import Dimensions
+from model_check.models.pmxcfs import PMXCFS_PROPERTIES
+from model_check.proof.invariants import INVARIANTS
+from model_check.proof.theorem import PROOF_CONFIG, build_model
+from model_check.report.narration import CONSEQUENCES, abridge
+from model_check.report.outcome import Verdict
 
 CONFIGS_BY_NAME = {config.name: config for config in QUICK_CONFIGS}
 

@@ -15,9 +15,9 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 
 from model_check.explore import Exploration, Progress, c_engine, explore, numpy_engine, shortest_run, state_set
-from model_check.expr import Expr
-from model_check.ground import GroundModel, evaluate
-from model_check.lang import BOOL, Context, Count, Enum, Field, Model
+from model_check.language.expr import Expr
+from model_check.language.ground import GroundModel, evaluate
+from model_check.language.model import BOOL, Context, Count, Enum, Field, Model
 from tests.model_check.random_models import model_strategy
 from tests.model_check.small_cluster import SOUND, UNSOUND, Cluster, initial_states, sometimes_formulas
 
@@ -80,7 +80,7 @@ def summarize(exploration: Exploration) -> dict[str, object]:
 
 def check(model: Model, engine: str, word: int, deadlock: bool) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("model_check.state_encoding.WORD_BITS", word)
+        patch.setattr("model_check.language.state_encoding.WORD_BITS", word)
         patch.setattr("model_check.explore.c_source.MAX_INSTANCES", 2)
         ground = GroundModel(model)
         sometimes = {f"not {name}": ground.encode_expr(~truth) for name, truth in model.invariants.items()}
@@ -298,7 +298,7 @@ def test_key_collisions_are_detected(monkeypatch: pytest.MonkeyPatch) -> None:
         return real(states, salt) if salt > 1 else states[0] & np.uint64(1)
 
     monkeypatch.setattr(state_set, "keys_of", poor)
-    monkeypatch.setattr("model_check.state_encoding.WORD_BITS", 12)
+    monkeypatch.setattr("model_check.language.state_encoding.WORD_BITS", 12)
     ground = GroundModel(SOUND.model)
     assert explore(ground, start=initial_states(SOUND, ground), engine="numpy").distinct == 72_564
     assert set(salts) == {0, 1, 2}
@@ -339,8 +339,8 @@ def test_lack_of_memory_is_reported() -> None:
     script = """
 import resource
 from model_check.explore import explore
-from model_check.ground import GroundModel
-from model_check.lang import BOOL, Field, Model
+from model_check.language.ground import GroundModel
+from model_check.language.model import BOOL, Field, Model
 resource.setrlimit(resource.RLIMIT_AS, (2 << 30, 2 << 30))
 try:
     explore(GroundModel(Model("still", [Field("up", BOOL)])), engine="c")

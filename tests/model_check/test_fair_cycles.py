@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 
 from model_check.explore import RunStep
 from model_check.explore.fair_cycles import Fairness, Lasso, find_lasso
-from model_check.ground import GroundModel
-from model_check.lang import Context, Enum, Field, Model
-from model_check.state_encoding import Instance
+from model_check.language.ground import GroundModel
+from model_check.language.model import Context, Enum, Field, Model
+from model_check.language.state_encoding import Instance
 
 Edge = tuple[str, str, str]
 """Source, label, target."""

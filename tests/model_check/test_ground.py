@@ -7,9 +7,9 @@ from collections.abc import Iterator
 import pytest
 from hypothesis import given, settings
 
-from model_check.expr import FALSE
-from model_check.ground import GroundModel, evaluate
-from model_check.lang import (
+from model_check.language.expr import FALSE
+from model_check.language.ground import GroundModel, evaluate
+from model_check.language.model import (
     BOOL,
     Context,
     Count,
@@ -25,7 +25,7 @@ from model_check.lang import (
     ite,
     postpone,
 )
-from model_check.unroll import UnrolledModel
+from model_check.language.unroll import UnrolledModel
 from tests.model_check.random_models import model_strategy
 
 NODE = Domain("Node", 3)
@@ -79,7 +79,7 @@ def test_packing_loses_nothing(model: Model) -> None:
 
 
 def test_state_uses_as_few_words_as_possible(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("model_check.state_encoding.WORD_BITS", 8)
+    monkeypatch.setattr("model_check.language.state_encoding.WORD_BITS", 8)
     model = Model("phases", [Field("phase", PHASE, (NODE,), "a", chosen=True), Field("up", BOOL, chosen=True)])
     ground = GroundModel(model)
     assert [(slot.word, slot.shift) for slot in ground.slots] == [(0, 0), (0, 3), (1, 0), (1, 3)]

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 import pytest
 
-from model_check.lang import BOOL, Context, Field, Model
+from model_check.language.model import BOOL, Context, Field, Model
 from model_check.mutants.houdini import InductiveSubset
-from model_check.prove import Prover
+from model_check.proof.induction import Prover
 
 STONES = ("first", "second", "last", "apart")
 

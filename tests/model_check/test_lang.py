@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from model_check.expr import ADVICE, FALSE, TRUE
-from model_check.ground import GroundModel, evaluate
-from model_check.lang import (
+from model_check.language.expr import ADVICE, FALSE, TRUE
+from model_check.language.ground import GroundModel, evaluate
+from model_check.language.model import (
     BOOL,
     TIMER_OFF,
     Context,

@@ -15,8 +15,8 @@ from hypothesis import strategies as st
 from hacore.protocol.pve.tables import PVE_TABLES
 from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Row, Scope, State, Table
 from hacore.protocol.tables import TABLES, declared_names
-from model_check.lint import FindingKind, LintFinding, lint, reachable_states, redundant_facts, shadowed_rows
-from model_check.truth_tables import MAX_FACTS, analyse_table, fact_columns, satisfying_cases
+from model_check.proof.lint import FindingKind, LintFinding, lint, reachable_states, redundant_facts, shadowed_rows
+from tests.model_check.truth_tables import MAX_FACTS, analyse_table, fact_columns, satisfying_cases
 
 command = importlib.import_module("hacore.cli.lint")
 """The module: the package may hold its command under the same name."""
@@ -203,7 +203,7 @@ def test_command_reports_success(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_command_names_the_missing_solver(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "z3", None)
-    monkeypatch.delitem(sys.modules, "model_check.lint")
+    monkeypatch.delitem(sys.modules, "model_check.proof.lint")
     result = CliRunner().invoke(command.lint)
     assert result.exit_code == 1
     assert result.output == "Error: z3 is not installed: pip install hacore[check]\n"

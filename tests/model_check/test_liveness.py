@@ -21,8 +21,10 @@ from model_check.checks.liveness import (
     describe_liveness,
 )
 from model_check.checks.safety import explore_config
-from model_check.ground import GroundModel
-from model_check.liveness import (
+from model_check.language.ground import GroundModel
+from model_check.models import build_cluster_model
+from model_check.models.configs import QUICK_CONFIGS
+from model_check.models.liveness import (
     ARMED_IS_THAWED,
     DEFAULT_PROPERTIES,
     FAILED_IS_RECOVERED,
@@ -31,10 +33,8 @@ from model_check.liveness import (
     QUICK_PROPERTIES,
     LivenessProperty,
 )
-from model_check.outcome import Check, Verdict
-from model_check.weakened_protocols import substitute_rows
-from model_check.world import build_cluster_model
-from model_check.world.configs import QUICK_CONFIGS
+from model_check.models.weakened_protocols import substitute_rows
+from model_check.report.outcome import Check, Verdict
 
 CONFIGS_BY_NAME = {config.name: config for config in QUICK_CONFIGS}
 STEADY = CONFIGS_BY_NAME["steady"]

@@ -11,11 +11,11 @@ from hacore.protocol.table import ALWAYS, Row, Table
 from hacore.protocol.tables import TABLES
 from model_check.checks.safety import explore_watchdog_mux
 from model_check.explore import explore
-from model_check.ground import GroundModel
-from model_check.outcome import Verdict
-from model_check.tlc_cross_check import compare_with_tlc
-from model_check.weakened_protocols import substitute_rows
-from model_check.world.multiplexer import MULTIPLEXER_PROPERTIES, MultiplexerConfig, build_multiplexer_model
+from model_check.language.ground import GroundModel
+from model_check.models.multiplexer import MULTIPLEXER_PROPERTIES, MultiplexerConfig, build_multiplexer_model
+from model_check.models.weakened_protocols import substitute_rows
+from model_check.report.outcome import Verdict
+from model_check.tla.cross_check import compare_with_tlc
 
 TABLE = watchdog.WATCHDOG
 ROWS = TABLE.by_id

@@ -12,7 +12,9 @@ from hacore.protocol.table import ALWAYS
 from hacore.protocol.tables import TABLES
 from model_check.checks.mutation import check_mutants
 from model_check.explore import explore
-from model_check.ground import GroundModel
+from model_check.language.ground import GroundModel
+from model_check.models import MODELLED_TABLES, build_cluster_model
+from model_check.models.properties import SAFETY_PROPERTIES
 from model_check.mutants.configs import CONFIGS_BY_NAME
 from model_check.mutants.lost_behaviour import ObservedBehaviour
 from model_check.mutants.operators import builtin_mutants
@@ -21,9 +23,7 @@ from model_check.mutants.results import StoredResult, load_results, save_results
 from model_check.mutants.runner import MutantResult, MutantStatus, MutationRunner
 from model_check.mutants.schemata import MutantModels
 from model_check.mutants.selection import SELECTION_SIZE, select_mutants
-from model_check.outcome import Verdict
-from model_check.properties import SAFETY_PROPERTIES
-from model_check.world import MODELLED_TABLES, build_cluster_model
+from model_check.report.outcome import Verdict
 
 ALL_MUTANTS = builtin_mutants()
 

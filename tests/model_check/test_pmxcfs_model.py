@@ -4,11 +4,11 @@ import pytest
 
 from model_check.checks.pmxcfs import explore_pmxcfs, explore_pmxcfs_processes, prove_pmxcfs
 from model_check.explore import explore
-from model_check.ground import GroundModel
-from model_check.lang import every, has_passed
-from model_check.outcome import Verdict
-from model_check.world.pmxcfs import Weakness, build_pmxcfs_model
-from model_check.world.pmxcfs_processes import NODE, ProcessWeakness, build_process_model
+from model_check.language.ground import GroundModel
+from model_check.language.model import every, has_passed
+from model_check.models.pmxcfs import Weakness, build_pmxcfs_model
+from model_check.models.pmxcfs_processes import NODE, ProcessWeakness, build_process_model
+from model_check.report.outcome import Verdict
 
 OTHER_PROPERTIES = {Weakness.SHORT_FIRST_BARRIER: "FreshAnswers", Weakness.MINORITY_OVERWRITES: "OneHistory"}
 

@@ -13,9 +13,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from model_check.counterexample import Counterexample, render
-from model_check.ground import GroundModel, evaluate
-from model_check.lang import (
+from model_check.language.ground import GroundModel, evaluate
+from model_check.language.model import (
     BOOL,
     TIMER_OFF,
     Action,
@@ -41,9 +40,10 @@ from model_check.lang import (
     now_plus,
     some,
 )
-from model_check.prove import Obligation, ProofVerdict, Prover, find_needed, prove_all
-from model_check.smt import type_invariants
-from model_check.unroll import UnrolledModel
+from model_check.language.unroll import UnrolledModel
+from model_check.proof.counterexample import Counterexample, render
+from model_check.proof.induction import Obligation, ProofVerdict, Prover, find_needed, prove_all
+from model_check.proof.smt import type_invariants
 from tests.model_check import lock_protocol
 from tests.model_check.prover_models import guarded_model, move_model, owner_model
 

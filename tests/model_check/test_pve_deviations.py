@@ -12,10 +12,10 @@ from model_check.checks import pve_deviations as checks
 from model_check.checks.liveness import find_stalled_run
 from model_check.checks.pve_deviations import check_deviation
 from model_check.checks.safety import build_checked_model
-from model_check.collapse_phases import collapse_phases
 from model_check.explore import explore
-from model_check.ground import GroundModel
-from model_check.outcome import Verdict
+from model_check.language.ground import GroundModel
+from model_check.language.script import run_script
+from model_check.models.collapse_phases import collapse_phases
 from model_check.pve_deviations import (
     DEVIATIONS,
     FENCED_RETURNS,
@@ -25,7 +25,7 @@ from model_check.pve_deviations import (
     UnsafeDeviation,
 )
 from model_check.pve_deviations_page import PAGE_PATH, render_page
-from model_check.script import run_script
+from model_check.report.outcome import Verdict
 
 DEVIATIONS_BY_NAME = {it.name: it for it in DEVIATIONS}
 QUICK_DEVIATIONS = ("new assumed stopped", "any freeze accepted", "exit after lock loss", "offline timers restarted")

@@ -9,11 +9,11 @@ import pytest
 from hacore.protocol.tables import TABLES
 from model_check.checks.reachability import UNREACHABLE_ROWS, check_reachability
 from model_check.checks.safety import explore_config
-from model_check.outcome import Check, Verdict
-from model_check.properties import REACHABILITY_PROPERTIES
-from model_check.weakened_protocols import substitute_rows
-from model_check.world import MODELLED_TABLES
-from model_check.world.configs import DEFAULT_CONFIGS, LONG_CONFIGS, QUICK_CONFIGS
+from model_check.models import MODELLED_TABLES
+from model_check.models.configs import DEFAULT_CONFIGS, LONG_CONFIGS, QUICK_CONFIGS
+from model_check.models.properties import REACHABILITY_PROPERTIES
+from model_check.models.weakened_protocols import substitute_rows
+from model_check.report.outcome import Check, Verdict
 
 ROWS = {row for name in MODELLED_TABLES for row in TABLES[name].by_id}
 CONFIGS_BY_NAME = {config.name: config for config in LONG_CONFIGS}

@@ -12,9 +12,9 @@ from hacore.protocol.shared_names import RESTART_REQUESTED
 from hacore.protocol.table import Table
 from hacore.protocol.tables import TABLES
 from model_check.checks.tla_spec import check_refinement
-from model_check.outcome import Verdict
-from model_check.weakened_protocols import EARLY_ACTIVE, LOCK_FIRST, substitute_rows
-from model_check.world.configs import REFINEMENT_CONFIGS, ModelConfig
+from model_check.models.configs import REFINEMENT_CONFIGS, ModelConfig
+from model_check.models.weakened_protocols import EARLY_ACTIVE, LOCK_FIRST, substitute_rows
+from model_check.report.outcome import Verdict
 
 CONFIGS_BY_NAME = {config.name: config for config in REFINEMENT_CONFIGS}
 IDLE_CONFIG = replace(CONFIGS_BY_NAME["failover"], name="no events", events=frozenset())

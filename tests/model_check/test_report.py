@@ -16,8 +16,8 @@ from hacore.diagrams.dot import dot_sources
 from hacore.diagrams.render import render_svg
 from hacore.protocol.table import ALWAYS, Row, State, Table
 from hacore.protocol.tables import TABLES
-from model_check.outcome import Check, Step, Verdict, Violation, worst_verdict
-from model_check.report import (
+from model_check.report.diagrams import SvgSources
+from model_check.report.formats import (
     as_github,
     as_json,
     as_junit,
@@ -26,8 +26,8 @@ from model_check.report import (
     format_figure,
     format_problem,
 )
-from model_check.report_diagrams import SvgSources
-from model_check.report_html import as_html
+from model_check.report.html_page import as_html
+from model_check.report.outcome import Check, Step, Verdict, Violation, worst_verdict
 
 ROOT = Path(__file__).parents[2]
 
@@ -415,7 +415,7 @@ def test_custom_tables_are_shown() -> None:
 
 
 def test_script_and_page_use_the_same_names(page: Page) -> None:
-    script = (ROOT / "model_check/report.js").read_text()
+    script = (ROOT / "model_check/report/report.js").read_text()
     classes = {name for text in page.having("class") for name in text.split()}
     wanted = set(re.findall(r'(?:"|"\.pane )\.([a-z]+)"', script))
     assert {"violation", "step", "run", "caption", "machines", "scroll"} <= wanted

@@ -13,18 +13,14 @@ from hacore.protocol import lrm, service
 from hacore.protocol.export import export
 from hacore.protocol.table import State, Table
 from hacore.protocol.tables import TABLES
-from model_check.check import compare_tables
 from model_check.checks.proof import check_proof
+from model_check.checks.runner import compare_tables
 from model_check.checks.safety import build_checked_model, explore_config
+from model_check.checks.table_loader import TableFileError, load_tables
 from model_check.explore import explore
-from model_check.ground import GroundModel
-from model_check.outcome import Check, Verdict
-from model_check.table_loader import TableFileError, load_tables
-from model_check.theorem import make_prover
-from model_check.tlc_cross_check import compare_with_tlc
-from model_check.weakened_protocols import ANY_FREEZE, EARLY_ACTIVE, substitute_rows
-from model_check.world.configs import TLC_CONFIGS
-from model_check.world.rolling_upgrade import (
+from model_check.language.ground import GroundModel
+from model_check.models.configs import TLC_CONFIGS
+from model_check.models.rolling_upgrade import (
     DEFAULT_UPGRADES,
     LONG_UPGRADES,
     NEW,
@@ -32,6 +28,10 @@ from model_check.world.rolling_upgrade import (
     acting_version,
     mixed_version_model,
 )
+from model_check.models.weakened_protocols import ANY_FREEZE, EARLY_ACTIVE, substitute_rows
+from model_check.proof.theorem import make_prover
+from model_check.report.outcome import Check, Verdict
+from model_check.tla.cross_check import compare_with_tlc
 
 UPDATE, FAILOVER = QUICK_UPGRADES
 EXAMPLE_FILE = Path(__file__).parents[2] / "docs" / "examples" / "early_active.py"

@@ -6,7 +6,7 @@ from hacore.protocol.copy import BELONGS_HERE, COPY, HAS_WORKER, STOP_COPY
 from hacore.protocol.table import ALWAYS
 from hacore.protocol.tables import TABLES
 from model_check.checks.safety import explore_second_copy
-from model_check.outcome import Verdict
+from model_check.report.outcome import Verdict
 
 
 def test_properties_hold_and_every_row_fires() -> None:

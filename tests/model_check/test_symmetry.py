@@ -11,9 +11,9 @@ import pytest
 from model_check.explore import SymmetryError, explore, shortest_run
 from model_check.explore.batch_eval import to_columns
 from model_check.explore.symmetry import Symmetry
-from model_check.expr import Expr
-from model_check.ground import GroundModel, evaluate
-from model_check.lang import BOOL, Context, Domain, Field, Model, Ref
+from model_check.language.expr import Expr
+from model_check.language.ground import GroundModel, evaluate
+from model_check.language.model import BOOL, Context, Domain, Field, Model, Ref
 from tests.model_check.random_models import THING
 from tests.model_check.small_cluster import SOUND, UNSOUND, initial_states, sometimes_formulas
 
@@ -36,7 +36,7 @@ def sound() -> GroundModel:
 @ENGINES
 @pytest.mark.parametrize("word", [12, 64])
 def test_results_are_the_same_with_symmetry(engine: str, word: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("model_check.state_encoding.WORD_BITS", word)
+    monkeypatch.setattr("model_check.language.state_encoding.WORD_BITS", word)
     ground, domains = GroundModel(SOUND.model), (SOUND.node, SOUND.service)
     begins, asked = initial_states(SOUND, ground), sometimes_formulas(SOUND, ground)
     plain = explore(ground, start=begins, engine="numpy", sometimes=asked)
@@ -83,7 +83,7 @@ def images(ground: GroundModel, domains: tuple[Domain, ...], state: State) -> It
 @ENGINES
 @pytest.mark.parametrize("word", [12, 64])
 def test_counterexample_with_symmetry_is_a_run(engine: str, word: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("model_check.state_encoding.WORD_BITS", word)
+    monkeypatch.setattr("model_check.language.state_encoding.WORD_BITS", word)
     ground = GroundModel(UNSOUND.model)
     assert ground.word_count == (1 if word == 64 else 4)
     begins = initial_states(UNSOUND, ground)

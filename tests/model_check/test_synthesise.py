@@ -9,7 +9,7 @@ from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
 from hacore.protocol.timing import REQUIREMENTS, SAFETY_INEQUALITY, Timing, TimingError
-from model_check.synthesise import (
+from model_check.proof.synthesise import (
     FAILOVER_BOUNDS,
     INPUT_SETTINGS,
     MINIMISED_SETTINGS,

@@ -5,13 +5,13 @@ from dataclasses import replace
 import pytest
 
 from model_check.explore import explore
-from model_check.expr import TRUE
-from model_check.ground import GroundModel
-from model_check.lang import Model
-from model_check.properties import SAFETY_PROPERTIES
-from model_check.world import build_cluster_model
-from model_check.world.configs import ModelConfig
-from model_check.world.fields import Dimensions
+from model_check.language.expr import TRUE
+from model_check.language.ground import GroundModel
+from model_check.language.model import Model
+from model_check.models import build_cluster_model
+from model_check.models.configs import ModelConfig
+from model_check.models.fields import Dimensions
+from model_check.models.properties import SAFETY_PROPERTIES
 
 CONFIG = ModelConfig("timing", "", frozenset({"time_passes", "suspect", "timing_change"}), nodes=1, watchdog=2, lock=3)
 

@@ -16,13 +16,21 @@ from hypothesis import strategies as st
 from hacore.protocol import crm, lrm
 from hacore.protocol.pve.substitution import without_store_checks
 from hacore.protocol.table import Fact
-from model_check import lang, script
 from model_check.explore import explore
-from model_check.ground import GroundModel
-from model_check.lang import BOOL, Context, Domain, Duration, Expr, Field, LangError, Model, Premise, Timer
-from model_check.symbolic_run import SymbolicRun
-from model_check.timing_conditions import PREFERRED_DURATIONS, as_json, explain, find_example, render, timing_condition
-from model_check.weakened_protocols import IMPOSSIBLE_RUNS, WEAKENED_PROTOCOLS, WeakenedProtocol, substitute_rows
+from model_check.language import model as lang
+from model_check.language import script
+from model_check.language.ground import GroundModel
+from model_check.language.model import BOOL, Context, Domain, Duration, Expr, Field, LangError, Model, Premise, Timer
+from model_check.models.weakened_protocols import IMPOSSIBLE_RUNS, WEAKENED_PROTOCOLS, WeakenedProtocol, substitute_rows
+from model_check.proof.symbolic_run import SymbolicRun
+from model_check.proof.timing_conditions import (
+    PREFERRED_DURATIONS,
+    as_json,
+    explain,
+    find_example,
+    render,
+    timing_condition,
+)
 
 WEAKENED_BY_NAME = {protocol.name: protocol for protocol in (*WEAKENED_PROTOCOLS, *IMPOSSIBLE_RUNS)}
 NODE = Domain("Node", 2)

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from model_check.explore import explore
-from model_check.expr import BOOL, Count, Domain, Duration, Enum, Expr, LangError, Ref, Timer, lift
-from model_check.ground import GroundModel, evaluate
-from model_check.lang import (
+from model_check.language.expr import BOOL, Count, Domain, Duration, Enum, Expr, LangError, Ref, Timer, lift
+from model_check.language.ground import GroundModel, evaluate
+from model_check.language.model import (
     FALSE,
     TIMER_OFF,
     TRUE,
@@ -33,9 +33,9 @@ from model_check.lang import (
     postpone,
     some,
 )
-from model_check.tla import LeadsTo, TlaFairness, config_text, module_text
-from model_check.tlc import TlcError, TlcResult, TlcVerdict, find_jar, find_java, run_tlc
-from model_check.tlc_cross_check import Counts, compare_with_tlc
+from model_check.tla.cross_check import Counts, compare_with_tlc
+from model_check.tla.module_writer import LeadsTo, TlaFairness, config_text, module_text
+from model_check.tla.tlc import TlcError, TlcResult, TlcVerdict, find_jar, find_java, run_tlc
 
 NODE, SERVICE = Domain("Node", 2), Domain("Service", 3)
 SHORT, LONG = Duration("Short", 1), Duration("Long", 3)
@@ -507,7 +507,7 @@ def test_tlc_error_is_raised(monkeypatch: pytest.MonkeyPatch) -> None:
     model = choice_model()
     ground = GroundModel(model)
     settings = config_text(model, ground, ["Few moves"], chosen={"policy": "change"})
-    monkeypatch.setattr("model_check.tla.config_text", lambda *_, **__: settings)
+    monkeypatch.setattr("model_check.tla.module_writer.config_text", lambda *_, **__: settings)
     with pytest.raises(TlcError, match="Few_moves does not hold in"):
         compare_with_tlc(model, ground, Counts(1, 1, 1), short_run=True)
 
@@ -543,7 +543,7 @@ def test_module_text_is_readable() -> None:
 
 
 DOOR = r"""---- MODULE Door ----
-\* Made from the model door by model_check.tla, not written by hand.
+\* Made from the model door by model_check.tla.module_writer, not written by hand.
 EXTENDS Naturals, TLC
 
 CONSTANTS

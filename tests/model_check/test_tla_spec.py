@@ -10,8 +10,8 @@ import pytest
 
 from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
 from hacore.protocol.tables import TABLES
-from model_check import tables_tla
-from model_check.tlc import TlcResult, TlcVerdict, run_tlc
+from model_check.tla import tables_module
+from model_check.tla.tlc import TlcResult, TlcVerdict, run_tlc
 
 SPEC = Path(__file__).parents[2] / "spec"
 CONFIGS = sorted(SPEC.glob("MC*.cfg"))
@@ -92,7 +92,7 @@ def test_every_step_is_taken() -> None:
 
 
 def test_tables_module_is_up_to_date() -> None:
-    assert not tables_tla.is_stale(SPEC), "run model_check.tables_tla.write_module"
+    assert not tables_module.is_stale(SPEC), "run model_check.tla.tables_module.write_module"
 
 
 def test_rows_named_by_the_specification_exist() -> None:
@@ -111,7 +111,7 @@ def test_rows_named_by_the_specification_exist() -> None:
 def test_step_without_a_row_is_reported(tmp_path: Path, row: str, violated: str) -> None:
     for module in SPEC.glob("*.tla"):
         shutil.copy(module, tmp_path)
-    (tmp_path / tables_tla.FILE_NAME).write_text(tables_tla.module_text(without_row(row)))
+    (tmp_path / tables_module.FILE_NAME).write_text(tables_module.module_text(without_row(row)))
     answer = run_tlc(tmp_path / "MC.tla", SPEC / f"{COVERAGE_CONFIG}.cfg", short_run=True)
     assert answer.violated_property == violated
 
@@ -140,7 +140,7 @@ ROOM = Table(
 
 
 def test_table_is_written_as_tla_data() -> None:
-    _, body = tables_tla.module_text([ROOM]).split("*)\n\n")
+    _, body = tables_module.module_text([ROOM]).split("*)\n\n")
     assert (
         body
         == """\
@@ -154,15 +154,15 @@ RoomRows == {
   <<"room.opening.open", "shut.opening", "open", "OPEN">>}
 
 """
-        + "=" * tables_tla.WIDTH
+        + "=" * tables_module.WIDTH
         + "\n"
     )
 
 
 def test_missing_or_changed_module_is_stale(tmp_path: Path) -> None:
-    assert tables_tla.is_stale(tmp_path)
-    written = tables_tla.write_module(tmp_path)
+    assert tables_module.is_stale(tmp_path)
+    written = tables_module.write_module(tmp_path)
     assert written == tmp_path / "Tables.tla"
-    assert not tables_tla.is_stale(tmp_path)
+    assert not tables_module.is_stale(tmp_path)
     written.write_text(written.read_text().replace("lrm.wait.arm", "lrm.wait.army"))
-    assert tables_tla.is_stale(tmp_path)
+    assert tables_module.is_stale(tmp_path)

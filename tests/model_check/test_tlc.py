@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from model_check.tlc import TlcError, TlcResult, TlcVerdict, find_jar, find_java, run_tlc
+from model_check.tla.tlc import TlcError, TlcResult, TlcVerdict, find_jar, find_java, run_tlc
 
 MODULE = """\
 ---- MODULE Lamp ----

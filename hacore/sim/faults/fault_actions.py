@@ -6,10 +6,10 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from random import Random
 
-from hacore.manager.documents import SETTINGS, SHUTDOWN_POLICIES, Resource
-from hacore.sim.event_driven.processes import Process
-from hacore.sim.event_driven.simulator import Simulator
+from hacore.documents.schema import SETTINGS, SHUTDOWN_POLICIES, Resource
 from hacore.sim.operators import Operator
+from hacore.sim.processes import Process
+from hacore.sim.simulator import Simulator
 
 DAEMON_KINDS = ("crm", "lrm", "mux")
 COIN_FLIP = 0.5

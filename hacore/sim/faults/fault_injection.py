@@ -21,18 +21,18 @@ from hacore.daemons.base import performs
 from hacore.daemons.crm import Crm
 from hacore.daemons.lrm import Lrm
 from hacore.daemons.watchdog_mux import WatchdogMux
-from hacore.manager.documents import SETTINGS, SHUTDOWN_POLICIES, STATUS
+from hacore.documents.schema import SETTINGS, SHUTDOWN_POLICIES, STATUS
 from hacore.protocol.locks import agent_lock_key
 from hacore.protocol.pve.tables import PVE_TABLES
 from hacore.protocol.requests import Accepted, Reply, Request, RequestGenerator, Transact, ask
 from hacore.protocol.timing import Timing
 from hacore.protocol.watchdog import ACCEPT
-from hacore.sim.event_driven.fence_devices import fencing_setting
-from hacore.sim.event_driven.processes import Process
-from hacore.sim.event_driven.safety_checker import ConvergenceError, ViolationError
-from hacore.sim.event_driven.simulator import Simulator
-from hacore.sim.event_driven.skip_idle import advance
 from hacore.sim.faults.fault_actions import FaultActions
+from hacore.sim.fence_devices import fencing_setting
+from hacore.sim.processes import Process
+from hacore.sim.safety_checker import ConvergenceError, ViolationError
+from hacore.sim.simulator import Simulator
+from hacore.sim.skip_idle import advance
 
 FAULT_KIND_PROBABILITY = 0.45
 """The probability that a kind of fault occurs in a fault phase."""

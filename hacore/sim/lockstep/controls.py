@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from hacore.daemons.lrm_duties import NodeDuties
-from hacore.manager.documents import RELEASE_MODES, SETTINGS, LrmStatus, Settings, Status, dump, lrm_key, parse
+from hacore.daemons.assignments import NodeDuties
+from hacore.documents.schema import RELEASE_MODES, SETTINGS, LrmStatus, Settings, Status, dump, lrm_key, parse
 from hacore.sim.lockstep.daemon_slots import DaemonRunner, DaemonSlot
 from hacore.sim.lockstep.hardware import Hardware
 

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
 from hacore.daemons.worker import Worker
-from hacore.manager.documents import DYNAMIC_STATS, RESOURCES, STATIC_STATS, STATUS, dump, status_of
-from hacore.manager.service_facts import collect_facts
+from hacore.documents.schema import DYNAMIC_STATS, RESOURCES, STATIC_STATS, STATUS, dump, status_of
+from hacore.documents.service_facts import collect_facts
 from hacore.protocol.locks import MANAGER_LOCK_KEY, heartbeat_key
 from hacore.protocol.requests import (
     JSON,
@@ -49,10 +49,10 @@ from hacore.protocol.requests import (
     WallClock,
 )
 from hacore.sim.drivers import describe_service, survives_migration
-from hacore.sim.event_driven.processes import use_table_stepper
 from hacore.sim.load_stats import LoadStats
 from hacore.sim.lockstep.daemon_slots import DaemonRunner, DaemonSlot
 from hacore.sim.lockstep.violations import ViolationLog
+from hacore.sim.processes import use_table_stepper
 from hacore.sim.scenario import Scenario
 from hacore.sim.scenario_documents import initial_documents
 from hacore.sim.services import Services

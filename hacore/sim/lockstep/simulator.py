@@ -18,12 +18,12 @@ from hacore.daemons.lrm import Lrm
 from hacore.protocol.pve.names import PVE_STATE_NAMES
 from hacore.protocol.table import Table
 from hacore.protocol.timing import Timing
-from hacore.sim.event_driven.processes import use_table_stepper
 from hacore.sim.events import EventLog
 from hacore.sim.lockstep.controls import LockstepControls
 from hacore.sim.lockstep.daemon_slots import DaemonSlot
 from hacore.sim.lockstep.hardware import Hardware
 from hacore.sim.operators import Operator
+from hacore.sim.processes import use_table_stepper
 from hacore.sim.scenario import Scenario, ScenarioError
 
 DAEMON_CLASSES: dict[str, type[Daemon]] = {"crm": Crm, "lrm": Lrm}

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from hacore.manager.documents import STATUS
+from hacore.documents.schema import STATUS
 from hacore.protocol import properties
 from hacore.protocol.properties import UNTOUCHED_STATES, PropertyDeclaration
 from hacore.protocol.requests import Job

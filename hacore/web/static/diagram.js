@@ -1,4 +1,4 @@
-// Shows a state diagram, with highlighted states and rows. model_check/report_diagrams.py marks its elements.
+// Shows a state diagram, with highlighted states and rows. model_check/report/diagrams.py marks its elements.
 
 import { centre, h, note } from "./dom.js";
 import { get } from "./live.js";

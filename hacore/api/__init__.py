@@ -1,0 +1,1 @@
+"""The Python API: everything that operators can do with a cluster."""

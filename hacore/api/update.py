@@ -1,0 +1,245 @@
+"""``hacore update``: the package update of one node, run on that node (docs/deploy.md).
+
+1. The document ``update`` is written, if no other update is in progress, the node is healthy and there is a live
+   master.
+2. ``lrm.hold`` is locked, which prevents the node from restarting the LRM after an orderly exit.
+3. The LRM is asked to restart. It exits once all services of the node are frozen, and its watchdog and lock released.
+4. The command runs. CRM and multiplexer restart, and ``hacore node`` executes the version that is installed now.
+5. ``lrm.hold`` is released, the LRM starts, and the services are no longer frozen. Everything must be as before.
+
+If this process dies at any point, the kernel releases ``lrm.hold``, and the node restarts the LRM.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+from hacore.config.directory import OPERATOR_TIMEOUT_S, read_settings, timing_of
+from hacore.config.machine import ConfigError, load_config, open_store, state_path
+from hacore.documents.schema import STATUS, UPDATE, Update, dump
+from hacore.documents.validation import leave_out_invalid
+from hacore.drivers.stores import Store, StoreError
+from hacore.linux.clock import now_s
+from hacore.linux.process_lock import AlreadyRunningError, ProcessLock, lock_holder_pid
+from hacore.linux.self_exec import command_of_process
+from hacore.manager.update_checks import first_difference, has_released_lock, refusal_reason
+from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
+from hacore.protocol.requests import Committed, Snapshot, Unavailable
+from hacore.protocol.timing import Timing
+from hacore.runtime.node import DAEMONS
+
+POLL_INTERVAL_S = 0.05
+RESTART_TIMEOUT_S = 60.0
+"""How long daemons may take to stop or start, in addition to the time that the loss of a master can cost."""
+
+
+class UpdateRefusedError(RuntimeError):
+    """The update was not started; the message gives the reason."""
+
+
+class UpdateIncompleteError(RuntimeError):
+    """The update was started, but did not finish cleanly; the message describes the problem."""
+
+
+def update_node(directory: Path, node: str, command: Sequence[str], report: Callable[[str], None]) -> None:
+    """Run ``command`` on this machine while the LRM of ``node`` is down. ``report`` is called at each step.
+
+    Raises UpdateRefusedError, UpdateIncompleteError or StoreError.
+    """
+    timing = timing_of(read_settings(directory))
+    store = open_store(directory, OPERATOR_TIMEOUT_S)
+    try:
+        _NodeUpdate(directory, node, store, timing, report).run(command)
+    finally:
+        store.close()
+
+
+def clear_update_marker(directory: Path, node: str) -> bool:
+    """Clear the marker that an interrupted update of ``node`` left behind; False if there is none. Raises
+    StoreError."""
+    store = open_store(directory, OPERATOR_TIMEOUT_S)
+    try:
+        snapshot = _read(store)
+        if snapshot[UPDATE].value != dump(Update(node)):
+            return False
+        answer = store.transact({UPDATE: snapshot[UPDATE].revision}, {UPDATE: None})
+        if isinstance(answer, Unavailable):
+            raise StoreError(f"the store did not answer: {answer.reason}; try again")
+        return isinstance(answer, Committed)
+    finally:
+        store.close()
+
+
+def _read(store: Store) -> Snapshot:
+    answer = store.read(("",))
+    if isinstance(answer, Unavailable):
+        raise StoreError(f"the store did not answer, so there may be no quorum: {answer.reason}")
+    return leave_out_invalid(answer)
+
+
+class _NodeUpdate:
+    def __init__(self, directory: Path, node: str, store: Store, timing: Timing, report: Callable[[str], None]) -> None:
+        self.directory, self.node, self.store, self.report, self.timing = directory, node, store, report, timing
+        if load_config(directory).node not in {"", node}:
+            raise ConfigError(
+                f"this machine is {load_config(directory).node}, not {node}; run this on {node}, or use --rolling --via"
+            )
+        self.home = state_path(directory, node)
+        self.timeout_s = RESTART_TIMEOUT_S + timing.failover_with_master_s
+
+    def run(self, command: Sequence[str]) -> None:
+        node_pid = lock_holder_pid(self.home / "node.lock")
+        if not node_pid:
+            raise UpdateRefusedError(
+                f"`hacore node {self.node}` is not running on this machine with its state in {self.home}"
+            )
+        self._require_live_master()
+        with self._hold_update_marker() as before:
+            daemons = self._daemon_pids()
+            with self._hold_lrm():
+                self.report(f"restarting the LRM of {self.node}")
+                os.kill(node_pid, signal.SIGHUP)
+                self._wait_until_down()
+                self.report(f"the services are frozen and the LRM is down; running {' '.join(command)}")
+                exit_code = _run_command(command)
+                self.report(f"the command exited with {exit_code}; restarting the daemons")
+                self._restart_daemons(node_pid)
+            self._wait_until_restored(before, daemons)
+            if exit_code:
+                raise UpdateIncompleteError(
+                    f"{self.node} is back to its previous state, but the command exited with {exit_code}"
+                )
+
+    def _restart_daemons(self, init: int) -> None:
+        """Have the node's process and its other daemons run what is installed now, unless that does not run at all."""
+        directory = self.directory.absolute()
+        check, variables = command_of_process(init, directory, "node", self.node, "--check")
+        try:
+            subprocess.run(
+                check,
+                stderr=subprocess.PIPE,
+                text=True,
+                check=True,
+                timeout=RESTART_TIMEOUT_S,
+                env=variables,
+                cwd=f"/proc/{init}/cwd",
+            )
+        except (OSError, subprocess.SubprocessError) as problem:
+            stderr = problem.stderr.strip() if isinstance(problem, subprocess.CalledProcessError) else ""
+            why = (stderr or str(problem)).splitlines()[-1]
+            raise UpdateIncompleteError(
+                f"the installed version of hacore does not run ({why}), so the LRM stays down and the services stay "
+                f"frozen, but running; fix the installation, then run systemctl reload hacore"
+            ) from None
+        os.kill(init, signal.SIGUSR2)
+
+    def _daemon_pids(self) -> dict[str, int | None]:
+        return {daemon: lock_holder_pid(self.home / f"{daemon}.lock") for daemon in DAEMONS}
+
+    def _require_live_master(self) -> None:
+        """Wait until the master renews its lock, which a live one does every round; the owner alone may be a dead
+        one."""
+        first = _read(self.store)
+        give_up_s = now_s() + self.timing.lock_ttl_s
+        while not (reason := refusal_reason(snapshot := _read(self.store), self.node)):
+            if (
+                snapshot[MANAGER_LOCK_KEY].revision != first[MANAGER_LOCK_KEY].revision
+                or not Lock.from_document(snapshot[MANAGER_LOCK_KEY]).owner
+            ):
+                return
+            if now_s() >= give_up_s:
+                master = Lock.from_document(snapshot[MANAGER_LOCK_KEY]).owner
+                raise UpdateRefusedError(
+                    f"the master, {master}, has not renewed its lock for {self.timing.lock_ttl_s:g} s"
+                )
+            time.sleep(POLL_INTERVAL_S)
+        raise UpdateRefusedError(reason)
+
+    @contextmanager
+    def _hold_update_marker(self) -> Iterator[Snapshot]:
+        """Write the document ``update``, if the cluster's state permits an update, and remove it at the end. Yields
+        that state."""
+        while True:
+            snapshot = _read(self.store)
+            if reason := refusal_reason(snapshot, self.node):
+                raise UpdateRefusedError(reason)
+            answer = self.store.transact(
+                {UPDATE: snapshot[UPDATE].revision, STATUS: snapshot[STATUS].revision},
+                {UPDATE: dump(Update(self.node))},
+            )
+            if isinstance(answer, Unavailable):
+                raise StoreError(f"the store did not answer: {answer.reason}; run hacore update {self.node} --clear")
+            if isinstance(answer, Committed):
+                break
+        try:
+            yield snapshot
+        finally:
+            self._clear_marker(answer.revision)
+
+    def _clear_marker(self, revision: int) -> None:
+        give_up_s = now_s() + self.timing.lock_ttl_s
+        while isinstance(self.store.transact({UPDATE: revision}, {UPDATE: None}), Unavailable):
+            if now_s() >= give_up_s:
+                self.report(f"the store does not answer; once it does, run hacore update {self.node} --clear")
+                return
+            time.sleep(POLL_INTERVAL_S)
+
+    def _hold_lrm(self) -> ProcessLock:
+        try:
+            return ProcessLock(self.home / "lrm.hold")
+        except AlreadyRunningError as problem:
+            raise UpdateRefusedError(str(problem)) from None
+
+    def _wait_until_down(self) -> None:
+        give_up_s = now_s() + self.timeout_s
+        while lock_holder_pid(self.home / "lrm.lock") is not None:
+            if now_s() >= give_up_s:
+                raise UpdateIncompleteError(
+                    f"the LRM did not stop within {self.timeout_s:.0f} s: it still guards its services, and restarts "
+                    f"once they are frozen; see hacore status"
+                )
+            time.sleep(POLL_INTERVAL_S)
+        if not has_released_lock(self._read_after_stop(), self.node):
+            raise UpdateIncompleteError("the LRM exited without releasing its lock, and is restarted; try again")
+
+    def _read_after_stop(self) -> Snapshot:
+        try:
+            return _read(self.store)
+        except StoreError as problem:
+            raise UpdateIncompleteError(f"{problem}; the LRM is restarted") from None
+
+    def _wait_until_restored(self, before: Snapshot, daemons: dict[str, int | None]) -> None:
+        give_up_s = now_s() + self.timeout_s
+        while difference := self._find_difference(before, daemons):
+            if now_s() >= give_up_s:
+                raise UpdateIncompleteError(f"{self.node} did not return to its previous state: {difference}")
+            time.sleep(POLL_INTERVAL_S)
+        self.report(f"{self.node} is back to its previous state")
+
+    def _find_difference(self, before: Snapshot, daemons: dict[str, int | None]) -> str:
+        for daemon, pid in self._daemon_pids().items():
+            if not pid:
+                return f"the daemon {daemon} is not running"
+            if pid == daemons[daemon]:
+                return f"the daemon {daemon} has not restarted"
+        try:
+            return first_difference(before, _read(self.store), self.node)
+        except StoreError as problem:
+            return str(problem)
+
+
+def _run_command(command: Sequence[str]) -> int:
+    """Run the command, and return its exit code as a shell would. It does not inherit the lock ``lrm.hold``."""
+    try:
+        code = subprocess.run(command, check=False).returncode
+    except FileNotFoundError:
+        return 127
+    except PermissionError:
+        return 126
+    return 128 - code if code < 0 else code

@@ -1,0 +1,1 @@
+"""A machine's configuration: its directory, hacore.toml, and certificates."""

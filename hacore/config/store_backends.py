@@ -1,0 +1,157 @@
+"""The store backends that ``hacore.toml`` can select: their settings, and how a store is created and opened."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import ClassVar, TypeAlias
+
+import msgspec
+from msgspec.structs import replace
+
+from hacore.config.corosync import THREE_NODE_TIMEOUTS
+from hacore.drivers.stores import Store, StoreError
+from hacore.drivers.stores.pmxcfs import PmxcfsStore
+from hacore.drivers.stores.sqlite import SqliteStore
+from hacore.linux.file_access import make_private_directory
+
+MAKE_TIMEOUT_S = 10.0
+
+
+class SqliteBackend(msgspec.Struct, frozen=True, forbid_unknown_fields=True, tag_field="engine", tag="sqlite"):
+    """One file in the cluster's directory."""
+
+    timing: ClassVar[Mapping[str, float]] = {}
+    """The timing settings of a new cluster that differ from the defaults."""
+
+    def make(self, directory: Path) -> None:
+        """Create the store if it does not exist. Raises StoreError."""
+        if not (directory / "store.db").exists():
+            make_private_directory(directory)
+            SqliteStore.create(directory / "store.db")
+
+    def open(self, directory: Path, timeout_s: float) -> Store:
+        return SqliteStore(directory / "store.db", timeout_s)
+
+    def exists(self, directory: Path) -> bool:
+        """Whether there is a store. Also true if that cannot be determined: opening it will report the error."""
+        try:
+            (directory / "store.db").stat()
+        except (FileNotFoundError, NotADirectoryError):
+            return False
+        except OSError:
+            pass
+        return True
+
+
+class EtcdBackend(msgspec.Struct, frozen=True, forbid_unknown_fields=True, tag_field="engine", tag="etcd"):
+    """An etcd cluster, reached through any of its endpoints."""
+
+    endpoints: tuple[str, ...]
+    """The URLs of etcd's members, all with https:// or all with http://."""
+    ca: str = ""
+    """The file with the certificate of the authority that signed the members' certificates; required with https."""
+    cert: str = ""
+    """The file with this machine's certificate, if etcd requires one."""
+    key: str = ""
+    """The file with the certificate's key."""
+    user: str = ""
+    """The etcd user, if etcd has authentication enabled."""
+    password_file: str = ""
+    """The file with the user's password."""
+    metrics_user: str = ""
+    """The etcd user of `hacore metrics`, which needs to read only; empty: `user`."""
+    metrics_password_file: str = ""
+    """The file with that user's password."""
+    prefix: str = "/hacore/"
+    """All keys of this cluster begin with it."""
+
+    timing: ClassVar[Mapping[str, float]] = {
+        "round_s": 0.5,
+        "call_timeout_s": 0.2,
+        "hardware_s": 1.0,
+        "election_s": 2.45,
+    }
+    """A call takes some milliseconds on a healthy network and healthy disks; while calls time out, peers extend the
+    leases. With etcd's defaults an election takes 1 to 2 s, and then a call must find the new leader. Hardware
+    watchdogs count whole seconds."""
+
+    def __post_init__(self) -> None:
+        secure = {url.startswith("https://") for url in self.endpoints}
+        if len(secure) != 1:
+            raise ValueError("endpoints: list the members of etcd, either all with https:// or all with http://")
+        if secure != {bool(self.ca)}:
+            raise ValueError("ca: set the file of the CA certificate if the endpoints use https, and only then")
+        if bool(self.cert) != bool(self.key) or (self.cert and not self.ca):
+            raise ValueError("cert and key: set both or neither, and only with https endpoints")
+        if bool(self.user) != bool(self.password_file):
+            raise ValueError("user and password_file: set both or neither")
+        if bool(self.metrics_user) != bool(self.metrics_password_file):
+            raise ValueError("metrics_user and metrics_password_file: set both or neither")
+        if not self.prefix.endswith("/"):
+            raise ValueError("prefix: must end with a slash")
+
+    def make(self, directory: Path) -> None:
+        """Do nothing: etcd is set up separately, and the first call reports an error if it does not answer."""
+
+    def open(self, directory: Path, timeout_s: float) -> Store:
+        from hacore.drivers.stores.etcd import EtcdStore  # noqa: PLC0415 - HTTP takes long to import
+        from hacore.drivers.stores.tls_files import TlsFiles  # noqa: PLC0415
+
+        login = (self.user, _read_file(directory / self.password_file).rstrip("\n")) if self.user else None
+        ca, cert, key = (directory / name if name else None for name in (self.ca, self.cert, self.key))
+        tls = TlsFiles(ca, cert, key) if ca else None
+        try:
+            return EtcdStore(self.endpoints, timeout_s, prefix=self.prefix, tls=tls, login=login)
+        except ValueError as problem:
+            raise StoreError(str(problem)) from None
+
+    def for_metrics(self) -> EtcdBackend:
+        """Return this backend with the user for metrics, if there is one."""
+        if not self.metrics_user:
+            return self
+        return replace(self, user=self.metrics_user, password_file=self.metrics_password_file)
+
+    def exists(self, directory: Path) -> bool:
+        """Return True: only a call to etcd can show whether there is a cluster."""
+        return True
+
+
+class PmxcfsBackend(msgspec.Struct, frozen=True, forbid_unknown_fields=True, tag_field="engine", tag="pmxcfs"):
+    """A directory of Proxmox's cluster file system."""
+
+    path: str = "/etc/pve/priv/hacore"
+    """The directory in Proxmox's cluster file system."""
+
+    timing: ClassVar[Mapping[str, float]] = {
+        "round_s": 5.0,
+        "call_timeout_s": 2.0,
+        "hardware_s": 5.0,
+        "election_s": THREE_NODE_TIMEOUTS.election_s(round_s=5.0),
+        "offline_s": 20.0,
+        "isolation_s": 60.0,
+    }
+    """`hacore create` derives election_s from the running corosync. Calls time out long before pmxcfs answers again,
+    because a late write does no harm. offline_s can be shorter than election_s, because a CRM does not count the time
+    in which it cannot read. Rounds are long because each writes to the disks of all nodes."""
+
+    def make(self, directory: Path) -> None:
+        """Create the store if it does not exist. Raises StoreError."""
+        PmxcfsStore.create(Path(self.path), MAKE_TIMEOUT_S)
+
+    def open(self, directory: Path, timeout_s: float) -> Store:
+        return PmxcfsStore(Path(self.path), timeout_s)
+
+    def exists(self, directory: Path) -> bool:
+        """Return True: only a call to pmxcfs can show whether there is a cluster."""
+        return True
+
+
+def _read_file(path: Path) -> str:
+    try:
+        return path.read_text()
+    except (OSError, UnicodeDecodeError) as problem:
+        raise StoreError(f"cannot read {path} ({problem}); fix the file, or set another one in hacore.toml") from None
+
+
+StoreBackend: TypeAlias = SqliteBackend | EtcdBackend | PmxcfsBackend

@@ -1,0 +1,245 @@
+"""What the master's records mean for one node: which records need a worker, and whether the LRM may release them.
+
+Pure functions over the documents as read and the LRM's own status.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
+
+from hacore.documents.schema import (
+    NOT_RUNNING_STATES,
+    UNREADABLE,
+    Admitted,
+    LrmStatus,
+    Resource,
+    ServiceRecord,
+    Settings,
+    Status,
+)
+from hacore.manager.admission import apply_admitted
+from hacore.manager.start_order import OrderedStarts
+from hacore.protocol.requests import Job
+
+MAX_WORKERS = 4
+"""Workers that may run at the same time: this many checks, and this many other jobs."""
+MAX_CHECKS = 256
+"""Checks that may be spawned in addition. The host lets them wait for their turn, so that they need no rounds."""
+IDLE_STATES = frozenset({"stopped", "freeze", "request_start"})
+"""States in which no service runs that must be guarded."""
+_STATES_WITHOUT_JOB = frozenset({"recovery", "fence", "freeze", "request_start", UNREADABLE})
+_UNFREEZABLE_STATES = frozenset({"error", "migrate", "relocate", "request_start_balance", "fence", "recovery"})
+"""States in which the master does not freeze a service."""
+
+
+@dataclass(frozen=True)
+class NodeDuties:
+    """The services for which one node is responsible, according to the documents. Rebuilt when these change."""
+
+    node: str
+    status: Status
+    configured: Mapping[str, Resource]
+    lrm_status: LrmStatus
+    settings: Settings
+    guarding_nodes: frozenset[str] = frozenset()
+    """Nodes whose LRM owns its lock and has published a mode in which it guards services that arrive."""
+    ordered_starts: OrderedStarts = field(default_factory=OrderedStarts)
+    admitted: Mapping[str, Admitted] = field(default_factory=dict)
+
+    @cached_property
+    def resources(self) -> Mapping[str, Resource]:
+        """The services without the changes that the master has not admitted."""
+        return apply_admitted(self.configured, self.admitted)
+
+    def records(self) -> Sequence[tuple[str, ServiceRecord]]:
+        """The records whose node or target is this node, or may be: an unreadable record may have no node."""
+        return self._records
+
+    def local_records(self) -> Sequence[tuple[str, ServiceRecord]]:
+        """The records whose node is this node, by sid."""
+        return self._local_records
+
+    @cached_property
+    def _records(self) -> Sequence[tuple[str, ServiceRecord]]:
+        records = self.status.services.items()
+        return [
+            (sid, record) for sid, record in records if self.node in {record.node, record.target} or not record.node
+        ]
+
+    @cached_property
+    def _local_records(self) -> Sequence[tuple[str, ServiceRecord]]:
+        return sorted((sid, record) for sid, record in self._records if record.node == self.node)
+
+    def is_fence_requested(self) -> bool:
+        return self.status.nodes.get(self.node) == "fence" or any(
+            record.state == "fence" for _, record in self.local_records()
+        )
+
+    def has_active_services(self) -> bool:
+        return any(record.state not in IDLE_STATES for _, record in self.records())
+
+    def is_busy(self) -> bool:
+        """Like :meth:`has_active_services`, but services in error do not count."""
+        return any(record.state not in IDLE_STATES | {"error"} for _, record in self.records())
+
+    def has_frozen_services(self) -> bool:
+        return any(record.state == "freeze" for _, record in self.records())
+
+    def is_idle(self) -> bool:
+        return all(self._is_record_idle(record) for _, record in self.records())
+
+    def has_nothing_guarded(self) -> bool:
+        return all(self._is_record_idle(record) or self._is_unclaimed(record) for _, record in self.records())
+
+    def is_settled(self) -> bool:
+        return all(
+            self._is_record_idle(record) or record.state in _UNFREEZABLE_STATES for _, record in self.local_records()
+        )
+
+    def _is_record_idle(self, record: ServiceRecord) -> bool:
+        """Whether the service needs no guarding. A freeze counts only if it answers this LRM's last request."""
+        is_acknowledged = record.state != "freeze" or record.generation == self.lrm_status.generation
+        return record.state in IDLE_STATES and is_acknowledged
+
+    def _is_unclaimed(self, record: ServiceRecord) -> bool:
+        """Whether the service is new and no LRM has answered its request: then the master leaves it alone."""
+        return record.state == "new" and record.request_id not in self.lrm_status.results
+
+    def policy_freezes(self, signals: Collection[str]) -> bool:
+        """Whether the shutdown policy freezes services for this kind of shutdown (``reboot`` or ``shutdown``)."""
+        policy = self.settings.shutdown_policy
+        return policy == "freeze" or (policy == "conditional" and "reboot" in signals)
+
+    def make_job(
+        self,
+        sid: str,
+        record: ServiceRecord,
+        *,
+        executed: bool,
+        tries: int,
+        restart: bool = False,
+        crash_looping: bool = False,
+    ) -> Job | None:
+        """The job for a record; None if its state needs none, or if the service is no longer configured.
+
+        ``executed``: the request was executed before, so the job only checks whether the result still holds.
+        """
+        resource = self.resources.get(sid)
+        if resource is None and record.state == "migrate":  # the master keeps this record until it is answered
+            return Job(record.request_id, sid, record.state, {}, record.target, here=False)
+        if resource is None or record.state in _STATES_WITHOUT_JOB:
+            return None
+        return Job(
+            request_id=record.request_id,
+            sid=sid,
+            state="watch" if executed and record.state == "started" else record.state,
+            config=resource.config,
+            target=record.target,
+            timeout_s=record.timeout_s,
+            here=resource.node == self.node,
+            retries_left=resource.max_restart - tries,
+            tries=tries,
+            version=resource.version,
+            restart=restart,
+            crash_looping=crash_looping,
+            released_by=() if executed and record.state == "started" else tuple(record.released_by),
+            shared_storage=resource.shared_storage,
+        )
+
+    def is_too_early(self, record: ServiceRecord) -> bool:
+        """Whether a live move must still wait, because the target's LRM does not guard its node yet."""
+        return record.state == "migrate" and record.target != self.node and record.target not in self.guarding_nodes
+
+    @cached_property
+    def possibly_running(self) -> Sequence[str]:
+        """The services on this node, and those moving here live: the source may have failed before it reported that
+        they had arrived."""
+        return sorted(sid for sid, record in self._records if record.node == self.node or record.state == "migrate")
+
+    @cached_property
+    def services_to_find(self) -> Sequence[Job]:
+        """New services of other nodes, and proposed configurations: neither must run here already."""
+        proposed = [
+            Job(resource.proposal_id, sid, "new", resource.proposed_config, here=False)
+            for sid, resource in sorted(self.resources.items())
+            if resource.proposal_id and resource.node != self.node
+        ]
+        proposed += [
+            Job(entry.proposal_id, sid, "new", entry.proposed_config, here=False)
+            for sid, entry in sorted(self.admitted.items())
+            if entry.proposal_id and sid not in dict(self.local_records())
+        ]
+        return proposed + [
+            Job(record.request_id, sid, record.state, self.resources[sid].config, here=False)
+            for sid, record in sorted(self.status.services.items())
+            if record.state == "new" and not record.arrived and record.node != self.node and sid in self.resources
+        ]
+
+    def is_managed(self, sid: str) -> bool:
+        """Whether only hacore may start the service, on the node that the documents name."""
+        record, resource = self.status.services.get(sid), self.resources.get(sid)
+        if record is None or resource is None or self.status.disarm is not None:
+            return False
+        return record.state not in {"new", UNREADABLE} and resource.state != "ignored"
+
+    def belongs_here(self, sid: str) -> bool:
+        """Whether the service's record or its configuration names this node."""
+        record, resource = self.status.services.get(sid), self.resources.get(sid)
+        return self.node in (record and record.node, record and record.target, resource and resource.node)
+
+    @cached_property
+    def foreign_services(self) -> Sequence[str]:
+        """The services that must not run here."""
+        return [sid for sid in sorted(self.resources) if self.is_managed(sid) and not self.belongs_here(sid)]
+
+    @cached_property
+    def own_services(self) -> tuple[Job, ...]:
+        """The services of which no part may be taken for a copy of another one."""
+        return tuple(self.make_copy_job(sid) for sid in sorted(self.resources) if self.belongs_here(sid))
+
+    def make_copy_job(self, sid: str) -> Job:
+        return self._make_stop_job("copy", sid, "stopped")
+
+    def shutdown_jobs(self) -> Sequence[Job]:
+        """Jobs that stop every service on this node, because the node shuts down."""
+        return self._shutdown_jobs
+
+    def list_reset_reasons(self) -> tuple[str, ...]:
+        """Why, according to the documents, a service may run here that only a reset is certain to end."""
+        unreadable = [sid for sid, record in self.records() if record.state == UNREADABLE]
+        declared = [job.sid for job in self.kill_jobs() if self._resource_or_default(job.sid).reset_if_fenced]
+        return (
+            *(f"{sid} has an invalid record or configuration" for sid in unreadable),
+            *(f"{sid} has the option --reset-if-fenced" for sid in declared),
+        )
+
+    def kill_jobs(self) -> tuple[Job, ...]:
+        """Jobs for all services that may run here. Without a configuration, the one of the last start is used."""
+        sids = [sid for sid in self.possibly_running if self.status.services[sid].state not in NOT_RUNNING_STATES]
+        return tuple(self._make_stop_job("kill", sid) for sid in sids)
+
+    def _make_stop_job(self, purpose: str, sid: str, state: str = "request_stop") -> Job:
+        resource = self._resource_or_default(sid)
+        return Job(f"{purpose} {sid}", sid, state, resource.config, shared_storage=resource.shared_storage)
+
+    def _resource_or_default(self, sid: str) -> Resource:
+        return self.resources.get(sid) or Resource(self.node)
+
+    @cached_property
+    def _shutdown_jobs(self) -> Sequence[Job]:
+        """A service whose configuration is invalid is stopped, too: with the one that was recorded when it started."""
+        return [
+            self._make_stop_job("shutdown", sid)
+            for sid in self.possibly_running
+            if sid in self.resources or self.status.services[sid].state == UNREADABLE
+        ]
+
+
+def needs_monitoring(state: str, outcome: str) -> bool:
+    """Whether the LRM keeps checking a service after its request was executed.
+
+    A started service may have failed, or could not be monitored. A stopped service must stay stopped.
+    """
+    return (state == "started" and outcome in {"success", "unknown"}) or state == "stopped"

@@ -1,0 +1,150 @@
+"""Hides what may be secret in documents and requests, before they are written to a trace or shown.
+
+The configuration of a service or a fence device may contain passwords under any name. No daemon examines it, so all
+of it is hidden; only the fields that are known to be public are not.
+
+Hidden values keep their types, and texts their number of lines. So a daemon that is replayed with them finds the same
+parts of the documents invalid.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection
+from dataclasses import fields, replace
+from typing import Any, TypeVar
+
+from hacore.documents.schema import ADMITTED, RESOURCES, SETTINGS, Admitted, Resource, Settings
+from hacore.documents.validation import type_of
+from hacore.protocol.requests import JSON, Document, Job, Request, Snapshot, Transact
+
+MASK = "***"
+"""Stands for a hidden text."""
+
+_CONFIG_FIELDS = {"config", "proposed_config", "earlier_configs"}
+_PUBLIC_SERVICE_FIELDS = {*Resource.__struct_fields__, *Admitted.__struct_fields__} - _CONFIG_FIELDS
+_PUBLIC_SETTINGS = {*Settings.__struct_fields__} - {"fencing"}
+_PUBLIC_DEVICE_FIELDS = {"agent"}
+_DAEMONS_DOCUMENTS = ("lock/", "heartbeat/", "machine/")
+"""Prefixes of documents whose content is public, although :func:`type_of` does not know them."""
+
+_SECRET_NAME = re.compile(
+    r"(pass|passwd|password|passphrase|pwd|secret|token|community|credentials?|(api|secret|private|shared|auth)_?key)\Z",
+    re.IGNORECASE,
+)
+_URL_PASSWORD = re.compile(r"://[^/@\s]*:[^/@\s]+@")
+
+R = TypeVar("R", bound=Request[Any])
+
+
+def hide(value: JSON) -> JSON:
+    """Return the value without its texts and numbers; the names in it remain."""
+    if isinstance(value, dict):
+        return {name: hide(it) for name, it in value.items()}
+    if isinstance(value, list):
+        return [hide(it) for it in value]
+    if isinstance(value, str):
+        return "\n".join(MASK if line else "" for line in value.split("\n"))
+    return value if value is None or isinstance(value, bool) else type(value)()
+
+
+def hide_document(key: str, value: JSON) -> JSON:
+    """Return the value of the document ``key`` without its secrets."""
+    if _is_public(key):
+        return value
+    if key in {RESOURCES, ADMITTED} and isinstance(value, dict):
+        return {sid: _hide_fields(service, _PUBLIC_SERVICE_FIELDS) for sid, service in value.items()}
+    if key == SETTINGS and isinstance(value, dict):
+        hidden = _hide_fields(value, _PUBLIC_SETTINGS)
+        return {**hidden, "fencing": _hide_fencing(value["fencing"])} if "fencing" in value else hidden
+    return hide(value)
+
+
+def hide_request(request: R) -> R:
+    """Return the request without the secrets in documents that it writes, in jobs, and in a field ``config``."""
+    if isinstance(request, Transact):
+        return replace(request, writes={key: hide_document(key, value) for key, value in request.writes.items()})
+    values = {field.name: getattr(request, field.name) for field in fields(request)}  # type: ignore[arg-type] # all are dataclasses
+    hidden = {name: hide(it) if name == "config" else _hide_jobs(it) for name, it in values.items()}
+    return request if hidden == values else replace(request, **hidden)  # type: ignore[type-var]
+
+
+def _hide_jobs(value: object) -> object:
+    if isinstance(value, tuple) and value and isinstance(value[0], Job):
+        return tuple([_hide_jobs(it) for it in value])
+    return replace(value, config=hide(value.config)) if isinstance(value, Job) else value
+
+
+class SnapshotHider:
+    """Hides secrets in snapshots; in each revision of a document only once, because most rarely change."""
+
+    def __init__(self) -> None:
+        self._documents: dict[str, Document] = {}
+
+    def hide(self, snapshot: Snapshot) -> Snapshot:
+        """Return the snapshot without secrets."""
+        for key, document in snapshot.documents.items():
+            if key not in self._documents or self._documents[key].revision != document.revision:
+                self._documents[key] = Document(hide_document(key, document.value), document.revision)
+        return Snapshot({key: self._documents[key] for key in snapshot.documents}, snapshot.revision)
+
+
+def _hide_fencing(nodes: JSON) -> JSON:
+    """Hide everything but the devices' agents; they are in lists of levels, by node."""
+
+    def hide_level(devices: JSON) -> JSON:
+        return _hide_items(devices, lambda device: _hide_fields(device, _PUBLIC_DEVICE_FIELDS))
+
+    if not isinstance(nodes, dict):
+        return hide(nodes)
+    return {node: _hide_items(levels, hide_level) for node, levels in nodes.items()}
+
+
+def _hide_items(value: JSON, hide_item: Callable[[JSON], JSON]) -> JSON:
+    return [hide_item(it) for it in value] if isinstance(value, list) else hide(value)
+
+
+def _hide_fields(value: JSON, public: Collection[str]) -> JSON:
+    if not isinstance(value, dict):
+        return hide(value)
+    return {name: it if name in public else hide(it) for name, it in value.items()}
+
+
+def _is_public(key: str) -> bool:
+    """Whether a document contains no secrets. An unknown one may be a copy of another, made by an operator."""
+    return key not in {RESOURCES, ADMITTED, SETTINGS} and (
+        type_of(key) is not None or key.startswith(_DAEMONS_DOCUMENTS)
+    )
+
+
+# ---------------------------------------------------------------------------------------------- output for operators
+
+
+def is_secret(name: str, value: JSON) -> bool:
+    """Whether a value is a URL with a password, or has the name of a secret. A secret's file is no secret."""
+    is_text = isinstance(value, str | int | float)
+    return is_text and bool(_SECRET_NAME.search(name) or _URL_PASSWORD.search(str(value)))
+
+
+def mask_secrets(value: JSON) -> JSON:
+    """Return a configuration without environment variables and passwords, which operators need not see."""
+    if isinstance(value, list):
+        return [mask_secrets(it) for it in value]
+    if not isinstance(value, dict):
+        return value
+    masked = {name: MASK if is_secret(name, it) else mask_secrets(it) for name, it in value.items()}
+    if "environment" in value:
+        masked["environment"] = _mask_variables(value["environment"])
+    return masked
+
+
+def _mask_variables(variables: JSON) -> JSON:
+    """Hide all values but the files of secrets. Malformed variables, such as ["A=value"], are hidden as a whole."""
+    if not isinstance(variables, dict):
+        return MASK
+    return {name: it if isinstance(it, dict) and it.keys() == {"file"} else MASK for name, it in variables.items()}
+
+
+def mask_document(key: str, value: JSON) -> JSON:
+    """Return a document without environment variables and passwords."""
+    return value if _is_public(key) else mask_secrets(value)

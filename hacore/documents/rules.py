@@ -1,0 +1,390 @@
+"""Placement rules: on which nodes services may run, and which services must run together or apart.
+
+:func:`compile_rules` turns the rules written by operators into the lookup tables that placement uses:
+
+1. Disabled rules are left out.
+2. Each check examines all remaining rules and reports those that cannot be followed together. All of these are dropped,
+   because a service placed by fewer rules is better than a service that is not placed at all.
+3. Of the remaining rules, positive rules that share a service form one *group*. If one member of a group must be kept
+   apart from other services or belongs on certain nodes, the same holds for all members. Between two groups, the
+   members that a rule names are kept apart from all members of the other group; two members that are both not named
+   are not kept apart.
+
+A service without positive rules is a group by itself, so that all lookups can be made by group.
+
+Start-order rules do not affect placement: see :mod:`hacore.manager.start_order`.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from graphlib import CycleError, TopologicalSorter
+from itertools import pairwise
+from math import inf
+from typing import Any, Literal, TypeAlias
+
+import msgspec
+
+from hacore.documents.schema import RULES, DocumentError, parse
+from hacore.protocol.names import check_node, check_sid
+from hacore.protocol.requests import JSON, Document, Snapshot
+
+
+class NodeAffinity(msgspec.Struct, tag="node-affinity", tag_field="type", omit_defaults=True):
+    """Services belong on the nodes of the highest priority that can take them."""
+
+    resources: list[str]
+    nodes: dict[str, int]
+    """Priority by node; the highest is preferred."""
+    strict: bool = False
+    """Whether the services may run on no other node, even if none of these can take them."""
+    disable: bool = False
+    comment: str = ""
+
+    def __post_init__(self) -> None:
+        _check_resources(self.resources)
+        if not self.nodes:
+            raise ValueError("a node-affinity rule needs nodes")
+        for node, priority in self.nodes.items():
+            check_node(node)
+            if priority < 0:
+                raise ValueError(f"the priority of {node} must be at least 0")
+
+
+class ResourceAffinity(msgspec.Struct, tag="resource-affinity", tag_field="type", omit_defaults=True):
+    """Services belong together on one node (``positive``), or each on a different node (``negative``)."""
+
+    resources: list[str]
+    affinity: Literal["positive", "negative"]
+    disable: bool = False
+    comment: str = ""
+
+    def __post_init__(self) -> None:
+        _check_resources(self.resources)
+
+
+class StartOrder(msgspec.Struct, tag="start-order", tag_field="type", omit_defaults=True):
+    """Services start when those in ``after`` run, on whichever nodes."""
+
+    resources: list[str]
+    after: list[str]
+    timeout_s: float = 300.0
+    """After this wait the services start anyway."""
+    strict: bool = False
+    """Whether they wait without a time limit."""
+    disable: bool = False
+    comment: str = ""
+
+    def __post_init__(self) -> None:
+        _check_resources(self.resources)
+        _check_resources(self.after)
+        if not 0 <= self.timeout_s < inf:
+            raise ValueError("the timeout must be a number of seconds, 0 or more")
+
+
+Rule: TypeAlias = NodeAffinity | ResourceAffinity | StartOrder
+Rules: TypeAlias = Mapping[str, Rule]
+"""Rules by their ids."""
+
+
+def rules_of(snapshot: Snapshot) -> dict[str, Rule]:
+    """The rules that operators have written, by id. Raises DocumentError."""
+    return parse(snapshot[RULES], dict[str, Rule], RULES, {})
+
+
+def parse_rules(items: JSON, name: str) -> dict[str, Rule]:
+    """Parse rules from a mapping by id, or from a list in which each rule has an ``id`` and flags may be 0 or 1.
+
+    Raises DocumentError, which calls the document ``name``.
+    """
+    if isinstance(items, dict):
+        return _parse_strictly(items, name)
+    rules: dict[str, JSON] = {}
+    for item in parse(Document(items, 1), list[dict[str, Any]], name, []):
+        id_ = item.pop("id", None)
+        if not isinstance(id_, str) or id_ in rules:
+            raise DocumentError(f"document '{name}': each rule needs a unique id, not {id_!r}")
+        for flag in ("strict", "disable"):
+            if item.get(flag) in (0, 1):
+                item[flag] = bool(item[flag])
+        rules[id_] = item
+    return _parse_strictly(rules, name)
+
+
+def _parse_strictly(items: dict[str, Any], name: str) -> dict[str, Rule]:
+    """Parse rules by id. Refuses unknown fields, which are typing errors in a new rule."""
+    rules = parse(Document(items, 1), dict[str, Rule], name, {})
+    for id_, rule in rules.items():
+        if unknown := items[id_].keys() - {"type", *rule.__struct_fields__}:
+            raise DocumentError(f"document '{name}': rule {id_} has an unknown field `{min(unknown)}`")
+    return rules
+
+
+def describe_rule(rule: Rule) -> str:
+    """Describe a rule in one line, such as ``vm:1 vm:2 apart``."""
+    services = " ".join(rule.resources)
+    if isinstance(rule, StartOrder):
+        return f"{services} after {' '.join(rule.after)}" + ("" if rule.strict else f", or after {rule.timeout_s:g} s")
+    if isinstance(rule, ResourceAffinity):
+        return f"{services} {'together' if rule.affinity == 'positive' else 'apart'}"
+    nodes = " ".join(f"{node}={priority}" for node, priority in sorted(rule.nodes.items()))
+    return f"{services} on {nodes}{' only' if rule.strict else ''}"
+
+
+def _check_resources(sids: list[str]) -> None:
+    if not sids:
+        raise ValueError("a rule needs resources")
+    for sid, count in Counter(sids).items():
+        check_sid(sid)
+        if count > 1:
+            raise ValueError(f"{sid} is named twice")
+
+
+@dataclass(frozen=True, slots=True)
+class CompiledRules:
+    """The rules in force, as lookup tables for placement."""
+
+    leader: dict[str, str] = field(default_factory=dict)
+    """By service: the first member of its group. A service not listed here is a group by itself: see :meth:`group`."""
+    members: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    """By leader: all members of its group, if there is more than one."""
+    separate_services: dict[str, frozenset[str]] = field(default_factory=dict)
+    """By leader: the services that its group must be kept apart from."""
+    separate_groups: dict[str, frozenset[str]] = field(default_factory=dict)
+    """By service: the leaders of the groups that it must be kept apart from because a rule names it."""
+    node_rules: dict[str, NodeAffinity] = field(default_factory=dict)
+    """By leader: the one rule about the nodes of its group."""
+    affected_services: frozenset[str] = frozenset()
+    """The services that are named in any of these rules."""
+    infeasible: dict[str, list[str]] = field(default_factory=dict)
+    """By id: the reasons why a rule was dropped."""
+
+    def group(self, sid: str) -> str:
+        """The leader of the service's group."""
+        return self.leader.get(sid, sid)
+
+    def allows(self, sid: str, node: str) -> bool:
+        """Whether no strict rule forbids the node."""
+        rule = self.node_rules.get(self.group(sid))
+        return rule is None or not rule.strict or node in rule.nodes
+
+    def companions(self, sid: str) -> tuple[str, ...]:
+        """The members of the service's group, including itself, sorted by name."""
+        return self.members.get(self.group(sid), (sid,))
+
+
+NO_RULES = CompiledRules()
+
+
+def compile_rules(rules: Rules, nodes: Iterable[str]) -> CompiledRules:
+    """Compile the rules for a cluster of these nodes. Takes time linear in the size of the rules."""
+    enabled = _EnabledRules({id_: rules[id_] for id_ in sorted(rules) if not rules[id_].disable}, len(set(nodes)))
+    infeasible: dict[str, list[str]] = defaultdict(list)
+    for check in CHECKS:
+        for id_, reason in check(enabled):
+            if reason not in infeasible[id_]:
+                infeasible[id_].append(reason)
+    kept = _EnabledRules(
+        {id_: rule for id_, rule in enabled.rules.items() if id_ not in infeasible}, enabled.node_count
+    )
+    return CompiledRules(
+        leader=kept.leader,
+        members=kept.members,
+        separate_services=_separate_services(kept),
+        separate_groups=_separate_groups(kept),
+        node_rules=_node_rules_by_leader(kept),
+        affected_services=frozenset(
+            sid for rule in kept.rules.values() if not isinstance(rule, StartOrder) for sid in rule.resources
+        ),
+        infeasible=dict(infeasible),
+    )
+
+
+class _EnabledRules:
+    """Rules, sorted by kind and indexed by what they name."""
+
+    def __init__(self, rules: Rules, node_count: int) -> None:
+        self.rules = rules
+        self.node_count = node_count
+        self.node_rules: dict[str, NodeAffinity] = {}
+        self.positive: dict[str, ResourceAffinity] = {}
+        self.negative: dict[str, ResourceAffinity] = {}
+        for id_, rule in rules.items():
+            if isinstance(rule, NodeAffinity):
+                self.node_rules[id_] = rule
+            elif isinstance(rule, ResourceAffinity):
+                (self.positive if rule.affinity == "positive" else self.negative)[id_] = rule
+        self.node_rules_by_service = _index_by_service(self.node_rules)
+        """Ids of the node-affinity rules that name a service."""
+        self.leader, self.members = _merge_groups([rule.resources for rule in self.positive.values()])
+        self.positive_by_leader: dict[str, list[str]] = defaultdict(list)
+        """Ids of the positive rules of a group, by leader."""
+        for id_, positive in self.positive.items():
+            self.positive_by_leader[self.group(positive.resources[0])].append(id_)
+
+    def group(self, sid: str) -> str:
+        return self.leader.get(sid, sid)
+
+
+def _index_by_service(rules: Rules) -> dict[str, list[str]]:
+    named: dict[str, list[str]] = defaultdict(list)
+    for id_, rule in rules.items():
+        for sid in rule.resources:
+            named[sid].append(id_)
+    return dict(named)
+
+
+def _merge_groups(sets: Iterable[Iterable[str]]) -> tuple[dict[str, str], dict[str, tuple[str, ...]]]:
+    """Merge sets that share a member. Returns the leader of each member, and the members of each leader."""
+    parent: dict[str, str] = {}
+
+    def root(sid: str) -> str:
+        while parent[sid] != sid:
+            parent[sid] = sid = parent[parent[sid]]
+        return sid
+
+    for sids in sets:
+        first, *others = sids
+        parent.setdefault(first, first)
+        for sid in others:
+            parent[root(parent.setdefault(sid, sid))] = root(first)
+    groups: dict[str, list[str]] = defaultdict(list)
+    for sid in sorted(parent):
+        groups[root(sid)].append(sid)
+    members = {sids[0]: tuple(sids) for sids in groups.values()}
+    return {sid: leader for leader, sids in members.items() for sid in sids}, members
+
+
+# --------------------------------------------------------------------------------------------------------- checks
+
+RuleProblem: TypeAlias = tuple[str, str]
+"""The id of a rule that cannot be followed, and why."""
+
+
+def _find_multiple_node_rules(rules: _EnabledRules) -> Iterator[RuleProblem]:
+    for sid, ids in rules.node_rules_by_service.items():
+        if len(ids) > 1:
+            for id_ in ids:
+                yield id_, f"{sid} is in more than one node-affinity rule: {', '.join(ids)}"
+
+
+def _find_single_resource(rules: _EnabledRules) -> Iterator[RuleProblem]:
+    for id_, rule in (rules.positive | rules.negative).items():
+        if len(rule.resources) == 1:
+            yield id_, "it names one resource only"
+
+
+def _find_more_than_nodes(rules: _EnabledRules) -> Iterator[RuleProblem]:
+    for id_, rule in rules.negative.items():
+        if len(rule.resources) > rules.node_count:
+            yield id_, f"it keeps {len(rule.resources)} resources apart, but there are {rules.node_count} nodes"
+
+
+def _find_contradictions(rules: _EnabledRules) -> Iterator[RuleProblem]:
+    for id_, rule in rules.negative.items():
+        shared: dict[str, list[str]] = defaultdict(list)
+        for sid in rule.resources:
+            if sid in rules.leader:
+                shared[rules.leader[sid]].append(sid)
+        for leader, sids in shared.items():
+            if len(sids) > 1:
+                both = [*rules.positive_by_leader[leader], id_]
+                for each in both:
+                    yield each, f"{sids[0]} and {sids[1]} would be together and apart: {', '.join(both)}"
+
+
+def _find_several_priorities(rules: _EnabledRules) -> Iterator[RuleProblem]:
+    for id_, rule in (rules.positive | rules.negative).items():
+        for located in _sort_ids(each for sid in rule.resources for each in rules.node_rules_by_service.get(sid, ())):
+            if len(set(rules.node_rules[located].nodes.values())) > 1:
+                for each in (id_, located):
+                    yield each, f"{located} has several priorities, and {id_} is about a resource of it"
+
+
+def _find_split_groups(rules: _EnabledRules) -> Iterator[RuleProblem]:
+    for leader, sids in rules.members.items():
+        located = _sort_ids(each for sid in sids for each in rules.node_rules_by_service.get(sid, ()))
+        if len(located) > 1:
+            together = rules.positive_by_leader[leader]
+            for id_ in (*together, *located):
+                yield (
+                    id_,
+                    f"resources of {', '.join(together)} are in more than one node-affinity rule: {', '.join(located)}",
+                )
+
+
+def _find_too_few_nodes(rules: _EnabledRules) -> Iterator[RuleProblem]:
+    for id_, rule in rules.negative.items():
+        sids = [sid for sid in rule.resources if sid in rules.node_rules_by_service]
+        located = _sort_ids(each for sid in sids for each in rules.node_rules_by_service[sid])
+        nodes = {node for each in located for node in rules.node_rules[each].nodes}
+        if len(sids) > len(nodes):
+            for each in (id_, *located):
+                yield (
+                    each,
+                    f"{id_} keeps {len(sids)} resources apart that {', '.join(located)} places on {len(nodes)} nodes",
+                )
+
+
+def _find_cyclic_orders(rules: _EnabledRules) -> Iterator[RuleProblem]:
+    return find_cycles(rules.rules)
+
+
+def find_cycles(rules: Rules) -> Iterator[RuleProblem]:
+    """Yield start-order rules by which a service would wait for itself, until the remaining ones have no cycle."""
+    orders = {id_: rule for id_, rule in sorted(rules.items()) if isinstance(rule, StartOrder) and not rule.disable}
+    graph = TopologicalSorter[str]()
+    for rule in orders.values():
+        for sid in rule.resources:
+            graph.add(sid, *rule.after)
+    try:
+        graph.prepare()
+    except CycleError as error:
+        cycle = error.args[1][::-1]
+        for id_, rule in list(orders.items()):
+            if any(later in rule.resources and earlier in rule.after for later, earlier in pairwise(cycle)):
+                del orders[id_]
+                yield id_, f"the start order has a cycle: {' after '.join(cycle)}"
+        yield from find_cycles(orders)
+
+
+def _sort_ids(ids: Iterable[str]) -> list[str]:
+    return sorted(set(ids))
+
+
+CHECKS: tuple[Callable[[_EnabledRules], Iterator[RuleProblem]], ...] = (
+    _find_multiple_node_rules,
+    _find_single_resource,
+    _find_more_than_nodes,
+    _find_contradictions,
+    _find_several_priorities,
+    _find_split_groups,
+    _find_too_few_nodes,
+    _find_cyclic_orders,
+)
+
+
+# ------------------------------------------------------------------------------------------------ transformations
+
+
+def _separate_services(rules: _EnabledRules) -> dict[str, frozenset[str]]:
+    apart: dict[str, set[str]] = defaultdict(set)
+    for rule in rules.negative.values():
+        for sid in rule.resources:
+            apart[rules.group(sid)] |= set(rule.resources) - {sid}
+    return {leader: frozenset(others) for leader, others in apart.items()}
+
+
+def _separate_groups(rules: _EnabledRules) -> dict[str, frozenset[str]]:
+    apart: dict[str, set[str]] = defaultdict(set)
+    for rule in rules.negative.values():
+        groups = {rules.leader[sid] for sid in rule.resources if sid in rules.leader}
+        for sid in rule.resources:
+            apart[sid] |= groups - {rules.group(sid)}
+    return {sid: frozenset(groups) for sid, groups in apart.items() if groups}
+
+
+def _node_rules_by_leader(rules: _EnabledRules) -> dict[str, NodeAffinity]:
+    return {rules.group(sid): rule for rule in rules.node_rules.values() for sid in rule.resources}

@@ -1,0 +1,539 @@
+"""The documents of the cluster as typed values. Each document, and what writes it:
+
+resources       operators; the master when a service changes its node or is stopped by command
+rules           operators
+settings        operators
+stats/static    operators or provisioning tools: the sizes of nodes and services
+stats/dynamic   monitoring tools: the measured usage of nodes and services
+members         operators
+commands        operators append commands, the master removes them
+update          `hacore update`, while it updates a node
+manager/*       the master
+lrm/<node>      that node's LRM
+presence/<node> that node's LRM, while services are new or about to be changed
+containment/*   each node's LRM: see hacore.documents.reset_forecast
+copies/<node>   that node's LRM, when it finds or stops a second copy
+lock/*          see hacore.protocol.locks
+machine/*       see hacore.manager.registration, also for refused/*
+expiry/*        each node's CRM, for its own node
+heartbeat/*     each node's daemons, for their own node
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+from math import inf
+from typing import Any, NamedTuple, TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from hacore.protocol.requests import JSON, Document, Problem, Snapshot
+
+RESOURCES, SETTINGS, MEMBERS, COMMANDS, STATUS = "resources", "settings", "members", "commands", "manager/status"
+ADMITTED, UPDATE = "manager/admitted", "update"
+PEERS = "peers/"
+"""Begins the keys of the documents by which nodes reach each other: see hacore.runtime.peer_directory."""
+RULES, STATIC_STATS, DYNAMIC_STATS = "rules", "stats/static", "stats/dynamic"
+
+REQUESTED_STATES = ("started", "stopped", "disabled", "ignored")
+SHUTDOWN_POLICIES = ("conditional", "freeze", "failover", "migrate")
+SCHEDULERS = ("basic", "static", "dynamic")
+REBALANCE_METHODS = ("bruteforce", "topsis")
+RELEASE_MODES = frozenset({"restart", "disarm"})
+"""Modes by which an LRM requests release from guarding its services; each request has its own generation."""
+PROPOSAL_PREFIX = "proposal "
+"""The beginning of each ``Resource.proposal_id``."""
+
+
+NOT_RUNNING_STATES = frozenset({"stopped", "request_start", "recovery"})
+"""The states of a record in which its service is known not to run."""
+UNREADABLE = "unreadable"
+"""The state of a record if it or the service's configuration is invalid: see hacore.documents.validation."""
+
+
+class DocumentError(ValueError):
+    """A document is malformed; the message names the document and the field."""
+
+
+class Resource(msgspec.Struct, omit_defaults=True):
+    """The configuration of one service."""
+
+    node: str
+    state: str = "started"
+    max_restart: int = 1
+    max_relocate: int = 1
+    """On how many other nodes a failed start is retried; used only by tables that give up after that."""
+    failback: bool = True
+    fence_if_stuck: bool = False
+    """Whether its node is fenced if the service cannot be stopped there."""
+    reset_if_fenced: bool = False
+    """Whether a part of the service would survive a kill unnoticed, so that only a reset of its node ends it."""
+    shared_storage: bool = True
+    """False if the operator has declared that the service writes to no storage that another node can reach."""
+    comment: str = ""
+    lock: str = ""
+    """The operation that currently locks the service, such as a backup. A locked service cannot be started, stopped or
+    moved."""
+    config: dict[str, Any] = {}
+    version: int = 0
+    """Increases with each change that takes effect when the service starts, and with each requested restart."""
+    restart_version: int = 0
+    """A running service that was started with an older version is restarted."""
+    proposed_config: dict[str, Any] = {}
+    """The configuration that `hacore set` is about to write. The other nodes report whether it runs there already."""
+    proposal_id: str = ""
+    """The request id of these reports; empty if no change is proposed."""
+    searched_version: int = 0
+    """The version for which `hacore set` has collected these reports or waived them, so that the master need not."""
+
+    def __post_init__(self) -> None:
+        if self.state not in REQUESTED_STATES:
+            raise ValueError(f"state '{self.state}' is not one of {', '.join(REQUESTED_STATES)}")
+        if self.max_restart < 0 or self.max_relocate < 0:
+            raise ValueError("max_restart and max_relocate must be at least 0")
+
+    def member_ids(self) -> list[str]:
+        """The members of a group, in start order. Only for display, because traces hide the configuration."""
+        members = self.config.get("members")
+        return [str(it) for it in members] if isinstance(members, list) else []
+
+
+class Admitted(msgspec.Struct, omit_defaults=True):
+    """The fields of a :class:`Resource` as the master has admitted them: see hacore.manager.admission."""
+
+    config: dict[str, Any]
+    revision: int
+    """That of the resources document. It distinguishes copies in traces, which hide configurations."""
+    version: int = 0
+    restart_version: int = 0
+    earlier_configs: list[dict[str, Any]] = []
+    """Configurations with other exclusive uses, with which the service may still run."""
+    proposed_config: dict[str, Any] = {}
+    """The configuration that the master is about to admit."""
+    proposal_id: str = ""
+
+
+class ServiceRecord(msgspec.Struct, omit_defaults=True):
+    """The master's request to the LRM of a service's node; the LRM publishes the outcome under ``request_id``."""
+
+    state: str
+    node: str
+    request_id: str
+    target: str = ""
+    timeout_s: float | None = None
+    running: bool = False
+    generation: int = 0
+    """In freeze: the LRM's request for release that this freeze acknowledges."""
+    failed_nodes: list[str] = []
+    """Nodes on which the start has failed in this cycle."""
+    failed_cycles: int = 0
+    """How many times the start has failed on every available node since the service last ran."""
+    maintenance_node: str = ""
+    blocked_reported: bool = False
+    """It was reported why the service is not started: in recovery no node was found, in new it runs elsewhere."""
+    arrived: bool = False
+    """In new: a live move has brought the service to its node, so it runs on no other one."""
+    stop_tried: bool = False
+    """In error: the service was disabled, and could not be stopped."""
+    command: str = ""
+    """A command that waits in the record; used only by tables that keep commands there."""
+    released_by: list[str] = []
+    """The nodes that have released the service since it last ran, or were fenced while they had it."""
+    followed: bool = False
+    """In new: the service was moved to its node without hacore."""
+
+    @property
+    def needs_power_off(self) -> bool:
+        """Whether the service may run unguarded, so that it is recovered when its lost node is verified to be off."""
+        return self.state == "freeze" or (self.state == "new" and self.followed)
+
+
+class Refusal(msgspec.Struct, omit_defaults=True):
+    """A command that the master could not carry out, and why."""
+
+    id: int
+    text: str
+    reason: str
+    queued_at_s: float | None = None
+    """See :class:`Command`."""
+
+
+class Disarm(msgspec.Struct):
+    """A disarm request: its mode (freeze or ignore) and its state in the disarm table."""
+
+    mode: str
+    state: str
+
+
+class NodeFailure(NamedTuple):
+    """A kind of failure of a node."""
+
+    node: str
+    sid: str = ""
+    """The service that could not be started there; "" if the node went offline or was fenced."""
+
+
+class Status(msgspec.Struct, omit_defaults=True):
+    """The manager status: everything that a new master needs to continue."""
+
+    master: str = ""
+    nodes: dict[str, str] = {}
+    services: dict[str, ServiceRecord] = {}
+    maintenance: list[str] = []
+    """Nodes for which maintenance is requested."""
+    disarm: Disarm | None = None
+    last_request_id: int = 0
+    imbalanced_rounds: int = 0
+    """For how many consecutive rounds the load has been imbalanced without a move."""
+    refusals: list[Refusal] = []
+    """The last few commands that were refused."""
+    failures: dict[str, dict[str, int]] = {}
+    """By node and service (see :class:`NodeFailure`): how often the node has failed recently."""
+    held_back: dict[str, str] = {}
+    """By service: why the master has not admitted the service, or its change."""
+
+    def online_nodes(self) -> list[str]:
+        """The nodes on which services may be placed."""
+        return [node for node, state in self.nodes.items() if state == "online"]
+
+    def node_failures(self) -> frozenset[NodeFailure]:
+        return frozenset(NodeFailure(node, sid) for node, counts in self.failures.items() for sid in counts)
+
+
+class LrmStatus(msgspec.Struct):
+    """The published status of an LRM."""
+
+    mode: str = ""
+    generation: int = 0
+    """How many times the LRM has requested release so far."""
+    results: dict[str, str] = {}
+    """Outcome by request id, for the request ids in the manager status."""
+    versions: dict[str, int] = {}
+    """By service of this node: the version of the configuration with which it was started, unless that is 0."""
+    exits: dict[str, int] = {}
+    """By service, and by :func:`member_key`: how many times it has exited unexpectedly on this node."""
+    problems: dict[str, Problem] = {}
+    """By service that does not run or cannot be monitored: the last operation that failed on this node."""
+    cleared: dict[str, list[str]] = {}
+    """By service: the starts, by request id, for which it was found running. See hacore.manager.start_order."""
+    holders: dict[str, str] = {}
+    """By request id: the other node to which the service was moved without hacore."""
+
+
+class CopyReport(msgspec.Struct, omit_defaults=True):
+    """The last second copy of a service on a node, for operators. No decision depends on it."""
+
+    state: str
+    """``found``, ``stopped``, ``stuck``, or ``gone`` if it has ended otherwise, or belongs on the node now."""
+    at_s: float
+    """When it reached that state, by the node's time of day."""
+    count: int
+    """How many copies of the service were found on the node so far."""
+    problem: str = ""
+
+    @property
+    def may_run(self) -> bool:
+        return self.state in {"found", "stuck"}
+
+
+class Secret(msgspec.Struct, forbid_unknown_fields=True):
+    """A secret value: the content of a file that exists on each node."""
+
+    file: str
+
+
+class FenceDevice(msgspec.Struct, forbid_unknown_fields=True):
+    """A device that can switch a node off: its fence agent and the agent's parameters."""
+
+    agent: str
+    """The name of a program of fence-agents, such as fence_ipmilan."""
+    parameters: dict[str, str | Secret] = {}
+
+    def __post_init__(self) -> None:
+        if not _AGENT_PATTERN.match(self.agent):
+            raise ValueError(f"agent '{self.agent}' is not a fence agent: the name must begin with fence_")
+        for name, value in self.parameters.items():
+            if not _PARAMETER_PATTERN.match(name) or name == "action":
+                raise ValueError(f"'{name}' cannot be set as a parameter of a fence agent")
+            if isinstance(value, str) and "\n" in value:
+                raise ValueError(f"parameter {name} has more than one line")
+
+
+_AGENT_PATTERN = re.compile(r"fence_[a-z0-9_]+\Z")
+_PARAMETER_PATTERN = re.compile(r"[A-Za-z][A-Za-z0-9_-]*\Z")
+
+
+class Settings(msgspec.Struct, omit_defaults=True):
+    """The settings of the whole cluster."""
+
+    shutdown_policy: str = "conditional"
+    """What happens to the services of a node that is shut down."""
+    scheduler: str = "basic"
+    """How the load of nodes is compared: by number of services, by their configured needs, or by measured use."""
+    rebalance_on_start: bool = False
+    """Whether a service that starts is placed on the best node, instead of the node it is configured for."""
+    rebalance: bool = False
+    """Whether running services are moved to even out the load of nodes (not with the scheduler `basic`)."""
+    rebalance_method: str = "bruteforce"
+    """How the service and the node for a move are chosen."""
+    rebalance_threshold: float = 0.3
+    """The least imbalance (standard deviation / mean of the nodes' loads) at which a service is moved."""
+    rebalance_hold_rounds: int = 3
+    """How many rounds in a row the imbalance must have lasted."""
+    rebalance_margin: float = 0.1
+    """By which fraction a move must reduce the imbalance."""
+    timing: dict[str, Any] = {}
+    fencing: dict[str, list[list[FenceDevice]]] = {}
+    """By node: its fencing devices, in levels that are tried in order. All devices of a level must report off."""
+
+    def __post_init__(self) -> None:
+        if not all(devices for levels in self.fencing.values() for devices in (levels, *levels)):
+            raise ValueError("a node's fencing needs at least one level, and each level at least one device")
+        for name, allowed in ALLOWED_VALUES.items():
+            if getattr(self, name) not in allowed:
+                raise ValueError(f"{name} '{getattr(self, name)}' is not one of {', '.join(allowed)}")
+        for name in ("rebalance_threshold", "rebalance_hold_rounds", "rebalance_margin"):
+            if not 0 <= getattr(self, name) < inf:
+                raise ValueError(f"{name} must be at least 0")
+
+
+ALLOWED_VALUES = {
+    "shutdown_policy": SHUTDOWN_POLICIES,
+    "scheduler": SCHEDULERS,
+    "rebalance_method": REBALANCE_METHODS,
+}
+
+
+class Capacity(msgspec.Struct):
+    """The size of a node, or the maximum size of a service."""
+
+    maxcpu: float = 0
+    """Processors; for a service, 0 means as many as its node has."""
+    maxmem: int = 0
+    """Bytes."""
+
+    def __post_init__(self) -> None:
+        _require_amounts(self.maxcpu, self.maxmem)
+
+
+class Usage(msgspec.Struct):
+    """The measured usage of a node or a service."""
+
+    cpu: float = 0
+    """Processors."""
+    mem: int = 0
+    """Bytes."""
+
+    def __post_init__(self) -> None:
+        _require_amounts(self.cpu, self.mem)
+
+
+def _require_amounts(cpu: float, mem: int) -> None:
+    if not 0 <= cpu < inf or mem < 0:
+        raise ValueError("processors and memory must be numbers of at least 0")
+
+
+class StaticStats(msgspec.Struct):
+    """Sizes by node and by service."""
+
+    nodes: dict[str, Capacity] = {}
+    services: dict[str, Capacity] = {}
+
+    def __post_init__(self) -> None:
+        for node, size in self.nodes.items():
+            if not (size.maxcpu and size.maxmem):
+                raise ValueError(f"node {node} must have processors and memory")
+
+
+class DynamicStats(msgspec.Struct):
+    """Measured usage by node and by service."""
+
+    nodes: dict[str, Usage] = {}
+    services: dict[str, Usage] = {}
+
+
+class Command(msgspec.Struct, omit_defaults=True):
+    """One command of an operator, as text: ``migrate proc:web node2``."""
+
+    id: int
+    text: str
+    queued_at_s: float | None = None
+    """The operator's time of day. It is only displayed."""
+
+    @property
+    def is_move(self) -> bool:
+        """Whether the command moves a service."""
+        return self.text.startswith(("migrate ", "relocate "))
+
+    def for_service(self, sid: str) -> Command:
+        """Return the same command for another service."""
+        verb, _, *arguments = self.text.split()
+        return replace(self, text=" ".join((verb, sid, *arguments)))
+
+
+class Commands(msgspec.Struct):
+    """The queue of commands."""
+
+    last_id: int = 0
+    queue: list[Command] = []
+
+
+class Update(msgspec.Struct):
+    """The node that is being updated. The document's revision identifies the update."""
+
+    node: str = ""
+
+
+class StatusSummary(msgspec.Struct):
+    """The parts of the manager status that can be read without decoding every record."""
+
+    nodes: dict[str, str] = {}
+    services: dict[str, Any] = {}
+    disarm: Any = None
+    failures: dict[str, dict[str, int]] = {}
+
+
+T = TypeVar("T")
+
+
+def parse(document: Document, kind: type[T], name: str, absent: T) -> T:
+    """Decode the document's value as ``kind``; returns ``absent`` if there is no document. Raises DocumentError."""
+    if document.value is None:
+        return absent
+    try:
+        return msgspec.convert(document.value, kind)
+    except msgspec.ValidationError as problem:
+        raise DocumentError(f"document '{name}': {problem}") from None
+
+
+class DocumentCache:
+    """Decodes each revision of a document only once. The returned values must not be changed in place."""
+
+    def __init__(self) -> None:
+        self._values: dict[str, tuple[int, Any]] = {}
+        self._entries: dict[str, tuple[Mapping[str, JSON], Mapping[str, Any]]] = {}
+
+    def read(self, snapshot: Snapshot, key: str, load: Callable[[Snapshot], T]) -> T:
+        """Return the result of ``load`` for this revision of the document. Raises DocumentError."""
+        revision = snapshot[key].revision
+        if key not in self._values or self._values[key][0] != revision:
+            self._values[key] = revision, load(snapshot)
+        value: T = self._values[key][1]
+        return value
+
+    def read_entries(self, key: str, raw: Mapping[str, JSON], kind: type[T]) -> dict[str, T]:
+        """Decode a document's entries, reusing the cached object of each entry that has not changed.
+
+        Raises msgspec.ValidationError if an entry is malformed, and TypeError or AttributeError if ``raw`` is not a
+        mapping.
+        """
+        cached_raw, cached = self._entries.get(key, ({}, {}))
+        changed = {name: entry for name, entry in raw.items() if name not in cached or entry != cached_raw[name]}
+        decoded = {**cached, **msgspec.convert(changed, dict[str, kind])}  # type: ignore[valid-type]
+        current = {name: decoded[name] for name in raw}
+        self._entries[key] = raw, current
+        return dict(current)
+
+
+def working_copy(status: Status) -> Status:
+    """Return a copy of the status that may be changed. Its records are shared: replace them, do not modify them."""
+    return replace(
+        status,
+        nodes=dict(status.nodes),
+        services=dict(status.services),
+        maintenance=list(status.maintenance),
+        disarm=status.disarm and replace(status.disarm),
+    )
+
+
+def dump(value: object) -> JSON:
+    """Encode a value for the store."""
+    return msgspec.to_builtins(value)
+
+
+def lrm_key(node: str) -> str:
+    """The key of a node's LRM status."""
+    return f"lrm/{node}"
+
+
+def member_key(sid: str, member: str) -> str:
+    """The key of a group's member in ``LrmStatus.exits``."""
+    return f"{sid}/{member}"
+
+
+def presence_key(node: str) -> str:
+    """The key of a node's answers to the question which new services of other nodes run there."""
+    return f"presence/{node}"
+
+
+def copies_key(node: str) -> str:
+    """The key of a node's reports of second copies."""
+    return f"copies/{node}"
+
+
+def copies_of(snapshot: Snapshot, node: str) -> dict[str, CopyReport]:
+    return parse(snapshot[copies_key(node)], dict[str, CopyReport], copies_key(node), {})
+
+
+def status_of(snapshot: Snapshot) -> Status:
+    return parse(snapshot[STATUS], Status, STATUS, Status())
+
+
+def status_summary_of(snapshot: Snapshot) -> StatusSummary:
+    return parse(snapshot[STATUS], StatusSummary, STATUS, StatusSummary())
+
+
+def resources_of(snapshot: Snapshot) -> dict[str, Resource]:
+    return parse(snapshot[RESOURCES], dict[str, Resource], RESOURCES, {})
+
+
+def admitted_of(snapshot: Snapshot) -> dict[str, Admitted]:
+    return parse(snapshot[ADMITTED], dict[str, Admitted], ADMITTED, {})
+
+
+def settings_of(snapshot: Snapshot) -> Settings:
+    return parse(snapshot[SETTINGS], Settings, SETTINGS, Settings())
+
+
+def static_stats_of(snapshot: Snapshot) -> StaticStats:
+    return parse(snapshot[STATIC_STATS], StaticStats, STATIC_STATS, StaticStats())
+
+
+def dynamic_stats_of(snapshot: Snapshot) -> DynamicStats:
+    return parse(snapshot[DYNAMIC_STATS], DynamicStats, DYNAMIC_STATS, DynamicStats())
+
+
+def members_of(snapshot: Snapshot) -> list[str]:
+    return parse(snapshot[MEMBERS], list[str], MEMBERS, [])
+
+
+def commands_of(snapshot: Snapshot) -> Commands:
+    return parse(snapshot[COMMANDS], Commands, COMMANDS, Commands())
+
+
+def update_of(snapshot: Snapshot) -> Update:
+    return parse(snapshot[UPDATE], Update, UPDATE, Update())
+
+
+def lrm_of(snapshot: Snapshot, node: str) -> LrmStatus:
+    return parse(snapshot[lrm_key(node)], LrmStatus, lrm_key(node), LrmStatus())
+
+
+def started_version(snapshot: Snapshot, sid: str, node: str) -> int:
+    """Return the version of its configuration with which the service was started on this node."""
+    return lrm_of(snapshot, node).versions.get(sid, 0)
+
+
+def reason_entry(request_id: str) -> str:
+    """The entry of a presence document that has the reason for a failed check."""
+    return f"{request_id} reason"
+
+
+def presence_of(snapshot: Snapshot, node: str) -> dict[str, str]:
+    """Whether new services of other nodes run on this one, by request id: ``running``, ``absent`` or ``unknown``.
+
+    The reason for ``unknown`` is in the entry that :func:`reason_entry` names.
+    """
+    return parse(snapshot[presence_key(node)], dict[str, str], presence_key(node), {})

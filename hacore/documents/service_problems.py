@@ -1,0 +1,62 @@
+"""Why a service does not run or cannot be monitored, and when its start is tried again, for operators."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from hacore.documents.schema import ServiceRecord, Status, lrm_of
+from hacore.protocol.requests import Snapshot
+from hacore.protocol.timing import Timing, start_pause_s
+
+
+class ServiceProblem(NamedTuple):
+    """The last failed operation on a service that should run."""
+
+    node: str
+    reason: str
+    next_attempt_at_s: float | None
+    """The time of day of the next start; None if the service was running and cannot be monitored."""
+    is_cleanup: bool = False
+    """Whether the service is broken and could not be stopped."""
+
+
+def find_problem(
+    snapshot: Snapshot, status: Status, record: ServiceRecord, sid: str, timing: Timing
+) -> ServiceProblem | None:
+    """Return the last problem of a service that should run, None if there is none. Raises DocumentError."""
+    if record.state != "started" and not (record.state == "relocate" and record.node in record.failed_nodes):
+        return None
+    lrms = {node: lrm_of(snapshot, node) for node in status.nodes}
+    problems = {node: lrm.problems[sid] for node, lrm in lrms.items() if sid in lrm.problems}
+    if record.node in problems and lrms[record.node].results.get(record.request_id) == "unknown":
+        return ServiceProblem(record.node, problems[record.node].reason, None, problems[record.node].is_cleanup)
+    has_failed = record.failed_nodes or record.failed_cycles or record.node in problems
+    if record.running or not (problems and has_failed):
+        return None
+    node = max(problems, key=lambda it: problems[it].at_s)
+    tries = problems[node].tries if node == record.node else 0
+    pause_s = start_pause_s(timing, record.failed_cycles + tries)
+    return ServiceProblem(node, problems[node].reason, problems[node].at_s + pause_s)
+
+
+def find_last_reason(snapshot: Snapshot, sid: str, node: str) -> str:
+    """Return why the last operation on the service failed on this node; "" if none did. Raises DocumentError."""
+    problem = lrm_of(snapshot, node).problems.get(sid)
+    return problem.reason if problem else ""
+
+
+def describe_problem(sid: str, problem: ServiceProblem, record: ServiceRecord, now_s: float) -> str:
+    """Return what is wrong with the service, and what hacore does about it."""
+    if problem.is_cleanup:
+        return (
+            f"{sid} has failed on {problem.node} and cannot be stopped, so the stop is retried: {problem.reason}; "
+            f"to recover it elsewhere, run `hacore fencing off {problem.node}`"
+        )
+    if problem.next_attempt_at_s is None:
+        return f"{sid} cannot be monitored on {problem.node}, so it is left running and checked again: {problem.reason}"
+    where = "any node" if record.failed_cycles else " and ".join(record.failed_nodes or [problem.node])
+    wait_s = problem.next_attempt_at_s - now_s
+    when = f"in {wait_s:.0f} s" if wait_s >= 1 else "now"
+    return (
+        f"{sid} could not be started on {where}; next attempt {when}; last failure on {problem.node}: {problem.reason}"
+    )

@@ -1,0 +1,1 @@
+"""Drivers: the stores, service types, fence devices and watchdogs that answer the daemons' requests."""

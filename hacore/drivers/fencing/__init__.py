@@ -1,0 +1,1 @@
+"""Power fencing with fence agents."""

@@ -1,0 +1,306 @@
+"""Power fencing with fence agents: switch a node off, then verify that it is off.
+
+An agent is a program that reads ``name=value`` lines from its standard input, one of them the action (its manual page,
+and ``fence_NAME -o metadata``, list the others). It exits with 0 if the action has succeeded. The action ``status``
+exits with 0 if the power is on and with 2 if it is off, and prints ``Status: OFF`` then. Both are required here,
+because programs also exit with 2 when they did not understand their arguments.
+
+:mod:`hacore.drivers.fencing.agent_rules` says which agents and parameters can be used. Its rules are applied before
+every use of a device, because the settings may be older than the rules, or written by hand.
+
+A node's devices are grouped in *levels*. The devices of a level are used together, as for a node with two power
+supplies: all are switched off first, then the status of each is queried. The levels are tried in order until every
+device of one level reports off; each level gets an equal share of the remaining time.
+
+A device that was off before the power-off may belong to a spare machine, or its agent may have failed. Such a device
+counts only if it is a BMC that has recently reported on.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import signal
+import subprocess
+from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from difflib import get_close_matches
+from pathlib import Path
+from typing import Any, TypeAlias, TypeVar
+from xml.etree.ElementTree import ParseError
+
+from hacore.drivers.fencing.agent_rules import (
+    BMC_AGENTS,
+    MISSING_ACTIONS,
+    REFUSED_AGENTS,
+    AgentMetadata,
+    drop_false_booleans,
+    find_parameter_errors,
+    parse_metadata,
+)
+from hacore.linux.clock import now_s
+from hacore.linux.secret_file import SecretFileError, read_secret
+
+FenceDevice: TypeAlias = Mapping[str, Any]
+"""A device as in the settings: ``agent``, and ``parameters`` by name, each a string or ``{"file": path}``."""
+
+AGENT_PATH = "/usr/sbin:/sbin"
+"""Where fence agents are searched for, in addition to the PATH."""
+STATUS_ON, STATUS_OFF = 0, 2
+ALREADY_OFF = "already off"
+"""Part of the output of ``off`` if there was nothing to switch off."""
+ORPHAN_KILL_DELAY_S = 1.0
+"""How long after its deadline ``timeout`` kills an agent whose starter was killed and cannot do it."""
+
+_LOG_PREFIX = re.compile(r"(\d{4}-\d\d-\d\d [\d:,]+ )?(ERROR|WARNING): ?(root:)?")
+_USAGE_HINT = "Please use '-h' for usage"
+
+_metadata_cache: dict[tuple[Path, int, int], AgentMetadata] = {}
+"""By an agent's path, time of change and size. Saves one run of the agent per power-off."""
+
+T = TypeVar("T")
+U = TypeVar("U")
+
+
+class PowerError(Exception):
+    """The power could not be verified to be off. The message is one line, for operators."""
+
+
+class RefusedAgentError(PowerError):
+    """The agent's "off" does not prove that a node has no power."""
+
+    def __init__(self, agent: str, reason: str) -> None:
+        super().__init__(f"{agent} cannot be used: it {reason}; `hacore fencing agents` lists those that can")
+        self.reason = reason
+
+
+@dataclass(frozen=True, slots=True)
+class _Outlet:
+    """One power outlet, or one machine, that an agent switches."""
+
+    agent: str
+    parameters: Mapping[str, str]
+
+
+def power_off(levels: Sequence[Sequence[FenceDevice]], until_s: float, recently_on: Sequence[FenceDevice] = ()) -> None:
+    """Switch a node off. Returns once all devices of one level have reported off, after they were switched off.
+
+    ``recently_on``: the devices that have reported on a short time ago.
+
+    Raises :class:`PowerError`, with the reason for each level, no later than ``until_s``. The power may be off or on
+    then.
+    """
+    reasons = []
+    for number, devices in enumerate(levels, 1):
+        share_s = (until_s - now_s()) / (len(levels) - number + 1)
+        try:
+            _switch_off(devices, now_s() + share_s, recently_on)
+        except PowerError as problem:
+            reasons.append(f"level {number}: {problem}")
+        else:
+            return
+    raise PowerError("; ".join(reasons))
+
+
+def _switch_off(devices: Sequence[FenceDevice], until_s: float, recently_on: Sequence[FenceDevice]) -> None:
+    found = _run_on_all(lambda device: _find_outlets(device, until_s), devices)
+    # With several plugs, "on" does not show which of them was on.
+    may_be_off = [
+        outlets[0]
+        for device, outlets in zip(devices, found, strict=True)
+        if is_bmc(device) and device in recently_on and len(outlets) == 1
+    ]
+    _run_on_all(lambda outlets: _cut_power(outlets, until_s, may_be_off), found)
+    states = _run_on_all(lambda outlets: _read_state(outlets, until_s), found)
+    if set(states) != {"off"}:
+        raise PowerError(f"switched off, but the status is {', '.join(states)}")
+
+
+def _run_on_all(action: Callable[[T], U], items: Sequence[T]) -> list[U]:
+    """Run ``action`` on all items in parallel. Once all have finished, raises the error of the first that failed."""
+    with ThreadPoolExecutor(max(1, len(items))) as pool:
+        return list(pool.map(action, items))
+
+
+def is_bmc(device: FenceDevice) -> bool:
+    """Whether the device's agent is one of :data:`BMC_AGENTS`."""
+    return device["agent"] in BMC_AGENTS
+
+
+def query_status(device: FenceDevice, until_s: float) -> str:
+    """Return the power state that the device reports, ``on`` or ``off``. Raises :class:`PowerError`."""
+    return _read_state(_find_outlets(device, until_s), until_s)
+
+
+def validate_device(device: FenceDevice, until_s: float) -> AgentMetadata:
+    """Return the agent's metadata. Raises :class:`PowerError` if the device can never work as configured. Does not
+    connect to it.
+
+    The files of secrets need not exist on this machine.
+    """
+    agent = device["agent"]
+    metadata = read_metadata(agent, until_s)
+    values = {name: it if isinstance(it, str) else None for name, it in device.get("parameters", {}).items()}
+    _require_valid_parameters(agent, metadata, values)
+    if "validate-all" in metadata.actions:
+        parameters = {name: "secret" if value is None else value for name, value in values.items()}
+        _run_action(_Outlet(agent, drop_false_booleans(metadata, parameters)), "validate-all", until_s)
+    return metadata
+
+
+def find_agents(timeout_s: float) -> dict[str, str]:
+    """Return the installed agents by name, each with the reason why it cannot be used, or an empty string."""
+
+    def explain_refusal(agent: str) -> str:
+        try:
+            read_metadata(agent, now_s() + timeout_s)
+        except PowerError as problem:
+            return problem.reason if isinstance(problem, RefusedAgentError) else str(problem)
+        return ""
+
+    agents = _installed_agents()
+    with ThreadPoolExecutor(os.cpu_count()) as pool:
+        return dict(zip(agents, pool.map(explain_refusal, agents), strict=True))
+
+
+def read_metadata(agent: str, until_s: float) -> AgentMetadata:
+    """Return the agent's metadata. Raises :class:`RefusedAgentError` if hacore cannot rely on the agent."""
+    program = _find_program(agent)
+    for name in (agent, program.resolve().name):
+        if name in REFUSED_AGENTS:
+            raise RefusedAgentError(agent, REFUSED_AGENTS[name].reason)
+    stat = program.stat()
+    key = (program, stat.st_ctime_ns, stat.st_size)
+    if key not in _metadata_cache:
+        _metadata_cache[key] = _query_metadata(agent, until_s)
+    return _metadata_cache[key]
+
+
+def _query_metadata(agent: str, until_s: float) -> AgentMetadata:
+    output = _run_agent(_Outlet(agent, {}), "metadata", until_s).stdout
+    try:
+        metadata = parse_metadata(output)
+    except ParseError:
+        raise RefusedAgentError(agent, "does not describe itself in the format of fence agents") from None
+    for action, reason in MISSING_ACTIONS.items():
+        if action not in metadata.actions:
+            raise RefusedAgentError(agent, reason)
+    return metadata
+
+
+def _require_valid_parameters(agent: str, metadata: AgentMetadata, values: Mapping[str, str | None]) -> None:
+    if errors := list(find_parameter_errors(metadata, values)):
+        raise PowerError(f"{agent}: {'; '.join(errors)} (see {agent} -o metadata)")
+
+
+def _find_outlets(device: FenceDevice, until_s: float) -> list[_Outlet]:
+    """Return what the device switches, one outlet per plug. Raises :class:`PowerError` if hacore cannot use it.
+
+    Agents accept a list of plugs, but some, such as fence_apc_snmp, switch only the first one and then report off. The
+    outlets of a device are used one after the other, because many devices allow only one login at a time.
+    """
+    agent = device["agent"]
+    metadata = read_metadata(agent, until_s)
+    values = {name: _read_value(value) for name, value in device.get("parameters", {}).items()}
+    _require_valid_parameters(agent, metadata, values)
+    parameters = drop_false_booleans(metadata, values)
+    if is_bmc(device) and "power_wait" in metadata.parameters:
+        parameters.setdefault("power_wait", "0")  # the agent polls the machine's power anyway, so it need not sleep
+    plug_name = next((name for name in parameters if metadata.parameters[name].name == "plug"), None)
+    if plug_name is None or "plug_separator" not in metadata.parameters:
+        return [_Outlet(agent, parameters)]
+    plugs = parameters[plug_name].split(parameters.get("plug_separator", ","))
+    return [_Outlet(agent, {**parameters, plug_name: plug}) for plug in plugs if plug.strip()]
+
+
+def _cut_power(outlets: Sequence[_Outlet], until_s: float, may_be_off: Sequence[_Outlet]) -> None:
+    """Switch a device's outlets off. Raises :class:`PowerError` if one was off before, and is not in ``may_be_off``."""
+    for outlet in outlets:
+        if ALREADY_OFF in _run_action(outlet, "off", until_s).lower() and outlet not in may_be_off:
+            raise PowerError(f"{outlet.agent} had nothing to switch off; it may control another machine")
+
+
+def _read_state(outlets: Sequence[_Outlet], until_s: float) -> str:
+    """Return ``off`` if all outlets of a device are off, otherwise ``on``."""
+    return "off" if {_read_outlet_state(outlet, until_s) for outlet in outlets} == {"off"} else "on"
+
+
+def _read_outlet_state(outlet: _Outlet, until_s: float) -> str:
+    result = _run_agent(outlet, "status", until_s)
+    words = {line.strip().lower() for line in result.stdout.splitlines()}
+    for state, expected in (("on", STATUS_ON), ("off", STATUS_OFF)):
+        if result.returncode == expected and f"status: {state}" in words:
+            return state
+    raise PowerError(_failure_message(outlet, "status", result))
+
+
+def _run_action(outlet: _Outlet, action: str, until_s: float) -> str:
+    """Return the agent's output. Raises :class:`PowerError` if the action failed."""
+    result = _run_agent(outlet, action, until_s)
+    if result.returncode != 0:
+        raise PowerError(_failure_message(outlet, action, result))
+    return result.stdout
+
+
+def _failure_message(outlet: _Outlet, action: str, result: subprocess.CompletedProcess[str]) -> str:
+    """Return what failed, with the line of the agent's output that explains it; often that is not the last one."""
+    lines = [line.strip() for line in (result.stdout + "\n" + result.stderr).splitlines()]
+    lines = [line for line in lines if line and not line.endswith(_USAGE_HINT)]
+    errors = [line for mark in ("Failed:", "ERROR:") for line in lines if mark in line]
+    reason = "".join(f": {_LOG_PREFIX.sub('', line, count=1)}" for line in (errors[:1] or lines[-1:]))
+    return f"{outlet.agent} {action} exited with {result.returncode}{reason}"
+
+
+def _search_path() -> str:
+    return f"{os.environ.get('PATH', '')}:{AGENT_PATH}"
+
+
+def _installed_agents() -> list[str]:
+    found = {path.name for directory in _search_path().split(":") for path in Path(directory).glob("fence_*")}
+    return sorted(name for name in found if shutil.which(name, path=_search_path()))
+
+
+def _find_program(agent: str) -> Path:
+    program = shutil.which(agent, path=_search_path())
+    if program is None:
+        similar = get_close_matches(agent, _installed_agents(), 1)
+        fix = f"did you mean {similar[0]}?" if similar else "install the package fence-agents on this node"
+        raise PowerError(f"{agent} is not installed; {fix}")
+    return Path(program)
+
+
+def _run_agent(outlet: _Outlet, action: str, until_s: float) -> subprocess.CompletedProcess[str]:
+    """Return the agent's exit code and output. No process of the agent is left afterwards."""
+    program = _find_program(outlet.agent)
+    left_s = until_s - now_s()
+    if left_s <= 0:
+        raise PowerError(f"no time left to run {outlet.agent} {action}")
+    command = ["timeout", "--signal=KILL", f"{left_s + ORPHAN_KILL_DELAY_S:.3f}", str(program)]
+    lines = "".join(f"{name}={value}\n" for name, value in {**outlet.parameters, "action": action}.items())
+    with subprocess.Popen(
+        command,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+        errors="replace",
+        start_new_session=True,
+    ) as process:
+        try:
+            output, errors = process.communicate(lines, left_s)
+        except subprocess.TimeoutExpired:
+            os.killpg(process.pid, signal.SIGKILL)  # not reaped yet, so the group is still its own
+            raise PowerError(f"{outlet.agent} {action} timed out") from None
+        return subprocess.CompletedProcess(command, process.returncode, output, errors)
+
+
+def _read_value(value: Any) -> str:
+    """Return a parameter's value, read from its file if it is kept in one."""
+    if isinstance(value, str):
+        return value
+    try:
+        return read_secret(value["file"])
+    except SecretFileError as problem:
+        raise PowerError(str(problem)) from None

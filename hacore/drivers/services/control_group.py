@@ -1,0 +1,151 @@
+"""Control groups (man 7 cgroups, version 2): the kernel's own list of the processes that a service has started.
+
+A process that enters the group before it becomes the service takes all its descendants along, whatever they do to their
+parents, sessions, descriptors and environments. The kernel reports whether the group is empty, and kills all of it at
+once.
+
+A service's group is made below that of the daemon that starts the service. Under systemd this is the group of
+hacore.service, which needs Delegate=yes. A symbolic link in the node's directory refers to the group. It is made before
+the first process enters, so the group is found by daemons that were restarted, upgraded, or started elsewhere. The link
+is next to the logs of services, so operators may delete it with them: the group is then looked for where it is made.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import signal
+from contextlib import suppress
+from hashlib import blake2b
+from pathlib import Path
+
+from hacore.linux import procfs
+
+# ENODEV: the group was removed after the file was opened. EOPNOTSUPP: a threaded group, whose processes are listed by
+# its parent.
+_NO_PROCESSES = {errno.ENOENT, errno.ENOTDIR, errno.ENODEV, errno.EOPNOTSUPP}
+
+
+class ControlGroup:
+    """The control group at ``path``, which may be a link to it. A group that does not exist is empty."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+
+    @property
+    def entrance(self) -> Path | None:
+        """The file that a process writes 0 to in order to enter the group; None if there is no group."""
+        file = self.path.resolve() / "cgroup.procs"
+        return file if file.exists() else None
+
+    def is_populated(self) -> bool:
+        """Whether any process is in the group or below it. Zombies do not count."""
+        return "populated 1" in _read(self.path / "cgroup.events")
+
+    def has_own_processes(self) -> bool:
+        """Whether any process is in the group itself."""
+        return _read(self.path / "cgroup.procs") != ""
+
+    def pids(self) -> set[int]:
+        """Return the pids of all processes in the group and below it."""
+        return {
+            int(pid) for directory, _, _ in os.walk(self.path) for pid in _read(Path(directory, "cgroup.procs")).split()
+        }
+
+    def kill(self) -> None:
+        """Send SIGKILL to all processes of the group, including those that are just being forked."""
+        if not _write(self.path / "cgroup.kill", "1"):  # before Linux 5.14, or the group does not exist
+            _write(self.path / "cgroup.freeze", "1")  # frozen processes cannot fork, but can be killed
+            for process in filter(None, map(procfs.read_process, self.pids())):
+                procfs.send_signal(process, signal.SIGKILL)
+
+    def remove(self) -> None:
+        """Remove the group and the link to it, unless a process has entered the group again."""
+        with suppress(OSError):
+            for directory, _, _ in os.walk(self.path.resolve(), topdown=False):
+                Path(directory).rmdir()
+            self.path.unlink(missing_ok=True)
+
+
+def remove_empty_groups(directory: Path) -> None:
+    """Remove the empty groups of all services whose links are in ``directory``."""
+    for link in directory.glob("*.group"):
+        ControlGroup(link).remove()
+
+
+def find_linked_group(link: Path, name: str) -> ControlGroup:
+    """Return the group behind ``link``, or the one that :func:`create_group` would use if the link is missing."""
+    return ControlGroup(link if link.is_symlink() else _default_path(link, name) or link)
+
+
+def _default_path(link: Path, name: str) -> Path | None:
+    """Return where the group behind ``link`` is created; None if this process has no control group."""
+    parent = find_group("self")
+    # Nodes on the same machine have services of the same name, so the digest depends on the node's directory.
+    return parent and parent / f"{name}-{blake2b(os.fsencode(link), digest_size=4).hexdigest()}"
+
+
+def create_group(link: Path, name: str) -> Path | None:
+    """Return the entrance of the group behind ``link``; create group and link if necessary.
+
+    Returns None if that fails. :func:`unavailable_reason` explains why no group can be created on this machine.
+    """
+    if entrance := ControlGroup(link).entrance:
+        return entrance
+    group = _default_path(link, name)
+    if group is None:
+        return None
+    try:
+        link.parent.mkdir(parents=True, exist_ok=True)
+        group.mkdir(exist_ok=True)
+        link.unlink(missing_ok=True)
+        with suppress(FileExistsError):  # made by another thread
+            link.symlink_to(group)
+    except OSError:  # the disk may be full, too: services must be monitored and stopped all the same
+        return None
+    return ControlGroup(link).entrance
+
+
+def find_group(pid: int | str) -> Path | None:
+    """Return the directory of the process's control group; None if cgroups v2 are not mounted or do not show it."""
+    lines = (procfs.read_file(f"/proc/{pid}/cgroup") or b"").splitlines()
+    group = next((Path(os.fsdecode(line[3:])) for line in lines if line.startswith(b"0::")), None)
+    mounts = [mount for mount in procfs.read_mounts("self") if mount.filesystem == "cgroup2"]
+    if group is None or ".." in group.parts:
+        return None
+    return next((Path(it.point) / group.relative_to(it.root) for it in mounts if group.is_relative_to(it.root)), None)
+
+
+def find_root() -> Path | None:
+    """Return the control group that contains all processes of this machine; None like :func:`find_group`."""
+    init = find_group(1)
+    return init.parent if init and init.name == "init.scope" else init
+
+
+def unavailable_reason(pid: int | str) -> str:
+    """Return why the process may not create control groups; "" if it may, as far as this process can see."""
+    group = find_group(pid)
+    if group is None:
+        return "control groups (cgroups v2) are not mounted"
+    return "" if os.access(group, os.W_OK) else f"{group} is not writable"
+
+
+def _read(path: Path) -> str:
+    try:
+        return path.read_text()
+    except OSError as error:
+        if error.errno in _NO_PROCESSES:
+            return ""
+        raise
+
+
+def _write(path: Path, text: str) -> bool:
+    """Write to a group's file; False if there is no such file or group."""
+    try:
+        with path.open("r+") as file:  # "w" would try to create a missing file, which the kernel refuses
+            file.write(text)
+    except OSError as error:
+        if error.errno in _NO_PROCESSES:
+            return False
+        raise
+    return True

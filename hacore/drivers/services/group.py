@@ -1,0 +1,308 @@
+"""Services of type ``group``: members of other types, which start in order and stop in reverse order.
+
+    {"members": ["ocf:disk", "proc:db"], "disk": {"agent": ...}, "db": {"command": ...}}
+
+To the protocol a group is one service. The proof requires of a driver that "not running" is true, so a group is not
+running only if no member is. If only some run, the group is broken, and the worker requests their restart or a stop.
+
+The agent of a member often cannot work without the members before it, for example because its configuration is on their
+disk. Its errors must not make a stopped group count as failed, and must not be ignored while the member may run. So the
+file ``MEMBER.member`` exists from before a member's start, or its adoption, until a stop of the member succeeds.
+Without that file, and after a stopped member, the kernel answers in place of an agent that fails.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import ClassVar, NamedTuple
+
+from hacore.drivers.services.base import (
+    Config,
+    Containment,
+    NotInstalledError,
+    ResourceDriver,
+    ResourceError,
+    ServiceBrokenError,
+    Starters,
+    StartRefusedError,
+    as_resource_error,
+)
+from hacore.drivers.services.drivers import MEMBER_TYPES, find_driver
+from hacore.drivers.services.proc_config import get_duration_s
+from hacore.drivers.services.service_processes import service_file
+from hacore.linux.clock import boot_id
+from hacore.linux.file_access import make_private_directory, replace_private
+from hacore.protocol.requests import EmitEvent
+
+MAX_START_S = 3600.0
+"""How long a group waits for a member whose own timeout is longer, such as a unit with TimeoutStartSec=infinity."""
+
+
+class Member(NamedTuple):
+    """A member of a group, or a service that is no group."""
+
+    sid: str
+    config: Config
+
+    @property
+    def stop_timeout_s(self) -> float:
+        return get_duration_s(self.config, "stop_timeout_s", find_driver(self.sid, MEMBER_TYPES).stop_timeout_s)
+
+
+class MemberFailedError(ServiceBrokenError):
+    """Some members of a group run. ``member`` is the first that does not, and ``position`` its index."""
+
+    def __init__(self, message: str, member: str, position: int) -> None:
+        super().__init__(message)
+        self.member, self.position = member, position
+
+
+def list_members(sid: str, config: Config) -> list[Member]:
+    """Return the members of a group in start order, or else the service itself. Raises :class:`ResourceError`."""
+    if not sid.startswith("group:"):
+        return [Member(sid, config)]
+    ids = config.get("members")
+    if not isinstance(ids, list) or not ids or not all(isinstance(it, str) for it in ids):
+        raise ResourceError(f"{sid}: a group needs a list of members, such as --members ocf:disk,unit:db")
+    members = [Member(it, config.get(_name(it), {})) for it in ids]
+    for member in members:
+        find_driver(member.sid, MEMBER_TYPES)
+        if "." in member.sid or _name(member.sid) == "members":
+            raise ResourceError(f"{sid}: rename {member.sid}; a member's name cannot contain a dot or be 'members'")
+        if not isinstance(member.config, Mapping):
+            raise ResourceError(f"{sid}: write the settings of {member.sid} as --set {_name(member.sid)}.KEY=VALUE")
+    return members
+
+
+def _name(sid: str) -> str:
+    return sid.partition(":")[2]
+
+
+class GroupResource(ResourceDriver):
+    """Manages the groups of one node. ``emit`` receives an event for each start and stop of a member."""
+
+    can_migrate = False
+    is_identified_by_config = True
+    stop_timeout_s: ClassVar[float] = 0.0
+    """Only members have timeouts."""
+
+    def __init__(self, home: Path, node: str, emit: Callable[[EmitEvent], None] = lambda _: None) -> None:
+        super().__init__(home, node)
+        self.emit = emit
+
+    @staticmethod
+    def validate(sid: str, config: Config) -> None:
+        """Raise :class:`ResourceError` if a member is invalid, or a setting belongs to no member."""
+        members = list_members(sid, config)
+        names = [_name(member.sid) for member in members]
+        if len(set(names)) < len(names):
+            raise ResourceError(f"{sid}: its members need different names after the colon")
+        if unknown := sorted(config.keys() - {"members", *names}):
+            raise ResourceError(
+                f"{sid}: {unknown[0]!r} is not a member ({', '.join(names)}); write --set MEMBER.KEY=VALUE, or "
+                f"remove the settings of a former member with --set {unknown[0]}="
+            )
+        for member in members:
+            try:
+                find_driver(member.sid, MEMBER_TYPES).validate(*member)
+            except ResourceError as problem:
+                raise ResourceError(
+                    f"{problem}; a group defines its own members, with --set {_name(member.sid)}.KEY=VALUE"
+                ) from problem
+
+    @staticmethod
+    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
+        """Return the ids of the members, and what each uses exclusively."""
+        uses = []
+        for member in list_members(sid, config):
+            uses.append(member.sid)
+            with suppress(ResourceError):  # the members before an invalid one are started all the same
+                uses += find_driver(member.sid, MEMBER_TYPES).list_exclusive_uses(*member)
+        return uses
+
+    @staticmethod
+    def can_continue_elsewhere(sid: str, config: Config) -> bool:
+        """Whether that is so for any member."""
+        members = list_members(sid, config)
+        return any(find_driver(member.sid, MEMBER_TYPES).can_continue_elsewhere(*member) for member in members)
+
+    def check_containment(self, sid: str, config: Config) -> Containment:
+        """Return the first member that is not contained, if there is one."""
+        for member in list_members(sid, config):
+            containment = self._driver(member).check_containment(*member)
+            if not containment.is_contained:
+                return Containment(False, f"{member.sid}: {containment.reason}")
+        return Containment(True, "all its members are contained")
+
+    def check_starters(self, sid: str, config: Config) -> Starters:
+        """Return the searches of all members."""
+        searches = {member.sid: self._driver(member).check_starters(*member) for member in list_members(sid, config)}
+        return Starters(
+            tuple(f"{place} for {member}" for member, search in searches.items() for place in search.checked),
+            tuple(f"{member}: {starter}" for member, search in searches.items() for starter in search.found),
+            Starters.join(searches.values()).stop_commands,
+        )
+
+    def probe(self, sid: str, config: Config) -> bool:
+        """True if all members run, False if none does. Raises :class:`MemberFailedError` if some do."""
+        members = list_members(sid, config)
+        states = self._probe_all(members)
+        if all(state is True for state in states):
+            return True
+        if True not in states:
+            if problem := next((state for state in states if isinstance(state, ResourceError)), None):
+                raise problem
+            return False
+        position, state = next((number, state) for number, state in enumerate(states) if state is not True)
+        if isinstance(state, ResourceError) and not isinstance(state, ServiceBrokenError):
+            raise state
+        failed = members[position].sid
+        raise MemberFailedError(str(state or f"{failed}: it is not running"), failed, position)
+
+    def find_holder(self, sid: str, config: Config, released_by: Collection[str]) -> str:
+        """Return the holder of the first member that has one."""
+        holders = (self._driver(member).find_holder(*member, released_by) for member in list_members(sid, config))
+        return next(filter(None, holders), "")
+
+    def take_over(self, sid: str, config: Config, released_by: Collection[str]) -> None:
+        """Take over all members."""
+        for member in list_members(sid, config):
+            self._driver(member).take_over(*member, released_by)
+
+    def start(self, sid: str, config: Config) -> None:
+        """Start each member when the one before it runs. If one fails, stop them all again."""
+        members = list_members(sid, config)
+        for position, member in enumerate(members):
+            try:
+                self._start_member(sid, member)
+            except ResourceError as problem:
+                # An agent that rejects its configuration also fails to stop, which would keep the others running.
+                affected = members[:position] if isinstance(problem, StartRefusedError) else members
+                with suppress(ResourceError):  # the worker's cleanup tries again
+                    for unstopped in self._find_unstopped(affected):
+                        self._stop_member(sid, unstopped, None)
+                raise ResourceError(str(problem)) from problem  # never a refusal: earlier members were started
+
+    def adopt(self, sid: str, config: Config) -> None:
+        """Treat the members that run already as started, so that errors of their agents count from now on."""
+        members = list_members(sid, config)
+        for member, state in zip(members, self._probe_all(members), strict=True):
+            if state is True:
+                self._record_start(member)
+
+    def restart_members(self, sid: str, config: Config, member: str) -> None:
+        """See :meth:`ResourceDriver.restart_members`."""
+        members = list_members(sid, config)
+        affected = members[config["members"].index(member) :]
+        for unstopped in self._find_unstopped(members):
+            if unstopped in affected:
+                self._stop_member(sid, unstopped, None)
+        for stopped in affected:
+            self._start_member(sid, stopped)
+
+    def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
+        """Stop the members in reverse order; they share ``timeout_s`` in proportion to their own timeouts.
+
+        If a member cannot be stopped, the members before it keep running, because it may still use them.
+        """
+        members = list_members(sid, config)
+        total_s = sum(member.stop_timeout_s for member in members)
+        for member in self._find_unstopped(members):
+            share = member.stop_timeout_s / total_s if total_s else 1 / len(members)
+            self._stop_member(sid, member, None if timeout_s is None else timeout_s * share)
+
+    def kill(self, sid: str, config: Config) -> None:
+        """Kill the members in reverse order. After an error the watchdog ends the rest."""
+        for member in self._find_unstopped(list_members(sid, config)):
+            try:
+                self._driver(member).kill(*member)
+            except NotInstalledError as problem:  # which callers would take for "no member can run here"
+                raise ResourceError(str(problem)) from problem
+            self._forget_start(member)
+
+    def migrate(self, sid: str, config: Config, target: str) -> bool:
+        """Return False: a group cannot be migrated."""
+        return False
+
+    # ----------------------------------------------------------------------------------------------------- members
+
+    def _driver(self, member: Member) -> ResourceDriver:
+        return find_driver(member.sid, MEMBER_TYPES)(self.home, self.node)
+
+    def _start_member(self, sid: str, member: Member) -> None:
+        self.emit(EmitEvent("member_starting", {"sid": sid, "member": member.sid}))
+        self._record_start(member)
+        driver = self._driver(member)
+        try:
+            driver.start(*member)
+        except NotInstalledError as problem:
+            self._forget_start(member)
+            raise ResourceError(str(problem)) from problem
+        except StartRefusedError:
+            self._forget_start(member)
+            raise
+        if not driver.wait_for_start(*member, MAX_START_S):
+            raise ResourceError(f"{member.sid}: it is still starting after {MAX_START_S:g} s")
+        if not self._probe_member(member):
+            raise ResourceError(f"{member.sid}: it is not running after its start")
+        self.emit(EmitEvent("member_started", {"sid": sid, "member": member.sid}))
+
+    def _stop_member(self, sid: str, member: Member, timeout_s: float | None) -> None:
+        self.emit(EmitEvent("member_stopping", {"sid": sid, "member": member.sid}))
+        with suppress(ResourceError):  # so that a failed stop is retried; a full disk must not prevent the stop
+            if not self._was_started(member):
+                self._record_start(member)
+        self._driver(member).stop(*member, timeout_s)
+        if self._probe_member(member):
+            raise ResourceError(f"{member.sid}: it still runs after its stop")
+        self._forget_start(member)
+        self.emit(EmitEvent("member_stopped", {"sid": sid, "member": member.sid}))
+
+    def _find_unstopped(self, members: Sequence[Member]) -> list[Member]:
+        """Return the members that may run, in stop order."""
+        if all(map(self._was_started, members)):
+            return [*reversed(members)]
+        states = zip(members, self._probe_all(members), strict=True)
+        return [member for member, state in states if state or self._was_started(member)][::-1]
+
+    def _probe_all(self, members: Sequence[Member]) -> list[bool | ResourceError]:
+        """Return for each member whether it runs, or the error of its probe."""
+        states: list[bool | ResourceError] = []
+        for member in members:
+            try:
+                states.append(self._probe_member(member, follows_stopped=False in states))
+            except ResourceError as problem:
+                states.append(problem)
+        return states
+
+    def _probe_member(self, member: Member, *, follows_stopped: bool = False) -> bool:
+        driver, was_started = self._driver(member), self._was_started(member)
+        try:
+            if follows_stopped and not was_started:
+                return driver.probe_without_prerequisites(*member)
+            return driver.probe(*member)
+        except NotInstalledError as problem:
+            if was_started:
+                raise ResourceError(str(problem)) from problem
+        return False
+
+    def _start_file(self, member: Member) -> Path:
+        return service_file(self.home, member.sid, ".member")
+
+    def _was_started(self, member: Member) -> bool:
+        """Whether the member was started in this boot and not stopped since; True in doubt."""
+        try:
+            return self._start_file(member).read_bytes() == boot_id().encode()
+        except OSError as error:
+            return not isinstance(error, FileNotFoundError)
+
+    def _record_start(self, member: Member) -> None:
+        with as_resource_error(member.sid):
+            make_private_directory(self._start_file(member).parent)
+            replace_private(self._start_file(member), boot_id().encode())
+
+    def _forget_start(self, member: Member) -> None:
+        with suppress(OSError):
+            self._start_file(member).unlink()

@@ -1,0 +1,173 @@
+"""Run helper programs with a timeout: systemctl, resource agents, qm.
+
+A helper runs in a session of its own. At the deadline its process group gets SIGTERM, and SIGKILL GRACE_S later. A
+helper may leave a daemon behind that inherited its output, so :func:`run` waits for the exit of the helper, not for the
+end of its pipes.
+"""
+
+from __future__ import annotations
+
+import os
+import selectors
+import signal
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import IO
+
+from hacore.drivers.services.base import ResourceError
+from hacore.drivers.services.operation import CancelledError, current_operation, raise_if_cancelled
+from hacore.drivers.services.orphans import kill_command, mark_command
+from hacore.linux import cgroup_exec
+from hacore.linux.clock import now_s
+
+GRACE_S = 2.0
+"""Time from SIGTERM to SIGKILL, in which a helper can clean up."""
+KILL_WAIT_S = 1.0
+"""How long to wait for a helper's exit after SIGKILL: it may be in an uninterruptible sleep."""
+CANCEL_POLL_INTERVAL_S = 0.02
+OUTPUT_CAP_BYTES = 1024 * 1024
+"""Of longer output, only the last part is kept."""
+OOM_SCORE_PATH = Path("/proc/self/oom_score_adj")
+
+_CHOOM_COMMAND = ["choom", "-n", "0", "--"]
+# If the kernel refuses, the group is removed: without one, processes are found by their environment.
+_ENTER_GROUP_COMMAND = ["/bin/sh", "-c", '{ echo 0 > "$0" || rmdir "${0%/*}"; } 2> /dev/null; exec "$@"']
+
+# Variables that systemd sets for this daemon alone (systemd.exec(5), sd_notify(3)).
+_OWN_VARIABLES = {
+    "NOTIFY_SOCKET",
+    "WATCHDOG_USEC",
+    "WATCHDOG_PID",
+    "LISTEN_PID",
+    "LISTEN_FDS",
+    "LISTEN_FDNAMES",
+    "MAINPID",
+}
+_OWN_VARIABLES |= {"INVOCATION_ID", "JOURNAL_STREAM", "SYSTEMD_EXEC_PID", "CREDENTIALS_DIRECTORY", "RUNTIME_DIRECTORY"}
+
+
+@dataclass(frozen=True, slots=True)
+class ProcessResult:
+    """How a helper ended: its exit code (or minus the signal that ended it), and its output."""
+
+    code: int
+    output: str
+    errors: str
+
+    @property
+    def reason(self) -> str:
+        """Its last line of output, and its exit code."""
+        lines = (self.errors.strip() or self.output.strip()).splitlines()
+        return f"{lines[-1].strip()} (exit code {self.code})" if lines else f"exit code {self.code}"
+
+
+def run(
+    sid: str,
+    command: Sequence[str],
+    timeout_s: float,
+    variables: Mapping[str, str] | None = None,
+    group: Path | None = None,
+    *,
+    leaves_daemons: bool = False,
+) -> ProcessResult:
+    """Run a helper until it exits, with ``variables`` added to the environment, in the control group whose file
+    cgroup.procs is ``group``. Daemons that the helper leaves are kept in the group if ``leaves_daemons`` is set.
+
+    Raises :class:`ResourceError`, about ``sid``, if it cannot be run or has not exited within ``timeout_s``. Its task
+    may have been done all the same. No process of its group is left, unless the kernel cannot kill it.
+    """
+    raise_if_cancelled()
+    operation = current_operation()
+    mark_prefix, mark = mark_command(operation.home) if operation else ([], {})
+    try:
+        child = subprocess.Popen(
+            [*mark_prefix, *_oom_prefix(), *_group_prefix(group, leaves_daemons=leaves_daemons), *command],
+            env=clean_environment() | dict(variables or {}) | mark,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            start_new_session=True,
+        )
+    except OSError as error:
+        raise ResourceError(f"{sid}: cannot run {command[0]}: {error.strerror}") from error
+    assert child.stdout
+    assert child.stderr
+    received = {child.stdout: b"", child.stderr: b""}
+    pidfd = os.pidfd_open(child.pid)
+    try:
+        if not _read_until_exit(pidfd, received, timeout_s):
+            _terminate(child.pid, pidfd, received)
+            raise ResourceError(f"{sid}: '{' '.join(command)}' timed out after {timeout_s:g} s")
+        child.wait()
+    except CancelledError:
+        kill_command(child.pid)
+        raise
+    finally:
+        child.poll()
+        for file in received:
+            file.close()
+        os.close(pidfd)
+    output, errors = (data.decode(errors="replace") for data in received.values())
+    return ProcessResult(child.returncode, output, errors)
+
+
+def clean_environment() -> dict[str, str]:
+    """Return this daemon's environment without the variables that are meant for the daemon alone."""
+    return {name: value for name, value in os.environ.items() if name not in _OWN_VARIABLES}
+
+
+def _oom_prefix() -> list[str]:
+    """Return the command prefix that makes a helper killable by the OOM killer, from which this daemon may be
+    exempt."""
+    return _CHOOM_COMMAND if int(OOM_SCORE_PATH.read_text()) < 0 else []
+
+
+def _group_prefix(group: Path | None, *, leaves_daemons: bool) -> list[str]:
+    """Return the command prefix that puts a helper into a control group."""
+    if group is None:
+        return []
+    keep_daemons = [sys.executable, "-P", "-m", cgroup_exec.__name__, str(group)] if leaves_daemons else []
+    return [*_ENTER_GROUP_COMMAND, str(group), *keep_daemons]
+
+
+def _read_until_exit(pidfd: int, output: dict[IO[bytes], bytes], within_s: float) -> bool:
+    """Collect the helper's output until it exits; False if it has not exited within ``within_s``."""
+    until_s = now_s() + within_s
+    with selectors.DefaultSelector() as events:
+        events.register(pidfd, selectors.EVENT_READ)
+        for file in output:
+            os.set_blocking(file.fileno(), False)
+            events.register(file, selectors.EVENT_READ)
+        while True:
+            ready = events.select(min(CANCEL_POLL_INTERVAL_S, max(0.0, until_s - now_s())))
+            raise_if_cancelled()
+            # The exit is checked before the pipes are read, so they hold all that was written before it.
+            has_exited = any(key.fileobj == pidfd for key, _ in ready)
+            for file in output:
+                if not _read_available(file, output) and file in events.get_map():
+                    events.unregister(file)
+            if has_exited:
+                return True
+            if now_s() >= until_s:
+                return False
+
+
+def _read_available(file: IO[bytes], output: dict[IO[bytes], bytes]) -> bool:
+    """Read what is in the pipe, OUTPUT_CAP_BYTES at most; False at its end."""
+    with suppress(BlockingIOError):
+        data = os.read(file.fileno(), OUTPUT_CAP_BYTES)
+        output[file] = (output[file] + data)[-OUTPUT_CAP_BYTES:]
+        return data != b""
+    return True
+
+
+def _terminate(group: int, pidfd: int, output: dict[IO[bytes], bytes]) -> None:
+    """End the helper's process group. It is reaped only afterwards, so the group's number cannot have been reused."""
+    for number, wait_s in ((signal.SIGTERM, GRACE_S), (signal.SIGKILL, KILL_WAIT_S)):
+        with suppress(ProcessLookupError):
+            os.killpg(group, number)
+        _read_until_exit(pidfd, output, wait_s)

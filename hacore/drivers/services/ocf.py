@@ -1,0 +1,422 @@
+"""Services of type ``ocf``: any resource agent of the Open Cluster Framework (Debian: resource-agents).
+
+    {"agent": "heartbeat:IPaddr2", "parameters": {"ip": "192.0.2.7", "cidr_netmask": 24},
+     "start_timeout_s": 60, "stop_timeout_s": 60, "monitor_timeout_s": 20,
+     "check_level": 0, "require_link": "eth0", "validate": true}
+
+Everything but the agent is optional, unless the agent requires a parameter.
+
+An agent is a program that is called with an action and answers by its exit code; its settings are in the environment
+(github.com/ClusterLabs/OCF-spec). For ``monitor``, 0 and 8 (promoted), and the degraded variants of both, 190 and 191,
+mean that the service runs; 7 means that it does not. With 1 and 9 the service has failed: parts of it may run until it
+is stopped. With any other code the state is unknown. Agents are less strict about "not running" in a probe (interval
+0), so they are called as for a recurring monitor.
+
+Many agents report "not running" or "stopped" also when they cannot find out: the configuration is gone, or no process
+can be started. So the kernel has the last word. Agents run in the service's control group, and "not running" counts
+only if no process is left there, and if the kernel has released the service's disk or address. Otherwise the service
+has failed: it is stopped by its agent, then by force, and counts as stopped once nothing is left. That includes the
+containers and guests that appeared with its start (:mod:`hacore.drivers.services.footprint`).
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import re
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import ClassVar
+from xml.etree import ElementTree
+
+from hacore.drivers.services import held_resources, process_search, service_processes, side_effects, starters
+from hacore.drivers.services.base import (
+    Config,
+    Containment,
+    NotInstalledError,
+    ResourceDriver,
+    ResourceError,
+    ServiceBrokenError,
+    Starters,
+    StartRefusedError,
+    as_resource_error,
+)
+from hacore.drivers.services.exclusive_use import list_agent_uses
+from hacore.drivers.services.footprint import Footprint
+from hacore.drivers.services.helper_process import ProcessResult, run
+from hacore.drivers.services.proc_config import get_duration_s, read_text, validate_durations, validate_keys
+from hacore.drivers.services.service_processes import ServiceProcesses
+from hacore.linux.clock import now_s
+from hacore.linux.secret_file import is_secret_file
+
+DEFAULT_OCF_ROOT = "/usr/lib/ocf"
+"""Where the agents are, unless OCF_ROOT is set in the environment."""
+MONITOR_TIMEOUT_S, START_TIMEOUT_S = 20.0, 60.0
+MIN_STOP_TIMEOUT_S = 20.0
+"""The least time that an agent gets to stop a service: if it is killed meanwhile, it cannot stop the service by
+force."""
+META_DATA_TIMEOUT_S = 5.0
+LEFTOVER_S = 3.0
+"""How long processes may outlive the service without counting as part of it, such as the ARP sender of IPaddr2."""
+TERMINATE_S = 10.0
+"""Time from SIGTERM to SIGKILL for processes that the agent has left behind."""
+
+SUCCESS, NOT_INSTALLED, NOT_RUNNING, PROMOTED = 0, 5, 7, 8
+RUNNING_CODES = {SUCCESS, PROMOTED, 190, 191}
+BROKEN_CODES = {1, 9}
+INVALID_CODES = {4, NOT_INSTALLED, 6}
+"""The answers to ``validate-all`` that prevent a start. Agents without that action answer 1, 2 or 3, and nginx answers
+2 for valid configurations."""
+CHECK_LEVELS = (0, 10, 20)
+ERROR_MEANINGS = {
+    2: "bad parameters",
+    3: "not implemented",
+    4: "not permitted",
+    NOT_INSTALLED: "a required program is not installed on this node",
+    6: "bad configuration",
+}
+"""The meaning of exit codes that do not report the service's state."""
+
+PROCESS_AGENTS = {
+    f"heartbeat:{name}" for name in ("Delay", "Dummy", "anything", "apache", "mysql", "nginx", "pgsql", "redis")
+}
+"""The agents that are known to start nothing but processes. Any other may leave something in the kernel or
+elsewhere."""
+DOCKER_AGENTS = {"heartbeat:docker", "heartbeat:docker-compose"}
+"""The agents that report "not running" if their engine does not answer."""
+PROMOTABLE_AGENTS = {"heartbeat:galera", "heartbeat:mariadb", "heartbeat:rabbitmq-server-ha"}
+"""The agents that work only as promotable clones, although their meta-data offers a monitor without a role."""
+
+_AGENT = re.compile(r"(?:ocf:)?(\w[\w.-]*):(\w[\w.-]*)\Z")
+_PARAMETER = re.compile(r"\w[\w-]*\Z")
+
+
+class OcfResource(ResourceDriver):
+    """Manages the ``ocf`` services of one node. Agents identify a service by its name, without ``ocf:``, and
+    parameters."""
+
+    can_migrate = False
+    is_identified_by_config = True
+    stop_timeout_s: ClassVar[float] = 60.0
+
+    @staticmethod
+    def validate(sid: str, config: Config) -> None:
+        """Raise :class:`ResourceError` for a malformed configuration; if the agent is installed, also for wrong
+        parameters."""
+        timeouts = ("start_timeout_s", "stop_timeout_s", "monitor_timeout_s")
+        validate_keys(sid, config, "agent", "parameters", *timeouts, "check_level", "require_link", "validate")
+        validate_durations(sid, config, *timeouts)
+        if str(config.get("check_level", 0)) not in map(str, CHECK_LEVELS):
+            raise ResourceError(f"{sid}: 'check_level' must be one of {CHECK_LEVELS}")
+        if not isinstance(config.get("require_link", ""), str):
+            raise ResourceError(f"{sid}: 'require_link' must be the name of a network interface, such as eth0")
+        if not isinstance(config.get("validate", True), bool):
+            raise ResourceError(f"{sid}: 'validate' must be true or false")
+        parameters = _check_parameters(sid, config)
+        if _agent_path(sid, config).exists():
+            _validate_with_meta_data(sid, config, parameters)
+
+    @staticmethod
+    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
+        """Return the address, disk or directory that the agent's parameters name."""
+        parameters = {
+            name: str(value).lower() if isinstance(value, bool) else str(value)
+            for name, value in _check_parameters(sid, config).items()
+        }
+        return list_agent_uses(agent_id(sid, config), _instance_name(sid), parameters)
+
+    @staticmethod
+    def can_continue_elsewhere(sid: str, config: Config) -> bool:
+        """Whether the agent may have passed its start on to a daemon."""
+        return agent_id(sid, config) not in {*held_resources.CHECKS, *PROCESS_AGENTS}
+
+    def check_containment(self, sid: str, config: Config) -> Containment:
+        """See :meth:`ResourceDriver.check_containment`."""
+        agent = agent_id(sid, config)
+        if agent in held_resources.CHECKS:
+            return Containment(True, f"the kernel shows whether the resource of {agent} is released")
+        if agent not in PROCESS_AGENTS:
+            return Containment(False, f"hacore has no kernel check for what {agent} starts")
+        with as_resource_error(sid):
+            return self._footprint(sid, config).check_containment(ServiceProcesses(self.home, sid).find_pids())
+
+    def check_starters(self, sid: str, config: Config) -> Starters:
+        """Search the container or guest that the parameters name, and those that the agent has started."""
+        plain = {
+            name: str(value) for name, value in _check_parameters(sid, config).items() if not is_secret_file(value)
+        }
+        with as_resource_error(sid):
+            named = starters.check_agent(agent_id(sid, config), _instance_name(sid), plain)
+            return Starters.join([named, starters.check_workloads(self._footprint(sid, config).list_own_workloads())])
+
+    def probe(self, sid: str, config: Config, *, expects_errors: bool = False) -> bool:
+        """Run the agent's action ``monitor``, and check "not running" with the kernel. Also true while a start is in
+        progress, even one by an earlier process. With ``expects_errors``, the agent's errors mean "not running"."""
+        if self._is_being_started(sid, config):
+            return True
+        result = self._monitor(sid, config)
+        if result.code in RUNNING_CODES:
+            _require_link(sid, config)
+            return True
+        if result.code in BROKEN_CODES and not expects_errors:
+            raise ServiceBrokenError(f"{sid}: the service has failed: {result.reason}")
+        if result.code != NOT_RUNNING and not expects_errors:
+            error = NotInstalledError if result.code == NOT_INSTALLED else ResourceError
+            raise error(f"{sid}: {_agent_name(config)} cannot determine whether it runs: {_failure_reason(result)}")
+        with as_resource_error(sid):
+            if remains := self._find_remains(sid, config):
+                raise ServiceBrokenError(f"{sid}: {_agent_name(config)} reports that it is not running, but {remains}")
+            _require_engine(sid, config)
+            self._footprint(sid, config).require_no_remains()
+        return False
+
+    def probe_without_prerequisites(self, sid: str, config: Config) -> bool:
+        """Let the kernel answer if the agent fails, as it does without the disk that has its configuration."""
+        return self.probe(sid, config, expects_errors=True)
+
+    def probe_copy(self, sid: str, config: Config) -> bool:
+        """Ask only the agent. The kernel's checks never show that the service runs, and they scan all processes."""
+        result = self._monitor(sid, config)
+        if result.code not in {*RUNNING_CODES, NOT_RUNNING}:
+            raise ResourceError(f"{sid}: the monitor of {_agent_name(config)} failed: {_failure_reason(result)}")
+        return result.code != NOT_RUNNING
+
+    def list_probed_names(self, sid: str, config: Config) -> list[str]:
+        """Add the mount point: two services may mount one share there, and the agent cannot tell which of them has."""
+        check = held_resources.CHECKS.get(agent_id(sid, config))
+        held = [f"{agent_id(sid, config)} at {check.get_name(_parameters(sid, config))}"] if check else []
+        return [*super().list_probed_names(sid, config), *held]
+
+    def _monitor(self, sid: str, config: Config) -> ProcessResult:
+        return self._run_agent(sid, config, "monitor", get_duration_s(config, "monitor_timeout_s", MONITOR_TIMEOUT_S))
+
+    def start(self, sid: str, config: Config) -> None:
+        """Run the agent's actions ``validate-all`` and ``start``, which returns when the service is up."""
+        if self._is_being_started(sid, config):
+            return
+        _require_link(sid, config)
+        timeout_s = get_duration_s(config, "start_timeout_s", START_TIMEOUT_S)
+        if config.get("validate", True):
+            result = self._run_agent(sid, config, "validate-all", timeout_s)
+            if result.code in INVALID_CODES:
+                error = NotInstalledError if result.code == NOT_INSTALLED else StartRefusedError
+                raise error(f"{sid}: validate-all of {_agent_name(config)} failed: {_failure_reason(result)}")
+        with as_resource_error(sid), self.refusing_starters(sid, config), self._watch_start(sid, config):
+            self._run_action(sid, config, "start", timeout_s)
+
+    def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
+        """Run the agent's action ``stop``, and end by force what it leaves behind. Without the agent the service cannot
+        be stopped."""
+        stop_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s)
+        stop_s = stop_s if timeout_s is None else max(timeout_s, MIN_STOP_TIMEOUT_S)
+        processes, footprint = ServiceProcesses(self.home, sid), self._footprint(sid, config)
+        with as_resource_error(sid):
+            footprint.begin_stop(processes.group.pids())
+            until_s = now_s() + stop_s
+            failure = self._try_to_stop(sid, config, stop_s)
+            if processes.wait_for_end(LEFTOVER_S) is not None:
+                processes.terminate(TERMINATE_S)
+                failure = self._try_to_stop(sid, config, stop_s)  # removes what the processes needed, such as mounts
+            if failure:
+                raise failure
+            if check := held_resources.CHECKS.get(agent_id(sid, config)):
+                check.release(sid, _parameters(sid, config))
+            if remains := self._find_remains(sid, config):
+                raise ResourceError(f"{sid}: {_agent_name(config)} reports that it is stopped, but {remains}")
+            _require_engine(sid, config)
+            footprint.finish_stop(until_s, was_orderly=True)
+
+    def kill(self, sid: str, config: Config) -> None:
+        """Kill the service's processes, then run the agent's ``stop`` for addresses, mounts and the like."""
+        with as_resource_error(sid):
+            ServiceProcesses(self.home, sid).kill()
+        self.stop(sid, config, None)
+        if self.probe(sid, config):
+            raise ResourceError(f"{sid}: {_agent_name(config)} reports that it still runs after its stop")
+
+    def migrate(self, sid: str, config: Config, target: str) -> bool:
+        """Return False: the migration actions that some agents have are not used."""
+        return False
+
+    def _footprint(self, sid: str, config: Config) -> Footprint:
+        if agent_id(sid, config) in held_resources.CHECKS:
+            return Footprint(self.home, sid, "")
+        return Footprint(self.home, sid, " ".join(map(str, _check_parameters(sid, config).values())))
+
+    @contextmanager
+    def _watch_start(self, sid: str, config: Config) -> Iterator[None]:
+        agent, footprint = agent_id(sid, config), self._footprint(sid, config)
+        if check := held_resources.CHECKS.get(agent):
+            footprint.claim(check.get_name(_parameters(sid, config)))
+            yield
+        else:
+            with footprint.watch_start(hands_over=agent not in PROCESS_AGENTS):
+                yield
+                footprint.settle(ServiceProcesses(self.home, sid).group.pids, 0)
+
+    def _is_being_started(self, sid: str, config: Config) -> bool:
+        with as_resource_error(sid):
+            command = [str(_agent_path(sid, config)), "start"]
+            starters = [
+                process
+                for process in process_search.running_processes().values()
+                # What a finished start has left in the background has the same command line, but not its own session.
+                if process.session == process.pid
+                and process_search.is_from_trusted_user(process)
+                and process_search.command_line(process)[-2:] == command
+            ]
+            return bool(ServiceProcesses(self.home, sid).find_by_environment(starters))
+
+    def _find_remains(self, sid: str, config: Config) -> str:
+        """Return what the kernel still has of the service, such as "its processes run: 812 (postgres)"; "" if
+        nothing."""
+        processes = ServiceProcesses(self.home, sid)
+        remaining = processes.wait_for_end(LEFTOVER_S)
+        if remaining is not None:
+            return f"its processes run: {service_processes.describe(remaining)}"
+        processes.forget()
+        check = held_resources.CHECKS.get(agent_id(sid, config))
+        return check.find_holder(sid, _parameters(sid, config)) if check else ""
+
+    def _try_to_stop(self, sid: str, config: Config, timeout_s: float) -> ResourceError | None:
+        """Run the agent's action ``stop``; return why it failed, or None."""
+        try:
+            self._run_action(sid, config, "stop", timeout_s)
+        except ResourceError as problem:
+            return problem
+        return None
+
+    def _run_action(self, sid: str, config: Config, action: str, timeout_s: float) -> None:
+        result = self._run_agent(sid, config, action, timeout_s)
+        if result.code != SUCCESS:
+            error = NotInstalledError if result.code == NOT_INSTALLED else ResourceError
+            raise error(f"{sid}: {_agent_name(config)} failed to {action} it: {_failure_reason(result)}")
+
+    def _run_agent(self, sid: str, config: Config, action: str, timeout_s: float) -> ProcessResult:
+        agent, processes = _agent_path(sid, config), ServiceProcesses(self.home, sid)
+        if not agent.exists():
+            raise NotInstalledError(f"{sid}: cannot run {agent}: {os.strerror(errno.ENOENT)}")
+        variables = _agent_environment(sid, agent, _parameters(sid, config), self.node)
+        variables["OCF_RESKEY_CRM_meta_timeout"] = f"{timeout_s * 1000:.0f}"
+        if action == "monitor":
+            variables["OCF_RESKEY_CRM_meta_interval"] = "10000"
+            if "check_level" in config:
+                variables["OCF_CHECK_LEVEL"] = str(config["check_level"])
+        with as_resource_error(sid):
+            variables |= processes.create_mark() if action == "start" else processes.read_mark()
+            group = processes.create_group() if action == "start" else processes.group.entrance
+        return run(sid, (str(agent), action), timeout_s, variables, group, leaves_daemons=action == "start")
+
+
+def _require_engine(sid: str, config: Config) -> None:
+    """Raise :class:`ResourceError` if containers run while Docker is down. An adopted one is in no footprint."""
+    if agent_id(sid, config) not in DOCKER_AGENTS:
+        return
+    if any(re.match(r"(?!.*/user@).*/docker[-/]", found.name) for found in side_effects.list_workloads()):
+        result = run(sid, ("docker", "version"), MONITOR_TIMEOUT_S)
+        if result.code != 0:
+            raise ResourceError(f"{sid}: containers run, but Docker does not answer: {result.reason}; start Docker")
+
+
+def _require_link(sid: str, config: Config) -> None:
+    """Raise :class:`ServiceBrokenError` if the service needs a network link that is down. IPaddr2 does not notice."""
+    interface = config.get("require_link")
+    if interface and not held_resources.has_link(sid, _parameters(sid, config), interface):
+        raise ServiceBrokenError(f"{sid}: {interface} has no link; see `ip link show {interface}`")
+
+
+def _root() -> str:
+    return os.environ.get("OCF_ROOT", DEFAULT_OCF_ROOT)
+
+
+def _instance_name(sid: str) -> str:
+    """Return the service's name for agents. They would take anything after a colon for the number of a clone."""
+    return sid.partition(":")[2]
+
+
+def _agent_name(config: Config) -> str:
+    return str(config.get("agent"))
+
+
+def agent_id(sid: str, config: Config) -> str:
+    """Return PROVIDER:AGENT."""
+    agent = _agent_path(sid, config)
+    return f"{agent.parent.name}:{agent.name}"
+
+
+def _failure_reason(result: ProcessResult) -> str:
+    return f"{ERROR_MEANINGS[result.code]}: {result.reason}" if result.code in ERROR_MEANINGS else result.reason
+
+
+def _agent_path(sid: str, config: Config) -> Path:
+    """Return the path of the agent's program, which may not exist."""
+    agent = config.get("agent")
+    match = _AGENT.match(agent) if isinstance(agent, str) else None
+    if not match:
+        raise ResourceError(f"{sid}: 'agent' must be PROVIDER:AGENT, such as heartbeat:IPaddr2")
+    return Path(_root(), "resource.d", *match.groups())
+
+
+def _check_parameters(sid: str, config: Config) -> Mapping[str, object]:
+    """Return the parameters as they are configured. Raises :class:`ResourceError` if they are malformed."""
+    parameters = config.get("parameters", {})
+    if not isinstance(parameters, Mapping):
+        raise ResourceError(f"{sid}: 'parameters' must map names to values")
+    for name, value in parameters.items():
+        if not isinstance(name, str) or not _PARAMETER.match(name):
+            raise ResourceError(f"{sid}: 'parameters': bad name {name!r}")
+        if not (is_secret_file(value) or isinstance(value, (str, int, float))) or "\0" in str(value):
+            raise ResourceError(f"{sid}: 'parameters': {name} must be a string or a number")
+    return parameters
+
+
+def _parameters(sid: str, config: Config) -> dict[str, str]:
+    """Return the parameters as the agent gets them, with the secrets that are in files on this node."""
+    return {
+        name: str(value).lower()
+        if isinstance(value, bool)
+        else read_text(sid, value if is_secret_file(value) else str(value))
+        for name, value in _check_parameters(sid, config).items()
+    }
+
+
+def _agent_environment(sid: str, agent: Path, parameters: Mapping[str, str], node: str) -> dict[str, str]:
+    """Return the environment variables that the OCF standard defines for agents."""
+    return {
+        "OCF_ROOT": _root(),
+        "OCF_RA_VERSION_MAJOR": "1",
+        "OCF_RA_VERSION_MINOR": "1",
+        "OCF_RESOURCE_INSTANCE": _instance_name(sid),
+        "OCF_RESOURCE_TYPE": agent.name,
+        "OCF_RESOURCE_PROVIDER": agent.parent.name,
+        "OCF_RESKEY_CRM_meta_on_node": node,
+        "LC_ALL": "C.UTF-8",
+        **{f"OCF_RESKEY_{name}": value for name, value in parameters.items()},
+    }
+
+
+def _validate_with_meta_data(sid: str, config: Config, parameters: Collection[str]) -> None:
+    """Raise :class:`ResourceError` for an agent that needs promotion, and for unknown or missing parameters."""
+    agent = _agent_path(sid, config)
+    result = run(sid, (str(agent), "meta-data"), META_DATA_TIMEOUT_S, _agent_environment(sid, agent, {}, ""))
+    try:
+        meta_data = ElementTree.fromstring(result.output)  # noqa: S314 - printed by a program that root runs
+    except ElementTree.ParseError as error:
+        raise ResourceError(f"{sid}: cannot parse the meta-data of {_agent_name(config)}: {error}") from error
+    roles = [action.get("role", "Started") for action in meta_data.iterfind("actions/action[@name='monitor']")]
+    if (roles and "Started" not in roles) or agent_id(sid, config) in PROMOTABLE_AGENTS:
+        raise ResourceError(
+            f"{sid}: {_agent_name(config)} works only as a promotable clone, but hacore runs one instance and never "
+            "promotes it; use shared storage and an agent for a single instance"
+        )
+    described = meta_data.iterfind("parameters/parameter")
+    known = {element.get("name", ""): element.get("required") == "1" for element in described}
+    for name in parameters:
+        if name not in known:
+            raise ResourceError(
+                f"{sid}: {_agent_name(config)} has no parameter {name!r} (known: {', '.join(sorted(known))})"
+            )
+    missing = [name for name, required in known.items() if required and name not in parameters]
+    if missing:
+        raise ResourceError(f"{sid}: {_agent_name(config)} requires the parameter {missing[0]!r}")

@@ -1,0 +1,160 @@
+"""Find the processes of this machine that belong to a service."""
+
+# ruff: noqa: PTH208 -- one scan reads thousands of files, and pathlib would take most of the time
+
+from __future__ import annotations
+
+import os
+import stat
+import time
+from collections.abc import Collection, Iterable, Iterator, Mapping
+
+from hacore.linux import procfs
+from hacore.linux.procfs import GONE_ERRORS, Process
+from hacore.linux.statx import read_cached_status
+
+
+def find_process(pid: int) -> Process | None:
+    """Return the process with this pid; None if there is none, or if it is a zombie or a thread of the kernel."""
+    process = procfs.read_process(pid)
+    return process if process and process.was_alive and not process.is_kernel_thread else None
+
+
+def processes_newest_first(known: Collection[int] = ()) -> Iterator[Process]:
+    """Yield all processes but this one and those whose pids are ``known``, each read when it is requested; highest pid
+    first, which is usually the newest."""
+    pids = sorted(set(procfs.pids()) - {os.getpid(), *known}, reverse=True)
+    return (found for pid in pids if (found := find_process(pid)))
+
+
+def running_processes(known: Collection[int] = ()) -> dict[int, Process]:
+    """Return all processes but this one and those whose pids are ``known``, by pid."""
+    return {process.pid: process for process in processes_newest_first(known)}
+
+
+def with_environment(processes: Iterable[Process], variable: bytes) -> set[int]:
+    """Return the pids of the processes that have ``variable`` (``NAME=value``) in their environment.
+
+    Processes whose environment this user may not read are omitted.
+    """
+    found: set[int] = set()
+    unreadable = list(processes)
+    # During an exec a process shows an empty environment for some microseconds: read those again.
+    for pause_s in (0, 0.001, 0.002):
+        time.sleep(pause_s if unreadable else 0)
+        environments = [(process, _read_environment(process)) for process in unreadable]
+        found |= {process.pid for process, text in environments if b"\0" + variable + b"\0" in b"\0" + (text or b"")}
+        unreadable = [process for process, text in environments if text == b""]
+    return found
+
+
+def find_in_environment(processes: Iterable[Process], beginning: bytes) -> bytes | None:
+    """Return the rest of the first variable that begins with ``beginning``, in the environment of a process that other
+    users cannot have started."""
+    for process in processes:
+        _, found, rest = (b"\0" + (_read_environment(process) or b"")).partition(b"\0" + beginning)
+        if found and is_from_trusted_user(process):
+            return rest.partition(b"\0")[0]
+    return None
+
+
+def is_from_trusted_user(process: Process) -> bool:
+    """Whether only root or the user of this process can have started the process.
+
+    A set-user-ID program runs as root for any user: sudo waits for a password with arguments that its caller has
+    chosen.
+    """
+    status = procfs.read_file(f"/proc/{process.pid}/status") or b""
+    users = next((line.split()[1:] for line in status.splitlines() if line.startswith(b"Uid:")), [])
+    if not users or not set(map(int, users)) <= {0, os.geteuid()}:
+        return False
+    program = read_cached_status(f"/proc/{process.pid}/exe")
+    return program is not None and not program.mode & stat.S_ISUID
+
+
+def with_open_files(processes: Iterable[Process], device: int) -> set[int]:
+    """Return the pids of the processes that have a file, or their working directory, on the block device."""
+    found = set()
+    for process in processes:
+        if process.pid == 1:
+            continue  # init uses no disk of a service
+        for path in (f"/proc/{process.pid}/cwd", *_descriptors(f"/proc/{process.pid}")):
+            file = read_cached_status(path)
+            if file and device in {file.file_system, file.device}:
+                found.add(process.pid)
+    return found
+
+
+def list_sockets(pids: Iterable[int]) -> set[int]:
+    """Return the inodes of the sockets that these processes have open."""
+    targets = (procfs.read_link(path) for pid in pids for path in _descriptors(f"/proc/{pid}"))
+    return {int(target.removeprefix("socket:[")[:-1]) for target in targets if target.startswith("socket:[")}
+
+
+def command_line(process: Process) -> list[str]:
+    """Return the process's command line; a single word if the process has replaced it by a title."""
+    return os.fsdecode((procfs.read_file(f"/proc/{process.pid}/cmdline") or b"").rstrip(b"\0")).split("\0")
+
+
+def describe(pid: int) -> str:
+    """Return the process's pid and the name of its program, such as ``812 (postgres)``."""
+    name = os.fsdecode((procfs.read_file(f"/proc/{pid}/comm") or b"").rstrip(b"\n"))
+    return f"{pid} ({name})" if name else str(pid)
+
+
+def in_cgroup(processes: Iterable[Process], path: str) -> set[int]:
+    """Return the pids of the processes in the control group ``path`` or below it. Paths are relative to systemd's
+    root."""
+    roots = {group.removesuffix("/init.scope").rstrip("/") for group in _cgroups(1)}
+    if not roots:
+        raise PermissionError("cannot read the control groups of processes (/proc/1/cgroup); run hacore as root")
+    wanted = {top + path for top in roots}
+    return {
+        process.pid
+        for process in processes
+        if any(
+            group in wanted or group.startswith(tuple(f"{parent}/" for parent in wanted))
+            for group in _cgroups(process.pid)
+        )
+    }
+
+
+def with_descendants(processes: Mapping[int, Process], pids: Iterable[int]) -> list[Process]:
+    """Return the processes with these pids and all their descendants."""
+    children: dict[int, list[int]] = {}
+    for process in processes.values():
+        children.setdefault(process.parent, []).append(process.pid)
+    found: dict[int, Process] = {}
+    waiting = list(pids)
+    while waiting:
+        pid = waiting.pop()
+        if pid not in found:
+            found[pid] = processes[pid]
+            waiting += children.get(pid, [])
+    return list(found.values())
+
+
+def _proc_dirs(process: Process) -> list[str]:
+    """Return the directories below /proc that describe the process: its own, or its threads' once the first has
+    ended."""
+    return procfs.thread_dirs(process.pid) if process.main_thread_ended else [f"/proc/{process.pid}"]
+
+
+def _read_environment(process: Process) -> bytes | None:
+    """Return the process's initial environment, as NAME=value with a zero byte after each; None if it is not
+    readable."""
+    parts = [text for proc_dir in _proc_dirs(process) if (text := procfs.read_file(f"{proc_dir}/environ")) is not None]
+    return b"".join(parts) if parts else None
+
+
+def _cgroups(pid: int) -> set[str]:
+    """Return the process's control groups, one per hierarchy (man 7 cgroups): ``0::/system.slice/ssh.service``."""
+    return {line.split(":", 2)[2] for line in os.fsdecode(procfs.read_file(f"/proc/{pid}/cgroup") or b"").splitlines()}
+
+
+def _descriptors(proc_dir: str) -> list[str]:
+    """Return the paths of a process's open descriptors, as far as this user may see them."""
+    try:
+        return [f"{proc_dir}/fd/{fd}" for fd in os.listdir(f"{proc_dir}/fd")]
+    except (*GONE_ERRORS, PermissionError):
+        return []

@@ -1,0 +1,292 @@
+"""Services of types ``vm`` and ``ct``: virtual machines and containers of Proxmox VE, managed with ``qm`` and ``pct``.
+
+    {"start_timeout_s": 120, "stop_timeout_s": 180, "migrate_timeout_s": 3600}
+
+All are optional: ``vm:100`` is the guest 100. hacore's nodes must have the same names as in Proxmox.
+
+Theory of operation. The guest's configuration is a file below the directory of one node, /etc/pve/nodes/NODE, and
+Proxmox can start it only there. So hacore moves the file before it starts a guest on another node, but only from a node
+that has released the guest, or was fenced while it had it. That a node is offline in Proxmox is no evidence, because
+its guests keep running. The guest's disks must be on storage that both nodes share.
+
+A guest is down when ``status`` reports it as stopped, no start is in progress, and its control group is empty. On a
+node that does not have the file there is no status, and the other two conditions suffice. Any unexpected answer is an
+error.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import os
+import signal
+from collections.abc import Collection
+from contextlib import suppress
+from pathlib import Path
+from typing import ClassVar
+
+from hacore.drivers.services import process_search
+from hacore.drivers.services.base import (
+    Config,
+    Containment,
+    ResourceDriver,
+    ResourceError,
+    Starters,
+    as_resource_error,
+)
+from hacore.drivers.services.helper_process import ProcessResult, run
+from hacore.drivers.services.operation import pause
+from hacore.drivers.services.orphans import MUST_FINISH_VARIABLE
+from hacore.drivers.services.proc_config import get_duration_s, validate_durations, validate_keys
+from hacore.linux.clock import now_s
+from hacore.linux.procfs import Process, send_signal
+
+PVE_ROOT = Path("/etc/pve")
+"""The cluster file system. It is accessed only by helpers with a timeout, because it hangs when its daemon does."""
+CALL_TIMEOUT_S = 15.0
+"""How long a query may take. Proxmox's tools wait up to 10 s for a lock."""
+START_TIMEOUT_S, MIGRATE_TIMEOUT_S = 120.0, 3600.0
+KILL_WAIT_S = 30.0
+"""How long a forced stop may take."""
+POLL_INTERVAL_S = 0.5
+MIN_GUEST_ID = 100
+
+
+class _Guest(ResourceDriver):
+    """Base class of virtual machines and containers."""
+
+    is_identified_by_config = False
+    stop_timeout_s: ClassVar[float]
+    tool: ClassVar[str]
+    config_dir: ClassVar[str]
+    """The directory of the configurations, below a node's directory."""
+    api_type: ClassVar[str]
+    """The type's name in Proxmox's API."""
+    start_task: ClassVar[str]
+    """The name of Proxmox's task that starts a guest."""
+    cgroup: ClassVar[str]
+    """The control group of a running guest."""
+
+    @staticmethod
+    def validate(sid: str, config: Config) -> None:
+        """Raise :class:`ResourceError` for an invalid guest id, an unknown key or an invalid timeout."""
+        timeouts = ("start_timeout_s", "stop_timeout_s", "migrate_timeout_s")
+        validate_keys(sid, config, *timeouts)
+        validate_durations(sid, config, *timeouts)
+        _guest_id(sid)
+
+    @staticmethod
+    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
+        """Return nothing: only its id identifies a guest."""
+        return []
+
+    @staticmethod
+    def can_continue_elsewhere(sid: str, config: Config) -> bool:
+        """Return True: Proxmox's tasks outlive the command, and a migration has a part on the target."""
+        return True
+
+    def check_containment(self, sid: str, config: Config) -> Containment:
+        """Never contained. The control group shows the end of the guest, but not that of a backup that will resume it,
+        or of writes that QEMU's own storage clients have left in a socket."""
+        return Containment(False, "Proxmox's tasks and storage connections are outside its control group")
+
+    def check_starters(self, sid: str, config: Config) -> Starters:
+        """Check ``onboot``, which Proxmox shows only on the node that has the guest's configuration."""
+        if self._find_node(sid) != self.node:
+            return Starters((), ())
+        settings = map(str.split, self._run_tool(sid, CALL_TIMEOUT_S, "config").output.splitlines())
+        starter = f"Proxmox starts it when its node boots; run {self.tool} set {_guest_id(sid)} --onboot 0"
+        return Starters(("its setting onboot",), (starter,) if ["onboot:", "1"] in settings else ())
+
+    def probe(self, sid: str, config: Config) -> bool:
+        """See :meth:`ResourceDriver.probe`. True in any state but ``stopped``, and during a start or an incoming
+        migration."""
+        number = _guest_id(sid)
+        with as_resource_error(sid):
+            processes = process_search.running_processes().values()
+            if any(self._is_starter(number, process) for process in processes):
+                return True
+            if process_search.in_cgroup(processes, self.cgroup.format(number)):
+                return True
+        return self._find_node(sid) == self.node and self._status(sid) != "stopped"
+
+    def probe_copy(self, sid: str, config: Config) -> bool:
+        """Return False: Proxmox runs a guest only where its configuration is, or is migrating to. That is no copy."""
+        return False
+
+    def start(self, sid: str, config: Config) -> None:
+        """Start the guest, whose configuration must be on this node."""
+        if self.probe(sid, config):
+            return
+        with self.refusing_starters(sid, config):
+            self._run_tool(sid, get_duration_s(config, "start_timeout_s", START_TIMEOUT_S), "start")
+
+    def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
+        """Shut the guest down, and power it off after the timeout, even if it is locked."""
+        if timeout_s is None:
+            timeout_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s)
+        if not self.probe(sid, config):
+            return
+        if timeout_s > 0:
+            with suppress(ResourceError):  # if it fails, the guest is stopped by force below
+                run(
+                    sid,
+                    self._command(sid, "shutdown", "--timeout", f"{math.ceil(timeout_s)}"),
+                    timeout_s + CALL_TIMEOUT_S,
+                )
+        if self.probe(sid, config):
+            self._run_tool(sid, KILL_WAIT_S, "stop", "--skiplock", "1")
+        give_up_s = now_s() + KILL_WAIT_S
+        while self.probe(sid, config):
+            if now_s() >= give_up_s:
+                raise ResourceError(
+                    f"{sid}: {self.tool} has stopped it, but some of its processes still run on {self.node}"
+                )
+            pause(POLL_INTERVAL_S)
+
+    def kill(self, sid: str, config: Config) -> None:
+        """Kill the processes in the guest's control group, then power it off. Raises while Proxmox migrates it."""
+        number = _guest_id(sid)
+        with as_resource_error(sid):
+            processes = process_search.running_processes()
+            for pid in process_search.in_cgroup(processes.values(), self.cgroup.format(number)):
+                send_signal(processes[pid], signal.SIGKILL)
+            for process in processes.values():
+                is_task = f"migrate:{number}:" in process_search.command_line(process)[0]  # qmigrate or vzmigrate
+                if is_task and process_search.is_from_trusted_user(process):
+                    raise ResourceError(f"{sid}: its migration is still in progress (process {process.pid})")
+        self.stop(sid, config, 0)
+
+    def migrate(self, sid: str, config: Config, target: str) -> bool:
+        """Migrate the guest; True if its configuration is on ``target`` and no part of it runs here."""
+        self._run_tool(
+            sid,
+            get_duration_s(config, "migrate_timeout_s", MIGRATE_TIMEOUT_S),
+            "migrate",
+            target,
+            *self._migrate_options(),
+        )
+        return self._find_node(sid) == target and not self.probe(sid, config)
+
+    def _migrate_options(self) -> tuple[str, ...]:
+        return ()
+
+    def _is_starter(self, number: str, process: Process) -> bool:
+        """Whether the process is the tool or the Proxmox task that starts the guest."""
+        if not process_search.is_from_trusted_user(process):
+            return False
+        arguments = process_search.command_line(process)
+        is_tool = arguments[-2:] == ["start", number] and Path(arguments[-3:][0]).name == self.tool
+        return is_tool or f":{self.start_task}:{number}:" in arguments[0]
+
+    # ----------------------------------------------------------------------------------------------- querying Proxmox
+
+    def _command(self, sid: str, command: str, *arguments: str) -> tuple[str, ...]:
+        return self.tool, command, _guest_id(sid), *arguments
+
+    def _run_tool(self, sid: str, timeout_s: float, command: str, *arguments: str) -> ProcessResult:
+        return _run_checked(sid, timeout_s, *self._command(sid, command, *arguments))
+
+    def _status(self, sid: str) -> str:
+        fields = self._run_tool(sid, CALL_TIMEOUT_S, "status").output.split()
+        if len(fields) != 2 or fields[0] != "status:":  # noqa: PLR2004 - a name and a value
+            raise ResourceError(f"{sid}: {self.tool} status printed {' '.join(fields)!r}")
+        return fields[1]
+
+    def _find_node(self, sid: str) -> str:
+        """Return the node that has the guest's configuration; "" if none has."""
+        name = f"{_guest_id(sid)}.conf"
+        nodes_dir = str(PVE_ROOT / "nodes")
+        find = ("find", nodes_dir, "-mindepth", "3", "-maxdepth", "3", "-path", f"*/{self.config_dir}/{name}")
+        nodes = [Path(line).parts[-3] for line in _run_checked(sid, CALL_TIMEOUT_S, *find).output.splitlines()]
+        if len(nodes) > 1:
+            raise ResourceError(f"{sid}: its configuration exists on several nodes: {', '.join(nodes)}")
+        return nodes[0] if nodes else ""
+
+    def find_holder(self, sid: str, config: Config, released_by: Collection[str]) -> str:
+        """Return the node that has the configuration, unless it may be taken from there."""
+        owner = self._find_node(sid)
+        return "" if owner in {"", self.node} or self._can_take_from(sid, owner, released_by) else owner
+
+    def _can_take_from(self, sid: str, owner: str, released_by: Collection[str]) -> bool:
+        """A released guest may have been started again by hand, which only a node that is online can show."""
+        return owner in released_by and not (_is_online(sid, owner) and self._status_on(sid, owner) != "stopped")
+
+    def take_over(self, sid: str, config: Config, released_by: Collection[str]) -> None:
+        """Move the configuration to this node."""
+        owner = self._find_node(sid)
+        if owner == self.node:
+            return
+        if not owner:
+            raise ResourceError(f"{sid}: no node has a guest with this id")
+        if not self._can_take_from(sid, owner, released_by):
+            raise ResourceError(f"{sid}: {owner} has its configuration, and it may run there; see hacore status")
+        source, target = (
+            PVE_ROOT / "nodes" / node / self.config_dir / f"{_guest_id(sid)}.conf" for node in (owner, self.node)
+        )
+        _run_checked(sid, CALL_TIMEOUT_S, "mv", "--no-clobber", "--no-target-directory", str(source), str(target))
+        if self._find_node(sid) != self.node:
+            raise ResourceError(f"{sid}: could not move its configuration from {owner} to {self.node}")
+
+    def _status_on(self, sid: str, node: str) -> str:
+        api_path = f"/nodes/{node}/{self.api_type}/{_guest_id(sid)}/status/current"
+        return str(_run_json(sid, "pvesh", "get", api_path, "--output-format", "json").get("status"))
+
+
+class VmResource(_Guest):
+    """Manages the ``vm`` services of one node."""
+
+    can_migrate = True
+    stop_timeout_s = 180.0
+    tool, config_dir, api_type, start_task, cgroup = "qm", "qemu-server", "qemu", "qmstart", "/qemu.slice/{}.scope"
+
+    def _migrate_options(self) -> tuple[str, ...]:
+        return ("--online", "1")
+
+
+class ContainerResource(_Guest):
+    """Manages the ``ct`` services of one node."""
+
+    can_migrate = False
+    stop_timeout_s = 60.0
+    tool, config_dir, api_type, start_task, cgroup = "pct", "lxc", "lxc", "vzstart", "/lxc/{}"
+
+    def migrate(self, sid: str, config: Config, target: str) -> bool:
+        """Stop the container and move it; the LRM of the target starts it there."""
+        self.stop(sid, config, None)
+        return super().migrate(sid, config, target)
+
+
+def _guest_id(sid: str) -> str:
+    number = sid.partition(":")[2]
+    if not number.isdecimal() or str(int(number)) != number or int(number) < MIN_GUEST_ID:
+        raise ResourceError(f"{sid}: the id of a Proxmox guest is a number from {MIN_GUEST_ID}, such as vm:100")
+    return number
+
+
+def _run_checked(sid: str, timeout_s: float, *command: str) -> ProcessResult:
+    starts_task = command[1] in {"start", "migrate"}
+    result = run(sid, command, timeout_s, {"LC_ALL": "C.UTF-8", MUST_FINISH_VARIABLE: f"{starts_task:d}"})
+    if result.code != 0:
+        raise ResourceError(f"{sid}: {' '.join(command[:2])}: {result.reason}")
+    return result
+
+
+def _run_json(sid: str, *command: str) -> dict[str, object]:
+    """Run a helper, and return the JSON object that it prints."""
+    try:
+        answer = json.loads(_run_checked(sid, CALL_TIMEOUT_S, *command).output)
+    except json.JSONDecodeError:
+        answer = None
+    if not isinstance(answer, dict):
+        raise ResourceError(f"{sid}: {' '.join(command)} did not print a JSON object")
+    return answer
+
+
+def _is_online(sid: str, node: str) -> bool:
+    """Whether the node is online in the quorate part of the cluster. Raises :class:`ResourceError` without quorum."""
+    members = _run_json(sid, "cat", os.fspath(PVE_ROOT / ".members"))
+    cluster, nodes = members.get("cluster"), members.get("nodelist")
+    if not isinstance(cluster, dict) or cluster.get("quorate") != 1 or not isinstance(nodes, dict):
+        raise ResourceError(f"{sid}: this node has no quorum in the Proxmox cluster; see pvecm status")
+    return node in nodes and nodes[node].get("online") == 1

@@ -1,0 +1,251 @@
+"""The processes of one service on this node: find all of them, and end them.
+
+The processes in the service's *control group* belong to it, see :mod:`hacore.drivers.services.control_group`. So do
+processes that have the service's *mark*: the environment variable ``HACORE_SERVICE``, which ends with a random word.
+Both are set before a process becomes the service, and the kernel passes them on in the fork itself. The mark finds
+processes of root that have moved to another group. Where control groups are unavailable, it is all there is, and counts
+for processes of any user.
+
+The main process of a ``proc`` service, its session, and all descendants count as well: under systemd, ``su`` moves its
+process to another control group.
+
+No other user can make a process count, and no service can make another process count. Only this user can enter the
+group, and read or write the files that contain the word (``SID.mark``) and the main process (``SID.lock``). Services
+inherit neither of them.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Collection
+from contextlib import suppress
+from pathlib import Path
+from secrets import token_hex
+from urllib.parse import quote
+
+from hacore.drivers.services import ofd_locks, process_search
+from hacore.drivers.services.base import ResourceError
+from hacore.drivers.services.control_group import create_group, find_linked_group
+from hacore.drivers.services.operation import pause
+from hacore.linux import procfs
+from hacore.linux.clock import now_s
+from hacore.linux.file_access import make_private_directory, replace_private
+from hacore.linux.procfs import Process
+
+LAUNCH_BYTE = 0
+"""The byte of a service's lock file that is locked while a launch is in progress."""
+KILL_WAIT_S = 10.0
+"""How long to wait for processes to exit after SIGKILL: they may be in an uninterruptible sleep."""
+CLEANUP_S = 5.0
+"""How long a service gets to clean up after its killed containers."""
+
+_NO_PROCESS = -1, -1
+MAX_SCANS = 20
+"""How often /proc is read at most: a process may fork and end before it is read, and only the next scan has its
+child."""
+
+
+def service_file(home: Path, sid: str, suffix: str) -> Path:
+    """Return the path of a file about the service ``sid`` of the node whose files are below ``home``."""
+    return home / "services" / (quote(sid, safe="") + suffix)
+
+
+class ServiceProcesses:
+    """The processes of the service ``sid`` of the node whose files are below ``home``."""
+
+    def __init__(self, home: Path, sid: str) -> None:
+        self.home, self.sid = home.resolve(), sid
+        self.group = find_linked_group(self.file(".group"), f"hacore-{sid}")
+
+    def file(self, suffix: str) -> Path:
+        """Return the path of one of the service's files: ``.lock``, ``.log``, ``.group`` or ``.mark``."""
+        return service_file(self.home, self.sid, suffix)
+
+    def read_mark(self) -> dict[str, str]:
+        """Return the environment variable that marks the service's processes; empty if there can be none."""
+        try:
+            word = self.file(".mark").read_text()
+        except (FileNotFoundError, NotADirectoryError):
+            return {}
+        return {"HACORE_SERVICE": f"{self.home}/{self.sid}/{word}"}
+
+    def create_mark(self) -> dict[str, str]:
+        """Return the environment variable for processes that are about to be started."""
+        if not self.file(".mark").exists():
+            make_private_directory(self.home / "services")
+            replace_private(self.file(".mark"), token_hex().encode())
+        return self.read_mark()
+
+    def restore_mark(self) -> None:
+        """Recreate the mark of a running service if the disk that had it was replaced.
+
+        Otherwise, without control groups, the service would be started a second time. One that has changed its user is
+        not found.
+        """
+        if _main_process(self.file(".lock")) != _NO_PROCESS:
+            return  # it was started in this boot, and recorded on this disk
+        beginning = os.fsencode(f"HACORE_SERVICE={self.home}/{self.sid}/")
+        if word := process_search.find_in_environment(process_search.processes_newest_first(), beginning):
+            make_private_directory(self.home / "services")
+            replace_private(self.file(".mark"), word)
+
+    def create_group(self) -> Path | None:
+        """Create the service's control group; see :func:`control_group.create_group`."""
+        return create_group(self.file(".group"), f"hacore-{self.sid}")
+
+    def forget(self) -> None:
+        """Remove the group and the mark. No process may be left; the next start makes new ones."""
+        self.group.remove()
+        with suppress(OSError):  # on a disk that fails, it remains valid
+            self.file(".mark").unlink(missing_ok=True)
+
+    def find_members(self, processes: Collection[Process]) -> set[int]:
+        """Return the pids of those ``processes`` that are in the group, or that have left it with the mark; if there is
+        no group, of all that are marked."""
+        marked = self.find_by_environment(processes)
+        if not self.group.entrance:
+            return marked
+        escaped = {it.pid for it in processes if it.pid in marked and process_search.is_from_trusted_user(it)}
+        return escaped | (self.group.pids() & {process.pid for process in processes})
+
+    def find_by_environment(self, processes: Collection[Process]) -> set[int]:
+        """Return the pids of those ``processes`` that are marked."""
+        marks = (os.fsencode(f"{name}={value}") for name, value in self.read_mark().items())
+        return {pid for mark in marks for pid in process_search.with_environment(processes, mark)}
+
+    def find(self) -> list[Process]:
+        """Return all processes of the service."""
+        table: dict[int, Process] = {}
+        found: set[int] = set()
+        for _ in range(MAX_SCANS):
+            new = process_search.running_processes(table)
+            if not new:
+                break
+            table |= new
+            found |= self.find_members(new.values())
+        pid, start_ticks = _main_process(self.file(".lock"))
+        if pid in table and table[pid].start_ticks == start_ticks:
+            found.add(pid)
+        # A session's number is not reused while any process is in it. So if a process known to belong to the service is
+        # in the session of its main process, the whole session belongs to the service.
+        if any(table[member].session == pid for member in found):
+            found |= {process.pid for process in table.values() if process.session == pid}
+        return process_search.with_descendants(table, found)
+
+    def find_pids(self) -> set[int]:
+        """Return the pids of all processes of the service."""
+        return {process.pid for process in self.find()}
+
+    def find_remaining(self) -> list[Process] | None:
+        """Return the service's processes, or None if there are none left: its group is empty, and no launch is in
+        progress.
+
+        The list is empty if the remaining processes are not visible to this user.
+        """
+        for _ in range(2):  # a process may have forked and ended while /proc was read
+            if members := self.find():
+                return members
+            # In this order, because a launcher enters the group before it drops the lock.
+            if ofd_locks.is_locked(self.file(".lock"), LAUNCH_BYTE) or self.group.is_populated():
+                return []
+        return None
+
+    def wait_for_end(self, within_s: float) -> list[Process] | None:
+        """Wait until no process is left; return what :meth:`find_remaining` returns then, or after ``within_s``."""
+        deadline_s = now_s() + within_s
+        while (remaining := self.find_remaining()) is not None and now_s() < deadline_s:
+            _wait_for_exit(remaining, deadline_s)
+        return remaining
+
+    def terminate(self, timeout_s: float) -> bool:
+        """Send SIGTERM to all processes, and SIGKILL after the timeout; return when all are gone.
+
+        Returns whether SIGTERM was enough. Raises :class:`ResourceError` if some survive.
+        """
+        for process in self.find_remaining() or ():
+            procfs.send_signal(process, signal.SIGTERM)
+            procfs.send_signal(process, signal.SIGCONT)
+        has_ended = self.wait_for_end(timeout_s) is None
+        if not has_ended:
+            self._kill_containers()
+        self._kill()
+        self.forget()
+        return has_ended
+
+    def kill(self) -> None:
+        """Send SIGKILL to all processes at once; wait and raise like :meth:`terminate`."""
+        members = self.find()  # first, because some are found only through their parents
+        if {process.pid for process in members} <= self.group.pids():  # much faster than freezing them one by one
+            self.group.kill()
+            if members:
+                _wait_for_exit(members, now_s() + KILL_WAIT_S)
+        self._kill()
+        self.forget()
+
+    def _kill_containers(self) -> None:
+        """Kill the processes in other PID namespaces first. Podman would keep their names if it died with them."""
+        outside = {procfs.read_link("/proc/self/ns/pid"), ""}
+        if inside := [
+            member for member in self.find() if procfs.read_link(f"/proc/{member.pid}/ns/pid") not in outside
+        ]:
+            for process in inside:
+                procfs.send_signal(process, signal.SIGKILL)
+            self.wait_for_end(CLEANUP_S)
+
+    def _kill(self) -> None:
+        give_up_s = now_s() + KILL_WAIT_S
+        while (remaining := self.find_remaining()) is not None:
+            if now_s() >= give_up_s:
+                raise ResourceError(f"{self.sid}: processes survived SIGKILL: {describe(remaining)}")
+            self.group.kill()
+            frozen = self._freeze(remaining)
+            for process in frozen:
+                procfs.send_signal(process, signal.SIGKILL)
+            _wait_for_exit(frozen, min(give_up_s, now_s() + 0.5))
+
+    def _freeze(self, members: list[Process]) -> list[Process]:
+        """Send SIGSTOP to the members until no new ones appear, because one may fork between two scans."""
+        for process in process_search.processes_newest_first():
+            # A process that keeps forking and exiting is gone before a scan has finished: stop it as soon as it is
+            # found.
+            if self.find_members([process]):
+                procfs.send_signal(process, signal.SIGSTOP)
+        stopped: set[Process] = set()
+        for _ in range(20):
+            unstopped = set(members) - stopped
+            if not unstopped:
+                break
+            for process in unstopped:
+                procfs.send_signal(process, signal.SIGSTOP)
+            stopped |= unstopped
+            members = self.find()
+        return list(stopped)
+
+
+def describe(processes: Collection[Process]) -> str:
+    """Return pids and commands, such as ``812 (postgres), 813 (postgres)``; at most five."""
+    if not processes:
+        return "unknown, not visible to this user"
+    names = [process_search.describe(process.pid) for process in sorted(processes)[:5]]
+    return ", ".join([*names, *(["..."] if len(processes) > len(names) else [])])
+
+
+def _main_process(path: Path) -> tuple[int, int]:
+    """Return pid and start time of the main process started last in this boot, or _NO_PROCESS. See
+    launch.write_pid_record."""
+    with suppress(FileNotFoundError, NotADirectoryError, ValueError):
+        pid, start_ticks, boot = path.read_text().split()
+        if boot == Path("/proc/sys/kernel/random/boot_id").read_text().strip():
+            return int(pid), int(start_ticks)
+    return _NO_PROCESS
+
+
+def _wait_for_exit(processes: list[Process], until_s: float) -> None:
+    """Wait until all processes have exited (briefly, if there are none), or until ``until_s``."""
+    pause_s = 0.002 if processes else 0.05
+    while True:
+        pause(min(pause_s, max(0.0, until_s - now_s())))
+        if now_s() >= until_s or not any(procfs.is_alive(process) for process in processes):
+            return
+        pause_s = min(pause_s * 2, 0.05)

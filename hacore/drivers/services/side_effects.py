@@ -1,0 +1,161 @@
+"""The side effects that a service can have on this machine, and that survive its processes.
+
+These are mounts, addresses, and *workloads*: control groups in which another daemon runs something, such as a
+container, a guest or a unit. Everything counts unless it is known to be harmless, so no engine must be known by name.
+:mod:`hacore.drivers.services.footprint` decides to which service a side effect belongs.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Literal, NamedTuple
+
+from hacore.drivers.services import held_resources, process_search
+from hacore.drivers.services.control_group import ControlGroup, find_group, find_root
+from hacore.linux import netlink, procfs
+from hacore.linux.netlink import Server
+
+TICK_S = 1 / os.sysconf("SC_CLK_TCK")
+"""The resolution of the start times of processes."""
+
+_NO_WORKLOAD = re.compile(r"hacore-.*(?<!\.service)|init\.scope|.*\.(mount|socket|swap)")
+"""The control groups of hacore's services and of systemd."""
+_LOGIN = re.compile(r"session\.slice|dbus(-broker)?\.service|(session-\d+|(podman-pause|rootless-netns)-\w+)\.scope")
+"""The control groups of logins, and of the helpers that all programs of a user share."""
+_USER_MANAGER = re.compile(r"user@\d+\.service")
+_PROXMOX_GUEST = re.compile(r"/(?:qemu\.slice/|lxc(?:\.monitor)?/|pve-container@)(\d+)\b")
+_ENGINE_CLIENTS = {"libpod": {"podman", "podman-compose"}, "docker": {"docker-compose"}, "run": {"systemd-run"}}
+"""By the first word of a control group: the programs of another name that ask for such groups."""
+_SHARED_HELPER = b"aardvark-dns\n"
+"""Podman's name server starts with the first container of a network, and serves all of them."""
+_DISKLESS = re.compile(r"ramfs|nsfs|autofs|proc|binfmt_misc|tracefs|rpc_pipefs|cgroup2?|fuse(\..*)?")
+"""File systems that the kernel connects to no storage of their own."""
+_PASSIVE_SERVER = re.compile(r"/dev/log|(/var)?/run/(systemd/(journal|userdb|resolve)|nscd/).*|/var/lib/sss/pipes/.*")
+"""The sockets of daemons that only log, or look up names."""
+
+
+class SideEffect(NamedTuple):
+    """A mount, an address or a workload."""
+
+    kind: Literal["mount", "address", "control group"]
+    name: str
+
+    def __str__(self) -> str:
+        return f"the {self.kind} {self.name}"
+
+    @property
+    def is_workload(self) -> bool:
+        return self.kind == "control group"
+
+    @property
+    def short_name(self) -> str:
+        """The mount point, the address, or the name of the unit."""
+        return Path(self.name).name if self.is_workload else self.name
+
+    @property
+    def is_system_unit(self) -> bool:
+        """False for the units of a user or a container, which may have the names of this machine's units."""
+        parents = (parent for parent in Path(self.name).parents if parent.suffix != ".slice")
+        return self.is_workload and next(parents) == find_root()
+
+    @property
+    def is_su_session(self) -> bool:
+        """Whether it is a session without a login, such as ``su`` opens for a service: logind numbers these c1, c2."""
+        return self.short_name.startswith("session-c")
+
+    @property
+    def guest_id(self) -> str:
+        """The id of the Proxmox VE guest that it is a part of; "" if there is none."""
+        return match[1] if self.is_workload and (match := _PROXMOX_GUEST.search(self.name)) else ""
+
+    def is_made_by(self, programs: set[str]) -> bool:
+        """Whether one of the programs asks for such workloads. Engines put their name first: docker-ID.scope."""
+        engine = self.short_name.partition("-")[0]
+        return not programs.isdisjoint({engine, *_ENGINE_CLIENTS.get(engine, ())})
+
+    def is_named_in(self, words: Collection[str]) -> bool:
+        """Whether a command with these words names it, as ``virsh start db`` does ``machine-qemu-1-db.scope``."""
+        if self.guest_id:  # a number alone may be a port or a duration
+            return self.guest_id in words and any(Path(word).name in {"qm", "pct"} for word in words)
+        stem = Path(self.name).stem.replace("\\x2d", "-") if self.is_workload else self.name
+        return self.short_name in words or re.sub(r"^machine-(\w+-\d+-)?", "", stem) in words
+
+
+def list_mounts() -> dict[SideEffect, bool]:
+    """Return all mounts, each with whether it is routine: engines, logins and automounters make such mounts."""
+    mounts = procfs.read_mounts("self")
+    automatic = [mount.point for mount in mounts if mount.filesystem == "autofs"]
+
+    def is_routine(mount: procfs.Mount) -> bool:
+        if mount.point == "/" or any(map(Path(mount.point).is_relative_to, automatic)):
+            return True
+        if _DISKLESS.fullmatch(mount.filesystem) or (mount.root == "/" and mount.filesystem in {"tmpfs", "overlay"}):
+            return True
+        others = [other for other in mounts if other.point != mount.point]
+        return held_resources.locate(mount.point, others) == (mount.device, mount.root)  # bound onto itself
+
+    return {SideEffect("mount", _printable(mount.point)): is_routine(mount) for mount in mounts}
+
+
+def list_addresses(interfaces: Collection[int]) -> dict[SideEffect, bool]:
+    """Return all addresses, each with whether it is routine: on none of ``interfaces``, as on an engine's new
+    bridge."""
+    return {SideEffect("address", name): index not in interfaces for name, index in netlink.list_addresses().items()}
+
+
+def list_workloads() -> dict[SideEffect, float]:
+    """Return the workloads that have processes, each with the start time of its oldest one."""
+    workloads = {}
+    for group in _find_workload_groups():
+        pids = ControlGroup(group).pids()
+        started_s = find_start_s(pids)
+        if started_s is not None and any(procfs.read_file(f"/proc/{pid}/comm") != _SHARED_HELPER for pid in pids):
+            workloads[SideEffect("control group", _printable(str(group)))] = started_s
+    return workloads
+
+
+def find_start_s(pids: Collection[int]) -> float | None:
+    """Return when the oldest of these processes started, rounded up; None if none exists."""
+    return min(((found.start_ticks + 1) * TICK_S for found in map(procfs.read_process, pids) if found), default=None)
+
+
+def find_servers(pids: Collection[int]) -> list[Server]:
+    """Return the other daemons to which these processes are connected, unless they are known to start nothing."""
+    sockets = process_search.list_sockets(pids)
+    servers = netlink.list_unix_servers() if sockets else {}
+    connected = [servers[inode] for inode in sorted(sockets & servers.keys())]
+    return [server for server in connected if server.inode not in sockets and not _PASSIVE_SERVER.match(server.path)]
+
+
+def is_engine(server: Server) -> bool:
+    """Whether the server is a unit that manages control groups (``Delegate=yes``), as container engines do."""
+    for group in _find_workload_groups():
+        with suppress(OSError):  # it has no such attribute, or has just ended
+            if group.suffix == ".service" and os.getxattr(group, "trusted.delegate"):
+                pids = [int(pid) for pid in (group / "cgroup.procs").read_text().split()]
+                if server.inode in process_search.list_sockets(pids):
+                    return True
+    return False
+
+
+def _find_workload_groups() -> Iterator[Path]:
+    root, own = find_root(), find_group("self")
+    if root is None:
+        return
+    for directory, below, _ in os.walk(root):
+        group = Path(directory)
+        if group == root or (own and own.is_relative_to(group)) or _USER_MANAGER.fullmatch(group.name):
+            continue
+        if _NO_WORKLOAD.fullmatch(group.name) or _LOGIN.fullmatch(group.name):
+            below.clear()
+        elif group.suffix in {".service", ".scope"} or ControlGroup(group).has_own_processes():
+            below.clear()
+            yield group
+
+
+def _printable(path: str) -> str:
+    return os.fsencode(path).decode(errors="backslashreplace")

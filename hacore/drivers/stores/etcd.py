@@ -1,0 +1,186 @@
+"""Documents in an etcd cluster: the store of a cluster of several machines.
+
+1. **etcd features used**: linearizable transactions (``/v3/kv/txn``), and nothing else that correctness depends on. No
+   lease, time to live or keep-alive: a deposed leader that does not know it yet still acknowledges those. No
+   serializable read: a partitioned member answers it with old data.
+2. **A read is a transaction that writes nothing**, and always contains a range that is not serializable: etcd treats a
+   transaction without any range as serializable. All of its ranges show the same moment.
+3. **Revisions are etcd's own**: a document's is its ``mod_revision``, a snapshot's is the header's. Other clients that
+   write to the same etcd make them grow in larger steps. A transaction that changes nothing gets no revision of its
+   own.
+4. **A transaction whose answer is lost is Unavailable**, and is never sent again. A read is retried on another member.
+   A transaction that etcd rejects for its quota is Unavailable, too, because it may have been carried out.
+5. Every key begins with ``prefix``; keys outside it are never read. Values are JSON in ASCII.
+6. **A revision that decreases shows that etcd has lost writes**, as after a restore. Revisions are then used a second
+   time, so conditions on them prove nothing. The store is Unavailable to this process from then on.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from base64 import b64decode, b64encode
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, TypeVar
+
+from hacore.drivers.stores.encoding import DocumentDecoder, encode_key, encode_value, prefix_range
+from hacore.drivers.stores.etcd_connection import NoAnswerError, as_no_answer
+from hacore.drivers.stores.etcd_gateway import Gateway
+from hacore.drivers.stores.etcd_space import SpaceReport, read_space
+from hacore.drivers.stores.etcd_watch import EtcdWatch
+from hacore.drivers.stores.tls_files import TlsFiles
+from hacore.linux.clock import now_s
+from hacore.protocol.requests import JSON, Committed, Conflict, Snapshot, Unavailable
+
+A = TypeVar("A")
+
+FIRST_CONSISTENT = {(3, 4): 22, (3, 5): 6}
+"""The first release of each series in which members do not come to disagree after crashes or when members join.
+Source: https://github.com/kubernetes/website/pull/40816, by a maintainer of etcd."""
+
+
+def find_version_risk(version: str) -> str:
+    """Return why transactions may not be linearizable with this version of etcd; "" if no reason is known."""
+    major, minor, release = (int(part.split("-")[0]) for part in version.split(".")[:3])
+    if release >= FIRST_CONSISTENT.get((major, minor), 0):
+        return ""
+    return f"members of etcd {version} can disagree about the data, so that services run twice"
+
+
+class EtcdStore:
+    """A :class:`hacore.drivers.stores.Store` in the etcd cluster with the members ``endpoints``.
+
+    ``tls`` is for https endpoints; ``login`` is a user and a password. It connects at the first call.
+    """
+
+    def __init__(
+        self,
+        endpoints: tuple[str, ...],
+        timeout_s: float,
+        *,
+        prefix: str = "/hacore/",
+        tls: TlsFiles | None = None,
+        login: tuple[str, str] | None = None,
+    ) -> None:
+        """Raises ValueError for an invalid endpoint."""
+        self._gateway = Gateway(endpoints, tls, login, timeout_s)
+        self._prefix = encode_key(prefix)
+        self._decoder = DocumentDecoder()
+        self._watch = EtcdWatch(self._gateway, self._prefix)
+        self._backoff_until_s = 0.0
+        """Until when ``has_changed`` returns False, because the last call had no answer."""
+        self._pid = os.getpid()
+        self._highest_revision = 0
+        self._data_loss: Unavailable | None = None
+        """The answer to all calls once the revision has decreased (rule 6)."""
+
+    def read(self, prefixes: tuple[str, ...]) -> Snapshot | Unavailable:
+        """See :meth:`hacore.drivers.stores.Store.read`."""
+        ranges = [prefix_range(self._prefix + prefix.encode()) for prefix in prefixes]
+        requests = [_range_request(start, range_end=_to_base64(end)) for start, end in ranges]
+        return self._call({"success": [self._empty_range(), *requests]}, self._parse_snapshot, idempotent=True)
+
+    def transact(self, checks: Mapping[str, int], writes: Mapping[str, JSON]) -> Committed | Conflict | Unavailable:
+        """See :meth:`hacore.drivers.stores.Store.transact`."""
+        keys = {key: self._prefix + encode_key(key) for key in [*checks, *writes]}
+        request = {
+            "compare": [_revision_check(keys[key], revision) for key, revision in checks.items()],
+            "success": [_write_request(key, keys[key], value) for key, value in writes.items()]
+            or [self._empty_range()],
+            "failure": [self._empty_range(), *(_range_request(keys[key], keys_only=True) for key in checks)],
+        }
+
+        def parse(answer: dict[str, Any]) -> Committed | Conflict:
+            if answer.get("succeeded"):
+                return Committed(int(answer["header"]["revision"]))
+            found = {b64decode(kv["key"]): int(kv["mod_revision"]) for kv in _found_keys(answer)}
+            return Conflict(next(key for key, revision in checks.items() if found.get(keys[key], 0) != revision))
+
+        return self._call(request, parse, idempotent=not writes)
+
+    def has_changed(self, since: int, prefixes: tuple[str, ...]) -> bool:
+        """See :meth:`hacore.drivers.stores.Store.has_changed`. Sends no request: a thread watches etcd.
+
+        Also False for a while after a call that had no answer, so that callers do not retry without a pause.
+        """
+        if self._data_loss is not None or now_s() < self._backoff_until_s:
+            return False
+        return self._watch.has_changed(since, tuple(prefix.encode() for prefix in prefixes))
+
+    def version(self) -> str:
+        """Return the version of the first member. Raises NoAnswerError or StoreError.
+
+        The member's status has the version, too, but some releases of 3.5 and 3.6 show the status to root only:
+        https://github.com/etcd-io/etcd/issues/21663.
+        """
+        member = self._gateway.members[0]
+        with as_no_answer(member, sent=True):
+            return str(json.loads(self._gateway.fetch(member, "/version"))["etcdserver"])
+
+    def read_space(self) -> SpaceReport:
+        """Return how much space the members use; works without a quorum, too."""
+        return read_space(self._gateway)
+
+    def close(self) -> None:
+        """See :meth:`hacore.drivers.stores.Store.close`."""
+        self._watch.close()
+        self._gateway.close()
+
+    def _call(
+        self, request: dict[str, Any], parse: Callable[[dict[str, Any]], A], *, idempotent: bool
+    ) -> A | Unavailable:
+        if os.getpid() != self._pid:
+            raise RuntimeError("a store cannot be used across a fork: open it in the new process")
+        if self._data_loss is not None:
+            return self._data_loss
+        confirmed = self._highest_revision  # read before the call, because calls of other threads may overtake it
+        try:
+            answer = self._gateway.call("/v3/kv/txn", request, idempotent=idempotent)
+        except NoAnswerError as problem:
+            self._backoff_until_s = now_s() + self._gateway.timeout_s
+            return Unavailable(str(problem))
+        revision = int(answer["header"]["revision"])
+        if revision < confirmed:
+            self._data_loss = Unavailable(
+                f"etcd has lost writes or was restored: its revision fell from {confirmed} to {revision}; "
+                "run `systemctl stop hacore` on all nodes, then start it again"
+            )
+            return self._data_loss
+        self._highest_revision = max(self._highest_revision, revision)
+        return parse(answer)
+
+    def _parse_snapshot(self, answer: dict[str, Any]) -> Snapshot:
+        found = (
+            (b64decode(kv["key"]), b64decode(kv.get("value", "")), kv["mod_revision"]) for kv in _found_keys(answer)
+        )
+        documents = (self._decoder.decode(key[len(self._prefix) :], text, int(number)) for key, text, number in found)
+        return Snapshot(dict(documents), int(answer["header"]["revision"]))
+
+    def _empty_range(self) -> dict[str, Any]:
+        """Return a range that matches no document; it makes a transaction linearizable (rule 2)."""
+        return _range_request(self._prefix, count_only=True)
+
+
+def _to_base64(data: bytes) -> str:
+    return b64encode(data).decode()
+
+
+def _range_request(key: bytes, **options: Any) -> dict[str, Any]:
+    return {"request_range": {"key": _to_base64(key), **options}}
+
+
+def _revision_check(key: bytes, revision: int) -> dict[str, Any]:
+    """Return a comparison for a transaction. An absent key has revision 0 for etcd, too."""
+    return {"target": "MOD", "key": _to_base64(key), "result": "EQUAL", "mod_revision": str(revision)}
+
+
+def _write_request(key: str, etcd_key: bytes, value: JSON) -> dict[str, Any]:
+    if value is None:
+        return {"request_delete_range": {"key": _to_base64(etcd_key)}}
+    return {"request_put": {"key": _to_base64(etcd_key), "value": _to_base64(encode_value(key, value).encode())}}
+
+
+def _found_keys(answer: dict[str, Any]) -> Iterable[dict[str, Any]]:
+    """Yield the keys that the ranges of a transaction have found."""
+    for response in answer.get("responses", ()):
+        yield from response.get("response_range", {}).get("kvs", ())

@@ -1,0 +1,199 @@
+"""Documents in pmxcfs, the cluster file system of Proxmox VE: the store of a cluster of Proxmox hosts.
+
+1. **pmxcfs** keeps all files in the memory of every node. A write is a message to all nodes, which apply all messages
+   in the same order (corosync); it returns when this node has applied it, and fails without quorum. A read is answered
+   from this node's memory, with or without quorum.
+2. **Compare and set.** pmxcfs has no such call, and its lock directories have no owner that could be verified: any node
+   may remove them, and a slow holder goes on writing. But renaming a file fails if it does not exist. So an empty file,
+   the *head*, names the newest revision (``head.N.ID``), and the documents are in ``documents.N.ID``, as one JSON text.
+   A transaction writes the documents of the next revision under a unique name, and then renames the head that it has
+   read to the next one. Of all processes that have read the same head, only one can do that, even if others are slow,
+   are killed, or resume after a pause. No process waits for another. Small changes need no new file
+   (:mod:`hacore.drivers.stores.pmxcfs_content`).
+3. **Barriers.** Every read starts with writes that all nodes refuse as too large. After that, all earlier writes are
+   known on this node; without quorum they fail in another way. pmxcfs may lose the last write of a node that is
+   cut off. So a new head counts only after a further barrier, whether this process has written or read that head.
+4. **Calls that hang.** A call blocks for about 8 s when the quorum is lost, and forever while pmxcfs is stopped. So a
+   separate process makes all calls, and is killed at the deadline (:mod:`hacore.drivers.stores.pmxcfs_worker`). Its
+   last call may still be carried out later; then rule 2 rejects it unless nothing was written in between.
+5. **Majority.** pmxcfs accepts writes whenever corosync has quorum, even if no other pmxcfs runs. So a call counts only
+   if the same pmxcfs processes were in corosync's process group before and after it, and have most of the votes.
+6. **Recovery.** When a pmxcfs joins, the database with the most changes replaces all others, even if other programs
+   made those changes on a minority. So the directory records the group's processes. Unless a majority of them is left,
+   no call counts for ``RECOVERY_S``, and each process that has confirmed a newer revision restores it. A process that
+   finds a loss at any other time stops using the store.
+7. **Limits.** A member of the group is assumed to store the writes that it receives. Root on any node can remove the
+   files. All documents together may have 1 MiB. The last transactions may be lost if all nodes lose power at once.
+8. **Proxmox's own HA manager must not run**: it would start and stop the same guests, and move their files. Every
+   worker process checks that before its first answer.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import threading
+from base64 import urlsafe_b64encode
+from collections.abc import Iterator, Mapping
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+from hacore.drivers.stores import StoreError
+from hacore.drivers.stores.encoding import encode_key, encode_value
+from hacore.drivers.stores.pmxcfs_client import NoAnswerError, PmxcfsClient, PmxcfsWatch
+from hacore.drivers.stores.pmxcfs_content import Content
+from hacore.drivers.stores.pmxcfs_worker import ProcessGroup, base_of, revision_of
+from hacore.linux.clock import now_s
+from hacore.protocol.requests import ABSENT, JSON, Committed, Conflict, Snapshot, Unavailable
+
+INITIAL_HEAD = "0.new"
+"""The head of an empty store."""
+
+
+def _name_head(revision: int) -> str:
+    return f"{revision}.{urlsafe_b64encode(os.urandom(6)).decode()}"
+
+
+class PmxcfsStore:
+    """A :class:`hacore.drivers.stores.Store` in a directory of pmxcfs, made once with :meth:`create`."""
+
+    def __init__(self, path: Path, timeout_s: float) -> None:
+        """``timeout_s`` limits each call, in seconds. A missing store is reported by the first call."""
+        self._path, self._timeout_s = path, timeout_s
+        self._pid = os.getpid()
+        self._lock = threading.Lock()
+        self._closed = False
+        self._client, self._watch = PmxcfsClient(path), PmxcfsWatch(path)
+        self._head = self._base_text = ""
+        self._may_patch = self._has_lost_writes = False
+
+    @staticmethod
+    def create(path: Path, timeout_s: float) -> None:
+        """Create an empty store, unless ``path`` exists. Raises StoreError if that fails."""
+        client = PmxcfsClient(path)
+        try:
+            client.ask({"do": "create", "head": INITIAL_HEAD, "content": Content().to_json()}, now_s() + timeout_s)
+        except NoAnswerError as problem:
+            raise StoreError(f"cannot create the store {path}: {problem}; fix that and try again") from None
+        finally:
+            client.close()
+
+    @staticmethod
+    def read_group(path: Path, timeout_s: float) -> ProcessGroup:
+        """Return the pmxcfs processes that this node reaches. Raises StoreError."""
+        with closing(PmxcfsClient(path)) as client:
+            try:
+                return ProcessGroup(**client.ask({"do": "group"}, now_s() + timeout_s))
+            except NoAnswerError as problem:
+                raise StoreError(str(problem)) from None
+
+    def read(self, prefixes: tuple[str, ...]) -> Snapshot | Unavailable:
+        """See :meth:`hacore.drivers.stores.Store.read`."""
+        try:
+            with self._session() as until_s:
+                documents = self._read_content(until_s).documents
+                found = {key: document for key, document in documents.items() if key.startswith(prefixes)}
+                return Snapshot(found, revision_of(self._head))
+        except NoAnswerError as problem:
+            return Unavailable(str(problem))
+
+    def transact(self, checks: Mapping[str, int], writes: Mapping[str, JSON]) -> Committed | Conflict | Unavailable:
+        """See :meth:`hacore.drivers.stores.Store.transact`."""
+        for key in (*checks, *writes):
+            encode_key(key)
+        values = {key: json.loads(encode_value(key, value)) for key, value in writes.items()}
+        try:
+            with self._session() as until_s:
+                while True:
+                    content = self._read_content(until_s)
+                    for key, expected in checks.items():
+                        if content.documents.get(key, ABSENT).revision != expected:
+                            return Conflict(key)
+                    content.write(values, revision_of(self._head) + 1)
+                    if not writes or self._commit(content, until_s):
+                        return Committed(revision_of(self._head))
+        except NoAnswerError as problem:
+            return Unavailable(str(problem))
+
+    def has_changed(self, since: int, prefixes: tuple[str, ...]) -> bool:
+        """See :meth:`hacore.drivers.stores.Store.has_changed`."""
+        return not self._closed and self._watch.has_changed(since, prefixes)
+
+    def close(self) -> None:
+        """See :meth:`hacore.drivers.stores.Store.close`."""
+        self._closed = True
+        with self._lock:
+            self._client.close()
+        self._watch.close()
+
+    @contextmanager
+    def _session(self) -> Iterator[float]:
+        """Reserve the client for this thread, and yield the call's deadline. Raises NoAnswerError if it passes
+        before."""
+        if os.getpid() != self._pid:
+            raise RuntimeError("a store cannot be used across a fork: open it in the new process")
+        until_s = now_s() + self._timeout_s
+        if not self._lock.acquire(timeout=self._timeout_s):
+            raise NoAnswerError("timed out waiting for another thread's call")
+        try:
+            if self._closed:
+                raise NoAnswerError("this process has closed the store")
+            yield until_s
+        finally:
+            self._lock.release()
+
+    def _read_content(self, until_s: float) -> Content:
+        """Return the store's content, including all transactions committed before this call."""
+        while not self._has_lost_writes:
+            answer = self._client.ask({"do": "read", "known": self._head}, until_s)
+            head = answer["head"]
+            content = self._parse(head, self._base_text if answer["content"] is None else answer["content"])
+            is_complete = self._is_complete(head, content)
+            if "recovery" in answer:
+                if is_complete or revision_of(head) > revision_of(self._head) or self._restore(head, until_s):
+                    raise NoAnswerError(answer["recovery"])
+            elif is_complete:
+                self._move_to(head, answer["content"])
+                self._may_patch = answer["patches"]
+                return content
+            else:
+                self._has_lost_writes = True
+        raise StoreError(
+            f"the store {self._path} has lost confirmed writes up to revision {revision_of(self._head)}; "
+            "check that no service runs twice, then run `systemctl reload hacore` on all nodes"
+        )
+
+    def _parse(self, head: str, base_text: str) -> Content:
+        try:
+            return Content.of(head, base_text)
+        except ValueError as problem:
+            raise StoreError(f"the documents of {head} in {self._path} are damaged; restore a backup") from problem
+
+    def _is_complete(self, head: str, content: Content) -> bool:
+        """Whether a head's content shows no loss of a transaction that this process has confirmed."""
+        if self._head in {"", head}:
+            return True
+        revision, confirmed = revision_of(self._head), self._parse(self._head, self._base_text)
+        return revision_of(head) >= revision and content.can_follow(confirmed, revision)
+
+    def _restore(self, head: str, until_s: float) -> bool:
+        """Replace ``head`` by the last confirmed revision; False if that head or the recovery is no longer current."""
+        text = self._parse(self._head, self._base_text).to_json()
+        request = {"do": "restore", "head": head, "next": _name_head(revision_of(self._head)), "content": text}
+        return bool(self._client.ask(request, until_s)["done"])
+
+    def _commit(self, content: Content, until_s: float) -> bool:
+        """Make ``content`` the store's next revision; False if another transaction was committed since it was read."""
+        name = _name_head(revision_of(self._head) + 1)
+        patched = self._may_patch and content.patched_head(name, base_of(self._head), self._base_text)
+        next_head, text = (patched, None) if patched else (name, content.to_json())
+        request = {"do": "commit", "head": self._head, "next": next_head, "content": text}
+        if not self._client.ask(request, until_s)["done"]:
+            return False
+        self._move_to(next_head, text)
+        return True
+
+    def _move_to(self, head: str, new_base_text: str | None) -> None:
+        self._head = head
+        if new_base_text is not None:
+            self._base_text = new_base_text

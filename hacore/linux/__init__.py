@@ -1,0 +1,1 @@
+"""Interfaces of Linux and systemd: processes, sockets, files and the clock."""

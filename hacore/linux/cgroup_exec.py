@@ -1,0 +1,55 @@
+"""Runs a program, and keeps everything that it leaves running in a control group.
+
+    python -m hacore.linux.cgroup_exec GROUP PROGRAM [ARGUMENT ...]
+
+GROUP is the group's file cgroup.procs; this process is in the group already. Resource agents often start their daemon
+with ``su``. Under systemd, PAM then moves it to the control group of a new session, and ``su -`` clears its
+environment, so nothing shows to which service it belongs. But this process adopts all orphans below it (man 2 prctl,
+PR_SET_CHILD_SUBREAPER), and so finds what the program has left and moves it back.
+
+Containers stay in their control groups, because their engine monitors and limits them there.
+
+Exits with the program's exit code, or 128 and the number of the signal that ended it.
+"""
+
+from __future__ import annotations
+
+import re
+import signal
+import subprocess
+import sys
+from contextlib import suppress
+from os import fsdecode, getpid
+from pathlib import Path
+
+from hacore.linux.process_tree import become_subreaper, descendants
+from hacore.linux.procfs import read_file
+
+
+def main(group: Path, command: list[str]) -> int:
+    """Run the program. Returns the exit code for this process."""
+    become_subreaper()
+    # After a timeout the whole process group gets SIGTERM: wait for the program all the same. Exec resets the handler.
+    signal.signal(signal.SIGTERM, lambda *_: None)
+    code = subprocess.call(command)
+    members: set[int] = set()
+    while new := set(descendants(getpid())) - members:  # until no process has forked before it was moved
+        for pid in filter(_is_stray, new):
+            with suppress(ProcessLookupError), group.open("r+") as file:
+                file.write(str(pid))
+        members |= new
+    return code if code >= 0 else 128 - code
+
+
+def _is_stray(pid: int) -> bool:
+    """Whether the process is in a login session, or above the service's group: in no group made for it alone."""
+    group = _read_group(pid)
+    return re.fullmatch(r"session-.*\.scope", group.name) is not None or group in _read_group(getpid()).parents
+
+
+def _read_group(pid: int) -> Path:
+    return Path(fsdecode(read_file(f"/proc/{pid}/cgroup") or b"").rpartition("0::")[2].strip())
+
+
+if __name__ == "__main__":
+    sys.exit(main(Path(sys.argv[1]), sys.argv[2:]))

@@ -1,0 +1,1 @@
+"""Where services run: node selection, load and rebalancing."""

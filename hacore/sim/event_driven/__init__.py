@@ -1,1 +1,0 @@
-"""The discrete-event simulator: real daemons on simulated hardware, with delays, pauses, crashes and lost answers."""

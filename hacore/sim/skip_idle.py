@@ -1,0 +1,112 @@
+"""Skip the time in which a simulated cluster is idle.
+
+A cluster is idle when only heartbeats and renewals change. The protocol depends on differences of times only, and every
+wait is bounded by the longest timer. So a state that has lasted for longer than that, with no request pending, lasts
+until the next fault or command.
+
+All scheduled events are delayed by the skipped time, and the clocks of the nodes do not count it, so no daemon can
+observe it. One timer is longer: the master forgets a removed node an hour after it was last seen. Runs that skip idle
+time never remove nodes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from math import inf
+from typing import Any
+
+from hacore.documents.schema import STATUS
+from hacore.protocol.locks import heartbeat_key
+from hacore.protocol.timing import Timing
+from hacore.sim.simulator import Simulator
+
+POLL_INTERVAL_S = 1.0
+"""The interval in which the state is checked for changes."""
+
+
+def advance(sim: Simulator, duration_s: float) -> None:
+    """Run the simulation for ``duration_s``, and skip idle time."""
+    cycle_s = _longest_cycle_s(sim.timing)
+    end_s = sim.now + duration_s
+    state, since_s = state_fingerprint(sim), sim.now
+    while sim.now < end_s:
+        if sim.now - since_s > longest_timer_s(sim):
+            skip_idle_time(sim, end_s - sim.now)
+            return
+        sim.run(min(POLL_INTERVAL_S, end_s - sim.now))
+        new_state = state_fingerprint(sim)
+        if new_state != state or sim.last_event_delay_s() > cycle_s:
+            state, since_s = new_state, sim.now
+
+
+def skip_idle_time(sim: Simulator, duration_s: float) -> None:
+    """Advance the time, without any change that a daemon could observe."""
+    sim.log("", f"---- idle for {duration_s:.0f} s ----")
+    sim.postpone(duration_s)
+    for node in sim.nodes.values():
+        node.clock_offset_s -= node.clock_rate * duration_s
+
+
+def state_fingerprint(sim: Simulator) -> Any:
+    """Return everything that does not change while a cluster is idle."""
+    documents = {
+        key: {**it.value, "renewals": 0} if key.startswith("lock/") else it.value
+        for key, it in sim.store.documents.items()
+        if not key.startswith(heartbeat_key(""))
+    }
+    nodes = [(it.powered, it.armed, it.running.copy(), _daemon_states(it.daemons)) for it in sim.nodes.values()]
+    return documents, nodes, sim.services.down_members.copy()
+
+
+def _daemon_states(daemons: Any) -> Any:
+    return {kind: (process.number, process.machine.public_state) for kind, process in daemons.items()}
+
+
+def _has_exits(sim: Simulator) -> bool:
+    """Return whether an LRM still remembers an unexpected exit of a service."""
+    return any(
+        node.daemons["lrm"].machine.jobs.remembers_exits(sim.read_clock(node))
+        for node in sim.nodes.values()
+        if "lrm" in node.daemons
+    )
+
+
+def _has_failed_starts(sim: Simulator, services: Mapping[str, Any]) -> bool:
+    """Return whether a service may be waiting to be started again."""
+    return any(record.get("failed_cycles") for record in services.values()) or any(
+        node.daemons["lrm"].machine.jobs.remembers_failed_starts()
+        for node in sim.nodes.values()
+        if "lrm" in node.daemons
+    )
+
+
+def longest_timer_s(sim: Simulator) -> float:
+    """Return the longest time for which a daemon now waits, including the round in which it notices."""
+    timing, status = sim.timing, sim.store[STATUS].value or {}
+    idle_s = max(timing.idle_rounds, timing.master_idle_rounds) * timing.round_s
+    services = status.get("services", {})
+    is_frozen = any(record["state"] == "freeze" for record in services.values())
+    lrms = [node.daemons["lrm"].machine for node in sim.nodes.values() if "lrm" in node.daemons]
+    is_extending = any(lrm.public_state == "lost_agent_lock" for lrm in lrms)
+    waits_s: tuple[float, ...] = (
+        *(timing.lock_ttl_s, timing.offline_s, timing.offline_delay_s, timing.monitor_s, idle_s),
+        timing.max_start_pause_s if _has_failed_starts(sim, services) else 0.0,
+        timing.crash_window_s if _has_exits(sim) else 0.0,
+        timing.failure_memory_s if status.get("failures") else 0.0,
+        timing.search_s if any(node.copies for node in sim.nodes.values()) else 0.0,
+        timing.reboot_s if is_frozen else 0.0,
+        timing.isolation_s + timing.lock_ttl_s if is_extending else 0.0,
+        *(
+            it
+            for lrm in lrms
+            for waits in lrm.duties.ordered_starts.waits_s.values()
+            for it in waits.values()
+            if it < inf
+        ),
+    )
+    return max(waits_s) + 2 * _longest_cycle_s(timing)
+
+
+def _longest_cycle_s(timing: Timing) -> float:
+    """Return the longest period of an event that recurs in an idle cluster."""
+    return max(timing.round_s, timing.hardware_s) + timing.call_timeout_s

@@ -1,0 +1,1 @@
+"""Compare recorded traces with the tables and the safety properties."""

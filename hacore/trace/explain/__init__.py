@@ -1,0 +1,1 @@
+"""Explain recorded traces in sentences."""

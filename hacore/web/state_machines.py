@@ -1,0 +1,90 @@
+"""The state machines of a cluster, and their diagrams."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from functools import cache
+from importlib import metadata
+from pathlib import Path
+from typing import Any
+from xml.etree.ElementTree import tostring
+
+from hacore.documents.schema import STATUS
+from hacore.documents.validation import valid_value
+from hacore.protocol.copy import COPY
+from hacore.protocol.tables import TABLES
+from model_check.report.diagrams import Diagrams
+
+
+@dataclass(frozen=True, slots=True)
+class Machine:
+    """One instance of a table, in one state."""
+
+    table: str
+    name: str
+    """Unique within the table: a node, a service, or a field of the model."""
+    state: str
+    node: str = ""
+
+    @property
+    def key(self) -> tuple[str, str]:
+        return self.table, self.name
+
+
+def machine_after(line: Mapping[str, Any]) -> Machine | None:
+    """Return the daemon or worker of a trace line, in its state without the phase; None if the line shows no state."""
+    table, node = TABLES["worker" if "worker" in line else line["daemon"]], line["node"]
+    state = table.states_by_name.get(table.initial if "begin" in line and not line.get("again") else line.get("to", ""))
+    name = f"{line['worker']} on {node}" if "worker" in line else node
+    return Machine(table.name, name, state.public_name, node) if state else None
+
+
+def list_copy_machines(line: Mapping[str, Any]) -> Iterator[Machine]:
+    """Yield the searches for second copies that a trace line shows. Only services that were found have their own."""
+    node = line["node"]
+    if line["daemon"] == "lrm" and "begin" in line:
+        yield Machine(COPY.name, node, COPY.initial, node)
+    for decision in line.get("decided", ()):
+        if row := COPY.by_id.get(decision["row"]):
+            yield Machine(COPY.name, f"{decision['subject']} on {node}", row.target, node)
+
+
+class StatusTracker:
+    """Follows the master's status document through the reads of daemons, which every node has in its traces."""
+
+    def __init__(self) -> None:
+        self.revision = 0
+        self.status: Mapping[str, Any] = {}
+
+    def observe(self, line: Mapping[str, Any]) -> list[tuple[Machine | None, Machine]]:
+        """Return the nodes and services that a trace line shows to have changed: before, if known, and after."""
+        snapshot = line["answer"].get("Snapshot") if line.get("request") == "Read" else None
+        document = snapshot["documents"].get(STATUS) if snapshot else None
+        if not document or document["revision"] <= self.revision:
+            return []
+        before = {it.key: it for it in self._machines()}
+        self.revision, self.status = document["revision"], valid_value(STATUS, document["value"]) or {}
+        return [(before.get(it.key), it) for it in self._machines() if before.get(it.key) != it]
+
+    def _machines(self) -> Iterator[Machine]:
+        yield from (Machine("node", node, state, node) for node, state in self.status.get("nodes", {}).items())
+        for sid, record in self.status.get("services", {}).items():
+            yield Machine("service", sid, record["state"], record["node"])
+
+
+@cache
+def load_diagrams() -> Diagrams:
+    """Return the drawings in ``diagrams/`` of a checkout, or their installed copies; so nodes need no Graphviz."""
+    paths = list(Path(__file__).parents[2].glob("diagrams/*.svg"))
+    paths = paths or [Path(it.locate()) for it in metadata.files("hacore") or () if it.match("diagrams/*.svg")]
+    sources = {name: [it.read_text("utf-8") for it in paths if it.name.startswith(f"{name}.")] for name in TABLES}
+    return Diagrams(TABLES, sources)
+
+
+def report_diagram(name: str) -> dict[str, Any] | None:
+    """Return a diagram with marked states and rows; None if there is no such diagram."""
+    diagrams = load_diagrams()
+    if name not in diagrams:
+        return None
+    return {"svg": tostring(diagrams.included[diagrams.include(name)], "unicode")}

@@ -1,0 +1,1 @@
+"""The modelling language: expressions, models, and their encoding as small numbers."""

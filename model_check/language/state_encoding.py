@@ -1,0 +1,273 @@
+"""Encode values in as few bits as possible.
+
+:class:`ValueSets` computes which values each field can have at all: starting from the initial state, it adds whatever
+an action that may fire can write, until nothing changes. No reachable state is lost. Actions that can never fire
+disappear, fields that never change become constants, and an enumeration of forty states takes only the bits needed for
+those that are reached. So a model can be declared with every feature, and costs only what a configuration uses.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+
+from model_check.language.expr import (
+    BOOL,
+    FALSE,
+    TRUE,
+    Bool,
+    Count,
+    Expr,
+    LangError,
+    Timer,
+    any_of,
+    conjunction,
+    disjunction,
+    ite,
+    negation,
+    value_of,
+)
+from model_check.language.model import Action, Field
+from model_check.language.unroll import UnrolledModel, constant, equal_numbers, less, plus
+
+WORD_BITS = 64
+
+
+@dataclass(frozen=True)
+class Slot:
+    """One variable of the ground model, and its position in a packed state."""
+
+    number: int
+    field: Field
+    index: tuple[int, ...]
+    values: tuple[int, ...]
+    """The values it can have; its code in a packed state is the index into this tuple."""
+    word: int
+    shift: int
+
+    @property
+    def bits(self) -> int:
+        return (len(self.values) - 1).bit_length()
+
+    @property
+    def name(self) -> str:
+        return f"{self.field.name}[{','.join(map(str, self.index))}]" if self.index else self.field.name
+
+    def decode(self, code: int) -> object:
+        """Return the value for a code."""
+        return value_of(self.field.type, self.values[code])
+
+
+@dataclass(frozen=True)
+class Instance:
+    """One action with its parameters filled in; ``updates`` holds the new value of each slot that may change."""
+
+    number: int
+    action: Action
+    binding: tuple[tuple[str, int], ...]
+    guard: Expr
+    updates: Mapping[int, Expr]
+
+    @property
+    def name(self) -> str:
+        given = ", ".join(f"{name}={value}" for name, value in self.binding)
+        return f"{self.action.name}({given})" if given else self.action.name
+
+
+class ValueSets:
+    """An upper bound on each field's values: the smallest sets closed under the actions that may fire."""
+
+    def __init__(self, unrolled: UnrolledModel) -> None:
+        self.unrolled = unrolled
+        self.by_field: dict[str, set[int]] = {field_.name: set() for field_ in unrolled.model.fields.values()}
+        for (field_, _), number in zip(unrolled.places, unrolled.initial, strict=True):
+            self.by_field[field_.name] |= set(range(field_.type.size)) if field_.chosen else {number}
+        grown = True
+        while grown:
+            grown, self._memo = False, {}
+            for _, _, guard, updates in unrolled.instances:
+                if 1 in self.possible_values(guard):
+                    for slot, expr in updates.items():
+                        field_ = unrolled.places[slot][0]
+                        found = self._clip(field_, self.possible_values(expr))
+                        grown |= not found <= self.by_field[field_.name]
+                        self.by_field[field_.name] |= found
+        self._memo = {}
+        for field_ in unrolled.model.fields.values():
+            if isinstance(field_.type, Count | Timer):
+                self.by_field[field_.name] = set(range(max(self.by_field[field_.name]) + 1))
+
+    _memo: dict[int, frozenset[int]]
+
+    @staticmethod
+    def _clip(field_: Field, numbers: Iterable[int]) -> set[int]:
+        """Return what a field holds when these are written: counters and timers saturate."""
+        last, stays = field_.type.size - 1, isinstance(field_.type, Count | Timer)
+        return {min(number, last) for number in numbers if number >= 0 and (stays or number <= last)}
+
+    def possible_values(self, expr: Expr) -> frozenset[int]:
+        known = self._memo.get(expr.id)
+        if known is None:
+            known = self._memo[expr.id] = frozenset(self._possible_values(expr))
+        return known
+
+    def _possible_values(self, expr: Expr) -> Iterator[int]:  # noqa: PLR0912 - one case per operator
+        args = expr.args
+        match expr.op:
+            case "const":
+                yield args[0]
+            case "var":
+                yield from self.by_field[self.unrolled.places[args[0]][0].name]
+            case "plus":
+                yield from (number + args[1] for number in self.possible_values(args[0]))
+            case "not":
+                yield from (1 - number for number in self.possible_values(args[0]))
+            case "and" | "or":
+                decides, left = int(expr.op == "or"), self.possible_values(args[0])
+                if decides in left:
+                    yield decides
+                if 1 - decides in left:
+                    yield from self.possible_values(args[1])
+            case "ite":
+                for number in self.possible_values(args[0]):
+                    yield from self.possible_values(args[2 - number])
+            case _:
+                left, right = self.possible_values(args[0]), self.possible_values(args[1])
+                if expr.op == "less":
+                    yield from {int(a < b) for a in (min(left), max(left)) for b in (min(right), max(right))}
+                else:
+                    if left & right:
+                        yield 1
+                    if len(left | right) > 1:
+                        yield 0
+
+
+# ---------------------------------------------------------------------------------------------------------- coding
+
+
+class StateEncoder:
+    """Converts expressions over values to expressions over codes."""
+
+    def __init__(self, unrolled: UnrolledModel, values: ValueSets) -> None:
+        self.unrolled, self.values = unrolled, values
+        self.codes = {name: tuple(sorted(numbers)) for name, numbers in values.by_field.items()}
+        self.slots = tuple(self._layout())
+        self._memo: dict[int, Expr] = {}
+
+    def _layout(self) -> Iterator[Slot]:
+        word = shift = 0
+        for number, (field_, index) in enumerate(self.unrolled.places):
+            values = self.codes[field_.name]
+            bits = (len(values) - 1).bit_length()
+            if shift + bits > WORD_BITS:
+                word, shift = word + 1, 0
+            yield Slot(number, field_, index, values, word, shift)
+            shift += bits
+
+    def possible_instances(self) -> list[tuple[Action, dict[str, int], Expr, dict[int, Expr]]]:
+        """Return the instances of the unrolled model whose guards are not constantly false."""
+        return [instance for instance in self.unrolled.instances if self.encode(instance[2]) is not FALSE]
+
+    def instances(self) -> Iterator[Instance]:
+        number = 0
+        for action, binding, guard, updates in self.unrolled.instances:
+            coded = self.encode(guard)
+            if coded is not FALSE:
+                new = {slot: self._encode_value(expr, self.unrolled.places[slot][0]) for slot, expr in updates.items()}
+                changes = {slot: expr for slot, expr in new.items() if expr is not self.unrolled.var(slot)}
+                moving = {slot: expr for slot, expr in changes.items() if self.slots[slot].bits}
+                yield Instance(number, action, tuple(binding.items()), coded, moving)
+                number += 1
+
+    def encode(self, expr: Expr) -> Expr:
+        """Convert a formula."""
+        known = self._memo.get(expr.id)
+        if known is None:
+            possible = self.values.possible_values(expr)
+            known = self._encode(expr) if len(possible) > 1 else TRUE if 1 in possible else FALSE
+            self._memo[expr.id] = known
+        return known
+
+    def _encode(self, expr: Expr) -> Expr:
+        args = expr.args
+        match expr.op:
+            case "var":
+                return expr
+            case "not":
+                return negation(self.encode(args[0]))
+            case "and":
+                return conjunction(self.encode(args[0]), self.encode(args[1]))
+            case "or":
+                return disjunction(self.encode(args[0]), self.encode(args[1]))
+            case "less":
+                return Expr("less", (self._encode_number(args[0]), self._encode_number(args[1])), BOOL)
+            case "equal":
+                return self._encode_equality(args[0], args[1])
+        raise LangError(f"{expr!r} is not a formula")
+
+    def _encode_number(self, expr: Expr) -> Expr:
+        """Convert a timer or counter, whose codes are its values."""
+        if expr.op == "ite":
+            return ite(self.encode(expr.args[0]), self._encode_number(expr.args[1]), self._encode_number(expr.args[2]))
+        return plus(self._encode_number(expr.args[0]), expr.args[1]) if expr.op == "plus" else expr
+
+    def _encode_equality(self, left: Expr, right: Expr) -> Expr:
+        for one, other in ((left, right), (right, left)):
+            if one.op == "ite":
+                then, otherwise = (equal_numbers(part, other) for part in one.args[1:])
+                condition = self.encode(one.args[0])
+                return (condition & self.encode(then)) | (~condition & self.encode(otherwise))
+        if isinstance(left.type, Count | Timer):
+            return Expr("equal", (self._encode_number(left), self._encode_number(right)), BOOL)
+        if isinstance(left.type, Bool):
+            one, other = self.encode(left), self.encode(right)
+            return (one & other) | (~one & ~other)
+        both = sorted(self.values.possible_values(left) & self.values.possible_values(right))
+        return any_of(self._equals_number(left, number) & self._equals_number(right, number) for number in both)
+
+    def _equals_number(self, expr: Expr, number: int) -> Expr:
+        if expr.op == "const":
+            return TRUE if expr.args[0] == number else FALSE
+        codes = self.codes[self.unrolled.places[expr.args[0]][0].name]
+        if len(codes) == 1:
+            return TRUE
+        if isinstance(expr.type, Bool):
+            return expr if number else negation(expr)
+        return Expr("equal", (expr, constant(codes.index(number), expr.type)), BOOL)
+
+    def _encode_value(self, expr: Expr, field_: Field) -> Expr:
+        """Convert a value to its code in ``field_``."""
+        if isinstance(field_.type, Bool):
+            return self.encode(expr)
+        if isinstance(field_.type, Count | Timer):
+            return self._clip(self._encode_number(expr), field_)
+        codes = self.codes[field_.name]
+        match expr.op:
+            case "const":
+                return constant(codes.index(expr.args[0]) if expr.args[0] in codes else 0, field_.type)
+            case "ite":
+                condition = self.encode(expr.args[0])
+                return ite(condition, *(self._encode_value(part, field_) for part in expr.args[1:]))
+            case "var" if self.codes[self.unrolled.places[expr.args[0]][0].name] == codes:
+                return expr if len(codes) > 1 else constant(0, field_.type)
+            case "var":
+                return self._recode(expr, field_)
+        raise LangError(f"{expr!r} cannot be written to {field_.name}")
+
+    def _recode(self, var: Expr, field_: Field) -> Expr:
+        codes = self.codes[field_.name]
+        numbers = [number for number in sorted(self.values.possible_values(var)) if number in codes]
+        code = constant(codes.index(numbers[-1]) if numbers else 0, field_.type)
+        for number in numbers[:-1]:
+            code = ite(self._equals_number(var, number), constant(codes.index(number), field_.type), code)
+        return code
+
+    def _clip(self, expr: Expr, field_: Field) -> Expr:
+        """Let a counter or timer saturate at its maximum."""
+        if expr.op == "ite":
+            return ite(expr.args[0], *(self._clip(part, field_) for part in expr.args[1:]))
+        last = self.codes[field_.name][-1]
+        if max(self.values.possible_values(expr)) <= last:
+            return expr
+        end = constant(last, field_.type)
+        return ite(less(end, expr), end, expr)

@@ -1,0 +1,473 @@
+"""Model configurations: how much of a cluster each one contains, so that all its states can be visited.
+
+A configuration names the events that may happen (:data:`EVENTS`). Events that it does not name never happen, and the
+fields that only they would change become constants. Each configuration's sentence describes what it leaves out.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+from hacore.protocol import crm, lrm, worker
+from hacore.protocol.table import Fact
+
+EVENTS = {
+    "crash": "a node loses power at any moment, and boots again",
+    "time_passes": "time passes, so locks and deadlines expire",
+    "unanswered": "the store carries out an LRM's or a master's request, but the answer is lost",
+    "late_requests": "an LRM's publication or release takes effect after the LRM has given up waiting for it",
+    "lease_extension": "an LRM without the store asks the CRMs to extend its lease; messages are delayed and lost",
+    "joining": "nodes join and leave, so that locks list other peers; a listed CRM reports an expiry to the master",
+    "lrm_dies": "an LRM's process is killed while it guards services, and started again",
+    "crm_dies": "a CRM's process is killed and started again",
+    "watchdog_refuses": "the watchdog multiplexer refuses a request for any reason",
+    "suspect": "a master presumes a node lost, rightly or not",
+    "already_running": "a newly configured service is already running",
+    "service_dies": "a service ends unexpectedly, or an operator requests its restart",
+    "service_breaks": "a probe finds a service or a member of a group broken, whether or not it still runs",
+    "start_fails": "starting a service fails",
+    "check_fails": "it cannot be determined whether a service runs, so its worker ends early",
+    "stop_fails": "stopping a service fails",
+    "pending_writes": "a killed service leaves writes to shared storage, until they arrive or its node is reset",
+    "restart": "the init system restarts an LRM, as for a package update",
+    "timing_change": "a node starts its daemons with another timing than before",
+    "shutdown": "a node is shut down",
+    "maintenance": "an operator requests maintenance, and ends it",
+    "disarm": "an operator disarms the cluster, and arms it again",
+    "stop": "an operator requests that services be stopped, started or disabled",
+    "move": "an operator or placement moves services, stopping them first",
+    "live_migration": "services are moved while they run",
+    "lrm_idle": "an LRM without services releases its lock",
+    "master_idle": "a master with nothing to manage releases the manager lock",
+    "power_fencing": "a master powers off a marked node, and verifies that it is off",
+    "confirmed_off": "an operator switches a node off and confirms that to the cluster",
+}
+"""Possible events. Daemons take steps in every configuration, and may pause between any two for any time."""
+
+EVENT_BY_FACT = {
+    lrm.RESUME_DUE: "lrm_dies",
+    lrm.RESET_NEEDED: "pending_writes",
+    lrm.KILL_DUE: "time_passes",
+    **dict.fromkeys((lrm.PEERS_KNOWN, lrm.PEERS_AGREED, lrm.UPKEEP_READY, crm.LEASE_REQUESTED), "lease_extension"),
+}
+"""Facts that hold only in configurations with an event. Elsewhere, states that only test them are passed at once."""
+
+SHUTDOWN_POLICIES = ("conditional", "freeze", "migrate")
+ANY_POLICY = "any"
+
+
+@dataclass(frozen=True)
+class ModelConfig:
+    """One configuration. Durations are in ticks; ``generations`` limits how often an LRM may request its release."""
+
+    name: str
+    sentence: str
+    events: frozenset[str]
+    nodes: int = 2
+    faulty_nodes: int = 9
+    """How many nodes may be hit by faults and requests: crashes, unanswered calls, suspicion, restarts. The other nodes
+    are at most slow."""
+    services: int = 1
+    managers: int = 1
+    generations: int = 2
+    watchdog: int = 1
+    reset: int = 1
+    lock: int = 2
+    policy: str = SHUTDOWN_POLICIES[0]
+    """What happens to services when their node is shut down. With ``ANY_POLICY`` it may change at any moment."""
+    fault_episodes: bool = False
+    """Whether faults hit a node only during fault episodes: see :mod:`model_check.models.fault_episodes`."""
+    reaches: tuple[str, ...] = ()
+    """Names of the :data:`model_check.models.properties.REACHABILITY_PROPERTIES` that must be reached."""
+    new_rows: tuple[str, ...] = ()
+    """Rows that fire in this configuration, and in none of a quicker level."""
+    services_running: bool = False
+    """Whether all services initially run on node 0, guarded; otherwise they have just been configured."""
+
+    def __post_init__(self) -> None:
+        unknown = self.events - set(EVENTS)
+        if unknown:
+            raise ValueError(f"configuration {self.name}: unknown events {', '.join(sorted(unknown))}")
+
+    def has(self, event: str) -> bool:
+        return event in self.events
+
+    @property
+    def false_facts(self) -> frozenset[Fact]:
+        return frozenset(fact for fact, event in EVENT_BY_FACT.items() if not self.has(event))
+
+
+def _config(name: str, sentence: str, events: str, **more: Any) -> ModelConfig:
+    return ModelConfig(name, sentence, frozenset(events.split()), **more)
+
+
+QUICK_CONFIGS = (
+    _config(
+        "failover",
+        "A node crashes, is cut off or presumed lost; its service is recovered on the other node. One master, no "
+        "operators; the other node's calls are all answered.",
+        "crash time_passes suspect",
+        faulty_nodes=1,
+        reaches=("recovery",),
+    ),
+    _config(
+        "renewals",
+        "One node, which is cut off, presumed lost or in maintenance. Its watchdog and lock outlive several rounds, so "
+        "it matters whether a renewal was confirmed.",
+        "time_passes suspect maintenance",
+        nodes=1,
+        generations=1,
+        watchdog=2,
+        lock=3,
+    ),
+    _config(
+        "outage",
+        "One node, which cannot reach the store or is presumed lost. A CRM extends its lease, or does not.",
+        "time_passes suspect lease_extension",
+        nodes=1,
+        services_running=True,
+        watchdog=2,
+        lock=3,
+    ),
+    _config(
+        "killed",
+        "One node, whose LRM is killed and takes over its own deadline. Its service cannot always be killed, or "
+        "leaves writes pending.",
+        "time_passes suspect lrm_dies stop_fails pending_writes",
+        nodes=1,
+        services_running=True,
+    ),
+    _config(
+        "power fencing",
+        "A master presumes a node lost and powers it off; it boots again at any moment. No timeouts.",
+        "suspect power_fencing",
+        faulty_nodes=1,
+        reaches=("recovery",),
+    ),
+    _config(
+        "update",
+        "The LRM of one node is restarted once, as for a package update, while the node may be cut off. One master. "
+        "The node does not lose power.",
+        "time_passes suspect restart",
+        faulty_nodes=1,
+        generations=1,
+        reaches=("update", "thaw"),
+    ),
+    _config(
+        "disarm",
+        "The cluster is disarmed and armed again while a node is presumed lost. No timeouts, no crashes.",
+        "suspect disarm",
+        faulty_nodes=1,
+        generations=1,
+        reaches=("disarm", "thaw"),
+    ),
+    _config(
+        "move",
+        "A service is moved, stopped and started; it dies, and starts, stops and checks fail. Nodes and master keep "
+        "running.",
+        "move stop stop_fails start_fails check_fails service_dies",
+        faulty_nodes=0,
+        reaches=("move",),
+    ),
+    _config(
+        "maintenance",
+        "One node enters and leaves maintenance. Nodes do not fail.",
+        "maintenance move",
+        faulty_nodes=1,
+        reaches=("maintenance",),
+    ),
+    _config(
+        "masters",
+        "Two CRMs, each of which may take the manager lock at any moment, decide and write. No timeouts, no crashes.",
+        "suspect",
+        faulty_nodes=1,
+        managers=2,
+        reaches=("new master",),
+    ),
+    _config(
+        "new",
+        "A service is configured while it is already running; an idle LRM releases its lock. One node fails.",
+        "lrm_idle suspect time_passes crash already_running",
+        faulty_nodes=1,
+    ),
+    _config(
+        "steady",
+        "One node, connected except during fault episodes, for NoNeedlessReset. Its LRM is restarted once.",
+        "time_passes suspect restart",
+        nodes=1,
+        faulty_nodes=1,
+        generations=1,
+        watchdog=3,
+        lock=4,
+        fault_episodes=True,
+        reaches=("update", "thaw"),
+    ),
+)
+DEFAULT_CONFIGS = (
+    *QUICK_CONFIGS,
+    _config(
+        "power fencing late",
+        "One node, which may fail. Its power-off may be verified long after its watchdog has fenced it.",
+        "time_passes suspect power_fencing crash unanswered",
+        nodes=1,
+        faulty_nodes=1,
+    ),
+    _config(
+        "joining",
+        "As outage, with shorter timeouts; the CRM's node joins and leaves, and answers of the store are lost.",
+        "time_passes suspect lease_extension joining unanswered",
+        nodes=1,
+        services_running=True,
+    ),
+    _config(
+        "timing",
+        "One node, which restarts with a shorter or a longer timing, and may be presumed lost.",
+        "time_passes suspect restart timing_change",
+        nodes=1,
+        generations=1,
+        services_running=True,
+        watchdog=2,
+        lock=3,
+    ),
+    _config(
+        "unanswered",
+        "As failover, with lost answers of the store.",
+        "crash time_passes suspect unanswered",
+        faulty_nodes=1,
+    ),
+    _config(
+        "updates",
+        "As update, but a second restart may be requested before the first is complete.",
+        "time_passes suspect restart",
+        faulty_nodes=1,
+        generations=2,
+    ),
+    _config(
+        "moves",
+        "As move, without service failures, while one node fails.",
+        "move crash suspect time_passes",
+        faulty_nodes=1,
+        reaches=("move",),
+        new_rows=("service.relocate.lost", "service.request_start_balance.lost"),
+    ),
+    _config(
+        "emptied",
+        "As maintenance; the node may be cut off or presumed lost.",
+        "maintenance suspect time_passes",
+        faulty_nodes=1,
+        reaches=("maintenance",),
+        new_rows=(
+            "lrm.maintenance.marked",
+            "lrm.maintenance.deadline_passed",
+            "node.maintenance.fence",
+            "node.maintenance.lost",
+        ),
+    ),
+    _config(
+        "shutdown",
+        "A node is shut down, or fails.",
+        "shutdown crash suspect time_passes",
+        faulty_nodes=1,
+        reaches=("recovery",),
+        new_rows=("lrm.active.exit_stopped", "lrm.active.set_mode_shutdown", "lrm.active.stop"),
+    ),
+    _config(
+        "lost in an update",
+        "A node fails while its LRM is restarted; a device or an operator confirms that it is off. No timeouts.",
+        "restart crash suspect power_fencing confirmed_off",
+        faulty_nodes=1,
+        generations=1,
+        new_rows=("service.freeze.node_off",),
+    ),
+    _config(
+        "reboot",
+        "One node is rebooted, or presumed lost; its services stay frozen until it is back or overdue. No timeouts.",
+        "shutdown suspect",
+        nodes=1,
+        policy="freeze",
+        new_rows=("lrm.active.exit_stopped_and_frozen", "service.freeze.not_returned"),
+    ),
+    _config(
+        "stops",
+        "One node, lost and back, while its service is stopped, started and disabled.",
+        "stop suspect time_passes crash",
+        nodes=1,
+        new_rows=(
+            "service.recovery.disabled",
+            "service.recovery.stop",
+            "service.request_stop.lost",
+            "service.stopped.lost",
+        ),
+    ),
+    _config(
+        "stops failing",
+        "One node, lost and back, whose service cannot always be stopped.",
+        "stop stop_fails suspect",
+        nodes=1,
+        new_rows=("service.error.lost",),
+    ),
+    _config(
+        "stops frozen",
+        "One node; the cluster is disarmed while its service is stopped, started and disabled. Nothing fails.",
+        "stop disarm",
+        nodes=1,
+        generations=1,
+        reaches=("disarm", "thaw"),
+        new_rows=(
+            "service.freeze.thaw_stop",
+            "service.request_start.disarm",
+            "service.request_stop.freeze",
+            "service.stopped.disarm",
+        ),
+    ),
+    _config(
+        "stops emptied",
+        "One node in maintenance, its LRM restarted, while its service is stopped, started and disabled.",
+        "stop restart maintenance",
+        nodes=1,
+        generations=1,
+        new_rows=("lrm.empty.quit", "service.stopped.freeze"),
+    ),
+    _config(
+        "idle",
+        "One node; its idle LRM and the idle master release their locks. Nothing fails.",
+        "lrm_idle master_idle",
+        nodes=1,
+        new_rows=("crm.master.nothing_to_manage", "crm.master.retire"),
+    ),
+    _config(
+        "balanced",
+        "A service is rebalanced before its start, is already running, or is stopped. Nothing fails.",
+        "move already_running stop",
+        faulty_nodes=0,
+        reaches=("move",),
+        new_rows=(
+            "service.request_start_balance.failed",
+            "service.request_start_balance.failed_stop",
+            "worker.begin.ignore",
+        ),
+    ),
+    _config(
+        "live",
+        "A service is moved while it runs; moves and stops may fail. Nodes do not fail.",
+        "move live_migration stop stop_fails",
+        faulty_nodes=0,
+        reaches=("move",),
+        new_rows=(
+            "service.migrate.done",
+            "service.migrate.failed",
+            "service.migrate.failed_stop",
+            "service.started.migrate",
+            "service.started.move_live",
+            "service.stopped.migrate",
+            "worker.begin.move",
+            "worker.moving.done",
+            "worker.moving.stuck",
+        ),
+    ),
+    _config(
+        "broken",
+        "A service dies or is found broken, and is moved; starts and stops may fail. Nodes do not fail.",
+        "move live_migration service_dies service_breaks start_fails stop_fails",
+        faulty_nodes=0,
+        services_running=True,
+        reaches=("move",),
+        new_rows=(
+            "worker.begin.repair",
+            "worker.begin.clean_up",
+            "worker.starting.undo",
+            *(row.id for row in worker.WORKER.rows if row.state in {"repairing", "cleaning", "undoing"}),
+        ),
+    ),
+    _config(
+        "live among failures",
+        "A service is moved while it runs; a node crashes, is presumed lost, or is in maintenance.",
+        "move live_migration crash suspect maintenance",
+        faulty_nodes=1,
+        new_rows=("service.fence.moved_live", "service.migrate.lost", "service.started.drain_live"),
+    ),
+    _config(
+        "steadier",
+        "As steady; the node crashes, its LRM is killed or idle, and answers are lost.",
+        "time_passes suspect restart crash lrm_dies unanswered lrm_idle",
+        nodes=1,
+        faulty_nodes=1,
+        generations=1,
+        watchdog=3,
+        lock=4,
+        fault_episodes=True,
+    ),
+)
+LONG_CONFIGS = (
+    *DEFAULT_CONFIGS,
+    _config(
+        "all failures",
+        "As unanswered; services die, starts and stops fail, and operators stop and start services.",
+        "crash time_passes suspect unanswered service_dies start_fails stop_fails stop",
+        faulty_nodes=1,
+    ),
+    _config(
+        "everywhere",
+        "As failover, but both nodes fail.",
+        "crash time_passes suspect",
+    ),
+    _config(
+        "disarmed early",
+        "The cluster is disarmed while a service is being placed. Nothing fails.",
+        "move disarm",
+        faulty_nodes=0,
+        generations=1,
+        new_rows=("service.request_start_balance.disarm",),
+    ),
+    _config(
+        "steady beside",
+        "As steady, with a second node that is always connected.",
+        "time_passes suspect restart",
+        faulty_nodes=1,
+        generations=1,
+        watchdog=3,
+        lock=4,
+        fault_episodes=True,
+    ),
+)
+TLC_CONFIGS = (
+    _config("failover", "No suspicion: the service starts on its node.", "crash time_passes", faulty_nodes=1),
+    _config("update", "A restart, no timeouts.", "restart", faulty_nodes=1, generations=1, nodes=1),
+    _config("disarm", "One node.", "disarm", nodes=1, generations=1),
+    _config("move", "A service moves; nothing fails.", "move", faulty_nodes=0),
+    _config("masters", "One node, two CRMs.", "crm_dies", nodes=1, managers=2),
+    _config("power fencing", "One node, which is powered off.", "suspect power_fencing", nodes=1),
+    _config("outage", "One node, whose lease is extended.", "lease_extension", nodes=1, services_running=True),
+    _config("new", "One node fails.", "lrm_idle crash already_running", nodes=1),
+)
+"""Small enough for TLC to enumerate in seconds. The explorer and TLC must count the same states."""
+BENCHMARK_CONFIG = next(config for config in QUICK_CONFIGS if config.name == "masters")
+"""For comparing results and speed of the explorer and TLC: more than a million states."""
+REFINEMENT_CONFIGS = (
+    _config(
+        "failover",
+        "One node, which crashes, is cut off or presumed lost, and is fenced.",
+        "crash time_passes suspect",
+        nodes=1,
+    ),
+    _config("update", "One node, whose LRM is restarted.", "restart", nodes=1, generations=1),
+)
+"""TLC checks each step of these against the specification in spec/HACluster.tla."""
+LONG_REFINEMENT_CONFIGS = (
+    *REFINEMENT_CONFIGS,
+    _config(
+        "recovery",
+        "A node crashes; its service is recovered on the other. No timeouts.",
+        "crash suspect",
+        faulty_nodes=1,
+    ),
+    _config("updated", "As update, and the node may be fenced.", "suspect restart", nodes=1, generations=1),
+    _config("outage", "One node, whose lease is extended, or ends.", "time_passes lease_extension", nodes=1),
+    _config(
+        "killed",
+        "One node, whose LRM is killed, and resumes or kills its service, which may leave writes pending.",
+        "time_passes lrm_dies pending_writes",
+        nodes=1,
+    ),
+)

@@ -1,0 +1,289 @@
+"""The meaning of the service, node and disarm tables: what a master decides about a record, and what it writes.
+
+A plan is the row that a master has decided for one record and not yet written. Deciding and writing are two steps, with
+a pause of any length between them. A real transaction writes the changes of all records at once. The model writes them
+one by one in any order that the tables allow, which only adds states. One order is enforced, because the transaction
+guarantees it: a node's fencing lock is freed only after the services that depend on it have left state ``fence``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from itertools import filterfalse
+
+from hacore.protocol import disarm, node, service
+from hacore.protocol.pve import names as pve
+from hacore.protocol.shared_names import FENCED, MAINTENANCE_REQUESTED
+from hacore.protocol.table import Action, Fact, Row, Table
+from model_check.language.model import FALSE, TRUE, Context, Domain, Expr, every, ite, some
+from model_check.models.configs import ModelConfig
+from model_check.models.fault_episodes import FaultEpisodes
+from model_check.models.fields import OUTCOMES, RELEASE_MODES, Dimensions, service_in_fence
+from model_check.models.rows import UNKNOWN, Effect, TableSemantics, Truth, row_conditions, state_expr, unknown_if
+
+PLACEMENT_ACTIONS = (service.SET_TARGET, service.TAKE_COMMAND, service.ASSIGN_FOUND_NODE, service.ADOPT_CONFIGURED_NODE)
+"""Actions that need a node chosen by placement or by a command to move."""
+NEW_REQUEST_ID_ACTIONS = frozenset({service.NEW_REQUEST_ID, pve.RENEW_REQUEST_ID})
+"""Actions that give a record a new request id without changing its state."""
+MOVED_WITHOUT_HACORE = frozenset({service.HELD_ELSEWHERE, service.FOLLOWED})
+"""Facts that never hold, because the model assumes that only hacore moves services."""
+
+
+class MasterPlans:
+    """The decisions and writes of masters."""
+
+    def __init__(
+        self, dims: Dimensions, config: ModelConfig, episodes: FaultEpisodes, tables: Mapping[str, Table]
+    ) -> None:
+        self.dims, self.config, self.episodes, self.tables = dims, config, episodes, tables
+        self.semantics = {
+            "service": TableSemantics(
+                "service",
+                "state",
+                {"s": dims.service},
+                self._service_facts(),
+                call_conditions=_always_answered,
+                false_facts=MOVED_WITHOUT_HACORE,
+            ),
+            "node": TableSemantics(
+                "node", "node_state", {"n": dims.node}, self._node_facts(), call_conditions=_always_answered
+            ),
+            "disarm": TableSemantics("disarm", "disarm", {}, self._disarm_facts(), call_conditions=_always_answered),
+        }
+
+    # ------------------------------------------------------------------------------------------------------ facts
+
+    def _if_allowed(self, event: str, truth: Truth = UNKNOWN) -> Callable[..., Truth]:
+        return lambda *_, **__: truth if self.config.has(event) else FALSE
+
+    def _service_facts(self) -> dict[Fact, Callable[..., Truth]]:
+        def answered(*outcomes: str) -> Callable[..., Truth]:
+            return lambda c, s: c.published_outcome[s].isin(*outcomes)
+
+        def mode(c: Context, s: Expr, *modes: str) -> Expr:
+            return c.mode[c.node_of[s]].isin(*modes)
+
+        def requests_release_again(c: Context, s: Expr) -> Expr:
+            return mode(c, s, *RELEASE_MODES) & ~(c.generation[c.node_of[s]] == c.acknowledged[s])
+
+        dims = self.dims
+        return {
+            service.WANT_STARTED: lambda c, s: c.requested_state[s] == "started",
+            service.WANT_DISABLED: lambda c, s: c.requested_state[s] == "disabled",
+            service.SUCCEEDED: answered("success"),
+            service.START_FAILED: answered("failed", "wrong_node"),
+            service.WRONG_NODE: answered("wrong_node"),
+            service.FOUND_DOWN: answered("down"),
+            service.UNDETERMINED: answered("unknown"),
+            # The model has no services that run on other nodes unmanaged, so these facts may have any value.
+            service.RUNS_NOWHERE_ELSE: lambda c, s: UNKNOWN,
+            service.FOUND_ELSEWHERE: lambda c, s: UNKNOWN,
+            service.CHANGE_HELD_BACK: lambda c, s: UNKNOWN,
+            service.STOP_FAILED: answered("stuck"),
+            service.CLEANUP_FAILED: self._if_allowed("stop_fails"),
+            service.FENCE_IF_STUCK: self._if_allowed("stop_fails"),
+            service.ANSWERED: answered(*OUTCOMES),
+            service.START_RECORDED: lambda c, s: UNKNOWN,
+            service.NODE_ONLINE: lambda c, s: self.episodes.seen_online(c, c.node_of[s]),
+            service.NODE_LOST: lambda c, s: self.episodes.presumed_lost(c, c.node_of[s]),
+            service.NODE_OVERDUE: lambda c, s: self.episodes.presumed_lost(c, c.node_of[s]),
+            service.NODE_OFF: lambda c, s: some(dims.manager, lambda m: verified_off(c, m, c.node_of[s])),
+            service.IN_MAINTENANCE: lambda c, s: c.node_state[c.node_of[s]] == "maintenance",
+            service.LRM_RESTARTING: lambda c, s: mode(c, s, "restart"),
+            service.LRM_ACTIVE: lambda c, s: mode(c, s, "active"),
+            service.NEW_RELEASE_REQUESTED: requests_release_again,
+            service.DISARMING: lambda c, s: c.disarm.isin("disarming", "disarmed"),
+            service.REBALANCE: self._if_allowed("move"),
+            service.BETTER_NODE_FOUND: self._if_allowed("move"),
+            service.LIVE_MIGRATABLE: lambda c, s: TRUE if self.config.has("live_migration") else FALSE,
+            pve.RELOCATIONS_EXHAUSTED: lambda c, s: UNKNOWN,
+            service.STOP_REQUESTED: self._if_allowed("stop"),
+            service.MIGRATE_REQUESTED: self._if_allowed("move"),
+            service.RELOCATE_REQUESTED: self._if_allowed("move"),
+            service.CONFIGURED_ELSEWHERE: self._if_allowed("move"),
+            FENCED: lambda c, s: c.lock[c.node_of[s]] == "fencing",
+            service.MAY_RUN_AT_TARGET: lambda c, s: ~c.target[s].is_none(),
+            service.NODE_FOUND: lambda c, s: UNKNOWN,
+            service.BLOCKED_REPORTED: lambda c, s: UNKNOWN,
+            service.STOP_TRIED: lambda c, s: UNKNOWN,
+            pve.MIGRATE_ANYWHERE_REQUESTED: self._if_allowed("move"),
+            pve.RELOCATE_ANYWHERE_REQUESTED: self._if_allowed("move"),
+            pve.BETTER_PREFERRED_NODE_FOUND: self._if_allowed("move"),
+            pve.PREFERRED_NODE_FOUND: lambda c, s: UNKNOWN,
+            pve.JUST_FENCED: lambda c, s: unknown_if(c.lock[c.node_of[s]] == "fencing"),
+            pve.DEFERRED: lambda c, s: c.disarm == "deferred",
+            pve.IGNORING: lambda c, s: c.disarm.isin(
+                "disarming", "disarmed"
+            ),  # the model knows only disarms of mode ignore
+        }
+
+    def _node_facts(self) -> dict[Fact, Callable[..., Truth]]:
+        return {
+            node.ONLINE: self.episodes.seen_online,
+            node.MEMBER: lambda c, n: TRUE,
+            node.ABSENCE_TIMEOUT: lambda c, n: FALSE,
+            node.LRM_MAINTENANCE: lambda c, n: c.mode[n] == "maintenance",
+            MAINTENANCE_REQUESTED: lambda c, n: c.maintenance_requested[n],
+            node.SERVICES_IN_FENCE: lambda c, n: service_in_fence(c, self.dims, n),
+            FENCED: lambda c, n: c.lock[n] == "fencing",
+            pve.NODES_ALREADY_STEPPED: lambda c, n: UNKNOWN,
+        }
+
+    def _disarm_facts(self) -> dict[Fact, Callable[..., Truth]]:
+        def is_pending(c: Context) -> Expr:
+            return some(self.dims.service, lambda s: c.state[s].isin("fence", "recovery", "migrate", "relocate"))
+
+        return {
+            disarm.DISARM_COMMAND: self._if_allowed("disarm"),
+            disarm.ARM_COMMAND: self._if_allowed("disarm"),
+            disarm.MOVE_OR_RECOVERY_PENDING: is_pending,
+            disarm.ALL_RELEASED: lambda c: every(
+                self.dims.node, lambda n: (c.mode[n] == "disarm") & (c.lock[n] == "free")
+            ),
+            disarm.SERVICES_MAY_HAVE_MOVED: lambda c: FALSE,
+            pve.NODES_ALREADY_STEPPED: lambda c: UNKNOWN,
+            pve.ALL_IN_MODE_DISARM: lambda c: every(self.dims.node, lambda n: c.mode[n] == "disarm"),
+        }
+
+    # ---------------------------------------------------------------------------------------------------- planning
+
+    def iter_plans(self, c: Context) -> Iterator[tuple[str, Mapping[str, Domain], Effect]]:
+        """Yield name, parameters and effect of deciding each row that changes a record. ``m`` is the master."""
+        for semantics in self.semantics.values():
+            for rows in self.tables[semantics.table].by_state.values():
+                fires = row_conditions(semantics, rows, c)
+                for row in filterfalse(semantics.is_disabled, filter(changes_record, rows)):
+                    extra = {"d": self.dims.node} if needs_placement(row) else {}
+                    yield row.id, {**semantics.params, **extra}, self._build_plan(semantics, row, fires[row.id])
+
+    def _build_plan(self, semantics: TableSemantics, row: Row, fires: Expr) -> Effect:
+        def decide(c: Context, m: Expr, **given: Expr) -> None:
+            c.when(state_expr(c, semantics, {key: given[key] for key in semantics.params}) == row.state, fires)
+            c.plan[m] = row.id
+            c.documents_unchanged[m] = True
+            c.seen_lock_unchanged[m] = True
+            self._note_plan(c, m, row, given)
+
+        return decide
+
+    def _note_plan(self, c: Context, m: Expr, row: Row, given: Mapping[str, Expr]) -> None:
+        concerned = given.get("n", c.node_of[given["s"]] if "s" in given else None)
+        if concerned is not None:
+            c.plan_node[m] = concerned
+        if "s" in given:
+            c.plan_service[m] = given["s"]
+        if "d" in given:
+            c.when(self._is_valid_destination(c, row, given))
+            c.plan_destination[m] = given["d"]
+        if service.ACKNOWLEDGE in row.do:
+            c.read_generation[m] = c.generation[c.node_of[given["s"]]]
+        if node.FREE_LOCK in row.do:
+            c.when(~service_in_fence(c, self.dims, given["n"]))
+
+    def _is_valid_destination(self, c: Context, row: Row, given: Mapping[str, Expr]) -> Expr:
+        if service.ASSIGN_FOUND_NODE in row.do:
+            return c.node_state[given["d"]] == "online"
+        if service.ADOPT_CONFIGURED_NODE in row.do:
+            return TRUE
+        return (c.node_state[given["d"]] == "online") & ~(c.node_of[given["s"]] == given["d"])
+
+    # ----------------------------------------------------------------------------------------------------- writing
+
+    def iter_writes(self) -> Iterator[tuple[str, Effect]]:
+        """Yield name and effect of writing each row that may be planned. ``m`` is the master."""
+        for name, semantics in self.semantics.items():
+            for row in filterfalse(semantics.is_disabled, filter(changes_record, self.tables[name].rows)):
+                yield row.id, self._build_write(name, row)
+
+    def _build_write(self, table: str, row: Row) -> Effect:
+        def write(c: Context, m: Expr) -> None:
+            c.when(c.plan[m] == row.id)
+            if table == "service":
+                self._write_service(c, row, c.plan_service[m], m)
+            elif table == "node":
+                c.node_state[c.plan_node[m]] = row.target
+                if node.FREE_LOCK in row.do:
+                    self._free_lock(c, m)
+            else:
+                c.disarm = row.target
+
+        return write
+
+    def _write_service(self, c: Context, row: Row, s: Expr, m: Expr) -> None:
+        changes_state = row.target != row.state
+        c.state[s] = row.target
+        if changes_state or not NEW_REQUEST_ID_ACTIONS.isdisjoint(row.do):
+            self._renew_request_id(c, s)
+        if service.ACKNOWLEDGE in row.do:
+            c.acknowledged[s] = c.read_generation[m]
+        elif changes_state:
+            c.acknowledged[s] = 0
+        self._write_place(c, row, s, m)
+        if service.WANT_STOP in row.do:
+            c.requested_state[s] = "stopped"
+
+    def _write_place(self, c: Context, row: Row, s: Expr, m: Expr) -> None:
+        if needs_placement(row) and not set(row.do) & {service.ASSIGN_FOUND_NODE, service.ADOPT_CONFIGURED_NODE}:
+            c.target[s] = c.plan_destination[m]
+        elif row.target != row.state and service.KEEP_TARGET not in row.do:
+            c.target[s] = None
+        if service.ASSIGN_TARGET_NODE in row.do:
+            c.node_of[s] = ite(c.target[s].is_none(), c.node_of[s], c.target[s])
+        if service.ASSIGN_FOUND_NODE in row.do or service.ADOPT_CONFIGURED_NODE in row.do:
+            c.node_of[s] = c.plan_destination[m]
+
+    def _renew_request_id(self, c: Context, s: Expr) -> None:
+        """Give the record a new request id: earlier jobs, workers and outcomes are no longer current."""
+        c.published_outcome[s] = "none"
+        c.worker_current[:, s] = False
+        c.outcome[:, s] = "none"
+        c.job_current[:] = lambda n: c.job_current[n] & ~(c.job_service[n] == s)
+
+    def _free_lock(self, c: Context, m: Expr) -> None:
+        c.lock[c.plan_node[m]] = "free"
+        c.lock_unchanged[c.plan_node[m]] = False
+        c.lock_untouched[:, c.plan_node[m]] = False
+        c.late_valid[c.plan_node[m]] = c.late_valid[c.plan_node[m]] & (c.late_request[c.plan_node[m]] != "release")
+
+
+def relies_on_lock(c: Context, m: Expr, n: Expr) -> Expr:
+    """Whether a master's plan depends on a node's lock as it was read: to take it, or as evidence of the node's end."""
+    ended = (c.lock[n] == "fencing") | (c.plan[m] == "service.freeze.node_off")
+    return (c.plan_node[m] == n) & ((c.crm[m] == "master.fencing") | ended)
+
+
+def verified_off(c: Context, m: Expr, n: Expr) -> Expr:
+    """Whether a master has verified that the node is off, and the node's lock has not been written since."""
+    return (c.power_off[m, n] == "verified") & c.lock_untouched[m, n]
+
+
+def _always_answered(*_: object, **__: object) -> tuple[Expr, Expr]:
+    """A master decides only after its reads have succeeded."""
+    return TRUE, FALSE
+
+
+def needs_placement(row: Row) -> bool:
+    """Whether this row needs a node chosen by placement or by a command to move."""
+    return bool(set(row.do) & set(PLACEMENT_ACTIONS)) and service.WANT_STOP not in row.do
+
+
+def changes_record(row: Row) -> bool:
+    """Whether writing this row changes anything that the model tracks."""
+    return row.target != row.state or not WRITING_ACTIONS.isdisjoint(row.do)
+
+
+WRITING_ACTIONS = frozenset[Action](
+    {
+        service.SET_TARGET,
+        service.ASSIGN_TARGET_NODE,
+        service.ASSIGN_FOUND_NODE,
+        service.ADOPT_CONFIGURED_NODE,
+        *NEW_REQUEST_ID_ACTIONS,
+        service.ACKNOWLEDGE,
+        service.WANT_STOP,
+        node.FREE_LOCK,
+        disarm.SET_REQUEST,
+        disarm.DROP_REQUEST,
+    }
+)
+"""Actions that change a record even if its state stays the same."""

@@ -1,0 +1,487 @@
+"""The watchdog multiplexer of one node, with its clients and hardware: does its table keep its contract?
+
+The cluster model (:mod:`model_check.models`) assumes this contract: if an accepted deadline is neither moved nor closed
+in time, everything on the node has ended ``reset_s`` after it. This model runs the rows of the multiplexer's own table,
+and records beside them what each client may rely on. A request counts from the moment at which the multiplexer read the
+clock to choose a row; the row's effect follows after a pause of any length. Requests may wait for any time, clients
+vanish, and the multiplexer is killed. Then a new one continues with the deadlines that were saved; a request that was
+being handled is lost. The hardware resets the node when it has not been fed for its timeout. When all processes of the
+node are killed, the kernel feeds it once more.
+
+One combination of faults is excluded, because it exceeds ``reset_s`` (docs/assumptions.md): a pause makes the
+multiplexer feed the hardware after a deadline, and before its next step it is paused again, or killed together with the
+node's main process. Left out is the margin in ``reset_s``, which allows for hardware that fires late.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+
+from hacore.protocol import properties, timing
+from hacore.protocol import watchdog as protocol
+from hacore.protocol.properties import PropertyDeclaration
+from hacore.protocol.table import Action, Fact, Row, Table
+from hacore.protocol.tables import TABLES
+from model_check.language.model import (
+    BOOL,
+    FALSE,
+    TIMER_OFF,
+    TRUE,
+    Context,
+    Domain,
+    Duration,
+    Enum,
+    Expr,
+    Field,
+    Model,
+    Ref,
+    Timer,
+    every,
+    has_passed,
+    implies,
+    is_ahead,
+    is_no_later,
+    ite,
+    lift,
+    now_plus,
+    postpone,
+    some,
+)
+from model_check.models.rows import enabling_conditions
+
+VERBS = ("none", "open", "resume", "keepalive", "close", "gone")
+REPLY_ACTIONS = frozenset({protocol.ACCEPT, protocol.REFUSE})
+
+
+@dataclass(frozen=True)
+class MultiplexerConfig:
+    """The number of clients, and durations in ticks, named as in :mod:`hacore.protocol.timing`."""
+
+    clients: int = 2
+    watchdog_s: int = 3
+    hardware_s: int = 3
+    shortest_s: int = 1
+    """The shortest timeout of the hardware."""
+    feed_s: int = 1
+    margin_s: int = 0
+
+    @property
+    def reset_s(self) -> int:
+        return int(timing.reset_s(self))
+
+
+SMALL_CONFIG = MultiplexerConfig()
+
+
+class MultiplexerModel:
+    """Builds the model of one multiplexer."""
+
+    def __init__(self, config: MultiplexerConfig, table: Table) -> None:
+        self.client = Domain("Client", config.clients)
+        self.watchdog, self.hardware, self.shortest, self.feed, self.reset = (
+            Duration(name, getattr(config, name))
+            for name in ("watchdog_s", "hardware_s", "shortest_s", "feed_s", "reset_s")
+        )
+        self.table = table
+        self.model = Model("watchdog", self._fields())
+        self._add_rows()
+        self._add_clients()
+        self._add_environment()
+        for declaration, formula in MULTIPLEXER_PROPERTIES.items():
+            self.model.invariants[declaration.name] = formula(self.model.state(), self)
+
+    def _fields(self) -> list[Field]:
+        one, until = (self.client,), Timer(self.watchdog.ticks)
+        chosen = Enum("row", ("none", *(row.id for row in self.table.rows if row.effect)))
+        return [
+            Field(
+                "watchdog",
+                Enum("state of watchdog", tuple(self.table.by_state)),
+                (),
+                self.table.initial,
+                "The state of the multiplexer.",
+            ),
+            Field("listening", BOOL, (), True, "The multiplexer is waiting for a message."),
+            Field("message_from", Ref(self.client, none=True), (), None, "The client whose message is being handled."),
+            Field("pending_row", chosen, (), "none", "The chosen row whose effect is still to come."),
+            Field("hardware_opened", BOOL, (), False, "The multiplexer has opened the hardware."),
+            Field("fed_in_round", BOOL, (), False, "The multiplexer has fed the hardware in this round."),
+            Field("next_feed", Timer(self.feed.ticks), (), 0, "When the hardware must be fed next."),
+            Field("admitted", BOOL, one, False, "The multiplexer has the client on its list."),
+            Field("deadline", until, one, 0, "The client's deadline on that list."),
+            Field("vanished", BOOL, one, False, "The client's connection ended without a close."),
+            Field("request", Enum("verb", VERBS), one, "none", "The client's message that is not answered yet."),
+            Field("requested_deadline", until, one, 0, "The deadline in that message."),
+            Field("knows_admission", BOOL, one, False, "The client has received the answer that admits it."),
+            Field(
+                "guaranteed",
+                BOOL,
+                one,
+                False,
+                "The client relies on the node's reset: it was admitted and has not closed in time.",
+            ),
+            Field(
+                "guaranteed_end",
+                Timer(self.watchdog.ticks + self.reset.ticks),
+                one,
+                0,
+                "When the node must have ended: the accepted deadline plus reset_s.",
+            ),
+            Field("was_guaranteed", BOOL, (), False, "The value of guaranteed before the chosen row changed it."),
+            Field(
+                "earlier_end",
+                Timer(self.watchdog.ticks + self.reset.ticks),
+                (),
+                0,
+                "The value of guaranteed_end before the chosen row changed it.",
+            ),
+            *self._hardware_fields(),
+        ]
+
+    def _hardware_fields(self) -> list[Field]:
+        return [
+            Field("hardware_armed", BOOL, (), False, "The hardware watchdog is running."),
+            Field("hardware_expiry", Timer(self.hardware.ticks), (), 0, "When the hardware resets the node."),
+            Field("hardware_held", BOOL, (), False, "A process has the hardware open."),
+            Field("timeout_shortened", BOOL, (), False, "The hardware has its shortest timeout."),
+            Field(
+                "fed_late",
+                BOOL,
+                (),
+                False,
+                "The hardware was fed after a deadline, and that process has taken no step since.",
+            ),
+            Field("round_completed", BOOL, (), False, "The multiplexer has ended a round since the last tick."),
+            Field(
+                "was_late",
+                BOOL,
+                (),
+                False,
+                "Since the hardware was armed, the multiplexer once completed no round within a tick.",
+            ),
+        ]
+
+    # ------------------------------------------------------------------------------------------------------- rows
+
+    def facts(self, c: Context) -> Mapping[Fact, Expr]:
+        def is_requested(verb: str, admitted: bool) -> Expr:
+            known = c.admitted[c.message_from] if admitted else ~c.admitted[c.message_from]
+            return ~c.message_from.is_none() & (c.request[c.message_from] == verb) & known
+
+        return {
+            protocol.OPEN_REQUESTED: is_requested("open", admitted=False),
+            protocol.RESUME_REQUESTED: is_requested("resume", admitted=False),
+            protocol.MOVE_REQUESTED: is_requested("keepalive", admitted=True),
+            protocol.CLOSE_REQUESTED: is_requested("close", admitted=True),
+            protocol.CLIENT_VANISHED: is_requested("gone", admitted=True),
+            protocol.MESSAGE_WAITING: ~c.message_from.is_none() & ~(c.request[c.message_from] == "gone"),
+            protocol.CLIENT_LOST: some(self.client, lambda k: c.vanished[k]),
+            protocol.LAST_CLIENT: c.admitted[c.message_from]
+            & every(self.client, lambda k: ~c.admitted[k] | (c.message_from == k)),
+            protocol.CLIENTS_LEFT: some(self.client, lambda k: c.admitted[k]),
+            protocol.HARDWARE_OPEN: c.hardware_opened,
+            protocol.DEADLINE_AHEAD: is_ahead(c.requested_deadline[c.message_from]),
+            protocol.ALL_DEADLINES_AHEAD: every(self.client, lambda k: ~c.admitted[k] | is_ahead(c.deadline[k])),
+            protocol.FEED_DUE: has_passed(c.next_feed),
+            protocol.FED_IN_ROUND: c.fed_in_round,
+        }
+
+    def _add_rows(self) -> None:
+        c = self.model.state()
+        facts = self.facts(c)
+        for rows in self.table.by_state.values():
+            fires = enabling_conditions(rows, lambda fact: facts[fact])
+            for row in rows:
+                self._add_row(row, fires[row.id])
+
+    def _add_row(self, row: Row, fires: Expr) -> None:
+        def choose(c: Context) -> None:
+            c.when(~c.listening, c.pending_row == "none", c.watchdog == row.state, fires)
+            if row.effect is None:
+                self._perform(c, row)
+                return
+            c.pending_row = row.id
+            self._update_guarantee(c, row)
+            if {protocol.OPEN_HARDWARE, protocol.FEED_HARDWARE} & set(row.do):
+                c.next_feed = now_plus(self.feed)
+
+        def effect(c: Context) -> None:
+            c.when(c.pending_row == row.id)
+            c.pending_row = "none"
+            c.was_guaranteed = False
+            c.earlier_end = TIMER_OFF
+            self._perform(c, row)
+
+        self.model.add_action(row.id, choose, {}, row=row.id)
+        if row.effect is not None:
+            self.model.add_action(f"{row.id} (done)", effect, {}, row=row.id)
+
+    def _update_guarantee(self, c: Context, row: Row) -> None:
+        """Record what the client may rely on from now on, if this row accepts its request."""
+        k, do = c.message_from, set(row.do)
+        if {protocol.ACCEPT, protocol.CLOSE_HARDWARE} & do:
+            c.was_guaranteed, c.earlier_end = c.guaranteed[k], c.guaranteed_end[k]
+        in_time = is_ahead(c.guaranteed_end[k], self.reset)
+        if {protocol.ADMIT_CLIENT, protocol.ACCEPT} <= do:
+            c.guaranteed[k] = True
+            c.guaranteed_end[k] = postpone(c.requested_deadline[k], self.reset)
+        elif {protocol.CLOSE_HARDWARE, protocol.REMOVE_CLIENT} & do:
+            c.guaranteed[k] = c.guaranteed[k] & ~in_time
+        elif protocol.ACCEPT in do and protocol.REPLACE_CLIENT not in do:
+            c.guaranteed_end[k] = ite(in_time, postpone(c.requested_deadline[k], self.reset), c.guaranteed_end[k])
+
+    def _perform(self, c: Context, row: Row) -> None:
+        for action in row.do:
+            self._effects[action](self, c)
+        if {protocol.FEED_HARDWARE, protocol.CLOSE_HARDWARE}.isdisjoint(row.do):
+            c.fed_late = c.fed_late & ~c.fed_in_round
+        if row.target != row.state:
+            c.watchdog = row.target
+        if row.ends_round:
+            c.listening = True
+            c.round_completed = True
+            if protocol.FEED_HARDWARE not in row.do:
+                c.fed_in_round = False
+            c.message_from = None
+            if REPLY_ACTIONS.isdisjoint(row.do):
+                c.request[:] = lambda k: ite((c.message_from == k) & (c.request[k] == "gone"), "none", c.request[k])
+
+    def _open(self, c: Context) -> None:
+        """Open the hardware; that fails if an earlier multiplexer process left it armed."""
+        c.hardware_opened = ~c.hardware_armed
+        c.hardware_expiry = ite(c.hardware_armed, c.hardware_expiry, now_plus(self.hardware))
+        c.hardware_held = c.hardware_held | ~c.hardware_armed
+        c.hardware_armed = True
+
+    def _feed(self, c: Context) -> None:
+        c.hardware_expiry = now_plus(self.hardware)
+        c.fed_in_round = True
+        c.fed_late = self.has_passed_deadline(c)
+
+    def _shorten(self, c: Context) -> None:
+        c.hardware_expiry = now_plus(self.shortest)
+        c.timeout_shortened = True
+
+    def _close(self, c: Context) -> None:
+        self._disarm(c)
+        c.hardware_opened = False
+
+    def _disarm(self, c: Context) -> None:
+        for field in ("hardware_armed", "hardware_held", "timeout_shortened", "fed_late", "was_late"):
+            setattr(c, field, False)
+        c.hardware_expiry = TIMER_OFF
+
+    def has_passed_deadline(self, c: Context) -> Expr:
+        return some(self.client, lambda k: c.guaranteed[k] & ~is_ahead(c.guaranteed_end[k], self.reset))
+
+    def _accept(self, c: Context) -> None:
+        k = c.message_from
+        c.knows_admission[k] = ~(c.request[k] == "close")
+        c.request[k] = "none"
+
+    def _refuse(self, c: Context) -> None:
+        c.request[c.message_from] = "none"
+
+    def _admit(self, c: Context) -> None:
+        c.admitted[c.message_from] = True
+        self._move(c)
+
+    def _move(self, c: Context) -> None:
+        c.deadline[c.message_from] = c.requested_deadline[c.message_from]
+
+    def _replace(self, c: Context) -> None:
+        """Pass the deadline of the first vanished client on, and with it what that client relied on."""
+        vanished = lift(0, Ref(self.client))
+        for number in reversed(range(self.client.size)):
+            vanished = ite(c.vanished[number], number, vanished)
+        cleared = {"admitted": False, "guaranteed": False, "deadline": TIMER_OFF, "guaranteed_end": TIMER_OFF}
+        for name, empty in cleared.items():
+            values = getattr(c, name)
+            values[:] = lambda k, values=values, empty=empty: ite(
+                c.message_from == k, values[vanished], ite(vanished == k, empty, values[k])
+            )
+        c.vanished[vanished] = False
+
+    def _remove(self, c: Context) -> None:
+        c.admitted[c.message_from] = False
+        c.deadline[c.message_from] = TIMER_OFF
+
+    def _block_renewal(self, c: Context) -> None:
+        c.vanished[c.message_from] = True
+
+    def _report_clients(self, c: Context) -> None:
+        """Change nothing."""
+
+    _effects: Mapping[Action, Callable[[MultiplexerModel, Context], None]] = {
+        protocol.REPORT_CLIENTS: _report_clients,
+        protocol.OPEN_HARDWARE: _open,
+        protocol.FEED_HARDWARE: _feed,
+        protocol.SHORTEN_TIMEOUT: _shorten,
+        protocol.CLOSE_HARDWARE: _close,
+        protocol.ACCEPT: _accept,
+        protocol.REFUSE: _refuse,
+        protocol.ADMIT_CLIENT: _admit,
+        protocol.REPLACE_CLIENT: _replace,
+        protocol.MOVE_DEADLINE: _move,
+        protocol.REMOVE_CLIENT: _remove,
+        protocol.BLOCK_RENEWAL: _block_renewal,
+    }
+
+    # ------------------------------------------------------------------------------------------ clients and environment
+
+    def _add_clients(self) -> None:
+        one = {"k": self.client}
+
+        def send(verb: str, admitted: bool) -> Callable[..., None]:
+            def send_request(c: Context, k: Expr) -> None:
+                c.when(c.request[k] == "none", c.knows_admission[k] == (TRUE if admitted else FALSE))
+                c.request[k] = verb
+                c.requested_deadline[k] = TIMER_OFF if verb == "resume" else now_plus(self.watchdog)
+
+            return send_request
+
+        def vanishes(c: Context, k: Expr) -> None:
+            c.when(c.request[k] == "none", c.knows_admission[k])
+            c.request[k] = "gone"
+            c.knows_admission[k] = False
+
+        self.model.add_action("world.client_opens", send("open", admitted=False), one)
+        self.model.add_action("world.client_resumes", send("resume", admitted=False), one)
+        self.model.add_action("world.client_moves", send("keepalive", admitted=True), one)
+        self.model.add_action("world.client_closes", send("close", admitted=True), one)
+        self.model.add_action("world.client_vanishes", vanishes, one)
+
+        def receive(c: Context, k: Expr) -> None:
+            c.when(c.listening, ~(c.watchdog == "expired"), ~(c.request[k] == "none"))
+            c.listening = False
+            c.message_from = k
+
+        def time_out(c: Context) -> None:
+            c.when(c.listening, ~(c.watchdog == "expired"))
+            c.listening = False
+
+        self.model.add_action("world.message_arrives", receive, one)
+        self.model.add_action("world.no_message_arrives", time_out, {})
+
+    def _add_environment(self) -> None:
+        def time_passes(c: Context) -> None:
+            c.when(~(c.hardware_armed & has_passed(c.hardware_expiry)), ~(c.fed_late & c.fed_in_round) | c.listening)
+            c.was_late = c.hardware_armed & (c.was_late | ~c.round_completed | ~c.listening)
+            c.round_completed = False
+
+        def ends(c: Context) -> None:
+            c.when(c.hardware_armed, has_passed(c.hardware_expiry))
+            self._restart(c)
+            self._forget_clients(c)
+            c.guaranteed[:] = False
+            c.guaranteed_end[:] = TIMER_OFF
+            self._disarm(c)
+
+        def dies(c: Context) -> None:
+            """Kill the multiplexer: what it had saved is left to the next one, if the hardware is still armed."""
+            self._restart(c)
+            self._withdraw_answer(c)
+            self._leave_clients(c)
+            c.was_late = c.was_late | (c.hardware_armed & ~some(self.client, lambda k: c.admitted[k]))
+
+        def all_die(c: Context) -> None:
+            """Kill all processes of the node: the kernel closes the hardware, and feeds it once more."""
+            c.when(c.hardware_held, ~c.fed_late)
+            self._restart(c)
+            self._withdraw_answer(c)
+            self._forget_clients(c)
+            c.was_late = True
+            c.hardware_held = False
+            c.hardware_expiry = ite(c.timeout_shortened, now_plus(self.shortest), now_plus(self.hardware))
+
+        self.model.add_action("world.time_passes", time_passes, {}, passes_time=True)
+        self.model.add_action("world.hardware_resets", ends, {})
+        self.model.add_action("world.watchdog_dies", dies, {})
+        self.model.add_action("world.node_dies", all_die, {})
+
+    def _restart(self, c: Context) -> None:
+        """Restart the multiplexer's process."""
+        c.watchdog = self.table.initial
+        c.listening = True
+        c.round_completed = False
+        c.message_from = None
+        c.pending_row = "none"
+        c.hardware_opened = False
+        c.fed_in_round = False
+        c.next_feed = TIMER_OFF
+        c.was_guaranteed = False
+        c.earlier_end = TIMER_OFF
+
+    def _withdraw_answer(self, c: Context) -> None:
+        """Undo what the chosen row has changed for its client, because that gets no answer."""
+        rows = [
+            row.id for row in self.table.rows if {protocol.ACCEPT, protocol.CLOSE_HARDWARE} & set(row.do) and row.effect
+        ]
+
+        def is_unanswered(k: Expr) -> Expr:
+            return c.pending_row.isin(*rows) & (c.message_from == k)
+
+        c.guaranteed[:] = lambda k: ite(is_unanswered(k), c.was_guaranteed, c.guaranteed[k])
+        c.guaranteed_end[:] = lambda k: ite(is_unanswered(k), c.earlier_end, c.guaranteed_end[k])
+
+    def _leave_clients(self, c: Context) -> None:
+        """Keep the admitted clients with their deadlines and connections, and disconnect the others."""
+
+        def is_left(k: Expr) -> Expr:
+            return c.hardware_armed & c.admitted[k]
+
+        def is_gone(k: Expr) -> Expr:
+            return is_left(k) & (c.vanished[k] | (c.request[k] == "gone"))
+
+        c.admitted[:] = is_left
+        c.knows_admission[:] = lambda k: is_left(k) & c.knows_admission[k]
+        c.deadline[:] = lambda k: ite(is_left(k), c.deadline[k], TIMER_OFF)
+        c.requested_deadline[:] = lambda k: ite(is_left(k), c.requested_deadline[k], TIMER_OFF)
+        c.request[:] = lambda k: ite(is_gone(k), "gone", ite(is_left(k) & ~(c.message_from == k), c.request[k], "none"))
+        c.vanished[:] = False
+
+    def _forget_clients(self, c: Context) -> None:
+        for field in ("admitted", "vanished", "knows_admission"):
+            getattr(c, field)[:] = False
+        c.request[:] = "none"
+        c.deadline[:] = TIMER_OFF
+        c.requested_deadline[:] = TIMER_OFF
+
+
+# ----------------------------------------------------------------------------------------------------------- properties
+
+
+def resets_in_time(c: Context, mux: MultiplexerModel) -> Expr:
+    return every(mux.client, lambda k: ~c.guaranteed[k] | ~has_passed(c.guaranteed_end[k]))
+
+
+def stays_armed(c: Context, mux: MultiplexerModel) -> Expr:
+    return every(mux.client, lambda k: implies(c.guaranteed[k], c.hardware_armed))
+
+
+def no_early_reset(c: Context, mux: MultiplexerModel) -> Expr:
+    return implies(c.hardware_armed & has_passed(c.hardware_expiry), c.was_late | mux.has_passed_deadline(c))
+
+
+def deadline_is_last_accepted(c: Context, mux: MultiplexerModel) -> Expr:
+    def kept(k: Expr) -> Expr:
+        noted = postpone(c.deadline[k], mux.reset)
+        return is_no_later(noted, c.guaranteed_end[k]) & is_no_later(c.guaranteed_end[k], noted)
+
+    settled = c.pending_row == "none"
+    return every(mux.client, lambda k: implies(settled & c.admitted[k] & is_ahead(c.deadline[k]), kept(k)))
+
+
+MULTIPLEXER_PROPERTIES: dict[PropertyDeclaration, Callable[[Context, MultiplexerModel], Expr]] = {
+    properties.RESET_IN_TIME: resets_in_time,
+    properties.STAYS_ARMED: stays_armed,
+    properties.NO_EARLY_RESET: no_early_reset,
+    properties.LAST_DEADLINE_COUNTS: deadline_is_last_accepted,
+}
+"""Their formulas."""
+
+
+def build_multiplexer_model(tables: Mapping[str, Table] = TABLES, config: MultiplexerConfig = SMALL_CONFIG) -> Model:
+    """The model, with its properties as invariants."""
+    return MultiplexerModel(config, tables["watchdog"]).model

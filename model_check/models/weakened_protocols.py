@@ -1,0 +1,610 @@
+"""Weakened protocols: what would go wrong if hacore lacked one of its safeguards.
+
+A weakened protocol consists of hacore's tables with some rows replaced, and a script: a run that violates a safety
+property. Where Proxmox VE HA has exactly such rows, they are taken from :mod:`hacore.protocol.pve`.
+:mod:`model_check.proof.timing_conditions` derives for which durations the run is possible, and the explorer finds such
+a run without the script. The changes are minimal: where several safeguards prevent the same failure, all of them are
+removed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
+
+from hacore.protocol import crm, lrm, service
+from hacore.protocol.pve.substitution import RowReplacements, apply_substitutions, without_store_checks
+from hacore.protocol.pve.tables import SUBSTITUTIONS_BY_NAME
+from hacore.protocol.shared_names import FENCED, RESTART_REQUESTED
+from hacore.protocol.table import ALWAYS, Row, State, Table
+from hacore.protocol.tables import TABLES
+from model_check.language.model import Model
+from model_check.language.script import Script
+from model_check.models import build_cluster_model
+from model_check.models.configs import ModelConfig
+from model_check.models.fields import Dimensions
+from model_check.models.properties import add_safety
+from model_check.models.semantic_variants import (
+    add_master_watchdog,
+    bound_pauses,
+    count_old_agreements,
+    deadline_from_keepalive,
+    forget_unanswered_peers,
+    ignore_missing_agreements,
+    ignore_peer_list,
+    lose_renewals,
+    take_lock_unmarked,
+    trust_agent_report,
+)
+
+
+@dataclass(frozen=True)
+class WeakenedProtocol:
+    """A weakened protocol, or hacore's own tables if unsafe durations alone cause the failure."""
+
+    name: str
+    sentence: str
+    """What is weaker, and what goes wrong as a result."""
+    safeguard: str
+    """What hacore does instead; continues a sentence that begins with ``hacore``."""
+    script: Script
+    possible_if: str
+    """The durations for which the script is a possible run."""
+    config: ModelConfig
+    """A configuration in which the explorer finds a violation."""
+    tables: Mapping[str, Table] = field(default_factory=dict)
+    """The changed tables, by name."""
+    change_model: Callable[[Model, Dimensions], None] | None = None
+    """Changes the meaning of facts and actions, for weaknesses that no row expresses."""
+    broken_property: str = "SingleOwner"
+    """The first property that fails. At the end of the script two nodes can write the service's data."""
+    prefix_length: int = 0
+    """How many steps of the script the explorer may skip, to find the rest quickly."""
+
+    def model(self) -> Model:
+        """Build the cluster model of the weakened protocol, with the safety properties."""
+        model, dims = build_cluster_model(self.config, {**TABLES, **self.tables}), Dimensions.of(self.config)
+        if self.change_model:
+            self.change_model(model, dims)
+        add_safety(model, dims)
+        return model
+
+    def with_time(self) -> WeakenedProtocol:
+        """Return the same weakened protocol with passing time in its configuration."""
+        return replace(self, config=replace(self.config, events=self.config.events | {"time_passes"}))
+
+
+# ------------------------------------------------------------------------------------------------------ substitutions
+
+LRM, CRM, SERVICE = lrm.LRM, crm.CRM, service.SERVICE
+
+
+def substitute_rows(table: Table, rows: RowReplacements, *states: State) -> dict[str, Table]:
+    """Return the table, by its name, with some rows replaced or, with ``()``, removed, and with additional states."""
+    return {table.name: table.replace_rows(rows, *states)}
+
+
+def pve_tables(name: str) -> dict[str, Table]:
+    """Return the tables that one of the substitutions of :mod:`hacore.protocol.pve` changes."""
+    return {
+        table.name: table
+        for table in apply_substitutions(TABLES, SUBSTITUTIONS_BY_NAME[name]).values()
+        if table is not TABLES[table.name]
+    }
+
+
+LOCK_FIRST = pve_tables("lock before watchdog")
+NO_RECHECK = substitute_rows(
+    LRM,
+    {
+        "lrm.wait.needed": replace(LRM.by_id["lrm.wait.needed"], do=(lrm.CHOOSE_JOB,)),
+        "lrm.wait.granted": (
+            replace(LRM.by_id["lrm.wait.granted"], target="wait.fed"),
+            Row("lrm.wait.guarded", "wait.fed", lrm.ACCEPTED, "active.spawning"),
+            Row("lrm.wait.too_late", "wait.fed", ALWAYS, "lost.round_done"),
+        ),
+    },
+    State("wait.fed", "The multiplexer has answered whether it took the new deadline.", "active"),
+)
+EARLY_ACTIVE = substitute_rows(
+    LRM,
+    {
+        "lrm.wait.needed": (
+            Row(
+                "lrm.wait.set_mode_active",
+                "wait_for_agent_lock",
+                lrm.FROZEN_SERVICES & ~lrm.MODE_ACTIVE,
+                "wait.publishing",
+                do=(lrm.SET_MODE_ACTIVE,),
+            ),
+            LRM.by_id["lrm.wait.needed"],
+        )
+    },
+)
+ANY_FREEZE = substitute_rows(
+    LRM,
+    {
+        "lrm.active.exit_frozen": LRM.copy_row(
+            "lrm.active.exit_frozen", guard=RESTART_REQUESTED & ~lrm.ACTIVE_SERVICES & ~lrm.WORKER_RUNNING
+        )
+    },
+)
+MARK_IN_MEMORY = {
+    **substitute_rows(
+        SERVICE,
+        {"service.started.lost": Row("service.started.lost", "started", service.NODE_LOST & FENCED, "recovery")},
+    ),
+    **substitute_rows(
+        LRM,
+        without_store_checks(
+            LRM, {"lrm.wait.take_lock": (lrm.LOCK_AVAILABLE,), "lrm.lost.take_lock": (lrm.LOCK_AVAILABLE,)}
+        ),
+    ),
+    **substitute_rows(
+        CRM,
+        without_store_checks(
+            CRM, {"crm.master.write": (crm.BASIS_CURRENT,), "crm.master.take_agent_lock": (crm.MARK_WRITTEN,)}
+        ),
+    ),
+}
+BLIND_RELEASE = pve_tables("unconditional release")
+ANY_POWER_OFF = substitute_rows(
+    CRM, without_store_checks(CRM, {"crm.master.take_powered_off_lock": (crm.LOCK_UNTOUCHED,)})
+)
+NO_TOKEN = pve_tables("no fencing token")
+
+# ------------------------------------------------------------------------------------------------------------ scripts
+
+
+def lrm_steps(n: int, part: str, *phases: str) -> Script:
+    return tuple(f"lrm.{part}.{phase} n={n}" for phase in phases)
+
+
+def guard_steps(n: int) -> Script:
+    """An LRM opens its watchdog, takes its lock, moves the deadline, reads the status again, and publishes active."""
+    acquire = lrm_steps(n, "wait", "needed", "arm", "take_lock", "granted")
+    return (*acquire, *lrm_steps(n, "active", "guarded", "set_mode_active", "publish", "published"))
+
+
+def lock_first_steps(n: int) -> Script:
+    acquire = lrm_steps(n, "wait", "needed", "take_lock", "arm", "armed")
+    return (*acquire, *lrm_steps(n, "active", "set_mode_active", "publish", "published"))
+
+
+def choose_steps(n: int) -> Script:
+    return (f"lrm.active.job start n={n} s=0",)
+
+
+def spawn_steps(n: int) -> Script:
+    return (f"lrm.active.spawn n={n}", f"worker.begin.start n={n} s=0")
+
+
+def start_steps(n: int) -> Script:
+    return (*guard_steps(n), *choose_steps(n), *spawn_steps(n))
+
+
+def election_steps(m: int) -> Script:
+    return tuple(f"crm.wait.{phase} m={m}" for phase in ("eligible", "campaign", "elected"))
+
+
+def decision_steps(row: str, params: str = "s=0", m: int = 0) -> Script:
+    """A master decides one row, and does not write it yet."""
+    return (f"crm.master.choose_changes {row} m={m} {params}",)
+
+
+def decide_and_write(row: str, params: str = "s=0", m: int = 0) -> Script:
+    return (*decision_steps(row, params, m), *write_steps(row, m))
+
+
+def write_steps(row: str, m: int = 0) -> Script:
+    return (f"crm.master.write {row} m={m}", f"crm.master.written m={m}")
+
+
+NODE_MARKED: Script = (*decide_and_write("service.started.lost"), *decide_and_write("node.online.fence", "n=0"))
+LOCK_TAKEN: Script = ("crm.master.fence m=0 n=0", "crm.master.take_agent_lock m=0", "crm.master.agent_lock_taken m=0")
+NODE_FENCED: Script = (*NODE_MARKED, *LOCK_TAKEN, *decide_and_write("service.fence.fenced"))
+FENCED_AND_RECOVERED: Script = (*NODE_FENCED, *decide_and_write("service.recovery.start", "s=0 d=1"))
+"""Node 0 is presumed lost and fenced, and the service is recovered on node 1."""
+NODE_BACK_ONLINE: Script = (
+    *decide_and_write("node.fence.done", "n=0"),
+    *decide_and_write("node.unknown.online", "n=0"),
+)
+POWER_OFF: Script = ("crm.master.choose_power_off m=0 n=0", "crm.master.power_off m=0")
+POWER_OFF_AFTER_START: Script = (*start_steps(0), *election_steps(0), *NODE_MARKED, *POWER_OFF)
+LOCK_OF_OFF_NODE_TAKEN: Script = (
+    "crm.master.fence_powered_off m=0 n=0",
+    "crm.master.take_powered_off_lock m=0",
+    "crm.master.agent_lock_taken m=0",
+)
+RECOVERED_ELSEWHERE: Script = (
+    *decide_and_write("service.fence.fenced"),
+    *decide_and_write("service.recovery.start", "s=0 d=1"),
+)
+RELEASE_REQUESTED: Script = (
+    "world.restart_requested n=0",
+    *lrm_steps(0, "active", "set_mode_restart", "publish", "published"),
+)
+LRM_EXITS_FROZEN: Script = lrm_steps(0, "active", "exit_frozen", "close_to_exit")
+UPDATE_STARTED: Script = (
+    *(*start_steps(0), "worker.starting.up n=0 s=0", *RELEASE_REQUESTED),
+    *(*election_steps(0), *decide_and_write("service.started.freeze"), *LRM_EXITS_FROZEN),
+)
+"""The LRM of node 0 is restarted while the service runs; the service is frozen, and the LRM closes its watchdog."""
+LRM_RESTARTED: Script = ("lrm.active.exit n=0", "world.lrm_starts n=0")
+STALE_DECISION: Script = (
+    *election_steps(0),
+    *NODE_FENCED,
+    *NODE_BACK_ONLINE,
+    *decision_steps("service.recovery.start", "s=0 d=0"),
+)
+TWO_MASTERS: Script = (
+    *(
+        *STALE_DECISION,
+        *election_steps(1),
+        *decide_and_write("service.recovery.start", "s=0 d=1", m=1),
+        *start_steps(1),
+    ),
+    *(write_steps("service.recovery.start")[0], *start_steps(0)),
+)
+"""A master pauses before it writes a decision; the next master decides otherwise; then the first one writes."""
+
+# ---------------------------------------------------------------------------------------------------------- catalogue
+
+PAUSE_CONFIG = ModelConfig(
+    "paused", "A node may be paused or cut off.", frozenset({"time_passes", "suspect"}), services_running=True
+)
+SUSPICION_CONFIG = replace(
+    PAUSE_CONFIG, name="suspected", sentence="A node is presumed lost.", events=frozenset({"suspect"})
+)
+LRM_UPDATE_CONFIG = replace(
+    SUSPICION_CONFIG,
+    name="updated",
+    sentence="An LRM is restarted, and its node is presumed lost.",
+    events=frozenset({"suspect", "restart"}),
+    generations=1,
+)
+POWER_OFF_CONFIG = replace(
+    SUSPICION_CONFIG,
+    name="powered off",
+    sentence="A node is presumed lost and powered off.",
+    events=frozenset({"suspect", "power_fencing"}),
+)
+TWO_MASTERS_CONFIG = replace(
+    SUSPICION_CONFIG, name="two masters", sentence="Two CRMs; a node is presumed lost.", managers=2
+)
+
+LEASE_CONFIG = replace(PAUSE_CONFIG, events=PAUSE_CONFIG.events | {"lease_extension"}, watchdog=2, lock=3)
+JOINING_CONFIG = replace(LEASE_CONFIG, events=LEASE_CONFIG.events | {"joining", "unanswered"})
+PEER_JOINS_OR_LEAVES = "world.peer_joins_or_leaves m=0"
+ASK_PEERS = lrm_steps(0, "lost", "ask_peers", "no_quorum")
+
+
+def lease_protocol(
+    name: str,
+    texts: tuple[str, str],
+    outage: Script,
+    config: ModelConfig,
+    change_model: Callable[[Model, Dimensions], None],
+) -> WeakenedProtocol:
+    """Return a protocol in which node 0 extends its lease after ``outage``, and its lock is taken nevertheless."""
+    sentence, safeguard = texts
+    prefix = (*outage, *election_steps(0), *NODE_MARKED)
+    return WeakenedProtocol(
+        name,
+        f"{sentence} The run shown has one extension; more of them outlast any lock.",
+        safeguard,
+        (*prefix, *ASK_PEERS, "lrm.lost.extend n=0", *LOCK_TAKEN, *RECOVERED_ELSEWHERE, *start_steps(1)),
+        "lock_ttl_s < 2 * watchdog_s + reset_s",
+        config,
+        change_model=change_model,
+        prefix_length=len(prefix),
+    )
+
+
+def failed_renewal_steps(how: str) -> Script:
+    return lrm_steps(0, "active", "done", "begin_round", f"renew_lock ({how})", "unconfirmed")
+
+
+WEAKENED_PROTOCOLS: tuple[WeakenedProtocol, ...] = (
+    WeakenedProtocol(
+        "start.late_watchdog",
+        "An LRM takes its lock before it opens its watchdog. If it pauses in between, the lock expires before the node "
+        "is reset.",
+        "opens the watchdog first, and counts its deadline from when the lock was requested, so a pause is harmless",
+        (
+            *lock_first_steps(0),
+            *choose_steps(0),
+            *spawn_steps(0),
+            *election_steps(0),
+            *FENCED_AND_RECOVERED,
+            *lock_first_steps(1),
+            *choose_steps(1),
+            *spawn_steps(1),
+        ),
+        "always",
+        PAUSE_CONFIG,
+        LOCK_FIRST,
+    ),
+    WeakenedProtocol(
+        "start.bounded_pause",
+        "As start.late_watchdog, but an LRM never pauses for longer than pause_s between lock and watchdog.",
+        "needs no bound on pauses",
+        (
+            *lock_first_steps(0),
+            *choose_steps(0),
+            *spawn_steps(0),
+            *election_steps(0),
+            *FENCED_AND_RECOVERED,
+            *lock_first_steps(1),
+            *choose_steps(1),
+            *spawn_steps(1),
+        ),
+        "lock_ttl_s < watchdog_s + reset_s + pause_s",
+        PAUSE_CONFIG,
+        LOCK_FIRST,
+        bound_pauses,
+    ),
+    WeakenedProtocol(
+        "start.no_recheck",
+        "An LRM chooses what to start before it has its lock, and does not read the status again afterwards.",
+        "reads the status again once it holds lock and watchdog, and the store grants the lock only if the status is "
+        "unchanged",
+        (
+            *("lrm.wait.needed start n=0 s=0", *election_steps(0), *FENCED_AND_RECOVERED, *NODE_BACK_ONLINE),
+            *(
+                "lrm.wait.needed start n=1 s=0",
+                *lrm_steps(1, "wait", "arm", "take_lock", "granted", "guarded"),
+                *spawn_steps(1),
+            ),
+            *(*lrm_steps(0, "wait", "arm", "take_lock", "granted", "guarded"), *spawn_steps(0)),
+        ),
+        "always",
+        SUSPICION_CONFIG,
+        NO_RECHECK,
+    ),
+    WeakenedProtocol(
+        "early_active",
+        "A restarted LRM publishes mode active before it holds lock and watchdog, so the master thaws an unguarded "
+        "service.",
+        "publishes active only with lock and watchdog, and takes its lock for frozen services too",
+        (
+            *(
+                *UPDATE_STARTED,
+                *LRM_RESTARTED,
+                *lrm_steps(0, "wait", "set_mode_active", "publish"),
+                *decide_and_write("service.freeze.thaw"),
+            ),
+            *(*FENCED_AND_RECOVERED, *start_steps(1)),
+        ),
+        "always",
+        LRM_UPDATE_CONFIG,
+        EARLY_ACTIVE,
+    ),
+    WeakenedProtocol(
+        "unnumbered_release",
+        "An LRM accepts any freeze as the answer to its request for release. A thaw that was decided before its second "
+        "restart is written after it has released its lock.",
+        "numbers the requests for release, and an LRM exits only if the freeze has the number of its last request",
+        (
+            *(
+                *UPDATE_STARTED,
+                *LRM_RESTARTED,
+                *guard_steps(0),
+                *decision_steps("service.freeze.thaw"),
+                *RELEASE_REQUESTED,
+                *LRM_EXITS_FROZEN,
+            ),
+            *(*write_steps("service.freeze.thaw"), LRM_RESTARTED[0], *FENCED_AND_RECOVERED, *start_steps(1)),
+        ),
+        "always",
+        replace(LRM_UPDATE_CONFIG, generations=2),
+        ANY_FREEZE,
+        prefix_length=len(UPDATE_STARTED),
+    ),
+    WeakenedProtocol(
+        "mark_in_memory",
+        "A master keeps the fence mark in memory: it takes the lock of an unmarked node, and recovers services from "
+        "memory.",
+        "writes the mark first, so the LRM cannot take its lock; releases a lock held for fencing only by a master's "
+        "write; and has the store check that lock when recovery is written. Each of the three would suffice",
+        (
+            *(
+                *lrm_steps(0, "wait", "needed", "arm"),
+                *election_steps(0),
+                *LOCK_TAKEN,
+                *decision_steps("service.started.lost"),
+            ),
+            *(
+                *lrm_steps(0, "wait", "take_lock", "granted"),
+                *lrm_steps(0, "active", "guarded", "set_mode_active", "publish", "published"),
+            ),
+            *(*choose_steps(0), *spawn_steps(0), *write_steps("service.started.lost")),
+            *(*decide_and_write("service.recovery.start", "s=0 d=1"), *start_steps(1)),
+        ),
+        "always",
+        SUSPICION_CONFIG,
+        MARK_IN_MEMORY,
+        take_lock_unmarked,
+    ),
+    WeakenedProtocol(
+        "unchecked_release",
+        "The store frees a lock on any request, so the late release of an exited LRM frees the lock of its successor.",
+        "checks owner and token in the transaction that frees the lock",
+        (
+            *(
+                *UPDATE_STARTED,
+                "lrm.active.exit (late) n=0",
+                LRM_RESTARTED[1],
+                *guard_steps(0),
+                *decide_and_write("service.freeze.thaw"),
+            ),
+            *("world.late_release_arrives n=0", *FENCED_AND_RECOVERED, *start_steps(1)),
+        ),
+        "always",
+        replace(LRM_UPDATE_CONFIG, name="late", events=LRM_UPDATE_CONFIG.events | {"late_requests"}),
+        BLIND_RELEASE,
+        prefix_length=len(UPDATE_STARTED) + 1,
+    ),
+    WeakenedProtocol(
+        "master.no_token",
+        "The store accepts the writes of a deposed master, so two masters place one service on two nodes.",
+        "checks the token of the manager lock in every write of a master",
+        TWO_MASTERS,
+        "always",
+        TWO_MASTERS_CONFIG,
+        NO_TOKEN,
+        prefix_length=len(STALE_DECISION),
+    ),
+    WeakenedProtocol(
+        "master.watchdog",
+        "Instead of a token, a master has a watchdog, and its writes may take up to write_delay_s to arrive.",
+        "checks the token, so no timing is needed",
+        TWO_MASTERS,
+        "manager_lock_ttl_s < 2 * manager_watchdog_s + write_delay_s",
+        replace(TWO_MASTERS_CONFIG, events=frozenset({"suspect", "time_passes"})),
+        NO_TOKEN,
+        add_master_watchdog,
+        broken_property="OneMaster",
+    ),
+    WeakenedProtocol(
+        "power.unverified",
+        "A master assumes that a node is off because its fence agent has reported success.",
+        "queries the fence devices after the power-off, and relies only on that answer",
+        (
+            *POWER_OFF_AFTER_START,
+            "world.agent_reports_success m=0 n=0",
+            *LOCK_OF_OFF_NODE_TAKEN,
+            *RECOVERED_ELSEWHERE,
+            *start_steps(1),
+        ),
+        "always",
+        POWER_OFF_CONFIG,
+        change_model=trust_agent_report,
+    ),
+    WeakenedProtocol(
+        "power.stale",
+        "A master relies on an old verification that a node was off, although the node has been fenced by its watchdog "
+        "and has returned since.",
+        "takes the lock only if it has not been written since before the power-off was requested",
+        (
+            *(*POWER_OFF_AFTER_START, "world.watchdog_resets n=0", *LOCK_TAKEN, "world.node_is_verified_off m=0 n=0"),
+            *(
+                *decide_and_write("service.fence.fenced"),
+                *NODE_BACK_ONLINE,
+                *decide_and_write("service.recovery.start", "s=0 d=0"),
+            ),
+            *(*lrm_steps(0, "wait", "needed", "arm", "take_lock", "granted"), *lrm_steps(0, "active", "guarded")),
+            *(
+                *choose_steps(0),
+                *spawn_steps(0),
+                *NODE_MARKED,
+                *LOCK_OF_OFF_NODE_TAKEN,
+                *RECOVERED_ELSEWHERE,
+                *start_steps(1),
+            ),
+        ),
+        "always",
+        replace(POWER_OFF_CONFIG, events=POWER_OFF_CONFIG.events | {"time_passes"}),
+        ANY_POWER_OFF,
+        prefix_length=len(POWER_OFF_AFTER_START),
+    ),
+    WeakenedProtocol(
+        "deadline_from_keepalive",
+        "The watchdog's deadline counts from the keep-alive, as is usual, not from the lock renewal before it.",
+        "sets the deadline to watchdog_s after the renewal was sent",
+        (*start_steps(0), *election_steps(0), *FENCED_AND_RECOVERED, *start_steps(1)),
+        "lock_ttl_s < 2 * watchdog_s + reset_s",
+        replace(PAUSE_CONFIG, watchdog=2, lock=3),
+        change_model=deadline_from_keepalive,
+    ),
+    WeakenedProtocol(
+        "store.lost_renewal",
+        "The store acknowledges a renewal that is lost because the node is cut off at that moment, as pmxcfs can. The "
+        "watchdog's deadline moves, but the lock's expiry does not.",
+        "counts a write to pmxcfs only after a later barrier has shown that the other nodes have it",
+        (
+            *(*start_steps(0), *lrm_steps(0, "active", "done", "begin_round", "renew_lock (lost)", "confirmed")),
+            *(*election_steps(0), *FENCED_AND_RECOVERED, *start_steps(1)),
+        ),
+        "lock_ttl_s < 2 * watchdog_s + reset_s",
+        replace(PAUSE_CONFIG, watchdog=2, lock=3),
+        change_model=lose_renewals,
+        prefix_length=len(start_steps(0)),
+    ),
+    lease_protocol(
+        "lease.not_all",
+        ("An LRM extends its lease although one peer has not agreed.", "waits until every peer has agreed"),
+        (*start_steps(0), *failed_renewal_steps("refused")),
+        LEASE_CONFIG,
+        ignore_missing_agreements,
+    ),
+    lease_protocol(
+        "lease.unlisted",
+        (
+            "A master that has just joined takes a lock by its own clock, although the LRM has never asked it.",
+            "lists the peers in the lock, and lets the lock expire only on their clocks",
+        ),
+        (PEER_JOINS_OR_LEAVES, *start_steps(0), *failed_renewal_steps("refused")),
+        JOINING_CONFIG,
+        ignore_peer_list,
+    ),
+    lease_protocol(
+        "lease.unanswered",
+        (
+            "An LRM does not ask a new peer, because the answer to the renewal that lists it was lost.",
+            "needs the agreement of the peers of every renewal that may have been written",
+        ),
+        (PEER_JOINS_OR_LEAVES, *start_steps(0), PEER_JOINS_OR_LEAVES, *failed_renewal_steps("unanswered")),
+        JOINING_CONFIG,
+        forget_unanswered_peers,
+    ),
+    lease_protocol(
+        "lease.old_agreement",
+        (
+            "An LRM takes the agreement to an earlier request for the answer to its last one.",
+            "numbers its requests, and counts the deadline from the first time that a request was sent",
+        ),
+        (
+            *(*start_steps(0), *failed_renewal_steps("refused"), *ASK_PEERS, "crm.wait.no_quorum m=0"),
+            *("world.lease_request_arrives m=0 n=0", "crm.wait.extend_lease m=0", "crm.wait.end_round m=0"),
+        ),
+        LEASE_CONFIG,
+        count_old_agreements,
+    ),
+    WeakenedProtocol(
+        "kill.late_write",
+        "An LRM closes its watchdog once the processes of its services are gone. Its kernel still holds a write, which "
+        "can arrive after the service has started on another node.",
+        "lets the watchdog reset the node, unless no write to shared storage can be pending",
+        (
+            *(*start_steps(0), *election_steps(0), *NODE_MARKED, "lrm.active.marked n=0"),
+            *lrm_steps(0, "lost", "fenced", "kill (leaves writes)", "killed"),
+            *(*LOCK_TAKEN, *RECOVERED_ELSEWHERE, *start_steps(1)),
+        ),
+        "always",
+        replace(PAUSE_CONFIG, events=PAUSE_CONFIG.events | {"pending_writes"}),
+        substitute_rows(LRM, {"lrm.lost.reset_needed": ()}),
+        broken_property="NoLateWrite",
+        prefix_length=len(start_steps(0)),
+    ),
+    WeakenedProtocol(
+        "short_lock",
+        "With hacore's own tables, the lock's lifetime is shorter than watchdog_s + reset_s.",
+        "refuses such durations; with safe ones the protocol is proved correct",
+        (*start_steps(0), *election_steps(0), *FENCED_AND_RECOVERED, *start_steps(1)),
+        "lock_ttl_s < watchdog_s + reset_s",
+        replace(PAUSE_CONFIG, lock=1),
+    ),
+)
+"""In the order of the argument in docs/protocol.md. Each fails in its own configuration."""
+
+IMPOSSIBLE_RUNS: tuple[WeakenedProtocol, ...] = (
+    replace(
+        next(protocol for protocol in WEAKENED_PROTOCOLS if protocol.name == "master.no_token"),
+        name="master.token",
+        sentence="The run of master.no_token with hacore's own tables: the token prevents it, whatever the timing.",
+        possible_if="impossible",
+        tables={},
+    ),
+)
+"""Runs of weakened protocols that are impossible with hacore's own tables."""

@@ -1,0 +1,1 @@
+"""Proofs with Z3, for any number of nodes and services."""

@@ -1,0 +1,81 @@
+"""Invariants of lease extension: the agreement of all peers shields a node as a renewal does."""
+
+from __future__ import annotations
+
+from model_check.language.model import has_passed, implies, is_ahead, is_no_later
+from model_check.models.properties import Property
+from model_check.proof.invariants.predicates import (
+    job_chosen,
+    per_manager_node,
+    per_node,
+    per_node_service,
+    renewal_granted,
+    securely_shielded,
+)
+
+LEASE_INVARIANTS = (
+    Property(
+        "ExtendsOnlyShielded",
+        "Only an LRM that is shielded by its own watchdog asks to extend its lease.",
+        per_node(
+            lambda c, d, n: (
+                implies(c.peers_known[n], securely_shielded(c, n) & ~c.orphaned[n])
+                & implies(c.asked[n], c.peers_known[n] & is_no_later(c.asked_deadline[n], d.new_deadline(c, n)))
+                & implies(is_ahead(c.asked_deadline[n]), c.asked[n])
+            )
+        ),
+    ),
+    Property(
+        "ListedAreNeeded",
+        "An LRM needs the agreement of every CRM that its lock lists, or that a late request may make it list.",
+        per_manager_node(
+            lambda c, d, m, n: (
+                implies(c.peers_known[n] & (c.listed[n, m] | c.late_listed[n, m]), c.needed[n, m])
+                & implies(renewal_granted(c, n), ~c.late_listed[n, m])
+            )
+        ),
+    ),
+    Property(
+        "AgreementOutlivesDeadline",
+        "The count of a CRM that has agreed lasts until the node would be reset after the requested deadline.",
+        per_manager_node(
+            lambda c, d, m, n: implies(
+                c.agreed[n, m],
+                c.asked[n]
+                & implies(
+                    is_ahead(c.asked_deadline[n]),
+                    is_no_later(d.reset_after(c, n, c.asked_deadline[n]), c.count_end[n, m]),
+                ),
+            )
+        ),
+    ),
+    Property(
+        "CountsOutliveLease",
+        "No listed CRM measures or reports the expiry of a lock before its lease has ended.",
+        per_manager_node(
+            lambda c, d, m, n: implies(
+                c.lock[n] == "lrm",
+                is_no_later(c.lock_expiry[n], d.new_expiry(c.other_lifetime[n]))
+                & implies(c.listed[n, m], is_no_later(c.lock_expiry[n], c.count_end[n, m]))
+                & implies(c.expiry_reported[n], has_passed(c.lock_expiry[n])),
+            )
+        ),
+    ),
+    Property(
+        "UpkeepShielded",
+        "An LRM restarts a service without a request only while it is shielded, and has not begun to stop or move it.",
+        per_node_service(
+            lambda c, d, n, s: (
+                implies(
+                    c.kept[n, s],
+                    securely_shielded(c, n)
+                    & ~c.orphaned[n]
+                    & ((c.worker[n, s] == "none") | c.worker_job[n, s].isin("start", "watch"))
+                    & implies(job_chosen(c, n, s), c.job_kind[n].isin("start", "watch"))
+                    & implies(c.stopped_for_shutdown[n, s], job_chosen(c, n, s)),
+                )
+                & implies(job_chosen(c, n, s) & (c.lrm[n] == "lost.spawning"), c.kept[n, s])
+            )
+        ),
+    ),
+)

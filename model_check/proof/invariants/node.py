@@ -1,0 +1,286 @@
+"""Invariants of a node: every service that runs there is shielded, frozen or new, and a release leaves no other."""
+
+from __future__ import annotations
+
+from hacore.protocol import properties
+from model_check.language.model import every, has_passed, implies, is_no_later
+from model_check.models.properties import Property
+from model_check.proof.invariants.predicates import (
+    HOLDING_STATES,
+    about_to_start,
+    active_in_flight,
+    arriving,
+    can_write,
+    frozen_here,
+    guarding,
+    has_job,
+    job_chosen,
+    job_matches_state,
+    lock_not_held,
+    not_taken_on,
+    owns_lock,
+    per_node,
+    per_node_service,
+    per_service,
+    releasing,
+    renewal_granted,
+    runs_nowhere,
+    securely_shielded,
+    shielded,
+    thaw_planned,
+)
+
+NODE_INVARIANTS = (
+    # ---------------------------------------------------------------------------------------- watchdog and lock
+    Property(
+        *properties.RESET_IN_TIME,
+        per_node(lambda c, d, n: implies(c.armed[n], ~has_passed(c.reset_at[n]))),
+    ),
+    Property(
+        "OrphanHasDeadline",
+        "Only a process that had a deadline leaves an orphaned one.",
+        per_node(lambda c, d, n: implies(c.orphaned[n], c.armed[n])),
+    ),
+    Property(
+        "WatchdogOpen",
+        "An LRM that relies on its watchdog has opened it itself.",
+        per_node(lambda c, d, n: implies(guarding(c, n), c.armed[n] & ~c.orphaned[n])),
+    ),
+    Property(
+        "Shield",
+        "An LRM that relies on its lock is shielded: its node is reset before others can take the lock.",
+        per_node(lambda c, d, n: implies(guarding(c, n), shielded(c, n))),
+    ),
+    Property(
+        "DeadlineBounded",
+        "No deadline is more than watchdog_s ahead.",
+        per_node(
+            lambda c, d, n: (
+                implies(c.armed[n], is_no_later(c.reset_at[n], d.reset_after(c, n, d.new_deadline(c, n))))
+                & is_no_later(c.next_deadline[n], d.new_deadline(c, n))
+            )
+        ),
+    ),
+    Property(
+        "RenewalOutlivesDeadline",
+        "An LRM whose renewal was granted owns the lock until its node would be reset after the new deadline.",
+        per_node(
+            lambda c, d, n: implies(
+                renewal_granted(c, n),
+                owns_lock(c, n) & is_no_later(d.reset_after(c, n, c.next_deadline[n]), c.lock_expiry[n]),
+            )
+        ),
+    ),
+    # ------------------------------------------------------------------------------------------- what runs where
+    Property(
+        "RunsAtItsNode",
+        "A service is started only on its record's node, and runs only there or on its target.",
+        per_node_service(
+            lambda c, d, n, s: (
+                implies(can_write(c, n, s), (c.node_of[s] == n) | arriving(c, n, s))
+                & implies(about_to_start(c, n, s), c.node_of[s] == n)
+            )
+        ),
+    ),
+    Property(
+        "MoveRecorded",
+        "A worker moves a service only while its record has a target and is in a state that allows the move.",
+        per_node_service(
+            lambda c, d, n, s: implies(
+                has_job(c, n, s, "migrate"), c.state[s].isin("migrate", "fence") & ~c.target[s].is_none()
+            )
+        ),
+    ),
+    Property(
+        "StartedNowhereElse",
+        "A service that already runs on its target is started nowhere else.",
+        per_node_service(
+            lambda c, d, n, s: implies(
+                can_write(c, n, s) & ~(c.node_of[s] == n), every(d.node, lambda k: ~has_job(c, k, s, "start"))
+            )
+        ),
+    ),
+    Property(
+        "JobAtItsNode",
+        "Only the record's node handles its current request, unless the service is stopped.",
+        per_node_service(
+            lambda c, d, n, s: implies(
+                (c.outcome[n, s] != "none")
+                | ((c.worker[n, s] != "none") & c.worker_current[n, s])
+                | ((c.job_service[n] == s) & c.job_current[n]),
+                (c.node_of[s] == n) | (c.state[s] == "stopped"),
+            )
+        ),
+    ),
+    Property(
+        "JobMatchesState",
+        "A worker with the current request does what the record's state needs.",
+        per_node_service(
+            lambda c, d, n, s: (
+                implies(
+                    (c.worker[n, s] != "none") & c.worker_current[n, s],
+                    job_matches_state(c.worker_job[n, s], c.state[s]),
+                )
+                & implies((c.job_service[n] == s) & c.job_current[n], job_matches_state(c.job_kind[n], c.state[s]))
+            )
+        ),
+    ),
+    Property(
+        "StartingMatchesJob",
+        "Only a worker whose job is a start starts a service; one that monitors a group may also restart members.",
+        per_node_service(
+            lambda c, d, n, s: (
+                implies(c.worker[n, s].isin("starting", "undoing"), c.worker_job[n, s] == "start")
+                & implies(c.worker[n, s] == "repairing", c.worker_job[n, s].isin("start", "watch"))
+            )
+        ),
+    ),
+    Property(
+        "MovingMatchesJob",
+        "Only a worker whose job is a live move moves a service, and it stops the service only in a cleanup.",
+        per_node_service(
+            lambda c, d, n, s: (
+                implies(c.worker[n, s] == "moving", c.worker_job[n, s] == "migrate")
+                & implies(c.worker[n, s] == "stopping", ~(c.worker_job[n, s] == "migrate"))
+            )
+        ),
+    ),
+    Property(
+        "OrphansIgnored",
+        "The outcome of a worker that outlives its LRM is ignored; the next LRM or the watchdog ends it.",
+        per_node_service(
+            lambda c, d, n, s: implies(c.orphaned[n], (c.worker[n, s] == "none") | ~c.worker_current[n, s])
+        ),
+    ),
+    Property(
+        "ResumesWithoutOrphans",
+        "An LRM takes over the deadline of a killed one only after the workers of that one have ended.",
+        per_node_service(
+            lambda c, d, n, s: (
+                ~c.stray_start[n, s]
+                & implies((c.lrm[n] == "wait.orphans_answered") & c.nothing_left[n], c.worker[n, s] == "none")
+            )
+        ),
+    ),
+    Property(
+        "ArmedUntilClosed",
+        "The watchdog is armed from before an LRM takes its lock until that LRM closes it, so also during a kill.",
+        per_node(
+            lambda c, d, n: implies(
+                c.lrm[n].isin(*HOLDING_STATES, "wait.lock_answered")
+                | (c.lrm[n].isin("wait.watchdog_answered", "wait.resume_answered") & c.watchdog_accepted[n]),
+                c.armed[n],
+            )
+        ),
+    ),
+    Property(
+        "WritesAwaitReset",
+        "Where a write is pending, no worker runs, and the deadline is orphaned or its LRM only repeats the kill.",
+        per_node_service(
+            lambda c, d, n, s: implies(
+                c.pending_write[n, s],
+                c.reset_needed[n]
+                & (c.worker[n, s] == "none")
+                & (c.orphaned[n] | c.lrm[n].isin("lost.killing", "lost.kill_answered")),
+            )
+        ),
+    ),
+    Property(
+        "WorkersGuarded",
+        "Where a worker runs, the watchdog is open; if the worker's request is current, the node is shielded.",
+        per_node_service(
+            lambda c, d, n, s: implies(
+                c.worker[n, s] != "none", c.armed[n] & implies(c.worker_current[n, s], securely_shielded(c, n))
+            )
+        ),
+    ),
+    Property(
+        "OneWorkerPerService",
+        "An LRM starts a worker only for a service without a worker or an outcome on that node.",
+        per_node_service(
+            lambda c, d, n, s: (
+                implies(job_chosen(c, n, s), c.worker[n, s] == "none")
+                & implies(
+                    job_chosen(c, n, s) & c.job_current[n] & ~(c.job_kind[n] == "watch") & ~(c.state[s] == "stopped"),
+                    (c.outcome[n, s] == "none") & (c.published_outcome[s] == "none"),
+                )
+            )
+        ),
+    ),
+    Property(
+        "RunsProtected",
+        "A service that runs without a shield is frozen or new there, and no published mode claims that it is guarded.",
+        per_node_service(
+            lambda c, d, n, s: implies(
+                can_write(c, n, s) | about_to_start(c, n, s),
+                securely_shielded(c, n)
+                | frozen_here(c, n, s)
+                | (not_taken_on(c, n, s) & (c.orphaned[n] | ~about_to_start(c, n, s))),
+            )
+        ),
+    ),
+    Property(
+        *properties.STOPPED_RUNS_NOWHERE,
+        per_service(
+            lambda c, d, s: implies(c.state[s].isin("stopped", "request_start", "recovery"), runs_nowhere(c, d, s))
+        ),
+    ),
+    # ------------------------------------------------------------------------------------------------- release
+    Property(
+        "SafeRelease",
+        "An LRM about to close its watchdog or free its lock has no worker, and its running services stay frozen.",
+        per_node_service(
+            lambda c, d, n, s: implies(
+                releasing(c, n),
+                ((c.worker[n, s] == "none") | ((c.lrm[n] == "wait.releasing") & c.orphaned[n]))
+                & (
+                    ~(can_write(c, n, s) | about_to_start(c, n, s))
+                    | (frozen_here(c, n, s) & ~thaw_planned(c, d, s))
+                    | not_taken_on(c, n, s)
+                ),
+            )
+        ),
+    ),
+    Property(
+        "NoWorkerWithoutLock",
+        "An LRM that does not hold its lock has no worker.",
+        per_node_service(lambda c, d, n, s: implies(lock_not_held(c, n), c.worker[n, s] == "none")),
+    ),
+    Property(
+        "ReleaseEndsActive",
+        "After an LRM's request for release is published, its mode is not active, and no late request can make it so.",
+        per_node(lambda c, d, n: implies(c.release_published[n], ~(c.mode[n] == "active") & ~active_in_flight(c, n))),
+    ),
+    Property(
+        "ActiveOnlyGuarded",
+        "Only an LRM that holds its lock and watchdog publishes mode active.",
+        per_node(lambda c, d, n: implies(c.mode_to_publish[n] == "active", c.lrm[n] == "active.publishing")),
+    ),
+    Property(
+        "LateRequestsChecked",
+        "The store checks the conditions of late releases and of late publications of mode active.",
+        per_node(lambda c, d, n: implies(c.late_request[n].isin("release", "active"), c.late_checked[n])),
+    ),
+    Property(
+        "StaysStopped",
+        "A service that was stopped for a shutdown stays stopped, unless it is new or arriving.",
+        per_node_service(
+            lambda c, d, n, s: implies(
+                c.stopped_for_shutdown[n, s],
+                (~can_write(c, n, s) | not_taken_on(c, n, s))
+                & (c.worker[n, s] == "none")
+                & implies(c.node_of[s] == n, ~c.startable_by_hand[s]),
+            )
+        ),
+    ),
+    Property(
+        "ActiveIsGuarded",
+        "Where the published mode is active, or may become so, every running service is shielded, new or arriving.",
+        per_node_service(
+            lambda c, d, n, s: implies(
+                (can_write(c, n, s) | about_to_start(c, n, s)) & ((c.mode[n] == "active") | active_in_flight(c, n)),
+                securely_shielded(c, n) | not_taken_on(c, n, s),
+            )
+        ),
+    ),
+)

@@ -1,0 +1,214 @@
+"""Predicates from which the invariants are built: shielded, guarding, frozen here, planned."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from hacore.protocol.lrm import LRM
+from model_check.language.model import FALSE, Context, Expr, any_of, every, is_ahead, is_no_later, some
+from model_check.models.fields import RELEASE_MODES, Dimensions
+from model_check.models.lrm import JOB_KIND_BY_STATE
+from model_check.models.properties import Formula
+
+HOLDING_STATES = tuple(
+    state.name
+    for state in LRM.states
+    if state.public_name in {"active", "maintenance", "lost_agent_lock"}
+    and state.name
+    not in {
+        "active.releasing",
+        "active.releasing_to_exit",
+        "maintenance.releasing",
+        "lost.releasing",
+        "maintenance.empty",
+        "maintenance.empty_round_done",
+    }
+)
+"""States in which an LRM assumes that it owns its lock, and has an open watchdog."""
+DEADLINE_ANSWERED_STATES = ("active.deadline_answered", "maintenance.deadline_answered")
+"""States in which the LRM has the watchdog's answer to its request to move the deadline."""
+GUARDING_STATES = tuple(
+    state for state in HOLDING_STATES if state not in DEADLINE_ANSWERED_STATES and not state.startswith("lost")
+)
+"""States in which the LRM relies on its lock and watchdog: it may start services."""
+LOCK_ANSWERED_STATES = (
+    "wait.lock_answered",
+    "active.lock_answered",
+    "maintenance.lock_answered",
+    "lost.retake_answered",
+)
+SPAWNING_STATES = ("active.spawning", "maintenance.spawning", "lost.spawning")
+RELEASING_STATES = (
+    *("active.closing", "active.closing_to_exit", "maintenance.closing", "lost.closing_to_exit"),
+    *("active.releasing", "active.releasing_to_exit", "maintenance.releasing", "wait.releasing", "lost.releasing"),
+)
+"""States in which the LRM is about to close its watchdog, or to release its lock afterwards."""
+STARTING_JOBS = ("start", "migrate")
+"""Jobs that may start a service on a node."""
+STOPPING_STATES = ("request_stop", "relocate", "request_start_balance", "freeze")
+"""States in which outcome ``success`` means that the service no longer runs on its node."""
+THAW_ROWS = ("service.freeze.thaw", "service.freeze.thaw_stop")
+
+
+# ------------------------------------------------------------------------------------------------------- predicates
+
+
+def can_write(c: Context, n: Expr, s: Expr) -> Expr:
+    """Whether the service runs on the node, or has left a write there. In the invariants, both count as running."""
+    writes: Expr = c.runs[n, s] | c.pending_write[n, s]
+    return writes
+
+
+def shielded(c: Context, n: Expr) -> Expr:
+    """Whether the watchdog resets the node before its lock can be taken."""
+    return c.armed[n] & owns_lock(c, n) & is_no_later(c.reset_at[n], c.lock_expiry[n])
+
+
+def owns_lock(c: Context, n: Expr) -> Expr:
+    """Whether the node's LRM has the lock with the lifetime of its own timing, which no late request can change."""
+    late_is_own = ~c.late_renewal[n] | (c.late_other_lifetime[n] == c.other_timing[n])
+    return (c.lock[n] == "lrm") & (c.other_lifetime[n] == c.other_timing[n]) & late_is_own
+
+
+def guarding(c: Context, n: Expr) -> Expr:
+    """Whether the LRM relies on its lock and watchdog, now or after its next step."""
+    return c.lrm[n].isin(*GUARDING_STATES) | (c.lrm[n].isin(*DEADLINE_ANSWERED_STATES) & c.watchdog_accepted[n])
+
+
+def renewal_granted(c: Context, n: Expr) -> Expr:
+    """Whether the store has granted the lock, and the LRM is about to move the watchdog's deadline accordingly."""
+    return c.lrm[n].isin(*LOCK_ANSWERED_STATES) & (c.store_answer[n] == "granted") & is_ahead(c.next_deadline[n])
+
+
+def lock_not_held(c: Context, n: Expr) -> Expr:
+    """Whether the LRM does not hold its lock. If a watchdog is open, it is the LRM's own, so the LRM may close it."""
+    has_resumed = (c.lrm[n] == "wait.resume_answered") & c.watchdog_accepted[n]
+    return ~c.lrm[n].isin(*HOLDING_STATES) & ~has_resumed & ~c.orphaned[n]
+
+
+def releasing(c: Context, n: Expr) -> Expr:
+    """Whether the LRM is about to close its watchdog, or to release its lock afterwards."""
+    has_ended_all = (c.lrm[n] == "lost.kill_answered") & c.nothing_left[n] & ~c.reset_needed[n]
+    return c.lrm[n].isin(*RELEASING_STATES) | has_ended_all
+
+
+def securely_shielded(c: Context, n: Expr) -> Expr:
+    """Whether the node is shielded and stays so: its LRM holds the lock, and no late release can free that."""
+    return shielded(c, n) & ~lock_not_held(c, n) & ~release_in_flight(c, n)
+
+
+def release_in_flight(c: Context, n: Expr) -> Expr:
+    """Whether a late release may still free this node's lock."""
+    return (c.late_request[n] == "release") & (c.late_valid[n] | ~c.late_checked[n])
+
+
+def active_in_flight(c: Context, n: Expr) -> Expr:
+    """Whether a late request may still publish mode ``active`` for this LRM."""
+    return (c.late_request[n] == "active") & (c.late_valid[n] | ~c.late_checked[n])
+
+
+def about_to_start(c: Context, n: Expr, s: Expr) -> Expr:
+    """Whether a worker on this node may start the service."""
+    return has_job(c, n, s, *STARTING_JOBS)
+
+
+def has_job(c: Context, n: Expr, s: Expr, *jobs: str) -> Expr:
+    """Whether a worker on this node has such a job, or the LRM may start one that has without reading anything."""
+    worker = (c.worker[n, s] != "none") & c.worker_job[n, s].isin(*jobs)
+    return worker | (job_chosen(c, n, s) & c.job_kind[n].isin(*jobs)) | (c.kept[n, s] if "start" in jobs else FALSE)
+
+
+def job_chosen(c: Context, n: Expr, s: Expr) -> Expr:
+    """Whether the LRM is about to start a worker for the service."""
+    return (c.job_service[n] == s) & c.lrm[n].isin(*SPAWNING_STATES)
+
+
+def runs_nowhere(c: Context, dims: Dimensions, s: Expr) -> Expr:
+    """Whether the service runs nowhere, and no worker may start it."""
+    return every(dims.node, lambda n: ~can_write(c, n, s) & ~about_to_start(c, n, s))
+
+
+def frozen_here(c: Context, n: Expr, s: Expr) -> Expr:
+    """Whether the service is frozen on this node, and no published mode claims that it is guarded."""
+    return (c.node_of[s] == n) & (c.state[s] == "freeze") & ~(c.mode[n] == "active") & ~active_in_flight(c, n)
+
+
+def newly_configured_here(c: Context, n: Expr, s: Expr) -> Expr:
+    """Whether the service has just been configured here, and no LRM guards it yet."""
+    adopted = (c.published_outcome[s] == "success") | (c.outcome[n, s] == "success")
+    return (c.node_of[s] == n) & (c.state[s] == "new") & ~adopted
+
+
+def arriving(c: Context, n: Expr, s: Expr) -> Expr:
+    """Whether the service is being moved here while it runs, or has been and the master does not know it yet."""
+    return (c.target[s] == n) & c.state[s].isin("migrate", "fence")
+
+
+def not_taken_on(c: Context, n: Expr, s: Expr) -> Expr:
+    """Whether the service may run here although no LRM guards it yet."""
+    return newly_configured_here(c, n, s) | arriving(c, n, s)
+
+
+def runs_only_at_target(c: Context, dims: Dimensions, s: Expr) -> Expr:
+    """Whether the service runs at most on its target, and no worker may start or move it."""
+    return every(dims.node, lambda n: ~about_to_start(c, n, s) & (~can_write(c, n, s) | (c.target[s] == n)))
+
+
+def runs_only_at_source(c: Context, dims: Dimensions, s: Expr) -> Expr:
+    """Whether the service runs at most on its node, and no worker may start or move it."""
+    return every(dims.node, lambda n: ~about_to_start(c, n, s) & (~can_write(c, n, s) | (c.node_of[s] == n)))
+
+
+def freeze_acknowledged(c: Context, n: Expr, s: Expr) -> Expr:
+    """Whether the service is frozen in answer to this LRM's last request for release."""
+    frozen = (c.node_of[s] == n) & (c.state[s] == "freeze")
+    return frozen & (c.release_published[n] | c.mode[n].isin(*RELEASE_MODES)) & (c.acknowledged[s] == c.generation[n])
+
+
+def row_planned(c: Context, m: Expr, s: Expr, *rows: str) -> Expr:
+    """Whether a master has decided one of these rows for the service, and its write would take effect."""
+    return about_to_write(c, m) & (c.plan_service[m] == s) & c.plan[m].isin(*rows)
+
+
+def thaw_planned(c: Context, dims: Dimensions, s: Expr) -> Expr:
+    """Whether a master is about to thaw the service."""
+    return some(dims.manager, lambda m: row_planned(c, m, s, *THAW_ROWS))
+
+
+def about_to_write(c: Context, m: Expr) -> Expr:
+    """Whether a master is about to write its plan, and the documents are as it read them."""
+    return (c.crm[m] == "master.writing") & c.token_current[m] & c.documents_unchanged[m]
+
+
+def job_matches_state(kind: Expr, state: Expr) -> Expr:
+    """Whether a service in this state needs a job of this kind."""
+    return any_of(
+        (kind == job) & state.isin(*(name for name, needed in JOB_KIND_BY_STATE.items() if needed == job))
+        for job in dict.fromkeys(JOB_KIND_BY_STATE.values())
+    ) | ((kind == "watch") & (state == "started"))
+
+
+# --------------------------------------------------------------------------------------------------- quantifiers
+
+
+def per_node(body: Callable[..., Expr]) -> Formula:
+    return lambda c, dims: every(dims.node, lambda n: body(c, dims, n))
+
+
+def per_service(body: Callable[..., Expr]) -> Formula:
+    return lambda c, dims: every(dims.service, lambda s: body(c, dims, s))
+
+
+def per_node_service(body: Callable[..., Expr]) -> Formula:
+    return lambda c, dims: every(dims.node, lambda n: every(dims.service, lambda s: body(c, dims, n, s)))
+
+
+def per_plan(body: Callable[..., Expr]) -> Formula:
+    return lambda c, dims: every(
+        dims.manager,
+        lambda m: every(dims.node, lambda n: every(dims.service, lambda s: body(c, dims, m, n, s))),
+    )
+
+
+def per_manager_node(body: Callable[..., Expr]) -> Formula:
+    return lambda c, dims: every(dims.manager, lambda m: every(dims.node, lambda n: body(c, dims, m, n)))

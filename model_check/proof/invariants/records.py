@@ -1,0 +1,129 @@
+"""Invariants of service records: acknowledged requests for release, and published outcomes."""
+
+from __future__ import annotations
+
+from hacore.protocol.service import ACKNOWLEDGE
+from hacore.protocol.tables import TABLES
+from model_check.language.model import Context, Expr, implies
+from model_check.models.fields import Dimensions
+from model_check.models.properties import Property
+from model_check.proof.invariants.predicates import (
+    STOPPING_STATES,
+    per_node_service,
+    per_plan,
+    per_service,
+    row_planned,
+    runs_nowhere,
+    runs_only_at_source,
+    runs_only_at_target,
+)
+
+ACKNOWLEDGING_ROWS = tuple(row.id for row in TABLES["service"].rows if ACKNOWLEDGE in row.do)
+
+
+def location_matches_outcome(c: Context, dims: Dimensions, s: Expr, outcome: Expr) -> Expr:
+    """Whether the service runs at most on the node that follows from the outcome of its live move."""
+    return implies(outcome == "success", runs_only_at_target(c, dims, s)) & implies(
+        outcome != "success", runs_only_at_source(c, dims, s)
+    )
+
+
+RECORD_INVARIANTS = (
+    # generations
+    Property(
+        "AcknowledgementBounded",
+        "A freeze acknowledges only a request for release that was published.",
+        per_node_service(
+            lambda c, d, n, s: (
+                implies((c.node_of[s] == n) & (c.state[s] == "freeze"), ~(c.generation[n] < c.acknowledged[s]))
+                & ~(c.generation[n] < 0)
+            )
+        ),
+    ),
+    Property(
+        "ReadGenerationBounded",
+        "A generation that a master has read is not newer than the published one, nor older than the acknowledged one.",
+        per_plan(
+            lambda c, d, m, n, s: implies(
+                row_planned(c, m, s, *ACKNOWLEDGING_ROWS) & (c.node_of[s] == n),
+                ~(c.generation[n] < c.read_generation[m])
+                & implies(
+                    c.state[s] == "freeze",
+                    (c.acknowledged[s] < c.generation[n]) | ~(c.read_generation[m] < c.acknowledged[s]),
+                ),
+            )
+        ),
+    ),
+    # ---------------------------------------------------------------------------------------------------- outcomes
+    Property(
+        "OutcomeTrue",
+        "After a successful stop, the service runs nowhere.",
+        per_node_service(
+            lambda c, d, n, s: implies(
+                (c.outcome[n, s] == "success") & c.state[s].isin(*STOPPING_STATES), runs_nowhere(c, d, s)
+            )
+        ),
+    ),
+    Property(
+        "PublishedOutcomeTrue",
+        "OutcomeTrue also holds for the published outcome.",
+        per_service(
+            lambda c, d, s: implies(
+                (c.published_outcome[s] == "success") & c.state[s].isin(*STOPPING_STATES), runs_nowhere(c, d, s)
+            )
+        ),
+    ),
+    Property(
+        "MoveOutcomeTrue",
+        "After a live move, the service runs at most on its target; after a failed one, at most on its node.",
+        per_node_service(
+            lambda c, d, n, s: implies(
+                (c.state[s] == "migrate") & (c.outcome[n, s] != "none"),
+                location_matches_outcome(c, d, s, c.outcome[n, s]),
+            )
+        ),
+    ),
+    Property(
+        "PublishedMoveTrue",
+        "MoveOutcomeTrue also holds for the published outcome.",
+        per_service(
+            lambda c, d, s: implies(
+                (c.state[s] == "migrate") & (c.published_outcome[s] != "none"),
+                location_matches_outcome(c, d, s, c.published_outcome[s]),
+            )
+        ),
+    ),
+    Property(
+        "TargetElsewhere",
+        "The target of a move differs from the service's node.",
+        per_service(
+            lambda c, d, s: implies(c.state[s].isin("migrate", "fence", "error"), ~(c.target[s] == c.node_of[s]))
+        ),
+    ),
+    Property(
+        "OutcomePublishedOnce",
+        "The outcome of a request is published once. Only monitoring of started services reports again.",
+        per_node_service(
+            lambda c, d, n, s: implies(
+                ~c.state[s].isin("started", "stopped")
+                & (c.published_outcome[s] != "none")
+                & (c.outcome[n, s] != "none"),
+                c.published_outcome[s] == c.outcome[n, s],
+            )
+        ),
+    ),
+    Property(
+        "NotStartedByHand",
+        "A service that an LRM has handled is not started by hand.",
+        per_node_service(
+            lambda c, d, n, s: implies(
+                (c.published_outcome[s] != "none")
+                | (c.outcome[n, s] != "none")
+                | (c.worker[n, s] != "none")
+                | c.stopped_for_shutdown[n, s]
+                | ~(c.state[s] == "new"),
+                ~c.startable_by_hand[s],
+            )
+        ),
+    ),
+)

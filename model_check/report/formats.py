@@ -1,0 +1,287 @@
+"""Results of checks as text, JSON, JUnit XML and GitHub annotations."""
+
+from __future__ import annotations
+
+import ast
+import json
+import re
+from collections.abc import Iterable, Iterator, Mapping, MutableMapping, Sequence
+from dataclasses import asdict
+from functools import cache
+from importlib.resources import files
+from textwrap import wrap
+from typing import TypeAlias
+from xml.etree.ElementTree import Element, SubElement, indent, tostring
+
+from hacore.protocol.tables import TABLES
+from model_check.report.outcome import Check, Figure, Step, Verdict, Violation, worst_verdict
+
+Metadata: TypeAlias = Mapping[str, Mapping[str, Figure]]
+"""Facts about the whole run, by section title: versions, constants ..."""
+
+SCHEMA_VERSION = 2
+"""Version of the JSON format, whose keys are the fields of the records. Any change but a new key needs a new number."""
+
+VERDICT_LABELS = {Verdict.PASSED: "ok", Verdict.SAFETY: "FAILED", Verdict.LIVENESS: "FAILED", Verdict.BROKEN: "BROKEN"}
+VERDICT_KINDS = {Verdict.SAFETY: "safety", Verdict.LIVENESS: "liveness", Verdict.BROKEN: "could not be carried out"}
+CYCLE_HEADING = "then these steps repeat for ever:"
+"""Line above the steps of a cycle."""
+MAX_NAME_WIDTH = 52
+"""Width of the column of step names; a longer name pushes its changes to the right."""
+TEXT_WIDTH = 110
+ROW_ID_PATTERN = r"\w+(?:\.\w+)+"
+"""Matches anything that looks like a row id."""
+
+# ------------------------------------------------------------------------------------------------------------ text
+
+
+def format_check(check: Check) -> str:
+    """Format a check as one line, in columns."""
+    seconds = f"{check.seconds:,.1f} s"
+    figures = ", ".join(format_figures(check))
+    text = f"{VERDICT_LABELS[check.verdict]:<7} {check.group:<12} {check.name:<15} {figures:<52} {seconds:>8}"
+    return re.sub(r"[\r\n]+", " ", text)
+
+
+def format_figures(check: Check) -> list[str]:
+    """Format each figure with its name."""
+    return [format_figure(name, value) for name, value in check.figures.items()]
+
+
+def format_figure(name: str, value: Figure) -> str:
+    """Format a figure: plurals as counts (``3 nodes``), other names first (``depth 61``, ``lock_ttl_s 120``)."""
+    if not name.endswith("s") or name.endswith("_s"):
+        return f"{name} {format_number(value)}"
+    if value == 1:
+        name = f"{name[:-3]}y" if name.endswith("ies") else name[:-1]
+    return f"{format_number(value)} {name}"
+
+
+def format_number(value: Figure) -> str:
+    """Format a number with thousands separators and at most three decimals."""
+    if isinstance(value, float):
+        return f"{value:,.3f}".rstrip("0").rstrip(".")
+    return f"{value:,}" if isinstance(value, int) else value
+
+
+def format_problem(check: Check, steps_shown: MutableMapping[str, str] | None = None) -> str:
+    """Describe what failed, with its counterexamples; empty if the check passed.
+
+    ``steps_shown``: by property, the check whose counterexample has been printed. One wrong guard often violates a
+    property in many configurations, so further steps are left out, and new ones are added to the mapping.
+    """
+    if check.verdict is Verdict.PASSED:
+        return ""
+    head = f"{VERDICT_LABELS[check.verdict]} {check.group} {check.name}: {VERDICT_KINDS[check.verdict]}"
+    problem = [f"  {line}".rstrip() for line in check.problem.splitlines()]
+    return "\n".join((head, *problem, *format_violations(check, steps_shown)))
+
+
+def format_violations(check: Check, steps_shown: MutableMapping[str, str] | None = None) -> Iterator[str]:
+    """Format the counterexamples of a check, line by line. ``steps_shown``: see :func:`format_problem`."""
+    for violation in check.violations:
+        if steps_shown is not None and violation.property in steps_shown:
+            count = len(violation.steps) + len(violation.cycle)
+            yield from ("", f"  {summarise_violation(violation)}")
+            yield f"  {count} steps, not shown: see the counterexample of {steps_shown[violation.property]}"
+            continue
+        if steps_shown is not None:
+            steps_shown[violation.property] = f"{check.group} {check.name}"
+        yield from _format_violation(violation)
+
+
+def step_title(step: Step) -> str:
+    """Return the row's id, or the name of the environment's step, with parameters if known."""
+    return step.name if step.row in step.name else f"{step.row} {step.name}".strip()
+
+
+def rows_of(step: Step) -> list[str]:
+    """Return the step's row and any others in its name: a master's write carries out rows of other tables."""
+    return [row for row in dict.fromkeys((step.row, *re.findall(ROW_ID_PATTERN, step.name))) if row]
+
+
+def _format_violation(violation: Violation) -> Iterator[str]:
+    yield from ("", f"  {summarise_violation(violation)}")
+    width = min(
+        MAX_NAME_WIDTH, max((len(step_title(step)) for step in (*violation.steps, *violation.cycle)), default=0)
+    )
+    for step in violation.steps:
+        yield from _format_step(step, " ", width)
+    if violation.cycle:
+        yield f"  {CYCLE_HEADING}"
+    for step in violation.cycle:
+        yield from _format_step(step, "|", width)
+    if violation.consequence:
+        yield from ("", *_wrap("  Consequence: ", violation.consequence))
+    if violation.legend:
+        yield from ("", "  Fields of the model; times are ticks from now:")
+        width = max(map(len, violation.legend))
+        for name, sentence in violation.legend.items():
+            yield from _wrap(f"    {name:<{width}}  ", sentence)
+
+
+def _wrap(head: str, text: str) -> list[str]:
+    return wrap(text, TEXT_WIDTH, initial_indent=head, subsequent_indent=" " * len(head))
+
+
+def summarise_violation(violation: Violation) -> str:
+    """Return the property and its sentence."""
+    return (
+        f"{violation.property} is broken: {violation.sentence}"
+        if violation.sentence
+        else f"{violation.property} is broken"
+    )
+
+
+def _format_step(step: Step, bar: str, width: int) -> Iterator[str]:
+    """Format the sentence, and one line per change. ``bar`` marks the steps of a cycle."""
+    changes = [f"{name}: {old} -> {new}" for name, (old, new) in step.changes.items()] or ["nothing changes"]
+    yield from _wrap(f"  {bar} {step.number:>3}  ", step.sentence)
+    yield f"  {bar} {'' if step.sentence else step.number:>3}  {step_title(step):<{width}}  {changes[0]}"
+    yield from (f"  {bar} {'':>3}  {'':<{width}}  {change}" for change in changes[1:])
+
+
+# ------------------------------------------------------------------------------------------------------------ JSON
+
+
+def as_json(checks: Iterable[Check], metadata: Metadata | None = None) -> dict[str, object]:
+    """Return all results as data for ``json``."""
+    checks = tuple(checks)
+    verdict = worst_verdict(checks)
+    return {
+        "schema": SCHEMA_VERSION,
+        "verdict": verdict.name.lower(),
+        "exit": int(verdict),
+        "seconds": sum(check.seconds for check in checks),
+        "about": {name: dict(section) for name, section in (metadata or {}).items()},
+        "checks": [_check_to_dict(check) for check in checks],
+    }
+
+
+def _check_to_dict(check: Check) -> dict[str, object]:
+    """Convert a check field by field; verdicts by name."""
+    record: dict[str, object] = json.loads(json.dumps(asdict(check)))
+    return record | {"verdict": check.verdict.name.lower()}
+
+
+# ----------------------------------------------------------------------------------------------------------- JUnit
+
+_INVALID_XML = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
+
+
+def as_junit(checks: Iterable[Check]) -> str:
+    """Write JUnit XML: one test suite per group, one test case per check."""
+    checks = tuple(checks)
+    root = Element("testsuites", {"name": "hacore protocol check", **_counts(checks)})
+    for group, members in group_checks(checks).items():
+        suite = SubElement(root, "testsuite", {"name": clean_xml(group), **_counts(members)})
+        for check in members:
+            _add_test_case(suite, check)
+    indent(root)
+    return f'<?xml version="1.0" encoding="UTF-8"?>\n{tostring(root, "unicode")}\n'
+
+
+def group_checks(checks: Iterable[Check]) -> dict[str, list[Check]]:
+    """Return the checks by group, in order."""
+    groups: dict[str, list[Check]] = {}
+    for check in checks:
+        groups.setdefault(check.group, []).append(check)
+    return groups
+
+
+def clean_xml(text: str) -> str:
+    """Replace characters that XML does not allow, such as terminal control characters."""
+    return _INVALID_XML.sub("\ufffd", text)
+
+
+def headline(check: Check) -> str:
+    """Return the problem in one line."""
+    lines = (
+        *check.problem.strip().splitlines(),
+        *(summarise_violation(violation) for violation in check.violations),
+        VERDICT_KINDS[check.verdict],
+    )
+    return lines[0]
+
+
+def _counts(checks: Sequence[Check]) -> dict[str, str]:
+    verdicts = [check.verdict for check in checks]
+    return {
+        "tests": str(len(checks)),
+        "failures": str(sum(verdict in (Verdict.SAFETY, Verdict.LIVENESS) for verdict in verdicts)),
+        "errors": str(verdicts.count(Verdict.BROKEN)),
+        "skipped": "0",
+        "time": f"{sum(check.seconds for check in checks):.3f}",
+    }
+
+
+def _add_test_case(suite: Element, check: Check) -> None:
+    names = {"classname": clean_xml(check.group), "name": clean_xml(check.name)}
+    case = SubElement(suite, "testcase", {**names, "time": f"{check.seconds:.3f}"})
+    if check.verdict is not Verdict.PASSED:
+        kind = "error" if check.verdict is Verdict.BROKEN else "failure"
+        problem = SubElement(case, kind, type=check.verdict.name.lower(), message=clean_xml(headline(check)))
+        problem.text = clean_xml(format_problem(check))
+    if check.sentence or check.figures:
+        SubElement(case, "system-out").text = clean_xml(
+            "\n".join((check.sentence, ", ".join(format_figures(check)))).strip()
+        )
+
+
+# ---------------------------------------------------------------------------------------------------------- GitHub
+
+
+def as_github(checks: Iterable[Check]) -> list[str]:
+    """Return a workflow command per failed check, or one per counterexample if it has any."""
+    return [command for check in checks if check.verdict is not Verdict.PASSED for command in _annotations(check)]
+
+
+def _annotations(check: Check) -> Iterator[str]:
+    lines = format_problem(check).splitlines()
+    head = lines[: 1 + len(check.problem.splitlines())]
+    for violation in check.violations or (None,):
+        text = lines if violation is None else [*head, *_format_violation(violation)]
+        properties = {
+            "title": f"{check.group} {check.name}: {violation.property if violation else VERDICT_KINDS[check.verdict]}"
+        }
+        source = next((source for row in _suspect_rows(check, violation) if (source := find_row_source(row))), None)
+        if source:
+            properties |= {"file": source[0], "line": str(source[1])}
+        arguments = ",".join(f"{key}={_escape(value, ':,')}" for key, value in properties.items())
+        yield f"::error {arguments}::{_escape(chr(10).join(text))}"
+
+
+def _escape(text: str, signs: str = "") -> str:
+    """Percent-encode characters that would end a command or one of its properties."""
+    return "".join(f"%{ord(sign):02X}" if sign in f"%\r\n{signs}" else sign for sign in text)
+
+
+def _suspect_rows(check: Check, violation: Violation | None) -> Iterator[str]:
+    """Return the rows that may be at fault: those of the counterexample, last first, then those in the problem text."""
+    for step in reversed((*violation.steps, *violation.cycle) if violation else ()):
+        yield from reversed(rows_of(step))
+    yield from re.findall(ROW_ID_PATTERN, check.problem)
+
+
+def find_row_source(row: str) -> tuple[str, int] | None:
+    """Return the file and line that define a row. For ids built by f-strings, that is the most specific pattern."""
+    name = row.partition(".")[0]
+    if name not in TABLES:
+        return None
+    matches = [(weight, line) for pattern, weight, line in _row_id_patterns(name) if re.fullmatch(pattern, row)]
+    return (f"hacore/protocol/{name}.py", max(matches)[1]) if matches else None
+
+
+@cache
+def _row_id_patterns(name: str) -> tuple[tuple[str, int, int], ...]:
+    """Find the row ids in a table's module: a pattern, its number of literal characters, and the line."""
+    patterns = []
+    for node in ast.walk(ast.parse(files("hacore.protocol").joinpath(f"{name}.py").read_text())):
+        match node:
+            case ast.Call(func=ast.Name(id="Row"), args=[ast.Constant(value=str(text)) as first, *_]):
+                patterns.append((re.escape(text), len(text), first.lineno))
+            case ast.Call(func=ast.Name(id="Row"), args=[ast.JoinedStr(values=parts) as first, *_]):
+                texts = [str(part.value) if isinstance(part, ast.Constant) else "" for part in parts]
+                pattern = "".join(re.escape(text) if text else r"[\w.]+" for text in texts)
+                patterns.append((pattern, sum(map(len, texts)), first.lineno))
+    return tuple(patterns)

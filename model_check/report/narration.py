@@ -1,0 +1,231 @@
+"""Explain a counterexample in plain sentences: who did what, why, and what could follow.
+
+Sentences are derived from the fields that a step changes, not from the id of its row, so they stay true for edited
+tables.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
+
+from hacore.protocol import properties, service
+from hacore.protocol.table import Fact, Row, Table
+from hacore.protocol.tables import TABLES
+from model_check.language.ground import GroundModel
+from model_check.language.model import Field
+from model_check.language.state_encoding import Instance
+from model_check.models.fields import PLANNED_TABLES
+from model_check.report.outcome import Step, Violation
+
+ACTORS = {
+    "lrm": "The LRM of node {n}",
+    "crm": "CRM {m}",
+    "worker": "A worker on node {n}",
+    "copy": "The LRM",
+    "watchdog": "The watchdog multiplexer",
+}
+"""By table."""
+
+EFFECTS = {
+    "armed": {"True": "arms its watchdog", "False": "closes its watchdog"},
+    "reset_at": {"0": "", "*": "sets the watchdog's deadline"},
+    "lock": {
+        "lrm": "takes the lock of node {0}",
+        "fencing": "takes the lock of node {0} for fencing",
+        "free": "frees the lock of node {0}",
+    },
+    "lock_expiry": {"0": "", "*": "restarts the lock's lifetime"},
+    "mode": {"*": "publishes mode {new}"},
+    "runs": {"True": "starts service {1} on node {0}", "False": "ends service {1} on node {0}"},
+    "pending_write": {"True": "leaves a write of service {1} pending"},
+    "job_service": {"None": "", "*": "chooses a job for service {new}"},
+    "worker": {"begin": "spawns a worker to {job} service {1}"},
+    "manager_lock_owner": {"None": "releases the manager lock", "*": "takes the manager lock and becomes master"},
+    "state": {"*": "changes service {0} from {old} to {new}"},
+    "node_of": {"*": "assigns service {0} to node {new}"},
+    "node_state": {"*": "changes node {0} from {old} to {new}"},
+    "disarm": {"*": "changes the cluster from {old} to {new}"},
+    "stale_write": {"True": "writes although it is no longer master"},
+}
+"""What a daemon does by changing a field, by its new value ("*": any other). Numbers stand for the field's indices."""
+
+EVENTS = {
+    "world.time_passes": "One tick of time passes",
+    "world.watchdog_resets": "The watchdog resets node {n}, which ends everything on it",
+    "world.node_crashes": "Node {n} crashes, which ends everything on it",
+    "world.node_is_cut_off": "Node {n} is cut off from the store",
+    "world.lrm_dies": "The LRM of node {n} is killed; its services keep running",
+    "world.write_arrives": "The pending write of service {s} on node {n} reaches the storage",
+    "world.lrm_starts": "The LRM of node {n} starts again",
+    "world.crm_dies": "CRM {m} is killed, and starts again",
+    "world.restart_requested": "A package update requests a restart of the LRM of node {n}",
+}
+"""Steps of the environment. The others are described by their names."""
+
+PARAMETER_NOUNS = {"n": "node", "s": "service", "m": "CRM"}
+
+CALL_FAULTS = {
+    "(refused)": "The request is refused, or does not arrive.",
+    "(unanswered)": "The request takes effect, but its answer is lost.",
+    "(lost)": "The request is lost.",
+    "(late)": "The request is delayed, and may still take effect.",
+    "(too late)": "The deadline has already passed.",
+    "(fails)": "The attempt fails.",
+}
+"""By the end of an action's name."""
+
+CONSEQUENCES = {
+    properties.SINGLE_OWNER.name: "The service runs twice. Both copies write to its data, which can corrupt it.",
+    properties.FENCE_BEFORE_RECOVER.name: (
+        "The service is in recovery while it still runs, or is being started, on its old node. Next, the master starts "
+        "it on another node, so it runs twice: two databases on one disk."
+    ),
+    properties.NODE_GUARDED.name: (
+        "No watchdog would reset this node. If it now hangs or is cut off, the master recovers its service on another "
+        "node, so the service can run twice."
+    ),
+    properties.NO_LATE_WRITE.name: "The pending write can overwrite data that the service has synced on its next node.",
+    properties.ONE_MASTER.name: "Two masters can overwrite each other's decisions, and start a service on two nodes.",
+    properties.ONE_PLACE.name: "No record shows this copy, so it is not stopped before the service starts elsewhere.",
+    properties.FROZEN_UNTOUCHED.name: "A service can be started or stopped while its node is being updated.",
+    properties.ERROR_UNTOUCHED.name: "A service can be started or stopped while an operator is repairing it.",
+    properties.ACK_ONCE.name: "The master can act on the first outcome while the second execution changes the service.",
+    properties.NO_NEEDLESS_RESET.name: "A healthy node is reset, which interrupts its services.",
+    properties.NO_EARLY_RESET.name: "A healthy node is reset, which interrupts its services.",
+    properties.RESET_IN_TIME.name: "The node can outlive its lock, so its services can run twice.",
+    properties.STAYS_ARMED.name: "If the node now hangs, it is not reset, so its services can run twice.",
+    properties.LAST_DEADLINE_COUNTS.name: "The node can be reset while it is healthy, or after its lock has expired.",
+    properties.NO_DEADLOCK.name: "No daemon can take another step, so no service is started or recovered any more.",
+}
+"""By property."""
+LIVENESS_CONSEQUENCE = "The cluster can continue like this for ever, without the progress that the property requires."
+
+
+def narrate(
+    violation: Violation, ground: GroundModel, tables: Mapping[str, Table], old: Mapping[str, Table] | None = None
+) -> Violation:
+    """Add sentences, a legend and the consequence to a run from the initial state. ``old``: in a rolling upgrade."""
+    instances = {instance.name: instance for instance in ground.instances}
+    state = {place: str(value) for place, value in ground.decode(ground.initial).items()}
+    steps = []
+    for step in (*violation.steps, *violation.cycle):
+        state |= {place: new for place, (_, new) in step.changes.items()}
+        instance = instances.get(step.name) or instances[step.name.rpartition(", ")[0]]  # without its version
+        version = old if old and step.name.endswith(", old") else tables
+        steps.append(_describe_step(step, instance, version, state))
+    fields = {slot.field.name: slot.field for slot in ground.variable_slots}
+    return replace(
+        violation,
+        steps=tuple(steps[: len(violation.steps)]),
+        cycle=tuple(steps[len(violation.steps) :]),
+        legend={_legend_key(fields[name]): fields[name].sentence for name in _changed_fields(steps)},
+        consequence=CONSEQUENCES.get(violation.property, violation.consequence),
+    )
+
+
+def abridge(violation: Violation) -> Violation:
+    """Leave out the routine steps before the last one, and the fields that the sentences do not mention."""
+    if EFFECTS.keys().isdisjoint(map(_field_name, violation.legend)):  # not a run of the cluster's model
+        return violation
+
+    def shorten(step: Step) -> Step:
+        changes = {place: it for place, it in step.changes.items() if _field_name(place) in EFFECTS}
+        return replace(step, changes=changes or dict(list(step.changes.items())[:1]))
+
+    steps = tuple(shorten(step) for step in violation.steps if not step.is_routine or step is violation.steps[-1])
+    cycle = tuple(map(shorten, violation.cycle))
+    shown = _changed_fields((*steps, *cycle))
+    legend = {key: sentence for key, sentence in violation.legend.items() if _field_name(key) in shown}
+    return replace(violation, steps=steps, cycle=cycle, legend=legend)
+
+
+def _field_name(place: str) -> str:
+    return place.partition("[")[0]
+
+
+def _changed_fields(steps: Iterable[Step]) -> list[str]:
+    return sorted({_field_name(place) for step in steps for place in step.changes})
+
+
+def _legend_key(field: Field) -> str:
+    return f"{field.name}[{','.join(it.name.lower() for it in field.domains)}]" if field.domains else field.name
+
+
+def _describe_step(step: Step, instance: Instance, tables: Mapping[str, Table], state: Mapping[str, str]) -> Step:
+    """Return the step with its sentence. ``state``: the values after the step."""
+    action, binding = instance.action, dict(instance.binding)
+    rows = {row.id: row for table in tables.values() for row in table.rows}
+    if step.row not in rows:
+        return replace(step, sentence=f"{_describe_event(action.name, binding)}.")
+    row, effects = rows[step.row], list(_describe_effects(step, state))
+    fired = [row, *(rows[it] for it in sorted(action.tags) if it in rows)]
+    notes = [sentence for mark, sentence in CALL_FAULTS.items() if mark in action.name]
+    _, planned = step.changes.get(f"plan[{binding.get('m')}]", ("", ""))
+    if planned.startswith(PLANNED_TABLES):
+        fired.append(rows[planned])
+        effects.append(_describe_decision(rows[planned], binding))
+        notes += _describe_false_suspicion(rows[planned], binding, state)
+    notes += (sentence for it in fired for sentence in _describe_edits(it))
+    actor = ACTORS[row.id.partition(".")[0]].format_map(binding)
+    sentence = f"{actor} {' and '.join(effects) or _describe_row(row)}."
+    return replace(step, sentence=" ".join((sentence, *notes)), is_routine=not effects and not notes)
+
+
+def _describe_event(name: str, binding: Mapping[str, int]) -> str:
+    if name in EVENTS:
+        return EVENTS[name].format_map(binding)
+    subjects = ", ".join(f"{PARAMETER_NOUNS.get(key, key)} {number}" for key, number in binding.items())
+    return name.rpartition(".")[2].replace("_", " ").capitalize() + (f" ({subjects})" if subjects else "")
+
+
+def _describe_effects(step: Step, state: Mapping[str, str]) -> Iterator[str]:
+    for place, (old, new) in step.changes.items():
+        phrases, indices = EFFECTS.get(_field_name(place), {}), re.findall(r"\d+", place)
+        if phrase := phrases.get(new, phrases.get("*")):
+            job = state.get(f"worker_job[{','.join(indices)}]", "start")
+            yield phrase.format(*indices, old=old, new=new, job=job)
+
+
+def _describe_row(row: Row) -> str:
+    if row.effect:
+        return f"attempts to {_as_clause(row.effect.sentence).partition(';')[0]}"
+    return f"{'stays in' if row.target == row.state else 'enters'} state {row.target}{_describe_reason(row)}"
+
+
+def _describe_decision(row: Row, binding: Mapping[str, int]) -> str:
+    subject = next((f"{PARAMETER_NOUNS[key]} {binding[key]}" for key in "sn" if key in binding), "the cluster")
+    return f"decides on state {row.target} for {subject}{_describe_reason(row)}"
+
+
+def _describe_false_suspicion(row: Row, binding: Mapping[str, int], state: Mapping[str, str]) -> Iterator[str]:
+    node = state.get(f"node_of[{binding.get('s')}]", "0")
+    if row.target == "fence" and row.guard == service.NODE_LOST and state.get(f"armed[{node}]") == "True":
+        yield f"Node {node} is alive, but its heartbeat is late, so the master considers it lost."
+
+
+def _describe_edits(row: Row) -> Iterator[str]:
+    """Yield how the row differs from hacore's row with the same id."""
+    own = TABLES[row.id.partition(".")[0]].by_id.get(row.id)
+    if own is None:
+        yield f"CHANGED: hacore has no row {row.id}."
+        return
+    if row.guard != own.guard:
+        meaning = f" ({_as_clause(own.guard.sentence)})" if isinstance(own.guard, Fact) else ""
+        yield f"CHANGED: the guard of {row.id} is {row.guard} instead of {own.guard}{meaning}."
+    if row.target != own.target:
+        yield f"CHANGED: {row.id} leads to {row.target} instead of {own.target}."
+    for verb, parts in (("does", (row.do, own.do)), ("has the store check", (row.given, own.given))):
+        edited, original = (", ".join(map(str, names)) or "nothing" for names in parts)
+        if edited != original:
+            yield f"CHANGED: {row.id} {verb} {edited} instead of {original}."
+
+
+def _describe_reason(row: Row) -> str:
+    """Return the meaning of a guard that is a single fact. Longer guards are easier to read in the table."""
+    return f", because {_as_clause(row.guard.sentence)}" if isinstance(row.guard, Fact) else ""
+
+
+def _as_clause(sentence: str) -> str:
+    return sentence[:1].lower() + sentence[1:].rstrip(".")

@@ -1,0 +1,1 @@
+"""Checks with TLC: generated modules, the specification in spec/, and traces."""

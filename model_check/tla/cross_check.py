@@ -1,0 +1,113 @@
+"""Compare the explorer with TLC, and the model with the hand-written specification.
+
+The explorer and TLC read the same declaration in different ways: the explorer turns it into numbers, TLC gets symbolic
+text. So equal numbers of states are evidence that both are right.
+"""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Protocol
+
+from hacore.protocol.table import Table
+from model_check.language.ground import GroundModel
+from model_check.language.model import Model
+from model_check.tla import module_writer, tables_module, tlc
+
+MODULE_NAME = "Model"
+SPEC_DIR = Path(__file__).parents[2] / "spec"
+
+
+class HasCounts(Protocol):
+    """The counts to compare, as in :class:`model_check.explore.result.Exploration`."""
+
+    @property
+    def distinct(self) -> int: ...
+    @property
+    def generated(self) -> int: ...
+    @property
+    def depth(self) -> int: ...
+
+
+@dataclass(frozen=True)
+class Counts:
+    """Numbers of states, of steps that lead to them (including initial states), and of levels."""
+
+    distinct: int
+    generated: int
+    depth: int
+
+
+@dataclass(frozen=True)
+class CrossCheck:
+    """The counts of the explorer and of TLC, and how long TLC took."""
+
+    explorer: Counts
+    tlc: Counts
+    seconds: float
+
+    @property
+    def is_equal(self) -> bool:
+        """Whether all counts agree, including the steps: generated guards never make TLC take a step twice."""
+        return self.explorer == self.tlc
+
+
+def compare_with_tlc(
+    model: Model,
+    ground: GroundModel,
+    exploration: HasCounts,
+    *,
+    chosen: Mapping[str, object] | None = None,
+    heap: str = "1g",
+    timeout_s: float | None = None,
+    short_run: bool = False,
+) -> CrossCheck:
+    """Enumerate the model with TLC, too.
+
+    ``exploration``: of all states, without symmetry, and with the same fields chosen. TLC also checks the types. It
+    uses one worker, because with more its levels are not those of a breadth-first search. Raises
+    :class:`model_check.tla.tlc.TlcError`, also if TLC finds a value outside its type.
+    """
+    settings = module_writer.config_text(model, ground, ["TypeOK"], chosen=chosen)
+    with TemporaryDirectory() as folder:
+        spec = Path(folder) / f"{MODULE_NAME}.tla"
+        spec.write_text(module_writer.module_text(model, MODULE_NAME, ground))
+        answer = tlc.run_tlc(
+            spec, settings, workers=1, deadlock=False, heap=heap, timeout_s=timeout_s, short_run=short_run
+        )
+    if answer.verdict is not tlc.TlcVerdict.OK:
+        raise tlc.TlcError(f"TLC stopped: {answer.violated_property} does not hold in {answer.trace[-1].state}")
+    return CrossCheck(
+        Counts(exploration.distinct, exploration.generated, exploration.depth),
+        Counts(answer.distinct, answer.generated, answer.depth),
+        answer.seconds,
+    )
+
+
+def compare_with_spec(
+    model: Model, ground: GroundModel, tables: Iterable[Table], features: Iterable[str], timeout_s: float | None = None
+) -> tlc.TlcResult:
+    """Check with TLC that every step of the model is a step of ``spec/HACluster.tla``, as defined in
+    ``spec/Refines.tla``.
+
+    ``tables``: those from which the model is made. ``features``: those of the specification that the model may use.
+    The property Begins is about the initial state, Steps about all others.
+    Raises :class:`model_check.tla.tlc.TlcError`.
+    """
+    settings = (
+        module_writer.config_text(model, ground, ()).replace("  Spec\n", "  Watched\n")
+        + "PROPERTIES\n  Begins\n  Steps\n"
+    )
+    quoted = ", ".join(f'"{feature}"' for feature in features)
+    settings += f"CONSTANT Features = {{{quoted}}}\n"
+    with TemporaryDirectory() as name:
+        folder = Path(name)
+        for path in (SPEC_DIR / "HACluster.tla", SPEC_DIR / "Refines.tla"):
+            shutil.copy(path, folder)
+        (folder / tables_module.FILE_NAME).write_text(tables_module.module_text(tables))
+        (folder / f"{MODULE_NAME}.tla").write_text(module_writer.module_text(model, MODULE_NAME, ground))
+        return tlc.run_tlc(folder / "Refines.tla", settings, deadlock=False, short_run=True, timeout_s=timeout_s)

@@ -1,0 +1,134 @@
+"""Check traces against the hand-written specification, with spec/TraceHACluster.tla.
+
+TLC takes one step of the specification for each event of a trace. If it reaches the end, the trace is a behaviour of
+the specification. Otherwise the first event without a matching step is reported. Because TLC takes longer to start than
+to follow a trace, it follows many traces in one run.
+"""
+
+from __future__ import annotations
+
+import re
+import shutil
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from hacore.protocol.tables import TABLES
+from model_check.tla import tables_module, tlc
+
+SPEC_DIR = Path(__file__).parents[2] / "spec"
+SPEC_MODULE = "TraceHACluster"
+STEPS_MODULE = "TraceSteps"
+WIDTH = 80
+REACHED_PATTERN = re.compile(r'<<"event", (\d+), (\d+)>>')
+
+CONFIG_TEMPLATE = """
+CONSTANTS
+  Node = {{{nodes}}}
+  Service = {{"service"}}
+  Crm = {{{nodes}}}
+  NoCrm = "none"
+  W = 2
+  R = 1
+  L = 3
+  Failing = {{{nodes}}}
+  Updated = {{{nodes}}}
+  OperatorsAct = TRUE
+  Features = {{"extend", "join", "kill", "writes", "resume"}}
+  Survivors = {{}}
+  RecheckAfterArming = TRUE
+  ActiveOnlyGuarded = TRUE
+  Generations = TRUE
+  MarkFirst = TRUE
+  ReleaseChecked = TRUE
+  TokenChecked = TRUE
+  CountRestarted = TRUE
+  OnlyListedCount = TRUE
+  UnansweredIncluded = TRUE
+  RequestsNumbered = TRUE
+  ExtendedFromRequest = TRUE
+  KillVerified = TRUE
+  ResetAwaited = TRUE
+  ResetRemembered = TRUE
+  OrphansEnded = TRUE
+  DeadlineKept = TRUE
+SPECIFICATION TraceSpec
+CONSTRAINT Shown
+"""
+"""A configuration in which any node may fail at any time. A round takes less than a tick."""
+
+Value = str | bool | tuple[str, ...]
+Event = Mapping[str, Value]
+ServiceTrace = tuple[str, Sequence[Event]]
+"""The initial node of a service, and the events that concern it."""
+
+
+def count_matched_events(
+    nodes: Sequence[str], traces: Sequence[ServiceTrace], timeout_s: float | None = None
+) -> list[int]:
+    """Return how many events of each trace match steps of the specification; all of them if the trace is a behaviour.
+
+    All traces are from the same nodes. An event has ``do`` and ``node``; a write also has ``state`` and ``home``, and a
+    request for a lock has ``peers``, and ``yes``: whether it was granted.
+    Raises :class:`model_check.tla.tlc.TlcError`.
+    """
+    if not traces:
+        return []
+    config = CONFIG_TEMPLATE.format(nodes=", ".join(f'"{node}"' for node in nodes))
+    with TemporaryDirectory() as name:
+        folder = Path(name)
+        for path in (SPEC_DIR / "HACluster.tla", SPEC_DIR / f"{SPEC_MODULE}.tla"):
+            shutil.copy(path, folder)
+        (folder / tables_module.FILE_NAME).write_text(tables_module.module_text(TABLES.values()))
+        (folder / f"{STEPS_MODULE}.tla").write_text(steps_module_text(traces))
+        answer = tlc.run_tlc(
+            folder / f"{SPEC_MODULE}.tla", config, workers=1, deadlock=False, short_run=True, timeout_s=timeout_s
+        )
+    reached = [0] * len(traces)
+    for number, next_event in REACHED_PATTERN.findall(answer.text):
+        reached[int(number) - 1] = int(next_event) - 1
+    return reached
+
+
+def steps_module_text(traces: Sequence[ServiceTrace]) -> str:
+    """Return the traces as a TLA+ module of plain data."""
+    body = ",\n  ".join(map(_format_trace, traces))
+    return "\n".join([f" MODULE {STEPS_MODULE} ".center(WIDTH, "-"), f"Traces == <<\n  {body}>>", "=" * WIDTH, ""])
+
+
+def _format_trace(trace: ServiceTrace) -> str:
+    home, events = trace
+    steps = ", ".join(_format_event(event, time) for event, time in zip(events, _time_may_pass(events), strict=True))
+    return f'[home |-> "{home}", events |-> <<{steps}>>]'
+
+
+def _time_may_pass(events: Sequence[Event]) -> list[bool]:
+    """Return for each event whether time may pass before it.
+
+    Time must pass for a lock to expire before it is taken for fencing, and for a deadline to be missed: at some point
+    after that lock or deadline was last renewed. It is enough to allow that before requests for a lock or an extension,
+    so that the other nodes keep their leases.
+    """
+    may_pass, locks, deadlines = list[bool](), set[Value](), set[Value]()
+    for event in reversed(events):
+        if event["do"] == "fence":
+            locks.add(event["home"])
+        elif event["do"] == "late":
+            deadlines.add(event["node"])
+        may_pass.append(event["do"] in {"take", "ask", "late", "fence"} and bool(locks | deadlines))
+        if event["do"] == "take" and event.get("yes"):
+            locks.discard(event["node"])
+        elif event["do"] in {"arm", "feed", "extend"}:
+            deadlines.discard(event["node"])
+    return may_pass[::-1]
+
+
+def _format_event(event: Event, time_may_pass: bool) -> str:
+    fields = {**event, "yes": event.get("yes", False), "time": time_may_pass}
+    return f"[{', '.join(f'{key} |-> {_format_value(value)}' for key, value in fields.items())}]"
+
+
+def _format_value(value: Value) -> str:
+    if isinstance(value, tuple):
+        return f"{{{', '.join(map(_format_value, value))}}}"
+    return str(value).upper() if isinstance(value, bool) else f'"{value}"'

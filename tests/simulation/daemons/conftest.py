@@ -1,0 +1,14 @@
+"""Fixtures for tests of simulated daemons."""
+
+from __future__ import annotations
+
+import pytest
+
+from hacore.config.store_backends import EtcdBackend
+from hacore.protocol.timing import Timing
+
+
+@pytest.fixture(params=[{}, EtcdBackend.timing], ids=["default", "etcd"])
+def timing(request: pytest.FixtureRequest) -> Timing:
+    """The default durations, and the shorter ones of a new cluster on etcd."""
+    return Timing(**request.param)

@@ -1,0 +1,228 @@
+"""Interleavings that random faults have not produced. Each reveals mutants that the simulation does not find otherwise.
+
+The invariants of the proof are checked, too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from hacore.documents.schema import SETTINGS, Resource
+from hacore.protocol.locks import agent_lock_key
+from hacore.protocol.requests import Transact
+from hacore.sim.invariant_checker import InvariantChecker
+from hacore.sim.processes import Deferral, Process
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+
+
+class CheckedCluster(SimulatedCluster):
+    checker_type = InvariantChecker
+
+    def hold_write(self, key: str, condition: Callable[[Any], bool]) -> list[Callable[[], None]]:
+        """Hold back the next such write of a document: it is added to the returned list, and happens when called."""
+        held: list[Callable[[], None]] = []
+
+        def defer_write(_: Process, request: Transact) -> Deferral | None:
+            if key not in request.writes or not condition(request.writes[key]):
+                return None
+            self.sim.defer_write = lambda _, __: None
+            return held.append
+
+        self.sim.defer_write = defer_write
+        return held
+
+    def kill_with_an_orphan(self, lrm: Process) -> None:
+        """Kill an LRM that leaves a command which cannot be killed, so that the next LRM does not resume."""
+        self.sim.services.hanging.add("ct:removed")
+        lrm.node.operations.add(self.sim.next_number())
+        self.sim.kill(lrm)
+
+    def wait_for_state(self, sid: str, state: str) -> None:
+        """Wait until the service's record has this state."""
+        self.wait_until(30, lambda: self.operator.service_state(sid) == state)
+
+
+def arm_again_after_an_lrm_was_killed(**options: Any) -> None:
+    """An LRM is killed before it requests its release for a disarm. The next LRM finds its lock, and HA is armed."""
+    cluster = CheckedCluster(**options)
+    killed = cluster.get_daemon("n1", "lrm")
+    cluster.on_row("n1/lrm", "lrm.active.set_mode_disarm", cluster.kill_with_an_orphan)
+    cluster.operator.give_command("disarm-ha freeze")
+    cluster.wait_until(5, lambda: not killed.alive)
+    cluster.wait_until(5, lambda: cluster.sim.nodes["n1"].daemons.get("lrm") not in {None, killed})
+    cluster.sim.run(0.5)
+    cluster.operator.give_command("arm-ha")
+    cluster.sim.run(30)
+    assert cluster.operator.is_running("ct:1", "ct:2", "ct:3")
+
+
+def disarm_with_a_service_in_error(**options: Any) -> None:
+    """The service cannot be stopped, and keeps running. Its LRM is killed while the cluster is being disarmed."""
+    cluster = CheckedCluster(**options)
+    cluster.sim.services.stuck.add("ct:1")
+    cluster.operator.request("ct:1", "stopped")
+    cluster.wait_for_state("ct:1", "error")
+    cluster.operator.give_command("disarm-ha freeze")
+    cluster.wait_for_state("ct:2", "freeze")
+    cluster.kill_with_an_orphan(cluster.get_daemon("n1", "lrm"))
+    cluster.sim.run(30)
+
+
+def shut_down_while_a_removed_service_starts(**options: Any) -> None:
+    """The LRM has stopped all its services, but a worker still runs: for a shutdown, and for a reboot."""
+    for request in ("shutdown", "reboot"):
+        cluster = CheckedCluster(**options)
+        cluster.sim.services.hanging.add("ct:4")
+        cluster.operator.configure("ct:4", Resource("n1"))
+        cluster.wait_for_state("ct:4", "started")
+        cluster.sim.run(1)
+        cluster.operator.request("ct:4", "ignored")
+        cluster.sim.shut_down("n1", request)
+        cluster.sim.run(30)
+
+
+def release_late(**options: Any) -> None:
+    """A node enters maintenance. The release of its lock is delayed until the LRM has taken the lock again."""
+    cluster = CheckedCluster(**options)
+    released = cluster.hold_write(agent_lock_key("n1"), lambda lock: not lock["owner"])
+    cluster.operator.give_command("enable-node-maintenance n1")
+    cluster.wait_until(60, lambda: bool(released))
+    cluster.operator.give_command("disable-node-maintenance n1")
+    cluster.operator.configure("ct:4", Resource("n1"))
+    cluster.wait_until(60, lambda: cluster.operator.is_running("ct:4"))
+    released.pop()()
+    cluster.sim.run(30)
+
+
+def release_late_after_a_disarm(**options: Any) -> None:
+    """The first release of a lock is lost. The second one is delayed until HA is armed again."""
+    cluster = CheckedCluster(**options)
+    lost = cluster.hold_write(agent_lock_key("n1"), lambda lock: not lock["owner"])
+    cluster.operator.give_command("disarm-ha freeze")
+    cluster.wait_until(20, lambda: bool(lost))
+    released = cluster.hold_write(agent_lock_key("n1"), lambda lock: not lock["owner"])
+    cluster.sim.run(5)
+    cluster.operator.give_command("arm-ha")
+    cluster.wait_for_state("ct:1", "started")
+    released.pop()()
+
+
+def publish_late_after_an_update(**options: Any) -> None:
+    """A status with the mode active is delayed until the LRM has exited for an update."""
+    cluster = CheckedCluster(**options)
+    n1 = cluster.sim.nodes["n1"]
+    held = cluster.hold_write("lrm/n1", lambda status: status["mode"] == "active")
+    cluster.operator.configure("ct:4", Resource("n1"))
+    cluster.wait_until(30, lambda: cluster.operator.is_running("ct:4"))
+    n1.disabled_daemons.add("lrm")
+    cluster.sim.send_signal(n1, "lrm", "restart")
+    cluster.wait_until(30, lambda: "lrm" not in n1.daemons)
+    held.pop()()
+    cluster.sim.run(5)
+
+
+def add_services_that_run_already(**options: Any) -> None:
+    """The services run on a node with an idle LRM. With rebalancing on start, one of them belongs on another node.
+
+    Their LRM answers last: the other nodes have already reported that the services do not run there.
+    """
+    cluster = CheckedCluster("ct:1", **options)
+    cluster.sim.write(SETTINGS, {"rebalance_on_start": True})
+    cluster.sim.nodes["n3"].running.update({"ct:4", "ct:5"})
+    cluster.sim.pause(cluster.get_daemon("n3", "lrm"), 3)
+    for sid in ("ct:4", "ct:5"):
+        cluster.operator.configure(sid, Resource("n3"))
+    cluster.wait_until(30, lambda: cluster.operator.is_running("ct:4", "ct:5"))
+
+
+def lose_the_source_of_a_live_move(**options: Any) -> None:
+    """The source loses its power when the guest has arrived, before it can report that."""
+    cluster = CheckedCluster("vm:1", "vm:2", "vm:3", **options)
+    cluster.on_row("n1/worker", "worker.moving.done", lambda _: cluster.sim.power_off("n1", "power"))
+    cluster.operator.give_command("migrate vm:1 n3")
+    cluster.wait_until(
+        40, lambda: cluster.operator.is_running("vm:1") and cluster.operator.find_nodes("vm:1") == ["n3"]
+    )
+
+
+def disarm_as_maintenance_ends(**options: Any) -> None:
+    """All nodes were in maintenance, so the services could not move."""
+    cluster = CheckedCluster(seed=7, **options)
+    for node in cluster.sim.nodes:
+        cluster.operator.give_command(f"enable-node-maintenance {node}")
+    cluster.sim.run(20)
+    for node in cluster.sim.nodes:
+        cluster.operator.give_command(f"disable-node-maintenance {node}")
+    cluster.operator.give_command("disarm-ha freeze")
+    cluster.sim.run(5)
+    cluster.operator.give_command("arm-ha")
+    cluster.sim.run(30)
+    assert cluster.operator.is_running("ct:1", "ct:2", "ct:3")
+
+
+def leave_while_a_publish_is_delayed(**options: Any) -> None:
+    """After an update, an LRM's write of the mode active is delayed. Then a renewal is lost, and the LRM must exit."""
+    cluster = CheckedCluster(**options)
+    sim, n1 = cluster.sim, cluster.sim.nodes["n1"]
+
+    def disconnect_and_restart(_: Process) -> None:
+        sim.cut("n1")
+        sim.schedule(sim.timing.call_timeout_s + 0.05, lambda: sim.heal("n1"))
+        sim.send_signal(n1, "lrm", "restart")
+
+    sim.send_signal(n1, "lrm", "restart")
+    cluster.wait_until(30, lambda: "lrm" not in n1.daemons)
+    held = cluster.hold_write("lrm/n1", lambda status: status["mode"] == "active")
+    cluster.wait_until(30, lambda: bool(held))
+    cluster.on_row("n1/lrm", "lrm.active.renew_lock", disconnect_and_restart)
+    sim.run(6, lambda: "lrm" not in n1.daemons)
+    held.pop()()
+    sim.run(20)
+    assert cluster.operator.is_running("ct:1", "ct:2", "ct:3")
+
+
+def start_on_a_node_in_maintenance(**options: Any) -> None:
+    """With rebalancing on start, the service moves to another node first. Frozen services must not move."""
+    cluster = CheckedCluster(**options)
+    cluster.operator.request("ct:2", "stopped")
+    cluster.wait_for_state("ct:2", "stopped")
+    cluster.operator.give_command("enable-node-maintenance n2")
+    cluster.wait_until(20, lambda: cluster.sim.store["lrm/n2"].value["mode"] == "maintenance")
+    cluster.sim.write(SETTINGS, {"rebalance_on_start": True})
+    cluster.operator.request("ct:2", "started")
+    cluster.sim.run(10)
+    assert cluster.operator.find_nodes("ct:2") not in ([], ["n2"])
+
+
+def stop_a_frozen_service(**options: Any) -> None:
+    """An update restarts the LRM of the node with most services. Afterwards it must stop one of them."""
+    cluster = CheckedCluster(**options)
+    for sid in ("ct:4", "ct:5"):
+        cluster.operator.configure(sid, Resource("n1"))
+    cluster.wait_until(30, lambda: cluster.operator.is_running("ct:4", "ct:5"))
+    cluster.sim.send_signal(cluster.sim.nodes["n1"], "lrm", "restart")
+    cluster.wait_for_state("ct:1", "freeze")
+    cluster.operator.request("ct:1", "stopped")
+    cluster.wait_for_state("ct:1", "stopped")
+
+
+def update_while_a_service_stops(**options: Any) -> None:
+    """The stop takes a long time, because the service hangs."""
+    cluster = CheckedCluster(**options)
+    cluster.sim.services.hanging.add("ct:1")
+    cluster.operator.request("ct:1", "disabled")
+    cluster.wait_for_state("ct:1", "request_stop")
+    cluster.sim.send_signal(cluster.sim.nodes["n1"], "lrm", "restart")
+    cluster.wait_for_state("ct:1", "freeze")
+    cluster.wait_for_state("ct:1", "stopped")
+
+
+def fail_to_stop_where_that_fences_the_node(**options: Any) -> None:
+    """No random run configures a service like this."""
+    cluster = CheckedCluster(**options)
+    cluster.operator.configure("ct:1", Resource("n1", fence_if_stuck=True))
+    cluster.sim.services.stuck.add("ct:1")
+    cluster.operator.request("ct:1", "stopped")
+    cluster.wait_for_state("ct:1", "fence")
+    cluster.wait_for_state("ct:1", "stopped")

@@ -1,0 +1,145 @@
+"""Of two services with one device, only the incumbent uses it. The simulator fails if both do."""
+
+from functools import partial
+from random import Random
+
+import pytest
+
+from hacore.documents.schema import ADMITTED, RESOURCES, Resource
+from hacore.manager import admission
+from hacore.sim.safety_checker import ViolationError
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+
+OWNER, OTHER = "disk:owner", "disk:newcomer"
+"""The newcomer's id sorts first."""
+
+
+class DiskCluster(SimulatedCluster):
+    """A cluster in which OWNER runs on n1 with the device sda."""
+
+    def __init__(self, seed: int = 1) -> None:
+        super().__init__("ct:1", seed=seed)
+        self.write(OWNER, "sda", "n1")
+        self.wait_for({OWNER: "sda"})
+
+    def write(self, sid: str, device: str, node: str = "n2", state: str = "started", *, restart: bool = False) -> None:
+        old = self.operator.resources.get(sid, Resource(node))
+        version = old.version + restart
+        resource = Resource(old.node, state, config={"device": device}, version=version, restart_version=version)
+        self.operator.configure(sid, resource)
+
+    def find_devices(self) -> dict[str, str]:
+        nodes = self.sim.nodes.values()
+        return {sid: node.instances[sid] for node in nodes for sid in node.running if sid.startswith("disk:")}
+
+    def wait_for(self, devices: dict[str, str]) -> None:
+        self.wait_until(60, lambda: self.find_devices() == devices)
+
+    def assert_stays(self, devices: dict[str, str]) -> None:
+        self.assert_never(15, lambda: self.find_devices() != devices)
+
+
+@pytest.mark.parametrize("node", ["n1", "n2"])
+def test_added_service_waits_while_the_incumbent_is_recovered(node: str) -> None:
+    cluster = DiskCluster()
+    cluster.write(OTHER, "sda", node)
+    cluster.assert_stays({OWNER: "sda"})
+    cluster.sim.kill(cluster.get_daemon(cluster.operator.find_master(), "crm"))
+    cluster.sim.power_off("n1", "power")
+    cluster.wait_for({OWNER: "sda"})
+    cluster.operator.request(OWNER, "stopped")
+    cluster.wait_for({})
+    cluster.assert_stays({})
+    cluster.sim.boot("n1")
+    cluster.operator.configure(OWNER, None)
+    cluster.wait_for({OTHER: "sda"})
+    assert "held_back" not in cluster.operator.status
+
+
+def test_changed_service_is_recovered_with_its_admitted_configuration() -> None:
+    cluster, both = DiskCluster(), {OWNER: "sda", OTHER: "sdb"}
+    cluster.write(OTHER, "sdb")
+    cluster.wait_for(both)
+    cluster.write(OTHER, "sda", restart=True)
+    cluster.assert_stays(both)
+    cluster.sim.power_off("n2", "power")
+    cluster.wait_for(both)
+
+
+def test_stopped_service_starts_only_with_its_change() -> None:
+    cluster = DiskCluster()
+    cluster.write(OTHER, "sdb", state="stopped")
+    cluster.wait_until(20, lambda: cluster.operator.service_state(OTHER) == "stopped")
+    cluster.write(OTHER, "sda")
+    cluster.assert_stays({OWNER: "sda"})
+    cluster.write(OTHER, "sdc")
+    cluster.wait_for({OWNER: "sda", OTHER: "sdc"})
+
+
+@pytest.mark.parametrize("stop", ["restart", f"relocate {OWNER} n3", "fence n1"])
+def test_service_holds_its_old_device_until_it_has_stopped(stop: str) -> None:
+    cluster = DiskCluster()
+    cluster.write(OWNER, "sdb")
+    cluster.write(OTHER, "sda", "n1")  # its own node does not search for a new service
+    cluster.assert_stays({OWNER: "sda"})
+    if stop == "restart":
+        cluster.write(OWNER, "sdb", restart=True)
+    else:
+        cluster.operator.give_command(stop)
+    cluster.wait_for({OWNER: "sdb", OTHER: "sda"})
+
+
+def test_change_waits_while_it_runs_unmanaged_on_another_node() -> None:
+    cluster, both = DiskCluster(), {OWNER: "sda", OTHER: "sdb"}
+    cluster.write(OTHER, "sdb")
+    cluster.wait_for(both)
+    cluster.operator.configure(OWNER, None)
+    cluster.write(OTHER, "sda", restart=True)
+    cluster.assert_stays(both)
+    assert cluster.operator.status["held_back"] == {OTHER: "its new configuration already runs on n1"}
+    cluster.sim.services.stop("n1", OWNER)
+    cluster.wait_for({OTHER: "sda"})
+
+
+def test_service_with_an_invalid_configuration_holds_its_device() -> None:
+    cluster = DiskCluster()
+    cluster.write(OTHER, "sda", "n1")
+    cluster.sim.write(RESOURCES, {**cluster.sim.store[RESOURCES].value, OWNER: "invalid"})
+    cluster.assert_stays({OWNER: "sda"})
+
+
+def test_running_service_wins_a_conflict_that_an_earlier_version_has_allowed() -> None:
+    cluster = DiskCluster()
+    cluster.write(OTHER, "sdb", state="stopped")
+    cluster.wait_until(20, lambda: cluster.operator.service_state(OTHER) == "stopped")
+    cluster.sim.write(ADMITTED, {})
+    cluster.write(OTHER, "sda")
+    cluster.assert_stays({OWNER: "sda"})
+
+
+def write_at_random(seed: int) -> None:
+    cluster, random = DiskCluster(seed), Random(seed)
+    for _ in range(30):
+        sid, node = f"disk:{random.randrange(3)}", random.choice(["n1", "n2", "n3"])
+        state = random.choice(["started", "started", "stopped"])
+        cluster.write(sid, f"sd{random.choice('abcde')}", node, state, restart=random.random() < 0.5)
+        match random.randrange(8):
+            case 0:
+                cluster.sim.cut(node)
+                cluster.sim.schedule(random.uniform(1, 15), partial(cluster.sim.heal, node))
+            case 1 | 2 if daemon := cluster.sim.nodes[node].daemons.get(random.choice(["crm", "lrm"])):
+                cluster.sim.pause(daemon, random.uniform(0, 10))
+            case 3:
+                cluster.operator.give_command(f"relocate {sid} {node}")
+        cluster.sim.run(random.expovariate(0.5))
+
+
+@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 60))])
+def test_random_writes_during_faults(seed: int) -> None:
+    write_at_random(seed)
+
+
+def test_device_is_used_twice_without_the_rule(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(admission.Holdings, "find_conflict", lambda *_: None)
+    with pytest.raises(ViolationError, match="SingleOwner"):
+        write_at_random(0)

@@ -1,0 +1,221 @@
+"""A daemon binds every fact and action of its table, and its state changes before effects happen."""
+
+from typing import Any
+
+import pytest
+
+from hacore.daemons.base import Daemon, evaluates, performs, store_checks
+from hacore.daemons.crm import Crm
+from hacore.daemons.lrm import Lrm
+from hacore.daemons.watchdog_mux import WatchdogMux
+from hacore.daemons.worker import Worker
+from hacore.protocol.locks import heartbeat_key
+from hacore.protocol.requests import (
+    Clock,
+    Committed,
+    Conflict,
+    EmitEvent,
+    PendingSignals,
+    Request,
+    RequestGenerator,
+    RowFired,
+    Sleep,
+    Transact,
+    Unavailable,
+    WallClock,
+)
+from hacore.protocol.shared_names import GRANTED, HEARTBEAT, RESTART_REQUESTED, SHUTDOWN_REQUESTED
+from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
+from hacore.protocol.tables import TABLES
+from hacore.protocol.timing import Timing
+from tests.simulation.daemons.drive import drive, fired_rows
+
+DARK = Fact("DARK", FactSource.READ, "It is dark.")
+LOCKED = Fact("LOCKED", FactSource.LOCAL, "The door is locked.")
+MINE = Fact("MINE", FactSource.STORE, "The lamp is mine.")
+NOTE = Action("NOTE", Scope.LOCAL, "Remember.")
+WRITE = Action("WRITE", Scope.STORE, "Write it down.")
+LAMP = Table(
+    "lamp",
+    "A lamp.",
+    (
+        State("off", "The lamp is off."),
+        State("off.asked", "The store has answered.", "off"),
+        State("on", "The lamp is on."),
+        State("gone", "The lamp is gone.", final=True),
+    ),
+    (
+        Row("lamp.off.leave", "off", RESTART_REQUESTED | SHUTDOWN_REQUESTED, "gone", ends_round=True),
+        Row("lamp.off.write", "off", ~LOCKED, "off.asked", do=(NOTE, WRITE), given=(MINE,)),
+        Row("lamp.off.stay", "off", ALWAYS, "off", ends_round=True),
+        Row("lamp.asked.on", "off.asked", GRANTED, "on"),
+        Row("lamp.asked.off", "off.asked", ALWAYS, "off", do=(HEARTBEAT,), ends_round=True),
+        Row("lamp.on.dark", "on", DARK, "off", ends_round=True),
+        Row("lamp.on.stay", "on", ALWAYS, "on", ends_round=True),
+    ),
+)
+
+
+COMMITTED = Committed(9)
+
+
+class LampBase(Daemon):
+    """Methods for everything in the lamp's table, but without the table itself."""
+
+    name = "lamp"
+    wake_on = ("lamps/",)
+
+    def __init__(self) -> None:
+        super().__init__("n1", Timing())
+        self.revisions: dict[str, int] | None = {"lamp": 3}
+        self.notes: list[str] = []
+        self.dark = self.locked = False
+        self.facts_read: list[tuple[str, ...]] = []
+
+    def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
+        self.facts_read.append(tuple(fact.name for fact in facts))
+        yield from ()
+
+    @evaluates(DARK, LOCKED)
+    def _seen(self, fact: Fact) -> bool:
+        return self.dark if fact == DARK else self.locked
+
+    @store_checks(MINE)
+    def _mine(self) -> dict[str, int] | None:
+        return self.revisions
+
+    @performs(NOTE)
+    def _note(self) -> None:
+        self.notes.append(self.state)
+
+    @performs(WRITE)
+    def _write(self) -> RequestGenerator[None]:
+        yield from self.transact({"lamp": {"seen_in": self.state}})
+
+
+class Lamp(LampBase):
+    table = LAMP
+
+
+def make_answers(store: Committed | Conflict | Unavailable = COMMITTED, inbox: frozenset[str] = frozenset()) -> Any:
+    def answer(request: Request[Any]) -> Any:
+        return {PendingSignals: inbox, Clock: 50.0, WallClock: 9e8, Transact: store}.get(type(request))
+
+    return answer
+
+
+# -------------------------------------------------------------------------------------------- what must be bound
+
+
+@pytest.mark.parametrize(
+    ("row", "name"),
+    [
+        (Row("lamp.on.new", "on", Fact("WARM", FactSource.DEVICE, "It is warm."), "off"), "WARM"),
+        (Row("lamp.on.new", "on", LOCKED, "off", do=(Action("RING", Scope.DEVICE, "Ring."),)), "RING"),
+        (Row("lamp.on.new", "on", LOCKED, "off", do=(Action("COUNT", Scope.LOCAL, "Count."),)), "COUNT"),
+        (
+            Row("lamp.on.new", "on", LOCKED, "off", (WRITE,), (Fact("YOURS", FactSource.STORE, "It is yours."),)),
+            "YOURS",
+        ),
+    ],
+)
+def test_unbound_fact_or_action_is_refused_when_the_class_is_defined(row: Row, name: str) -> None:
+    rest = [each for each in LAMP.rows if each.id != "lamp.on.stay"]
+    table = Table("lamp", "A lamp.", LAMP.states, (*rest, row, LAMP.by_id["lamp.on.stay"]))
+    with pytest.raises(TypeError, match=f"Broken has no method for {name}"):
+        type("Broken", (LampBase,), {"table": table})
+
+
+def test_store_fact_must_be_bound_with_store_checks() -> None:
+    class OnlySeen(LampBase):
+        @evaluates(MINE)
+        def _mine(self) -> dict[str, int] | None:
+            return {}
+
+    with pytest.raises(TypeError, match="has no method for MINE"):
+        type("Broken", (OnlySeen,), {"table": LAMP})
+
+
+def test_several_missing_names_are_named_together() -> None:
+    with pytest.raises(TypeError, match="has no method for DARK, LOCKED"):
+        type("Broken", (Daemon,), {"table": LAMP})
+
+
+def test_every_daemon_runs_the_table_of_the_protocol() -> None:
+    assert {cls.table for cls in (Crm, Lrm, Worker, WatchdogMux)} == {
+        TABLES[name] for name in ("crm", "lrm", "worker", "watchdog")
+    }
+
+
+# --------------------------------------------------------------------------------------------------------- a round
+
+
+def test_state_changes_before_actions_and_effects() -> None:
+    lamp = Lamp()
+    _, asked = drive(lamp.step(), make_answers())
+    assert lamp.notes == ["off.asked"]
+    assert asked == [
+        RowFired("lamp.off.write", "off", "off.asked", ()),
+        Transact({"lamp": 3}, {"lamp": {"seen_in": "off.asked"}}),
+    ]
+
+
+def test_round_ends_with_the_row_that_ends_it() -> None:
+    lamp = Lamp()
+    sleep, asked = drive(lamp.run_round(), make_answers())
+    assert [type(each) for each in asked[:2]] == [PendingSignals, Clock]
+    assert fired_rows(asked) == ["lamp.off.write", "lamp.asked.on", "lamp.on.stay"]
+    assert sleep == Sleep(50.0 + lamp.timing.round_s, 0, ("lamps/",))
+    assert lamp.state == "on"
+
+
+def test_inputs_are_read_only_for_facts_outside_the_process() -> None:
+    lamp = Lamp()
+    drive(lamp.run_round(), make_answers())
+    assert lamp.facts_read == [("DARK",)]
+
+
+def test_facts_that_held_are_in_the_trace() -> None:
+    lamp = Lamp()
+    lamp.locked = True
+    _, asked = drive(lamp.run_round(), make_answers())
+    assert RowFired("lamp.off.stay", "off", "off", ("LOCKED",)) in asked
+
+
+@pytest.mark.parametrize("answer", [Conflict("lamp"), Unavailable("no quorum")])
+def test_unconfirmed_transaction_is_not_granted(answer: Conflict | Unavailable) -> None:
+    lamp = Lamp()
+    _, asked = drive(lamp.run_round(), make_answers(answer))
+    assert fired_rows(asked) == ["lamp.off.write", "lamp.asked.off"]
+
+
+def test_no_transaction_is_sent_if_a_condition_is_known_to_fail() -> None:
+    lamp = Lamp()
+    lamp.revisions = None
+    _, asked = drive(lamp.run_round(), make_answers())
+    assert fired_rows(asked) == ["lamp.off.write", "lamp.asked.off"]
+    assert [each for each in asked if isinstance(each, Transact)] == [
+        Transact({}, {heartbeat_key("n1"): {"by": "lamp", "at_s": 9e8, "extends_leases": True}})
+    ]
+
+
+def test_only_changes_of_the_public_state_are_reported() -> None:
+    _, asked = drive(Lamp().run_round(), make_answers())
+    assert [each for each in asked if isinstance(each, EmitEvent)] == [
+        EmitEvent("daemon_state", {"from": "off", "to": "on"})
+    ]
+
+
+@pytest.mark.parametrize("signal", ["restart", "shutdown", "reboot"])
+def test_daemon_exits_on_request(signal: str) -> None:
+    lamp = Lamp()
+    sleep, asked = drive(lamp.run_round(), make_answers(inbox=frozenset({signal})))
+    assert sleep is None
+    assert lamp.is_finished
+    assert fired_rows(asked) == ["lamp.off.leave"]
+    (fired,) = (each for each in asked if isinstance(each, RowFired))
+    assert fired.facts == (("RESTART_REQUESTED",) if signal == "restart" else ("SHUTDOWN_REQUESTED",))
+
+
+def test_initial_state_is_the_first_of_the_table() -> None:
+    assert WatchdogMux(Timing()).state == "closed"

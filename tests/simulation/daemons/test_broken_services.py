@@ -1,0 +1,87 @@
+"""Simulated groups whose members fail, and services that probes miss while they run."""
+
+from __future__ import annotations
+
+import pytest
+
+from hacore.documents.schema import SETTINGS, lrm_key, member_key
+from hacore.protocol.locks import agent_lock_key
+from hacore.protocol.table import Table
+from hacore.protocol.tables import TABLES
+from hacore.protocol.worker import BROKEN, RUNNING, WORKER
+from hacore.sim.faults.fault_injection import FaultRun
+from hacore.sim.safety_checker import ViolationError
+from hacore.sim.services import MEMBERS
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+
+GROUP = "group:1"
+
+
+def list_running(cluster: SimulatedCluster) -> tuple[str, ...]:
+    return tuple(cluster.sim.services.running_members("n1", GROUP))
+
+
+@pytest.mark.parametrize("position", range(len(MEMBERS)))
+def test_members_before_a_failed_one_keep_running(position: int) -> None:
+    cluster = SimulatedCluster(GROUP)
+    cluster.sim.run(5)
+    cluster.sim.services.crash("n1", GROUP, MEMBERS[position])
+    cluster.assert_never(20, lambda: list_running(cluster)[:position] != MEMBERS[:position])
+    assert list_running(cluster) == MEMBERS
+    assert cluster.sim.store[lrm_key("n1")].value["exits"] == {GROUP: 1, member_key(GROUP, MEMBERS[position]): 1}
+
+
+def test_group_stays_while_one_member_cannot_be_stopped() -> None:
+    cluster = SimulatedCluster(GROUP)
+    services = cluster.sim.services
+    services.stuck.add(GROUP)
+    services.failing.add(GROUP)
+    services.crash("n1", GROUP, MEMBERS[-1])
+    cluster.assert_never(60, lambda: cluster.operator.find_nodes(GROUP) != ["n1"])
+    assert list_running(cluster) == MEMBERS[:1]
+    services.stuck.clear()
+    services.failing.clear()
+    cluster.wait_until(30, lambda: cluster.operator.is_running(GROUP))
+
+
+@pytest.mark.parametrize("sid", [GROUP, "vm:1"])
+def test_service_that_probes_miss_is_not_moved(sid: str) -> None:
+    cluster = SimulatedCluster(sid)
+    cluster.sim.services.hidden.add(sid)
+    cluster.sim.schedule(20, lambda: cluster.operator.give_command(f"migrate {sid} n2"))
+    cluster.assert_never(60, lambda: cluster.operator.find_nodes(sid) != ["n1"])
+    cluster.sim.services.hidden.clear()
+    cluster.wait_until(30, lambda: cluster.operator.is_running(sid))
+
+
+def test_failed_stop_in_a_shutdown_keeps_the_lock() -> None:
+    cluster = SimulatedCluster(GROUP)
+    cluster.sim.write(SETTINGS, {"shutdown_policy": "failover"})
+    cluster.sim.services.hidden.add(GROUP)
+    cluster.sim.shut_down("n1", "shutdown")
+    cluster.wait_until(300, lambda: cluster.sim.store[agent_lock_key("n1")].value["owner"] != "n1")
+    assert list_running(cluster) == ()
+
+
+def test_way_out_of_error() -> None:
+    cluster = SimulatedCluster(GROUP)
+    cluster.sim.services.hidden.add(GROUP)
+    cluster.operator.request(GROUP, "stopped")
+    cluster.wait_until(20, lambda: cluster.operator.service_state(GROUP) == "error")
+    cluster.sim.services.hidden.clear()
+    cluster.operator.request(GROUP, "disabled")
+    cluster.wait_until(20, lambda: cluster.operator.service_state(GROUP) == "stopped")
+    assert list_running(cluster) == ()
+
+
+def run_faults(worker: Table) -> None:
+    for seed in range(4):
+        kinds = ("crash", "stuck", "relocate")
+        FaultRun(seed, {GROUP: "n1"}, nodes=2, fault_kinds=kinds, tables={**TABLES, "worker": worker}).run()
+
+
+def test_random_faults_find_a_worker_that_hands_over_a_broken_service_without_a_stop() -> None:
+    run_faults(WORKER)
+    row = WORKER.copy_row("worker.begin.hand_over", guard=RUNNING & ~BROKEN)
+    with pytest.raises(ViolationError, match="SingleOwner"):
+        run_faults(WORKER.replace_rows({row.id: row}))

@@ -1,0 +1,45 @@
+"""A service cannot be stopped. If it is configured so, its node is fenced, and the service ends with it."""
+
+from __future__ import annotations
+
+import pytest
+
+from hacore.documents.schema import Resource
+from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
+
+
+def lock_service(*, fence_if_stuck: bool) -> SimulatedCluster:
+    """Return a cluster in which ct:1 on n1 cannot be stopped, because a backup has locked it."""
+    cluster = SimulatedCluster()
+    cluster.operator.configure("ct:1", Resource("n1", lock="backup", fence_if_stuck=fence_if_stuck))
+    return cluster
+
+
+@pytest.mark.parametrize("fence_if_stuck", [False, True])
+def test_stop(fence_if_stuck: bool) -> None:
+    cluster = lock_service(fence_if_stuck=fence_if_stuck)
+    cluster.operator.request("ct:1", "stopped")
+    cluster.sim.run(60)
+    assert cluster.operator.service_state("ct:1") == ("stopped" if fence_if_stuck else "error")
+    assert cluster.operator.find_nodes("ct:1") == ([] if fence_if_stuck else ["n1"])
+    assert cluster.sim.nodes["n1"].boot_number == (2 if fence_if_stuck else 1)
+
+
+def test_move() -> None:
+    cluster = lock_service(fence_if_stuck=True)
+    cluster.operator.give_command("relocate ct:1 n2")
+    cluster.wait_until(60, lambda: cluster.sim.nodes["n1"].boot_number == 2)
+    cluster.wait_until(30, lambda: cluster.operator.is_running(*SIDS))
+    assert cluster.operator.find_nodes("ct:1") != ["n1"]
+
+
+@pytest.mark.parametrize("reset_if_fenced", [False, True])
+def test_service_can_require_a_reset(reset_if_fenced: bool) -> None:
+    cluster = SimulatedCluster()
+    cluster.operator.configure("ct:1", Resource("n1", reset_if_fenced=reset_if_fenced))
+    cluster.sim.run(2)
+    cluster.sim.disturb(cluster.sim.nodes["n1"])
+    cluster.sim.cut("n1")
+    cluster.sim.run(20)
+    assert cluster.operator.find_nodes("ct:1") in (["n2"], ["n3"])
+    assert cluster.sim.nodes["n1"].boot_number == (2 if reset_if_fenced else 1)

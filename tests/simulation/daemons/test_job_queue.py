@@ -1,0 +1,520 @@
+"""Jobs run once per request, the longest waiting first, with a limit on workers, and no outcome is lost."""
+
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from hacore.daemons.assignments import MAX_WORKERS, NodeDuties
+from hacore.daemons.job_queue import JobQueue
+from hacore.documents.schema import LrmStatus, Resource, ServiceRecord, Settings, Status
+from hacore.protocol.requests import Outcome, Problem
+from hacore.protocol.timing import Timing
+
+MONITOR_S = 5.0
+
+
+class QueueHarness:
+    """A job queue, and the documents that its LRM reads."""
+
+    def __init__(self, **records: ServiceRecord) -> None:
+        self.queue = JobQueue(Timing(monitor_s=MONITOR_S))
+        self.records = {f"proc:{name}": record for name, record in records.items()}
+        self.published: dict[str, str] = {}
+        self.versions: dict[str, int] = {}
+        self.exits: dict[str, int] = {}
+        self.problems: dict[str, Problem] = {}
+        self.max_restart = 1
+        self.version = self.restart_version = 0
+        self.now_s = 100.0
+
+    @property
+    def duties(self) -> NodeDuties:
+        options: dict[str, Any] = {
+            "max_restart": self.max_restart,
+            "version": self.version,
+            "restart_version": self.restart_version,
+        }
+        resources = {sid: Resource(record.node, **options) for sid, record in self.records.items()}
+        status = Status(services=self.records)
+        lrm_status = LrmStatus("active", 0, self.published, self.versions, self.exits, self.problems)
+        return NodeDuties("n1", status, resources, lrm_status, Settings())
+
+    def next_sid(self) -> str:
+        """The service whose job is next, "" if there is none."""
+        self.queue.select_jobs(self.duties, self.now_s, self.now_s)
+        return self.queue.ready_job.sid if self.queue.ready_job else ""
+
+    def spawn(self, *, stop: bool = False) -> str:
+        """Start the next worker, if there is one; returns its request_id."""
+        self.next_sid()
+        self.queue.chosen_job = self.queue.stop_job if stop else self.queue.ready_job
+        return self.queue.start_chosen(self.now_s).request_id if self.queue.chosen_job else ""
+
+    def wait_for_job(self) -> None:
+        """Let whole seconds pass until a job is due."""
+        while not self.next_sid():
+            self.now_s += 1.0
+
+    def end(self, sid: str, code: str, *, started: bool = False, problem: Problem | None = None) -> None:
+        outcome = Outcome(self.queue.running[sid].request_id, sid, code, started, problem)
+        self.queue.record_outcomes((outcome,), self.duties, self.now_s)
+
+    def publish(self) -> dict[str, str]:
+        results = self.queue.results_to_publish(self.duties)
+        versions = self.queue.versions_to_publish(self.duties)
+        exits, problems = self.queue.exits_to_publish(self.duties), self.queue.problems_to_publish(self.duties)
+        self.queue.mark_published()
+        self.published, self.versions, self.exits, self.problems = results, versions, exits, problems
+        return results
+
+    def run(self, sid: str, code: str) -> None:
+        """The service's job is done with this outcome, and that is published."""
+        assert self.next_sid() == sid
+        self.spawn()
+        self.end(sid, code)
+        self.publish()
+
+
+def make_record(node: str, state: str, request_id: str = "7", **fields: Any) -> ServiceRecord:
+    return ServiceRecord(state, node, request_id, **fields)
+
+
+# ---------------------------------------------------------------------------------------------------- selection
+
+
+def test_no_job_without_a_request() -> None:
+    assert (
+        QueueHarness(
+            a=make_record("n2", "started"), b=make_record("n2", "migrate", target="n1"), c=make_record("n1", "freeze")
+        ).next_sid()
+        == ""
+    )
+
+
+def test_request_is_executed_once() -> None:
+    node = QueueHarness(a=make_record("n1", "request_stop"))
+    node.run("proc:a", "success")
+    node.now_s += 1000.0
+    assert node.next_sid() == ""
+    node.records["proc:a"] = make_record("n1", "request_stop", "8")
+    assert node.next_sid() == "proc:a"
+
+
+def test_request_with_unpublished_outcome_is_not_repeated() -> None:
+    node = QueueHarness(a=make_record("n1", "request_stop"))
+    node.spawn()
+    node.end("proc:a", "success")
+    assert node.next_sid() == ""
+
+
+def test_request_executed_by_an_earlier_process_run_is_not_repeated() -> None:
+    node = QueueHarness(a=make_record("n1", "migrate", target="n2"))
+    node.published = {"7": "success"}
+    assert node.next_sid() == ""
+
+
+def test_service_has_one_worker_at_a_time() -> None:
+    node = QueueHarness(a=make_record("n1", "started"))
+    node.spawn()
+    node.records["proc:a"] = make_record("n1", "request_stop", "8")
+    assert node.next_sid() == ""
+    node.end("proc:a", "success")
+    assert node.next_sid() == "proc:a"
+
+
+def test_checks_of_many_services_need_one_round() -> None:
+    records = {f"s{number}": make_record("n1", "started", str(number)) for number in range(5 * MAX_WORKERS)}
+    node = QueueHarness(**records)
+    node.published = {record.request_id: "success" for record in records.values()}
+    assert all(node.spawn() for _ in records)
+    assert node.queue.find_routine_checks(node.duties) == node.records.keys()
+    node.records["proc:s0"] = make_record("n1", "request_stop", "stop")
+    node.published["1"] = "unknown"
+    node.problems["proc:s2"] = Problem("timed out", 0.0)
+    assert node.records.keys() - node.queue.find_routine_checks(node.duties) == {"proc:s0", "proc:s1", "proc:s2"}
+    node.restart_version = 1
+    assert not node.queue.find_routine_checks(node.duties)
+
+
+def test_number_of_workers_is_limited() -> None:
+    node = QueueHarness(
+        **{f"s{number}": make_record("n1", "started", str(number)) for number in range(MAX_WORKERS + 2)}
+    )
+    assert [node.spawn() for _ in range(MAX_WORKERS + 1)] == [*map(str, range(MAX_WORKERS)), ""]
+    assert node.queue.stop_job is None
+    node.end("proc:s2", "success")
+    assert node.next_sid() == f"proc:s{MAX_WORKERS}"
+
+
+def test_longest_waiting_job_is_first() -> None:
+    node = QueueHarness(b=make_record("n1", "started", "1"))
+    node.next_sid()
+    node.now_s += 1.0
+    node.records["proc:a"] = make_record("n1", "started", "2")
+    assert node.next_sid() == "proc:b"
+    node.records["proc:b"] = make_record("n1", "started", "3")
+    node.now_s += 1.0
+    assert node.next_sid() == "proc:a"
+
+
+def test_equal_waiting_times_are_ordered_by_name() -> None:
+    assert QueueHarness(b=make_record("n1", "started", "1"), a=make_record("n1", "started", "2")).next_sid() == "proc:a"
+
+
+@pytest.mark.parametrize(("state", "job"), [("started", "watch"), ("stopped", "stopped")])
+def test_executed_requests_are_checked_periodically(state: str, job: str) -> None:
+    node = QueueHarness(a=make_record("n1", state))
+    node.run("proc:a", "success")
+    node.now_s += MONITOR_S - 0.1
+    assert node.next_sid() == ""
+    node.now_s += 0.1
+    assert node.next_sid() == "proc:a"
+    assert node.queue.ready_job is not None
+    assert node.queue.ready_job.state == job
+
+
+def test_only_failed_checks_are_published() -> None:
+    node = QueueHarness(a=make_record("n1", "started"))
+    node.run("proc:a", "success")
+    node.now_s += MONITOR_S
+    node.spawn()
+    node.end("proc:a", "success")
+    assert node.queue.unpublished == {}
+    node.now_s += MONITOR_S
+    node.spawn()
+    node.end("proc:a", "down")
+    assert node.publish() == {"7": "down"}
+    node.now_s += MONITOR_S
+    assert node.next_sid() == ""
+
+
+def test_failed_start_is_retried_before_it_is_published() -> None:
+    node = QueueHarness(a=make_record("n1", "started"))
+    node.max_restart = 2
+    left = []
+    for _ in range(2):
+        node.spawn()
+        left.append(node.queue.running["proc:a"].retries_left)
+        node.end("proc:a", "retry")
+        assert node.queue.unpublished == {}
+        assert node.spawn() == "", "not in the round in which it has failed"
+        node.wait_for_job()
+    node.spawn()
+    left.append(node.queue.running["proc:a"].retries_left)
+    node.end("proc:a", "failed")
+    assert left == [2, 1, 0]
+    assert node.publish() == {"7": "failed"}
+    node.records["proc:a"] = make_record("n1", "started", "8")
+    node.spawn()
+    assert node.queue.running["proc:a"].retries_left == 2
+
+
+def test_pause_grows_with_each_failed_start() -> None:
+    node = QueueHarness(a=make_record("n1", "started"))
+    node.max_restart = 9
+    pauses = []
+    for _ in range(9):
+        node.wait_for_job()
+        node.spawn()
+        node.end("proc:a", "retry")
+        failed_s = node.now_s
+        node.wait_for_job()
+        pauses.append(node.now_s - failed_s)
+    assert pauses == [1, 2, 4, 8, 16, 32, 60, 60, 60]
+
+
+def test_start_pauses_after_cycles_in_which_every_node_has_failed() -> None:
+    node = QueueHarness(a=make_record("n1", "started", failed_cycles=3))
+    began_s = node.now_s
+    node.wait_for_job()
+    assert node.now_s - began_s == 4
+    node.spawn()
+    node.end("proc:a", "success", started=True)
+    node.publish()
+    node.now_s += MONITOR_S
+    assert node.next_sid() == "proc:a", "checks do not pause"
+
+
+def test_stop_does_not_pause() -> None:
+    assert QueueHarness(a=make_record("n1", "request_stop", failed_cycles=9)).next_sid() == "proc:a"
+
+
+# --------------------------------------------------------------------------------------- crashes and failed checks
+
+
+def crash(node: QueueHarness, request_id: str) -> str:
+    """Start the service, and let it exit. Returns the outcome that a worker would have."""
+    node.records["proc:a"] = make_record("n1", "started", request_id)
+    node.run("proc:a", "success")
+    node.now_s += MONITOR_S
+    node.spawn()
+    code = "failed" if node.queue.running["proc:a"].crash_looping else "down"
+    node.end("proc:a", code)
+    node.publish()
+    return code
+
+
+def test_repeated_exits_count_as_a_failure() -> None:
+    node = QueueHarness(a=make_record("n1", "started"))
+    assert [crash(node, str(number)) for number in range(10, 17)] == [*("down", "down", "failed") * 2, "down"]
+    assert node.exits == {"proc:a": 7}
+
+
+def test_exits_long_ago_do_not_count() -> None:
+    node = QueueHarness(a=make_record("n1", "started"))
+    for number in range(10, 15):
+        assert crash(node, str(number)) == "down"
+        node.now_s += Timing().crash_window_s / 2
+
+
+def test_requested_restart_is_no_exit() -> None:
+    node = start_version(1)
+    node.version = node.restart_version = 2
+    node.run("proc:a", "down")
+    assert node.exits == {}
+
+
+def test_service_with_an_unknown_state_is_monitored_until_its_state_is_known() -> None:
+    node = QueueHarness(a=make_record("n1", "started"))
+    for before, code in (("success", "unknown"), ("unknown", "unknown"), ("unknown", "success"), ("success", "down")):
+        node.published = {"7": before}
+        node.now_s += MONITOR_S
+        node.run("proc:a", code)
+        assert node.published == {"7": code}
+
+
+def test_problem_is_published_until_it_is_over() -> None:
+    node = QueueHarness(a=make_record("n1", "started"))
+    node.spawn()
+    node.end("proc:a", "retry", problem=Problem("no space left", 5.0))
+    assert node.queue.has_news
+    node.publish()
+    assert node.problems == {"proc:a": Problem("no space left", 5.0, tries=1)}
+    node.wait_for_job()
+    node.spawn()
+    node.end("proc:a", "success", started=True)
+    node.publish()
+    assert node.problems == {}
+
+
+def test_only_a_chosen_job_can_be_started() -> None:
+    with pytest.raises(RuntimeError):
+        JobQueue(Timing()).start_chosen(0.0)
+
+
+def test_failed_starts_of_an_old_request_do_not_count_for_a_new_one() -> None:
+    node = QueueHarness(a=make_record("n1", "started"))
+    node.spawn()
+    node.end("proc:a", "retry")
+    node.records["proc:a"] = make_record("n1", "started", "8")
+    node.spawn()
+    assert node.queue.running["proc:a"].retries_left == 1
+
+
+# ------------------------------------------------------------------------------------------------------- outcomes
+
+
+def test_only_outcomes_of_current_requests_are_published() -> None:
+    node = QueueHarness(a=make_record("n1", "started", "7"), b=make_record("n2", "started", "3"))
+    node.published = {"3": "success", "2": "failed"}
+    node.spawn()
+    node.end("proc:a", "failed")
+    assert node.publish() == {"3": "success", "7": "failed"}
+
+
+def test_outcome_is_kept_until_it_is_published() -> None:
+    node = QueueHarness(a=make_record("n1", "started"))
+    node.spawn()
+    node.end("proc:a", "failed")
+    assert node.queue.results_to_publish(node.duties) == node.queue.results_to_publish(node.duties) == {"7": "failed"}
+
+
+def test_later_outcome_of_a_request_replaces_the_earlier() -> None:
+    node = QueueHarness(a=make_record("n1", "started"))
+    node.published = {"7": "success"}
+    node.spawn()
+    node.end("proc:a", "down")
+    assert node.publish() == {"7": "down"}
+
+
+# ------------------------------------------------------------------------------------------------------- restarts
+
+
+def start_version(version: int) -> QueueHarness:
+    """Return a node whose service was started with this version of its configuration."""
+    node = QueueHarness(a=make_record("n1", "started"))
+    node.version = version
+    node.spawn()
+    node.end("proc:a", "success", started=True)
+    node.publish()
+    return node
+
+
+def test_version_of_a_start_is_published() -> None:
+    assert start_version(3).versions == {"proc:a": 3}
+    assert start_version(0).versions == {}
+
+
+def test_version_is_that_of_the_job_not_of_a_later_change() -> None:
+    node = QueueHarness(a=make_record("n1", "started"))
+    node.spawn()
+    node.version = 1
+    node.end("proc:a", "success", started=True)
+    node.publish()
+    assert node.versions == {}
+
+
+def test_service_that_was_found_running_keeps_its_version() -> None:
+    node = start_version(3)
+    node.version = 4
+    node.records["proc:a"] = make_record("n1", "started", "8")
+    node.run("proc:a", "success")
+    assert node.versions == {"proc:a": 3}
+
+
+def test_new_service_is_taken_on_with_the_current_version() -> None:
+    node = QueueHarness(a=make_record("n1", "new"))
+    node.version = node.restart_version = 2
+    node.run("proc:a", "success")
+    assert node.versions == {"proc:a": 2}
+
+
+def test_version_of_a_service_that_has_left_is_dropped() -> None:
+    node = start_version(3)
+    node.records["proc:a"] = make_record("n2", "started", "8")
+    node.publish()
+    assert node.versions == {}
+
+
+def test_requested_restart_is_carried_out_at_once_and_once() -> None:
+    node = start_version(1)
+    node.version = 2
+    assert node.next_sid() == "", "a change alone waits"
+    node.restart_version = 2
+    assert node.next_sid() == "proc:a"
+    assert node.queue.ready_job is not None
+    assert (node.queue.ready_job.state, node.queue.ready_job.restart) == ("watch", True)
+    node.run("proc:a", "down")
+    assert node.next_sid() == "", "the master must request the start"
+    node.records["proc:a"] = make_record("n1", "started", "8")
+    node.spawn()
+    node.end("proc:a", "success", started=True)
+    assert node.next_sid() == "", "although the new version is not yet published"
+    node.publish()
+    assert node.next_sid() == ""
+
+
+@pytest.mark.parametrize("state", ["freeze", "error", "stopped", "request_stop", "migrate"])
+def test_only_started_services_are_restarted(state: str) -> None:
+    node = start_version(1)
+    node.version = node.restart_version = 2
+    node.records["proc:a"] = make_record("n1", state, target="n2")
+    assert node.next_sid() == ""
+    node.now_s += MONITOR_S
+    node.next_sid()
+    assert node.queue.ready_job is None or not node.queue.ready_job.restart
+
+
+# ---------------------------------------------------------------------------------------------- before a shutdown
+
+
+def test_everything_here_is_stopped_once_before_a_shutdown() -> None:
+    node = QueueHarness(
+        a=make_record("n1", "started", "1"), b=make_record("n1", "freeze", "2"), c=make_record("n2", "started", "3")
+    )
+    assert not node.queue.has_stopped_all(node.duties)
+    assert [node.spawn(stop=True), node.spawn(stop=True), node.spawn(stop=True)] == [
+        "shutdown proc:a",
+        "shutdown proc:b",
+        "",
+    ]
+    node.end("proc:a", "success")
+    assert not node.queue.has_stopped_all(node.duties)
+    node.end("proc:b", "success")
+    assert node.queue.has_stopped_all(node.duties)
+    assert node.queue.unpublished == {}
+    assert node.spawn(stop=True) == ""
+
+
+def test_failed_stop_is_retried() -> None:
+    node = QueueHarness(a=make_record("n1", "started"))
+    node.spawn(stop=True)
+    node.end("proc:a", "stuck")
+    assert not node.queue.has_stopped_all(node.duties)
+    assert node.spawn(stop=True) == "shutdown proc:a"
+
+
+def test_restarted_service_must_be_stopped_again() -> None:
+    node = QueueHarness(a=make_record("n1", "started"))
+    node.spawn(stop=True)
+    node.end("proc:a", "success")
+    node.spawn()
+    node.end("proc:a", "success")
+    assert not node.queue.has_stopped_all(node.duties)
+
+
+def test_node_without_services_is_stopped() -> None:
+    node = QueueHarness(c=make_record("n2", "started"))
+    assert node.queue.has_stopped_all(node.duties)
+
+
+# --------------------------------------------------------------------------------------------- any sequence of events
+
+changes = st.tuples(
+    st.sampled_from(["spawn", "spawn", "stop", "end", "end", "publish", "ask", "later"]),
+    st.sampled_from(["a", "b", "c"]),
+    st.sampled_from(["success", "failed", "retry", "stuck", "down", "wrong_node"]),
+    st.sampled_from(["started", "request_stop", "stopped", "migrate", "freeze", "error"]),
+)
+
+
+@given(st.lists(changes, max_size=40))
+def test_request_is_executed_until_it_has_an_outcome(steps: list[tuple[str, str, str, str]]) -> None:
+    node = QueueHarness(a=make_record("n1", "started", "1"), b=make_record("n1", "request_stop", "2"))
+    request_id, done = 2, dict[str, str]()
+    for what, name, code, state in steps:
+        sid = f"proc:{name}"
+        if what in {"spawn", "stop"}:
+            before = {*node.queue.running}
+            spawned = node.spawn(stop=what == "stop")
+            new = {*node.queue.running} - before
+            assert len(new) == bool(spawned)
+            for job in (node.queue.running[each] for each in new):
+                assert job.request_id not in done or job.state == "stopped" or done[job.request_id] == "success"
+                assert (job.state == "watch") == (job.request_id in done and job.state not in {"stopped", "started"})
+                assert job.state != "freeze"
+        elif what == "end" and sid in node.queue.running:
+            job = node.queue.running[sid]
+            node.end(sid, code)
+            if not job.request_id.startswith("shutdown ") and code != "retry":
+                done[job.request_id] = code
+        elif what == "publish":
+            published = node.publish()
+            assert {each: done[each] for each in published} == published
+        elif what == "ask":
+            request_id += 1
+            node.records[sid] = make_record("n1", state, str(request_id))
+        else:
+            node.now_s += MONITOR_S
+        assert sum(job.state not in {"watch", "stopped"} for job in node.queue.running.values()) <= MAX_WORKERS
+    named = {record.request_id for record in node.records.values()}
+    running = {job.request_id for job in node.queue.running.values()}
+    assert {each for each in done if each in named - running} <= {*node.queue.results_to_publish(node.duties)}
+
+
+@pytest.mark.parametrize(
+    ("state", "code", "next_state"),
+    [("started", "failed", "relocate"), ("request_stop", "stuck", "error"), ("relocate", "stuck", "started")],
+)
+def test_problem_outlasts_the_request_that_follows_from_it(state: str, code: str, next_state: str) -> None:
+    harness, problem = QueueHarness(a=ServiceRecord(state, "n1", "1")), Problem("disk is locked", 1.0)
+    harness.spawn()
+    harness.end("proc:a", code, problem=problem)
+    harness.publish()
+    harness.records["proc:a"] = ServiceRecord(next_state, "n1", "2")
+    harness.spawn()
+    harness.end("proc:a", "success")
+    harness.publish()
+    assert harness.problems == {"proc:a": problem}

@@ -1,0 +1,171 @@
+"""The simulation finds the mutants that violate a property in a configuration of the model."""
+
+from __future__ import annotations
+
+import re
+import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from hacore.sim.faults import targeted_faults
+from hacore.sim.faults.fault_injection import FaultRun, assign_round_robin
+from hacore.sim.faults.targeted_faults import find_targets, make_targeted_run
+from model_check.mutants.configs import CONFIGS_BY_NAME
+from model_check.mutants.operators import builtin_mutants
+from model_check.mutants.results import load_results
+from model_check.mutants.runner import MutantStatus
+from tests.simulation.daemons import outage_scenarios, rare_interleavings
+from tests.simulation.daemons.weakened_variants import mutate_tables
+
+PAGE = " ".join((Path(__file__).parents[3] / "docs" / "simulation.md").read_text().split())
+UNDETECTED_MUTANTS = dict(
+    line.split(" -- ") for line in Path(__file__).with_name("undetected_mutants.txt").read_text().splitlines()
+)
+"""The mutants that it does not find, each with the function that reproduces the failure, or the reason why none can."""
+SCENARIOS = vars(rare_interleavings) | vars(outage_scenarios)
+MAX_RUNS = 200
+"""The number of runs, with faults targeted at the mutated row, within which each other mutant is found."""
+CONVERGENCE_RUNS = 10
+"""The number of the first runs that also check convergence."""
+RUN_TIMEOUT_S = 20.0
+"""The maximum CPU time of a run, which normally takes less than a second."""
+SMALL_CLUSTER = assign_round_robin(2, 3)
+FAULT_KINDS = {
+    "crash": "power",
+    "confirmed_off": "power",
+    "time_passes": "cut",
+    "suspect": "cut",
+    "unanswered": "lost_answers",
+    "late_requests": "cut cut_all",
+    "lease_extension": "outage no_store partition",
+    "lrm_dies": "kill",
+    "crm_dies": "kill",
+    "watchdog_refuses": "pause",
+    "restart": "update",
+    "shutdown": "shutdown",
+    "move": "migrate relocate",
+    "live_migration": "migrate",
+    "stop": "stop request",
+    "service_dies": "crash",
+    "start_fails": "failing",
+    "stop_fails": "stuck hanging",
+    "pending_writes": "shared_storage",
+    "maintenance": "maintenance",
+    "disarm": "disarm",
+    "lrm_idle": "configure",
+    "already_running": "configure",
+}
+"""The events of a configuration, and the kinds of faults that cause them in a simulated cluster."""
+
+
+def find_fault_kinds(name: str, row: str) -> tuple[str, ...]:
+    """Return the kinds of faults of a configuration.
+
+    In all configurations calls may fail, processes may pause and workers may be slow. Rebalancing on start matters to
+    few rows.
+    """
+    config = CONFIGS_BY_NAME[name]
+    kinds = ["cut", "pause", "hanging", *(["pause_writer"] if config.managers > 1 else [])]
+    kinds += ["policy", "request"] if "balance" in row or row == "worker.begin.ignore" else []
+    kinds += ["maintenance"] if config.policy == "migrate" else []  # which the master treats like such a shutdown
+    kinds += [kind for event in sorted(config.events) for kind in FAULT_KINDS.get(event, "").split()]
+    return tuple(dict.fromkeys(kinds))
+
+
+KILLED_MUTANTS = {
+    name: find_fault_kinds(entry.config, builtin_mutants()[name].row)
+    for name, entry in load_results().items()
+    if entry.status == MutantStatus.KILLED
+}
+
+
+@contextmanager
+def limit_cpu_time() -> Iterator[None]:
+    """Raise TimeoutError in an endless round, which a mutated table can cause."""
+
+    def abort(*_: object) -> None:
+        raise TimeoutError("endless round")
+
+    before = signal.signal(signal.SIGVTALRM, abort)
+    signal.setitimer(signal.ITIMER_VIRTUAL, RUN_TIMEOUT_S)
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+        signal.signal(signal.SIGVTALRM, before)
+
+
+def find_violation(run: FaultRun, *, converge: bool) -> str:
+    """Return the violated property, or the type of another exception; "" if the run succeeds."""
+    try:
+        with limit_cpu_time():
+            run.run(converge=converge)
+    except Exception as problem:
+        return getattr(problem, "name", type(problem).__name__)
+    return ""
+
+
+def search(name: str) -> tuple[int, str]:
+    """Return the number of runs until a mutant fails, and how. hacore's own tables must pass the same run."""
+    fault_kinds = KILLED_MUTANTS[name]
+    targets = find_targets(builtin_mutants()[name].row, SMALL_CLUSTER, fault_kinds=fault_kinds)
+    for number in range(MAX_RUNS if targets else 0):
+        converge = number < CONVERGENCE_RUNS
+        if found := find_violation(
+            make_targeted_run(targets, number, SMALL_CLUSTER, fault_kinds=fault_kinds, tables=mutate_tables(name)),
+            converge=converge,
+        ):
+            assert not find_violation(
+                make_targeted_run(targets, number, SMALL_CLUSTER, fault_kinds=fault_kinds), converge=converge
+            ), "hacore's own tables fail, too"
+            return number + 1, found
+    return MAX_RUNS, ""
+
+
+@pytest.mark.parametrize("name", ["lrm.active.confirmed: without GRANTED", "lrm.wait.granted: without GRANTED"])
+def test_some_mutants_are_found_quickly(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(targeted_faults, "MAX_TARGET_SEEDS", 2)
+    assert search(name)[1] == "ResetBeforeTakeover"
+
+
+def test_targeted_run_repeats_the_seed_up_to_the_target_point() -> None:
+    """The first additional fault may come three seconds before the target point."""
+    target = targeted_faults.TargetPoint(3, 18.0, "n2/lrm", "lrm.active.exit", "", is_exact=True)
+    injectors = (
+        partial(targeted_faults.TargetFinder, row="lrm.active.exit"),
+        partial(targeted_faults.TargetedFaultInjector, target=target, variation=1),
+    )
+    runs = [
+        FaultRun(target.seed, SMALL_CLUSTER, target.at_s - 6.0, make_injector=it).run(converge=False)
+        for it in injectors
+    ]
+    logs = [re.sub("#[0-9]+", "", run.format_log(600)) for run in runs]
+    assert logs[0] == logs[1]
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(1200)
+@pytest.mark.parametrize("name", [name for name in KILLED_MUTANTS if name not in UNDETECTED_MUTANTS])
+def test_mutant_is_found(name: str) -> None:
+    assert search(name)[1]
+
+
+@pytest.mark.parametrize("name", [name for name, why in UNDETECTED_MUTANTS.items() if why in SCENARIOS])
+def test_rare_interleaving_reveals_a_mutant(name: str) -> None:
+    reproduce = SCENARIOS[UNDETECTED_MUTANTS[name]]
+    reproduce()
+    with pytest.raises(AssertionError):
+        reproduce(tables=mutate_tables(name))
+
+
+def test_documented_numbers_of_mutants() -> None:
+    assert KILLED_MUTANTS.keys() >= UNDETECTED_MUTANTS.keys()
+    assert f"{len(KILLED_MUTANTS) - len(UNDETECTED_MUTANTS)} of the {len(KILLED_MUTANTS)} mutants" in PAGE
+    assert f"within {MAX_RUNS} runs" in PAGE
+    reproduced = sum(why in SCENARIOS for why in UNDETECTED_MUTANTS.values())
+    assert f"- {reproduced} need a coincidence" in PAGE
+    assert f"- {len(UNDETECTED_MUTANTS) - reproduced} cannot do harm" in PAGE

@@ -1,0 +1,51 @@
+"""A node does not return from an orderly reboot. Its services were stopped before it, so they can start elsewhere."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
+
+
+def reboot_node(returns_after_s: float | None) -> tuple[SimulatedCluster, str, str]:
+    """Reboot a node that is not master. Returns the cluster, one of the node's services, and the node."""
+    cluster = SimulatedCluster()
+    sid, name = cluster.find_service_not_on(cluster.operator.find_master())
+    cluster.sim.nodes[name].is_defective = True
+    cluster.sim.shut_down(name, "reboot")
+    cluster.wait_until(60, lambda: not cluster.sim.nodes[name].powered)
+    assert cluster.operator.service_state(sid) == "freeze"
+    if returns_after_s is not None:
+        cluster.sim.nodes[name].is_defective = False
+        cluster.sim.schedule(returns_after_s, lambda: cluster.sim.boot(name))
+    return cluster, sid, name
+
+
+def test_services_start_elsewhere_when_the_node_is_overdue() -> None:
+    cluster, sid, name = reboot_node(returns_after_s=None)
+    reboot_s = cluster.sim.timing.reboot_s
+    waited_s = cluster.wait_until(reboot_s + 30, lambda: cluster.operator.is_running(*SIDS))
+    assert waited_s > reboot_s - 5
+    assert cluster.operator.find_nodes(sid) != [name]
+
+
+def test_services_wait_for_a_node_that_returns_in_time() -> None:
+    cluster, sid, name = reboot_node(returns_after_s=120)
+    cluster.wait_until(150, lambda: cluster.operator.is_running(*SIDS))
+    assert cluster.operator.find_nodes(sid) == [name]
+
+
+def test_node_that_returns_late_does_not_start_its_services_again() -> None:
+    """The simulator checks that no service runs on two nodes."""
+    cluster, *_ = reboot_node(returns_after_s=SimulatedCluster().sim.timing.reboot_s)
+    cluster.sim.run(300)
+    assert cluster.operator.is_running(*SIDS)
+
+
+@pytest.mark.parametrize("state", ["stopped", "disabled"])
+def test_services_that_must_not_run_stay_stopped(state: str) -> None:
+    cluster, sid, _ = reboot_node(returns_after_s=None)
+    cluster.operator.request(sid, state)
+    cluster.sim.run(cluster.sim.timing.reboot_s + 30)
+    assert cluster.operator.service_state(sid) == "stopped"
+    assert cluster.operator.find_nodes(sid) == []

@@ -1,0 +1,156 @@
+"""Simulated nodes stop second copies, and nothing else."""
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from hacore.documents.schema import copies_key
+from hacore.protocol.copy import COPY, REPORT_COPY, STOP_COPY
+from hacore.protocol.requests import FindCopies, Request, RowsDecided
+from hacore.protocol.tables import TABLES
+from hacore.sim.faults.fault_injection import FaultRun
+from hacore.sim.processes import Process
+from hacore.sim.safety_checker import ViolationError
+from hacore.sim.trace_writer import record_in_memory
+from hacore.trace.check.conformance import check_steps
+from hacore.trace.check.runner import check_merged
+from hacore.trace.merge import merge_traces
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+
+SID = "ct:1"
+SEARCH_S = 36.0
+"""Enough for a search and a stop."""
+
+
+class Cluster(SimulatedCluster):
+    """The service belongs on n1. Copies run on n3, which holds neither lock nor watchdog."""
+
+    def start(self) -> None:
+        self.traces = record_in_memory(self.sim)
+        super().start()
+
+    @property
+    def copies(self) -> set[str]:
+        return self.sim.nodes["n3"].copies
+
+    def report(self) -> tuple[str, int] | None:
+        report = (self.sim.store[copies_key("n3")].value or {}).get(SID)
+        return (report["state"], report["count"]) if report else None
+
+    def find_trace_problems(self) -> str:
+        return " ".join(str(problem) for run in self.traces.process_runs for problem in check_steps(run))
+
+
+@pytest.fixture
+def cluster() -> Iterator[Cluster]:
+    cluster = Cluster(SID)
+    yield cluster
+    assert cluster.find_trace_problems() == ""
+
+
+@pytest.mark.parametrize("command", ["disable-node-maintenance n3", "enable-node-maintenance n3"])
+def test_node_without_a_lock_stops_a_copy(cluster: Cluster, command: str) -> None:
+    cluster.operator.give_command(command)
+    cluster.sim.run(5)
+    cluster.copies.add(SID)
+    cluster.wait_until(SEARCH_S, lambda: cluster.report() == ("stopped", 1))
+    assert (cluster.copies, cluster.operator.find_nodes(SID), cluster.sim.nodes["n3"].armed) == (set(), ["n1"], False)
+
+
+def test_copy_is_stopped_when_its_node_joins(cluster: Cluster) -> None:
+    for count in (1, 2):
+        cluster.sim.nodes["n3"].autostart.add(SID)
+        cluster.sim.power_off("n3", "power")
+        cluster.sim.boot("n3")
+        cluster.sim.run(6)
+        assert cluster.report() == ("stopped", count)
+    assert check_merged(cluster.traces, merge_traces(cluster.traces)).problems == ()
+
+
+def test_stuck_copy_is_reported_once_until_it_is_gone(cluster: Cluster) -> None:
+    cluster.copies.add(SID)
+    cluster.sim.services.stuck.add(SID)
+    cluster.wait_until(SEARCH_S, lambda: cluster.report() == ("stuck", 1))
+    written = cluster.sim.store[copies_key("n3")]
+    cluster.assert_never(SEARCH_S, lambda: cluster.sim.store[copies_key("n3")] != written)
+    cluster.copies.clear()
+    cluster.wait_until(SEARCH_S, lambda: cluster.report() == ("gone", 1))
+
+
+def test_ignored_service_may_run_anywhere(cluster: Cluster) -> None:
+    cluster.operator.request(SID, "ignored")
+    cluster.copies.add(SID)
+    cluster.assert_never(SEARCH_S, lambda: not cluster.copies)
+    assert cluster.sim.store[copies_key("n3")].revision == 0
+
+
+def pause_before_search(cluster: Cluster, command: str) -> None:
+    """Let n3 search with documents that a command has made stale."""
+    lrm = cluster.get_daemon("n3", "lrm")
+
+    def pause(process: Process, request: Request[Any]) -> None:
+        if process is lrm and isinstance(request, FindCopies):
+            cluster.sim.before_request = lambda *_: None
+            cluster.sim.pause(lrm, 3)
+            cluster.operator.give_command(command)
+
+    cluster.sim.before_request = pause
+    cluster.wait_until(SEARCH_S, lambda: lrm.paused)
+
+
+def start_by_hand_after_a_disarm(cluster: Cluster) -> None:
+    pause_before_search(cluster, "disarm-ha ignore")
+    cluster.copies.add(SID)
+    cluster.sim.run(10)
+
+
+def test_copy_is_left_alone_until_the_cluster_is_armed(cluster: Cluster) -> None:
+    start_by_hand_after_a_disarm(cluster)
+    assert cluster.copies
+    cluster.operator.give_command("arm-ha")
+    cluster.wait_until(10, lambda: not cluster.copies)
+
+
+def test_trace_shows_a_stop_in_a_disarmed_cluster() -> None:
+    cluster = Cluster(SID, tables={**TABLES, "copy": COPY.replace_rows({"copy.found.unmanaged": ()})})
+    start_by_hand_after_a_disarm(cluster)
+    assert "was not read to belong elsewhere" in cluster.find_trace_problems()
+
+
+def test_service_that_arrives_during_a_search_is_no_copy() -> None:
+    cluster = Cluster("vm:1", "ct:2", "ct:3")
+    pause_before_search(cluster, "migrate vm:1 n3")
+    cluster.sim.run(10)
+    lines = [line for run in cluster.traces.process_runs for line in run.lines if line.request == RowsDecided.__name__]
+    assert [line.fields["decided"][0]["row"] for line in lines] == ["copy.searching.found", "copy.found.unmanaged"]
+    assert cluster.operator.find_nodes("vm:1") == ["n3"]
+
+
+def assign_during_the_stop(cluster: Cluster) -> None:
+    cluster.copies.add(SID)
+    cluster.sim.services.hanging.add(SID)
+    cluster.wait_until(SEARCH_S, lambda: cluster.report() == ("found", 1))
+    cluster.sim.services.hanging.clear()
+    cluster.operator.give_command(f"relocate {SID} n3")
+    cluster.sim.run(20)
+
+
+def test_start_waits_for_the_stop(cluster: Cluster) -> None:
+    assign_during_the_stop(cluster)
+    assert (cluster.report(), cluster.operator.find_nodes(SID)) == (("stopped", 1), ["n3"])
+
+
+def test_stop_hits_the_service_unless_workers_are_blocked() -> None:
+    row = COPY.by_id["copy.found.stop"]
+    table = COPY.replace_rows({row.id: COPY.copy_row(row.id, do=(REPORT_COPY, STOP_COPY))})
+    cluster = Cluster(SID, tables={**TABLES, "copy": table})
+    with pytest.raises(ViolationError, match="OnlyCopiesStopped"):
+        assign_during_the_stop(cluster)
+    assert "gets a worker while its copy is being stopped" in cluster.find_trace_problems()
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 40))])
+def test_copies_end_among_other_faults(seed: int) -> None:
+    kinds = ("copy", "copy", "copy", "power", "relocate", "hanging", "stuck", "cut", "kill", "update", "disarm")
+    FaultRun(seed, fault_kinds=kinds).run()

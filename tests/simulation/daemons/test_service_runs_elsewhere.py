@@ -1,0 +1,82 @@
+"""A new service is not started while it runs on another node, where it was left running or started by hand."""
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from hacore.documents.schema import Resource
+from hacore.protocol.service import RUNS_NOWHERE_ELSE, SERVICE
+from hacore.protocol.table import ALWAYS, And, Guard, Table
+from hacore.protocol.tables import TABLES
+from hacore.sim.safety_checker import ViolationError
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+
+SID = "ct:9"
+"""Configured on n1, and running on n3."""
+
+
+def add_service(**options: Any) -> SimulatedCluster:
+    """Return a cluster whose n3 has no other service, so its LRM is idle."""
+    cluster = SimulatedCluster("ct:1", "ct:2", **options)
+    cluster.sim.nodes["n3"].running.add(SID)
+    cluster.operator.configure(SID, Resource("n1"))
+    return cluster
+
+
+def put_into_maintenance(cluster: SimulatedCluster) -> None:
+    cluster.operator.give_command("enable-node-maintenance n3")
+    cluster.wait_until(30, lambda: cluster.operator.status["nodes"]["n3"] == "maintenance")
+
+
+def restart_lrm(cluster: SimulatedCluster) -> None:
+    cluster.sim.kill(cluster.get_daemon("n3", "lrm"))
+
+
+def do_nothing(_: SimulatedCluster) -> None:
+    pass
+
+
+@pytest.mark.parametrize("disturb", [do_nothing, put_into_maintenance, restart_lrm])
+def test_new_service_waits_until_it_has_stopped_elsewhere(disturb: Callable[[SimulatedCluster], None]) -> None:
+    cluster = add_service()
+    disturb(cluster)
+    cluster.assert_never(60, lambda: cluster.operator.find_nodes(SID) != ["n3"])
+    assert cluster.operator.service_state(SID) == "new"
+    cluster.sim.nodes["n3"].running.discard(SID)
+    cluster.wait_until(20, lambda: cluster.operator.is_running(SID))
+    assert cluster.operator.find_nodes(SID) == ["n1"]
+
+
+def test_node_that_is_off_does_not_prevent_the_start() -> None:
+    cluster = SimulatedCluster("ct:1", "ct:2")
+    cluster.sim.power_off("n3", "power")
+    cluster.operator.configure(SID, Resource("n1"))
+    cluster.wait_until(20, lambda: cluster.operator.is_running(SID))
+
+
+def test_live_move_does_not_wait_for_a_third_node() -> None:
+    cluster = SimulatedCluster("vm:1", "ct:2")
+    cluster.sim.pause(cluster.get_daemon("n3", "lrm"), 60)
+    cluster.operator.give_command("migrate vm:1 n2")
+    cluster.wait_until(20, lambda: cluster.operator.find_nodes("vm:1") == ["n2"])
+    cluster.wait_until(5, lambda: cluster.operator.is_running("vm:1"))
+
+
+def without_guard(table: Table) -> Table:
+    """Return the service table with rows that no longer require RUNS_NOWHERE_ELSE."""
+
+    def strip(guard: Guard) -> Guard:
+        if guard == RUNS_NOWHERE_ELSE:
+            return ALWAYS
+        return And(strip(guard.left), strip(guard.right)) if isinstance(guard, And) else guard
+
+    return replace(table, rows=tuple(replace(row, guard=strip(row.guard)) for row in table.rows))
+
+
+def test_service_runs_twice_without_the_guard() -> None:
+    """The guard is what prevents it: without it, the simulation finds two instances."""
+    cluster = add_service(tables={**TABLES, "service": without_guard(SERVICE)})
+    with pytest.raises(ViolationError, match=r"ServicesGuarded|SingleOwner"):
+        cluster.sim.run(60)

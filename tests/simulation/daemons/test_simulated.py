@@ -1,0 +1,448 @@
+"""The real daemons on simulated hardware: single faults, random faults, and weakened variants that must fail."""
+
+from __future__ import annotations
+
+from collections import Counter
+from itertools import pairwise
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from hacore.daemons.crm import Crm
+from hacore.documents.schema import lrm_key
+from hacore.protocol.requests import Request, RequestGenerator, RowFired, Snapshot, Start
+from hacore.protocol.table import Fact
+from hacore.sim.faults.fault_injection import PROFILES, FaultInjector, FaultRun, assign_round_robin
+from hacore.sim.faults.shrink import describe_faults, find_failure, shrink
+from hacore.sim.operators import Operator
+from hacore.sim.processes import Process
+from hacore.sim.safety_checker import ViolationError
+from hacore.sim.simulator import Simulator
+from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster, delay_renewal_answer, pause_former_master
+from tests.simulation.daemons.weakened_variants import (
+    MUTANTS,
+    VARIANTS,
+    BlindFencingCrm,
+    DeadlineFromKeepaliveLrm,
+    TokenlessCrm,
+    WeakenedVariant,
+)
+
+PAGE = (Path(__file__).parents[3] / "docs" / "simulation.md").read_text()
+START_S = 0.5
+"""The maximum duration of a service's start."""
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_failover(seed: int) -> None:
+    cluster = SimulatedCluster(seed=seed)
+    sid, name = cluster.find_service_not_on(cluster.operator.find_master())
+    cluster.sim.power_off(name, "power")
+    assert cluster.wait_until(60, lambda: cluster.operator.is_running(sid)) <= cluster.sim.timing.failover_s + START_S
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_failover_of_the_masters_node(seed: int) -> None:
+    cluster = SimulatedCluster(seed=seed)
+    name = cluster.operator.find_master()
+    (sid,) = (sid for sid in SIDS if cluster.operator.find_nodes(sid) == [name])
+    cluster.sim.power_off(name, "power")
+    assert (
+        cluster.wait_until(60, lambda: cluster.operator.is_running(sid))
+        <= cluster.sim.timing.failover_with_master_s + START_S
+    )
+
+
+@pytest.mark.parametrize("is_stuck", [False, True])
+def test_disconnected_node_is_reset_only_if_its_service_is_stuck(is_stuck: bool) -> None:
+    cluster = SimulatedCluster()
+    sid, name = cluster.find_service_not_on(cluster.operator.find_master())
+    cluster.sim.services.stuck.update([sid] if is_stuck else [])
+    cluster.sim.cut(name)
+    cluster.wait_until(60, lambda: cluster.operator.find_nodes(sid) not in ([], [name]))
+    assert cluster.sim.nodes[name].boot_number == (2 if is_stuck else 1)
+
+
+def test_paused_lrm_causes_a_reset_and_a_failover() -> None:
+    cluster = SimulatedCluster()
+    cluster.sim.pause(cluster.get_daemon("n2", "lrm"), 60)
+    timing = cluster.sim.timing
+    assert cluster.wait_until(30, lambda: not cluster.sim.nodes["n2"].powered) <= timing.watchdog_s + timing.reset_s
+    cluster.wait_until(60, lambda: cluster.operator.is_running(*SIDS))
+
+
+def test_killed_multiplexer_is_replaced_without_a_reset() -> None:
+    cluster = SimulatedCluster()
+    cluster.sim.kill(cluster.get_daemon("n2", "mux"))
+    cluster.assert_never(30, lambda: not cluster.operator.is_running(*SIDS))
+    assert cluster.boot_numbers() == [1, 1, 1]
+
+
+def test_multiplexer_that_is_not_replaced_causes_a_reset() -> None:
+    cluster = SimulatedCluster()
+    cluster.sim.nodes["n2"].disabled_daemons.add("mux")
+    cluster.sim.kill(cluster.get_daemon("n2", "mux"))
+    assert cluster.wait_until(30, lambda: not cluster.sim.nodes["n2"].powered) <= cluster.sim.timing.hardware_s
+    cluster.wait_until(60, lambda: cluster.operator.is_running(*SIDS))
+
+
+def test_update_leaves_services_running() -> None:
+    cluster = SimulatedCluster()
+    for name in cluster.sim.nodes:
+        lrm = cluster.get_daemon(name, "lrm")
+        cluster.sim.send_signal(cluster.sim.nodes[name], "lrm", "restart")
+        running = [node.running.copy() for node in cluster.sim.nodes.values()]
+
+        def has_changed(running: list[set[str]] = running) -> bool:
+            return [node.running for node in cluster.sim.nodes.values()] != running
+
+        cluster.assert_never(20, has_changed)
+        assert not lrm.alive
+        cluster.wait_until(20, lambda: cluster.operator.is_running(*SIDS))
+        assert cluster.sim.nodes[name].armed
+    assert cluster.boot_numbers() == [1, 1, 1]
+
+
+def test_update_without_a_master_waits_with_an_armed_watchdog() -> None:
+    cluster = SimulatedCluster()
+    for name in cluster.sim.nodes:
+        cluster.sim.pause(cluster.get_daemon(name, "crm"), 30)
+    lrm = cluster.get_daemon("n2", "lrm")
+    cluster.sim.send_signal(cluster.sim.nodes["n2"], "lrm", "restart")
+    cluster.assert_never(29, lambda: not lrm.alive or not cluster.sim.nodes["n2"].armed)
+    cluster.wait_until(20, lambda: not lrm.alive)
+    cluster.wait_until(20, lambda: cluster.operator.is_running(*SIDS))
+    assert cluster.boot_numbers() == [1, 1, 1]
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_lrm_killed_while_waiting_for_a_master_causes_a_reset_unless_it_restarts(restarts: bool) -> None:
+    cluster = SimulatedCluster()
+    for name in cluster.sim.nodes:
+        cluster.sim.pause(cluster.get_daemon(name, "crm"), 30)
+    cluster.sim.send_signal(cluster.sim.nodes["n2"], "lrm", "restart")
+    cluster.sim.run(5)
+    cluster.sim.kill(cluster.get_daemon("n2", "lrm"))
+    cluster.sim.nodes["n2"].disabled_daemons.update([] if restarts else ["lrm"])
+    assert cluster.sim.run(10, lambda: not cluster.sim.nodes["n2"].powered) != restarts
+    cluster.wait_until(90, lambda: cluster.operator.is_running(*SIDS))
+
+
+@pytest.mark.parametrize("mode", ["freeze", "ignore"])
+def test_disarm_and_arm(mode: str) -> None:
+    cluster = SimulatedCluster()
+    cluster.operator.give_command(f"disarm-ha {mode}")
+    cluster.wait_until(20, lambda: (cluster.operator.status.get("disarm") or {}).get("state") == "disarmed")
+    assert not any(node.armed for node in cluster.sim.nodes.values())
+    for name in cluster.sim.nodes:
+        cluster.sim.cut(name)
+    cluster.sim.run(30)
+    for name in cluster.sim.nodes:
+        cluster.sim.heal(name)
+    cluster.sim.run(10)
+    cluster.operator.give_command("arm-ha")
+    cluster.wait_until(20, lambda: cluster.operator.is_running(*SIDS))
+    assert cluster.boot_numbers() == [1, 1, 1]
+    assert all(node.armed for node in cluster.sim.nodes.values())
+
+
+def test_maintenance_and_return() -> None:
+    cluster = SimulatedCluster()
+    cluster.operator.give_command("enable-node-maintenance n2")
+    cluster.wait_until(30, lambda: not cluster.sim.nodes["n2"].armed and cluster.operator.is_running(*SIDS))
+    assert cluster.operator.find_nodes("ct:2") != ["n2"]
+    cluster.operator.give_command("disable-node-maintenance n2")
+    cluster.wait_until(40, lambda: cluster.operator.find_nodes("ct:2") == ["n2"] and cluster.operator.is_running(*SIDS))
+    assert cluster.boot_numbers() == [1, 1, 1]
+
+
+def test_only_a_relocation_stops_the_service() -> None:
+    cluster = SimulatedCluster("vm:1", "ct:2")
+    cluster.operator.give_command("migrate vm:1 n3")
+    cluster.assert_never(10, lambda: not cluster.operator.find_nodes("vm:1"))
+    assert cluster.operator.find_nodes("vm:1") == ["n3"]
+    cluster.operator.give_command("migrate ct:2 n3")
+    cluster.wait_until(20, lambda: not cluster.operator.find_nodes("ct:2"))
+    cluster.wait_until(20, lambda: cluster.operator.find_nodes("ct:2") == ["n3"])
+    cluster.wait_until(20, lambda: cluster.operator.is_running("vm:1", "ct:2"))
+
+
+def test_stop_and_start() -> None:
+    cluster = SimulatedCluster()
+    cluster.operator.give_command("stop ct:2 5")
+    cluster.wait_until(
+        20, lambda: cluster.operator.service_state("ct:2") == "stopped" and not cluster.operator.find_nodes("ct:2")
+    )
+    cluster.operator.request("ct:2", "started")
+    cluster.wait_until(20, lambda: cluster.operator.is_running(*SIDS))
+
+
+def test_requested_restart_is_carried_out_once() -> None:
+    cluster = SimulatedCluster()
+    started = []
+
+    def note_start(process: Process, request: Request[Any]) -> None:
+        if isinstance(request, Start):
+            started.append((process.node.name, request.sid))
+
+    cluster.sim.before_request = note_start
+    resource = cluster.operator.resources["ct:1"]
+    cluster.operator.configure("ct:1", replace(resource, version=1))
+    cluster.assert_never(20, lambda: bool(started))
+    cluster.operator.configure("ct:1", replace(resource, version=2, restart_version=2))
+    cluster.wait_until(10, lambda: bool(started) and cluster.operator.is_running(*SIDS))
+    cluster.sim.run(30)
+    assert started == [("n1", "ct:1")]
+
+
+class RestartInjector(FaultInjector):
+    """Requests restarts of services where others let them crash."""
+
+    def __init__(self, *args: Any) -> None:
+        super().__init__(*args)
+        self.actions = {**self.actions, "crash": self._request_restart}
+
+    def _request_restart(self) -> str:
+        sid = self._pick_sid()
+        if resource := self.operator.resources.get(sid):
+            version = resource.version + 1
+            self.operator.configure(sid, replace(resource, version=version, restart_version=version))
+        return f"an operator restarts {sid}"
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_restarts_among_faults(seed: int) -> None:
+    run = FaultRun(seed, fault_kinds=("crash", "kill", "stuck", "relocate"), make_injector=RestartInjector)
+    run.run()
+    operator = run.injector.operator
+    requested = {sid: it.restart_version for sid, it in operator.resources.items() if it.restart_version}
+
+    def started_versions() -> dict[str, int]:
+        lrms = {node: run.sim.store[lrm_key(node)].value for node in run.sim.nodes}
+        return {sid: lrms[node]["versions"].get(sid, 0) for sid in requested for node in operator.find_nodes(sid)}
+
+    assert requested
+    assert run.sim.run(60, lambda: started_versions() == requested), (requested, started_versions())
+
+
+def test_failing_service_is_tried_on_all_nodes_with_growing_pauses() -> None:
+    cluster = SimulatedCluster()
+    starts: list[str] = []
+    starts_s: list[float] = []
+
+    def count(process: Process, request: Request[Any]) -> None:
+        if isinstance(request, RowFired) and request.row == "worker.begin.start" and process.machine.job.sid == "ct:2":
+            starts.append(process.node.name)
+            starts_s.append(cluster.sim.now)
+
+    cluster.sim.before_request = count
+    cluster.wait_until(5, lambda: cluster.operator.status["services"]["ct:2"].get("running", False))
+    cluster.sim.services.failing.add("ct:2")
+    cluster.sim.nodes["n2"].running.discard("ct:2")
+    cluster.sim.run(900)
+    assert Counter(starts[:6]) == {"n1": 2, "n2": 2, "n3": 2}, "max_restart 1: two starts on each node"
+    pauses_s = [later - earlier for earlier, later in pairwise(starts_s)]
+    longest_s = cluster.sim.timing.max_start_pause_s
+    assert sum(pauses_s[:5]) < longest_s < min(pauses_s[-5:]) < longest_s + 10
+    cluster.sim.services.failing.clear()
+    cluster.wait_until(longest_s + 10, lambda: cluster.operator.is_running(*SIDS))
+    cluster.wait_until(5, lambda: "failed_cycles" not in cluster.operator.status["services"]["ct:2"])
+
+
+@pytest.mark.parametrize("name", ["n1", "n2", "n3"])
+def test_service_that_only_one_node_can_run_finds_it(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = SimulatedCluster()
+    services = cluster.sim.services
+    start = services.start
+    monkeypatch.setattr(
+        services, "start", lambda node, sid: start(node, sid) if name == node or sid != "ct:2" else None
+    )
+    cluster.sim.nodes["n2"].running.discard("ct:2")
+    cluster.wait_until(30, lambda: cluster.operator.find_nodes("ct:2") == [name])
+    cluster.assert_never(300, lambda: cluster.operator.find_nodes("ct:2") != [name])
+
+
+def test_service_that_keeps_crashing_on_its_node_runs_elsewhere() -> None:
+    cluster = SimulatedCluster()
+
+    def crash() -> None:
+        cluster.sim.nodes["n2"].running.discard("ct:2")
+        cluster.sim.schedule(3.0, crash)
+
+    crash()
+    cluster.wait_until(60, lambda: cluster.operator.find_nodes("ct:2") in (["n1"], ["n3"]))
+    cluster.assert_never(300, lambda: cluster.operator.find_nodes("ct:2") in ([], ["n2"]))
+
+
+def test_service_in_error_is_recovered_once_its_node_is_fenced() -> None:
+    cluster = SimulatedCluster()
+    cluster.sim.services.stuck.add("ct:2")
+    cluster.operator.give_command("stop ct:2 5")
+    cluster.wait_until(60, lambda: cluster.operator.service_state("ct:2") == "error")
+    cluster.operator.request("ct:2", "started")
+    cluster.assert_never(60, lambda: cluster.operator.service_state("ct:2") != "error")
+    cluster.sim.power_off("n2", "power")
+    cluster.wait_until(60, lambda: cluster.operator.is_running(*SIDS))
+
+
+def test_service_that_cannot_be_monitored_keeps_its_state_and_is_recovered() -> None:
+    cluster = SimulatedCluster()
+    cluster.sim.services.unresponsive.add("ct:2")
+    cluster.assert_never(300, lambda: cluster.operator.service_state("ct:2") != "started")
+    assert cluster.operator.find_nodes("ct:2") == ["n2"]
+    cluster.sim.services.unresponsive.clear()
+    cluster.sim.run(90)
+    cluster.sim.nodes["n2"].running.discard("ct:2")
+    cluster.wait_until(30, lambda: cluster.operator.is_running(*SIDS))
+    cluster.sim.services.unresponsive.add("ct:2")
+    cluster.sim.run(90)
+    cluster.sim.power_off("n2", "power")
+    cluster.sim.services.unresponsive.clear()
+    cluster.wait_until(60, lambda: cluster.operator.is_running(*SIDS))
+
+
+@pytest.mark.parametrize("fault", ["pause", "cut", "kill"])
+@pytest.mark.parametrize("request_number", range(1, 50, 6))
+def test_fault_at_each_request_while_the_lrm_arms(fault: str, request_number: int) -> None:
+    """Pending requests of the LRM must do no harm, and the cluster converges."""
+    sim = Simulator(request_number)
+    operator = Operator(sim)
+    sim.start_cluster(dict.fromkeys(SIDS, "n1"))
+    requests_left = request_number
+
+    def interfere(process: Process, _: Request[Any]) -> None:
+        nonlocal requests_left
+        if process.kind == "lrm" and process.node.name == "n1":
+            requests_left -= 1
+            if requests_left == 0 and fault == "pause":
+                sim.pause(process, 20)
+            elif requests_left == 0 and fault == "kill":
+                sim.kill(process)
+            elif requests_left == 0:
+                sim.cut("n1")
+                sim.schedule(12, lambda: sim.heal("n1"))
+
+    sim.before_request = interfere
+    sim.run(20)
+    assert sim.run(60, lambda: operator.is_running(*SIDS)), sim.format_log()
+
+
+@pytest.mark.parametrize(
+    "row", ["crm.master.write", "crm.master.take_agent_lock", "crm.master.renew", "crm.master.choose_changes"]
+)
+def test_paused_former_master_writes_nothing(row: str) -> None:
+    pause_former_master(row)
+
+
+@pytest.mark.parametrize(
+    ("row", "crm", "name"),
+    [
+        ("crm.master.write", TokenlessCrm, "OneMaster"),
+        ("crm.master.take_agent_lock", BlindFencingCrm, "FenceBeforeRecover"),
+    ],
+)
+def test_unchecked_write_of_a_former_master_is_detected(row: str, crm: type[Crm], name: str) -> None:
+    with pytest.raises(ViolationError, match=name):
+        pause_former_master(row, crm=crm)
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_deadline_counts_from_when_the_renewal_was_sent(seed: int) -> None:
+    delay_renewal_answer(seed)
+    with pytest.raises(ViolationError, match="FenceBeforeRecover"):
+        delay_renewal_answer(seed, lrm=DeadlineFromKeepaliveLrm)
+
+
+# ------------------------------------------------------------------------------------------------------ random faults
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_seed_passes(seed: int) -> None:
+    FaultRun(seed).run()
+
+
+@pytest.mark.timeout(600)
+def test_night_of_twelve_hours_passes() -> None:
+    """The trace check accepts skipped idle time, too."""
+    FaultRun(2, duration_s=12 * 3600).run()
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("first", range(1000, 1500, 50))
+def test_many_seeds_pass(first: int) -> None:
+    for seed in range(first, first + 50):
+        FaultRun(seed).run()
+
+
+def test_seed_reproduces_the_run_exactly() -> None:
+    assert FaultRun(7).run(converge=False).format_log(600) == FaultRun(7).run(converge=False).format_log(600)
+
+
+class AlwaysDecidingCrm(Crm):
+    """Decides again after every read, even if nothing has changed."""
+
+    def _process_snapshot(self, snapshot: Snapshot, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
+        self._decision_basis = None
+        yield from super()._process_snapshot(snapshot, facts)
+
+
+@pytest.mark.parametrize("seed", [3, 7])
+def test_cached_decisions_do_not_change_the_run(seed: int) -> None:
+    assert FaultRun(seed, crm=AlwaysDecidingCrm).run().format_log(600) == FaultRun(seed).run().format_log(600)
+
+
+@pytest.mark.parametrize("variant", [*VARIANTS, *MUTANTS], ids=lambda variant: variant.name.replace(" ", "-"))
+def test_weakened_variant_fails_as_documented(variant: WeakenedVariant) -> None:
+    """The documentation states the violated property and the number of seeds."""
+    seeds, found = variant.search()
+    assert found in variant.properties
+    assert f"| {variant.name} | {', '.join(variant.fault_kinds) or 'any'} | `{found}` | {seeds} |" in PAGE.splitlines()
+
+
+@pytest.mark.slow
+def test_pve_tables_fail_as_documented() -> None:
+    runs = [find_failure(FaultRun(seed, assign_round_robin(4, 3), 60.0, **PROFILES["pve"])) for seed in range(40)]
+    found = Counter(it.name for it in runs if it)
+    assert set(found) == {"Converges", "ServicesGuarded", "OneMaster"}
+    counts = ", ".join(f"{number} by `{name}`" for name, number in sorted(found.items()))
+    assert f"of the seeds 0 to 39, {found.total()} fail: {counts}." in " ".join(PAGE.split())
+
+
+def test_failing_seed_is_shrunk_to_the_faults_that_matter() -> None:
+    """A node is disconnected for longer than the lock's lifetime, and its service cannot be killed."""
+    variant = VARIANTS[0]
+    with variant.install() as options:
+        seed = 4  # with others, further faults are needed to reach that situation
+        found = find_failure(FaultRun(seed, fault_kinds=variant.fault_kinds, **options))
+        assert found
+        minimal, _ = shrink(lambda keep: FaultRun(seed, fault_kinds=variant.fault_kinds, keep=keep, **options), found)
+        repeated = find_failure(
+            FaultRun(seed, fault_kinds=variant.fault_kinds, keep=[it.name for it in minimal.faults], **options)
+        )
+    assert (minimal.name, len(minimal.faults)) == (found.name, 2)
+    assert len(found.faults) > 2
+    assert set(minimal.faults) <= set(found.faults)
+    assert minimal == repeated
+    assert describe_faults(minimal) == describe_faults(repeated)
+
+
+@pytest.mark.parametrize(
+    "fault_kinds", sorted({variant.fault_kinds for variant in VARIANTS if variant.fault_kinds}), ids=str
+)
+def test_correct_protocol_survives_the_same_faults(fault_kinds: tuple[str, ...]) -> None:
+    for seed in range(2):
+        FaultRun(seed, fault_kinds=fault_kinds).run(converge=False)
+
+
+def test_every_kind_of_fault_can_be_injected() -> None:
+    sim = Simulator(0)
+    injector = FaultInjector(sim)
+    sim.start_cluster(dict.fromkeys(SIDS, "n1"))
+    sim.run(5)
+    for action in injector.actions.values():
+        action()
+        sim.run(1)
+    injector.check_convergence()

@@ -1,0 +1,155 @@
+"""While the store is unavailable, peers extend the leases, and services keep running."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from hacore.protocol.locks import heartbeat_key
+from hacore.protocol.timing import Timing
+from hacore.sim.safety_checker import ViolationError
+from tests.simulation.daemons.outage_scenarios import OutageCluster, fence_through_a_report, isolate_from_the_store
+from tests.simulation.daemons.simulated_cluster import SIDS
+from tests.simulation.daemons.weakened_variants import MISSING_PRECAUTIONS, MissingPrecaution
+
+PAGE = (Path(__file__).parents[3] / "docs" / "simulation.md").read_text()
+
+
+@pytest.mark.parametrize("fault", ["store_fails", "store_refuses", "store_is_full", "loses_answers"])
+@pytest.mark.parametrize("duration_s", [30, pytest.param(600, marks=pytest.mark.slow)])
+def test_outage_changes_nothing(timing: Timing, fault: str, duration_s: float) -> None:
+    cluster = OutageCluster(timing=timing)
+    services = cluster.operator.status["services"]
+    for node in cluster.sim.nodes.values():
+        setattr(node, fault, True)
+    cluster.assert_uninterrupted(duration_s)
+    for node in cluster.sim.nodes.values():
+        setattr(node, fault, False)
+    cluster.assert_uninterrupted(timing.failover_s)
+    assert cluster.operator.status["services"] == services
+    assert not cluster.operator.status.get("failures")
+
+
+@pytest.mark.parametrize(("order", "interval_s"), [("n1 n2 n3", 0.7), ("n3 n2 n1", 7.0)])
+def test_outage_that_ends_node_by_node_counts_no_failure(timing: Timing, order: str, interval_s: float) -> None:
+    cluster = OutageCluster(timing=timing)
+    cluster.lose_store()
+    cluster.assert_uninterrupted(timing.isolation_s)
+    for name in order.split():
+        cluster.regain_store(name)
+        cluster.assert_uninterrupted(interval_s)
+    cluster.assert_uninterrupted(timing.lock_ttl_s)
+    assert not cluster.operator.status.get("failures")
+
+
+def test_node_that_never_reaches_the_store_again_counts_as_failed(timing: Timing) -> None:
+    cluster = OutageCluster(timing=timing)
+    cluster.lose_store()
+    cluster.assert_uninterrupted(10)
+    cluster.regain_store("n1", "n3")
+    cluster.wait_for_failover("ct:2", "n2")
+    assert cluster.operator.status["failures"] == {"n2": {"": 1}}
+
+
+def test_node_that_loses_the_store_alone_is_not_online(timing: Timing) -> None:
+    """Otherwise the master would assign services to a node that cannot start them."""
+    cluster = OutageCluster(timing=timing)
+    cluster.lose_store("n2")
+    cluster.assert_uninterrupted(2 * timing.offline_s)
+    assert cluster.operator.status["nodes"]["n2"] == "unknown"
+
+
+def test_crashed_service_is_restarted_in_place(timing: Timing) -> None:
+    cluster = OutageCluster(timing=timing)
+    cluster.lose_store()
+    for _ in range(2):
+        cluster.assert_uninterrupted(timing.watchdog_s)
+        cluster.sim.nodes["n2"].running.clear()
+        cluster.wait_until(2 * timing.monitor_s, lambda: cluster.operator.find_nodes("ct:2") == ["n2"])
+    cluster.regain_store()
+    cluster.assert_uninterrupted(timing.lock_ttl_s)
+    assert cluster.sim.store["lrm/n2"].value["exits"] == {"ct:2": 2}
+
+
+@pytest.mark.parametrize("in_maintenance", [False, True])
+def test_node_that_was_off_before_prevents_no_extension(timing: Timing, in_maintenance: bool) -> None:
+    """The store returns briefly in between, for one node first."""
+    cluster = OutageCluster(timing=timing)
+    if in_maintenance:
+        cluster.operator.give_command("enable-node-maintenance n3")
+        cluster.wait_for_failover("ct:3", "n3")
+    cluster.sim.power_off("n3", "power")
+    cluster.sim.run(timing.failover_s)
+    assert cluster.operator.is_running(*SIDS)
+    cluster.lose_store()
+    cluster.assert_uninterrupted(timing.lock_ttl_s)
+    cluster.regain_store("n1")
+    cluster.assert_uninterrupted(2 * timing.round_s)
+    cluster.lose_store()
+    cluster.assert_uninterrupted(timing.lock_ttl_s)
+
+
+def test_last_node_lists_all_others_so_that_any_of_them_can_fence_it(timing: Timing) -> None:
+    cluster = OutageCluster(timing=timing)
+    cluster.sim.power_off("n3", "power")
+    cluster.wait_until(2 * timing.offline_s, lambda: cluster.listed_peers("n1") == ["n1", "n2"])
+    cluster.sim.power_off("n2", "power")
+    cluster.wait_until(2 * timing.isolation_s, lambda: cluster.listed_peers("n1") == ["n1", "n2", "n3"])
+
+
+def test_node_that_fails_during_an_outage_ends_all_leases(timing: Timing) -> None:
+    """For the others, that node may be a master that reaches the store."""
+    cluster = OutageCluster(timing=timing)
+    cluster.lose_store()
+    cluster.assert_uninterrupted(timing.watchdog_s)
+    cluster.sim.power_off("n3", "power")
+    cluster.sim.run(timing.lock_ttl_s)
+    assert not any(node.running for node in cluster.sim.nodes.values())
+    cluster.regain_store()
+    cluster.wait_until(30, lambda: cluster.operator.is_running(*SIDS))
+    assert cluster.boot_numbers() == [1, 1, 1]
+
+
+@pytest.mark.parametrize("kind", ["crm", "mux"])
+def test_daemon_killed_during_an_outage_interrupts_nothing(timing: Timing, kind: str) -> None:
+    cluster = OutageCluster(timing=timing)
+    cluster.lose_store()
+    cluster.assert_uninterrupted(timing.watchdog_s)
+    cluster.sim.kill(cluster.get_daemon("n2", kind))
+    cluster.assert_uninterrupted(timing.lock_ttl_s)
+
+
+def test_peers_need_not_reach_each_other_while_the_store_works(timing: Timing) -> None:
+    cluster = OutageCluster(timing=timing)
+    for node in cluster.sim.nodes.values():
+        node.unreachable_peers.update(cluster.sim.nodes)
+    cluster.assert_uninterrupted(timing.failover_s)
+
+
+def test_peer_with_an_older_version_prevents_extensions_even_while_it_is_off(timing: Timing) -> None:
+    """That version ignores the peers of a lock, and could take the lock after its next boot."""
+    cluster = OutageCluster("ct:1", "ct:2", timing=timing)
+    cluster.sim.power_off("n3", "power")
+    cluster.sim.run(1)
+    cluster.sim.write(heartbeat_key("n3"), {"by": "crm", "at_s": cluster.sim.now})
+    cluster.sim.run(3 * timing.offline_s)
+    assert cluster.listed_peers("n2") == ["n1", "n2", "n3"]
+    cluster.lose_store()
+    cluster.wait_until(timing.watchdog_s, lambda: not any(node.armed for node in cluster.sim.nodes.values()))
+
+
+def test_isolation_from_the_store_ends_in_a_failover(timing: Timing) -> None:
+    isolate_from_the_store(timing=timing)
+
+
+def test_unlisted_master_fences_through_the_report_of_a_peer(timing: Timing) -> None:
+    fence_through_a_report(timing=timing)
+
+
+@pytest.mark.parametrize("variant", MISSING_PRECAUTIONS, ids=lambda variant: variant.name.replace(" ", "-"))
+def test_precaution_is_needed(timing: Timing, variant: MissingPrecaution) -> None:
+    variant.scenario(timing=timing)
+    with pytest.raises(ViolationError) as violation:
+        variant.scenario(timing=timing, **variant.options)
+    assert f"| {variant.name} | `{variant.scenario.__name__}` | `{violation.value.name}` |" in PAGE.splitlines()

@@ -1,0 +1,400 @@
+"""Every row of the watchdog table fires, and a passed deadline is final for any behaviour of clients and clocks."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from hacore.daemons.base import evaluates
+from hacore.daemons.watchdog_mux import WatchdogMux
+from hacore.protocol.requests import (
+    Accepted,
+    Clock,
+    CloseHardware,
+    FeedHardware,
+    Message,
+    OpenHardware,
+    Receive,
+    Refused,
+    Reply,
+    Request,
+    SaveDeadlines,
+    ShortenTimeout,
+)
+from hacore.protocol.timing import Timing
+from hacore.protocol.watchdog import ALL_DEADLINES_AHEAD, WATCHDOG
+from tests.simulation.daemons.drive import drive, fired_rows
+
+TIMING = Timing()
+FED_S = TIMING.feed_s
+HARDWARE_REQUESTS = (OpenHardware, FeedHardware, ShortenTimeout, CloseHardware)
+
+
+class MuxHarness:
+    """A multiplexer with fake hardware and a clock that the test controls."""
+
+    def __init__(self, deadlines: Mapping[int, float] | None = None) -> None:
+        self.mux = WatchdogMux(TIMING, deadlines)
+        self.now_s = 100.0
+        self.can_open = True
+        self.pause_s = 0.0
+        """How long each request to the hardware takes."""
+        self.rows: list[str] = []
+
+    def round(self, message: Message | None = None) -> list[Request[Any]]:
+        """Run one round; returns the requests to the hardware and the replies to clients."""
+
+        def answer(request: Request[Any]) -> Any:
+            self.now_s += self.pause_s if isinstance(request, HARDWARE_REQUESTS) else 0.0
+            return {Receive: message, Clock: self.now_s, OpenHardware: self.can_open}.get(type(request))
+
+        _, asked = drive(self.mux.run_round(), answer)
+        self.rows += fired_rows(asked)
+        return [each for each in asked if isinstance(each, (Reply, *HARDWARE_REQUESTS))]
+
+    def send(self, verb: str, client: int = 1, ahead_s: float = 10.0) -> list[Request[Any]]:
+        return self.round(Message(client, verb, self.now_s + ahead_s if verb in {"open", "keepalive"} else 0.0))
+
+    def advance(self, seconds: float) -> "MuxHarness":
+        self.now_s += seconds
+        return self
+
+    def until_s(self) -> float:
+        """The time until which the multiplexer waits for a message."""
+        request = next(self.mux.run_round())
+        assert isinstance(request, Receive)
+        return request.until_s
+
+
+def make_armed(*clients: int, ahead_s: float = 10.0) -> MuxHarness:
+    harness = MuxHarness()
+    for client in clients or (1,):
+        harness.send("open", client, ahead_s)
+    return harness
+
+
+def accept_reply(client: int = 1) -> Reply:
+    return Reply(client, Accepted())
+
+
+def make_resumed(ahead_s: float = 10.0) -> MuxHarness:
+    """A multiplexer that continues with the client of a killed one."""
+    return MuxHarness({1: 100.0 + ahead_s})
+
+
+def make_slow(*clients: int) -> MuxHarness:
+    """A multiplexer that will be paused, beyond all deadlines, whenever it is about to use the hardware."""
+    harness = make_armed(*clients) if clients else MuxHarness()
+    harness.pause_s = 10.0
+    return harness
+
+
+def is_refused(requests: list[Request[Any]], client: int = 1) -> bool:
+    (reply,) = requests
+    return isinstance(reply, Reply) and reply.client == client and isinstance(reply.answer, Refused)
+
+
+# ---------------------------------------------------------------------------------------------------- every row
+
+
+def run_rows() -> Iterator[tuple[str, MuxHarness, list[Request[Any]], list[Request[Any]]]]:
+    """Yield each row, the harness after it fired, the requests of that round, and the expected requests."""
+    harness = MuxHarness()
+    yield "watchdog.closed.open", harness, harness.send("open"), [OpenHardware(), accept_reply()]
+    harness = MuxHarness()
+    yield "watchdog.opening.admit", harness, harness.send("open"), [OpenHardware(), accept_reply()]
+    harness = MuxHarness()
+    yield "watchdog.closed.wait", harness, harness.round(), []
+    harness = make_resumed()
+    yield "watchdog.closed.resume", harness, harness.send("keepalive"), [FeedHardware(), accept_reply()]
+    harness = make_armed()
+    yield "watchdog.armed.expire", harness, harness.advance(10.0).round(), []
+    harness = make_slow(1).advance(FED_S)
+    yield "watchdog.armed.fed_late", harness, harness.round(), [FeedHardware(), ShortenTimeout()]
+    harness = make_armed()
+    yield "watchdog.armed.feed", harness, harness.advance(FED_S).round(), [FeedHardware()]
+    harness = make_armed()
+    yield "watchdog.armed.admit", harness, harness.send("open", 2), [accept_reply(2)]
+    harness = make_armed()
+    yield "watchdog.armed.move_deadline", harness, harness.send("keepalive", 1, 20.0), [accept_reply()]
+    harness = make_armed()
+    yield "watchdog.armed.close", harness, harness.send("close"), [CloseHardware(), accept_reply()]
+    harness = make_armed()
+    yield "watchdog.closing.done", harness, harness.send("close"), [CloseHardware(), accept_reply()]
+    harness = make_armed(1, 2)
+    yield "watchdog.armed.remove_client", harness, harness.send("close", 2), [accept_reply(2)]
+    harness = make_armed()
+    yield "watchdog.armed.client_vanished", harness, harness.send("gone"), []
+    harness = make_armed()
+    harness.send("gone")
+    yield "watchdog.armed.replace_client", harness, harness.send("resume", 2), [Reply(2, Accepted(110.0))]
+    harness = make_armed()
+    yield "watchdog.armed.wait", harness, harness.advance(FED_S / 2).round(), []
+
+
+REFUSALS = {"watchdog.closed.refuse", "watchdog.opening.late", "watchdog.opening.fail", "watchdog.armed.refuse"}
+
+
+@pytest.mark.parametrize("number", range(15), ids=[row for row, *_ in run_rows()])
+def test_row_fires_with_the_expected_requests(number: int) -> None:
+    row, harness, asked, expected = list(run_rows())[number]
+    assert row in harness.rows
+    assert asked == expected
+
+
+def test_every_row_of_the_watchdog_table_has_a_case() -> None:
+    assert sorted(set(WATCHDOG.by_id) - {row for row, *_ in run_rows()} - REFUSALS) == []
+
+
+@pytest.mark.parametrize(("verb", "ahead_s"), [("open", 0.0), ("open", -1.0), ("keepalive", 9.0), ("close", 0.0)])
+def test_refused_request_opens_nothing(verb: str, ahead_s: float) -> None:
+    harness = MuxHarness()
+    assert is_refused(harness.send(verb, 1, ahead_s))
+    assert harness.rows == ["watchdog.closed.refuse"]
+    assert harness.mux.deadlines == {}
+
+
+def test_client_is_refused_if_the_hardware_cannot_be_opened() -> None:
+    harness = MuxHarness()
+    harness.can_open = False
+    opened, *replies = harness.send("open")
+    assert opened == OpenHardware()
+    assert is_refused(replies)
+    assert harness.rows == ["watchdog.closed.open", "watchdog.opening.fail"]
+    assert (harness.mux.state, harness.mux.deadlines) == ("closed", {})
+
+
+def test_client_is_refused_if_its_deadline_passes_while_the_hardware_is_opened() -> None:
+    harness = make_slow()
+    opened, closed, *replies = harness.send("open")
+    assert (opened, closed) == (OpenHardware(), CloseHardware())
+    assert is_refused(replies)
+    assert harness.rows == ["watchdog.closed.open", "watchdog.opening.late", "watchdog.opening.fail"]
+    assert (harness.mux.state, harness.mux.deadlines) == ("closed", {})
+
+
+@pytest.mark.parametrize(
+    ("verb", "client", "ahead_s"),
+    [("open", 1, 9.0), ("open", 2, 0.0), ("keepalive", 2, 9.0), ("keepalive", 1, 0.0), ("close", 2, 0.0)],
+    ids=[
+        "open twice",
+        "open too late",
+        "keepalive of an unknown client",
+        "keepalive too late",
+        "close of an unknown client",
+    ],
+)
+def test_invalid_request_changes_nothing(verb: str, client: int, ahead_s: float) -> None:
+    harness = make_armed()
+    assert is_refused(harness.send(verb, client, ahead_s), client)
+    assert harness.rows[-1] == "watchdog.armed.refuse"
+    assert harness.mux.deadlines == {1: 110.0}
+
+
+# ---------------------------------------------------------------------------------------------------- deadlines
+
+
+def test_passed_deadline_is_final() -> None:
+    harness = make_armed()
+    assert harness.advance(10.0).send("keepalive", 1, 20.0) == []
+    assert harness.mux.is_finished
+    assert harness.mux.public_state == "expired"
+
+
+@pytest.mark.parametrize("verb", ["keepalive", "close", "open"])
+def test_no_request_is_accepted_after_a_passed_deadline(verb: str) -> None:
+    harness = make_armed(1, 2)
+    harness.send("keepalive", 2, 99.0)
+    assert harness.advance(10.0).send(verb, 3 if verb == "open" else 1) == []
+    assert harness.mux.is_finished
+
+
+def test_deadline_that_passed_between_two_multiplexers_is_final() -> None:
+    harness = make_resumed(ahead_s=0.0)
+    assert harness.send("keepalive") == []
+    assert harness.mux.is_finished
+
+
+def test_deadlines_are_saved_before_they_are_confirmed() -> None:
+    answers = {Receive: Message(1, "open", 9.0), Clock: 1.0, OpenHardware: True}
+    _, asked = drive(WatchdogMux(TIMING).run_round(), lambda request: answers.get(type(request)))
+    saved, confirmed = (asked.index(it) for it in (SaveDeadlines({1: 9.0}), accept_reply()))
+    assert saved < confirmed
+
+
+def test_one_passed_deadline_of_several_is_final() -> None:
+    harness = make_armed(1, 2)
+    harness.send("keepalive", 1, 99.0)
+    assert harness.advance(10.0).round() == []
+    assert harness.mux.is_finished
+
+
+def test_deadline_may_be_moved_nearer() -> None:
+    harness = make_armed()
+    assert harness.send("keepalive", 1, 1.0) == [accept_reply()]
+    harness.advance(1.0).round()
+    assert harness.mux.is_finished
+
+
+def test_vanished_client_causes_a_reset() -> None:
+    harness = make_armed(1, 2)
+    harness.send("gone", 1)
+    assert is_refused(harness.send("open", 3), 3)
+    assert harness.send("keepalive", 2, 99.0) == [accept_reply(2)]
+    assert harness.send("close", 2) == [accept_reply(2)]
+    assert harness.mux.state == "armed"
+    assert FeedHardware() in harness.advance(9.9).round()
+    assert harness.advance(0.1).round() == []
+    assert harness.mux.is_finished
+
+
+def test_unknown_client_may_vanish() -> None:
+    harness = make_armed()
+    assert harness.send("gone", 2) == []
+    assert harness.send("open", 3) == [accept_reply(3)]
+
+
+def test_closed_client_may_disconnect() -> None:
+    harness = make_armed(1, 2)
+    harness.send("close", 1)
+    assert harness.send("gone", 1) == []
+    assert harness.send("open", 3) == [accept_reply(3)]
+
+
+def test_hardware_can_be_opened_repeatedly() -> None:
+    harness = MuxHarness()
+    for client in (1, 2, 3):
+        assert harness.send("open", client) == [OpenHardware(), accept_reply(client)]
+        assert harness.send("close", client) == [CloseHardware(), accept_reply(client)]
+        harness.advance(100.0)
+
+
+def test_feeding_comes_before_the_message_and_keeps_its_pace() -> None:
+    harness = make_armed()
+    assert harness.send("keepalive") == [accept_reply()]
+    assert harness.advance(FED_S).send("keepalive") == [FeedHardware(), accept_reply()]
+    assert harness.send("keepalive") == [accept_reply()]
+
+
+def test_multiplexer_wakes_for_the_next_feeding_or_deadline() -> None:
+    assert make_armed().until_s() == 100.0 + FED_S
+    assert make_armed(ahead_s=FED_S / 2).until_s() == 100.0 + FED_S / 2
+
+
+# ------------------------------------------------------------------------------ any behaviour of clients and clocks
+
+
+@dataclass(frozen=True)
+class ClientEvent:
+    """A client's message, or none, and how far the clock advances before each of the next readings."""
+
+    verb: str
+    client: int
+    ahead_s: float
+    steps_s: tuple[float, ...]
+
+
+client_events = st.builds(
+    ClientEvent,
+    st.sampled_from(["open", "open", "keepalive", "keepalive", "close", "gone", "nothing", "nothing"]),
+    st.integers(1, 3),
+    st.sampled_from([-1.0, 0.0, 0.3, 1.0, 3.0, 10.0]),
+    st.lists(st.sampled_from([0.0, 0.0, 0.1, FED_S, 1.0, 3.0]), min_size=1, max_size=3).map(tuple),
+)
+
+
+class DeadlineChecker:
+    """Runs a script, and checks independently that the hardware is never fed after a passed deadline."""
+
+    def __init__(self, script: list[ClientEvent]) -> None:
+        self.mux = WatchdogMux(TIMING)
+        self.script = script
+        self.now_s = self.clock_read_s = 100.0
+        self.deadlines: dict[int, float] = {}
+        self.disconnected: set[int] = set()
+        self.message: Message | None = None
+        self.steps: list[float] = []
+        self.hardware_open = self.deadline_passed = False
+
+    def run(self) -> None:
+        for event in self.script:
+            if self.mux.is_finished:
+                return
+            self.steps = [*event.steps_s]
+            self.message = None
+            if event.verb != "nothing" and event.client not in self.disconnected:
+                self.message = Message(event.client, event.verb, self.now_s + event.ahead_s)
+            if self.message and event.verb == "gone":
+                self.disconnected.add(event.client)
+            drive(self.mux.run_round(), self.answer)
+
+    def answer(self, request: Request[Any]) -> Any:
+        match request:
+            case Receive():
+                return self.message
+            case Clock():
+                self.now_s += self.steps.pop(0) if self.steps else 0.0
+                self.clock_read_s = self.now_s
+                self.deadline_passed |= any(deadline_s <= self.now_s for deadline_s in self.deadlines.values())
+                return self.clock_read_s
+            case OpenHardware():
+                assert not self.hardware_open
+                self.hardware_open = True
+                return True
+            case FeedHardware():
+                assert self.hardware_open
+                assert not self.deadline_passed
+                assert all(deadline_s > self.clock_read_s for deadline_s in self.deadlines.values())
+            case ShortenTimeout():
+                assert self.deadline_passed
+            case CloseHardware():
+                assert not self.deadline_passed
+                assert self.message is not None
+                last_client = {"close": {self.message.client}, "open": set()}  # an open that took too long is undone
+                assert {*self.deadlines} == last_client[self.message.verb]
+                self.hardware_open = False
+            case Reply(answer=Accepted()):
+                self._accepted()
+        return None
+
+    def _accepted(self) -> None:
+        assert not self.deadline_passed
+        assert self.message is not None
+        if self.message.verb == "close":
+            del self.deadlines[self.message.client]
+        else:
+            assert self.hardware_open
+            assert self.message.deadline_s > self.clock_read_s
+            assert (self.message.client in self.deadlines) == (self.message.verb == "keepalive")
+            assert self.message.verb == "keepalive" or not self.disconnected & {*self.deadlines}
+            self.deadlines[self.message.client] = self.message.deadline_s
+
+
+@settings(max_examples=150)
+@given(st.lists(client_events, max_size=25))
+def test_hardware_is_never_fed_after_a_passed_deadline(script: list[ClientEvent]) -> None:
+    checker = DeadlineChecker(script)
+    checker.run()
+    assert checker.mux.is_finished == checker.deadline_passed
+    assert checker.hardware_open == bool(checker.deadlines)
+    assert checker.deadlines == checker.mux.deadlines
+
+
+class IgnoresExpiryMux(WatchdogMux):
+    """Treats every deadline as if it lay in the future."""
+
+    @evaluates(ALL_DEADLINES_AHEAD)
+    def _all_deadlines_ahead(self) -> bool:
+        return True
+
+
+def test_feeding_after_a_passed_deadline_is_detected() -> None:
+    checker = DeadlineChecker([ClientEvent("open", 1, 0.3, (0.0,)), ClientEvent("nothing", 1, 0.0, (3.0,))])
+    checker.run()
+    checker = DeadlineChecker(checker.script)
+    checker.mux = IgnoresExpiryMux(TIMING)
+    with pytest.raises(AssertionError):
+        checker.run()

@@ -1,0 +1,155 @@
+"""A node that loses its lease kills its services, and a killed LRM is replaced. Neither resets the machine."""
+
+from __future__ import annotations
+
+import pytest
+
+from hacore.documents.schema import Resource
+from hacore.protocol.requests import KillServices
+from hacore.protocol.timing import Timing
+from hacore.sim.safety_checker import ViolationError
+from tests.simulation.daemons.outage_scenarios import OutageCluster
+from tests.simulation.daemons.simulated_cluster import SIDS
+from tests.simulation.daemons.weakened_variants import mutate_tables
+
+
+@pytest.mark.parametrize(("name", "sid"), [("n1", "ct:1"), ("n2", "ct:2")])
+def test_isolated_node_kills_its_services_and_rejoins(timing: Timing, name: str, sid: str) -> None:
+    cluster = OutageCluster(timing=timing)
+    cluster.sim.cut(name)
+    assert cluster.wait_for_failover(sid, name) <= timing.failover_with_master_s
+    cluster.sim.heal(name)
+    cluster.wait_until(5, lambda: cluster.operator.status["nodes"][name] == "online")
+    cluster.operator.give_command(f"relocate {sid} {name}")
+    cluster.wait_until(20, lambda: cluster.operator.find_nodes(sid) == [name])
+    assert cluster.boot_numbers() == [1, 1, 1]
+
+
+def test_marked_node_kills_its_services_and_releases_its_lock(timing: Timing) -> None:
+    cluster = OutageCluster(timing=timing)
+    cluster.operator.give_command("fence n2")
+    cluster.wait_until(timing.watchdog_s, lambda: not cluster.operator.find_nodes("ct:2"))
+    cluster.wait_until(timing.watchdog_s, lambda: cluster.operator.is_running(*SIDS))
+    cluster.assert_uninterrupted(timing.lock_ttl_s)
+    assert cluster.boot_numbers() == [1, 1, 1]
+
+
+@pytest.mark.parametrize("fault", ["monitor hangs", "LRM hangs"])
+def test_isolated_node_is_reset_unless_the_end_of_its_services_is_verified(timing: Timing, fault: str) -> None:
+    cluster = OutageCluster(timing=timing)
+    if fault == "monitor hangs":
+        cluster.sim.services.unresponsive.add("ct:2")
+    else:
+        cluster.on_row("n2/lrm", "lrm.lost.kill", lambda lrm: cluster.sim.pause(lrm, 60))
+    cluster.sim.cut("n2")
+    cluster.wait_until(timing.watchdog_s + timing.reset_s, lambda: not cluster.sim.nodes["n2"].powered)
+
+
+def test_false_declaration_of_no_shared_storage_allows_a_late_write() -> None:
+    cluster = OutageCluster()
+    cluster.operator.configure("ct:2", Resource("n2", shared_storage=False))
+    cluster.sim.services.on_shared_storage.add("ct:2")
+    cluster.sim.run(2)
+    cluster.sim.cut("n2")
+    with pytest.raises(ViolationError, match="NoLateWrite"):
+        cluster.wait_for_failover("ct:2", "n2")
+
+
+def test_storage_that_is_mounted_just_before_the_kill_causes_a_reset() -> None:
+    cluster = OutageCluster()
+
+    def mount(_: object, request: object) -> None:
+        if isinstance(request, KillServices):
+            cluster.sim.services.on_shared_storage.add("ct:2")
+
+    cluster.sim.before_request = mount
+    cluster.sim.cut("n2")
+    cluster.wait_for_failover("ct:2", "n2")
+    assert cluster.boot_numbers() == [1, 2, 1]
+
+
+@pytest.mark.parametrize("signal", ["restart", "shutdown"])
+def test_signal_does_not_prevent_a_needed_reset(signal: str) -> None:
+    cluster = OutageCluster()
+    sim, n2 = cluster.sim, cluster.sim.nodes["n2"]
+    sim.services.on_shared_storage.add("ct:2")
+    cluster.operator.give_command("fence n2")
+    cluster.wait_until(sim.timing.watchdog_s, lambda: bool(n2.pending_writes))
+    sim.send_signal(n2, "lrm", signal)
+    cluster.wait_until(sim.timing.watchdog_s + sim.timing.reset_s, lambda: not n2.powered)
+
+
+@pytest.mark.parametrize("kind", ["lrm", "crm", "mux"])
+def test_killed_daemon_interrupts_nothing(timing: Timing, kind: str) -> None:
+    cluster = OutageCluster(timing=timing)
+    cluster.sim.kill(cluster.get_daemon("n1", kind))
+    cluster.assert_uninterrupted(timing.failover_s)
+    assert not cluster.operator.status.get("failures")
+
+
+@pytest.mark.parametrize("operation", ["start", "migrate", "relocate"])
+def test_lrm_killed_during_an_operation_repeats_it(timing: Timing, operation: str) -> None:
+    cluster = OutageCluster("vm:1", "vm:2", "vm:3", timing=timing)
+    if operation == "start":
+        cluster.sim.nodes["n2"].running.clear()
+    else:
+        cluster.operator.give_command(f"{operation} vm:2 n3")
+    cluster.wait_until(20, lambda: bool(cluster.sim.nodes["n2"].operations))
+    cluster.sim.kill(cluster.get_daemon("n2", "lrm"))
+    cluster.sim.run(timing.failover_s)
+    assert cluster.operator.is_running("vm:2")
+    assert cluster.operator.find_nodes("vm:2") == ["n2" if operation == "start" else "n3"]
+
+
+@pytest.mark.parametrize("row", ["set_mode_restart", "published", "close_to_exit", "exit"])
+def test_lrm_killed_during_an_update_interrupts_nothing(timing: Timing, row: str) -> None:
+    cluster = OutageCluster(timing=timing)
+    cluster.on_row("n2/lrm", f"lrm.active.{row}", cluster.sim.kill)
+    cluster.sim.send_signal(cluster.sim.nodes["n2"], "lrm", "restart")
+    cluster.assert_uninterrupted(timing.failover_s)
+    assert cluster.sim.nodes["n2"].kills_s
+    assert cluster.operator.is_running(*SIDS)
+
+
+def test_multiplexer_killed_while_it_closes_leaves_no_deadline(timing: Timing) -> None:
+    """The request to close is lost with that process, and an LRM in maintenance does not resume deadlines."""
+    cluster = OutageCluster(timing=timing)
+    n2 = cluster.sim.nodes["n2"]
+    cluster.on_row("n2/mux", "watchdog.armed.close", cluster.sim.kill)
+    cluster.operator.give_command("enable-node-maintenance n2")
+    cluster.wait_until(30, lambda: not n2.armed)
+    assert n2.kills_s
+    assert n2.powered
+
+
+def test_multiplexer_killed_before_it_has_saved_its_first_client_causes_a_reset() -> None:
+    cluster = OutageCluster("ct:1")
+    cluster.on_row("n2/mux", "watchdog.opening.admit", cluster.sim.kill)
+    cluster.operator.give_command("relocate ct:1 n2")
+    cluster.wait_until(10, lambda: not cluster.sim.nodes["n2"].powered)
+
+
+@pytest.mark.parametrize("second_fault", ["no restart", "no store"])
+def test_killed_lrm_causes_a_reset_with_a_second_fault(timing: Timing, second_fault: str) -> None:
+    """Without the store, the next LRM cannot read which services it must kill."""
+    cluster = OutageCluster(timing=timing)
+    if second_fault == "no restart":
+        cluster.sim.nodes["n2"].disabled_daemons.add("lrm")
+    else:
+        cluster.lose_store("n2")
+    cluster.sim.kill(cluster.get_daemon("n2", "lrm"))
+    cluster.wait_until(timing.watchdog_s + timing.reset_s, lambda: not cluster.sim.nodes["n2"].powered)
+
+
+def test_reset_after_a_cut_is_needless() -> None:
+    cluster = OutageCluster(tables=mutate_tables("lrm.lost.give_up: left out"))
+    cluster.sim.cut("n2")
+    with pytest.raises(ViolationError, match="NoNeedlessReset"):
+        cluster.sim.run(20)
+
+
+def test_reset_after_one_kill_is_needless() -> None:
+    cluster = OutageCluster(tables=mutate_tables("lrm.wait.end_orphans: left out"))
+    cluster.sim.kill(cluster.get_daemon("n2", "lrm"))
+    with pytest.raises(ViolationError, match="NoNeedlessReset"):
+        cluster.sim.run(20)

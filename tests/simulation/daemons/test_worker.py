@@ -1,0 +1,223 @@
+"""Every row of the worker table fires, and a worker reports the observed state, not the requested one."""
+
+from dataclasses import dataclass, field
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from hacore.daemons.worker import Worker
+from hacore.protocol.requests import (
+    CanMigrate,
+    EmitEvent,
+    Job,
+    Migrate,
+    Observation,
+    Outcome,
+    Probe,
+    Request,
+    RestartMembers,
+    RowFired,
+    Start,
+    Stop,
+)
+from hacore.protocol.worker import WORKER
+from tests.simulation.daemons.drive import drive, fired_rows
+
+CONFIG = {"command": ["sleep", "9"]}
+
+
+@dataclass
+class FakeService:
+    """A service on a node, which obeys requests or does not."""
+
+    runs: bool = False
+    starts: bool = True
+    stops: bool = True
+    moves: bool = True
+    """Whether a move succeeds, so that the service no longer runs here."""
+    reports_false_success: bool = False
+    """The move is reported as successful, although the service still runs here."""
+    broken: bool = False
+    repairable: bool = False
+    starts_partly: bool = False
+    vanishes: bool = False
+    """After a stop that has failed, no probe finds the service."""
+
+    def answer(self, request: Request[Any]) -> Any:
+        match request:
+            case Probe() if self.broken:
+                return Observation("broken", "proc:db" if self.repairable else "", self.repairable)
+            case Probe():
+                return Observation("running" if self.runs else "stopped")
+            case Start():
+                self.runs, self.broken = self.starts, self.starts_partly
+            case Stop():
+                if self.stops or self.vanishes:
+                    self.runs = self.broken = False
+                return self.stops
+            case CanMigrate():
+                return True
+            case Migrate():
+                self.runs = self.runs and not self.moves
+                return self.moves or self.reports_false_success
+        return None
+
+
+@dataclass(frozen=True)
+class WorkerCase:
+    """A job for a service in some condition, the row on the way, and what the worker reports."""
+
+    row: str
+    state: str
+    code: str
+    service: dict[str, bool] = field(default_factory=dict)
+    job: dict[str, Any] = field(default_factory=dict)
+    requests: tuple[type[Request[Any]], ...] = ()
+    events: tuple[str, ...] = ()
+
+
+RUNS = {"runs": True}
+STARTED, STOPPED = ("service_starting", "service_started"), ("service_stopping", "service_stopped")
+MOVED = ("move_started", "move_finished")
+BROKEN, MEMBER_FAILED = {"broken": True}, {"broken": True, "repairable": True}
+PARTLY, FAILED_START = {"starts_partly": True}, ("service_starting", "start_failed")
+CASES = [
+    WorkerCase("worker.begin.error", "error", "success", RUNS, {"here": False}),
+    WorkerCase("worker.begin.wrong_node", "started", "wrong_node", job={"here": False}, events=("wrong_node",)),
+    WorkerCase("worker.begin.wrong_node", "watch", "wrong_node", RUNS, {"here": False}, events=("wrong_node",)),
+    WorkerCase("worker.begin.guard", "new", "success", RUNS),
+    WorkerCase("worker.begin.guard", "new", "success"),
+    WorkerCase("worker.begin.found_down", "watch", "down", events=("service_exited",)),
+    WorkerCase("worker.begin.crash_looping", "watch", "failed", job={"crash_looping": True},
+         events=("service_crash_looping",)),
+    WorkerCase("worker.begin.running", "watch", "success", RUNS),
+    WorkerCase("worker.begin.restart", "watch", "down", RUNS, {"restart": True}, (Stop,), STOPPED),
+    WorkerCase("worker.begin.found_down", "watch", "down", job={"restart": True}, events=("service_exited",)),
+    WorkerCase("worker.begin.running", "started", "success", RUNS),
+    WorkerCase("worker.begin.start", "started", "success", requests=(Start,), events=STARTED),
+    WorkerCase("worker.begin.stop", "request_stop", "success", RUNS, requests=(Stop,), events=STOPPED),
+    WorkerCase("worker.begin.stop", "stopped", "success", RUNS, requests=(Stop,), events=STOPPED),
+    WorkerCase("worker.begin.arrived", "migrate", "success", RUNS, {"target": "n1"}),
+    WorkerCase("worker.begin.arrived", "relocate", "success", RUNS, {"target": "n1"}),
+    WorkerCase("worker.begin.ignore", "request_start_balance", "ignored", RUNS, {"target": "n2"}),
+    WorkerCase("worker.begin.move", "migrate", "success", RUNS, {"target": "n2"}, (Migrate,), MOVED),
+    WorkerCase("worker.begin.hand_over", "relocate", "success", RUNS, {"target": "n2"}, (Stop,), STOPPED),
+    WorkerCase("worker.begin.idle", "request_stop", "success"),
+    WorkerCase("worker.begin.idle", "stopped", "success"),
+    WorkerCase("worker.begin.idle", "migrate", "success", job={"target": "n2"}),
+    WorkerCase("worker.begin.idle", "relocate", "success", job={"target": "n2"}),
+    WorkerCase("worker.begin.idle", "request_start_balance", "success", job={"target": "n2"}),
+    WorkerCase("worker.starting.up", "started", "success", requests=(Start,), events=STARTED),
+    WorkerCase("worker.starting.retry", "started", "retry", {"starts": False}, {"retries_left": 1}, (Start,),
+         ("service_starting", "start_failed", "start_retried")),
+    WorkerCase("worker.starting.failed", "started", "failed", {"starts": False}, {"retries_left": 0}, (Start,),
+         ("service_starting", "start_failed", "start_given_up")),
+    WorkerCase("worker.stopping.stuck", "request_stop", "stuck", {"runs": True, "stops": False}, {}, (Stop,),
+         ("service_stopping", "stop_failed")),
+    WorkerCase("worker.stopping.stuck", "relocate", "stuck", {"runs": True, "stops": False}, {"target": "n2"}, (Stop,),
+         ("service_stopping", "stop_failed")),
+    WorkerCase("worker.stopping.restart", "watch", "down", RUNS, {"restart": True}, (Stop,), STOPPED),
+    WorkerCase("worker.stopping.stuck", "watch", "stuck", {"runs": True, "stops": False}, {"restart": True}, (Stop,),
+         ("service_stopping", "stop_failed")),
+    WorkerCase("worker.stopping.done", "request_stop", "success", RUNS, requests=(Stop,), events=STOPPED),
+    WorkerCase("worker.moving.done", "migrate", "success", RUNS, {"target": "n2"}, (Migrate,), MOVED),
+    WorkerCase("worker.moving.stuck", "migrate", "stuck", {"runs": True, "moves": False}, {"target": "n2"}, (Migrate,),
+         ("move_started", "move_failed")),
+    WorkerCase("worker.moving.stuck", "migrate", "stuck", {"runs": True, "moves": False, "reports_false_success": True},
+         {"target": "n2"}, (Migrate,), ("move_started", "move_failed")),
+    WorkerCase("worker.stopping.stuck", "relocate", "stuck", {"runs": True, "stops": False, "vanishes": True},
+         {"target": "n2"}, (Stop,), ("service_stopping", "stop_failed")),
+    WorkerCase("worker.begin.hand_over", "relocate", "success", BROKEN, {"target": "n2"}, (Stop,), STOPPED),
+    WorkerCase("worker.begin.repair", "started", "success", MEMBER_FAILED, {}, (RestartMembers,), ("member_failed",)),
+    WorkerCase("worker.repairing.up", "watch", "success", MEMBER_FAILED, {}, (RestartMembers,), ("member_failed",)),
+    WorkerCase("worker.repairing.clean_up", "watch", "down", MEMBER_FAILED | PARTLY, {}, (RestartMembers, Stop),
+         ("member_failed", "service_exited")),
+    WorkerCase("worker.begin.clean_up", "watch", "down", MEMBER_FAILED, {"restart": True}, (Stop,),
+         ("member_failed", "service_exited")),
+    WorkerCase("worker.cleaning.stuck", "watch", "unknown", BROKEN | {"stops": False}, {}, (Stop,)),
+    WorkerCase("worker.cleaning.stuck", "migrate", "unknown", BROKEN | {"stops": False}, {"target": "n2"}, (Stop,)),
+    WorkerCase("worker.cleaning.start", "started", "success", BROKEN, {}, (Stop, Start), STARTED),
+    WorkerCase("worker.cleaning.hand_over", "migrate", "success", BROKEN, {"target": "n2"}, (Stop,),
+         ("service_stopped",)),
+    WorkerCase("worker.cleaning.crash_looping", "watch", "failed", MEMBER_FAILED, {"crash_looping": True}, (Stop,),
+         ("member_failed", "service_crash_looping")),
+    WorkerCase("worker.cleaning.down", "watch", "down", BROKEN, {}, (Stop,), ("service_exited",)),
+    WorkerCase("worker.starting.undo", "started", "failed", PARTLY | {"starts": False}, {}, (Start, Stop),
+         (*FAILED_START, "start_given_up")),
+    WorkerCase("worker.undoing.stuck", "started", "unknown", PARTLY | {"stops": False}, {}, (Start, Stop),
+         FAILED_START),
+    WorkerCase("worker.undoing.retry", "started", "retry", PARTLY, {"retries_left": 1}, (Start, Stop),
+         (*FAILED_START, "start_retried")),
+    WorkerCase("worker.undoing.failed", "started", "failed", PARTLY, {}, (Start, Stop),
+         (*FAILED_START, "start_given_up")),
+]  # fmt: skip
+
+
+def run_worker(state: str, service: FakeService, **job: Any) -> tuple[Outcome, list[Request[Any]]]:
+    worker = Worker("n1", Job("7", "proc:web", state, CONFIG, **job))
+    return drive(worker.work(), service.answer)
+
+
+@pytest.mark.parametrize("case", CASES, ids=[case.row for case in CASES])
+def test_row_fires_with_the_expected_effects(case: WorkerCase) -> None:
+    outcome, asked = run_worker(case.state, FakeService(**case.service), **case.job)
+    assert case.row in fired_rows(asked)
+    assert (
+        tuple(type(each) for each in asked if not isinstance(each, CanMigrate | RowFired | EmitEvent | Probe))
+        == case.requests
+    )
+    member = "proc:db" if "member_failed" in case.events else ""
+    assert outcome == Outcome("7", "proc:web", case.code, started=Start in case.requests, failed_member=member)
+    assert tuple(each.event for each in asked if isinstance(each, EmitEvent)) == case.events
+
+
+def test_every_row_of_the_worker_table_has_a_case() -> None:
+    assert sorted(set(WORKER.by_id) - {case.row for case in CASES}) == []
+
+
+def test_requests_contain_the_configuration() -> None:
+    _, asked = run_worker("request_stop", FakeService(runs=True), timeout_s=3.0)
+    assert Stop("proc:web", CONFIG, 3.0) in asked
+    _, asked = run_worker("started", FakeService())
+    assert Start("proc:web", CONFIG) in asked
+    _, asked = run_worker("migrate", FakeService(runs=True), target="n2")
+    assert Migrate("proc:web", CONFIG, "n2") in asked
+
+
+@given(
+    st.sampled_from(
+        ["new", "error", "started", "request_stop", "stopped", "migrate", "relocate", "request_start_balance", "watch"]
+    ),
+    st.builds(FakeService, *[st.booleans()] * 5),
+    st.booleans(),
+    st.sampled_from(["", "n1", "n2"]),
+    st.integers(-1, 2),
+)
+def test_worker_reports_the_observed_state(
+    state: str, service: FakeService, here: bool, target: str, retries_left: int
+) -> None:
+    outcome, asked = run_worker(state, service, here=here, target=target, retries_left=retries_left)
+    effects = [each for each in asked if isinstance(each, Start | Stop | Migrate)]
+    assert len(effects) <= 1
+    assert here or not effects or state in {"request_stop", "stopped"}, "a service is stopped wherever it runs"
+    assert state not in {"error", "new"} or not effects
+    assert not effects or isinstance(next(each for each in asked if not isinstance(each, RowFired)), Probe)
+    if outcome.code == "success" and state in {"started", "watch"}:
+        assert service.runs
+    if outcome.code == "success" and state in {"request_stop", "stopped"}:
+        assert not service.runs
+    if outcome.code == "success" and state in {"migrate", "relocate", "request_start_balance"} and target != "n1":
+        assert not service.runs
+    assert not any(isinstance(each, Start) for each in effects) or state == "started"
+
+
+@given(
+    st.sampled_from(["started", "watch", "request_stop", "stopped", "migrate", "relocate", "request_start_balance"]),
+    st.builds(FakeService, stops=st.just(False), broken=st.just(True), vanishes=st.booleans()),
+    st.booleans(),
+)
+def test_broken_service_stays_until_a_stop_succeeds(state: str, service: FakeService, crash_looping: bool) -> None:
+    outcome, _ = run_worker(state, service, target="n2", crash_looping=crash_looping)
+    assert outcome.code in {"stuck", "unknown", "ignored"}

@@ -1,0 +1,148 @@
+"""Reproduce bugs of other HA systems in the simulator, with the given variants of hacore's daemons.
+
+A violated safety property raises ViolationError; a missed time limit raises ConvergenceError. Both name the property.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from hacore.daemons.crm import Crm
+from hacore.documents.schema import SETTINGS, Resource
+from hacore.protocol.requests import Request, RowFired
+from hacore.protocol.timing import Timing
+from hacore.sim.processes import Process
+from hacore.sim.safety_checker import ConvergenceError
+from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster, delay_renewal_answer, pause_former_master
+
+SHORT_TIMING = Timing(round_s=0.5, call_timeout_s=0.1, hardware_s=0.6, margin_s=0.1)
+"""A faster configuration, safe by itself."""
+
+
+class ReconfiguredCrm(Crm):
+    """Runs with a faster configuration than the LRMs still do."""
+
+    table = Crm.table
+
+    def __init__(self, node: str, _: Timing, *args: Any) -> None:
+        super().__init__(node, SHORT_TIMING, *args)
+
+
+def wait_for(name: str, cluster: SimulatedCluster, timeout_s: float, condition: Callable[[], bool]) -> None:
+    if not cluster.sim.run(timeout_s, condition):
+        raise ConvergenceError(f"{name}: not within {timeout_s:g} s")
+
+
+def cut_off_node(*, seed: int = 1, **options: Any) -> None:
+    """A node with a service that cannot be killed is cut off from the store."""
+    cluster = SimulatedCluster(seed=seed, **options)
+    sid, name = cluster.find_service_not_on(cluster.operator.find_master())
+    cluster.sim.services.stuck.add(sid)
+    cluster.sim.cut(name)
+    wait_for("FailedIsRecovered", cluster, 60, lambda: cluster.operator.find_nodes(sid) not in ([], [name]))
+
+
+def reconfigure_crms(*, crm: type[Crm] = ReconfiguredCrm, **options: Any) -> None:
+    """The CRMs already use shorter durations; a node whose LRM does not is cut off from the store."""
+    cut_off_node(crm=crm, **options)
+
+
+def shut_down_with_a_stuck_service(**options: Any) -> None:
+    """A node shuts down, but its service does not stop."""
+    cluster = SimulatedCluster(**options)
+    cluster.sim.write(SETTINGS, {"shutdown_policy": "failover"})
+    cluster.sim.services.stuck.add("ct:2")
+    cluster.sim.shut_down("n2", "shutdown")
+    wait_for("FailedIsRecovered", cluster, 120, lambda: cluster.operator.find_nodes("ct:2") not in ([], ["n2"]))
+
+
+def update_without_master(**options: Any) -> None:
+    """All CRMs are paused; a package update stops an LRM; later the CRMs continue, and the LRM is started."""
+    cluster = SimulatedCluster(**options)
+    sim, node = cluster.sim, cluster.sim.nodes["n2"]
+    for name in sim.nodes:
+        sim.disable_daemon(name, "crm")
+    sim.run(5)
+    old = cluster.get_daemon("n2", "lrm")
+    node.disabled_daemons.add("lrm")
+    sim.send_signal(node, "lrm", "restart")
+    sim.run(20)
+    sim.enable_daemon("n2", "lrm")
+    for name in sim.nodes:
+        sim.enable_daemon(name, "crm")
+    wait_for(
+        "UpdateCompletes",
+        cluster,
+        60,
+        lambda: node.daemons.get("lrm") not in {old, None} and cluster.operator.is_running(*SIDS),
+    )
+
+
+def update_during_move(**options: Any) -> None:
+    """A service is moving to a node whose LRM must restart."""
+    cluster = SimulatedCluster("vm:1", "ct:2", **options)
+    node, old = cluster.sim.nodes["n2"], cluster.get_daemon("n2", "lrm")
+    for name in cluster.sim.nodes:
+        cluster.sim.pause(cluster.get_daemon(name, "crm"), 2.0)
+    cluster.operator.give_command("migrate vm:1 n2")
+    cluster.sim.send_signal(node, "lrm", "restart")
+    wait_for("UpdateCompletes", cluster, 60, lambda: node.daemons.get("lrm") is not old)
+
+
+def pause_before_lock_request(**options: Any) -> None:
+    """A node returns, and its LRM reads that it must start a service. Then both daemons of the node are paused, and the
+    service starts elsewhere."""
+    cluster = SimulatedCluster(**options)
+    sid, name = cluster.find_service_not_on(cluster.operator.find_master())
+    cluster.operator.request(sid, "stopped")
+    wait_for("Converges", cluster, 20, lambda: cluster.operator.service_state(sid) == "stopped")
+    cluster.operator.request(sid, "started")  # the node fails before its LRM executes this
+    wait_for("Converges", cluster, 20, lambda: cluster.operator.service_state(sid) == "started")
+    cluster.sim.power_off(name, "power")
+
+    def interfere(process: Process, request: Request[Any]) -> None:
+        if isinstance(request, RowFired) and request.row == "lrm.wait.arm" and process.node.name == name:
+            cluster.sim.before_request = lambda _, __: None
+            for daemon in (process, cluster.get_daemon(name, "crm")):
+                cluster.sim.pause(daemon, 30)
+
+    cluster.sim.before_request = interfere
+    cluster.sim.boot(name)
+    wait_for("FailedIsRecovered", cluster, 29, lambda: cluster.operator.find_nodes(sid) not in ([], [name]))
+    cluster.sim.run(60)
+
+
+def readd_service_while_fenced(**options: Any) -> None:
+    """A node is marked for fencing. An operator deletes its service and adds it again, and the node returns."""
+    cluster = SimulatedCluster(**options)
+    sid, name = cluster.find_service_not_on(cluster.operator.find_master())
+    cluster.sim.power_off(name, "power")
+    wait_for("FailedIsRecovered", cluster, 30, lambda: cluster.operator.status["nodes"][name] == "fence")
+    cluster.operator.configure(sid, None)
+    cluster.wait_until(5, lambda: not cluster.operator.service_state(sid))
+    cluster.operator.configure(sid, Resource(name))
+    cluster.sim.boot(name)
+    wait_for("FailedIsRecovered", cluster, 60, lambda: cluster.operator.status["nodes"][name] == "online")
+
+
+def boot_without_watchdog(**options: Any) -> None:
+    """A node returns, but its watchdog multiplexer does not answer."""
+    cluster = SimulatedCluster(**options)
+    cluster.sim.power_off("n2", "power")
+    cluster.sim.boot("n2")
+    cluster.sim.pause(cluster.get_daemon("n2", "mux"), 120)
+    cluster.sim.run(60)
+
+
+def fail_start_everywhere(**options: Any) -> None:
+    """A service cannot be started on any node."""
+    cluster = SimulatedCluster(**options)
+    cluster.sim.services.failing.add("ct:2")
+    cluster.sim.nodes["n2"].running.discard("ct:2")
+    wait_for("MovesPause", cluster, 60, lambda: "failed_cycles" in cluster.operator.status["services"]["ct:2"])
+
+
+pause_before_keepalive = partial(delay_renewal_answer, 1)
+pause_before_write = partial(pause_former_master, "crm.master.write")

@@ -1,0 +1,42 @@
+"""Bugs of other HA systems occur in a variant of hacore's protocol with the same fault, but not in hacore's own."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from hacore.protocol.timing import Timing, TimingError
+from hacore.sim.safety_checker import ConvergenceError, ViolationError
+from tests.simulation.past_bugs.bugs import BUGS, PastBug
+
+PAGE = (Path(__file__).parents[3] / "docs" / "past_bugs.md").read_text()
+each_bug = pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.name.replace(" ", "-"))
+
+
+@each_bug
+def test_hacore_does_not_have_the_bug(bug: PastBug) -> None:
+    bug.reproduce()
+
+
+@each_bug
+def test_faulty_variant_fails(bug: PastBug) -> None:
+    with pytest.raises((ViolationError, ConvergenceError), match=f"^{bug.broken_property}: "):
+        bug.reproduce(**bug.faulty_options())
+
+
+@each_bug
+def test_bug_is_documented(bug: PastBug) -> None:
+    line = next(line for line in PAGE.splitlines() if line.startswith(f"| {bug.name} |"))
+    missing = [
+        it
+        for it in (bug.project, *bug.reports, bug.summary, f"`{bug.broken_property}`", bug.describe())
+        if it not in line
+    ]
+    assert missing == []
+    assert all(it.startswith("https://") for it in bug.reports), "each bug has a public report"
+
+
+def test_lock_that_expires_before_the_watchdog_is_refused() -> None:
+    with pytest.raises(TimingError, match="unsafe"):
+        Timing(lock_ttl_s=0.9 * Timing().watchdog_s)

@@ -1,0 +1,51 @@
+"""Run, format and regenerate the project's own scenarios."""
+
+import json
+from collections import Counter
+from pathlib import Path
+from typing import Any
+
+from hacore.protocol.pve.tables import PVE_TABLES, pve_timing
+from hacore.sim.events import Event
+from hacore.sim.lockstep.simulator import LockstepSimulator
+from hacore.sim.scenario import Scenario
+from tests.unit.manager.cluster_state import record_fired_rows
+
+DIRECTORY = Path(__file__).parents[2] / "scenarios"
+PATHS = sorted(DIRECTORY.glob("*.json"))
+MULTILINE_KEYS = ("nodes", "services", "rules", "static_stats", "dynamic_stats", "commands", "expect")
+"""The parts of a scenario that are written with one line per item."""
+
+
+def run_scenario(scenario: Scenario) -> tuple[list[Event], Counter[str]]:
+    """Return the events of the profile ``pve``, and how often each row fired."""
+    loop_s = max(20, 2 * len(scenario.nodes))
+    simulator = LockstepSimulator(scenario, PVE_TABLES, pve_timing(loop_s), loop_s)
+    with record_fired_rows() as master_rows:
+        events = simulator.run().entries
+    return events, simulator.row_counts + Counter(master_rows)
+
+
+def format_scenario(scenario: dict[str, Any]) -> str:
+    """Return the scenario as JSON that can be reviewed line by line."""
+    parts = [
+        f'"{key}": {_format_items(value) if key in MULTILINE_KEYS else json.dumps(value)}'
+        for key, value in scenario.items()
+    ]
+    return "{\n " + ",\n ".join(parts) + "\n}\n"
+
+
+def _format_items(value: dict[str, Any] | list[Any]) -> str:
+    if isinstance(value, dict):
+        lines, (begin, end) = [f"{json.dumps(key)}: {json.dumps(it)}" for key, it in value.items()], "{}"
+    else:
+        lines, (begin, end) = [json.dumps(it) for it in value], "[]"
+    return begin + "\n  " + ",\n  ".join(lines) + "\n " + end if lines else begin + end
+
+
+def regenerate(path: Path, events: list[Event]) -> None:
+    """Rewrite the expected events, without those of operators, which are the scenario's commands."""
+    scenario = json.loads(path.read_text())
+    path.write_text(
+        format_scenario({**scenario, "expect": [event for event in events if event["actor"] != "operator"]})
+    )

@@ -1,0 +1,74 @@
+"""The lockstep simulator records violations of safety properties, and nothing else."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from hacore.daemons import assignments
+from hacore.protocol.pve.tables import PVE_TABLES, pve_timing
+from hacore.protocol.requests import Job
+from hacore.protocol.table import Table
+from hacore.sim.lockstep import simulator as module
+from hacore.sim.lockstep.simulator import LockstepSimulator, loop_duration_s
+from hacore.sim.scenario import ScenarioError
+from tests.simulation.simulator.make_scenario import make_scenario
+
+
+def make_simulator(directory: Path, *commands: tuple[str, ...], **overrides: Any) -> LockstepSimulator:
+    scenario = make_scenario(directory, *commands, **overrides)
+    tables: dict[str, Table] = {**PVE_TABLES}
+    return LockstepSimulator(scenario, tables, pve_timing(loop_duration_s(scenario)), loop_duration_s(scenario))
+
+
+def find_violations(directory: Path, *commands: tuple[str, ...], **overrides: Any) -> dict[str, str]:
+    run = make_simulator(directory, *commands, **overrides)
+    run.run()
+    return run.violation_log.violations
+
+
+def test_correct_run_has_no_violations(tmp_path: Path) -> None:
+    assert find_violations(tmp_path, ("power node1 off",), ("restart-lrm node2",), ("service ct:2 disabled",)) == {}
+
+
+def test_service_on_two_nodes_is_recorded(tmp_path: Path) -> None:
+    """An operator removes a running service, and adds it on another node."""
+    violations = find_violations(tmp_path, ("service ct:2 delete",), ("service ct:2 add node3 started",))
+    assert violations["SingleOwner"].startswith("ct:2 runs on node2 and node3")
+
+
+def test_recovery_of_a_running_service_is_recorded(tmp_path: Path) -> None:
+    run = make_simulator(tmp_path, ("network node2 off",), ())
+    run.hardware.has_watchdog_expired = lambda node: node == ""  # type: ignore[method-assign]
+    run.run()
+    assert "ct:2 is recovered, but still runs on node2" in run.violation_log.violations["FenceBeforeRecover"]
+
+
+def test_job_for_a_service_in_error_is_recorded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    make_job = assignments.NodeDuties.make_job
+
+    def make_wrong_job(duties: assignments.NodeDuties, sid: str, record: Any, **options: Any) -> Any:
+        if record.state == "error":
+            record.state = "request_stop"
+        return make_job(duties, sid, record, **options)
+
+    monkeypatch.setattr(assignments.NodeDuties, "make_job", make_wrong_job)
+    services = {"fa:1001": {"node": "node1", "state": "started"}}
+    assert "ErrorUntouched" in find_violations(tmp_path, ("service fa:1001 stopped",), services=services)
+
+
+def test_job_for_a_frozen_service_is_recorded(tmp_path: Path) -> None:
+    run = make_simulator(tmp_path, ("crm node1 disarm-ha freeze",))
+    run.run()
+    run.violation_log.on_service_action(Job("shutdown vm:1", "vm:1", "request_stop", {}), "stopped")
+    assert run.violation_log.violations == {}
+    run.violation_log.on_service_action(Job("9", "vm:1", "started", {}), "started")
+    assert "vm:1: started, while its state is freeze" in run.violation_log.violations["FrozenUntouched"]
+
+
+def test_endless_run_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "MAX_DURATION_S", 300)
+    with pytest.raises(ScenarioError, match="takes longer than 300 s"):
+        make_simulator(tmp_path, ("delay 90",), ("delay 90",), ("delay 90",)).run()

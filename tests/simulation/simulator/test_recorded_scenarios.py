@@ -1,0 +1,118 @@
+"""The project's own scenarios give their recorded events, and together they fire every reachable row.
+
+After an intended change of events, run ``pytest tests/simulation/simulator --regenerate``, and review the changes in
+``tests/scenarios`` before committing them.
+"""
+
+import json
+from collections import Counter
+from functools import cache
+from pathlib import Path
+
+import pytest
+
+from hacore.protocol.pve.tables import PVE_TABLES
+from hacore.sim.events import Event, first_difference
+from hacore.sim.scenario_reader import read_scenario
+from tests.simulation.simulator.scenarios import PATHS, format_scenario, regenerate, run_scenario
+
+COVERED_TABLES = ("service", "node", "disarm", "crm", "lrm", "worker")
+
+UNREACHABLE_ROWS = {
+    "nothing changes within a round, so each request is granted, and what was read is still current": (
+        *("lrm.wait.unarmed", "lrm.needed.refused", "lrm.back.refused"),
+        *(
+            "lrm.wait.not_published",
+            "lrm.active.not_published",
+            "lrm.maintenance.not_published",
+            "lrm.empty.not_published",
+        ),
+        *("lrm.active.deadline_passed", "lrm.maintenance.deadline_passed"),
+        *("lrm.active.round_late", "lrm.maintenance.round_late", "lrm.active.marked", "lrm.maintenance.marked"),
+        *(
+            "crm.wait.lost_election",
+            "crm.standby.lost_election",
+            "crm.master.not_written",
+            "crm.master.agent_lock_not_taken",
+        ),
+    ),
+    "a node is disconnected for at least 100 s, until the next commands, and its watchdog expires earlier": (
+        *("lrm.lost.retry", "lrm.lost.take_lock", "lrm.lost.regained", "lrm.lost.not_regained", "lrm.lost.fenced"),
+        *("lrm.active.fenced", "lrm.maintenance.fenced", "lrm.empty.fenced"),
+    ),
+    "an earlier row of the round, or the signal itself, has already set the mode": (
+        *(
+            "lrm.active.set_mode_disarm",
+            "lrm.active.set_mode_maintenance",
+            "lrm.active.set_mode_active",
+            "lrm.active.set_mode_shutdown",
+        ),
+        "lrm.empty.set_mode_maintenance",
+    ),
+    "a disarm in mode ignore begins when no service is moving, and then none starts to move": (
+        *("service.request_start.ignored", "disarm.disarming.defer"),
+    ),
+    "no scenario has fencing devices": (
+        *(
+            "crm.master.fence_powered_off",
+            "crm.master.choose_power_off",
+            "crm.master.power_off",
+            "crm.master.take_powered_off_lock",
+            "service.freeze.node_off",
+        ),
+    ),
+    "no scenario has a service whose node is to be fenced if it cannot be stopped": (
+        *("service.relocate.fence", "service.request_stop.fence", "service.started.fence"),
+    ),
+    "a start has no other outcome": ("service.started.error",),
+    "as in Proxmox VE HA, no probe finds a service broken": (
+        *("worker.begin.repair", "worker.begin.clean_up", "worker.starting.undo"),
+        *(row.id for row in PVE_TABLES["worker"].rows if row.state in {"repairing", "cleaning", "undoing"}),
+    ),
+    "no record stays in state new": ("worker.begin.guard",),
+}
+"""Rows that no scenario can fire in the lockstep simulator, by the reason."""
+
+
+@cache
+def run_cached(path: Path) -> tuple[list[Event], Counter[str]]:
+    return run_scenario(read_scenario(path))
+
+
+@pytest.mark.parametrize("path", PATHS, ids=[path.stem for path in PATHS])
+def test_events_are_as_recorded(path: Path, pytestconfig: pytest.Config) -> None:
+    events, _ = run_cached(path)
+    if pytestconfig.getoption("--regenerate", default=False):
+        regenerate(path, events)
+    scenario = read_scenario(path)
+    assert first_difference(scenario.expect, events) == ""
+    assert scenario.name == path.stem
+    assert scenario.purpose.endswith("."), "a scenario's purpose is a sentence"
+
+
+def test_every_row_is_fired_by_some_scenario() -> None:
+    fired = {row for path in PATHS for row in run_cached(path)[1]}
+    rows = {row.id for name in COVERED_TABLES for row in PVE_TABLES[name].rows}
+    never = [row for rows in UNREACHABLE_ROWS.values() for row in rows]
+    print("rows that no scenario fires:", *sorted(rows - fired))
+    assert sorted(rows - fired) == sorted(never)
+
+
+def test_rows_of_missing_scenarios_do_not_fire() -> None:
+    """Without the scenarios with a disarm, the rows for a disarm do not fire."""
+    fired = {row for path in PATHS if "disarm" not in path.stem for row in run_cached(path)[1]}
+    assert {"disarm.armed.request", "lrm.active.disarm", "service.started.disarm"}.isdisjoint(fired)
+
+
+def test_scenario_files_are_formatted() -> None:
+    for path in PATHS:
+        assert path.read_text() == format_scenario(json.loads(path.read_text())), path.name
+
+
+def test_changed_event_is_detected() -> None:
+    path = next(path for path in PATHS if path.stem == "failed-node")
+    scenario, (events, _) = read_scenario(path), run_cached(path)
+    recovered = next(number for number, event in enumerate(events) if event["event"] == "service_recovered")
+    changed = [*events]
+    changed[recovered] = {**events[recovered], "target": "n9"}
+    assert "service_recovered" in first_difference(scenario.expect, changed)

@@ -1,0 +1,79 @@
+"""Skipping idle time changes nothing."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from hacore.sim import skip_idle
+from hacore.sim.faults.fault_injection import TIMING, FaultRun
+from hacore.sim.simulator import Simulator
+from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 50))])
+def test_simulated_idle_time_changes_nothing(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """This holds for every state after faults: maintenance, services in error or frozen, a disarmed cluster."""
+    idle_times_s = []
+
+    def simulate_idle_time(sim: Simulator, duration_s: float) -> None:
+        before = skip_idle.state_fingerprint(sim)
+        sim.run(min(duration_s, 60.0))
+        assert skip_idle.state_fingerprint(sim) == before
+        idle_times_s.append(duration_s)
+
+    monkeypatch.setattr(skip_idle, "skip_idle_time", simulate_idle_time)
+    timing = replace(TIMING, crash_window_s=10.0, max_start_pause_s=5.0)
+    FaultRun(seed, duration_s=400.0, timing=timing).run()
+    assert len(idle_times_s) > 1
+
+
+def test_failover_after_idle_time_takes_as_long_as_ever() -> None:
+    """The cluster was idle for more than a week, which is skipped."""
+    cluster = SimulatedCluster(timing=TIMING)
+    skip_idle.advance(cluster.sim, 1e6)
+    assert cluster.sim.skipped_s > 1e6 - 30
+    assert cluster.boot_numbers() == [1, 1, 1]
+    sid, name = cluster.find_service_not_on(cluster.operator.find_master())
+    cluster.sim.power_off(name, "power")
+    timing = cluster.sim.timing
+    assert (
+        timing.lock_ttl_s < cluster.wait_until(60, lambda: cluster.operator.is_running(sid)) <= timing.failover_s + 0.5
+    )
+    assert cluster.operator.is_running(*SIDS)
+
+
+@pytest.mark.parametrize("event", ["cut", "failover", "hang"])
+def test_time_with_pending_events_is_not_skipped(event: str) -> None:
+    cluster = SimulatedCluster(timing=TIMING)
+    sid, name = cluster.find_service_not_on(cluster.operator.find_master())
+    if event == "cut":
+        cluster.sim.cut(name)
+        cluster.sim.schedule(300, lambda: cluster.sim.heal(name))
+    elif event == "failover":
+        cluster.sim.power_off(name, "power")
+    else:
+        cluster.sim.services.hanging.add(sid)
+        cluster.operator.give_command(f"relocate {sid} {cluster.operator.find_master()}")
+    skip_idle.advance(cluster.sim, 24.0)
+    assert cluster.sim.skipped_s == 0
+    skip_idle.advance(cluster.sim, 1000.0)
+    assert cluster.sim.skipped_s > 500
+
+
+def test_isolation_is_not_skipped_while_peers_extend_the_lease() -> None:
+    cluster = SimulatedCluster(timing=replace(TIMING, isolation_s=30.0))
+    sid, name = cluster.find_service_not_on(cluster.operator.find_master())
+    cluster.sim.nodes[name].store_refuses = True
+    skip_idle.advance(cluster.sim, 50.0)
+    assert cluster.operator.find_nodes(sid) not in ([], [name])
+
+
+def test_outage_of_the_store_is_skipped() -> None:
+    cluster = SimulatedCluster(timing=TIMING)
+    for node in cluster.sim.nodes.values():
+        node.store_refuses = True
+    skip_idle.advance(cluster.sim, 1000.0)
+    assert cluster.sim.skipped_s > 900
+    cluster.assert_never(10, lambda: not cluster.operator.is_running(*SIDS))

@@ -1,0 +1,75 @@
+"""The availability benchmark: what it measures, and that its records and docs cover the same faults."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from benchmarks.availability import (
+    BASELINE,
+    BOOT_S,
+    FAULTS,
+    OBSERVED_S,
+    SAMPLE_INTERVAL_S,
+    TIMINGS,
+    DowntimeMeter,
+    format_number,
+    measure_run,
+    read_results,
+    start_healthy_cluster,
+)
+from hacore.sim.skip_idle import advance
+
+DOCS = Path(__file__).parents[2] / "docs" / "performance.md"
+
+
+def test_downtime_counts_each_service_that_runs_nowhere_with_skipped_time() -> None:
+    sim = start_healthy_cluster(0, "hacore")
+    meter = DowntimeMeter(sim, ["vm:1", "vm:none"])
+    advance(sim, OBSERVED_S)
+    meter.sample()
+    assert sim.skipped_s > 0
+    assert meter.gaps_s["vm:1"] == [0.0]
+    assert meter.gaps_s["vm:none"] == [pytest.approx(OBSERVED_S)]
+
+
+def test_crashed_service_is_down_until_its_next_monitor() -> None:
+    result = measure_run("crash", 0, "hacore")
+    assert 0 < result.downtime_s == result.longest_gap_s < TIMINGS["hacore"].monitor_s + 2
+    assert result.resets == result.never_back == 0
+    assert measure_run("crash", 0, "hacore") == result
+
+
+def test_both_services_of_a_node_without_power_fail_over() -> None:
+    hacore, pve = (measure_run("power", 0, profile) for profile in ("hacore", "pve"))
+    assert hacore.longest_gap_s < TIMINGS["hacore"].failover_with_master_s
+    assert hacore.longest_gap_s < hacore.downtime_s <= 2 * hacore.longest_gap_s
+    assert pve.longest_gap_s > TIMINGS["pve"].lock_ttl_s - TIMINGS["pve"].round_s - SAMPLE_INTERVAL_S
+    assert hacore.never_back == pve.never_back == 0
+
+
+def test_reset_machine_needs_its_time_to_boot() -> None:
+    """With a store that is away for longer than Proxmox VE HA's watchdog allows, all three nodes are reset."""
+    result = measure_run("store-60", 0, "pve")
+    assert result.resets == 3
+    assert result.longest_gap_s > BOOT_S
+
+
+def test_fenced_node_of_proxmox_returns_when_its_lock_has_expired() -> None:
+    """The services that moved back to the node at once are down until then."""
+    result = measure_run("flapping", 1, "pve")
+    assert result.never_back == 0
+    assert result.longest_gap_s > measure_run("flapping", 1, "hacore").longest_gap_s
+
+
+def test_baseline_and_the_docs_have_all_faults() -> None:
+    baseline, docs = read_results(BASELINE), DOCS.read_text()
+    assert baseline.keys() == FAULTS.keys()
+    rows = {cells[0]: cells[1] for line in docs.splitlines() if len(cells := _split_cells(line)) > 1}
+    for name, (text, _) in FAULTS.items():
+        assert rows[text] == format_number(baseline[name]["hacore"].downtime_s)
+
+
+def _split_cells(line: str) -> list[str]:
+    return [cell.strip() for cell in line.strip("|").split("|")]

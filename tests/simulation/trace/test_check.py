@@ -1,0 +1,332 @@
+"""``hacore trace check`` accepts valid traces, and reports forged, malformed and unsafe ones."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from copy import deepcopy
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner, Result
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
+
+from hacore.cli import main
+from hacore.protocol import properties
+from hacore.protocol.properties import PropertyDeclaration
+from hacore.sim.faults.fault_injection import FaultRun, assign_round_robin
+from hacore.sim.scenario_runner import ScenarioRun
+from hacore.sim.simulator import Simulator
+from hacore.sim.trace_writer import write_traces
+from hacore.trace.check.runner import check
+from hacore.trace.check.safety import SafetyChecker
+from hacore.trace.merge import merge_traces
+from hacore.trace.reader import Traces, read_traces
+from tests.simulation.daemons.weakened_variants import VARIANTS, BlindFencingCrm, TokenlessCrm, WeakenedVariant
+from tests.simulation.simulator.make_scenario import make_scenario
+from tests.simulation.trace.forgeries import FORGERIES, TraceFiles, TraceLine, find_checked_lines, load, simulate, write
+
+ALL_PROPERTIES = frozenset(it for it in vars(properties).values() if isinstance(it, PropertyDeclaration))
+
+
+def find_problems(*paths: Path) -> list[str]:
+    return [str(problem) for problem in check(paths).problems]
+
+
+# ---------------------------------------------------------------------------------------------------- valid traces
+
+
+@pytest.mark.parametrize("seed", [1, pytest.param(4, marks=pytest.mark.slow), pytest.param(11, marks=pytest.mark.slow)])
+def test_simulated_run_has_no_problems(tmp_path: Path, seed: int) -> None:
+    report = check([simulate(tmp_path, seed, 15.0)])
+    assert report.problems == ()
+    assert (report.nodes, report.partial) == (3, 0)
+    assert report.rows > 1000
+
+
+@pytest.mark.parametrize(
+    "commands",
+    [
+        (("network node1 off",), ("network node1 on",)),
+        pytest.param((("restart-lrm node1",),), marks=pytest.mark.slow),
+    ],
+    ids=lambda commands: commands[0][0],
+)
+def test_scenario_has_no_problems(tmp_path: Path, commands: tuple[tuple[str, ...], ...]) -> None:
+    run = ScenarioRun(make_scenario(tmp_path, *commands))
+    with write_traces(run.sim, tmp_path / "t"):
+        run.run()
+    assert find_problems(tmp_path / "t") == []
+
+
+def test_tracing_does_not_change_a_run(tmp_path: Path) -> None:
+    run, same = FaultRun(5, duration_s=10.0), FaultRun(5, duration_s=10.0)
+    with write_traces(run.sim, tmp_path):
+        run.run(converge=False)
+    same.run(converge=False)
+    assert run.sim.format_log(600) == same.sim.format_log(600)
+
+
+def test_clocks_are_aligned_by_the_store(tmp_path: Path) -> None:
+    run = FaultRun(0, duration_s=0.0)
+    with write_traces(run.sim, tmp_path):
+        run.run()
+    moments = merge_traces(read_traces([tmp_path])).moments
+    nodes, drift_s = run.sim.nodes, run.sim.timing.drift * run.sim.now
+    apart = [
+        moment.at - (moment.line.t - (at := nodes[moment.line.node]).clock_offset_s) / at.clock_rate
+        for moment in moments
+    ]
+    assert max(apart) - min(apart) < 0.1 + 2 * drift_s
+    assert [moment.line.commit_revision for moment in moments if moment.line.commit_revision] == sorted(
+        moment.line.commit_revision for moment in moments if moment.line.commit_revision
+    )
+
+
+@pytest.mark.parametrize("seed", [11, 17])
+def test_boots_of_a_node_do_not_overlap(seed: int, traces_of_simulated_runs: list[tuple[Simulator, Traces]]) -> None:
+    """Neither in the order nor on the common clock, even if a node's clock is unknown while it is cut off."""
+    sim = FaultRun(seed, assign_round_robin(4, 3), duration_s=60.0).run()
+    (traces,) = (traces for it, traces in traces_of_simulated_runs if it is sim)
+    ended, now = set(), dict.fromkeys(sim.nodes, 0.0)
+    for moment in merge_traces(traces).moments:
+        line = moment.line
+        if line.daemon == "hardware":
+            ended.add(line.boot)
+        elif line.daemon == "lrm":
+            assert line.boot not in ended
+            assert {f"{line.node}/{boot}" for boot in range(1, int(line.boot.partition("/")[2]))} <= ended
+            assert moment.at > now[line.node] - 0.01
+            now[line.node] = moment.at
+    assert len(ended) > 3
+
+
+# -------------------------------------------------------------------------------------------------------- forgeries
+
+
+@pytest.fixture(scope="module")
+def valid_traces(tmp_path_factory: pytest.TempPathFactory) -> TraceFiles:
+    run, directory = FaultRun(3, duration_s=2.0), tmp_path_factory.mktemp("valid")
+    with write_traces(run.sim, directory):
+        run.run(converge=False)
+    assert find_problems(directory) == []
+    return load(directory)
+
+
+@pytest.fixture(scope="module")
+def places(valid_traces: TraceFiles) -> dict[str, list[tuple[Path, int]]]:
+    """Return the lines that each kind of forgery can alter."""
+    lines = [(path, at) for path, lines in valid_traces.items() for at in find_checked_lines(lines)]
+    return {
+        kind: [(path, at) for path, at in lines if forge(deepcopy(valid_traces[path][at : at + 2]), 0)]
+        for kind, forge in FORGERIES.items()
+    }
+
+
+@pytest.mark.parametrize("kind", FORGERIES)
+@settings(max_examples=6, database=None, suppress_health_check=list(HealthCheck))
+@given(number=st.integers(0, 10**6))
+def test_forgery_is_detected(
+    kind: str, number: int, valid_traces: TraceFiles, places: dict[str, list[tuple[Path, int]]], tmp_path: Path
+) -> None:
+    """Each altered line is detected from the daemon's own file if the daemon fired another row afterwards.
+
+    Changed revisions are detected by comparison with the files of the others.
+    """
+    path, at = places[kind][number % len(places[kind])]
+    lines = deepcopy(valid_traces[path])
+    FORGERIES[kind](lines, at)
+    forged = tmp_path / lines[0]["node"] / path.name
+    forged.parent.mkdir(exist_ok=True)
+    write(forged, lines)
+    others = [it for it in valid_traces if it != path] if kind == "change_revision" else []
+    found = check([forged, *others]).problems
+    assert found, (path.name, at, valid_traces[path][at])
+    assert any(line.startswith(str(forged)) for problem in found for line in problem.lines)
+
+
+# ----------------------------------------------------------------------------------------------- safety properties
+
+WEAKENED_RUNS = [
+    (VARIANTS[0], 4, "SingleOwner"),
+    (VARIANTS[1], 17, "ActiveOnlyArmed"),
+    (VARIANTS[2], 2, "SafeWatchdogClose"),
+    (VARIANTS[4], 0, "ResetInTime"),
+    (VARIANTS[5], 0, "ActiveOnlyArmed"),
+    (VARIANTS[6], 3, "SingleOwner"),
+    (
+        WeakenedVariant(
+            "write without token", frozenset(), 1, lambda: {"crm": TokenlessCrm}, ("pause_writer", "relocate")
+        ),
+        0,
+        "OneMaster",
+    ),
+    (
+        WeakenedVariant("fence blindly", frozenset(), 1, lambda: {"crm": BlindFencingCrm}, ("pause_writer", "cut")),
+        1,
+        "FenceBeforeRecover",
+    ),
+]
+
+
+@pytest.mark.parametrize(
+    ("variant", "seed", "violated"),
+    [pytest.param(*it, marks=pytest.mark.slow) if number % 2 else it for number, it in enumerate(WEAKENED_RUNS)],
+    ids=lambda it: getattr(it, "name", ""),
+)
+def test_weakened_protocol_violates_a_safety_property(
+    variant: WeakenedVariant, seed: int, violated: str, tmp_path: Path
+) -> None:
+    """The safety checker detects the violation without the checks against the tables."""
+    with variant.install() as kinds:
+        run = FaultRun(seed, fault_kinds=variant.fault_kinds, **kinds)
+        run.sim.checker.disabled_properties = ALL_PROPERTIES
+        with write_traces(run.sim, tmp_path):
+            run.run(converge=False)
+    traces = read_traces([tmp_path])
+    assert violated in {problem.name for problem in SafetyChecker(traces, merge_traces(traces)).find_violations()}
+    assert check([tmp_path]).problems
+
+
+def find_line(lines: list[TraceLine], **wanted: Any) -> int:
+    return next(n for n, line in enumerate(lines) if all(line.get(key) == value for key, value in wanted.items()))
+
+
+def change_read_state(lines: list[TraceLine], state: str) -> None:
+    """Change the service's state in the status that the LRM read last before it started a worker."""
+    at = find_line(lines, request="Spawn")
+    sid = lines[at]["job"]["sid"]
+    read_at = max(n for n in range(at) if lines[n].get("request") == "Read")
+    lines[read_at]["answer"]["Snapshot"]["documents"]["manager/status"]["value"]["services"][sid]["state"] = state
+
+
+def repeat_job(lines: list[TraceLine]) -> None:
+    at = next(n for n, line in enumerate(lines) if line.get("request") == "CollectOutcomes" and line["answer"])
+    spawn = lines[find_line(lines, request="Spawn")]
+    lines[at]["answer"][0].update(request_id=spawn["job"]["request_id"], sid=spawn["job"]["sid"])
+    lines.insert(at + 1, spawn)
+
+
+def contradict_reads(lines: list[TraceLine]) -> None:
+    """Show one revision of a document with two values."""
+    reads = [line for line in lines if line.get("request") == "Read" and "Snapshot" in line["answer"]]
+    reads[-1]["answer"]["Snapshot"]["documents"]["members"] = {"value": ["n9"], "revision": 1}
+    reads[0]["answer"]["Snapshot"]["documents"]["members"] = {"value": ["n1"], "revision": 1}
+
+
+@pytest.mark.parametrize(
+    ("change", "violated"),
+    [
+        (lambda lines: change_read_state(lines, "freeze"), "FrozenUntouched"),
+        (lambda lines: change_read_state(lines, "error"), "ErrorUntouched"),
+        (repeat_job, "AckOnce"),
+        (contradict_reads, "StoreConsistency"),
+    ],
+)
+def test_forged_violation_is_detected(
+    change: Callable[[list[TraceLine]], None], violated: str, valid_traces: TraceFiles, tmp_path: Path
+) -> None:
+    path = next(
+        path
+        for path, lines in valid_traces.items()
+        if path.name == "lrm.jsonl" and any(it.get("request") == "Spawn" for it in lines)
+    )
+    lines = deepcopy(valid_traces[path])
+    change(lines)
+    write(tmp_path / path.name, lines)
+    assert violated in {problem.name for problem in check([tmp_path / path.name]).problems}
+
+
+# ------------------------------------------------------------------------------------------------ files and commands
+
+
+def run_check(*arguments: object) -> Result:
+    return CliRunner().invoke(main, ["trace", "check", *map(str, arguments)])
+
+
+def save(valid_traces: TraceFiles, directory: Path) -> dict[str, Path]:
+    """Write all files below a directory, and return their paths by NODE/DAEMON."""
+    saved = {}
+    for path, lines in valid_traces.items():
+        node = lines[0]["node"]
+        saved[f"{node}/{path.stem}"] = directory / "nodes" / node / "trace" / path.name
+        saved[f"{node}/{path.stem}"].parent.mkdir(parents=True, exist_ok=True)
+        write(saved[f"{node}/{path.stem}"], lines)
+    return saved
+
+
+def test_line_truncated_by_a_kill_is_accepted(valid_traces: TraceFiles, tmp_path: Path) -> None:
+    """Such a line is the last one of a file, or the last one before another process starts."""
+    path = save(valid_traces, tmp_path)["n1/lrm"]
+    text = path.read_text()
+    path.write_text(text[:-40])
+    assert run_check(tmp_path).exit_code == 0
+    path.write_text(f"{text}{text[:40]}\n{text.splitlines()[0]}\n")
+    answer = run_check(tmp_path)
+    assert answer.exit_code == 0, answer.output
+
+
+def test_line_truncated_otherwise_is_a_problem(valid_traces: TraceFiles, tmp_path: Path) -> None:
+    path = save(valid_traces, tmp_path)["n1/crm"]
+    lines = path.read_text().splitlines()
+    lines[20] = lines[20][:30]
+    path.write_text("\n".join(lines))
+    answer = run_check(tmp_path)
+    assert answer.exit_code == 12
+    assert f"{path}:21" in answer.output
+
+
+@pytest.mark.parametrize(("missing", "text"), [("facts", "without facts"), ("node", "without node"), ("row", "one of")])
+def test_line_without_a_required_key_is_a_problem(
+    missing: str, text: str, valid_traces: TraceFiles, tmp_path: Path
+) -> None:
+    path, lines = next((path, deepcopy(lines)) for path, lines in valid_traces.items())
+    at = next(number for number in find_checked_lines(lines) if "row" in lines[number])
+    del lines[at][missing]
+    write(tmp_path / path.name, lines)
+    problems = check([tmp_path / path.name]).problems
+    assert any(text in problem.text for problem in problems if problem.name == "WellFormed")
+
+
+def test_rotated_file_is_read_with_its_successor(valid_traces: TraceFiles, tmp_path: Path) -> None:
+    path = save(valid_traces, tmp_path)["n2/crm"]
+    head, *lines = path.read_text().splitlines(keepends=True)
+    again = json.dumps({**json.loads(head), "again": True}) + "\n"
+    path.with_name("crm.jsonl.1").write_text("".join([head, *lines[:30]]))
+    path.write_text("".join([again, *lines[30:]]))
+    assert run_check(tmp_path).exit_code == 0
+    path.with_name("crm.jsonl.1").unlink()
+    answer = run_check(tmp_path)
+    assert answer.exit_code == 0, answer.output
+    assert "1 without their start" in answer.output
+
+
+def test_json_answer(valid_traces: TraceFiles, tmp_path: Path) -> None:
+    save(valid_traces, tmp_path)
+    answer = json.loads(run_check("--json", tmp_path).stdout)
+    assert (answer["ok"], answer["problems"], answer["nodes"]) == (True, [], 3)
+
+
+def test_traces_of_other_tables_are_refused(valid_traces: TraceFiles, tmp_path: Path) -> None:
+    changed = deepcopy(valid_traces)
+    for lines in changed.values():
+        lines[0]["begin"]["tables"] = "0123456789abcdef"
+    save(changed, tmp_path)
+    answer = run_check(tmp_path)
+    assert answer.exit_code == 2
+    assert "was written with other tables (0123456789abcdef)" in answer.stderr
+
+
+@pytest.mark.parametrize("text", ["", "no line\n"])
+def test_files_without_traces_are_refused(tmp_path: Path, text: str) -> None:
+    (tmp_path / "trace").mkdir()
+    (tmp_path / "trace" / "lrm.jsonl").write_text(text)
+    assert run_check(tmp_path).exit_code == 2
+
+
+def test_simulations_write_traces(tmp_path: Path) -> None:
+    command = ["sim", "faults", "--seeds", "1", "--minutes", "0.05", "--trace", str(tmp_path)]
+    assert CliRunner().invoke(main, command).exit_code == 0
+    assert run_check(tmp_path / "seed-0").exit_code == 0

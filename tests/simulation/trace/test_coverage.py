@@ -1,0 +1,101 @@
+"""The coverage of the tables is counted from traces, and docs/generated/coverage.md is up to date."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from hacore.cli import coverage as command
+from hacore.protocol.tables import TABLES
+from hacore.trace.coverage import Coverage, possible_pairs, possible_values
+from hacore.trace.reader import read_traces
+from model_check.report.html_page import as_html
+from tests.simulation.trace.forgeries import TraceLine, write
+
+PAGE = Path(__file__).parents[3] / "docs" / "generated" / "coverage.md"
+
+
+@pytest.fixture(scope="module")
+def seen() -> Coverage:
+    return command.simulated_coverage(command.seed_runs(command.FAULT_SEEDS[:1], minutes=0.05))
+
+
+def read_marks() -> dict[str, tuple[bool, ...]]:
+    """Return for each row on the page whether it occurs in simulated runs, the real run, and the models."""
+    found = re.findall(r"^\| (\w+\.\S+) \| (\S+) \| (\S+) \| (\S+) \|$", PAGE.read_text(), re.MULTILINE)
+    return {row: tuple(mark == "yes" for mark in given) for row, *given in found}
+
+
+def test_page_lists_all_rows() -> None:
+    rows = [row.id for table in TABLES.values() for row in table.rows]
+    assert list(read_marks()) == rows, "run hacore protocol coverage --write"
+
+
+def test_page_describes_the_current_runs() -> None:
+    text = " ".join(PAGE.read_text().split())
+    assert f"seeds {command.FAULT_SEEDS[0]} to {command.FAULT_SEEDS[-1]} of" in text
+    assert all(f"`{name}`" in text for name in (*command.SCENARIOS, *command.FAULT_COMBINATIONS))
+
+
+def test_page_marks_the_rows_of_the_models() -> None:
+    assert {row for row, (*_, model) in read_marks().items() if model} == command.model_rows()
+
+
+def test_rows_of_a_short_run_are_on_the_page(seen: Coverage) -> None:
+    """The short run is the beginning of the page's first run."""
+    assert len(seen.rows) > 40
+    common = {"lrm.wait.arm", "lrm.wait.take_lock", "lrm.wait.granted", "crm.master.write", "service.new.start"}
+    assert common <= seen.rows.keys()
+    assert common <= {row for row, (simulated, real, _) in read_marks().items() if simulated and real}
+
+
+def test_counted_values_and_pairs_are_possible(seen: Coverage) -> None:
+    values = {value for table in TABLES.values() for value in possible_values(table)}
+    assert set(seen.values) <= values
+    assert ("lrm", "GRANTED", True) in seen.values
+    for one, other in seen.pairs:
+        table = TABLES[other.partition(".")[0]]
+        assert table.by_id[one].target == table.by_id[other].state
+    assert ("lrm.wait.arm", "lrm.wait.take_lock") in seen.pairs
+    for table in TABLES.values():
+        assert sum(one in table.by_id for one, _ in seen.pairs) <= possible_pairs(table)
+
+
+def test_row_that_occurs_only_in_models_is_listed(seen: Coverage) -> None:
+    del seen.rows["lrm.wait.arm"]
+    text = command.coverage_page(seen, Coverage(), command.model_rows())
+    only = text.partition("## Rows that occur only in the models")[2].partition("##")[0]
+    assert "`lrm.wait.arm`" in only
+    assert "`lrm.wait.take_lock`" not in only
+    assert "| lrm.wait.arm | - | - | yes |" in text
+
+
+def test_rows_of_a_decision_are_counted(tmp_path: Path) -> None:
+    about = {"t": 1.0, "node": "n1", "daemon": "crm"}
+    decided = [{"row": "service.new.start", "subject": "ct:1", "facts": ["SUCCEEDED", "WANT_STARTED"]}]
+    lines: list[TraceLine] = [
+        {
+            **about,
+            "row": "crm.master.choose_changes",
+            "from": "master.deciding",
+            "to": "master.writing",
+            "facts": ["CHANGES_NEEDED"],
+        },
+        {**about, "row": "crm.master.write", "from": "master.writing", "to": "master.write_answered", "facts": []},
+    ]
+    lines[0]["decided"] = decided
+    write(tmp_path / "crm.jsonl", lines)
+    seen = Coverage()
+    seen.add(read_traces([tmp_path / "crm.jsonl"]))
+    assert seen.rows == {"crm.master.choose_changes": 1, "crm.master.write": 1, "service.new.start": 1}
+    assert dict(seen.pairs) == {("crm.master.choose_changes", "crm.master.write"): 1}
+    assert seen.values["service", "NODE_LOST", False] == 1
+
+
+def test_report_shows_the_rows_of_simulated_runs() -> None:
+    page = as_html([], simulated={"lrm.wait.arm": 3})
+    assert "Rows in simulated runs" in page
+    assert f"1 of {len(TABLES['lrm'].rows)} rows fired" in page
+    assert "Rows in simulated runs" not in as_html([])

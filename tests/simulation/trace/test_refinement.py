@@ -1,0 +1,174 @@
+"""TLC accepts recorded traces as behaviours of the specification, and rejects forged ones."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from hacore.cli import main
+from hacore.documents.schema import Resource
+from hacore.sim.faults.fault_injection import FaultRun, assign_round_robin
+from hacore.sim.operators import Operator
+from hacore.sim.simulator import Simulator
+from hacore.sim.trace_writer import write_traces
+from hacore.trace.check.refinement import SpecTrace, find_services, to_spec_trace
+from hacore.trace.check.runner import check
+from hacore.trace.merge import merge_traces
+from hacore.trace.reader import Traces, read_traces
+from model_check.tla import tlc
+from model_check.tla.trace_validation import count_matched_events
+from tests.simulation.trace.forgeries import load, write
+
+
+def simulate(directory: Path, seconds: float, update_s: float = 0.0) -> None:
+    """Write the traces of one service on two nodes. With ``update_s``, the service's LRM restarts at that time."""
+    sim = Simulator(1, nodes=2)
+    with write_traces(sim, directory):
+        sim.start_cluster({"ct:1": "n1"})
+        if update_s:
+            sim.schedule(update_s, lambda: sim.send_signal(sim.nodes["n1"], "lrm", "restart"))
+        sim.run(seconds)
+
+
+def require_tlc() -> None:
+    try:
+        tlc.find_java(), tlc.find_jar()
+    except tlc.TlcError as problem:
+        pytest.skip(str(problem))
+
+
+@pytest.fixture(scope="module")
+def started(tmp_path_factory: pytest.TempPathFactory) -> SpecTrace:
+    require_tlc()
+    directory = tmp_path_factory.mktemp("started")
+    simulate(directory, 3.0)
+    traces = read_traces([directory])
+    order = merge_traces(traces)
+    assert find_services(order) == ["ct:1"]
+    trace = to_spec_trace(traces, order, "ct:1")
+    assert trace.end == ""
+    return trace
+
+
+def count_followed(trace: SpecTrace, *without: int) -> tuple[int, int]:
+    events = [step.fields() for number, step in enumerate(trace.steps) if number not in without]
+    (steps,) = count_matched_events(trace.nodes, [(trace.home, events)])
+    return steps, len(events)
+
+
+def find_step(trace: SpecTrace, action: str) -> int:
+    return next(n for n, step in enumerate(trace.steps) if step.action == action)
+
+
+def test_start_follows_the_specification(started: SpecTrace) -> None:
+    assert {"arm", "take", "feed", "active", "report", "spawn", "work", "write", "master"} <= {
+        step.action for step in started.steps
+    }
+    steps, of = count_followed(started)
+    assert steps == of > 15
+
+
+@pytest.mark.parametrize("action", ["arm", "write"])
+def test_missing_step_is_detected(action: str, started: SpecTrace) -> None:
+    """There is no lock without an armed watchdog, and no start without the master's record."""
+    left_out = find_step(started, action)
+    steps, of = count_followed(started, left_out)
+    assert left_out <= steps < of
+
+
+@pytest.mark.parametrize("seeds", [(6, 10, 13, 17), pytest.param(range(100, 140), marks=pytest.mark.slow)])
+def test_runs_with_faults_follow_the_specification(
+    seeds: Sequence[int], traces_of_simulated_runs: list[tuple[Simulator, Traces]]
+) -> None:
+    """The first seeds include a killed LRM whose last transaction succeeded, and nodes that reboot quickly."""
+    require_tlc()
+    for seed in seeds:
+        FaultRun(seed, assign_round_robin(4, 3), duration_s=60.0).run()
+    merged = [(traces, merge_traces(traces)) for _, traces in traces_of_simulated_runs]
+    found = [to_spec_trace(traces, order, sid) for traces, order in merged for sid in find_services(order)]
+    reached = count_matched_events(found[0].nodes, [(it.home, [step.fields() for step in it.steps]) for it in found])
+    refused = [it.steps[steps] for it, steps in zip(found, reached, strict=True) if steps < len(it.steps)]
+    assert refused == []
+    assert sum(reached) > 400 * len(seeds)
+
+
+def read_spec_trace(directory: Path, sid: str) -> SpecTrace:
+    traces = read_traces([directory])
+    return to_spec_trace(traces, merge_traces(traces), sid)
+
+
+@pytest.mark.slow
+def test_kills_until_a_needed_reset_follow_the_specification(tmp_path: Path) -> None:
+    require_tlc()
+    sim = Simulator(1)
+    sim.services.on_shared_storage.add("ct:1")
+    with write_traces(sim, tmp_path):
+        sim.start_cluster({"ct:1": "n1"})
+        sim.schedule(4.0, lambda: sim.cut("n1"))
+        sim.run(20.0)
+    assert check([tmp_path]).problems == ()
+    trace = read_spec_trace(tmp_path, "ct:1")
+    assert [step.action for step in trace.steps].count("kill") > 1
+    [matched] = count_matched_events(trace.nodes, [(trace.home, [step.fields() for step in trace.steps])])
+    assert (matched, trace.end) == (len(trace.steps), "")
+
+
+def test_outage_follows_the_specification(tmp_path: Path) -> None:
+    """An LRM resumes, has its lease extended and kills its service. No precaution may be left out."""
+    require_tlc()
+    sim = Simulator(1)
+    with write_traces(sim, tmp_path):
+        sim.start_cluster({"ct:1": "n1"})
+        sim.schedule(4.0, lambda: sim.kill(sim.nodes["n1"].daemons["lrm"]))
+        sim.run(8.0)
+        sim.nodes["n1"].store_fails = True
+        sim.schedule(4.0, lambda: sim.cut("n1"))
+        sim.run(16.0)
+    trace = read_spec_trace(tmp_path, "ct:1")
+    assert {"resume", "extend", "close_killed", "fence"} <= {step.action for step in trace.steps}
+    events = [step.fields() for step in trace.steps]
+    left_out = [find_step(trace, action) for action in ("end_orphans", "agree", "kill")]
+    variants = [events, *(events[:at] + events[at + 1 :] for at in left_out)]
+    complete, *forged = count_matched_events(trace.nodes, [(trace.home, it) for it in variants])
+    assert (complete, trace.end) == (len(events), "")
+    assert all(at <= steps < len(events) - 1 for at, steps in zip(left_out, forged, strict=True))
+
+
+def test_first_line_of_a_worker_may_come_before_its_start(tmp_path: Path) -> None:
+    """Real workers are threads, so their first line may be written before the LRM's line that records their start."""
+    simulate(tmp_path, 3.0)
+    before = [step.action for step in read_spec_trace(tmp_path, "ct:1").steps]
+    path = tmp_path / "nodes" / "n1" / "trace" / "lrm.jsonl"
+    lines = load(tmp_path)[path]
+    started = next(
+        n for n, line in enumerate(lines) if line.get("request") == "Spawn" and line["job"]["state"] == "started"
+    )
+    begins = next(n for n, line in enumerate(lines) if line.get("row") == "worker.begin.start")
+    assert started < begins
+    lines.insert(begins, lines.pop(started))
+    write(path, lines)
+    assert [step.action for step in read_spec_trace(tmp_path, "ct:1").steps] == before
+    assert "spawn" in before
+
+
+def test_lrm_that_leaves_before_the_service_has_a_record_is_not_covered(tmp_path: Path) -> None:
+    sim = Simulator(1, nodes=2)
+    with write_traces(sim, tmp_path):
+        sim.start_cluster({"ct:1": "n1"})
+        sim.schedule(5.0, lambda: sim.send_signal(sim.nodes["n1"], "lrm", "restart"))
+        sim.schedule(15.0, lambda: Operator(sim).configure("ct:2", Resource("n1")))
+        sim.run(20.0)
+    assert "an LRM that leaves before the service has a record" in read_spec_trace(tmp_path, "ct:2").end
+    assert read_spec_trace(tmp_path, "ct:1").end == ""
+
+
+@pytest.mark.slow
+def test_failover_and_update_follow_the_specification(tmp_path: Path) -> None:
+    simulate(tmp_path, 40.0, update_s=6.0)
+    answer = CliRunner().invoke(main, ["trace", "check", "--tla", str(tmp_path)])
+    assert answer.exit_code == 0, answer.output
+    assert "TLC: ct:1: all " in answer.output
+    assert " steps follow the specification, until the end of the trace" in answer.output

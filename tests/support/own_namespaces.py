@@ -1,0 +1,48 @@
+"""Run a test with its own processes, mounts and network, so that it does not see those of other tests."""
+
+from __future__ import annotations
+
+import pickle
+import subprocess
+import sys
+from collections.abc import Callable
+from functools import wraps
+from importlib import import_module
+from pathlib import Path
+
+import pytest
+
+from hacore.linux.procfs import read_mounts
+from hacore.linux.shared_storage import SharedStorage, is_shared
+from tests.support.needs import needs
+
+UNSHARE = ("unshare", "--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc")
+SKIPPED = 77
+
+
+def in_own_namespaces(test: Callable[..., None]) -> Callable[..., None]:
+    """Run the test in a new process, where all storage is local. Its arguments must be picklable."""
+
+    @wraps(test)
+    def run(**arguments: object) -> None:
+        command = [*UNSHARE, sys.executable, "-m", __name__, test.__module__, test.__name__]
+        code = subprocess.run(command, input=pickle.dumps(arguments), cwd=Path(__file__).parents[2], check=False)
+        if code.returncode == SKIPPED:
+            pytest.skip("this machine has disks that are not known to be local")
+        assert code.returncode == 0, "see the captured output"
+
+    marked: Callable[..., None] = needs("ip", namespaces=True)(run)
+    return marked
+
+
+def run_shell(script: str) -> None:
+    subprocess.run(["sh", "-ec", script], check=True)
+
+
+if __name__ == "__main__":
+    run_shell("ip link set lo up")
+    for mount in filter(is_shared, reversed(read_mounts("self"))):
+        subprocess.run(["umount", "--lazy", "--no-canonicalize", mount.point], check=False)
+    if any(storage.path.startswith("/dev/") for storage in SharedStorage().find()):
+        sys.exit(SKIPPED)
+    getattr(import_module(sys.argv[1]), sys.argv[2]).__wrapped__(**pickle.load(sys.stdin.buffer))

@@ -1,0 +1,241 @@
+"""Whole nodes for tests: each has a network and a PID namespace, an etcd member, the daemons, a watchdog, a service.
+
+A node's watchdog and power supply are those of a local cluster's site, which runs outside all of them: when a watchdog
+expires, every process of its node is killed, etcd included, and nothing else; then the node boots again.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from hacore.config.directory import read_settings, timing_of
+from hacore.config.machine import CONFIG_NAME
+from hacore.drivers.stores.etcd import EtcdStore
+from hacore.linux.clock import now_s
+from hacore.linux.process_tree import descendants
+from hacore.linux.procfs import read_process
+from hacore.protocol.timing import Timing
+from tests.system.cluster.fake_clocks import NodeClocks
+from tests.system.etcd.cluster import call_member
+from tests.system.etcd.network import Network
+from tests.system.etcd.releases import ETCD
+from tests.system.runtime.process_cluster import ROOT, ProcessCluster
+
+PEER_PORT, CLIENT_PORT = 2380, 2379
+BOOT_S = 14.0
+"""Longer than a lock's lifetime: a node that reboots faster keeps its lock and its service, without a failover."""
+ELECTION_TIMEOUT_MS = 500
+"""As in docs/deploy.md."""
+
+_CREATE = """import json, pathlib, sys
+from hacore.config.directory import create
+create(pathlib.Path(sys.argv[1]), *json.loads(sys.argv[2]))"""
+
+
+class NamespaceCluster(ProcessCluster):
+    """Three nodes in ``path``, each with a service. They use the default timing for etcd, changed by ``timing``.
+
+    They run the package hacore in the directory ``build``. Of their two networks, etcd uses only the first.
+    """
+
+    def __init__(
+        self,
+        path: Path,
+        timing: Mapping[str, Any] | None = None,
+        *,
+        boot_s: float = BOOT_S,
+        build: Path = ROOT,
+        election_timeout_ms: int = ELECTION_TIMEOUT_MS,
+    ) -> None:
+        self.build, self.election_timeout_ms = build, election_timeout_ms
+        self._python = ["env", f"PYTHONPATH={build}", sys.executable, "-P"]
+        self.directory, self.boot_s = (path / "cluster").resolve(), boot_s
+        self.nodes = ["node1", "node2", "node3"]
+        self.services = {f"proc:service{number}": node for number, node in enumerate(self.nodes, 1)}
+        self.detector_dir, self.stderr_path = path / "overlap_detector", path / "errors"
+        self.detector_dir.mkdir()
+        self.up_processes = []
+        self.net = Network(len(self.nodes))
+        self.net.add_second_network()
+        self.urls = tuple(f"http://{self.net.address(number)}:{CLIENT_PORT}" for number in range(len(self.nodes)))
+        self.store = EtcdStore(self.urls, 5.0)
+        self.settings = timing or {}
+        self.clocks = NodeClocks(path, self.nodes)
+
+    # ---------------------------------------------------------------------------------------- start and stop
+
+    def start(self) -> None:
+        """Power on all nodes, create a cluster, and wait until every service runs."""
+        for node in self.nodes:
+            self._configure(node)
+        self.bring_up()
+        self.wait_for("etcd to answer", self._try_create)
+        self.configure({sid: self.make_service(sid, node) for sid, node in self.services.items()})
+        self.settle()
+
+    def close(self) -> None:
+        try:
+            super().close()
+        finally:
+            self.net.close()
+
+    def bring_up(self) -> None:
+        plan = self.directory / "plan.json"
+        commands = {node: self._host_command(number, node) for number, node in enumerate(self.nodes)}
+        plan.write_text(json.dumps({"directory": str(self.directory), "boot_s": self.boot_s, "commands": commands}))
+        with self.stderr_path.open("ab") as errors:
+            command = [sys.executable, "-m", "tests.system.cluster.local_cluster", str(plan)]
+            self.up_processes.append(subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=errors, cwd=ROOT))
+        self.wait_for("the emulated hardware to start", self.is_up)
+
+    def _host_command(self, number: int, node: str) -> list[str]:
+        """Return the command that starts the node's machine: namespaces, and the boot script in them."""
+        space = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc", "--propagation", "private"]
+        run = [*self.clocks.command_prefix(node), *self._python, "-m", "hacore"]
+        daemons = shlex.join([*run, "-C", str(self.config_dir(node)), "node", node])
+        etcd = shlex.join(self._etcd_command(number, node))
+        boot = f"cd {shlex.quote(str(ROOT))}; while :; do {etcd}; sleep 1; done & until {daemons}; do sleep 1; done"
+        return [*self.net.command_prefix(number), *space, *self._boot_prefix(node), "sh", "-c", boot]
+
+    def _boot_prefix(self, node: str) -> list[str]:
+        """Return the prefix of the boot command, which can prepare the machine."""
+        return []
+
+    def _etcd_command(self, number: int, node: str) -> list[str]:
+        address = self.net.address(number)
+        peers = [f"{name}=http://{self.net.address(other)}:{PEER_PORT}" for other, name in enumerate(self.nodes)]
+        return [
+            *(ETCD, "--name", node, "--data-dir", str(self.config_dir(node) / "etcd"), "--pre-vote=true"),
+            *("--listen-client-urls", f"http://{address}:{CLIENT_PORT}", "--advertise-client-urls", self.urls[number]),
+            *("--listen-peer-urls", f"http://{address}:{PEER_PORT}"),
+            *("--initial-advertise-peer-urls", f"http://{address}:{PEER_PORT}", "--initial-cluster", ",".join(peers)),
+            f"--election-timeout={self.election_timeout_ms}",
+            f"--heartbeat-interval={self.election_timeout_ms // 10}",
+            *("--logger", "zap", "--log-outputs", str(self.config_dir(node) / "etcd.log")),
+        ]
+
+    def _configure(self, node: str) -> None:
+        """Write a configuration in which each node prefers its own etcd member."""
+        own = self.urls[self.nodes.index(node)]
+        endpoints = json.dumps([own, *(url for url in self.urls if url != own)])
+        self.config_dir(node).mkdir(parents=True)
+        (self.config_dir(node) / CONFIG_NAME).write_text(
+            f'node = "{node}"\nstate = "{self.home(node)}"\n[store]\nengine = "etcd"\nendpoints = {endpoints}\n'
+        )
+
+    def _try_create(self) -> bool:
+        """Create the cluster with the defaults of its build. That fails until etcd has a leader."""
+        arguments = str(self.config_dir("node1")), json.dumps([self.nodes, self.settings])
+        return self._run_python("-c", _CREATE, *arguments).returncode == 0
+
+    def _run_python(self, *args: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run([*self._python, *args], capture_output=True, text=True, check=False)
+
+    def check_traces(self) -> None:
+        """Check the traces against the tables of the build that wrote them."""
+        if self.build == ROOT:
+            super().check_traces()
+        else:
+            self.run_ok("trace", "check", str(self.directory))
+
+    # -------------------------------------------------------------------------------------------- operating it
+
+    def config_dir(self, node: str) -> Path:
+        """Return the configuration directory of a node."""
+        return self.directory / "etc" / node
+
+    def run_hacore(self, *args: str) -> subprocess.CompletedProcess[str]:
+        return self._run_python("-m", "hacore", "-C", str(self.config_dir("node1")), *args)
+
+    def timing(self) -> Timing:
+        return timing_of(read_settings(self.config_dir("node1")))
+
+    # ---------------------------------------------------------------------------------------------------- faults
+
+    def unplug(self, node: str, *, all_cables: bool = True) -> None:
+        """Unplug the node's network cables, or only that of etcd's network, until :meth:`heal`."""
+        if all_cables:
+            self.net.unplug_second(self.nodes.index(node))
+        self.net.unplug(self.nodes.index(node))
+
+    def heal(self) -> None:
+        self.net.heal()
+
+    def suspend(self, node: str) -> None:
+        """Stop every process of the node, while its watchdog keeps running."""
+        for pid in self._node_pids(node):
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGSTOP)
+
+    def power_off(self, node: str) -> None:
+        """Cut the node's power; it stays off until it is powered on."""
+        self.set_power(node, "off")
+
+    def kill_node(self, node: str) -> None:
+        """Kill `hacore node`, and so every daemon; its service keeps running until the watchdog resets the node."""
+        lrm = read_process(self.daemon_pid(node, "lrm"))
+        assert lrm
+        os.kill(lrm.parent, signal.SIGKILL)
+
+    def time_failover(self, node: str, fault: Callable[[str], None]) -> float:
+        """Inject a fault, wait until all services run elsewhere, and return after how many seconds the last was up."""
+        began_s = now_s()
+        fault(node)
+        self.wait_for(f"the services of {node} to run elsewhere", lambda: self.has_failed_over(node))
+
+        def find_starts_s() -> list[float]:
+            return [float(event["t"]) for event in self.detector_events("up") if event["t"] > began_s]
+
+        self.wait_for("a service to log its start", find_starts_s)  # it takes its lock before that
+        return max(find_starts_s()) - began_s
+
+    def fail_over(self, node: str, fault: Callable[[str], None]) -> float:
+        """Like :meth:`time_failover`, and check that the services of other nodes keep running."""
+        before = self.running_services()
+        took_s = self.time_failover(node, fault)
+        others = {sid: at for sid, at in before.items() if at[0] != node}
+        assert others.items() <= self.running_services().items(), (
+            f"services of other nodes were touched{self.format_timeline()}"
+        )
+        return took_s
+
+    def restore_placement(self) -> None:
+        """End all faults, and move each service back to its own node."""
+        self.heal()
+        self.settle()
+        for sid, node in self.services.items():
+            if self.running_services()[sid][0] != node:
+                self.run_ok("relocate", sid, node, "--wait", "30")
+        self.settle()
+
+    def has_failed_over(self, node: str) -> bool:
+        running = self.running_services()
+        return running.keys() == self.services.keys() and node not in {where for where, _ in running.values()}
+
+    def etcd_leader(self) -> tuple[str, int]:
+        """Return the node with the leading etcd member, and its pid; all members must be healthy."""
+        for node, url in zip(self.nodes, self.urls, strict=True):
+            status = call_member(url, "maintenance/status", {})
+            if status["leader"] == status["header"]["member_id"]:
+                return node, self.etcd_pid(node)
+        raise AssertionError("etcd has no leader")
+
+    def etcd_pid(self, node: str) -> int:
+        for pid in self._node_pids(node):
+            with suppress(OSError):
+                if Path(f"/proc/{pid}/comm").read_text() == "etcd\n":
+                    return pid
+        raise AssertionError(f"{node} has no etcd")
+
+    def _node_pids(self, node: str) -> list[int]:
+        init = self.host_status()[node]["pid"]
+        return descendants(init) if init else []

@@ -1,0 +1,200 @@
+"""Whole nodes, each with its own etcd member, under faults: services fail over in time, and never run twice."""
+
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from hacore.cli import main
+from hacore.linux.clock import now_s
+from tests.support.bmc import attach_bmcs, needs_ipmi
+from tests.system.cluster import outages
+from tests.system.cluster.fake_clocks import needs_compiler
+from tests.system.cluster.namespace_cluster import NamespaceCluster
+from tests.system.cluster.outages import Impact
+from tests.system.etcd.member import needs_etcd
+from tests.system.etcd.network import needs_namespaces
+from tests.system.runtime.process_cluster import ROOT
+
+pytestmark = [needs_etcd, needs_namespaces, needs_compiler, pytest.mark.timeout(300)]
+
+SLACK_S = 10.0
+"""How much a busy machine may exceed the bound, which assumes that processes are scheduled in time."""
+PAST_WATCHDOG_S = 15.0
+"""Longer than any watchdog deadline."""
+LONG = [pytest.mark.slow, pytest.mark.timeout(1500)]
+HOUR_S = 3600
+TLC_MISSING_EXIT_CODE = 3
+"""The exit code if TLC is missing."""
+
+
+@pytest.fixture(scope="module")
+def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NamespaceCluster]:
+    """The shared cluster; at the end TLC checks its traces, if it is installed."""
+    with closing(NamespaceCluster(tmp_path_factory.mktemp("nodes"))) as cluster:
+        cluster.start()
+        yield cluster
+    answer = CliRunner().invoke(main, ["trace", "check", "--tla", str(cluster.directory)])
+    assert answer.exit_code in {0, TLC_MISSING_EXIT_CODE}, answer.output
+
+
+@pytest.fixture
+def cluster(shared_cluster: NamespaceCluster) -> Iterator[NamespaceCluster]:
+    """A healthy cluster; after the test, no service has run twice."""
+    shared_cluster.restore_placement()
+    yield shared_cluster
+    assert shared_cluster.detector_events("overlap") == []
+
+
+def check_failover(cluster: NamespaceCluster, node: str, fault: Callable[[str], None]) -> None:
+    """Check that the node's services fail over in time, and that no other node is reset."""
+    resets = len(cluster.hardware_events("watchdog_reset"))
+    took_s = cluster.fail_over(node, fault)
+    assert took_s < cluster.timing().failover_with_master_s + SLACK_S
+    assert {event["node"] for event in cluster.hardware_events("watchdog_reset")[resets:]} <= {node}
+
+
+def find_standby_node(cluster: NamespaceCluster) -> str:
+    return next(node for node in cluster.nodes if node != cluster.master().owner)
+
+
+def test_failover_of_a_frozen_node_with_the_etcd_leader(cluster: NamespaceCluster) -> None:
+    node, _ = cluster.etcd_leader()
+    check_failover(cluster, node, cluster.suspend)
+
+
+def test_failover_after_the_nodes_main_process_was_killed(cluster: NamespaceCluster) -> None:
+    node, resets = find_standby_node(cluster), len(cluster.hardware_events("watchdog_reset"))
+    check_failover(cluster, node, cluster.kill_node)
+    assert len(cluster.hardware_events("watchdog_reset")) == resets + 1
+
+
+def test_wall_clocks_do_not_affect_a_failover(cluster: NamespaceCluster) -> None:
+    """On the node's wall clock the deadline is far away; on those of the others the lock expired long ago."""
+
+    def fault(node: str) -> None:
+        cluster.unplug(node)
+        for each in cluster.nodes:
+            cluster.clocks.set(each, wall_s=-HOUR_S if each == node else HOUR_S)
+
+    check_failover(cluster, find_standby_node(cluster), fault)
+
+
+@pytest.mark.slow
+def test_clock_jump_would_reset_a_healthy_node(tmp_path: Path) -> None:
+    """If daemons used a clock that can be set, it would reset healthy nodes, and the trace check would fail."""
+    cluster = NamespaceCluster(tmp_path)
+    try:
+        cluster.start()
+        cluster.clocks.set("node1", boottime_s=HOUR_S)
+        cluster.wait_for("node1 to be reset", lambda: cluster.hardware_events("watchdog_reset"))
+    finally:
+        with pytest.raises(AssertionError, match="ResetInTime: node1"):
+            cluster.close()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["unplug", "kill_node", "suspend", "power_off"])
+def test_failover_of_the_masters_node(cluster: NamespaceCluster, fault: str) -> None:
+    node = cluster.master().owner
+    check_failover(cluster, node, getattr(cluster, fault))
+    if fault == "power_off":
+        cluster.set_power(node, "on")
+
+
+@pytest.mark.slow
+def test_node_that_receives_nothing_kills_its_services(cluster: NamespaceCluster) -> None:
+    node = find_standby_node(cluster)
+    number = cluster.nodes.index(node)
+    others = [other for other in range(len(cluster.nodes)) if other != number]
+    resets = cluster.hardware_events("watchdog_reset")
+    cluster.net.unplug_second(number)
+    check_failover(cluster, node, lambda _: cluster.net.drop(number, others))
+    assert cluster.hardware_events("watchdog_reset") == resets
+
+
+@pytest.mark.slow
+def test_changes_start_the_next_round_at_once(tmp_path: Path) -> None:
+    """A migration takes four rounds: of the master, the source LRM, the master again, and the target LRM."""
+    with closing(NamespaceCluster(tmp_path, {"round_s": 30.0})) as cluster:
+        cluster.start()
+        began_s = now_s()
+        cluster.run_ok("relocate", "proc:service1", "node2", "--wait", "60")
+        assert now_s() - began_s < 15
+
+
+@pytest.mark.slow
+@needs_ipmi
+def test_partitioned_node_is_fenced_over_another_network(tmp_path: Path) -> None:
+    """It is powered off long before its watchdog would expire."""
+    with closing(NamespaceCluster(tmp_path, {"watchdog_s": 40.0})) as cluster:
+        cluster.start()
+        node = find_standby_node(cluster)
+        with attach_bmcs(cluster, cluster.net.outside) as switches:
+            took_s = cluster.fail_over(node, cluster.unplug)
+        assert took_s < cluster.timing().watchdog_s
+        assert {name: it.commands for name, it in switches.items() if it.commands} == {node: ["off"]}
+        assert cluster.hardware_events("watchdog_reset") == []
+        assert cluster.detector_events("overlap") == []
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(3600)
+def test_twenty_failovers_stay_within_the_bound() -> None:
+    run = subprocess.run([sys.executable, "-m", "benchmarks.failover", "--rows", "failover"], cwd=ROOT, check=False)
+    assert run.returncode == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
+def test_loss_of_the_etcd_leader_resets_no_node(cluster: NamespaceCluster, number: signal.Signals) -> None:
+    resets, running = cluster.hardware_events("watchdog_reset"), cluster.running_services()
+    _, leader = cluster.etcd_leader()
+    os.kill(leader, number)
+    time.sleep(PAST_WATCHDOG_S)
+    if number == signal.SIGSTOP:
+        os.kill(leader, signal.SIGCONT)
+    cluster.settle()
+    assert cluster.hardware_events("watchdog_reset") == resets
+    assert cluster.running_services() == running
+
+
+# ------------------------------------------------------------------------------------- faults that reset no machine
+
+
+@pytest.mark.parametrize("duration_s", [8, pytest.param(600, marks=LONG)])
+def test_services_run_on_while_all_etcd_members_are_paused(cluster: NamespaceCluster, duration_s: float) -> None:
+    assert outages.pause_etcd(cluster, duration_s) == Impact(), cluster.format_timeline()
+
+
+def test_services_run_on_while_peers_are_reachable_on_another_path(cluster: NamespaceCluster) -> None:
+    assert outages.unplug_store_cable(cluster, find_standby_node(cluster), 5) == Impact(), cluster.format_timeline()
+
+
+@pytest.mark.parametrize(
+    ("duration_s", "all_cables"), [(0, True), pytest.param(0, False, marks=LONG), pytest.param(300, True, marks=LONG)]
+)
+def test_unplugged_node_kills_its_services_and_rejoins(
+    cluster: NamespaceCluster, duration_s: float, all_cables: bool
+) -> None:
+    node = find_standby_node(cluster)
+    impact = outages.unplug_until_failover(cluster, node, duration_s, all_cables=all_cables)
+    assert impact == Impact(interrupted=[node], has_failed_over=True), cluster.format_timeline()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("daemon", ["lrm", "crm", "watchdog"])
+def test_services_run_on_after_a_daemon_was_killed(cluster: NamespaceCluster, daemon: str) -> None:
+    assert outages.kill_daemon(cluster, daemon) == Impact(), cluster.format_timeline()
+
+
+@pytest.mark.slow
+def test_services_run_on_during_maintenance_of_etcd(cluster: NamespaceCluster) -> None:
+    assert outages.maintain_etcd(cluster) == Impact(), cluster.format_timeline()

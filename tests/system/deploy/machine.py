@@ -1,0 +1,124 @@
+"""Machines for tests: systemd, a disk of its own over this one's files, a network, and a watchdog that resets it."""
+
+from __future__ import annotations
+
+import shlex
+import subprocess
+from collections.abc import Sequence
+from contextlib import ExitStack
+from pathlib import Path
+
+from tests.system.drivers.systemd_machine import SYSTEMD, UNITS, SystemdMachine
+from tests.system.drivers.watchdog_machine import wait_until, watchdog_machine
+
+MAX_WAIT_S = 600.0
+
+PIP_ENVIRONMENT = ("PIP_CONFIG_FILE=/dev/null", "PIP_NO_INDEX=1", "PIP_FIND_LINKS=/srv/wheels")
+
+DEBIAN_UNITS = (
+    "etcd.service systemd-journald.service systemd-journald.socket systemd-journald-dev-log.socket shutdown.target "
+    "umount.target final.target reboot.target systemd-reboot.service poweroff.target systemd-poweroff.service"
+)
+"""The units of Debian that the machine has."""
+
+BOOT_SCRIPT = f"""
+set -e
+mount -t overlay overlay -o lowerdir=/,upperdir=$disk/upper,workdir=$disk/work $disk/root
+cd $disk/root
+[ -e $disk/booted ] || rm -rf etc/systemd/system/*
+touch $disk/booted
+echo $name > etc/hostname
+mount -t proc proc proc
+mount -o bind,ro proc/sys proc/sys
+mount -t sysfs -o ro sysfs sys
+mount -t cgroup2 cgroup2 sys/fs/cgroup
+for directory in run tmp dev root; do mount -t tmpfs tmpfs $directory; done
+mkdir -p dev/shm run/none .{UNITS} srv/hacore srv/wheels
+for device in null zero full random urandom tty; do touch dev/$device; mount --bind /dev/$device dev/$device; done
+touch dev/watchdog0
+mount --bind $watchdog dev/watchdog0
+mount --bind $watchdog_sysfs sys/class/watchdog
+mount --bind $checkout srv/hacore
+mount --bind $wheels srv/wheels
+eval "$prepare"
+for target in basic sysinit network network-online remote-fs nss-lookup multi-user
+do printf '[Unit]\\nDefaultDependencies=no\\n' > .{UNITS}/$target.target; done
+echo Wants=systemd-journald.service >> .{UNITS}/sysinit.target
+echo Wants=sysinit.target >> .{UNITS}/multi-user.target
+for unit in {DEBIAN_UNITS}; do cp lib/systemd/system/$unit .{UNITS}; done
+pivot_root . mnt
+umount -l mnt
+exec env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin container=test \\
+    SYSTEMD_UNIT_PATH=/etc/systemd/system:/opt/units:{UNITS} \\
+    SYSTEMD_GENERATOR_PATH=/run/none {SYSTEMD} --unit=multi-user.target --log-target=journal
+"""
+
+
+class Machine:
+    """A test machine. ``boot_script`` becomes its systemd, and gets ``variables``, the disk and the watchdog."""
+
+    def __init__(
+        self, name: str, path: Path, command_prefix: Sequence[str], boot_script: str, **variables: Path | str
+    ) -> None:
+        self.name, self._command_prefix, self._cleanup = name, command_prefix, ExitStack()
+        disk = path / "disk"
+        disk.mkdir(parents=True)
+        subprocess.run(["mount", "-t", "tmpfs", "tmpfs", disk], check=True)
+        self._cleanup.callback(lambda: subprocess.run(["umount", "--lazy", disk], check=True))
+        for part in ("upper", "work", "root"):
+            (disk / part).mkdir()
+        self.watchdog = self._cleanup.enter_context(watchdog_machine(path / "hardware"))
+        variables |= {"name": name, "disk": disk}
+        variables |= {"watchdog": self.watchdog.device, "watchdog_sysfs": self.watchdog.root / "sys/class/watchdog"}
+        self._boot_script = "".join(f"{key}={shlex.quote(str(it))}\n" for key, it in variables.items()) + boot_script
+        self._systemd = self._start()
+
+    def boot(self) -> None:
+        """Power the machine on again after a reset."""
+        self._systemd.close()
+        wait_until(lambda: self.watchdog.state() == "inactive")
+        self._systemd = self._start()
+
+    def _start(self) -> SystemdMachine:
+        systemd = SystemdMachine(self._boot_script, "multi-user.target", self._command_prefix)
+        self.watchdog.set_victim(systemd.unshare_process.pid)
+        systemd.wait_until_up()
+        return systemd
+
+    def power_off(self) -> None:
+        """Cut the power."""
+        self._systemd.close()
+        self.watchdog.set_victim(0)
+
+    def is_on(self) -> bool:
+        if self._systemd.unshare_process.poll() is None:
+            return True
+        self.watchdog.set_victim(0)  # the fake driver restarts when its device is closed by the end of all processes
+        return False
+
+    def run(self, script: str) -> subprocess.CompletedProcess[str]:
+        """Run a script like a root login shell in the checkout, up to the first error."""
+        shell = ("env", "-i", "HOME=/root", *PIP_ENVIRONMENT, "bash", "--login", "-e")
+        return self._systemd.run(*shell, text=f"cd /srv/hacore\n{script}\n", check=False, within_s=MAX_WAIT_S)
+
+    def run_ok(self, script: str) -> str:
+        """Run a script, which must succeed, and return its output."""
+        done = self.run(script)
+        assert done.returncode == 0, f"{self.name}: {script}\n{done.stdout}{done.stderr}"
+        return done.stdout
+
+    def close(self) -> None:
+        self._systemd.close()
+        self._cleanup.close()
+
+
+class DeployMachine(Machine):
+    """A machine with this one's programs. It has ``checkout`` in /srv/hacore, and ``wheels`` for pip.
+
+    The script ``prepare`` runs before each boot, in the directory that becomes the machine's root.
+    """
+
+    def __init__(
+        self, name: str, path: Path, command_prefix: Sequence[str], checkout: Path, wheels: Path, *, prepare: str = ""
+    ) -> None:
+        super().__init__(name, path, command_prefix, BOOT_SCRIPT, checkout=checkout, wheels=wheels, prepare=prepare)

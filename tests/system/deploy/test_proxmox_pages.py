@@ -1,0 +1,141 @@
+"""Runs all commands of docs/proxmox.md and of the guide for moving, on three stand-ins for Proxmox VE hosts."""
+
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import pytest
+
+from hacore.config.corosync import NETWORK_OUTAGE_S, THREE_NODE_TIMEOUTS
+from tests.support.needs import needs, needs_fuse
+from tests.system.deploy.corosync_config import format_corosync_config
+from tests.system.deploy.doc_commands import read_sections
+from tests.system.deploy.machine import DeployMachine
+from tests.system.drivers.pmxcfs_cluster import pmxcfs_cluster
+from tests.system.drivers.systemd_machine import ROOT, unavailable_reason
+from tests.system.etcd.cluster import wait_for
+from tests.system.etcd.network import Network, needs_namespaces
+
+pytestmark = [
+    *(needs("corosync", "/sys/class/watchdog"), needs_namespaces, needs_fuse),
+    *(pytest.mark.slow, pytest.mark.timeout(1800)),
+    pytest.mark.skipif(unavailable_reason() != "", reason=f"a machine with systemd {unavailable_reason()}"),
+]
+
+NODES = ("pve1", "pve2", "pve3")
+NODES_BY_HEADING = {"on each node": NODES, "on pve1 only": NODES[:1]}
+MAX_WAIT_S = 120.0
+
+INSTALL_SCRIPT = f"""
+ln -s "{sys.prefix}" /opt/hacore
+ln -s /opt/hacore/bin/hacore /usr/local/bin/
+systemctl link /srv/hacore/packaging/systemd/hacore.service
+echo 'export HACORE_DIR=/etc/hacore' > /etc/profile.d/hacore.sh
+"""
+"""Installs the hacore that runs this test. The installation with pip is part of the test of docs/deploy.md."""
+
+
+class ProxmoxCluster:
+    """Three hosts on which Proxmox VE HA manages vm:100 on pve1 and ct:101 on pve2."""
+
+    def __init__(self, path: Path, cleanup: ExitStack) -> None:
+        self.pmxcfs = cleanup.enter_context(pmxcfs_cluster(path))
+        self.net = cleanup.enter_context(closing(Network(len(NODES))))
+        self.hosts: dict[str, DeployMachine] = {}
+        corosync = format_corosync_config([self.net.address(number) for number in range(len(NODES))])
+        for number, name in enumerate(NODES):
+            prefix, prepare = self.net.command_prefix(number), self._format_mounts(name)
+            host = DeployMachine(name, path / name, prefix, ROOT, path, prepare=prepare)
+            self.hosts[name] = cleanup.enter_context(closing(host))
+            host.run_ok(f"echo '{corosync}' > /etc/corosync/corosync.conf\n. tests/system/deploy/proxmox_host.sh")
+            host.run_ok(f"mkdir -p /etc/pve/nodes/{name}/{{qemu-server,lxc}}\n{INSTALL_SCRIPT}")
+        self.hosts["pve1"].run_ok("pvesh set /nodes/pve1/qemu/100/config --onboot 1; qm start 100")
+        self.hosts["pve2"].run_ok("pvesh set /nodes/pve2/lxc/101/config --onboot 1; pct start 101")
+
+    def _format_mounts(self, name: str) -> str:
+        """Return a script that gives a host this Python and its view of pmxcfs, and hides its watchdog."""
+        python = [it for it in (ROOT, sys.prefix, sys.base_prefix) if not Path(it).is_relative_to("/usr")]
+        lines = [f'mount --mkdir -o bind,ro "{it}" ".{it}"' for it in python]
+        lines += [f'mount --mkdir --bind "{self.pmxcfs.mount / name}" srv/pve']
+        return "\n".join([*lines, "mount -t tmpfs tmpfs sys/class/watchdog"])
+
+    def follow(self, steps: Iterator[tuple[str, str]], last: str) -> None:
+        """Run steps on the nodes that their headings name, up to the one whose heading contains ``last``."""
+        for heading, script in steps:
+            for name in NODES_BY_HEADING[heading.rpartition(", ")[2]]:
+                self.hosts[name].run_ok(script)
+            if last in heading:
+                return
+        raise AssertionError(f"the page has no more section '{last}'")
+
+    def settle(self) -> None:
+        """Wait until hacore reports both guests as running, without warnings."""
+
+        def is_settled() -> bool:
+            status = self.hosts["pve3"].run("sleep 2; hacore status").stdout
+            return status.count("started, running") == 2 and "warning" not in status
+
+        wait_for("both guests", is_settled, MAX_WAIT_S)
+
+    def guest_pids(self) -> list[list[str]]:
+        return [host.run("pgrep -f '/sleep infinity$'").stdout.split() for host in self.hosts.values()]
+
+
+def read_steps(page: str) -> Iterator[tuple[str, str]]:
+    """The sections of a page that have commands, each with all of them."""
+    return ((heading, "\n".join(blocks)) for heading, blocks in read_sections(ROOT / "docs" / page) if blocks)
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[ProxmoxCluster]:
+    with ExitStack() as cleanup:
+        yield ProxmoxCluster(tmp_path, cleanup)
+
+
+def test_move_to_hacore_and_back(cluster: ProxmoxCluster) -> None:
+    set_up, move = read_steps("proxmox.md"), read_steps("howto/move-from-proxmox-ha.md")
+    pve1, pids = cluster.hosts["pve1"], cluster.guest_pids()
+    assert list(map(len, pids)) == [1, 1, 0]
+    cluster.follow(move, "Release the guests")
+    cluster.follow(set_up, "configuration")
+    assert "Proxmox's HA manager is active" in pve1.run("hacore create --node pve1").stderr
+    cluster.pmxcfs.advance_clocks(120)
+    cluster.follow(set_up, "Guests")
+    cluster.settle()
+    assert "survive a network outage of 40 s" in pve1.run_ok("hacore doctor")
+    restart_switch(cluster)
+    assert cluster.guest_pids() == pids
+
+    cluster.follow(set_up, "A reboot")
+    wait_for("pve1 to go down", lambda: not pve1.is_on(), MAX_WAIT_S)
+    pve1.boot()
+    wait_for("the guest of pve1", lambda: cluster.guest_pids()[0], MAX_WAIT_S)
+    cluster.settle()
+    assert pve1.run_ok("cat /var/log/guests").splitlines() == ["start 100", "shutdown 100", "stopall", "start 100"]
+
+    pids[0] = cluster.guest_pids()[0]
+    cluster.follow(move, "Add the guests")
+    assert cluster.guest_pids() == pids
+    assert pve1.run_ok("ha-manager status").count("started") == 2
+    assert {(it.watchdog.state(), it.watchdog.expired_s()) for it in cluster.hosts.values()} == {("inactive", None)}
+    assert [*set_up, *move] == []
+
+
+def restart_switch(cluster: ProxmoxCluster) -> None:
+    """Cut all nodes off, and check that none kills its guests. pmxcfs returns as late as corosync's timeouts allow."""
+    for number, name in enumerate(NODES):
+        cluster.net.unplug(number)
+        cluster.pmxcfs.control(cut=name)
+    time.sleep(NETWORK_OUTAGE_S)
+    cluster.net.heal()
+    time.sleep(THREE_NODE_TIMEOUTS.pause_s)
+    for name in NODES:
+        cluster.pmxcfs.control(heal=name)
+    cluster.settle()
+    for name in NODES[:2]:
+        journal = cluster.hosts[name].run_ok("journalctl -u hacore")
+        assert "lost_agent_lock" in journal
+        assert "services_killed" not in journal
+        assert "kill_failed" not in journal

@@ -1,0 +1,80 @@
+"""Fixtures: a location for documents in each store backend, and the resource of ``proc`` services."""
+
+import shutil
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from hacore.drivers.services import service_processes
+from hacore.drivers.services.process import ProcessResource
+from hacore.drivers.stores import Store
+from hacore.drivers.stores.etcd import EtcdStore
+from hacore.drivers.stores.sqlite import SqliteStore
+from tests.support.needs import needs_fuse
+from tests.system.drivers.pmxcfs_cluster import PmxcfsCluster, pmxcfs_cluster
+from tests.system.drivers.proc_services import SID
+from tests.system.drivers.store_locations import MAX_WAIT_S, EtcdLocation, PmxcfsLocation, SqliteLocation, StoreLocation
+from tests.system.etcd.member import needs_etcd, one_member, wait_for_answer
+
+
+@pytest.fixture(scope="session")
+def template(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    path = tmp_path_factory.mktemp("store") / "template"
+    SqliteStore.create(path)
+    return path
+
+
+@pytest.fixture
+def path(template: Path, tmp_path: Path) -> Path:
+    """A new SQLite store for each test."""
+    return Path(shutil.copy(template, tmp_path / "store"))
+
+
+@pytest.fixture(scope="session")
+def etcd_url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    with one_member(tmp_path_factory.mktemp("etcd")) as member:
+        with closing(EtcdStore((member.url,), MAX_WAIT_S)) as store:
+            wait_for_answer(store)
+        yield member.url
+
+
+@pytest.fixture(scope="session")
+def pmxcfs(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PmxcfsCluster]:
+    with pmxcfs_cluster(tmp_path_factory.mktemp("pmxcfs")) as cluster:
+        yield cluster
+
+
+ENGINES = ["sqlite", pytest.param("etcd", marks=needs_etcd), pytest.param("pmxcfs", marks=needs_fuse)]
+
+
+@pytest.fixture(params=ENGINES)
+def location(request: pytest.FixtureRequest) -> StoreLocation:
+    """The location of the documents, for tests that run on every backend."""
+    if request.param == "sqlite":
+        return SqliteLocation(request.getfixturevalue("path"), request.getfixturevalue("template"))
+    if request.param == "pmxcfs":
+        cluster = request.getfixturevalue("pmxcfs")
+        cluster.set_environment(request.getfixturevalue("monkeypatch").setenv)
+        return PmxcfsLocation(cluster.path("pve1")).create_another()
+    return EtcdLocation(request.getfixturevalue("etcd_url"), "").create_another()
+
+
+@pytest.fixture
+def store(location: StoreLocation) -> Iterator[Store]:
+    with closing(location.open()) as opened:
+        yield opened
+
+
+@pytest.fixture
+def resource(tmp_path: Path) -> Iterator[ProcessResource]:
+    yield (made := ProcessResource(tmp_path / "node1", "node1"))
+    made.stop(SID, {}, 0)
+
+
+@pytest.fixture(params=["control groups", "process search"])
+def search(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Find services with control groups, if these are available, and without."""
+    if request.param == "process search":
+        monkeypatch.setattr(service_processes, "create_group", lambda *_: None)

@@ -1,0 +1,76 @@
+"""Services of type ``proc`` for tests, and their processes, found independently of the tested code."""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from hacore.drivers.services.process import ProcessResource
+
+SID = "proc:web"
+TOKEN = f"300.{os.getpid():09d}"  # seconds, unique to this process, to identify its sleep processes
+CONFIG = {"command": ["sleep", TOKEN]}
+
+
+def wait_until(condition: Callable[[], object], within_s: float = 5) -> None:
+    deadline_s = time.monotonic() + within_s
+    while not condition():
+        assert time.monotonic() < deadline_s, "it did not come true in time"
+        time.sleep(0.005)
+
+
+def python_service(source: str) -> dict[str, Any]:
+    """Return the configuration of a service that runs Python code."""
+    return {"command": [sys.executable, "-I", "-S", "-c", source]}
+
+
+def find_pids(text: str, proc_file: str) -> set[int]:
+    """Return the pids of the living processes with ``part`` in ``/proc/PID/where``."""
+    pids = set()
+    for entry in Path("/proc").iterdir():
+        try:
+            if entry.name.isdecimal() and text.encode() in (entry / proc_file).read_bytes():
+                pids.add(int(entry.name))
+        except OSError:
+            continue
+    return pids - {os.getpid()}
+
+
+def service_pids(resource: ProcessResource) -> set[int]:
+    return find_pids(f"HACORE_SERVICE={resource.home}/{SID}/", "environ")
+
+
+def read_log(resource: ProcessResource) -> str:
+    return (resource.home / "services" / "proc%3Aweb.log").read_text()
+
+
+def run_in_child(action: Callable[[], object]) -> int:
+    """Run a function in a forked child, like another worker; return its pid."""
+    pid = os.fork()
+    if pid == 0:
+        try:
+            action()
+            os._exit(0)
+        finally:
+            os._exit(1)
+    return pid
+
+
+def wait_for_exit(pid: int) -> int:
+    return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+
+
+DAEMON = python_service(
+    """
+import os, time
+if os.fork(): os._exit(0)
+os.setsid()
+if os.fork(): os._exit(0)
+print("ready", os.getpid(), flush=True)
+time.sleep(300)
+"""
+)

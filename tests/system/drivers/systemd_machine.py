@@ -1,0 +1,161 @@
+"""A test machine: systemd as the first process of its own namespaces, up in a second.
+
+Nothing outside is at its mercy: it sees the file system read-only, but for empty ones of its own on /run, /tmp and
+/var; it has no network; and it knows no units but those that a test writes into UNITS.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from shutil import which
+from typing import Any
+
+from hacore.drivers.services import Config, ResourceError
+from tests.support.needs import can_make_namespaces
+
+ROOT = Path(__file__).parents[3]
+SYSTEMD = "/lib/systemd/systemd"
+UNITS = "/run/units"
+MAX_WAIT_S = 20.0
+MAX_BOOT_S = 120.0
+
+BOOT_SCRIPT = f"""
+set -e
+mount -o remount,bind,ro /
+mount -t tmpfs tmpfs /run
+mkdir /run/checkout
+mount --bind "{ROOT}" /run/checkout
+for directory in /tmp /var; do mount -t tmpfs tmpfs $directory; done
+[ -e "{ROOT}" ] || {{ mkdir -p "{ROOT}"; mount --bind /run/checkout "{ROOT}"; }}
+mount -o bind,ro /proc/sys /proc/sys
+umount -R -l /sys/fs/cgroup
+mount -t cgroup2 cgroup2 /sys/fs/cgroup
+mkdir -p {UNITS} /run/none
+for target in basic multi-user shutdown sysinit test
+do printf '[Unit]\\nDefaultDependencies=no\\n' > {UNITS}/$target.target; done
+exec env -i PATH="$PATH" container=test SYSTEMD_UNIT_PATH={UNITS} SYSTEMD_GENERATOR_PATH=/run/none \\
+    {SYSTEMD} --unit=test.target --log-target=null
+"""
+ENTER_GROUP = 'echo $$ > "$1/cgroup.procs" && shift && exec "$@"'
+NAMESPACES = ("--mount", "--uts", "--ipc", "--pid", "--net", "--cgroup")
+
+DRIVER = """
+import json, sys
+from pathlib import Path
+from hacore.drivers.services import ResourceError, resource_for
+for line in sys.stdin:
+    do, sid, *arguments = json.loads(line)
+    try:
+        answer = getattr(resource_for(sid, Path("/run/hacore"), "node1"), do)(sid, *arguments)
+        print(json.dumps([answer, ""], default=vars), flush=True)
+    except ResourceError as problem:
+        print(json.dumps([None, str(problem)]), flush=True)
+"""
+
+
+def _cgroup_root() -> Path | None:
+    """Where the unified hierarchy of control groups is mounted."""
+    mounts = [line.split() for line in Path("/proc/mounts").read_text().splitlines()]
+    return next((Path(mount[1]) for mount in mounts if mount[2] == "cgroup2"), None)
+
+
+def unavailable_reason() -> str:
+    """Return why such a machine cannot run here; "" if it can."""
+    if not can_make_namespaces():
+        return "needs root, and its right to make namespaces and mounts"
+    missing = [name for name in ("unshare", "nsenter", "systemctl", SYSTEMD) if not which(name)]
+    return f"needs {', '.join(missing)}" if missing else "" if _cgroup_root() else "needs cgroup v2"
+
+
+class SystemdMachine:
+    """The machine, and a process in it that manages its services on request.
+
+    ``boot`` is the shell script that becomes systemd, ``target`` what is then up. ``within`` is put before the command
+    that makes the namespaces, and gives it a network.
+    """
+
+    def __init__(
+        self, boot: str = BOOT_SCRIPT, target: str = "test.target", command_prefix: Sequence[str] = ()
+    ) -> None:
+        self.target = target
+        groups = _cgroup_root()
+        assert groups
+        self._cgroup = groups / f"hacore-test-{os.getpid()}-{time.monotonic_ns()}"
+        self._cgroup.mkdir()
+        spaces = [it for it in NAMESPACES if not command_prefix or it != "--net"]
+        unshare = ("unshare", *spaces, "--fork", "--kill-child", "--mount-proc", "--propagation", "private")
+        # It enters its control group before it has namespaces: that group is the root of what it sees.
+        enter = ("sh", "-c", ENTER_GROUP, "sh", str(self._cgroup))
+        command = [*enter, *command_prefix, *unshare, "sh", "-c", boot]
+        self.unshare_process = subprocess.Popen(command, stdin=subprocess.DEVNULL, start_new_session=True)
+        """Start the machine in its own process group; killing that kills the machine."""
+        self._driver: subprocess.Popen[str] | None = None
+
+    def wait_until_up(self) -> None:
+        """Wait until the machine is up."""
+        until_s = time.monotonic() + MAX_BOOT_S
+        ask = ("systemctl", "is-active", self.target)  # its exit code may be 0 while the machine changes its root
+        while not self._init_pids() or self.run(*ask, check=False).stdout != "active\n":
+            assert time.monotonic() < until_s, "systemd does not come up"
+            time.sleep(0.02)
+
+    def close(self) -> None:
+        """Kill the machine and all of its processes."""
+        if self._driver:
+            self._driver.kill()
+            self._driver.communicate()
+        with suppress(IndexError, FileNotFoundError):  # the machine is down already
+            os.kill(int(self._init_pids()[0]), 9)
+        self.unshare_process.kill()
+        self.unshare_process.wait()
+        for _ in range(200):
+            with suppress(OSError):
+                for path, _, _ in os.walk(self._cgroup, topdown=False):
+                    os.rmdir(path)  # noqa: PTH106 - os.walk gives text
+                return
+            time.sleep(0.02)
+        raise AssertionError(f"{self._cgroup} cannot be removed")
+
+    def run(
+        self, *words: str, check: bool = True, text: str | None = None, within_s: float = MAX_WAIT_S
+    ) -> subprocess.CompletedProcess[str]:
+        """Run a command in the machine."""
+        return subprocess.run(
+            self._enter_command(*words), input=text, capture_output=True, text=True, check=check, timeout=within_s
+        )
+
+    def write_unit(self, name: str, service: str, more: str = "") -> None:
+        """Write a unit's file: the lines of its section [Service], and whole sections."""
+        self.write_file(f"{UNITS}/{name}", f"[Service]\n{service}\n{more}\n")
+
+    def write_file(self, path: str, content: str) -> None:
+        """Write a file of systemd, and reload systemd."""
+        self.run("sh", "-c", 'cat > "$1"; systemctl daemon-reload', "sh", path, text=content)
+
+    def call_resource(self, action: str, sid: str, config: Config, *more: Any) -> Any:
+        """``probe``, ``start`` or ``stop`` in the machine, by hacore's resource."""
+        if not self._driver:
+            words = ("env", f"PYTHONPATH={ROOT}", sys.executable, "-B", "-c", DRIVER)
+            pipe = subprocess.PIPE
+            self._driver = subprocess.Popen(self._enter_command(*words), stdin=pipe, stdout=pipe, text=True)
+        assert self._driver.stdin
+        assert self._driver.stdout
+        self._driver.stdin.write(json.dumps([action, sid, config, *more]) + "\n")
+        self._driver.stdin.flush()
+        answer, problem = json.loads(self._driver.stdout.readline())
+        if problem:
+            raise ResourceError(problem)
+        return answer
+
+    def _init_pids(self) -> list[str]:
+        return Path(f"/proc/{self.unshare_process.pid}/task/{self.unshare_process.pid}/children").read_text().split()
+
+    def _enter_command(self, *words: str) -> list[str]:
+        return ["nsenter", "--target", self._init_pids()[0], *NAMESPACES, "--", *words]

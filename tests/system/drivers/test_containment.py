@@ -1,0 +1,338 @@
+"""Containment, and stops of services with side effects. The engine is a real systemd; tests/system/engines has
+others."""
+
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from hacore.drivers.services import Config, ResourceError, resource_for, validate
+from tests.support.needs import needs
+from tests.system.drivers.systemd_machine import ROOT, UNITS, SystemdMachine, unavailable_reason
+
+AGENTS = "/usr/lib/ocf/resource.d"
+PLAIN: Config = {"command": "exec sleep 1000"}
+SLEEP = "ExecStart=/bin/sleep 1000"
+ONESHOT = "Type=oneshot\nRemainAfterExit=yes"
+GUEST = "systemd-run --unit guest sleep 1000"
+SIDE_EFFECTS = {
+    "guest.service": (GUEST, "systemctl stop guest"),
+    "mount /run/data": ("mount --mkdir --bind /usr /run/data", "umount /run/data"),
+    "address 192.0.2.7": ("ip address add 192.0.2.7/32 dev lo", "ip address delete 192.0.2.7/32 dev lo"),
+}
+PYTHON = f"{sys.executable} -IS"
+SERVER = """
+import os, socket, time
+server = socket.create_server("/run/server.sock", family=socket.AF_UNIX)
+if os.fork() == 0:
+    connection = server.accept()
+    time.sleep(1000)
+"""
+CLIENT = """
+import socket, time
+client = socket.socket(socket.AF_UNIX)
+client.connect("/run/server.sock")
+time.sleep(1000)
+"""
+ENTER_DAEMON_GROUP = "cd /sys/fs/cgroup; mkdir daemon; pgrep -f '[r]esource_for' > daemon/cgroup.procs"
+"""The process with the drivers comes from outside the machine's control groups, where it can create none."""
+START_TOGETHER = """
+import pathlib, sys, threading
+from hacore.drivers.services import resource_for
+for sid in sys.argv[1:]:
+    threading.Thread(target=resource_for(sid, pathlib.Path("/run/hacore"), "node1").start, args=(sid, {})).start()
+"""
+SEARCH_SHARE = """
+import pathlib, threading
+from hacore.protocol.requests import FindCopies, Job
+from hacore.runtime.copy_finder import CopyFinder
+from hacore.runtime.workers import Workers
+parameters = {"device": "/usr", "directory": "/run/data", "fstype": "none", "options": "bind"}
+own, other = (Job("", f"ocf:{name}", "", {"agent": "heartbeat:Filesystem", "parameters": parameters}) for name in "ab")
+finder = CopyFinder(Workers("node1", pathlib.Path("/run/hacore"), None), threading.Event(), shares_machine=False)
+for own_services in ((), (own,)):
+    early = finder.find(FindCopies((other,), own_services))
+    finder.workers.copy_threads[other.sid].join()
+    print((early or finder.find(FindCopies((), ())))[0].code)
+"""
+USER_MANAGER = "user.slice/user-7.slice/user@7.service"
+
+
+@pytest.fixture
+def machine() -> Iterator[SystemdMachine]:
+    if reason := unavailable_reason():
+        pytest.skip(f"a machine with systemd {reason}")
+    machine = SystemdMachine()
+    try:
+        machine.wait_until_up()
+        yield machine
+    finally:
+        machine.close()
+
+
+def find_escape(machine: SystemdMachine, sid: str, config: Config) -> str:
+    """Return why the service is not contained; "" if it is."""
+    answer = machine.call_resource("check_containment", sid, config)
+    return "" if answer["is_contained"] else str(answer["reason"])
+
+
+def assert_stop_fails(machine: SystemdMachine, sid: str, config: Config, message: str, timeout_s: float = 0) -> None:
+    for action, *arguments in (("stop", timeout_s), ("probe",), ("kill",), ("stop", 0)):
+        with pytest.raises(ResourceError, match=message):
+            machine.call_resource(action, sid, config, *arguments)
+    assert find_escape(machine, sid, config)
+
+
+def assert_stops(machine: SystemdMachine, sid: str, config: Config) -> None:
+    machine.call_resource("stop", sid, config, 20)
+    assert not machine.call_resource("probe", sid, config)
+
+
+def populate(machine: SystemdMachine, group: str) -> str:
+    """Run a process in a new control group; return the command that ends it."""
+    script = 'mkdir -p "$0"; sleep 1000 > /dev/null 2>&1 & echo $! | tee "$0/cgroup.procs"'
+    pid = int(machine.run("sh", "-c", script, f"/sys/fs/cgroup/{group}").stdout)
+    return f"kill {pid}; while [ -e /proc/{pid} ]; do sleep 0.01; done"
+
+
+def start_server(machine: SystemdMachine, settings: str = "") -> None:
+    machine.write_file("/run/server.py", SERVER)
+    machine.write_file("/run/client.py", CLIENT)
+    machine.write_unit("server.service", f"Type=forking\nExecStart={PYTHON} /run/server.py\n{settings}")
+    machine.run("systemctl", "start", "server")
+
+
+@needs("ip")
+@pytest.mark.parametrize("name", SIDE_EFFECTS)
+@pytest.mark.parametrize("sid", ["proc:it", pytest.param("unit:it", marks=pytest.mark.slow)])
+def test_side_effect_of_a_script_keeps_its_service_on_the_node(machine: SystemdMachine, sid: str, name: str) -> None:
+    cause, end = SIDE_EFFECTS[name]
+    machine.write_file("/run/script", cause)
+    machine.write_unit("it.service", f"ExecStartPre=/bin/sh /run/script\n{SLEEP}")
+    config = {"command": "sh /run/script; exec sleep 1000"} if sid == "proc:it" else {}
+    machine.call_resource("start", sid, config)
+    assert_stop_fails(machine, sid, config, name)
+    machine.run("sh", "-c", end)
+    assert_stops(machine, sid, config)
+
+
+@needs("ip", f"{AGENTS}/heartbeat/IPaddr2")
+def test_plain_services_are_contained_next_to_each_other_and_to_routine_changes(machine: SystemdMachine) -> None:
+    machine.run("sh", "-c", f"{GUEST}; ip link add eth0 up type veth; ln -s /run /var/run; mkdir /run/resource-agents")
+    machine.write_unit(
+        "it.service", SLEEP, "[Unit]\nWants=network-online.target absent.service\nRequiresMountsFor=/var"
+    )
+    address = {"agent": "heartbeat:IPaddr2", "parameters": {"ip": "192.0.2.7", "cidr_netmask": 24, "nic": "eth0"}}
+    services: dict[str, Config] = {"proc:it": PLAIN, "unit:it": {}, "ocf:it": address}
+    for sid, config in services.items():
+        assert not find_escape(machine, sid, config)
+        machine.call_resource("start", sid, config)
+    machine.write_unit("backup.service", SLEEP)
+    machine.write_file(f"{UNITS}/backup.timer", "[Timer]\nOnActiveSec=1000\n")
+    machine.run("sh", "-c", "systemctl start backup.timer backup; mount --mkdir -t tmpfs tmpfs /run/user/0")
+    for sid, config in services.items():
+        assert not find_escape(machine, sid, config)
+        machine.call_resource("kill", sid, config)
+
+
+def test_later_side_effect_requires_a_reset_but_does_not_prevent_a_stop(machine: SystemdMachine) -> None:
+    machine.call_resource("start", "proc:it", PLAIN)
+    machine.run("sh", "-c", GUEST)
+    assert "guest.service" in find_escape(machine, "proc:it", PLAIN)
+    assert_stops(machine, "proc:it", PLAIN)
+    machine.run("systemctl", "is-active", "guest")
+
+
+def test_workloads_of_users_and_guests_require_a_reset_but_logins_do_not(machine: SystemdMachine) -> None:
+    machine.write_unit("it.service", SLEEP)
+    machine.call_resource("start", "unit:it", {})
+    for group in ("../session-3.scope", "init.scope", "session.slice/dbus.service", "user.slice/podman-pause-1f.scope"):
+        populate(machine, f"{USER_MANAGER}/{group}")
+    assert not find_escape(machine, "unit:it", {})
+    for group in (
+        f"{USER_MANAGER}/user.slice/libpod-1f.scope",
+        f"{USER_MANAGER}/app.slice/it.service",
+        "qemu.slice/100.scope",
+        "lxc/100/ns/system.slice/it.service",
+    ):
+        end = populate(machine, group)
+        assert group in find_escape(machine, "unit:it", {})
+        machine.run("sh", "-c", end)
+
+
+@pytest.mark.parametrize(
+    ("command", "group", "is_own"),
+    [
+        ("podman run -d image", f"{USER_MANAGER}/user.slice/libpod-1f.scope", True),
+        ("docker exec db backup", "system.slice/docker-1f.scope", False),
+        pytest.param("podman run --cgroups=split image", "box.slice/libpod-1f.scope", False, marks=pytest.mark.slow),
+        pytest.param("qm start 100", "qemu.slice/100.scope", True, marks=pytest.mark.slow),
+        pytest.param("server start --port 100", "lxc.monitor/100", False, marks=pytest.mark.slow),
+    ],
+)
+def test_late_workload_prevents_the_stop_of_a_script_that_asks_for_it(
+    machine: SystemdMachine, command: str, group: str, is_own: bool
+) -> None:
+    machine.write_file("/run/script", f"sleep 1000 && {command}")
+    config = {"command": "sh /run/script"}
+    machine.call_resource("start", "proc:it", config)
+    end = populate(machine, group)
+    if is_own:
+        assert_stop_fails(machine, "proc:it", config, group)
+        machine.run("sh", "-c", end)
+    assert_stops(machine, "proc:it", config)
+
+
+@pytest.mark.slow
+def test_session_belongs_only_to_a_service_that_changes_its_user(machine: SystemdMachine) -> None:
+    su = 'env -i systemd-run --scope --slice user-7 --unit session-c1 --uid 7 "$@"'  # the machine has no logind
+    machine.write_file("/run/su", su)
+    config = {"command": "sh /run/su setsid -f sleep 1000; exec sleep 1000"}
+    machine.call_resource("start", "proc:plain", PLAIN)
+    machine.call_resource("start", "proc:it", config)
+    assert not find_escape(machine, "proc:plain", PLAIN)
+    assert_stop_fails(machine, "proc:it", config, "session-c1")
+
+
+@pytest.mark.slow
+def test_unit_that_a_command_starts_requires_a_reset_although_it_has_a_timer(machine: SystemdMachine) -> None:
+    machine.write_unit("db.service", SLEEP)
+    machine.write_file(f"{UNITS}/db.timer", "[Timer]\nOnActiveSec=1000\n")
+    config = {"command": "systemctl start db.timer db; exec sleep 1000"}
+    machine.call_resource("start", "proc:it", config)
+    assert "db.service" in find_escape(machine, "proc:it", config)
+
+
+@pytest.mark.slow
+def test_end_of_a_set_up_workload_is_no_evidence(machine: SystemdMachine) -> None:
+    config = {"command": f"{GUEST}; exec sleep 1000"}
+    machine.call_resource("start", "proc:it", config)
+    machine.run("sh", "-c", "systemctl stop guest; systemd-run sleep 1000")
+    assert_stop_fails(machine, "proc:it", config, "/run-")
+
+
+@needs(f"{AGENTS}/heartbeat/Filesystem")
+def test_share_that_an_own_service_has_mounted_is_no_copy_of_another(machine: SystemdMachine) -> None:
+    machine.run("mount", "--mkdir", "--bind", "/usr", "/run/data")
+    outcomes = machine.run("env", f"PYTHONPATH={ROOT}", sys.executable, "-Bc", SEARCH_SHARE, within_s=60).stdout
+    assert outcomes.split() == ["running", "absent"]
+
+
+@pytest.mark.slow
+def test_client_of_a_database_is_not_contained_but_can_be_stopped(machine: SystemdMachine) -> None:
+    start_server(machine)
+    config = {"command": f"trap '' TERM; {PYTHON} /run/client.py"}
+    machine.call_resource("start", "proc:it", config)
+    assert "client of /run/server.sock" in find_escape(machine, "proc:it", config)
+    machine.run("sh", "-c", GUEST)
+    machine.call_resource("stop", "proc:it", config, 0)
+
+
+@pytest.mark.parametrize("is_guest_older", [False, pytest.param(True, marks=pytest.mark.slow)])
+def test_killed_client_of_an_engine_is_no_evidence(machine: SystemdMachine, is_guest_older: bool) -> None:
+    start_server(machine, "Delegate=yes")
+    config = {"command": f"trap '' TERM; {PYTHON} /run/client.py"}
+    if is_guest_older:
+        machine.run("sh", "-c", GUEST)
+    machine.call_resource("start", "proc:it", config)
+    if not is_guest_older:  # as after the download of an image
+        machine.run("sh", "-c", GUEST)
+    assert_stop_fails(machine, "proc:it", config, "guest.service.* delete /run/hacore/services/proc%3Ait.footprint")
+    machine.run("rm", "/run/hacore/services/proc%3Ait.footprint")
+    assert_stops(machine, "proc:it", config)
+
+
+@pytest.mark.parametrize(
+    "service", [f"{ONESHOT}\nExecStart=/bin/true\nExecStop=/bin/false", f"{SLEEP}\nExecStopPost=/bin/false"]
+)
+def test_failed_stop_command_counts_until_the_unit_is_reset(machine: SystemdMachine, service: str) -> None:
+    machine.write_unit("it.service", service)
+    machine.call_resource("start", "unit:it", {})
+    for _ in range(2):
+        assert_stop_fails(machine, "unit:it", {}, "/bin/false has failed.*`systemctl reset-failed it.service`", 20)
+        machine.run("systemctl", "daemon-reload")
+    machine.run("systemctl", "reset-failed", "it.service")
+    assert_stops(machine, "unit:it", {})
+
+
+def test_crash_of_a_plain_unit_is_no_failed_stop(machine: SystemdMachine) -> None:
+    machine.write_unit("it.service", f"{SLEEP}\nExecStop=/bin/kill $MAINPID")
+    machine.call_resource("start", "unit:it", {})
+    machine.run("sh", "-c", "pkill -x sleep; until systemctl is-failed it; do sleep 0.05; done")
+    assert_stops(machine, "unit:it", {})
+
+
+@pytest.mark.parametrize("is_adopted", [False, True])
+def test_stop_waits_for_a_guest_that_outlives_the_stop_command(machine: SystemdMachine, is_adopted: bool) -> None:
+    machine.write_file("/run/script", GUEST)
+    machine.write_unit("it.service", f"{ONESHOT}\nExecStart=/bin/sh /run/script")
+    if is_adopted:
+        machine.run("systemctl", "start", "it")
+    machine.call_resource("start", "unit:it", {})
+    assert_stop_fails(machine, "unit:it", {}, "guest.service")
+    machine.run("sh", "-c", "(sleep 0.3; systemctl stop guest) > /dev/null 2>&1 &")
+    assert_stops(machine, "unit:it", {})
+
+
+@pytest.mark.parametrize("order", [("leaky", "plain", "tidy"), ("plain", "tidy", "leaky")])
+def test_services_that_started_together_answer_for_their_own_guests(
+    machine: SystemdMachine, order: tuple[str, ...]
+) -> None:
+    barrier = "meet() { touch /run/$1-$2; until [ $(ls /run/$1-* | wc -l) = 3 ]; do sleep 0.02; done; }"
+    guest = "[ $1 = plain ] || systemd-run --unit guest-$1 sleep 1000"
+    machine.write_file("/run/script", f"{barrier}; meet began $1; {guest}; meet ended $1")
+    machine.write_unit("plain.service", f"ExecStartPre=/bin/sh /run/script %N\n{SLEEP}")
+    machine.write_unit("leaky.service", f"{ONESHOT}\nExecStart=/bin/sh /run/script %N")
+    machine.write_unit("tidy.service", f"{ONESHOT}\nExecStart=/bin/sh /run/script %N\nExecStop=systemctl stop guest-%N")
+    machine.run("env", f"PYTHONPATH={ROOT}", sys.executable, "-Bc", START_TOGETHER, *(f"unit:{name}" for name in order))
+    for name in order:
+        if name == "leaky":
+            assert_stop_fails(machine, "unit:leaky", {}, "guest-leaky", 0.5)
+        else:
+            assert_stops(machine, f"unit:{name}", {})
+
+
+def test_mount_that_a_unit_pulls_in_belongs_to_it(machine: SystemdMachine) -> None:
+    machine.write_file(f"{UNITS}/run-data.mount", "[Mount]\nWhat=/usr\nWhere=/run/data\nOptions=bind\n")
+    machine.write_unit("it.service", SLEEP, "[Unit]\nRequiresMountsFor=/run/data")
+    machine.call_resource("start", "unit:it", {})
+    assert_stop_fails(machine, "unit:it", {}, "mount /run/data")
+    machine.run("umount", "/run/data")
+    assert_stops(machine, "unit:it", {})
+    assert "pulls in run-data.mount" in find_escape(machine, "unit:it", {})
+
+
+@needs(AGENTS)
+def test_container_of_an_agent_stays_in_its_scope_and_is_checked_there(machine: SystemdMachine) -> None:
+    start = "env -i systemd-run --scope --unit box setsid -f sleep 1000"
+    machine.run("sh", "-c", f"mount -t tmpfs tmpfs {AGENTS}; install -D /dev/null {AGENTS}/test/it")
+    machine.write_file(f"{AGENTS}/test/it", f"#!/bin/sh\ncase $1 in start) {start};; monitor) exit 7;; esac")
+    config = {"agent": "test:it", "stop_timeout_s": 1}
+    machine.call_resource("probe", "ocf:it", config)
+    machine.run("sh", "-c", ENTER_DAEMON_GROUP)
+    machine.call_resource("start", "ocf:it", config)
+    assert "box.scope" in machine.run("sh", "-c", "grep ^0: /proc/$(pgrep -x sleep)/cgroup").stdout
+    for action, *arguments in (("probe",), ("stop", None)):
+        with pytest.raises(ResourceError, match=r"box\.scope"):
+            machine.call_resource(action, "ocf:it", config, *arguments)
+
+
+@pytest.mark.parametrize("agent", ["heartbeat:docker", "heartbeat:LVM-activate", "own:agent"])
+def test_agent_without_a_kernel_check_is_not_contained(tmp_path: Path, agent: str) -> None:
+    assert not resource_for("ocf:it", tmp_path, "node1").check_containment("ocf:it", {"agent": agent}).is_contained
+
+
+@pytest.mark.parametrize("sid", ["unit:srv-disk.mount", "unit:backup.timer", "unit:shop.target"])
+def test_other_kinds_of_units_are_refused(sid: str) -> None:
+    with pytest.raises(ResourceError, match="must be the name of a systemd service, not a"):
+        validate(sid, {})
+
+
+@needs(f"{AGENTS}/heartbeat/pgsql")
+def test_agents_that_need_promotion_are_refused() -> None:
+    for name in ("conntrackd", "galera"):
+        with pytest.raises(ResourceError, match="works only as a promotable clone"):
+            validate("ocf:it", {"agent": f"heartbeat:{name}"})
+    for name in ("pgsql", "mysql"):
+        validate("ocf:it", {"agent": f"heartbeat:{name}"})

@@ -1,0 +1,207 @@
+"""Control groups of services, with the real kernel."""
+
+import os
+import signal
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from hacore.drivers.services import control_group, service_processes
+from hacore.drivers.services.control_group import ControlGroup
+from hacore.drivers.services.process import ProcessResource
+from hacore.drivers.services.service_processes import ServiceProcesses
+from tests.support.needs import needs_control_groups
+from tests.support.other_user import needs_root
+from tests.system.drivers.proc_services import (
+    DAEMON,
+    SID,
+    TOKEN,
+    find_pids,
+    python_service,
+    read_log,
+    service_pids,
+    wait_until,
+)
+
+pytestmark = needs_control_groups
+
+DROPS_ALL_MARKS = python_service(  # identified by its control group only
+    f"""
+import os
+os.closerange(3, 4096)
+if os.fork(): os._exit(0)
+os.setsid()
+if os.fork(): os._exit(0)
+os.setsid()
+print("ready", flush=True)
+os.execve("/bin/sleep", ["sleep", "{TOKEN}"], {{}})
+"""
+)
+
+
+def sleepers() -> set[int]:
+    return find_pids(f"sleep\0{TOKEN}", "cmdline")
+
+
+def test_process_without_any_other_mark_is_found_and_stopped(resource: ProcessResource) -> None:
+    resource.start(SID, DROPS_ALL_MARKS)
+    wait_until(sleepers)
+    group = ServiceProcesses(resource.home, SID).group
+    directory = group.path.resolve()
+    assert group.pids() == sleepers()
+    assert resource.probe(SID, {})
+    resource.stop(SID, {}, 0.1)
+    assert not sleepers()
+    assert not resource.probe(SID, {})
+    assert not directory.exists()
+    assert not group.path.is_symlink()
+
+
+def test_nodes_on_one_machine_have_groups_of_their_own(resource: ProcessResource, tmp_path: Path) -> None:
+    other = ProcessResource(tmp_path / "node2", "node2")
+    resource.start(SID, DROPS_ALL_MARKS)
+    wait_until(sleepers)
+    assert not other.probe(SID, {})
+    other.stop(SID, {}, 0)
+    assert resource.probe(SID, {})
+
+
+def test_group_is_found_by_a_daemon_in_another_group(
+    resource: ProcessResource, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As after an upgrade that moves the daemons."""
+    resource.start(SID, DROPS_ALL_MARKS)
+    wait_until(sleepers)
+    monkeypatch.setattr(control_group, "find_group", lambda _: None)
+    assert resource.probe(SID, {})
+    resource.stop(SID, {}, 0)
+    assert not sleepers()
+
+
+@needs_root
+def test_daemon_that_was_moved_to_another_group_is_found_and_stopped(resource: ProcessResource) -> None:
+    """As by ``systemd-run --scope``."""
+    daemon = f"echo 0 > {control_group.find_group('self')}/cgroup.procs; exec sleep {TOKEN}"
+    resource.start(SID, {"command": f"setsid -f sh -c '{daemon}'; exec sleep 3{TOKEN}"})
+    wait_until(sleepers)
+    (main,) = find_pids(f"sleep\0003{TOKEN}", "cmdline")
+    os.kill(main, signal.SIGKILL)
+    wait_until(lambda: not ServiceProcesses(resource.home, SID).group.is_populated())
+    assert resource.probe(SID, {})
+    resource.stop(SID, {}, 1)
+    assert not sleepers()
+
+
+def test_service_is_found_though_its_files_were_deleted(resource: ProcessResource) -> None:
+    """As when an operator cleans up the directory of its log."""
+    resource.start(SID, DROPS_ALL_MARKS)
+    wait_until(sleepers)
+    for file in (resource.home / "services").iterdir():
+        file.unlink()
+    assert resource.probe(SID, {})
+    resource.start(SID, DROPS_ALL_MARKS)
+    assert len(sleepers()) == 1
+    resource.stop(SID, {}, 1)
+    assert not sleepers()
+
+
+def test_main_process_that_was_moved_to_another_group_is_found_and_stopped(resource: ProcessResource) -> None:
+    """As ``su -`` does under systemd: PAM moves its process to a session."""
+    leave = f"echo 0 > {control_group.find_group('self')}/cgroup.procs; exec env -i sleep {TOKEN}"
+    resource.start(SID, {"command": leave})
+    wait_until(sleepers)
+    assert not ServiceProcesses(resource.home, SID).group.is_populated()
+    assert resource.probe(SID, {})
+    resource.stop(SID, {}, 1)
+    assert not sleepers()
+
+
+def test_service_that_cannot_enter_its_group_is_found_by_its_environment(
+    resource: ProcessResource, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The kernel refuses to let processes enter a group below a threaded one."""
+    parent = control_group.find_group("self")
+    assert parent
+    threaded = parent / f"hacore-test-{TOKEN}"
+    group = threaded / "it"
+
+    def create_group(link: Path, _: str) -> Path:
+        group.mkdir()
+        link.symlink_to(group)
+        return group / "cgroup.procs"
+
+    threaded.mkdir()
+    try:
+        (threaded / "cgroup.type").write_text("threaded")
+        monkeypatch.setattr(service_processes, "create_group", create_group)
+        resource.start(SID, DAEMON)
+        wait_until(lambda: "ready" in read_log(resource))
+        assert resource.probe(SID, {})
+        resource.stop(SID, {}, 1)
+        assert not service_pids(resource)
+    finally:
+        if group.exists():
+            group.rmdir()
+        threaded.rmdir()
+
+
+def run_in(group: ControlGroup, script: str) -> subprocess.Popen[str]:
+    """Run a shell script in the group; return once it has printed a line."""
+    command = ["sh", "-c", f'echo 0 > "$0"; {script}', str(group.path / "cgroup.procs")]
+    process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
+    assert process.stdout
+    process.stdout.readline()
+    return process
+
+
+def without_kill_file(patch: pytest.MonkeyPatch) -> None:
+    """As before Linux 5.14."""
+    write = control_group._write
+
+    patch.setattr(control_group, "_write", lambda path, text: path.name != "cgroup.kill" and write(path, text))
+
+
+@pytest.mark.parametrize("prepare", [lambda _: None, without_kill_file], ids=["cgroup.kill", "signals"])
+def test_whole_group_is_killed_with_the_groups_below_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, prepare: Callable[[pytest.MonkeyPatch], None]
+) -> None:
+    group = ControlGroup(tmp_path / "it.group")
+    assert control_group.create_group(group.path, "hacore-test")
+    assert not group.is_populated()
+    below = ControlGroup(group.path / "below")
+    below.path.mkdir()
+    forks = "while :; do sleep 0.001; done & echo; wait"
+    processes = [run_in(group, forks), run_in(below, forks)]
+    try:
+        prepare(monkeypatch)
+        assert {process.pid for process in processes} <= group.pids()
+        group.kill()
+        assert [process.wait(5) for process in processes] == [-9, -9]
+        wait_until(lambda: not group.is_populated())
+    finally:
+        monkeypatch.undo()
+        group.kill()
+        for process in processes:
+            process.communicate()
+    group.remove()
+    assert not group.path.exists()
+    assert (group.is_populated(), group.pids()) == (False, set())
+
+
+def test_group_that_is_removed_meanwhile_is_empty(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """As systemd does once the last process of a unit has ended."""
+    group = ControlGroup(tmp_path / "it.group")
+    assert control_group.create_group(group.path, "hacore-test")
+    open_file = Path.open
+
+    def open_and_remove(path: Path, mode: str = "r") -> object:
+        file = open_file(path, mode)
+        group.path.resolve().rmdir()
+        return file
+
+    monkeypatch.setattr(Path, "open", open_and_remove)
+    group.kill()
+    monkeypatch.undo()
+    assert not group.is_populated()

@@ -1,0 +1,280 @@
+"""Faulty etcd members: every call ends in time, and only idempotent requests are sent twice."""
+
+import json
+import socket
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, suppress
+from typing import Any
+
+import pytest
+
+from hacore.drivers.stores import StoreError
+from hacore.drivers.stores.etcd import EtcdStore
+from hacore.protocol.requests import Committed, Snapshot, Unavailable
+
+TIMEOUT_S = 0.4
+SLACK_S = 0.3
+
+HEADER = {"header": {"revision": "7"}, "succeeded": True}
+
+
+def http_response(status: str, content: object) -> bytes:
+    body = json.dumps(content).encode()
+    return f"HTTP/1.1 {status}\r\nContent-Length: {len(body)}\r\n\r\n".encode() + body
+
+
+def answer_well(link: socket.socket) -> None:
+    link.sendall(http_response("200 OK", HEADER))
+
+
+def stay_silent(link: socket.socket) -> None:
+    link.settimeout(3 * TIMEOUT_S)
+    link.recv(1)
+
+
+def answer_once(link: socket.socket) -> None:
+    """Answer, and close the connection afterwards."""
+    answer_well(link)
+
+
+def hang_up(link: socket.socket) -> None:
+    """Close the connection after the whole request was received."""
+
+
+def drip_answer(link: socket.socket) -> None:
+    for byte in http_response("200 OK", HEADER):
+        link.sendall(bytes([byte]))
+        time.sleep(TIMEOUT_S / 20)
+
+
+def send_endless_headers(link: socket.socket) -> None:
+    link.sendall(b"HTTP/1.1 200 OK\r\n")
+    while True:
+        link.sendall(b"X-More: and more\r\n")
+        time.sleep(TIMEOUT_S / 20)
+
+
+def send_garbage(link: socket.socket) -> None:
+    link.sendall(b"220 mail.example ESMTP\r\n")
+
+
+def report_no_leader(link: socket.socket) -> None:
+    link.sendall(http_response("503 Service Unavailable", {"code": 14, "message": "etcdserver: leader changed"}))
+
+
+def report_bad_gateway(link: socket.socket) -> None:
+    link.sendall(b"HTTP/1.1 502 Bad Gateway\r\nContent-Length: 3\r\n\r\nno!")
+
+
+FAULTY_BEHAVIOURS = [
+    stay_silent,
+    hang_up,
+    drip_answer,
+    send_endless_headers,
+    send_garbage,
+    report_no_leader,
+    report_bad_gateway,
+]
+
+
+class FakeMember:
+    """A fake member: counts complete requests, and answers them with ``behave``."""
+
+    def __init__(self, behave: Callable[[socket.socket], None]) -> None:
+        self.behave, self.request_count = behave, 0
+        self.listener = socket.create_server(("127.0.0.1", 0))
+        self.url = f"http://127.0.0.1:{self.listener.getsockname()[1]}"
+        threading.Thread(target=self._serve, daemon=True).start()
+
+    def _serve(self) -> None:
+        with suppress(OSError):
+            while True:
+                link, _ = self.listener.accept()
+                threading.Thread(target=self._serve_connection, args=(link,), daemon=True).start()
+
+    def _serve_connection(self, link: socket.socket) -> None:
+        with link, suppress(OSError):
+            while self._receive_request(link):
+                self.request_count += 1
+                self.behave(link)
+                if self.behave is not answer_well:
+                    return
+
+    def _receive_request(self, link: socket.socket) -> bool:
+        data = b""
+        while b"\r\n\r\n" not in data:
+            piece = link.recv(65536)
+            if not piece:
+                return False
+            data += piece
+        head, _, body = data.partition(b"\r\n\r\n")
+        length = 0 if head.startswith(b"GET") else int(head.lower().partition(b"content-length:")[2].split()[0])
+        while len(body) < length:
+            body += link.recv(65536)
+        return True
+
+    def close(self) -> None:
+        self.listener.close()
+
+
+@pytest.fixture
+def start_member() -> Iterator[Callable[[Callable[[socket.socket], None]], FakeMember]]:
+    with ExitStack() as stack:
+        yield lambda behave: stack.enter_context(closing(FakeMember(behave)))
+
+
+def call_in_time(call: Callable[[], Any]) -> Any:
+    began_s = time.monotonic()
+    answer = call()
+    assert time.monotonic() - began_s < TIMEOUT_S + SLACK_S
+    return answer
+
+
+@pytest.mark.parametrize("behave", FAULTY_BEHAVIOURS)
+def test_faulty_member_is_unavailable_in_time(start_member: Any, behave: Callable[[socket.socket], None]) -> None:
+    member = start_member(behave)
+    with closing(EtcdStore((member.url,), TIMEOUT_S)) as store:
+        assert isinstance(call_in_time(lambda: store.read(("",))), Unavailable)
+        assert isinstance(call_in_time(lambda: store.transact({}, {"a": 1})), Unavailable)
+        assert not call_in_time(lambda: store.has_changed(0, ("",)))
+
+
+@pytest.mark.parametrize("behave", FAULTY_BEHAVIOURS)
+def test_reads_are_retried_on_another_member_and_transactions_are_not(
+    start_member: Any, behave: Callable[[socket.socket], None]
+) -> None:
+    sick, other = start_member(behave), start_member(answer_well)
+    with closing(EtcdStore((sick.url, other.url), TIMEOUT_S)) as store:
+        assert call_in_time(lambda: store.read(("",))) == Snapshot({}, 7)
+        assert (sick.request_count, other.request_count) == (1, 1)
+    with closing(EtcdStore((sick.url, other.url), TIMEOUT_S)) as store:
+        assert isinstance(call_in_time(lambda: store.transact({}, {"a": 1})), Unavailable)
+        assert (sick.request_count, other.request_count) == (2, 1), (
+            "the answer was lost, so the transaction is not repeated"
+        )
+        assert call_in_time(lambda: store.transact({}, {"a": 1})) == Committed(7)
+        assert (sick.request_count, other.request_count) == (2, 2), "the faulty member is now used last"
+
+
+def test_unsent_transaction_is_sent_to_another_member(start_member: Any) -> None:
+    dead, other = start_member(answer_well), start_member(answer_well)
+    dead.close()
+    with closing(EtcdStore((dead.url, other.url), TIMEOUT_S)) as store:
+        assert call_in_time(lambda: store.transact({}, {"a": 1})) == Committed(7)
+
+
+def test_closed_idle_connection_is_replaced(start_member: Any) -> None:
+    member = start_member(answer_once)
+    with closing(EtcdStore((member.url,), TIMEOUT_S)) as store:
+        for _ in range(3):
+            assert store.transact({}, {"a": 1}) == Committed(7)
+            time.sleep(0.05)
+        assert member.request_count == 3
+
+
+def test_hanging_resolver_is_limited_by_the_deadline(start_member: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    other, numeric = start_member(answer_well), socket.getaddrinfo
+
+    def hang(host: str, port: int, **more: Any) -> Any:
+        if host == "etcd.example" and not more.get("flags"):
+            time.sleep(5 * TIMEOUT_S)
+        return numeric(host, port, **more)
+
+    monkeypatch.setattr(socket, "getaddrinfo", hang)
+    with closing(EtcdStore(("http://etcd.example:2379",), TIMEOUT_S)) as store:
+        assert "timed out" in call_in_time(lambda: store.read(("",))).reason
+    with closing(EtcdStore(("http://etcd.example:2379", other.url), TIMEOUT_S)) as store:
+        assert call_in_time(lambda: store.read(("",))) == Snapshot({}, 7)
+
+
+def test_resolved_addresses_are_kept(start_member: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    member = start_member(answer_once)
+    with closing(EtcdStore((member.url.replace("127.0.0.1", "localhost"),), TIMEOUT_S)) as store:
+        assert store.read(("",)) == Snapshot({}, 7)
+
+        def fail(*_: Any, **__: Any) -> Any:
+            raise socket.gaierror("no resolver")
+
+        monkeypatch.setattr(socket, "getaddrinfo", fail)
+        for _ in range(3):
+            time.sleep(0.05)  # until the member has closed the connection
+            assert store.read(("",)) == Snapshot({}, 7)
+
+
+def test_slow_login_continues_after_the_call(start_member: Any) -> None:
+    """Otherwise a login at a slow member would never succeed."""
+
+    def slow_at_first(link: socket.socket) -> None:
+        member.behave = answer_well
+        time.sleep(1.5 * TIMEOUT_S)
+        link.sendall(http_response("200 OK", {"token": "t"}))
+
+    member = start_member(slow_at_first)
+    with closing(EtcdStore((member.url,), TIMEOUT_S, login=("user", "password"))) as store:
+        assert "login is still in progress" in call_in_time(lambda: store.read(("",))).reason
+        assert call_in_time(lambda: store.read(("",))) == Snapshot({}, 7)
+        assert store.transact({}, {"a": 1}) == Committed(7)
+        assert member.request_count == 3
+
+
+REFUSALS = {
+    "etcdserver: request is too large": "max-request-bytes",
+    "grpc: received message larger than max (2600010 vs. 2097152)": "max-request-bytes",
+    "etcdserver: too many operations in txn request": "max-txn-ops",
+    "etcdserver: user name is empty": "user and password_file",
+    "etcdserver: permission denied": "role grant-permission",
+    "etcdserver: a reason of its own": "etcd's log",
+}
+
+
+@pytest.mark.parametrize("more", [("error",), ()], ids=["as etcd 3.4", "as etcd 3.6"])
+@pytest.mark.parametrize("message", REFUSALS)
+def test_refusal_names_the_fix(start_member: Any, message: str, more: tuple[str, ...]) -> None:
+    error = {**dict.fromkeys((*more, "message"), message), "code": 3}
+    member = start_member(lambda link: link.sendall(http_response("400 Bad Request", error)))
+    with closing(EtcdStore((member.url,), TIMEOUT_S)) as store:
+        with pytest.raises(StoreError, match=REFUSALS[message]) as caught:
+            store.transact({}, {"a": 1})
+        assert message in str(caught.value)
+        assert member.url in str(caught.value)
+    assert member.request_count == 1
+
+
+def test_too_many_requests_is_transient(start_member: Any) -> None:
+    error = {"code": 8, "message": "etcdserver: too many requests"}
+    member = start_member(lambda link: link.sendall(http_response("429 Too Many Requests", error)))
+    with closing(EtcdStore((member.url,), TIMEOUT_S)) as store:
+        assert isinstance(store.read(("",)), Unavailable)
+
+
+def test_write_at_the_quota_is_unavailable_and_not_sent_again(start_member: Any) -> None:
+    error = {"code": 8, "message": "etcdserver: mvcc: database space exceeded"}
+    member = start_member(lambda link: link.sendall(http_response("429 Too Many Requests", error)))
+    with closing(EtcdStore((member.url, member.url), TIMEOUT_S)) as store:
+        answer = store.transact({}, {"a": 1})
+    assert isinstance(answer, Unavailable)
+    assert "defragment" in answer.reason
+    assert member.request_count == 1
+
+
+@pytest.mark.parametrize(("status", "problem"), [("404 Not Found", "HTTP 404"), ("200 OK", "has no value for etcd_")])
+def test_member_without_metrics_is_reported(start_member: Any, status: str, problem: str) -> None:
+    member = start_member(lambda link: link.sendall(http_response(status, {})))
+    with closing(EtcdStore((member.url,), TIMEOUT_S)) as store:
+        space = store.read_space()
+    assert space.members == {}
+    assert problem in space.problems[member.url]
+
+
+def test_server_without_gateway_is_reported(start_member: Any) -> None:
+    member = start_member(lambda link: link.sendall(b"HTTP/1.1 404 Not Found\r\nContent-Length: 9\r\n\r\nNot Found"))
+    with closing(EtcdStore((member.url,), TIMEOUT_S)) as store, pytest.raises(StoreError, match="enable-grpc-gateway"):
+        store.read(("",))
+
+
+@pytest.mark.parametrize("url", ["", "host:2379", "ftp://host", "http://", "http://host/path", "http://host:port"])
+def test_invalid_endpoint_is_refused(url: str) -> None:
+    with pytest.raises(ValueError, match=r"endpoint|port"):
+        EtcdStore((url,), TIMEOUT_S)

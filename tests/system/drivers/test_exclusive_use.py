@@ -1,0 +1,69 @@
+"""Which configurations of OCF agents name the same thing."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from hacore.drivers.services import Config, describe_service, list_exclusive_uses
+
+
+def have_conflict(first: str, second: str) -> bool:
+    def list_uses(sid: str, text: str) -> set[str]:
+        agent, *pairs = text.split(",")
+        parameters = dict(pair.split("=", 1) for pair in pairs)
+        return set(list_exclusive_uses(sid, {"agent": f"heartbeat:{agent}", "parameters": parameters}))
+
+    return bool(list_uses("ocf:first", first) & list_uses("ocf:second", second))
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        ("LVM-activate,vgname=data,lvname=a", "LVM,volgrpname=/dev/data/"),
+        ("drbd,drbd_resource=r0", "other,drbd_resource=r0,x=1"),
+        ("IPaddr2,ip=2001:DB8:0::1/64", "IPv6addr,ipv6addr=2001:db8::1"),
+        ("Filesystem,device=/dev/mapper/my--vg-lv", "Filesystem,device=/dev//my-vg/lv"),
+        ("Filesystem,device=-U AB-12", "Filesystem,device=/dev/disk/by-uuid/AB-12"),
+        ("Filesystem,device=LABEL=data", "Filesystem,device=--label data"),
+        ("Filesystem,device=/srv/disk.img,options=loop", "iSCSILogicalUnit,path=/srv/./disk.img"),
+        ("docker,image=a", "docker,image=b,name=first"),
+        ("mysql", "mariadb,datadir=/var/lib/mysql/"),
+        ("unknown,a=1,b=2", "unknown,b=2,a=1,c="),
+    ],
+)
+def test_same_thing_conflicts(first: str, second: str) -> None:
+    assert have_conflict(first, second)
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        ("LVM-activate,vgname=data", "ZFS,pool=data"),
+        ("LVM-activate,vgname=data", "Filesystem,device=/dev/data/lv"),
+        ("Filesystem,device=server:/srv", "Filesystem,device=server:/srv"),
+        ("Filesystem,device=//server/srv", "Filesystem,device=//server/srv"),
+        ("Filesystem,device=/srv,options=bind", "Filesystem,device=/srv,options=bind"),
+        ("docker,image=a", "docker,image=a"),
+        ("unknown,a=1", "unknown,a=2"),
+        ("Dummy", "Dummy"),
+    ],
+)
+def test_different_or_shareable_things_do_not_conflict(first: str, second: str) -> None:
+    assert not have_conflict(first, second)
+
+
+def test_invalid_member_does_not_hide_the_others() -> None:
+    assert "db.service" in list_exclusive_uses("group:shop", {"members": ["unit:db", "ocf:invalid"]})
+
+
+KEYS = st.sampled_from(["agent", "parameters", "device", "members", "unit", "a", "file"])
+VALUES = st.recursive(
+    st.sampled_from([None, 1, True, "", "ocf:a", "unit:a", "heartbeat:Filesystem"]),
+    lambda inner: st.lists(inner, max_size=2) | st.dictionaries(KEYS, inner, max_size=3),
+)
+
+
+@given(st.sampled_from(["ocf:a", "unit:a", "group:a", "vm:a", "proc:a", "new:a", ""]), st.dictionaries(KEYS, VALUES))
+def test_any_configuration_is_described(sid: str, config: Config) -> None:
+    """An exception would end each master in turn."""
+    assert sid in describe_service(sid, config).uses

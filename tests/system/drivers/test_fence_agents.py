@@ -1,0 +1,307 @@
+"""Fence agents: a node counts as off only if its devices report so after a power-off."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from hacore.drivers.fencing.agent_rules import REFUSED_AGENTS
+from hacore.drivers.fencing.agents import PowerError, find_agents, power_off, query_status, read_metadata
+from hacore.linux.clock import now_s
+from hacore.linux.process_tree import descendants
+from hacore.linux.procfs import is_alive, read_process
+from tests.support.bmc import PASSWORD, PowerSwitch, needs_ipmi, serve_bmcs
+from tests.support.fence_agent import write_fence_agent
+from tests.support.needs import needs
+
+AGENT_SCRIPT = """
+# Its parameters say what it does: $off and $status are commands.
+echo "$action $name" >> "$log"
+case $action in off) eval "$off" ;; status) eval "$status" ;; *) exit 1 ;; esac
+"""
+AGENT_PARAMETERS = ("off", "status", "log", "name", "password", "plug", "plug_separator")
+STATUS_OFF, STATUS_ON = "echo Status: OFF; exit 2", "echo Status: ON; exit 0"
+HANG_SCRIPT = 'sleep 1000 & echo $! > "$log.child"; wait'
+OUTLET_ON, OUTLET_OFF = "1", "2"
+SNMP_TOOL = """#!/bin/sh
+# snmpget, snmpset and snmpwalk for an APC power switch whose outlets are files.
+for last; do :; done
+outlet() { echo "$0" | sed "s/snmp[a-z]*$/outlet${1##*.}/"; }
+case $0 in
+*walk) echo .1.3.6.1.2.1.1.2.0 .1.3.6.1.4.1.318.1.3.4.5 ;;
+*get) echo "$last $(cat "$(outlet "$last")")" ;;
+*set) object=$(echo "$*" | grep -o "[.]1[.]3[.0-9]*"); echo "$last" > "$(outlet "$object")" ;;
+esac
+"""
+SBIN = Path("/usr/sbin")
+FENCING_PAGE = Path(__file__).parents[3] / "docs/fencing.md"
+MAX_WAIT_S = 30.0
+"""Longer than any working agent takes, even on a busy machine."""
+
+
+@pytest.fixture
+def log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The log of the requests to the agent fence_test."""
+    write_fence_agent(tmp_path / "fence_test", AGENT_SCRIPT, AGENT_PARAMETERS)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    return tmp_path / "log"
+
+
+def device(log: Path, off: str = "exit 0", status: str = STATUS_OFF, name: str = "a") -> dict[str, Any]:
+    return {"agent": "fence_test", "parameters": {"off": off, "status": status, "log": str(log), "name": name}}
+
+
+def logged_calls(log: Path) -> list[str]:
+    return log.read_text().split("\n")[:-1]
+
+
+def is_running(pid: int) -> bool:
+    process = read_process(pid)
+    return process is not None and is_alive(process)
+
+
+def wait_for(what: str, condition: Callable[[], object]) -> None:
+    until_s = now_s() + MAX_WAIT_S
+    while not condition():
+        assert now_s() < until_s, f"timed out waiting for {what}"
+        time.sleep(0.01)
+
+
+def power_off_error(levels: list[list[dict[str, Any]]], within_s: float = MAX_WAIT_S) -> str:
+    with pytest.raises(PowerError) as problem:
+        power_off(levels, now_s() + within_s)
+    return str(problem.value)
+
+
+def test_status_off_after_power_off_is_evidence(log: Path) -> None:
+    power_off([[device(log)]], now_s() + MAX_WAIT_S)
+    assert logged_calls(log) == ["off a", "status a"]
+
+
+@pytest.mark.parametrize(
+    ("off", "status", "because"),
+    [
+        ("echo no such plug; exit 1", STATUS_OFF, "fence_test off exited with 1: no such plug"),
+        ("exit 0", STATUS_ON, "switched off, but the status is on"),
+        ("exit 0", "exit 1", "fence_test status exited with 1"),
+        ("exit 0", "echo Status: OFF", "fence_test status exited with 0: Status: OFF"),
+        ("exit 0", "exit 2", "fence_test status exited with 2"),
+        ("exit 0", "echo usage: fence_test >&2; exit 2", "fence_test status exited with 2: usage: fence_test"),
+        ("exit 0", "echo Status: OFFLINE; exit 2", "fence_test status exited with 2: Status: OFFLINE"),
+        (
+            "echo Success: Already OFF",
+            STATUS_OFF,
+            "fence_test had nothing to switch off; it may control another machine",
+        ),
+    ],
+)
+def test_nothing_else_is_evidence(log: Path, off: str, status: str, because: str) -> None:
+    assert power_off_error([[device(log, off, status)]]) == f"level 1: {because}"
+    assert logged_calls(log)[0] == "off a"
+
+
+@pytest.mark.parametrize(
+    ("agent", "plug", "status", "because"),
+    [
+        ("fence_virsh", "a", STATUS_OFF, "nothing to switch off"),
+        ("fence_redfish", "a,b", STATUS_OFF, "nothing to switch off"),
+        ("fence_redfish", "a", STATUS_ON, "the status is on"),
+    ],
+)
+def test_recent_on_is_not_enough(log: Path, agent: str, plug: str, status: str, because: str) -> None:
+    write_fence_agent(log.parent / agent, AGENT_SCRIPT, AGENT_PARAMETERS)
+    it = {**device(log, "echo Success: Already OFF", status), "agent": agent}
+    it["parameters"]["plug"] = plug
+    with pytest.raises(PowerError, match=because):
+        power_off([[it]], now_s() + MAX_WAIT_S, [it])
+
+
+@pytest.mark.parametrize(
+    ("agent", "given", "used"),
+    [("fence_ipmilan", {}, "0"), ("fence_ipmilan", {"power_wait": "3"}, "3"), ("fence_apc", {}, "")],
+)
+def test_agent_of_a_bmc_does_not_sleep_by_default(log: Path, agent: str, given: dict[str, str], used: str) -> None:
+    script = f'test $action = off && echo "$power_wait" > {log} && exit; {STATUS_OFF}'
+    write_fence_agent(log.parent / agent, script, ["power_wait"])
+    power_off([[{"agent": agent, "parameters": given}]], now_s() + MAX_WAIT_S)
+    assert logged_calls(log) == [used]
+
+
+def test_metadata_is_cached_until_the_agent_changes(log: Path) -> None:
+    metadata = read_metadata("fence_test", now_s() + MAX_WAIT_S)
+    assert read_metadata("fence_test", now_s() + MAX_WAIT_S) is metadata
+    write_fence_agent(log.parent / "fence_test", "", ["other"])
+    assert list(read_metadata("fence_test", now_s() + MAX_WAIT_S).parameters) == ["other"]
+
+
+def test_hanging_agent_is_killed_with_its_children(log: Path) -> None:
+    begin_s = now_s()
+    assert power_off_error([[device(log, HANG_SCRIPT)]], 1.0) == "level 1: fence_test off timed out"
+    assert now_s() - begin_s < MAX_WAIT_S / 2
+    child = int((log.parent / "log.child").read_text())
+    wait_for("its child to end", lambda: not is_running(child))
+
+
+def test_agent_is_killed_in_time_even_if_its_starter_died(log: Path) -> None:
+    levels, child = [[device(log, HANG_SCRIPT)]], log.parent / "log.child"
+    script = f"from hacore.drivers import fence_agents, clock; fence_agents.power_off({levels!r}, clock.now_s() + 2)"
+    with subprocess.Popen([sys.executable, "-c", script]) as starter:
+        wait_for("the agent to hang", lambda: child.exists() and child.read_text().endswith("\n"))
+        starter.kill()
+    wait_for("it to end", lambda: not is_running(int(child.read_text())))
+
+
+def test_no_agent_is_started_after_the_deadline(log: Path) -> None:
+    assert power_off_error([[device(log)]], 0.0) == "level 1: no time left to run fence_test metadata"
+    assert not log.exists()
+
+
+def test_levels_are_tried_in_order_until_one_works(log: Path) -> None:
+    first, second = device(log, "exit 1"), device(log, name="b")
+    power_off([[first], [second], [device(log, name="c")]], now_s() + MAX_WAIT_S)
+    assert logged_calls(log) == ["off a", "off b", "status b"]
+
+
+def test_hanging_level_leaves_time_for_the_next(log: Path) -> None:
+    power_off([[device(log, HANG_SCRIPT)], [device(log, name="b")]], now_s() + 4.0)
+    assert logged_calls(log) == ["off a", "off b", "status b"]
+
+
+def test_all_devices_of_a_level_are_off_before_their_status_is_queried(log: Path) -> None:
+    slow = device(log, 'sleep 0.5; echo "slow done" >> "$log"', name="slow")
+    power_off([[slow, device(log)]], now_s() + MAX_WAIT_S)
+    calls = logged_calls(log)
+    assert sorted(calls[:2]) == ["off a", "off slow"]
+    assert calls[2] == "slow done"
+    assert sorted(calls[3:]) == ["status a", "status slow"]
+
+
+@pytest.mark.parametrize("first", [True, False])
+def test_level_fails_if_one_device_is_still_on(log: Path, first: bool) -> None:
+    both = [device(log, status=STATUS_ON), device(log, name="b")]
+    assert "the status is" in power_off_error([both if first else both[::-1]])
+
+
+def test_secret_is_read_from_its_file(log: Path, tmp_path: Path) -> None:
+    secret = tmp_path / "secret"
+    secret.write_text("s3cret\n")
+    it = device(log, status=f'test "$password" = s3cret && {STATUS_OFF}')
+    it["parameters"]["password"] = {"file": str(secret)}
+    power_off([[it]], now_s() + MAX_WAIT_S)
+    secret.write_text("two\nlines\n")
+    assert power_off_error([[it]]) == f"level 1: {secret}: more than one line"
+    secret.unlink()
+    assert power_off_error([[it]]) == f"level 1: {secret}: No such file or directory"
+
+
+def test_agent_is_not_run_with_a_parameter_that_it_does_not_know(log: Path) -> None:
+    """It would ignore the parameter and use the default, which may be another machine."""
+    it = device(log)
+    it["parameters"]["stauts"] = STATUS_ON
+    assert "there is no parameter 'stauts'; did you mean 'status'?" in power_off_error([[it]])
+    with pytest.raises(PowerError, match="stauts"):
+        query_status(it, now_s() + MAX_WAIT_S)
+    assert not log.exists()
+
+
+def test_missing_agent_is_reported() -> None:
+    assert power_off_error([[{"agent": "fence_nothing"}]]).startswith("level 1: fence_nothing is not installed")
+
+
+# --------------------------------------------------------------------------------------------------- real agents
+
+
+def real_device(agent: str, **parameters: str) -> dict[str, Any]:
+    return {"agent": agent, "parameters": parameters}
+
+
+@needs("fence_dummy")
+def test_refused_agent_is_not_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It would report off. The settings may contain it: written by hand, or by an earlier version."""
+    plug = tmp_path / "plug"
+    plug.write_text("on")
+    dummy = real_device("fence_dummy", status_file=str(plug))
+    assert "fence_dummy cannot be used: it switches nothing" in power_off_error([[dummy]])
+    assert plug.read_text() == "on"
+    (tmp_path / "fence_renamed").symlink_to(SBIN / "fence_dummy")
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    assert "fence_renamed cannot be used" in power_off_error([[{**dummy, "agent": "fence_renamed"}]])
+    assert plug.read_text() == "on"
+
+
+@needs("fence_ipmilan")
+def test_boolean_parameter_can_be_false(tmp_path: Path) -> None:
+    """fence_ipmilan itself takes use_sudo=0 for yes."""
+    tool = tmp_path / "ipmitool"
+    tool.write_text("#!/bin/sh\necho Chassis Power is on\n")
+    tool.chmod(0o755)
+    bmc = real_device("fence_ipmilan", ip="192.0.2.1", ipmitool_path=str(tool), use_sudo="0", sudo_path="/bin/false")
+    assert query_status(bmc, now_s() + MAX_WAIT_S) == "on"
+
+
+@needs("fence_apc_snmp")
+def test_every_plug_of_a_list_is_switched_off(tmp_path: Path) -> None:
+    """Left to itself, fence_apc_snmp switches the first one only, and reports off."""
+    for tool in ("snmpget", "snmpset", "snmpwalk"):
+        (tmp_path / tool).write_text(SNMP_TOOL)
+        (tmp_path / tool).chmod(0o755)
+    outlets = [tmp_path / f"outlet{number}" for number in (1, 2, 3)]
+    for outlet in outlets:
+        outlet.write_text(OUTLET_ON)
+    tools = {f"{tool}_path": str(tmp_path / tool) for tool in ("snmpget", "snmpset", "snmpwalk")}
+    pdu = real_device("fence_apc_snmp", ip="192.0.2.1", port="1,2", power_wait="0", **tools)
+    assert query_status(pdu, now_s() + MAX_WAIT_S) == "on"
+    power_off([[pdu]], now_s() + MAX_WAIT_S)
+    assert [outlet.read_text().strip() for outlet in outlets] == [OUTLET_OFF, OUTLET_OFF, OUTLET_ON]
+    assert "nothing to switch off" in power_off_error([[pdu]])
+
+
+@pytest.fixture
+def node() -> Iterator[subprocess.Popen[bytes]]:
+    """A node: a PID namespace with processes, which ends with its first process."""
+    unshare = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"]
+    with subprocess.Popen([*unshare, "sh", "-c", "sleep 1000 & setsid sleep 1000 & wait"]) as process:
+        yield process
+        process.kill()
+
+
+@needs_ipmi
+@needs(namespaces=True)
+def test_fence_ipmilan_switches_a_node_off(node: subprocess.Popen[bytes]) -> None:
+    wait_for("the node to boot", lambda: len(descendants(node.pid)) == 3)
+    inside = descendants(node.pid)
+    switch = PowerSwitch(node.kill, lambda: node.poll() is None)
+    with serve_bmcs(switch):
+        ipmi = {"agent": "fence_ipmilan", "parameters": switch.parameters}
+        wrong = {**ipmi, "parameters": {**switch.parameters, "password": f"not {PASSWORD}"}}
+        assert query_status(ipmi, now_s() + MAX_WAIT_S) == "on"
+        assert "fence_ipmilan off exited with 1" in power_off_error([[wrong]])
+        assert node.poll() is None
+        power_off([[wrong], [ipmi]], now_s() + MAX_WAIT_S)
+        assert [pid for pid in inside if is_running(pid)] == []
+        assert switch.commands == ["off"]
+        assert query_status(ipmi, now_s() + MAX_WAIT_S) == "off"
+    assert "fence_ipmilan off" in power_off_error(
+        [[{**ipmi, "parameters": {**switch.parameters, "login_timeout": "1"}}]], 4.0
+    )
+
+
+@needs("fence_ipmilan")
+def test_documentation_lists_the_agents_that_can_be_used() -> None:
+    rows = re.findall(
+        r"^\| (`fence_.*`) \| (?:yes|no: (.*?))(?: \(\[source\].*)? \|$", FENCING_PAGE.read_text(), re.MULTILINE
+    )
+    documented = {agent: reason for agents, reason in rows for agent in re.findall(r"`(\w+)`", agents)}
+    assert documented.keys() >= REFUSED_AGENTS.keys()
+    installed = find_agents(MAX_WAIT_S)
+    assert {agent: documented[agent] for agent in installed if agent in documented} == {
+        agent: reason for agent, reason in installed.items() if agent in documented
+    }

@@ -1,0 +1,455 @@
+"""Services of types ``vm`` and ``ct``, with fake Proxmox programs that keep state and record their calls."""
+
+import json
+import os
+import shutil
+import signal
+import subprocess
+import time
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from hacore.drivers.services import ResourceError, helper_process, process_search, proxmox, resource_for, validate
+from hacore.drivers.services.base import ResourceDriver
+from hacore.linux.procfs import Process
+from tests.support.other_user import NOBODY_UID, needs_root, open_path
+
+__all__ = ["open_path"]
+
+TOOL = """#!/bin/sh
+cd {place}
+tool=${{0##*/}} verb=$1 id=$2
+echo "$tool $*" >> calls
+[ -e $verb.does ] && . ./$verb.does
+case $tool in qm) place=qemu-server;; pct) place=lxc;; esac
+here=${{HACORE_NODE:-$(cat here)}}
+conf=nodes/${{here##*/}}/$place/$id.conf
+if ! [ -e pve/$conf ]; then echo "Configuration file '$conf' does not exist" >&2; exit 2; fi
+state=state.$id
+case $verb in
+status) echo "status: $(cat $state)";;
+config) cat pve/$conf;;
+start) echo running > $state;;
+shutdown | stop) echo stopped > $state;;
+migrate) mv pve/$conf pve/nodes/$3/$place/;;
+esac
+"""
+PVESH = """#!/bin/sh
+cd {place}
+echo "pvesh $*" >> calls
+id=${{2%/status/current}}
+printf '{{"status": "%s", "cpus": 2}}' "$(cat state.${{id##*/}})"
+"""
+
+EACH_SID = pytest.mark.parametrize("sid", ["vm:100", "ct:101"])
+TOOLS = {"vm:100": "qm", "ct:101": "pct"}
+
+
+class FakeProxmox:
+    """A cluster of three nodes, and the programs on the local one."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.cgroups: set[str] = set()
+        for node in ("pve1", "pve2", "pve3"):
+            for place in ("qemu-server", "lxc"):
+                (self.pve / "nodes" / node / place).mkdir(parents=True)
+        (directory / "bin").mkdir()
+        for name, script in (("qm", TOOL), ("pct", TOOL), ("pvesh", PVESH)):
+            self.write(f"bin/{name}", script.format(place=directory)).chmod(0o755)
+        self.set_local_node("pve1")
+        self.write_members()
+        for number, place in ((100, "qemu-server"), (101, "lxc")):
+            self.write(f"pve/nodes/pve1/{place}/{number}.conf", "cores: 2\n")
+            self.write(f"state.{number}", "stopped\n")
+
+    @property
+    def pve(self) -> Path:
+        return self.directory / "pve"
+
+    def write(self, name: str, content: str) -> Path:
+        path = self.directory / name
+        path.write_text(content)
+        return path
+
+    def set_local_node(self, node: str) -> None:
+        self.local_node = node
+        self.write("here", node)
+
+    def write_members(self, *, quorate: int = 1, offline: str = "") -> None:
+        nodes = {
+            node: {"id": 1, "online": int(node != offline), "ip": "192.0.2.1"} for node in ("pve1", "pve2", "pve3")
+        }
+        content = {"nodename": self.local_node, "cluster": {"name": "c", "quorate": quorate}, "nodelist": nodes}
+        self.write("pve/.members", json.dumps(content))
+
+    def resource(self, sid: str) -> ResourceDriver:
+        return resource_for(sid, self.directory, self.local_node)
+
+    def state(self, sid: str) -> str:
+        return (self.directory / f"state.{sid[3:]}").read_text().strip()
+
+    def nodes_with(self, sid: str) -> list[str]:
+        return [path.parts[-3] for path in self.pve.glob(f"nodes/*/*/{sid[3:]}.conf")]
+
+    def calls(self, *verbs: str) -> list[str]:
+        """Return the calls with these verbs, or all that change something."""
+        asked = (self.directory / "calls").read_text().splitlines()
+        verbs = verbs or ("start", "shutdown", "stop", "migrate")
+        return [call for call in asked if call.split()[1] in verbs]
+
+
+@pytest.fixture
+def proxmox_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeProxmox:
+    made = FakeProxmox(tmp_path)
+    monkeypatch.setattr(proxmox, "PVE_ROOT", made.pve)
+    monkeypatch.setattr(helper_process, "GRACE_S", 0.1)
+    monkeypatch.setenv("PATH", str(tmp_path / "bin"), prepend=":")
+
+    def in_cgroup(_: Iterable[Process], path: str) -> set[int]:
+        return {1} if path in made.cgroups else set()
+
+    monkeypatch.setattr(process_search, "in_cgroup", in_cgroup)
+    return made
+
+
+# --------------------------------------------------------------------------------------------- start, probe and stop
+
+
+@EACH_SID
+def test_start_probe_stop(proxmox_cluster: FakeProxmox, sid: str) -> None:
+    resource = proxmox_cluster.resource(sid)
+    validate(sid, {})
+    assert not resource.probe(sid, {})
+    resource.start(sid, {})
+    resource.start(sid, {})
+    assert resource.probe(sid, {})
+    resource.stop(sid, {}, 30)
+    resource.stop(sid, {}, 30)
+    assert not resource.probe(sid, {})
+    assert proxmox_cluster.calls() == [f"{TOOLS[sid]} start {sid[3:]}", f"{TOOLS[sid]} shutdown {sid[3:]} --timeout 30"]
+
+
+@EACH_SID
+@pytest.mark.parametrize("state", ["running", "paused", "suspended", "prelaunch", "unknown", "whatever"])
+def test_any_state_but_stopped_runs(proxmox_cluster: FakeProxmox, sid: str, state: str) -> None:
+    proxmox_cluster.write(f"state.{sid[3:]}", state)
+    assert proxmox_cluster.resource(sid).probe(sid, {})
+
+
+@pytest.mark.parametrize(("sid", "group"), [("vm:100", "/qemu.slice/100.scope"), ("ct:101", "/lxc/101")])
+@pytest.mark.parametrize("here", ["pve1", "pve2"])
+def test_guest_with_processes_runs_despite_its_status(
+    proxmox_cluster: FakeProxmox, sid: str, group: str, here: str
+) -> None:
+    """On pve1 the processes have survived a stop; on pve2 they arrive by live migration, before the configuration."""
+    proxmox_cluster.set_local_node(here)
+    resource = proxmox_cluster.resource(sid)
+    assert not resource.probe(sid, {})
+    proxmox_cluster.cgroups.add(group)
+    assert resource.probe(sid, {})
+
+
+@pytest.mark.parametrize(
+    "words", [("perl", "/usr/sbin/qm", "start", "100"), ("task UPID:pve1:1:2:3:qmstart:100:root:",)]
+)
+def test_guest_being_started_counts_as_running(proxmox_cluster: FakeProxmox, words: tuple[str, ...]) -> None:
+    waiting = proxmox_cluster.write("waiting", "sleep 1000; true")
+    words = (words[0], "-c", f". {waiting}", *words[1:])
+    with subprocess.Popen(words, executable="/bin/sh", start_new_session=True) as child:
+        try:
+            assert proxmox_cluster.resource("vm:100").probe("vm:100", {})
+            assert not proxmox_cluster.resource("ct:101").probe("ct:101", {})
+        finally:
+            os.killpg(child.pid, signal.SIGKILL)
+
+
+@needs_root
+@pytest.mark.parametrize("words", [("qm", "start", "100"), ("task UPID:pve1:1:2:3:qmstart:100:root:",)])
+@pytest.mark.parametrize(
+    ("user", "mode", "passes"),
+    [(NOBODY_UID, 0o755, False), (0, 0o4755, False), (0, 0o755, True)],
+    ids=["another user", "set-user-ID program", "root"],
+)
+def test_process_of_another_user_does_not_pass_for_a_start(
+    proxmox_cluster: FakeProxmox, open_path: Path, words: tuple[str, ...], user: int, mode: int, *, passes: bool
+) -> None:
+    """Nor does sudo, which any user can run with these arguments: it waits for a password as root."""
+    program = Path(shutil.copy("/usr/bin/yes", open_path))
+    program.chmod(mode)
+    with subprocess.Popen(
+        words, executable=program, user=user, group=user, extra_groups=(), cwd="/", stdout=subprocess.PIPE
+    ) as process:
+        try:
+            assert process.stdout
+            process.stdout.read(1)  # Popen returns before the kernel has set the command line
+            assert proxmox_cluster.resource("vm:100").probe("vm:100", {}) is passes
+        finally:
+            process.kill()
+
+
+@EACH_SID
+def test_guest_that_does_not_shut_down_is_powered_off(proxmox_cluster: FakeProxmox, sid: str) -> None:
+    resource = proxmox_cluster.resource(sid)
+    resource.start(sid, {})
+    proxmox_cluster.write("shutdown.does", "echo 'VM is locked (backup)' >&2; exit 255")
+    resource.stop(sid, {"stop_timeout_s": 1}, None)
+    assert not resource.probe(sid, {})
+    assert proxmox_cluster.calls("stop") == [f"{TOOLS[sid]} stop {sid[3:]} --skiplock 1"]
+
+
+def test_zero_timeout_skips_the_shutdown(proxmox_cluster: FakeProxmox) -> None:
+    resource = proxmox_cluster.resource("vm:100")
+    resource.start("vm:100", {})
+    resource.stop("vm:100", {}, 0)
+    assert proxmox_cluster.calls("shutdown", "stop") == ["qm stop 100 --skiplock 1"]
+
+
+def test_guest_that_survives_its_stop_is_reported(
+    proxmox_cluster: FakeProxmox, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(proxmox, "KILL_WAIT_S", 0.5)
+    proxmox_cluster.cgroups.add("/qemu.slice/100.scope")
+    with pytest.raises(ResourceError, match="qm has stopped it, but some of its processes still run on pve1"):
+        proxmox_cluster.resource("vm:100").stop("vm:100", {}, 0)
+
+
+@pytest.fixture
+def quick_proxmox(proxmox_cluster: FakeProxmox, monkeypatch: pytest.MonkeyPatch) -> FakeProxmox:
+    monkeypatch.setattr(proxmox, "CALL_TIMEOUT_S", 1.0)
+    monkeypatch.setattr(proxmox, "KILL_WAIT_S", 1.0)
+    return proxmox_cluster
+
+
+@pytest.mark.parametrize("hangs", ["status", "config", "start"])
+def test_hanging_start_times_out(quick_proxmox: FakeProxmox, hangs: str) -> None:
+    quick_proxmox.write(f"{hangs}.does", "exec sleep 1000")
+    began_s = time.monotonic()
+    with pytest.raises(ResourceError, match=f"^vm:100: 'qm {hangs} 100' timed out after 1 s$"):
+        quick_proxmox.resource("vm:100").start("vm:100", {"start_timeout_s": 1})
+    assert time.monotonic() - began_s < 10
+
+
+def test_hanging_stop_times_out(quick_proxmox: FakeProxmox) -> None:
+    resource = quick_proxmox.resource("vm:100")
+    resource.start("vm:100", {})
+    quick_proxmox.write("stop.does", "exec sleep 1000")
+    with pytest.raises(ResourceError, match=r"^vm:100: 'qm stop 100 --skiplock 1' timed out after 1 s$"):
+        resource.stop("vm:100", {}, 0)
+
+
+def test_hanging_shutdown_is_followed_by_a_forced_stop(quick_proxmox: FakeProxmox) -> None:
+    resource = quick_proxmox.resource("vm:100")
+    resource.start("vm:100", {})
+    quick_proxmox.write("shutdown.does", "exec sleep 1000")
+    resource.stop("vm:100", {}, 1)
+    assert not resource.probe("vm:100", {})
+    assert quick_proxmox.calls("stop") == ["qm stop 100 --skiplock 1"]
+
+
+# ------------------------------------------------------------------------------------------------- what is unclear
+
+
+def unmount_pmxcfs(cluster: FakeProxmox) -> None:
+    cluster.pve.rename(cluster.directory / "unmounted")
+    cluster.pve.mkdir()
+
+
+def duplicate_config(cluster: FakeProxmox) -> None:
+    cluster.write("pve/nodes/pve3/qemu-server/100.conf", "")
+
+
+def status_script(script: str) -> Callable[[FakeProxmox], object]:
+    return lambda cluster: cluster.write("status.does", f"{script}; exit")
+
+
+@pytest.mark.parametrize(
+    ("spoil", "why"),
+    [
+        (unmount_pmxcfs, "find .*/pve/nodes: .*No such file"),
+        (duplicate_config, "its configuration exists on several nodes: "),
+        (status_script("true"), "qm status printed ''"),
+        (status_script("echo stopped"), "qm status printed 'stopped'"),
+        (status_script("echo status: not stopped"), "qm status printed 'status: not stopped'"),
+        (status_script("echo state: stopped"), "qm status printed 'state: stopped'"),
+        (status_script("echo status: stopped; echo no >&2; exit 1"), r"qm status: no \(exit code 1\)"),
+        (status_script("echo status: stopped; kill -9 $$"), "qm status: "),
+    ],
+)
+def test_unclear_state_is_an_error(
+    proxmox_cluster: FakeProxmox, spoil: Callable[[FakeProxmox], object], why: str
+) -> None:
+    spoil(proxmox_cluster)
+    resource = proxmox_cluster.resource("vm:100")
+    for unclear in (
+        lambda: resource.probe("vm:100", {}),
+        lambda: resource.start("vm:100", {}),
+        lambda: resource.stop("vm:100", {}, 0),
+    ):
+        with pytest.raises(ResourceError, match=f"^vm:100: {why}"):
+            unclear()
+    assert not (proxmox_cluster.directory / "calls").exists() or proxmox_cluster.calls() == []
+
+
+# -------------------------------------------------------------------------------------------- from node to node
+
+
+@EACH_SID
+def test_configuration_is_moved_from_a_fenced_node(proxmox_cluster: FakeProxmox, sid: str) -> None:
+    proxmox_cluster.write(f"state.{sid[3:]}", "stopped\n")
+    proxmox_cluster.set_local_node("pve2")
+    proxmox_cluster.write_members(offline="pve1")
+    resource = proxmox_cluster.resource(sid)
+    assert not resource.probe(sid, {})
+    resource.take_over(sid, {}, ["pve1"])
+    assert proxmox_cluster.nodes_with(sid) == ["pve2"]
+    resource.start(sid, {})
+    assert resource.probe(sid, {})
+
+
+@EACH_SID
+def test_configuration_is_moved_from_an_online_node_if_stopped(proxmox_cluster: FakeProxmox, sid: str) -> None:
+    proxmox_cluster.set_local_node("pve2")
+    proxmox_cluster.resource(sid).take_over(sid, {}, ["pve1"])
+    assert proxmox_cluster.nodes_with(sid) == ["pve2"]
+    kind = "qemu" if sid == "vm:100" else "lxc"
+    assert proxmox_cluster.calls("get") == [
+        f"pvesh get /nodes/pve1/{kind}/{sid[3:]}/status/current --output-format json"
+    ]
+
+
+@EACH_SID
+def test_guest_that_runs_elsewhere_is_not_moved(proxmox_cluster: FakeProxmox, sid: str) -> None:
+    proxmox_cluster.write(f"state.{sid[3:]}", "running\n")
+    proxmox_cluster.set_local_node("pve2")
+    resource = proxmox_cluster.resource(sid)
+    assert not resource.probe(sid, {})
+    with pytest.raises(ResourceError, match="pve1 has its configuration, and it may run there"):
+        resource.take_over(sid, {}, ["pve1"])
+    assert proxmox_cluster.nodes_with(sid) == ["pve1"]
+
+
+def test_no_configuration_is_moved_without_quorum(proxmox_cluster: FakeProxmox) -> None:
+    proxmox_cluster.set_local_node("pve2")
+    proxmox_cluster.write_members(quorate=0, offline="pve1")
+    with pytest.raises(ResourceError, match="has no quorum"):
+        proxmox_cluster.resource("vm:100").take_over("vm:100", {}, ["pve1"])
+    proxmox_cluster.write("pve/.members", "{")
+    with pytest.raises(ResourceError, match="did not print a JSON object"):
+        proxmox_cluster.resource("vm:100").take_over("vm:100", {}, ["pve1"])
+    assert proxmox_cluster.nodes_with("vm:100") == ["pve1"]
+
+
+def test_unknown_guest_is_reported(proxmox_cluster: FakeProxmox) -> None:
+    resource = proxmox_cluster.resource("vm:999")
+    assert not resource.probe("vm:999", {})
+    with pytest.raises(ResourceError, match="no node has a guest with this id"):
+        resource.take_over("vm:999", {}, ["pve1"])
+
+
+@pytest.mark.parametrize("offline", ["", "pve1"])
+@pytest.mark.parametrize(("sid", "config"), [("vm:100", {}), ("group:both", {"members": ["ct:101", "vm:100"]})])
+def test_configuration_stays_on_a_node_that_has_not_released_it(
+    proxmox_cluster: FakeProxmox, offline: str, sid: str, config: dict[str, Any]
+) -> None:
+    proxmox_cluster.set_local_node("pve2")
+    proxmox_cluster.write_members(offline=offline)
+    resource = proxmox_cluster.resource(sid)
+    with pytest.raises(ResourceError):
+        resource.start(sid, config)
+    with pytest.raises(ResourceError, match="pve1 has its configuration"):
+        resource.take_over(sid, config, ["pve3"])
+    assert [resource.find_holder(sid, config, [node]) for node in ("pve3", "pve1")] == ["pve1", ""]
+    assert proxmox_cluster.nodes_with("vm:100") == ["pve1"]
+
+
+def test_arriving_guest_is_no_second_copy(proxmox_cluster: FakeProxmox) -> None:
+    proxmox_cluster.set_local_node("pve2")
+    proxmox_cluster.cgroups.add("/qemu.slice/100.scope")
+    assert not proxmox_cluster.resource("vm:100").probe_copy("vm:100", {})
+
+
+def test_virtual_machine_migrates_online(proxmox_cluster: FakeProxmox) -> None:
+    resource = proxmox_cluster.resource("vm:100")
+    resource.start("vm:100", {})
+    assert resource.migrate("vm:100", {}, "pve3")
+    assert proxmox_cluster.calls("migrate", "stop", "shutdown") == ["qm migrate 100 pve3 --online 1"]
+    assert not resource.probe("vm:100", {})
+
+
+def test_container_is_stopped_and_moved(proxmox_cluster: FakeProxmox) -> None:
+    resource = proxmox_cluster.resource("ct:101")
+    resource.start("ct:101", {})
+    assert resource.migrate("ct:101", {}, "pve3")
+    assert proxmox_cluster.calls("migrate", "shutdown") == ["pct shutdown 101 --timeout 60", "pct migrate 101 pve3"]
+    assert proxmox_cluster.state("ct:101") == "stopped"
+
+
+@pytest.mark.parametrize(
+    ("does", "outcome"),
+    [
+        ("exit 0", False),  # nothing has moved
+        ("echo 'no shared storage' >&2; exit 255", r"qm migrate: no shared storage \(exit code 255\)"),
+        ("exec sleep 1000", "timed out after 0.5 s"),
+    ],
+)
+def test_failed_migration(proxmox_cluster: FakeProxmox, does: str, outcome: Any) -> None:
+    resource = proxmox_cluster.resource("vm:100")
+    resource.start("vm:100", {})
+    proxmox_cluster.write("migrate.does", does)
+    if outcome is False:
+        assert resource.migrate("vm:100", {}, "pve3") is False
+    else:
+        with pytest.raises(ResourceError, match=f"^vm:100: .*{outcome}"):
+            resource.migrate("vm:100", {"migrate_timeout_s": 0.5}, "pve3")
+    assert resource.probe("vm:100", {})
+
+
+def test_guest_that_still_runs_here_has_not_migrated(proxmox_cluster: FakeProxmox) -> None:
+    resource = proxmox_cluster.resource("vm:100")
+    resource.start("vm:100", {})
+    proxmox_cluster.cgroups.add("/qemu.slice/100.scope")
+    assert resource.migrate("vm:100", {}, "pve3") is False
+
+
+# -------------------------------------------------------------------------------------------------- configuration
+
+
+@EACH_SID
+def test_guest_with_onboot_is_refused(proxmox_cluster: FakeProxmox, sid: str) -> None:
+    (config,) = proxmox_cluster.pve.glob(f"nodes/pve1/*/{sid[3:]}.conf")
+    config.write_text("cores: 2\nonboot: 1\n")
+    resource = proxmox_cluster.resource(sid)
+    with pytest.raises(
+        ResourceError, match=f"Proxmox starts it when its node boots.* {TOOLS[sid]} set {sid[3:]} --onboot 0"
+    ):
+        resource.start(sid, {})
+    assert not resource.probe(sid, {})
+
+
+@pytest.mark.parametrize("sid", ["vm:web", "vm:99", "vm:0100", "ct:1e3", "ct:-1", "vm:٣٣٣"])
+def test_guest_ids_are_numbers(sid: str) -> None:
+    with pytest.raises(ResourceError, match=r"such as vm:100|bad service id"):
+        validate(sid, {})
+
+
+def test_unknown_settings_are_refused() -> None:
+    with pytest.raises(ResourceError, match=r"unknown key 'memory' \(known: start_timeout_s, stop_timeout_s, migrate"):
+        validate("vm:100", {"memory": 1})
+    with pytest.raises(ResourceError, match="'migrate_timeout_s' must be a number of seconds"):
+        validate("vm:100", {"migrate_timeout_s": "long"})
+
+
+def test_kill_powers_a_guest_off_but_is_not_verified_during_a_migration(proxmox_cluster: FakeProxmox) -> None:
+    resource = proxmox_cluster.resource("vm:100")
+    resource.start("vm:100", {})
+    with (
+        subprocess.Popen(["task UPID:pve1:1:2:3:qmigrate:100:root:"], executable="cat", stdin=subprocess.PIPE),
+        pytest.raises(ResourceError, match="its migration is still in progress"),
+    ):
+        resource.kill("vm:100", {})
+    resource.kill("vm:100", {})
+    assert proxmox_cluster.calls() == ["qm start 100", "qm stop 100 --skiplock 1"]

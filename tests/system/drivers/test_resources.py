@@ -1,0 +1,112 @@
+"""Common to all types of services: ids, configuration, and the locks that show whether they run."""
+
+import os
+import signal
+import subprocess
+import time
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from hacore.drivers.services import ResourceError, ofd_locks, resource_for, validate
+from hacore.drivers.services.process import START_STOP_BYTE, ProcessResource
+from hacore.drivers.services.service_processes import LAUNCH_BYTE
+
+SID = "proc:web"
+
+
+def test_resource_class_is_chosen_by_type(tmp_path: Path) -> None:
+    assert isinstance(resource_for(SID, tmp_path, "node1"), ProcessResource)
+    with pytest.raises(ResourceError, match=r"db:1: unknown type 'db' \(known: ct, group, ocf, proc, unit, vm\)"):
+        resource_for("db:1", tmp_path, "node1")
+
+
+# ------------------------------------------------------------------------------------------------- the lock
+
+
+def test_lock_is_held_by_processes_that_inherited_it(tmp_path: Path) -> None:
+    """The lock belongs to the open file description: it survives fork and exec until the last copy is closed."""
+    path = tmp_path / "lock"
+    fd = os.open(path, os.O_RDWR | os.O_CREAT)
+    other = os.open(path, os.O_RDWR)
+    try:
+        assert ofd_locks.try_lock(fd, LAUNCH_BYTE)
+        assert ofd_locks.try_lock(other, START_STOP_BYTE)
+        assert not ofd_locks.try_lock(other, LAUNCH_BYTE)
+        with subprocess.Popen(["sh", "-c", "sleep 300 & echo $!"], pass_fds=[fd], stdout=subprocess.PIPE) as child:
+            assert child.stdout
+            grandchild = int(child.stdout.readline())
+            child.wait()
+            os.close(fd)
+            assert ofd_locks.is_locked(path, LAUNCH_BYTE)
+            os.kill(grandchild, signal.SIGKILL)
+            while ofd_locks.is_locked(path, LAUNCH_BYTE):  # a kill takes a moment; limited by the test's timeout
+                time.sleep(0.005)
+        assert ofd_locks.is_locked(path, START_STOP_BYTE)
+    finally:
+        os.close(other)
+    assert not ofd_locks.is_locked(path, START_STOP_BYTE)
+
+
+# ------------------------------------------------------------------------------------------------- configuration
+
+
+@pytest.mark.parametrize(
+    ("config", "message"),
+    [
+        ({}, "proc:web: 'command' is missing"),
+        ({"comand": "x"}, "unknown key 'comand' (known: command, stop_timeout_s, directory, environment)"),
+        ({"command": " "}, "'command' is empty"),
+        ({"command": []}, "'command' is empty"),
+        ({"command": [""]}, "'command' is empty"),
+        ({"command": 7}, "'command' must be a shell command line or a list of words"),
+        ({"command": ["sleep", 7]}, "'command' must be a list of strings"),
+        ({"command": "a\0b"}, "zero byte"),
+        ({"command": "x", "stop_timeout_s": "10"}, "'stop_timeout_s' must be a number of seconds, 0 or more"),
+        ({"command": "x", "stop_timeout_s": -1}, "'stop_timeout_s' must be"),
+        ({"command": "x", "stop_timeout_s": True}, "'stop_timeout_s' must be"),
+        ({"command": "x", "stop_timeout_s": float("nan")}, "'stop_timeout_s' must be"),
+        ({"command": "x", "directory": "here"}, "'directory' must be an absolute path"),
+        ({"command": "x", "environment": ["A=1"]}, "'environment' must map names to strings"),
+        ({"command": "x", "environment": {"A": 1}}, "'environment': A must be a string"),
+        ({"command": "x", "environment": {"A=": "1"}}, "'environment': bad name 'A='"),
+        ({"command": "x", "environment": {"HACORE_NODE": "n"}}, "'environment' may not set HACORE_NODE"),
+    ],
+)
+def test_invalid_configuration_is_reported_in_one_line(config: dict[str, Any], message: str) -> None:
+    with pytest.raises(ResourceError) as error:
+        validate(SID, config)
+    assert message in str(error.value)
+    assert "\n" not in str(error.value)
+
+
+@pytest.mark.parametrize("sid", ["web", "proc:", "proc:a b", "proc:../x", ":web", "proc:" + "x" * 101])
+def test_invalid_id_is_reported(sid: str) -> None:
+    with pytest.raises(ResourceError, match="bad service id"):
+        validate(sid, {"command": "x"})
+
+
+def test_good_configuration_passes() -> None:
+    validate(SID, {"command": "exec sleep 1 | cat", "stop_timeout_s": 0.5, "directory": "/", "environment": {"A": "1"}})
+    validate(SID, {"command": ["sleep", "1"]})
+
+
+@pytest.mark.parametrize(
+    ("config", "message"),
+    [
+        ({"command": ["no-such-program"]}, "cannot run 'no-such-program': No such file or directory"),
+        ({"command": "no-such-program --now"}, "cannot run 'no-such-program': command not found"),
+        ({"command": ["/etc/passwd"]}, "cannot run '/etc/passwd': Permission denied"),
+        ({"command": "sleep 1", "directory": "/no/such"}, "cannot enter /no/such: No such file or directory"),
+        ({"command": ["sleep", "x" * 1_000_000]}, "Argument list too long"),
+    ],
+)
+def test_command_that_cannot_be_executed_is_reported(tmp_path: Path, config: dict[str, Any], message: str) -> None:
+    resource = resource_for(SID, tmp_path, "node1")
+    with pytest.raises(ResourceError, match=r"^proc:web: ") as error:
+        resource.start(SID, config)
+    assert message in str(error.value)
+    assert "\n" not in str(error.value)
+    assert not resource.probe(SID, config)
+    resource.stop(SID, config, 0)

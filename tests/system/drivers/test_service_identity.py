@@ -1,0 +1,177 @@
+"""Which processes belong to a ``proc`` service: no other user and no service can influence that, nor can a file system
+that has failed."""
+
+import errno
+import os
+import subprocess
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from types import MappingProxyType
+
+import pytest
+
+from hacore.drivers.services import process_search
+from hacore.drivers.services.process import ProcessResource
+from hacore.drivers.services.service_processes import ServiceProcesses
+from hacore.linux import procfs
+from tests.support.needs import needs_control_groups, needs_fuse
+from tests.support.other_user import NOBODY_UID, needs_root, open_path, run_as_nobody
+from tests.system.drivers.proc_services import (
+    CONFIG,
+    SID,
+    TOKEN,
+    find_pids,
+    python_service,
+    read_log,
+    service_pids,
+    wait_until,
+)
+
+__all__ = ["open_path"]
+
+
+@contextmanager
+def running(
+    *command: str | Path, user: int = NOBODY_UID, variables: Mapping[str, str] = MappingProxyType({})
+) -> Iterator[subprocess.Popen[str]]:
+    """Run a command that prints a line, with no other environment variables; kill it in the end."""
+    with subprocess.Popen(
+        command, stdout=subprocess.PIPE, text=True, cwd="/", env=dict(variables), user=user, group=user, extra_groups=()
+    ) as process:
+        assert process.stdout
+        try:
+            process.stdout.readline()
+            yield process
+        finally:
+            process.kill()
+
+
+SLEEPER = ("/bin/sh", "-c", "echo; exec sleep 1000")
+
+
+@needs_root
+@pytest.mark.usefixtures("search")
+def test_process_of_another_user_does_not_pass_for_the_service(open_path: Path) -> None:
+    """It has the service's environment, as far as that is known to other users."""
+    resource = ProcessResource(open_path / "node1", "node1")
+    resource.start(SID, CONFIG)
+    wait_until(lambda: find_pids(f"sleep\0{TOKEN}", "cmdline"))
+    (pid,) = find_pids(f"sleep\0{TOKEN}", "cmdline")
+    mark = ServiceProcesses(resource.home, SID).file(".mark")
+    assert mark.exists()
+    for secret in (f"/proc/{pid}/environ", mark):
+        assert "Permission denied" in run_as_nobody("cat", secret).stderr
+    known = {"HACORE_SERVICE": f"{resource.home}/{SID}/"}
+    with running(*SLEEPER, variables=known) as forger:
+        os.kill(pid, 9)
+        wait_until(lambda: not resource.probe(SID, CONFIG))
+        resource.start(SID, CONFIG)
+        assert find_pids(f"sleep\0{TOKEN}", "cmdline")
+        resource.stop(SID, CONFIG, 1)
+        assert not resource.probe(SID, CONFIG)
+        assert forger.poll() is None
+
+
+@needs_root
+@needs_control_groups
+def test_environment_does_not_count_where_control_groups_are_available(resource: ProcessResource) -> None:
+    """Even if the service has disclosed it to another user."""
+    resource.start(SID, CONFIG)
+    with running(*SLEEPER, variables=ServiceProcesses(resource.home, SID).read_mark()) as forger:
+        resource.stop(SID, CONFIG, 1)
+        assert forger.poll() is None
+
+
+WRITES_TO_ITS_DESCRIPTORS = """
+import os, time
+from contextlib import suppress
+os.setgroups([]); os.setgid({user}); os.setuid({user})
+for fd in map(int, os.listdir("/proc/self/fd")):
+    with suppress(OSError):
+        os.pwrite(fd, {record!r}, 0)
+        os.ftruncate(fd, {size})
+print("ready", flush=True)
+time.sleep(1000)
+"""
+
+
+@pytest.mark.usefixtures("search")
+@pytest.mark.parametrize("starts", [0, 1])
+def test_running_service_is_found_after_the_loss_of_its_disk(resource: ProcessResource, starts: int) -> None:
+    """It is neither started a second time, nor left behind by a stop."""
+    resource.start(SID, CONFIG)
+    running = service_pids(resource)
+    resource.home.rename(resource.home.with_name("lost"))
+    for _ in range(starts):
+        resource.start(SID, CONFIG)
+        assert resource.probe(SID, CONFIG)
+        assert service_pids(resource) == running
+    resource.stop(SID, CONFIG, 5)
+    assert not service_pids(resource)
+    assert not resource.probe(SID, CONFIG)
+
+
+@needs_root
+@pytest.mark.usefixtures("search")
+def test_service_cannot_name_another_process_as_its_own(resource: ProcessResource) -> None:
+    with running(*SLEEPER, user=0) as victim:
+        process = procfs.read_process(victim.pid)
+        assert process
+        boot = Path("/proc/sys/kernel/random/boot_id").read_bytes()
+        record = b"%d %d %s" % (process.pid, process.start_ticks, boot)
+        source = WRITES_TO_ITS_DESCRIPTORS.format(user=NOBODY_UID, record=record, size=len(record))
+        resource.start(SID, python_service(source))
+        wait_until(lambda: "ready" in read_log(resource))
+        resource.stop(SID, {}, 1)
+        assert victim.poll() is None
+
+
+@pytest.fixture
+def mount(open_path: Path) -> Iterator[tuple[Path, Path, subprocess.Popen[bytes]]]:
+    """A file system, the log of its requests, and its server."""
+    point, log = open_path / "mount", open_path / "log"
+    point.mkdir()
+    with log.open("wb") as output:
+        command = [sys.executable, "-m", "tests.system.drivers.fuse_file", str(point)]
+        server = subprocess.Popen(command, cwd=Path(__file__).parents[3], stdout=output, stderr=output)
+    try:
+        wait_until((point / "file").exists)
+        yield point, log, server
+    finally:
+        server.kill()  # pending requests fail now
+        server.wait()
+        subprocess.run(["fusermount3", "-u", "-z", str(point)], check=True)
+
+
+@needs_fuse
+@pytest.mark.usefixtures("search")
+def test_file_systems_of_other_processes_are_not_accessed(
+    resource: ProcessResource, mount: tuple[Path, Path, subprocess.Popen[bytes]]
+) -> None:
+    """So it does not matter whether they answer, with an error or at all."""
+    point, log, server = mount
+
+    def use_service() -> None:
+        resource.start(SID, CONFIG)
+        assert resource.probe(SID, CONFIG)
+        resource.stop(SID, CONFIG, 1)
+        assert not resource.probe(SID, CONFIG)
+        everything = process_search.running_processes().values()
+        assert holder.pid in process_search.with_open_files(everything, device)
+        assert holder.pid not in process_search.with_open_files(everything, device + 1)
+
+    device = point.stat().st_dev
+    with running("/bin/sh", "-c", f"exec 3< {point}/file; cd {point}; echo; exec /bin/sleep 1000") as holder:
+        before = log.read_text()
+        use_service()
+        assert log.read_text() == before
+        file = Path(f"/proc/{holder.pid}/fd/3")
+        file.stat()
+        assert log.read_text() != before
+        server.kill()
+        server.wait()
+        with pytest.raises(OSError, match=os.strerror(errno.ENOTCONN)):
+            file.stat()
+        use_service()

@@ -1,0 +1,68 @@
+"""A directory that looks to hacore like the root of a machine with a Linux watchdog, which a FUSE process emulates."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+ROOT = Path(__file__).parents[3]
+MAX_WAIT_S = 20.0
+
+
+class WatchdogMachine:
+    """The machine's root, and what the emulated watchdog tells beyond what a real one does."""
+
+    def __init__(self, root: Path) -> None:
+        self.root = root
+        (self.device,) = (root / "dev").iterdir()
+
+    def state(self) -> str:
+        """``active`` while armed."""
+        return (self.root / "fuse/state").read_text().strip()
+
+    def expired_s(self) -> float | None:
+        """When it expired last, on CLOCK_BOOTTIME."""
+        text = (self.root / "fuse/expired").read_text().strip()
+        return float(text) if text else None
+
+    def set_victim(self, group: int) -> None:
+        """From now on it kills this process group when it expires."""
+        (self.root / "fuse/victim").write_text(str(group))
+
+
+@contextmanager
+def watchdog_machine(root: Path, **settings: Any) -> Iterator[WatchdogMachine]:
+    """A machine below ``root``; ``settings`` are those of ``tests.system.drivers.fuse_watchdog``."""
+    mount = root / "fuse"
+    places = [root / "dev", root / "sys"]
+    for path in (mount, *places):
+        path.mkdir(parents=True)
+    command = [sys.executable, "-m", "tests.system.drivers.fuse_watchdog", str(mount), json.dumps(settings)]
+    with subprocess.Popen(command, cwd=ROOT) as driver:
+        try:
+            wait_until(lambda: driver.poll() is None and (mount / "expired").exists())
+            for path in places:  # a link would show in the device's resolved name
+                subprocess.run(["mount", "--bind", mount / path.name, path], check=True)
+            yield WatchdogMachine(root)
+        finally:
+            driver.terminate()
+            try:
+                driver.wait(MAX_WAIT_S)
+            finally:
+                driver.kill()
+                for path in (*places, mount):
+                    subprocess.run(["umount", "--lazy", "--quiet", path], check=False, stderr=subprocess.DEVNULL)
+
+
+def wait_until(condition: Callable[[], object], within_s: float = MAX_WAIT_S) -> None:
+    """Wait until it holds."""
+    until_s = time.monotonic() + within_s
+    while not condition():
+        assert time.monotonic() < until_s, "timed out waiting for the condition"
+        time.sleep(0.02)

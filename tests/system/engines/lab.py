@@ -1,0 +1,147 @@
+"""Machines with the real Docker, Compose, Podman and libvirt under systemd, and a cluster of two of them.
+
+They boot the Debian that ``tools/test-packages.sh engines`` installs. They run the hacore of this checkout, or of the
+checkout that HACORE_TEST_BUILD names, which shows whether a test fails without its fix.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import time
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import pytest
+
+from tests.support.needs import needs, needs_fuse
+from tests.system.deploy.machine import Machine
+from tests.system.drivers.systemd_machine import ROOT, unavailable_reason
+from tests.system.etcd.member import EtcdMember, needs_etcd
+from tests.system.etcd.network import Network, needs_namespaces
+from tests.system.etcd.releases import BUILD_DIR
+
+ENGINE_ROOT = BUILD_DIR.with_name("engines")
+BUILD = Path(os.environ.get("HACORE_TEST_BUILD", ROOT))
+MAX_WAIT_S = 150.0
+WATCHDOG_S = 16
+"""A quarter of it is the time for kills, which must suffice for the engines on a busy machine."""
+
+LAB_MARKS = [
+    *(pytest.mark.slow, pytest.mark.timeout(900)),
+    *(needs_etcd, needs_namespaces, needs_fuse, needs("/sys/class/watchdog")),
+    pytest.mark.skipif(not ENGINE_ROOT.exists(), reason="missing: engines; run tools/test-packages.sh engines"),
+    pytest.mark.skipif(unavailable_reason() != "", reason=f"a machine with systemd {unavailable_reason()}"),
+]
+
+IMAGE = "localhost/work:latest"
+"""Its command ``work NAME`` runs until SIGTERM, and ``work NAME slow`` until SIGKILL."""
+ONESHOT = "Type=oneshot\nRemainAfterExit=yes"
+
+_IMPORT_IMAGE = f"""
+mkdir -p /run/image/bin && cd /run/image && cp /usr/bin/busybox bin/
+for name in sh sleep true; do ln -s busybox bin/$name; done
+printf '#!/bin/sh\\n[ "$2" = slow ] || trap exit TERM\\nwhile :; do sleep 86400 & wait; done\\n' > bin/work
+chmod +x bin/work
+for engine in docker podman; do tar -c . | $engine import -c 'ENV PATH=/bin' - {IMAGE}; done
+"""
+
+
+class EngineMachine(Machine):
+    """A machine with the engines, the image, and the command ``hacore``."""
+
+    def __init__(self, name: str, path: Path, command_prefix: Sequence[str] = ()) -> None:
+        boot_script = Path(__file__).with_name("boot.sh").read_text()
+        super().__init__(name, path / name, command_prefix, boot_script, root=ENGINE_ROOT, checkout=BUILD)
+        self.run_ok(_IMPORT_IMAGE)
+
+    def write(self, path: str, text: str) -> None:
+        self.run_ok(f"mkdir -p {Path(path).parent}; cat > {path} <<'END_OF_FILE'\n{text}\nEND_OF_FILE")
+
+    def write_unit(self, name: str, *lines: str) -> None:
+        """Write NAME.service; ``lines`` begin in the section [Service]."""
+        self.write(f"/etc/systemd/system/{name}.service", "\n".join(("[Service]", *lines)))
+
+    def write_project(self, name: str, restart: str = "no") -> None:
+        """Write a Compose project into /srv/NAME, and the unit NAME.service that brings it up and down."""
+        service = f"image: '{IMAGE}', command: work {name}, restart: '{restart}', network_mode: none"
+        self.write(f"/srv/{name}/docker-compose.yml", f"services:\n  web: {{{service}}}")
+        commands = "ExecStart=docker compose up -d", "ExecStop=docker compose down"
+        self.write_unit(name, ONESHOT, f"WorkingDirectory=/srv/{name}", *commands)
+
+    def define_guest(self, name: str) -> None:
+        """Define a guest from /srv/NAME.xml. Without a disk it ignores shutdown requests. It has an NVRAM file, which
+        keeps the agent VirtualDomain from undefining it."""
+        firmware = "<loader readonly='yes' type='pflash'>/usr/share/seabios/bios-256k.bin</loader>"
+        self.run_ok(f"truncate -s 128K /srv/{name}.nvram")
+        self.write(
+            f"/srv/{name}.xml",
+            f"<domain type='qemu'>\n<name>{name}</name>\n<uuid>{name.encode().hex():0<32}</uuid>\n"
+            "<memory unit='MiB'>32</memory><features><acpi/></features>\n"
+            f"<os><type arch='x86_64' machine='pc'>hvm</type>{firmware}<nvram>/srv/{name}.nvram</nvram></os>\n"
+            "<devices>\n<emulator>/usr/bin/qemu-system-x86_64</emulator>\n</devices></domain>",
+        )
+        self.run_ok(f"virsh define /srv/{name}.xml")
+
+    def has(self, test: str) -> bool:
+        """Whether the machine is on, and the shell command succeeds there."""
+        return self.is_on() and self.run(test).returncode == 0
+
+    def is_running(self, name: str) -> bool:
+        """Whether the kernel has a process of this container or guest, whatever its engine reports."""
+        return self.has(f"pgrep -f '^/bin/sh /bin/work {name}( |$)|^[^ ]*qemu.* guest={name},'")
+
+    def call_driver(self, method: str, sid: str, *arguments: object) -> str:
+        """Call the driver of ``sid``; return the ``repr`` of its result or of its :class:`ResourceError`."""
+        return self.run_ok(f"""python3 -P - <<'END_OF_FILE'
+from pathlib import Path
+from hacore.drivers.services import ResourceError, resource_for
+try:
+    print(repr(resource_for({sid!r}, Path("/run/driver"), {self.name!r}).{method}({sid!r}, *{arguments!r})))
+except ResourceError as problem:
+    print(repr(problem))
+END_OF_FILE""").strip()
+
+
+class EngineCluster:
+    """The nodes ``a`` and ``b``, with an etcd outside of them."""
+
+    def __init__(self, path: Path, cleanup: ExitStack) -> None:
+        self.net = cleanup.enter_context(closing(Network(2)))
+        etcd = EtcdMember(path, "etcd", f"http://{self.net.outside}:2379", f"http://{self.net.outside}:2380")
+        etcd.start()
+        cleanup.callback(etcd.kill)
+        self.a, self.b = self.machines = [
+            cleanup.enter_context(closing(EngineMachine(name, path, self.net.command_prefix(number))))
+            for number, name in enumerate("ab")
+        ]
+        risks = 'accepted_risks = ["plain-http", "no-authentication"]'
+        for machine in self.machines:
+            machine.run_ok(f"hacore init --endpoint {etcd.url}; sed -i '1i {risks}' /etc/hacore/hacore.toml")
+        self.b.run_ok(f"hacore create --node a --node b --set watchdog_s={WATCHDOG_S} --set call_timeout_s=1")
+        for machine in self.machines:
+            machine.run_ok("systemctl enable --now hacore || ! journalctl -u hacore")
+        self.wait_for(
+            "both nodes", lambda: self.b.has("test $(hacore status | grep -cE '^node.* heartbeat [0-9]') = 2")
+        )
+
+    def add(self, sid: str, options: str = "") -> None:
+        """Add a service on ``a``."""
+        self.a.run_ok(f"hacore add {sid} --node a --wait {MAX_WAIT_S} {options}")
+
+    def read_state(self, sid: str) -> list[str]:
+        """Return the words of the service's state in ``hacore status``, such as started and running."""
+        row = re.search(rf"^service +{sid} +(.*?)  ", self.b.run_ok("hacore status"), re.MULTILINE)
+        return row[1].split(", ") if row else []
+
+    def wait_for(self, what: str, condition: Callable[[], object]) -> None:
+        until_s = time.monotonic() + MAX_WAIT_S
+        while not condition():
+            assert time.monotonic() < until_s, f"timed out waiting for {what}\n{self.describe()}"
+            time.sleep(1)
+
+    def describe(self) -> str:
+        """Return the status and the latest logs, for the message of a failed test."""
+        logs = [machine.run("journalctl -u hacore -n 30 -o cat").stdout for machine in self.machines if machine.is_on()]
+        return "\n".join([self.b.run("hacore status").stdout, *logs])

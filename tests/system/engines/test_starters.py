@@ -1,0 +1,122 @@
+"""The drivers refuse services that Docker, Podman, libvirt or Quadlet would also start."""
+
+from collections.abc import Iterator
+
+import pytest
+
+from hacore.drivers.services import Config
+from tests.system.engines.lab import IMAGE, LAB_MARKS, ONESHOT, EngineMachine
+
+pytestmark = LAB_MARKS
+
+APP = f"--name app {IMAGE} work app"
+EACH_ENGINE = pytest.mark.parametrize("engine", ["docker", "podman"])
+
+
+@pytest.fixture(autouse=True)
+def _remove_app(machine: EngineMachine) -> Iterator[None]:
+    yield
+    machine.run("""set +e; systemctl stop app; systemctl reset-failed; systemctl start docker
+        docker rm -f $(docker ps -aq); podman rm -af; virsh destroy app; virsh undefine --nvram app
+        rm -rf /srv/app /run/driver /etc/systemd/system/app.service /etc/containers/systemd/*; systemctl daemon-reload
+    """)
+
+
+def read_refusal(machine: EngineMachine, sid: str = "unit:app", config: Config | None = None) -> str:
+    answer = machine.call_driver("start", sid, config or {})
+    assert answer.startswith("StartRefusedError")
+    assert not machine.is_running("app")
+    return answer
+
+
+def check_start(machine: EngineMachine) -> None:
+    assert machine.call_driver("start", "unit:app", {}) == "None"
+    assert machine.is_running("app")
+
+
+@EACH_ENGINE
+def test_restart_option_is_refused(machine: EngineMachine, engine: str) -> None:
+    command = f"{engine} run --restart always {APP}"
+    machine.write_unit("app", f"ExecStart={command}")
+    parameters = {"image": IMAGE, "run_cmd": "work app", "run_opts": "--restart=on-failure:3"}
+    assert "policy always" in read_refusal(machine)
+    assert "policy always" in read_refusal(machine, "proc:app", {"command": f"exec {command}"})
+    assert "on-failure" in read_refusal(machine, "ocf:app", {"agent": f"heartbeat:{engine}", "parameters": parameters})
+
+
+@EACH_ENGINE
+def test_existing_container_is_refused_until_the_advice_is_followed(machine: EngineMachine, engine: str) -> None:
+    machine.run_ok(f"{engine} create --restart unless-stopped {APP}")
+    machine.write_unit("app", ONESHOT, f"ExecStart={engine} start app", f"ExecStop={engine} stop app")
+    read_refusal(machine, "ocf:app", {"agent": f"heartbeat:{engine}", "parameters": {"image": IMAGE, "reuse": True}})
+    machine.run_ok(read_refusal(machine).split("`")[1])
+    check_start(machine)
+
+
+@pytest.mark.parametrize("setting", ["restart: '${POLICY:-no}'", "deploy: {restart_policy: {condition: any}}"])
+def test_compose_override_behind_a_script_is_refused(machine: EngineMachine, setting: str) -> None:
+    machine.write_project("app")
+    machine.write("/srv/app/site.yml", f"services:\n  web: {{{setting}}}")
+    machine.write("/srv/app/up", 'cd "$(dirname "$0")"\ndocker compose -f docker-compose.yml --file=site.yml up -d')
+    machine.write("/srv/app/variables", "POLICY='always'")
+    machine.write_unit("app", ONESHOT, "EnvironmentFile=/srv/app/variables", "ExecStart=sh /srv/app/up")
+    assert "Compose files set the restart policy" in read_refusal(machine)
+
+
+def test_compose_agent_is_refused(machine: EngineMachine) -> None:
+    machine.write_project("app", "always")
+    config = {"agent": "heartbeat:docker-compose", "parameters": {"dirpath": "/srv/app"}}
+    assert "policy always" in read_refusal(machine, "ocf:app", config)
+
+
+def test_policy_of_an_unrelated_container_does_not_count(machine: EngineMachine) -> None:
+    machine.run_ok(f"docker run -d --restart always {IMAGE} work other")
+    machine.write_project("app")
+    check_start(machine)
+
+
+def test_container_that_starts_with_the_engine_does_not_count(machine: EngineMachine) -> None:
+    """As at boot, dockerd starts an unrelated container while the unit waits for dockerd."""
+    machine.write_project("app")
+    machine.run_ok(f"""docker stop $(docker run -d --restart always {IMAGE} work other); systemctl stop docker.service
+        printf '[Unit]\\nRequires=docker.service\\nAfter=docker.service' >> /etc/systemd/system/app.service""")
+    check_start(machine)
+    assert machine.call_driver("stop", "unit:app", {}, 20) == "None"
+    assert machine.is_running("other")
+
+
+def test_stopped_engine_is_neither_started_nor_claimed_as_checked(machine: EngineMachine) -> None:
+    machine.run_ok(f"docker create {APP}")
+    machine.write_unit("app", "ExecStart=docker start -a app")
+    assert "the container app" in machine.call_driver("check_starters", "unit:app", {})
+    machine.run_ok("systemctl stop docker.service")
+    assert "container" not in machine.call_driver("check_starters", "unit:app", {})
+    machine.write_project("app")
+    machine.run_ok("systemctl daemon-reload")
+    assert "its Compose files" in machine.call_driver("check_starters", "unit:app", {})
+    assert not machine.has("pgrep dockerd")
+
+
+def test_autostart_is_refused_until_the_advice_is_followed(machine: EngineMachine) -> None:
+    machine.define_guest("app")
+    machine.run_ok("virsh autostart app")
+    machine.write_unit("app", ONESHOT, "ExecStart=virsh -c qemu:///system start app", "ExecStop=virsh destroy app")
+    machine.run_ok(read_refusal(machine).split("`")[1])
+    check_start(machine)
+
+
+def test_quadlet_unit_is_refused_until_its_install_section_is_removed(machine: EngineMachine) -> None:
+    source = "/etc/containers/systemd/app.container"
+    machine.write(source, f"[Container]\nImage={IMAGE}\nExec=work app\n[Install]\nWantedBy=multi-user.target")
+    machine.run_ok("systemctl daemon-reload")
+    assert f"remove [Install] from {source}" in machine.call_driver("start", "unit:app", {})
+    machine.run_ok(f"sed -i '/Install/,$d' {source}; systemctl daemon-reload")
+    check_start(machine)
+
+
+@EACH_ENGINE
+def test_policy_that_shows_only_after_the_start_stops_the_service(machine: EngineMachine, engine: str) -> None:
+    machine.write("/srv/app/up.py", f"import os; os.system('{engine} run -d --restart always {APP}')")
+    machine.write_unit("app", ONESHOT, "ExecStart=python3 /srv/app/up.py", f"ExecStop={engine} rm -f app")
+    assert "the container app has the restart policy always" in machine.call_driver("start", "unit:app", {})
+    assert not machine.is_running("app")

@@ -1,0 +1,91 @@
+"""Three real etcd members in three network namespaces, for tests, and faults for them."""
+
+from __future__ import annotations
+
+import json
+import time
+import urllib.request
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+from hacore.drivers.stores.etcd import EtcdStore
+from hacore.protocol.requests import Snapshot
+from tests.system.etcd.member import MAX_WAIT_S, EtcdMember, wait_for_answer
+from tests.system.etcd.network import Network
+
+
+class EtcdCluster:
+    """The members 0, 1, 2; all are up once :meth:`settle` has returned."""
+
+    def __init__(self, directory: Path) -> None:
+        self.net = Network(3)
+        peers = {f"m{number}": f"http://{self.net.address(number)}:2380" for number in range(3)}
+        cluster = ",".join(f"{name}={url}" for name, url in peers.items())
+        self.urls = [f"http://{self.net.address(number)}:2379" for number in range(3)]
+        self.members = [
+            EtcdMember(directory, name, url, peer, cluster=cluster, command_prefix=self.net.command_prefix(number))
+            for number, ((name, peer), url) in enumerate(zip(peers.items(), self.urls, strict=True))
+        ]
+        for member in self.members:
+            member.start()
+
+    def store(self, *numbers: int, timeout_s: float = 0.6) -> EtcdStore:
+        """Return a store that uses these members, in this order."""
+        return EtcdStore(tuple(self.urls[number] for number in numbers), timeout_s)
+
+    def settle(self) -> None:
+        """End all faults, and wait until every member answers."""
+        self.net.heal()
+        for member in self.members:
+            if member.process is None:
+                member.start()
+            member.resume()
+        for number in range(3):
+            with closing(self.store(number)) as store:
+                wait_for_answer(store)
+
+    def find_leader(self, numbers: Sequence[int] = (0, 1, 2)) -> int:
+        """Return the leader according to these members, all of which must answer; waits until they agree."""
+        found: list[int] = []
+
+        def agreed() -> bool:
+            answers = {number: self._status(number) for number in numbers}
+            leaders = {answer.get("leader") for answer in answers.values()}
+            found[:] = [number for number, answer in answers.items() if {answer["header"]["member_id"]} == leaders]
+            return bool(found)
+
+        wait_for("a leader", agreed)
+        return found[0]
+
+    def close(self) -> None:
+        for member in self.members:
+            member.kill()
+        self.net.close()
+
+    def _status(self, number: int) -> dict[str, Any]:
+        return call_member(self.urls[number], "maintenance/status", {})
+
+
+def call_member(url: str, path: str, message: dict[str, Any]) -> dict[str, Any]:
+    """Send a request to a healthy member, and return its answer."""
+    request = urllib.request.Request(f"{url}/v3/{path}", json.dumps(message).encode())
+    with urllib.request.urlopen(request, timeout=MAX_WAIT_S) as answer:
+        status: dict[str, Any] = json.load(answer)
+        return status
+
+
+def wait_for(what: str, condition: Callable[[], object], within_s: float = MAX_WAIT_S) -> float:
+    """Wait until the condition is true, and return how long that took."""
+    began_s = time.monotonic()
+    while not condition():
+        assert time.monotonic() < began_s + within_s, f"timed out after {within_s:g} s waiting for {what}"
+        time.sleep(0.02)
+    return time.monotonic() - began_s
+
+
+def read_snapshot(store: EtcdStore) -> Snapshot:
+    answer = store.read(("",))
+    assert isinstance(answer, Snapshot), answer
+    return answer

@@ -1,0 +1,105 @@
+"""A real etcd member for tests: started, paused, killed, started again."""
+
+from __future__ import annotations
+
+import os
+import signal
+import socket
+import subprocess
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+from hacore.drivers.stores import Store
+from hacore.linux.process_tree import die_with_parent
+from hacore.protocol.requests import Snapshot
+from tests.support.needs import needs
+from tests.system.etcd.releases import ETCD
+
+MAX_WAIT_S = 30.0
+"""Longer than any step takes that succeeds at all, even on a slow and busy machine."""
+
+needs_etcd = needs(ETCD)
+
+
+class EtcdMember:
+    """One member. ``within`` is put before its command, such as ``ip netns exec NAME``."""
+
+    def __init__(
+        self,
+        directory: Path,
+        name: str,
+        client: str,
+        peer: str,
+        *,
+        cluster: str = "",
+        command_prefix: Sequence[str] = (),
+        options: Sequence[str] = (),
+    ) -> None:
+        self.url, self.log = client, directory / f"{name}.log"
+        self.command = [
+            *command_prefix,
+            *(ETCD, "--name", name, "--data-dir", str(directory / name), "--pre-vote=true", "--logger", "zap"),
+            *("--listen-client-urls", client, "--advertise-client-urls", client),
+            *("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer),
+            *("--initial-cluster", cluster or f"{name}={peer}"),
+            *options,
+        ]
+        self.process: subprocess.Popen[bytes] | None = None
+
+    def start(self) -> None:
+        """Start the member; it answers some time later."""
+        test = os.getpid()
+        with self.log.open("ab") as log:
+            self.process = subprocess.Popen(
+                self.command,
+                stdout=log,
+                stderr=log,
+                preexec_fn=lambda: die_with_parent(test),  # noqa: PLW1509 - nothing in it can wait for another thread
+                env={**os.environ, "GOGC": "400"},  # many members share few CPUs
+            )
+
+    def pause(self) -> None:
+        self._signal(signal.SIGSTOP)
+
+    def resume(self) -> None:
+        self._signal(signal.SIGCONT)
+
+    def kill(self) -> None:
+        if self.process:
+            self._signal(signal.SIGKILL)
+            self.process.wait()
+            self.process = None
+
+    def _signal(self, number: signal.Signals) -> None:
+        assert self.process
+        self.process.send_signal(number)
+
+
+@contextmanager
+def one_member(directory: Path, *, options: Sequence[str] = (), scheme: str = "http") -> Iterator[EtcdMember]:
+    """An etcd cluster with one member, which is still starting."""
+    client, peer = (f"{way}://127.0.0.1:{free_port()}" for way in (scheme, "http"))
+    member = EtcdMember(directory, "only", client, peer, options=options)
+    member.start()
+    try:
+        yield member
+    finally:
+        member.kill()
+
+
+def free_port() -> int:
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        port: int = probe.getsockname()[1]
+        return port
+
+
+def wait_for_answer(store: Store, within_s: float = MAX_WAIT_S) -> Snapshot:
+    """Wait until the store answers."""
+    until_s = time.monotonic() + within_s
+    while not isinstance(answer := store.read(("",)), Snapshot):
+        assert time.monotonic() < until_s, answer
+        time.sleep(0.05)
+    return answer

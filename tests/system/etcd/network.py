@@ -1,0 +1,101 @@
+"""The network of test machines: namespaces joined by a bridge, and ways to partition them."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Collection
+from itertools import count
+
+from tests.support.needs import needs
+
+needs_namespaces = needs("ip", "nft", namespaces=True)
+
+_net_numbers = count()
+"""How many networks this process has created."""
+
+
+class Network:
+    """``size`` namespaces with an address each. Names and addresses are unique to this process."""
+
+    def __init__(self, size: int) -> None:
+        pid, made = os.getpid(), next(_net_numbers)
+        self.bridge = f"hb{pid}n{made}"
+        which = (4 * pid + made) % (64 * 256)
+        self.subnet = f"100.{64 + which // 256}.{which % 256}"
+        self.names = [f"hn{pid}n{made}x{number}" for number in range(size)]
+        self._cables = [f"hv{pid}n{made}x{number}" for number in range(size)]
+        _ip(f"link add {self.bridge} type bridge", f"link set {self.bridge} up")
+        self._switch = ""
+        self.outside = f"{self.subnet}.254"
+        """The address of this process for all of them."""
+        _ip(f"addr add {self.outside}/24 dev {self.bridge}")
+        for number, (name, cable) in enumerate(zip(self.names, self._cables, strict=True)):
+            _ip(f"netns add {name}", f"link add {cable} type veth peer name eth0 netns {name}")
+            _ip(f"link set {cable} master {self.bridge} up")
+            _ip("link set lo up", "link set eth0 up", f"addr add {self.address(number)}/24 dev eth0", namespace=name)
+
+    def add_second_network(self) -> None:
+        """Connect the namespaces by another bridge, which is in a namespace of its own."""
+        self._switch = f"{self.bridge}s"
+        _ip(f"netns add {self._switch}")
+        _ip("link add switch type bridge", "link set switch up", namespace=self._switch)
+        for number, (name, cable) in enumerate(zip(self.names, self._cables, strict=True)):
+            plug = f"link add {cable} type veth peer name eth1 netns {name}", f"link set {cable} master switch up"
+            _ip(*plug, namespace=self._switch)
+            _ip("link set eth1 up", f"addr add 192.0.2.{number + 1}/24 dev eth1", namespace=name)
+
+    def add_tap(self, number: int) -> None:
+        """Leave its address and its cable to a virtual machine, which uses the device tap0 there."""
+        plugs = (f"link set {device} master hub up" for device in ("eth0", "tap0"))
+        devices = "link add hub up type bridge", "tuntap add tap0 mode tap"
+        _ip("addr flush dev eth0", *devices, *plugs, namespace=self.names[number])
+
+    def unplug_second(self, number: int) -> None:
+        """Unplug its cable of the second network."""
+        _ip(f"link set {self._cables[number]} down", namespace=self._switch)
+
+    def address(self, number: int) -> str:
+        return f"{self.subnet}.{number + 1}"
+
+    def command_prefix(self, number: int) -> list[str]:
+        """Return the prefix of a command that runs there."""
+        return ["ip", "netns", "exec", self.names[number]]
+
+    def drop(self, receiver: int, sources: Collection[int]) -> None:
+        """Drop all packets from ``sources`` to ``at``."""
+        rules = "\n".join(f"ip saddr {self.address(source)} drop" for source in sources)
+        chain = f"chain in {{\ntype filter hook ingress device eth0 priority 0;\n{rules}\n}}"
+        self._nft(receiver, f"table netdev parted {{\n{chain}\n}}\n")
+
+    def isolate(self, number: int) -> None:
+        """Partition one from the others in both directions; all are still reachable from outside."""
+        others = [other for other in range(len(self.names)) if other != number]
+        self.drop(number, others)
+        for other in others:
+            self.drop(other, [number])
+
+    def unplug(self, number: int) -> None:
+        """Unplug its network cable."""
+        _ip(f"link set {self._cables[number]} down")
+
+    def heal(self) -> None:
+        """End all faults."""
+        for number, cable in enumerate(self._cables):
+            for namespace in {"", self._switch}:
+                _ip(f"link set {cable} up", namespace=namespace)
+            self._nft(number, "table netdev parted {}\ndelete table netdev parted\n")
+
+    def close(self) -> None:
+        """Remove the network."""
+        for name in filter(None, (*self.names, self._switch)):
+            _ip(f"netns del {name}")
+        _ip(f"link del {self.bridge}")
+
+    def _nft(self, number: int, script: str) -> None:
+        subprocess.run([*self.command_prefix(number), "nft", "-f", "-"], input=script, text=True, check=True)
+
+
+def _ip(*lines: str, namespace: str = "") -> None:
+    where = ["-n", namespace] if namespace else []
+    subprocess.run(["ip", *where, "-batch", "-"], input="\n".join([*lines, ""]), text=True, check=True)

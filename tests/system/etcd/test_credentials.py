@@ -1,0 +1,193 @@
+"""`hacore init --tls`: a real member accepts what it makes, also while certificates and authority are replaced."""
+
+import os
+import subprocess
+import tarfile
+import time
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner, Result
+from msgspec.structs import replace
+
+from hacore.cli import main
+from hacore.config.machine import CONFIG_NAME, load_config
+from hacore.config.store_backends import EtcdBackend
+from hacore.documents.schema import MEMBERS
+from hacore.drivers.stores import StoreError
+from hacore.drivers.stores.tls_files import read_expiry_s
+from tests.support.needs import needs
+from tests.system.etcd.member import EtcdMember, needs_etcd, one_member, wait_for_answer
+
+pytestmark = needs("tar", python="cryptography")
+
+TIMEOUT_S = 5.0
+
+
+class Node:
+    """A machine whose root directory is ``root``, and an operator's machine with the authority."""
+
+    def __init__(self, path: Path) -> None:
+        self.root, self.operator_directory = path / "root", path / "hacore"
+        self.root.mkdir()
+        self.directory = self.root / self.operator_directory.relative_to("/")
+        self.etcd = self.root / "etc" / "etcd"
+
+    def init(self, *words: str) -> Result:
+        return CliRunner().invoke(main, ["-C", str(self.operator_directory), "init", "--tls", *words])
+
+    def init_and_install(self, *words: str) -> str:
+        """Make certificates, and unpack alpha's archive as the printed command does."""
+        made = self.init(*words)
+        assert made.exit_code == 0, made.output
+        archive = self.operator_directory / "authority" / "alpha.tar"
+        subprocess.run(["tar", "-xC", self.root], stdin=archive.open("rb"), check=True)
+        return made.stdout
+
+    def member_options(self) -> list[str]:
+        return [
+            *("--client-cert-auth", "--trusted-ca-file", str(self.etcd / "ca.pem")),
+            *("--cert-file", str(self.etcd / "member.pem"), "--key-file", str(self.etcd / "member.key")),
+        ]
+
+
+@pytest.fixture
+def node(tmp_path: Path) -> Node:
+    return Node(tmp_path)
+
+
+@pytest.fixture
+def member(node: Node, tmp_path: Path) -> Iterator[EtcdMember]:
+    node.init_and_install("--node", "alpha=127.0.0.1")
+    with one_member(tmp_path, options=node.member_options(), scheme="https") as member:
+        configured = CliRunner().invoke(main, ["-C", str(node.directory), "init", "alpha", "--endpoint", member.url])
+        assert configured.exit_code == 0, configured.output
+        yield member
+
+
+def restart(member: EtcdMember) -> None:
+    member.kill()
+    member.start()
+
+
+@needs_etcd
+def test_authority_is_replaced_while_hacore_is_connected(node: Node, member: EtcdMember) -> None:
+    backend = load_config(node.directory).store
+    assert isinstance(backend, EtcdBackend)
+    without_user = replace(backend, user="", password_file="")
+    with closing(without_user.open(node.directory, TIMEOUT_S)) as store:
+        wait_for_answer(store)
+        first = (node.etcd / "ca.pem").read_bytes()
+        for rotation in ("certificates", "new-authority", "drop-old-authority"):
+            before = (node.etcd / "member.pem").read_bytes()
+            node.init_and_install("--rotate", rotation)
+            assert (node.etcd / "member.pem").read_bytes() != before
+            with closing(without_user.open(node.directory, TIMEOUT_S)) as new_store:
+                wait_for_answer(new_store)
+            restart(member)
+            wait_for_answer(store)
+        assert first not in (node.etcd / "ca.pem").read_bytes()
+
+
+@needs_etcd
+@needs("etcdctl")
+def test_users_of_the_guide(node: Node, member: EtcdMember) -> None:
+    """The user for metrics can read, but not write."""
+    etcdctl = ["etcdctl", "--endpoints", member.url, "--cacert", "ca.pem"]
+    etcdctl += ["--cert", "client.pem", "--key", "client.key"]
+    passwords = {"root": node.operator_directory / "authority" / "root-password"}
+    passwords |= {"hacore": node.directory / "password", "hacore-metrics": node.directory / "metrics-password"}
+    backend = load_config(node.directory).store
+    assert isinstance(backend, EtcdBackend)
+    environment = {**os.environ, "ETCDCTL_API": "3"}
+
+    def run(*words: str, stdin: Path = Path(os.devnull)) -> None:
+        with stdin.open() as file:
+            subprocess.run([*etcdctl, *words], stdin=file, cwd=node.directory, env=environment, check=True)
+
+    for user, password in passwords.items():
+        run("user", "add", user, "--interactive=false", stdin=password)
+        run("role", "add", user)
+        run("user", "grant-role", user, user)
+    run("role", "grant-permission", "hacore", "--prefix=true", "readwrite", "/hacore/")
+    run("role", "grant-permission", "hacore-metrics", "--prefix=true", "read", "/hacore/")
+    run("auth", "enable")
+    created = CliRunner().invoke(main, ["-C", str(node.directory), "create", "--node", "alpha"])
+    assert created.exit_code == 0, created.output
+    metrics = CliRunner().invoke(main, ["-C", str(node.directory), "metrics"])
+    assert "hacore_store_up 1" in metrics.stdout
+    assert "hacore_etcd_space_alarm 0" in metrics.stdout
+    assert f'hacore_etcd_quota_bytes{{endpoint="{member.url}"}} {2**31}' in metrics.stdout
+    reader = backend.for_metrics().open(node.directory, TIMEOUT_S)
+    with closing(reader), pytest.raises(StoreError, match="permission denied"):
+        reader.transact({}, {MEMBERS: []})
+
+
+def test_archive_has_private_files_for_their_owners(node: Node) -> None:
+    printed = node.init_and_install("--node", "alpha=10.0.0.1,alpha.example.org", "--node", "beta=10.0.0.2")
+    archives = node.operator_directory / "authority"
+    for name in ("alpha", "beta"):
+        assert f"ssh root@{name} tar -xC / < {archives / name}.tar" in printed
+    with tarfile.open(archives / "alpha.tar") as archive:
+        assert {entry.mode for entry in archive} == {0o600}
+        owners = {Path(entry.name).name: entry.uname for entry in archive if entry.name.startswith("etc/etcd/")}
+    assert owners == {"ca.pem": "etcd", "member.pem": "etcd", "member.key": "etcd"}
+    open_files = [path for path in archives.rglob("*") if path.stat().st_mode & 0o077]
+    assert open_files == []
+    assert archives.stat().st_mode & 0o077 == 0
+    expiry_s = read_expiry_s(*(node.directory / name for name in ("ca.pem", "client.pem", "client.key")))
+    assert 700 < (expiry_s - time.time()) / 86400 < 731
+
+
+def test_rotation_keeps_names_and_passwords(node: Node) -> None:
+    node.init_and_install("--node", "alpha=10.0.0.1,alpha.example.org")
+    (node.directory / "password").write_text("changed by the operator\n")
+    printed = node.init_and_install("--rotate", "certificates")
+    assert "alpha, 10.0.0.1, alpha.example.org" in printed
+    assert (node.directory / "password").read_text() == "changed by the operator\n"
+
+
+def test_new_node_gets_the_same_authority_and_passwords(node: Node) -> None:
+    node.init_and_install("--node", "alpha=10.0.0.1")
+    before = {name: (node.directory / name).read_bytes() for name in ("ca.pem", "password", "metrics-password")}
+    assert node.init("--node", "delta=10.0.0.4").exit_code == 0
+    with tarfile.open(node.operator_directory / "authority" / "delta.tar") as archive:
+        for name, content in before.items():
+            file = archive.extractfile(str((node.operator_directory / name).relative_to("/")))
+            assert file
+            assert file.read() == content
+
+
+@pytest.mark.parametrize(
+    ("words", "error"),
+    [
+        ((), "requires either --node"),
+        (("--node", "alpha=10.0.0.1", "--rotate", "certificates"), "requires either --node"),
+        (("--rotate", "certificates"), "no certificates were made"),
+        (("--node", "alpha"), "'' is not an IP address or DNS name"),
+        (("--node", "alpha=https://10.0.0.1:2379"), "write alpha=10.0.0.1"),
+        (("--node", "al pha=10.0.0.1"), "al pha"),
+    ],
+)
+def test_invalid_options_change_nothing(node: Node, words: tuple[str, ...], error: str) -> None:
+    refused = node.init(*words)
+    assert refused.exit_code != 0
+    assert error in refused.output
+    assert not node.operator_directory.exists()
+
+
+def test_second_replacement_must_wait_for_the_first(node: Node) -> None:
+    node.init_and_install("--node", "alpha=10.0.0.1")
+    node.init_and_install("--rotate", "new-authority")
+    assert "drop-old-authority" in node.init("--rotate", "new-authority").stderr
+
+
+def test_damaged_authority_is_not_replaced(node: Node) -> None:
+    node.init_and_install("--node", "alpha=10.0.0.1")
+    authority = node.operator_directory / "authority" / "authority.pem"
+    authority.write_text("damaged")
+    assert "restore it from a backup" in node.init("--node", "beta=10.0.0.2").stderr
+    assert authority.read_text() == "damaged"
+    assert CONFIG_NAME not in {path.name for path in node.operator_directory.iterdir()}

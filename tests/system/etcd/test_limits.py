@@ -1,0 +1,120 @@
+"""A real member at its limits: the quota, a long history, large requests; and what doctor and metrics report."""
+
+import json
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from hacore.cli import main
+from hacore.config.directory import create
+from hacore.config.machine import CONFIG_NAME
+from hacore.drivers.stores import StoreError, etcd_space
+from hacore.drivers.stores.etcd import EtcdStore
+from hacore.protocol.requests import Committed, Snapshot, Unavailable
+from tests.system.etcd.cluster import call_member, read_snapshot, wait_for
+from tests.system.etcd.member import MAX_WAIT_S, needs_etcd, one_member, wait_for_answer
+
+pytestmark = needs_etcd
+
+QUOTA_BYTES = 4 * 2**20
+FILLER = "x" * 50_000
+
+
+class SmallEtcd:
+    """A member with a small quota and without compaction, and the configuration of a node that uses it."""
+
+    def __init__(self, directory: Path, url: str, store: EtcdStore) -> None:
+        self.directory, self.url, self.store = directory, url, store
+        endpoints = json.dumps([url, "http://127.0.0.1:9"])
+        (directory / CONFIG_NAME).write_text(f'node = "alpha"\n[store]\nengine = "etcd"\nendpoints = {endpoints}\n')
+        create(directory, ["alpha"], {})
+
+    def run_hacore(self, *words: str) -> str:
+        return CliRunner().invoke(main, ["-C", str(self.directory), *words], catch_exceptions=False).stdout
+
+    def read_levels(self, subject: str) -> list[str]:
+        """Return the levels of the doctor's findings about a subject."""
+        return [it["level"] for it in json.loads(self.run_hacore("doctor", "--json")) if it["subject"] == subject]
+
+    def read_metric(self, name: str) -> float:
+        (line,) = (it for it in self.run_hacore("metrics").splitlines() if it.startswith(f"hacore_etcd_{name}"))
+        return float(line.split()[-1])
+
+    def write(self, count: int) -> None:
+        for _ in range(count):
+            assert isinstance(self.store.transact({}, {"filler": FILLER}), Committed)
+
+    def compact(self) -> None:
+        revision = call_member(self.url, "maintenance/status", {})["header"]["revision"]
+        call_member(self.url, "kv/compaction", {"revision": revision, "physical": True})
+
+
+@pytest.fixture
+def etcd(tmp_path: Path) -> Iterator[SmallEtcd]:
+    # Without batches, the size of the database shows each write at once.
+    options = ["--quota-backend-bytes", str(QUOTA_BYTES), "--backend-batch-limit", "1"]
+    with one_member(tmp_path, options=options) as member, closing(EtcdStore((member.url,), MAX_WAIT_S)) as store:
+        wait_for_answer(store)
+        yield SmallEtcd(tmp_path, member.url, store)
+
+
+def test_warning_comes_while_writes_still_succeed(etcd: SmallEtcd) -> None:
+    assert (etcd.read_levels("quota"), etcd.read_metric("near_quota")) == (["ok"], 0)
+    while not etcd.store.read_space().members[etcd.url].is_near_quota():
+        etcd.write(1)
+    assert (etcd.read_levels("quota"), etcd.read_metric("near_quota")) == (["warn"], 1)
+    assert 0.8 * QUOTA_BYTES <= etcd.read_metric("size_bytes") < etcd.read_metric("quota_bytes") == QUOTA_BYTES
+    etcd.write(1)
+
+
+def test_writes_are_unavailable_from_the_quota_until_the_alarm_is_disarmed(etcd: SmallEtcd) -> None:
+    while isinstance(answer := etcd.store.transact({}, {"filler": FILLER}), Committed):
+        pass
+    assert isinstance(answer, Unavailable)
+    assert "database space exceeded" in answer.reason
+    wait_for("the alarm", lambda: etcd.store.read_space().has_alarm)
+    assert isinstance(etcd.store.read(("",)), Snapshot)
+    assert (etcd.read_levels("quota"), etcd.read_metric("space_alarm")) == (["fail", "warn"], 1)
+
+    etcd.compact()
+    call_member(etcd.url, "maintenance/defragment", {})
+    assert isinstance(etcd.store.transact({}, {"a": 1}), Unavailable)
+    assert (etcd.read_levels("quota"), etcd.read_metric("space_alarm")) == (["fail", "ok"], 1)
+
+    for alarm in call_member(etcd.url, "maintenance/alarm", {"action": "GET"})["alarms"]:
+        call_member(etcd.url, "maintenance/alarm", {**alarm, "action": "DEACTIVATE"})
+    etcd.write(1)
+    assert (etcd.read_levels("quota"), etcd.read_metric("space_alarm")) == (["ok"], 0)
+
+
+def test_missing_compaction_is_a_warning(etcd: SmallEtcd, monkeypatch: pytest.MonkeyPatch) -> None:
+    """First compaction has never run, then it has run once and stopped."""
+    monkeypatch.setattr(etcd_space, "FIRST_COMPACTION_REVISIONS", 15)
+    monkeypatch.setattr(etcd_space, "MAX_HISTORY_REVISIONS", 40)
+    for writes, level in ((0, "ok"), (5, "warn"), (20, "ok"), (10, "warn")):
+        etcd.write(writes)  # the doctor writes ten revisions more
+        assert etcd.read_levels("compaction") == [level]
+        assert etcd.read_metric("compaction_overdue") == (level == "warn")
+        if level == "warn":
+            etcd.compact()
+
+
+def test_member_without_a_quota_is_never_near_it(tmp_path: Path) -> None:
+    options = ["--quota-backend-bytes=-1"]
+    with one_member(tmp_path, options=options) as member, closing(EtcdStore((member.url,), MAX_WAIT_S)) as store:
+        wait_for_answer(store)
+        assert not store.read_space().members[member.url].is_near_quota()
+
+
+def test_large_requests_are_rejected_with_the_setting_to_raise(etcd: SmallEtcd) -> None:
+    before = read_snapshot(etcd.store)
+    for size_bytes in (1_600_000, 2_600_000):  # above the limit of etcd, and above that of gRPC
+        with pytest.raises(StoreError, match="max-request-bytes"):
+            etcd.store.transact({}, {"a": "x" * size_bytes})
+    with pytest.raises(StoreError, match="max-txn-ops"):
+        etcd.store.transact({}, {str(number): 1 for number in range(129)})
+    assert read_snapshot(etcd.store) == before
+    assert isinstance(etcd.store.transact({}, {str(number): 1 for number in range(128)}), Committed)

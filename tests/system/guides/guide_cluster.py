@@ -1,0 +1,200 @@
+"""Nodes on which the guides of docs/howto/ can be typed: each has its own /etc, /srv, /var and /dev, and a shared disk.
+
+The disk is one file with a loop device per node. So each node has its own cache, and two mounts destroy the file
+system, as on a SAN.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import shlex
+import struct
+import subprocess
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+
+from hacore.documents.schema import lrm_of, resources_of, status_of
+from hacore.drivers.services.control_group import remove_empty_groups
+from hacore.linux import procfs
+from hacore.linux.clock import now_s
+from hacore.protocol.requests import Snapshot
+from tests.support.needs import SEARCH_PATH
+from tests.system.cluster.namespace_cluster import NamespaceCluster
+from tests.system.deploy.doc_commands import read_sections
+from tests.system.runtime.process_cluster import MAX_WAIT_S, ROOT
+
+DISK_BYTES = 512 * 2**20
+EXT4_IOC_SHUTDOWN, WITHOUT_FLUSH = 0x8004587D, 2
+
+BOOT_SCRIPT = """
+hostname $node
+for tree in etc srv var/lib var/log; do
+    mkdir -p $files/$tree/upper $files/$tree/work
+    mount -t overlay overlay -o lowerdir=/$tree,upperdir=$files/$tree/upper,workdir=$files/$tree/work /$tree
+done
+mount -t tmpfs -o mode=755 tmpfs /run
+install -d /run/resource-agents /run/dev /run/dev/disk/by-id
+install -d -m 1777 /run/postgresql /run/dev/shm
+cp -a /dev/null /dev/zero /dev/random /dev/urandom /dev/fd /dev/std* $disk /run/dev
+ln -s $disk /run/dev/disk/by-id/SHARED
+mount --bind /run/dev /dev
+mount -t tmpfs tmpfs /sys/fs/cgroup
+mkdir -p $cgroups
+mount -t cgroup2 cgroup2 $cgroups
+ip address flush to $address
+exec "$@"
+"""
+STAND_INS = """
+apt-get() { shift 2; dpkg --status "$@" > /dev/null; }
+systemctl() { test -e "/lib/systemd/system/$3.service"; }
+"""
+"""The nodes have neither a package mirror nor systemd, so these only check the names."""
+
+
+class GuideCluster(NamespaceCluster):
+    """Three nodes without services. The guides' ``eth0`` is ``interface``: etcd and the client use eth0, not eth1."""
+
+    def __init__(self, path: Path, interface: str = "eth0") -> None:
+        super().__init__(path, boot_s=0.5)
+        self.path, self.services = path, {}
+        subnet = self.net.subnet if interface == "eth0" else "192.0.2"
+        self.address = f"{subnet}.50"
+        self._names = {"10.0.0.": f"{subnet}.", "eth0": interface, "alpha": "node1", "beta": "node2"}
+        with (path / "disk").open("wb") as image:
+            image.truncate(DISK_BYTES)
+        attach = ["losetup", "--find", "--show", image.name]
+        self.disks = {node: Path(subprocess.check_output(attach, text=True).strip()) for node in self.nodes}
+
+    def close(self) -> None:
+        try:
+            super().close()
+        finally:
+            subprocess.run(["losetup", "--detach", *self.disks.values()], check=True)
+            (self.path / "disk").unlink()
+            for node in self.nodes:
+                remove_empty_groups(self.home(node) / "services")
+
+    def _boot_prefix(self, node: str) -> list[str]:
+        cgroups = next(mount.point for mount in procfs.read_mounts("self") if mount.filesystem == "cgroup2")
+        values = {"node": node, "files": self.path / node, "disk": self.disks[node]}
+        values |= {"cgroups": cgroups, "address": self.address}
+        script = "".join(f"{name}={shlex.quote(str(value))}\n" for name, value in values.items()) + BOOT_SCRIPT
+        return ["unshare", "--ipc", "--uts", "sh", "-ec", script, "boot"]
+
+    # -------------------------------------------------------------------------------------------- operating it
+
+    def follow(self, page: str) -> str:
+        """Type the numbered sections of a guide, and return the output of the last one."""
+        output = ""
+        for heading, blocks in read_sections(ROOT / "docs/howto" / page):
+            if not heading[0].isdigit():
+                continue
+            script, place = "\n".join(blocks), heading.rpartition(", ")[2]
+            for name, own in self._names.items():
+                script = script.replace(name, own)
+            if place == "on a client":
+                output = self.run_on_client(script)
+            else:
+                for node in {"on each machine": self.nodes, "on alpha only": self.nodes[:1]}[place]:
+                    output = self.run_on(node, script)
+                self.settle()
+        return output
+
+    def run_on(self, node: str, script: str) -> str:
+        """Run a script on a node, where it must succeed, and return its output."""
+        hacore = shlex.join([*self._python, "-m", "hacore", "-C", str(self.config_dir(node))])
+        enter = ["nsenter", "--all", "--target", str(self.etcd_pid(node))]
+        done = self._run_script(enter, f'hacore() {{ {hacore} "$@"; }}{STAND_INS}{script}')
+        assert done.returncode == 0, f"{node}: {script}\n{done.stdout}{done.stderr}{self.format_timeline()}"
+        return done.stdout
+
+    def run_on_client(self, script: str) -> str:
+        """Run a script outside the nodes until it succeeds, and return its output."""
+        attempts = []
+
+        def succeeds() -> bool:
+            attempts.append(self._run_script([], script))
+            sys.stderr.write(attempts[-1].stderr)
+            return attempts[-1].returncode == 0
+
+        self.wait_for(script, succeeds)
+        return attempts[-1].stdout
+
+    def _run_script(self, prefix: list[str], script: str) -> subprocess.CompletedProcess[str]:
+        command = [*prefix, "env", "-i", f"PATH={SEARCH_PATH}", "bash", "-ec", script]
+        return subprocess.run(
+            command, cwd=self.path, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False
+        )
+
+    def power_off(self, node: str) -> None:
+        """Cut the power: the node loses its virtual address, and all data that it has not yet written to the disk."""
+        self.suspend(node)
+        flush = ["ip", "address", "flush", "to", self.address]
+        subprocess.run([*self.net.command_prefix(self.nodes.index(node)), *flush], check=True)
+        self.fail_disk(node)
+        super().power_off(node)
+
+    def fail_disk(self, node: str) -> None:
+        """Make all access of the node to the shared file system fail, until it is mounted again."""
+        pid = self.etcd_pid(node)
+        for mount in procfs.read_mounts(pid):
+            if mount.source == str(self.disks[node]):
+                directory = os.open(f"/proc/{pid}/root{mount.point}", os.O_RDONLY)
+                assert os.fstat(directory).st_dev == self.disks[node].stat().st_rdev
+                fcntl.ioctl(directory, EXT4_IOC_SHUTDOWN, struct.pack("I", WITHOUT_FLUSH))
+                os.close(directory)
+
+    # -------------------------------------------------------------------------------------------- observing it
+
+    def read(self) -> Snapshot:
+        """Read all documents; an isolated member of etcd, or one without a leader, does not answer."""
+        until_s = now_s() + MAX_WAIT_S
+        while not isinstance(answer := self.store.read(("",)), Snapshot):
+            assert now_s() < until_s, answer
+            time.sleep(0.1)
+        return answer
+
+    def is_settled(self) -> bool:
+        """Whether every service runs, and all nodes are online if there is one."""
+        return all(
+            self.find_node(sid) and set(self.status().nodes.values()) == {"online"} for sid in resources_of(self.read())
+        )
+
+    def find_node(self, sid: str) -> str:
+        """Return the node that reports the service as running; "" if there is none."""
+        seen = self.read()
+        record = status_of(seen).services.get(sid)
+        if record and record.state == "started" and record.running:
+            return record.node if lrm_of(seen, record.node).results.get(record.request_id) == "success" else ""
+        return ""
+
+    def wait_for_move(self, sid: str, away_from: str) -> str:
+        """Wait until the service runs on another node, and return that node."""
+        self.wait_for(f"{sid} to leave {away_from}", lambda: self.find_node(sid) not in {"", away_from})
+        return self.find_node(sid)
+
+    def find_address(self) -> set[str]:
+        """Return the nodes that are on and have the virtual address."""
+        found = set()
+        for node, host in self.host_status().items():
+            with suppress(OSError):
+                if f"-- {self.address}\n" in Path(f"/proc/{host['pid']}/net/fib_trie").read_text():
+                    found.add(node)
+        return found
+
+    def find_mounts(self) -> set[str]:
+        """Return the nodes that have mounted the disk."""
+        return {node for node, disk in self.disks.items() if Path("/proc/fs/ext4", disk.name).exists()}
+
+    def find_program(self, name: str) -> set[str]:
+        """Return the nodes that have a process with this name."""
+        namespaces = set()
+        for pid in procfs.pids():
+            with suppress(OSError):
+                if procfs.read_file(f"/proc/{pid}/comm") == f"{name}\n".encode():
+                    namespaces.add(Path(f"/proc/{pid}/ns/net").stat().st_ino)
+        nodes = zip(self.nodes, self.net.names, strict=True)
+        return {node for node, namespace in nodes if Path("/run/netns", namespace).stat().st_ino in namespaces}

@@ -1,0 +1,129 @@
+"""Types the guides for groups and virtual addresses as they are written, and injects faults."""
+
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from benchmarks.postgresql import FAULTS, GROUP, PSQL, Workload
+from tests.support.needs import needs, needs_control_groups
+from tests.system.cluster.fake_clocks import needs_compiler
+from tests.system.etcd.member import needs_etcd
+from tests.system.etcd.network import needs_namespaces
+from tests.system.guides.guide_cluster import GuideCluster
+from tests.system.runtime.process_cluster import run_hacore
+
+pytestmark = [
+    *(needs_etcd, needs_namespaces, needs_compiler, needs_control_groups, pytest.mark.slow, pytest.mark.timeout(600)),
+    needs("/usr/lib/ocf/resource.d/heartbeat/IPaddr2", "/dev/loop-control", "mkfs.ext4", "fuser", "dpkg"),
+]
+needs_postgresql = needs(PSQL, "/usr/lib/postgresql/15/bin/postgres")
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[GuideCluster]:
+    with closing(GuideCluster(tmp_path)) as cluster:
+        cluster.start()
+        yield cluster
+
+
+def test_virtual_ip(tmp_path: Path) -> None:
+    with closing(GuideCluster(tmp_path, "eth1")) as cluster:
+        cluster.start()
+        cluster.follow("virtual-ip.md")
+        assert cluster.find_address() == {"node2"}
+        cluster.net.unplug_second(1)
+        node = cluster.wait_for_move("ocf:vip", "node2")
+        assert cluster.find_address() == {node}
+        cluster.run_on(node, "ip link set eth1 down; ip link set eth1 name renamed up")
+        node = cluster.wait_for_move("ocf:vip", node)
+        assert cluster.find_address() == {node} != {"node2"}
+
+
+@needs("nginx", "curl")
+def test_web_server(cluster: GuideCluster) -> None:
+    assert cluster.follow("web-server.md") == "served by node2\n"
+    assert "member started: proc:nginx on node2" in run_hacore(cluster.directory, "why", "moved", "group:web").stdout
+    cluster.run_on(
+        "node2",
+        "hacore rules add boot proc:app --after group:web --strict; hacore stop group:web --wait 60\n"
+        "hacore add proc:app --node node2 --command 'exec sleep 1000'",
+    )
+    why = "hacore why waiting proc:app"
+    cluster.wait_for("the start to wait", lambda: "starts after group:web" in cluster.run_on("node2", why))
+    cluster.run_on("node2", "hacore start group:web")
+    cluster.settle()
+    cluster.power_off("node2")
+    cluster.wait_for_move("proc:app", "node2")
+    node = cluster.find_node("group:web")
+    assert cluster.run_on_client(f"curl -fsS http://{cluster.address}/") == f"served by {node}\n"
+
+
+@needs("ganesha.nfsd", "nfs-cat")
+def test_nfs(cluster: GuideCluster) -> None:
+    note = "written before the move\n"
+    assert cluster.follow("nfs.md") == note
+    cluster.power_off("node2")
+    node = cluster.wait_for_move("group:nfs", "node2")
+    assert cluster.run_on_client(f"nfs-cat 'nfs://{cluster.address}/files/note.txt?version=4'") == note
+    assert cluster.find_mounts() == {node}
+
+
+@needs_postgresql
+def test_postgresql(cluster: GuideCluster) -> None:
+    def find_starts() -> list[str]:
+        lines = cluster.trace("node2", "lrm")
+        return [line["about"]["member"] for line in lines if line.get("event") == "member_started"]
+
+    cluster.follow("postgresql.md")
+    workload = Workload(cluster)
+    with workload.run():
+        cluster.run_on("node2", "kill -KILL $(head -1 /srv/shop/data/postmaster.pid)")
+        cluster.wait_for("the restart of the database alone", lambda: find_starts()[3:] == ["ocf:shop-db"])
+        workload.wait_for_rows()
+        cluster.fail_disk("node2")
+        cluster.wait_for("a new mount", lambda: find_starts()[4:] == ["ocf:shop-disk", "ocf:shop-db"])
+        counted = "2 of 3 in group:shop  unexpected exits: 1"
+        cluster.wait_for("the count", lambda: counted in cluster.run_on("node1", "hacore status"))
+        for fault in FAULTS:
+            workload.measure_gap_s(fault)
+    assert not workload.find_lost_rows()
+    assert not workload.overlaps
+
+
+@needs_postgresql
+def test_isolated_node_kills_its_group_without_a_reset(tmp_path: Path) -> None:
+    with closing(GuideCluster(tmp_path)) as cluster:
+        cluster.settings = {"watchdog_s": 16}
+        cluster.start()
+        cluster.follow("postgresql.md")
+        workload = Workload(cluster)
+        with workload.run():
+            workload.measure_gap_s("isolate")
+        assert not workload.find_lost_rows()
+        assert not workload.overlaps
+        assert not cluster.hardware_events("watchdog_reset")
+
+
+@needs_postgresql
+def test_benchmark_notices_lost_rows_and_overlaps(cluster: GuideCluster) -> None:
+    cluster.follow("postgresql.md")
+    cluster.run_on(
+        "node2",
+        "echo fsync=off >> /srv/shop/data/postgresql.conf; sync -f /srv/shop\n"
+        "kill -HUP $(head -1 /srv/shop/data/postmaster.pid)",
+    )
+    workload = Workload(cluster)
+    with workload.run():
+        workload.measure_gap_s("kill")
+        assert workload.find_lost_rows()
+        assert not workload.overlaps
+        assert cluster.find_node(GROUP) != "node2"
+        cluster.run_on(
+            "node2",
+            f"ip address add {cluster.address}/24 dev eth0; mount /dev/disk/by-id/SHARED /srv/shop\n"
+            "rm -f /srv/shop/data/postmaster.pid\n"
+            "su - postgres -c '/usr/lib/postgresql/15/bin/pg_ctl start -W -l /dev/null -D /srv/shop/data'",
+        )
+        cluster.wait_for("all overlaps", lambda: workload.overlaps == {"database", "disk", "address"})

@@ -1,0 +1,288 @@
+"""A local cluster of real processes for tests: `hacore local up`, services with an overlap detector, and faults."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from hacore.cli.demo import TIMING
+from hacore.cli.store_access import update
+from hacore.config.directory import create
+from hacore.config.machine import open_store
+from hacore.documents.schema import RESOURCES, Resource, Status, lrm_of, resources_of, status_of
+from hacore.drivers.stores import Store
+from hacore.linux.process_tree import descendants
+from hacore.local import overlap_detector
+from hacore.local.cluster import LocalClusterError, call_cluster
+from hacore.local.demo import SERVICES, is_daemon
+from hacore.local.emulated_host import NODE_VARIABLE
+from hacore.local.timeline import Timeline
+from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
+from hacore.protocol.requests import Committed, Snapshot
+from hacore.trace.check.runner import check
+
+ROOT = Path(__file__).parents[3]
+MAX_WAIT_S = 90.0
+"""Longer than any step takes that succeeds at all, even on a slow and busy machine."""
+MAX_TIMELINE_EVENTS = 60
+"""How many events the timeline has when a wait times out."""
+
+SECRET = "5ecret-of-a-service"
+"""The value of an environment variable of each service. No trace may contain it."""
+
+Event = dict[str, Any]
+
+
+def run_hacore(directory: Path, *words: str) -> subprocess.CompletedProcess[str]:
+    """Run a hacore command until it exits."""
+    return subprocess.run(
+        hacore_command(directory, *words), capture_output=True, text=True, timeout=MAX_WAIT_S, check=False, cwd=ROOT
+    )
+
+
+def hacore_command(directory: Path, *words: str) -> list[str]:
+    return [sys.executable, "-m", "hacore", "-C", str(directory), *words]
+
+
+def find_processes(directory: Path) -> list[int]:
+    """Return the living processes of the cluster in a directory, found by their environment or command line."""
+    place = os.fsencode(directory)
+    found = []
+    for entry in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            words = (entry / "cmdline").read_bytes().split(b"\0")
+            variables = (entry / "environ").read_bytes().split(b"\0")
+            if place in words or any(
+                each.startswith(b"%s=%s/" % (NODE_VARIABLE.encode(), place)) for each in variables
+            ):
+                found.append(int(entry.name))
+    return found
+
+
+def kill_processes(directory: Path) -> list[int]:
+    """Kill all processes of the cluster in a directory, and return them."""
+    found = left = find_processes(directory)
+    until_s = time.monotonic() + MAX_WAIT_S
+    while left:
+        assert time.monotonic() < until_s, f"SIGKILL does not end {left}"
+        for pid in left:
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+        time.sleep(0.02)
+        left = find_processes(directory)
+    return found
+
+
+class ProcessCluster:
+    """A cluster in ``tmp_path/cluster``: three nodes and, once :meth:`up`, the four services of the demo."""
+
+    def __init__(
+        self, tmp_path: Path, *, boot_s: float = 1.0, timing: Mapping[str, Any] = TIMING, **limits: int
+    ) -> None:
+        self.directory = (tmp_path / "cluster").resolve()
+        self.boot_s = boot_s
+        self.nodes = ["node1", "node2", "node3"]
+        self.detector_dir = tmp_path / "overlap_detector"
+        self.detector_dir.mkdir()
+        self.stderr_path = tmp_path / "complaints"
+        self.up_processes: list[subprocess.Popen[bytes]] = []
+        create(self.directory, self.nodes, timing)
+        self.store: Store = open_store(self.directory, 5.0)
+        self.configure({sid: self.make_service(sid, node, **limits) for sid, node in SERVICES.items()})
+
+    # ---------------------------------------------------------------------------------------- start and stop
+
+    def bring_up(self) -> None:
+        """Start the local cluster, and wait until it answers."""
+        with self.stderr_path.open("ab") as complaints:
+            site = subprocess.Popen(
+                hacore_command(self.directory, "local", "up", "--boot", str(self.boot_s)),
+                stdout=subprocess.DEVNULL,
+                stderr=complaints,
+                cwd=ROOT,
+            )
+        self.up_processes.append(site)
+        self.wait_for("the local cluster to start", self.is_up)
+
+    def is_up(self) -> bool:
+        try:
+            return bool(call_cluster(self.directory, {"do": "status"}))
+        except LocalClusterError:
+            return False
+
+    def settle(self) -> None:
+        """Start the cluster if it is down, and wait until it has converged."""
+        if not self.up_processes or self.up_processes[-1].poll() is not None:
+            self.bring_up()
+        self.wait_for("everything to settle", self.is_settled)
+
+    def stop(self) -> int:
+        """Send SIGTERM to the local cluster, and return its exit code."""
+        self.up_processes[-1].terminate()
+        return self.up_processes[-1].wait(MAX_WAIT_S)
+
+    def kill(self) -> None:
+        """Send SIGKILL to the local cluster."""
+        self.up_processes[-1].kill()
+        self.up_processes[-1].wait(MAX_WAIT_S)
+
+    def close(self) -> None:
+        """Kill all processes, check that none is left, and check the daemons' traces against the protocol."""
+        for site in self.up_processes:
+            site.kill()
+            site.wait()
+        kill_processes(self.directory)
+        self.store.close()
+        assert self.find_processes() == []
+        assert not [file for file in self.directory.rglob("trace/*") if SECRET in file.read_text()]
+        self.check_traces()
+
+    def check_traces(self) -> None:
+        judged = check([self.directory])
+        assert judged.rows
+        assert not judged.problems, "\n".join(map(str, judged.problems))
+
+    # -------------------------------------------------------------------------------------------- operating it
+
+    def run_hacore(self, *words: str) -> subprocess.CompletedProcess[str]:
+        """Run a hacore command until it exits."""
+        return run_hacore(self.directory, *words)
+
+    def run_ok(self, *words: str) -> None:
+        """Run a hacore command, which must succeed."""
+        answer = self.run_hacore(*words)
+        assert answer.returncode == 0, f"{' '.join(words)}: {answer.stdout}{answer.stderr}{self.format_timeline()}"
+
+    def make_service(self, sid: str, node: str, **limits: int) -> Resource:
+        """Return the configuration of a service with an overlap detector, on ``node``."""
+        serve = shlex.join([sys.executable, "-I", "-S", overlap_detector.__file__, "serve", str(self.detector_dir)])
+        command = f'exec {serve} {sid} "${{{NODE_VARIABLE}##*/}}"'
+        config = {"command": command, "environment": {"COLOUR": SECRET}}
+        return Resource(node, shared_storage=False, config=config, **limits)  # type: ignore[arg-type]
+
+    def configure(self, services: Mapping[str, Resource]) -> None:
+        """Add services, or change them."""
+        update(self.store, RESOURCES, lambda seen: {**resources_of(seen), **services})
+
+    # ----------------------------------------------------------------------------------------------- observing it
+
+    def read(self) -> Snapshot:
+        answer = self.store.read(("",))
+        assert isinstance(answer, Snapshot), answer
+        return answer
+
+    def status(self) -> Status:
+        return status_of(self.read())
+
+    def master(self) -> Lock:
+        """Return the manager lock, whose owner is the master."""
+        return Lock.from_document(self.read()[MANAGER_LOCK_KEY])
+
+    def running_services(self) -> dict[str, tuple[str, int]]:
+        """Return node and pid of each running service, from the kernel's locks."""
+        return overlap_detector.running_services(self.detector_dir)
+
+    def detector_events(self, event: str) -> list[Event]:
+        """Return the overlap detector's events."""
+        return [each for each in overlap_detector.read_events(self.detector_dir) if each["event"] == event]
+
+    def is_settled(self) -> bool:
+        """Whether every node is up, and every service as requested: in its record, its LRM's report, and in fact."""
+        seen, running = self.read(), self.running_services()
+        status, resources = status_of(seen), resources_of(seen)
+        if set(status.services) != set(resources) or status.disarm or status.maintenance:
+            return False
+        for sid, record in status.services.items():
+            lrm = lrm_of(seen, record.node)
+            wanted = resources[sid].state
+            if record.state != wanted or (wanted == "started" and lrm.results.get(record.request_id) != "success"):
+                return False
+            if (wanted == "started") != (sid in running) or (sid in running and running[sid][0] != record.node):
+                return False
+        busy = {record.node for record in status.services.values() if record.state == "started"}
+        return all(status.nodes.get(node) == "online" for node in self.nodes) and all(
+            lrm_of(seen, node).mode == "active" for node in busy
+        )
+
+    def is_running(self, sid: str) -> bool:
+        """Whether the service is started, according to its record."""
+        record = self.status().services.get(sid)
+        return record is not None and record.state == "started" and record.running
+
+    def host_status(self) -> dict[str, dict[str, Any]]:
+        """Return the local cluster's status of each node: power, pid, watchdog_s."""
+        answer: dict[str, dict[str, Any]] = call_cluster(self.directory, {"do": "status"})["nodes"]
+        return answer
+
+    def daemon_pids(self, node: str, kind: str = "") -> list[int]:
+        """Return the pids of a node's daemons, or of one of them, found through the process tree."""
+        init = self.host_status()[node]["pid"]
+        kinds = [kind] if kind else ["watchdog", "crm", "lrm"]
+        return [pid for pid in descendants(init) if any(is_daemon(pid, each) for each in kinds)] if init else []
+
+    def daemon_pid(self, node: str, kind: str) -> int:
+        (pid,) = self.daemon_pids(node, kind)
+        return pid
+
+    def home(self, node: str) -> Path:
+        return self.directory / "nodes" / node
+
+    def trace(self, node: str, daemon: str) -> list[Event]:
+        """Return the lines of a trace, without incomplete ones: the last, and those of killed writers."""
+        text = (self.home(node) / "trace" / f"{daemon}.jsonl").read_text()
+        lines = []
+        for line in text.split("\n")[:-1]:
+            with suppress(ValueError):
+                lines.append(json.loads(line))
+        return lines
+
+    def hardware_events(self, name: str) -> list[Event]:
+        """Return the events of the emulated hardware."""
+        lines = (self.directory / "events.jsonl").read_text().split("\n")[:-1]
+        return [event for event in map(json.loads, lines) if event["event"] == name]
+
+    def find_processes(self) -> list[int]:
+        """Return the living processes of this cluster."""
+        return find_processes(self.directory)
+
+    def wait_for(self, what: str, condition: Callable[[], object], within_s: float = MAX_WAIT_S) -> None:
+        """Wait until the condition is true; fail with the cluster's timeline on timeout."""
+        until_s = time.monotonic() + within_s
+        while not condition():
+            assert time.monotonic() < until_s, (
+                f"timed out after {within_s:g} s waiting for {what}{self.format_timeline()}"
+            )
+            time.sleep(0.1)
+
+    def format_timeline(self) -> str:
+        """Return the latest events as text."""
+        moments: list[Event] = []
+        Timeline(self.directory, self.detector_dir, moments.append).show()
+        lines = [f"{it['t']:9.3f} {it['actor']} {it['event']} {it['about']}" for it in moments[-MAX_TIMELINE_EVENTS:]]
+        stderr = self.stderr_path.read_text() if self.stderr_path.exists() else ""
+        return "\n".join(["", *lines, str(self.status()), str(self.running_services()), stderr])
+
+    # ---------------------------------------------------------------------------------------------------- faults
+
+    def set_power(self, node: str, to: str) -> None:
+        call_cluster(self.directory, {"do": "power", "node": node, "to": to}, MAX_WAIT_S)
+
+    def pause(self, pid: int) -> None:
+        """Stop a process outside of transactions: inside one, it would block all writers of SQLite (rule 3 there)."""
+        while True:
+            os.kill(pid, signal.SIGSTOP)
+            if isinstance(self.store.transact({}, {"tests/pause": pid}), Committed):
+                return
+            os.kill(pid, signal.SIGCONT)
+
+    def resume(self, pid: int) -> None:
+        os.kill(pid, signal.SIGCONT)

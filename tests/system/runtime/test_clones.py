@@ -1,0 +1,94 @@
+"""A clone of a node of real processes: a copy of the node's state, with access to the same store."""
+
+import json
+import shutil
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from hacore.cli.demo import TIMING
+from hacore.config.directory import store_path
+from tests.system.runtime.process_cluster import ROOT, ProcessCluster, hacore_command, kill_processes, run_hacore
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[ProcessCluster]:
+    cluster = ProcessCluster(tmp_path, timing={**TIMING, "call_timeout_s": 1.0, "hardware_s": 2.0})
+    try:
+        cluster.settle()
+        yield cluster
+        assert cluster.detector_events("overlap") == []
+    finally:
+        cluster.close()
+
+
+@pytest.fixture
+def clone(cluster: ProcessCluster, tmp_path: Path) -> Iterator[Path]:
+    directory = tmp_path / "clone"
+    kernel_objects = shutil.ignore_patterns("*.sock", "*.group")
+    shutil.copytree(cluster.home("node1"), directory / "nodes/node1", ignore=kernel_objects)
+    store_path(directory).symlink_to(store_path(cluster.directory))
+    (directory / "hacore.toml").write_text('node = "node1"')
+    yield directory
+    kill_processes(directory)
+
+
+def check_refused(cluster: ProcessCluster, clone: Path) -> None:
+    trace = clone / "nodes/node1/trace/crm.jsonl"
+    copied = trace.stat().st_size
+    with subprocess.Popen(hacore_command(clone, "node"), stderr=subprocess.PIPE, text=True, cwd=ROOT) as node:
+        try:
+            cluster.wait_for("the clone", lambda: node.poll() is not None or trace.stat().st_size > copied)
+        finally:
+            node.kill()
+        assert trace.stat().st_size == copied, "the daemons of the clone have started"
+        assert "another machine is running as node1" in node.communicate()[1]
+        assert node.returncode == 1
+
+
+def silence_while_frozen(cluster: ProcessCluster) -> list[int]:
+    """Leave node1 as in the middle of a reload: its services run, without lock or heartbeats."""
+    cluster.run_ok("disarm", "--wait", "60")
+    daemons = [cluster.daemon_pid("node1", kind) for kind in ("crm", "lrm")]
+    for pid in daemons:
+        cluster.pause(pid)
+    return daemons
+
+
+def test_clone_is_refused_and_reported(cluster: ProcessCluster, clone: Path) -> None:
+    check_refused(cluster, clone)
+    silence_while_frozen(cluster)
+    check_refused(cluster, clone)
+    cluster.set_power("node1", "off")
+    check_refused(cluster, clone)
+    cluster.set_power("node1", "on")
+    cluster.run_ok("arm")
+    cluster.settle()
+    assert "another machine has tried to run as node1" in cluster.run_hacore("status").stdout
+    assert 'hacore_refused_machines{node="node1"} 1' in cluster.run_hacore("metrics").stdout
+    findings = json.loads(run_hacore(clone, "doctor", "--json").stdout)
+    assert [finding["level"] for finding in findings if finding["subject"] == "machine"] == ["fail"]
+
+
+@pytest.mark.slow
+def test_machine_that_was_wrongly_replaced_writes_nothing_and_ends(cluster: ProcessCluster, clone: Path) -> None:
+    replace = ("member", "replace", "node1", "--yes")
+    assert "another machine is running as node1" in run_hacore(clone, *replace).stderr
+    daemons = silence_while_frozen(cluster)
+    assert run_hacore(clone, *replace).returncode == 0
+    heartbeat = cluster.read()["heartbeat/node1"]
+    for pid in daemons:
+        cluster.resume(pid)
+    cluster.wait_for("the refusal", lambda: cluster.read()["refused/node1"].value)
+    assert cluster.read()["heartbeat/node1"] == heartbeat
+
+
+@pytest.mark.slow
+def test_replaced_machine_cannot_extend_its_lease(cluster: ProcessCluster) -> None:
+    registered = cluster.read()["machine/node1"].value
+    cluster.store.transact({}, {"machine/node1": {**registered, "instance": "other", "directory": "other"}})
+    cluster.wait_for("the refusal", lambda: cluster.read()["refused/node1"].value)
+    events = {line.get("event") for line in cluster.trace("node1", "lrm")}
+    assert "services_killed" in events

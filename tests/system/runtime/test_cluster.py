@@ -1,0 +1,477 @@
+"""A cluster of real processes under operator commands, failures and updates."""
+
+import os
+import signal
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from hacore.cli.demo import TIMING
+from hacore.config.directory import create, read_members, read_settings, store_path
+from hacore.documents.schema import lrm_of, resources_of
+from hacore.drivers.stores.sqlite import SqliteStore
+from hacore.linux.clock import now_s
+from hacore.local.demo import SERVICES
+from tests.support.needs import needs
+from tests.system.runtime.process_cluster import MAX_WAIT_S, Event, ProcessCluster, run_hacore
+
+WEB = "proc:web"
+DUMMY, AGENT = "ocf:dummy", Path("/usr/lib/ocf/resource.d/heartbeat/Dummy")
+
+
+@pytest.fixture(scope="module")
+def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
+    cluster = ProcessCluster(tmp_path_factory.mktemp("steady"))
+    yield cluster
+    cluster.close()
+
+
+@pytest.fixture
+def cluster(shared_cluster: ProcessCluster) -> Iterator[ProcessCluster]:
+    """A healthy cluster whose nodes reboot quickly; after the test, no service has run twice."""
+    shared_cluster.settle()
+    yield shared_cluster
+    assert shared_cluster.detector_events("overlap") == []
+
+
+@pytest.fixture(scope="module")
+def shared_no_reboot_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
+    cluster = ProcessCluster(tmp_path_factory.mktemp("dwindling"), boot_s=600.0)
+    cluster.settle()
+    yield cluster
+    cluster.close()
+
+
+@pytest.fixture
+def no_reboot_cluster(shared_no_reboot_cluster: ProcessCluster) -> Iterator[ProcessCluster]:
+    """A cluster whose nodes stay off after a reset, large enough for two failures."""
+    yield shared_no_reboot_cluster
+    assert shared_no_reboot_cluster.detector_events("overlap") == []
+
+
+# ------------------------------------------------------------------------------------------------------- failures
+
+
+def has_failed_over(cluster: ProcessCluster, node: str) -> bool:
+    running = cluster.running_services()
+    return running.keys() == SERVICES.keys() and node not in {where for where, _ in running.values()}
+
+
+def test_services_run_elsewhere_if_killed_daemons_are_not_restarted(no_reboot_cluster: ProcessCluster) -> None:
+    node = no_reboot_cluster.master().owner
+    before = no_reboot_cluster.running_services()
+    daemons = no_reboot_cluster.daemon_pids(node)
+    assert len(daemons) == 3
+    os.kill(no_reboot_cluster.host_status()[node]["pid"], signal.SIGSTOP)
+    for pid in daemons:
+        os.kill(pid, signal.SIGKILL)
+    no_reboot_cluster.wait_for(f"recovery from the loss of {node}", lambda: has_failed_over(no_reboot_cluster, node))
+    after = no_reboot_cluster.running_services()
+    assert {sid for sid in before if before[sid] != after[sid]} == {sid for sid in before if before[sid][0] == node}
+    assert [event["node"] for event in no_reboot_cluster.hardware_events("watchdog_reset")] == [node]
+    assert no_reboot_cluster.master().owner != node
+
+
+def test_services_run_elsewhere_after_the_lrm_was_stopped(no_reboot_cluster: ProcessCluster) -> None:
+    resets = len(no_reboot_cluster.hardware_events("watchdog_reset"))
+    node = next(
+        where for where, _ in no_reboot_cluster.running_services().values() if where != no_reboot_cluster.master().owner
+    )
+    no_reboot_cluster.pause(no_reboot_cluster.daemon_pid(node, "lrm"))
+    no_reboot_cluster.wait_for(
+        f"recovery from the stop of {node}'s LRM", lambda: has_failed_over(no_reboot_cluster, node)
+    )
+    assert [event["node"] for event in no_reboot_cluster.hardware_events("watchdog_reset")[resets:]] == [node]
+
+
+def test_services_run_elsewhere_after_a_power_loss(cluster: ProcessCluster) -> None:
+    node = cluster.running_services()[WEB][0]
+    cluster.set_power(node, "off")
+    cluster.wait_for("recovery from a power loss", lambda: has_failed_over(cluster, node))
+    assert cluster.status().nodes[node] == "unknown"
+    assert cluster.host_status()[node]["power"] == "off"
+    assert cluster.master().owner != node
+    assert f"-> hacore local power {node} on" in cluster.run_hacore("doctor").stdout
+    cluster.run_ok("local", "power", node, "on")
+    cluster.wait_for("the node to boot", lambda: cluster.host_status()[node]["pid"])
+    os.kill(cluster.host_status()[node]["pid"], signal.SIGHUP)  # as restart-lrm does; harmless before the LRM runs
+    cluster.wait_for("the node to return", cluster.is_settled)
+    assert cluster.hardware_events("node_died") == []
+
+
+def test_killed_service_is_restarted_on_its_node(cluster: ProcessCluster) -> None:
+    node, pid = cluster.running_services()[WEB]
+    others = {sid: where for sid, where in cluster.running_services().items() if sid != WEB}
+    os.kill(pid, signal.SIGKILL)
+    cluster.wait_for("the service to be restarted", lambda: cluster.running_services().get(WEB, ("", pid))[1] != pid)
+    cluster.wait_for("that to be noted", cluster.is_settled)
+    assert cluster.running_services()[WEB][0] == node
+    assert {sid: where for sid, where in cluster.running_services().items() if sid != WEB} == others
+
+
+def test_service_is_restarted_by_command(cluster: ProcessCluster) -> None:
+    before = cluster.running_services()
+    cluster.run_ok("restart", WEB, "--wait", str(MAX_WAIT_S / 2))
+    after = cluster.running_services()
+    assert after[WEB][0] == before[WEB][0]
+    assert after[WEB][1] != before[WEB][1]
+    assert {sid for sid in before if before[sid] != after[sid]} == {WEB}
+    cluster.wait_for("everything to settle", cluster.is_settled)
+
+
+def test_change_waits_for_a_restart(cluster: ProcessCluster) -> None:
+    def environment() -> bytes:
+        return Path(f"/proc/{cluster.running_services()[WEB][1]}/environ").read_bytes()
+
+    cluster.run_ok("set", WEB, "--set", "environment.COLOUR=green")
+    node = cluster.running_services()[WEB][0]
+    cluster.run_ok("local", "restart-lrm", node)
+    cluster.wait_for("its services to be unfrozen", cluster.is_settled)
+    cluster.wait_for("the status to show it", lambda: shows_pending_restart(cluster))
+    assert b"COLOUR=green" not in environment()
+    cluster.run_ok("set", WEB, "--set", "environment.COLOUR=blue", "--restart", "now")
+    cluster.wait_for("the restart", lambda: not shows_pending_restart(cluster) and cluster.is_settled())
+    assert b"COLOUR=blue" in environment()
+    cluster.run_ok("set", WEB, "--set", "environment.COLOUR=", "--restart", "now")
+    cluster.wait_for("the restart", lambda: not shows_pending_restart(cluster) and cluster.is_settled())
+
+
+def test_change_waits_for_a_restart_after_a_service_was_left_running(cluster: ProcessCluster) -> None:
+    sid, wait = "proc:left", ("--wait", str(MAX_WAIT_S / 2))
+    cluster.run_ok("add", sid, "--node", "node1", "--command", "exec sleep 600")
+    cluster.run_ok("start", sid, *wait)
+    cluster.run_ok("remove", sid, "--leave-running")
+    cluster.wait_for("its record to be removed", lambda: sid not in cluster.status().services)
+    assert cluster.run_hacore("add", sid, "--node", "node1", "--command", "exec sleep 601", *wait).returncode == 0
+    cluster.wait_for("the status to show it", lambda: shows_pending_restart(cluster))
+    cluster.run_ok("restart", sid, *wait)
+    assert not shows_pending_restart(cluster)
+    cluster.run_ok("remove", sid, "--stop")
+
+
+def test_start_order_and_failed_member_are_explained(cluster: ProcessCluster, tmp_path: Path) -> None:
+    def explain() -> str:
+        return cluster.run_hacore("why", "waiting", "group:g").stdout
+
+    settings = [f"--set={it}.command=echo I am {it}; echo $$ > {tmp_path / it}; exec sleep 600" for it in "abc"]
+    cluster.run_ok("rules", "add", "late", "group:g", "--after", "proc:absent")
+    cluster.run_ok("add", "group:g", "--node", "node1", "--members", "proc:a,proc:b,proc:c", *settings)
+    cluster.wait_for("the rule in the first line", lambda: "after proc:absent" in explain().partition("\n")[0])
+    assert "after proc:absent" in cluster.run_hacore("start", "group:g", "--wait", "0.1").stderr
+    cluster.run_ok("rules", "remove", "late")
+    cluster.run_ok("start", "group:g", "--wait", str(MAX_WAIT_S / 2))
+
+    os.kill(int((tmp_path / "b").read_text()), signal.SIGKILL)
+    cluster.wait_for("the restart", lambda: "unexpected exits so far: 1" in explain())
+    assert "member failed: proc:b on node1" in explain()
+    assert "member of group:g" in cluster.run_hacore("why", "moved", "proc:b").stderr
+    output = cluster.run_hacore("logs", "group:g").stdout
+    assert [output.count(f"I am {it}") for it in "abc"] == [1, 2, 2]
+    cluster.run_ok("remove", "group:g", "--stop")
+
+
+def shows_pending_restart(cluster: ProcessCluster) -> bool:
+    text = cluster.run_hacore("status").stdout
+    return "wait for a restart" in text or "restart requested" in text
+
+
+def test_service_left_running_is_not_added_elsewhere(cluster: ProcessCluster, tmp_path: Path) -> None:
+    sid, pids = "proc:left", tmp_path / "pids"
+    command = f"echo $$ >> {pids}; exec sleep 600"
+    cluster.run_ok("add", sid, "--node", "node1", "--command", command)
+    cluster.wait_for("the service to be started", lambda: cluster.is_running(sid))
+    cluster.run_ok("remove", sid, "--leave-running")
+    cluster.wait_for("its record to be removed", lambda: sid not in cluster.status().services)
+    refused = cluster.run_hacore("add", sid, "--node", "node2", "--command", command)
+    assert refused.returncode == 1
+    assert f"{sid} already runs on node1" in refused.stderr
+    assert sid not in resources_of(cluster.read())
+    (pid,) = map(int, pids.read_text().split())
+    os.kill(pid, signal.SIGTERM)
+    cluster.wait_for("its record to be removed", lambda: sid not in cluster.status().services)
+    cluster.run_ok("add", sid, "--node", "node2", "--command", command)
+    cluster.wait_for("the service to be started on node2", lambda: cluster.is_running(sid))
+    cluster.run_ok("remove", sid, "--stop")
+
+
+@needs(str(AGENT))
+def test_status_shows_why_a_service_stays_new(cluster: ProcessCluster, tmp_path: Path) -> None:
+    sid, secret = "ocf:unchecked", tmp_path / "secret"
+    settings = "--set", "agent=heartbeat:Dummy", "--set", f"parameters.state={tmp_path}/state"
+    cluster.run_hacore("add", sid, "--node", "node2", *settings, "--set", f"parameters.fake.file={secret}")
+    reason = f"the check of {sid} fails on node1: {sid}: cannot read the secret"
+    cluster.wait_for("the reason", lambda: reason in " ".join(cluster.run_hacore("status").stdout.split()))
+    cluster.run_ok("remove", sid, "--leave-running")
+
+
+@needs(str(AGENT))
+def test_service_is_not_changed_to_one_that_runs_elsewhere(cluster: ProcessCluster, tmp_path: Path) -> None:
+    sid, old, taken = "ocf:changed", tmp_path / "old", tmp_path / "taken"
+    cluster.run_ok("add", sid, "--node", "node2", "--set", "agent=heartbeat:Dummy", "--set", f"parameters.state={old}")
+    cluster.wait_for("the agent's service to be started", lambda: cluster.is_running(sid))
+    before = resources_of(cluster.read())[sid]
+    taken.touch()  # the nodes share their files, so the agent finds this instance on each of them
+    refused = cluster.run_hacore("set", sid, "--set", f"parameters.state={taken}", "--restart", "now")
+    assert refused.returncode == 1
+    assert "already runs on node1, node3" in refused.stderr
+    assert resources_of(cluster.read())[sid] == before
+    cluster.run_ok("remove", sid, "--stop")
+    assert taken.exists()
+
+
+@needs(str(AGENT))
+def test_changed_parameter_leaves_no_old_instance(cluster: ProcessCluster, tmp_path: Path) -> None:
+    old, new, newest = (tmp_path / name for name in ("old", "new", "newest"))
+    cluster.run_ok(
+        "add", DUMMY, "--node", "node2", "--set", "agent=heartbeat:Dummy", "--set", f"parameters.state={old}"
+    )
+    cluster.wait_for("the agent's service to be started", lambda: old.exists() and cluster.is_running(DUMMY))
+    cluster.run_ok("set", DUMMY, "--set", f"parameters.state={new}", "--restart", "now")
+    cluster.wait_for("the restart", new.exists)
+    assert not old.exists()
+    cluster.wait_for("its start to be recorded", lambda: cluster.is_running(DUMMY))
+    cluster.run_ok("set", DUMMY, "--set", f"parameters.state={newest}")
+    cluster.run_ok("remove", DUMMY, "--stop")
+    assert not new.exists()
+    assert not newest.exists()
+
+
+@needs(str(AGENT))
+def test_ocf_service_is_restarted_after_it_was_killed(cluster: ProcessCluster, tmp_path: Path) -> None:
+    state = tmp_path / "state"
+    configured = ("agent=heartbeat:Dummy", f"parameters.state={state}")
+    cluster.run_ok("add", DUMMY, "--node", "node2", *(argument for each in configured for argument in ("--set", each)))
+    try:
+        cluster.wait_for("the agent's service to be started", state.exists)
+        for _ in range(2):
+            state.unlink()
+            cluster.wait_for("its loss to be noticed within seconds", state.exists, within_s=TIMING["monitor_s"] + 10)
+    finally:
+        cluster.run_ok("remove", DUMMY, "--stop")
+        assert not state.exists()
+    cluster.wait_for("it all to be as before", cluster.is_settled)
+
+
+def test_paused_master_is_replaced_and_changes_nothing(cluster: ProcessCluster) -> None:
+    old = cluster.master()
+    running = cluster.running_services()
+    crm = cluster.daemon_pid(old.owner, "crm")
+    traced = len(cluster.trace(old.owner, "crm"))
+    cluster.pause(crm)
+    cluster.wait_for("another master", lambda: cluster.master().owner != old.owner)
+    new, taken_s = cluster.master(), now_s()
+    assert new.token == old.token + 1
+    cluster.wait_for("the new master to write", lambda: cluster.status().master == new.owner)
+    cluster.resume(crm)
+
+    def since() -> list[Event]:
+        return cluster.trace(old.owner, "crm")[traced:]
+
+    cluster.wait_for("the ex-master to notice", lambda: any(line.get("row") == "crm.lost.forget" for line in since()))
+    lines = since()
+    end = next(i for i, line in enumerate(lines) if line.get("row") == "crm.lost.forget")
+    wrote = [line for line in lines[:end] if line.get("request") == "Transact" and line["t"] > taken_s]
+    assert wrote, "it has tried"
+    assert [line["answer"] for line in wrote if "Conflict" not in line["answer"]] == []
+    assert (cluster.master().owner, cluster.master().token) == (new.owner, new.token)
+    assert cluster.running_services() == running
+    assert cluster.daemon_pid(old.owner, "crm") == crm
+    cluster.wait_for("it all to be as before", cluster.is_settled)
+
+
+# ------------------------------------------------------------------------------------------------------ operators
+
+
+def test_all_services_start_where_they_are_configured(cluster: ProcessCluster) -> None:
+    first = {event["sid"]: event["node"] for event in reversed(cluster.detector_events("up"))}
+    assert first == SERVICES
+    assert cluster.running_services().keys() == SERVICES.keys()
+
+
+def test_lrm_is_restarted_and_its_services_run_on(cluster: ProcessCluster) -> None:
+    node = cluster.running_services()[WEB][0]
+    before, lrm = cluster.running_services(), cluster.daemon_pid(node, "lrm")
+    generation = lrm_of(cluster.read(), node).generation
+    cluster.run_ok("local", "restart-lrm", node)
+    cluster.wait_for("a restart of the LRM", lambda: lrm_of(cluster.read(), node).generation > generation)
+    cluster.wait_for("its services to be unfrozen", cluster.is_settled)
+    assert cluster.running_services() == before
+    assert lrm_of(cluster.read(), node).generation == generation + 1
+    assert cluster.daemon_pid(node, "lrm") != lrm
+
+
+@pytest.mark.parametrize("verb", ["migrate", "relocate"])
+def test_service_moves_by_command(cluster: ProcessCluster, verb: str) -> None:
+    node, pid = cluster.running_services()[WEB]
+    target = next(other for other in cluster.nodes if other != node)
+    cluster.run_ok(verb, WEB, target, "--wait", str(MAX_WAIT_S / 2))
+    assert cluster.running_services()[WEB][0] == target
+    assert cluster.running_services()[WEB][1] != pid
+    assert resources_of(cluster.read())[WEB].node == target
+
+
+def test_service_stops_by_command_and_starts_by_its_state(cluster: ProcessCluster) -> None:
+    cluster.run_ok("stop", WEB, "--wait", str(MAX_WAIT_S / 2))
+    assert WEB not in cluster.running_services()
+    assert resources_of(cluster.read())[WEB].state == "stopped"
+    cluster.wait_for("that to be settled", cluster.is_settled)
+    cluster.run_ok("set", WEB, "--state", "started")
+    cluster.wait_for("it to run again", cluster.is_settled)
+    assert WEB in cluster.running_services()
+
+
+def test_service_that_cannot_start_is_retried_until_it_can(cluster: ProcessCluster) -> None:
+    sid = "proc:broken"
+    cluster.run_ok("add", sid, "--node", "node2", "--command", "/does/not/exist", "--max-restart", "1")
+    cluster.wait_for("a start on each node", lambda: bool(cluster.status().services[sid].failed_cycles))
+    tried = [
+        node
+        for node in cluster.nodes
+        for line in cluster.trace(node, "lrm")
+        if line.get("event") == "service_starting" and line["about"]["sid"] == sid
+    ]
+    assert all(tried.count(node) >= 2 for node in cluster.nodes), "max_restart 1: two starts on each node"
+    words = (f"{sid} could not be started on any node", "/does/not/exist")
+    cluster.wait_for(
+        "the reason, once the next node has tried",
+        lambda: all(it in cluster.run_hacore("status").stdout for it in words),
+    )
+    fixed = cluster.make_service(sid, cluster.status().services[sid].node)
+    cluster.configure({sid: fixed})
+    cluster.wait_for("it to run", cluster.is_settled)
+    cluster.run_ok("set", sid, "--state", "disabled")
+    cluster.wait_for("it to be stopped", lambda: record_state(cluster, sid) == "stopped")
+    cluster.run_ok("remove", sid)
+    cluster.wait_for("it to be forgotten", cluster.is_settled)
+
+
+def record_state(cluster: ProcessCluster, sid: str) -> str:
+    record = cluster.status().services.get(sid)
+    return record.state if record else "none"
+
+
+def test_maintenance_drains_a_node_and_returns_its_services(cluster: ProcessCluster) -> None:
+    before = cluster.running_services()
+    node = before[WEB][0]
+    there = {sid for sid in before if before[sid][0] == node}
+    cluster.run_ok("node-maintenance", "enable", node, "--wait", str(MAX_WAIT_S / 2))
+    cluster.wait_for("the services to run elsewhere", lambda: has_failed_over(cluster, node))
+    during = cluster.running_services()
+    assert {sid for sid in before if before[sid] != during[sid]} == there
+    cluster.wait_for("the node's watchdog to be closed", lambda: cluster.host_status()[node]["watchdog_s"] is None)
+    assert lrm_of(cluster.read(), node).mode == "maintenance"
+    cluster.run_ok("node-maintenance", "disable", node, "--wait", str(MAX_WAIT_S / 2))
+    cluster.wait_for("the services to come back", cluster.is_settled)
+    after = cluster.running_services()
+    assert {sid for sid in after if after[sid][0] == node} == there
+
+
+def test_disarmed_cluster_has_no_watchdog_and_its_services_run_on(cluster: ProcessCluster) -> None:
+    before = cluster.running_services()
+    busy = {node for node, _ in before.values()}
+    assert all(cluster.host_status()[node]["watchdog_s"] for node in busy)
+    cluster.run_ok("disarm", "--wait", str(MAX_WAIT_S / 2))
+    assert {machine["watchdog_s"] for machine in cluster.host_status().values()} == {None}
+    assert {record.state for record in cluster.status().services.values()} == {"freeze"}
+    assert cluster.running_services() == before
+    cluster.run_ok("arm", "--wait", str(MAX_WAIT_S / 2))
+    cluster.wait_for("the services to thaw", cluster.is_settled)
+    assert cluster.running_services() == before
+    assert all(cluster.host_status()[node]["watchdog_s"] for node in busy)
+
+
+# ---------------------------------------------------------------------------------------------------- the local cluster
+
+
+def test_stopped_cluster_leaves_no_process_and_can_be_started_again(cluster: ProcessCluster) -> None:
+    downs = len(cluster.detector_events("down"))
+    assert cluster.stop() == 0
+    assert cluster.find_processes() == []
+    assert cluster.running_services() == {}
+    assert len(cluster.detector_events("down")) == downs + len(SERVICES), "they were stopped, not killed"
+    assert len(cluster.hardware_events("node_off")) == len(cluster.nodes)
+    cluster.settle()
+    assert cluster.running_services().keys() == SERVICES.keys()
+
+
+def test_leftovers_of_a_killed_cluster_are_killed_at_the_next_start(cluster: ProcessCluster) -> None:
+    before = cluster.running_services()
+    cluster.kill()
+    cluster.settle()
+    (event,) = cluster.hardware_events("leftovers_killed")
+    assert event["processes"] >= len(SERVICES)
+    assert not {pid for _, pid in before.values()} & {pid for _, pid in cluster.running_services().values()}
+
+
+def test_second_cluster_in_a_directory_is_refused(cluster: ProcessCluster) -> None:
+    before = cluster.running_services()
+    second = cluster.run_hacore("local", "up")
+    assert second.returncode == 1
+    pid = cluster.up_processes[-1].pid
+    assert second.stderr == f"hacore: a local cluster already runs in {cluster.directory} (pid {pid})\n"
+    assert second.stdout == ""
+    assert cluster.running_services() == before
+
+
+# --------------------------------------------------------------------------------------------- what it refuses
+
+
+def check_refusal(answer: subprocess.CompletedProcess[str], *words: str) -> None:
+    """Check that the error is one line that contains all of these words."""
+    assert answer.returncode == 1, answer
+    assert answer.stdout == ""
+    assert answer.stderr.startswith("hacore: ")
+    assert answer.stderr.count("\n") == 1
+    assert [term for term in words if term not in answer.stderr] == []
+
+
+def test_node_without_a_store_is_refused(tmp_path: Path) -> None:
+    check_refusal(run_hacore(tmp_path / "none", "node", "node1"), "no store at", str(tmp_path / "none"))
+    assert not (tmp_path / "none").exists()
+
+
+@pytest.mark.parametrize("words", [("local", "up"), ("node", "node1")])
+@pytest.mark.parametrize("content", [b"", b"not a database, though long enough to be taken for one" * 100])
+def test_invalid_store_is_refused(tmp_path: Path, words: tuple[str, ...], content: bytes) -> None:
+    store_path(tmp_path).write_bytes(content)
+    check_refusal(run_hacore(tmp_path, *words), str(store_path(tmp_path)), "is not a hacore store")
+    assert store_path(tmp_path).read_bytes() == content
+    assert not (tmp_path / "nodes").exists()
+
+
+@pytest.mark.parametrize("words", [("local", "up"), ("node", "node1")])
+def test_damaged_store_is_refused(tmp_path: Path, words: tuple[str, ...]) -> None:
+    path = store_path(tmp_path)
+    SqliteStore.create(path)
+    store = SqliteStore(path, 1.0)
+    for number in range(300):
+        store.transact({}, {f"key/{number}": "x" * 500})
+    store.close()
+    whole = path.read_bytes()
+    path.write_bytes(whole[: len(whole) // 2])
+    check_refusal(run_hacore(tmp_path, *words), str(path), "is damaged")
+
+
+def test_directory_that_cannot_be_created_is_refused(tmp_path: Path) -> None:
+    (tmp_path / "file").touch()
+    check_refusal(run_hacore(tmp_path / "file", "local", "up"), str(tmp_path / "file"))
+
+
+def test_node_that_is_not_a_member_is_refused(cluster: ProcessCluster) -> None:
+    check_refusal(cluster.run_hacore("node", "node9"), "node9 is not a node of this cluster; its nodes: node1, node2")
+
+
+def test_incomplete_cluster_is_completed(tmp_path: Path) -> None:
+    """``hacore create`` was killed after creating the store, before writing its documents."""
+    SqliteStore.create(store_path(tmp_path))
+    create(tmp_path, ["node1", "node2"], TIMING)
+    create(tmp_path, ["node3"], {})
+    assert read_members(tmp_path) == ["node1", "node2"]
+    assert read_settings(tmp_path).timing == TIMING
+
+
+def test_unsafe_timing_is_refused(tmp_path: Path) -> None:
+    check_refusal(run_hacore(tmp_path / "new", "local", "up", "--set", "lock_ttl_s=1"), "unsafe", "lock_ttl_s")
+    assert not (tmp_path / "new").exists()

@@ -1,0 +1,86 @@
+"""Which members of a group a real node stops as second copies, and how its searches get along with workers."""
+
+import threading
+
+import pytest
+
+from hacore.drivers.services import resource_for
+from hacore.protocol.requests import FindCopies, Job, StopCopy
+from hacore.runtime.copy_finder import CopyFinder
+from tests.system.drivers.watchdog_machine import wait_until
+from tests.system.runtime.test_groups import CONFIG, NAMES, SID, Node, make_group, node
+
+__all__ = ["node"]
+
+JOB = Job("copy", SID, "stopped", CONFIG)
+
+
+@pytest.fixture
+def finder(node: Node) -> CopyFinder:
+    return CopyFinder(node.workers, threading.Event(), shares_machine=False)
+
+
+def search(finder: CopyFinder, job: Job = JOB, *own: Job) -> str:
+    early = finder.find(FindCopies((job,), own))
+    return early[0].code if early else await_outcome(finder, job)
+
+
+def await_outcome(finder: CopyFinder, job: Job = JOB) -> str:
+    if thread := finder.workers.copy_threads.get(job.sid):
+        thread.join()
+    return finder.find(FindCopies((), ()))[0].code
+
+
+@pytest.mark.parametrize("code", [1, 2, 5, 6, 7])
+def test_failing_monitor_shows_no_copy(node: Node, finder: CopyFinder, code: int) -> None:
+    node.write("monitor-ip", code)
+    assert search(finder) == "absent"
+    assert not finder.wake.is_set()
+
+
+def test_failing_monitor_does_not_show_the_end_of_a_copy(node: Node, finder: CopyFinder) -> None:
+    node.write("up-db", "")
+    assert search(finder) == "running"
+    node.write("monitor-db", 2)
+    assert search(finder) == "running"
+
+
+def test_copy_that_a_worker_has_stopped_is_forgotten(node: Node, finder: CopyFinder) -> None:
+    node.write("up-db", "")
+    assert search(finder) == "running"
+    assert node.run("request_stop").code == "success"
+    node.write("monitor-db", 2)
+    assert search(finder) == "absent"
+
+
+def test_members_stop_in_reverse_order_until_one_survives(node: Node, finder: CopyFinder) -> None:
+    for name in NAMES:
+        node.write(f"up-{name}", "")
+    node.write("stop-disk", 0)
+    finder.stop(StopCopy(JOB, ()))
+    assert await_outcome(finder) == "stuck"
+    assert (node.home / "calls").read_text() == "stop db\nstop disk\n"
+
+
+def test_former_member_of_a_running_group_is_no_copy(node: Node, finder: CopyFinder) -> None:
+    node.run("started")
+    other = Job("copy", "group:other", "stopped", make_group("db"))
+    assert search(finder, other) == "running"
+    assert search(finder, other, Job("copy", SID, "stopped", make_group("ip", "disk"))) == "absent"
+
+
+@pytest.mark.parametrize("kills", [False, True], ids=["start", "kill"])
+def test_hanging_search_delays_nothing(node: Node, finder: CopyFinder, *, kills: bool) -> None:
+    node.write("hang-monitor-slow", "")
+    finder.find(FindCopies((Job("copy", SID, "stopped", make_group("ip", "slow", monitor_timeout_s=1000)),), ()))
+    wait_until((node.home / "level").exists)
+    assert node.kill() if kills else node.run("started").code == "success"
+    assert await_outcome(finder) == "unknown"
+
+
+def test_command_that_was_left_running_is_stopped(node: Node, finder: CopyFinder) -> None:
+    job = Job("copy", "proc:left", "stopped", {"command": "sleep 100"})
+    resource_for(job.sid, node.home, "node1").start(job.sid, job.config)
+    assert search(finder, job) == "running"
+    finder.stop(StopCopy(job, ()))
+    assert (await_outcome(finder, job), search(finder, job)) == ("success", "absent")

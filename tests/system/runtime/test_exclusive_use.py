@@ -1,0 +1,58 @@
+"""Real nodes never run two services with one volume group, although the document was written without any check."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from hacore.cli.demo import TIMING
+from hacore.cli.store_access import update
+from hacore.documents.schema import RESOURCES, Resource
+from tests.system.runtime.process_cluster import SECRET, ProcessCluster
+
+AGENT = """#!/bin/sh
+active="$OCF_ROOT/$OCF_RESKEY_vgname.$OCF_RESOURCE_INSTANCE.$OCF_RESKEY_CRM_meta_on_node"
+case $1 in
+start) touch "$active"; basename "$active" >> "$OCF_ROOT/starts";;
+stop) rm -f "$active";;
+monitor) test -e "$active" || exit 7;;
+esac
+"""
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ProcessCluster]:
+    agent = tmp_path / "resource.d/test/volume"
+    agent.parent.mkdir(parents=True)
+    agent.write_text(AGENT)
+    agent.chmod(0o755)
+    monkeypatch.setenv("OCF_ROOT", str(tmp_path))
+    cluster = ProcessCluster(tmp_path, timing={name: 2 * value for name, value in TIMING.items()})
+    yield cluster
+    cluster.close()  # replays the traces, and searches them for SECRET
+
+
+def volume(node: str, name: str, version: int = 0) -> Resource:
+    config = {"agent": "test:volume", "parameters": {"vgname": name, "colour": SECRET}}
+    return Resource(node, config=config, version=version, restart_version=version)
+
+
+def test_volume_group_is_activated_once_after_a_direct_write(cluster: ProcessCluster, tmp_path: Path) -> None:
+    first = {"ocf:owner": volume("node1", "data"), "ocf:changed": volume("node2", "other")}
+    update(cluster.store, RESOURCES, lambda _: first)
+    cluster.bring_up()
+    cluster.wait_for("both services to start", lambda: all(map(cluster.is_running, first)))
+    starts = (tmp_path / "starts").read_text()
+
+    cluster.configure({"ocf:added": volume("node3", "data"), "ocf:changed": volume("node2", "data", 1)})
+    cluster.configure({"ocf:later": volume("node3", "third")})
+    cluster.wait_for("a later service to start", lambda: cluster.is_running("ocf:later"))
+    assert (tmp_path / "starts").read_text() == f"{starts}third.later.node3\n"
+    assert "ocf:added is held back: ocf:owner manages the volume group data" in cluster.run_hacore("status").stdout
+    assert "ocf:owner" in cluster.run_hacore("why", "waiting", "ocf:changed").stdout
+
+    cluster.run_ok("remove", "ocf:owner", "--leave-running")
+    cluster.wait_for("the search", lambda: "already runs on node1" in cluster.status().held_back["ocf:changed"])
+    (tmp_path / "data.owner.node1").unlink()
+    cluster.wait_for("the change to take effect", (tmp_path / "data.changed.node2").exists)
+    assert [path.name for path in tmp_path.glob("data.*")] == ["data.changed.node2"]

@@ -1,0 +1,137 @@
+"""Power fencing in a cluster of real processes: a real fence agent, real IPMI, and nodes that lose power."""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from hacore.cli.demo import TIMING
+from hacore.documents.schema import SETTINGS, settings_of
+from hacore.linux.clock import now_s
+from hacore.protocol.requests import CollectPowerOutcomes, Document, PowerOff, Snapshot
+from hacore.protocol.timing import Timing
+from hacore.runtime import fencing
+from tests.support.bmc import PASSWORD, attach_bmcs, needs_ipmi
+from tests.support.fence_agent import write_fence_agent
+from tests.system.runtime.process_cluster import ProcessCluster
+
+LONG_WATCHDOG_TIMING: dict[str, Any] = {**TIMING, "watchdog_s": 30.0}
+"""Long enough that fencing devices are always faster than the watchdog, even on a busy machine."""
+
+
+@contextmanager
+def running_cluster(path: Path, timing: dict[str, Any]) -> Iterator[ProcessCluster]:
+    cluster = ProcessCluster(path, boot_s=600.0, timing=timing)
+    try:
+        cluster.settle()
+        yield cluster
+        assert cluster.detector_events("overlap") == []
+    finally:
+        cluster.close()
+
+
+def pause_daemons(cluster: ProcessCluster) -> str:
+    """Pause LRM and CRM of a node: its services keep running, and its multiplexer waits for the deadline."""
+    node = next(where for where, _ in cluster.running_services().values() if where != cluster.master().owner)
+    for daemon in ("lrm", "crm"):
+        cluster.pause(cluster.daemon_pid(node, daemon))
+    return node
+
+
+def has_failed_over(cluster: ProcessCluster, node: str, services: int) -> bool:
+    running = cluster.running_services()
+    return len(running) == services and node not in {where for where, _ in running.values()}
+
+
+def master_rows(cluster: ProcessCluster) -> list[str]:
+    return [line["row"] for line in cluster.trace(cluster.master().owner, "crm") if "row" in line]
+
+
+@needs_ipmi
+def test_ipmi_fencing_recovers_services_before_the_lock_expires(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, LONG_WATCHDOG_TIMING) as cluster:
+        with attach_bmcs(cluster) as switches:
+            assert cluster.run_hacore("fencing", "test", "node1").stdout.split()[:4] == [
+                "level",
+                "1",
+                "fence_ipmilan",
+                "on",
+            ]
+            services = len(cluster.running_services())
+            node, begin_s = pause_daemons(cluster), now_s()
+            cluster.wait_for("recovery from a power-off", lambda: has_failed_over(cluster, node, services))
+            took_s = now_s() - begin_s
+        print(f"recovered after {took_s:.1f} s; a lock expires after {Timing(**LONG_WATCHDOG_TIMING).lock_ttl_s:.1f} s")
+        assert "crm.master.take_powered_off_lock" in master_rows(cluster)
+        assert cluster.hardware_events("watchdog_reset") == []
+        assert {name: it.commands for name, it in switches.items() if it.commands} == {node: ["off"]}
+        assert cluster.host_status()[node]["power"] == "off"
+        traces = b"".join(path.read_bytes() for path in cluster.directory.glob("nodes/*/trace/crm.jsonl"))
+        assert b'"PowerOff"' in traces
+        assert PASSWORD.encode() not in traces
+
+
+@needs_ipmi
+def test_node_that_has_lost_power_does_not_wait_for_its_lock(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, LONG_WATCHDOG_TIMING) as cluster, attach_bmcs(cluster) as switches:
+        running = cluster.running_services()
+        node = next(where for where, _ in running.values() if where != cluster.master().owner)
+        cluster.wait_for("the other nodes to query its BMC", lambda: switches[node].queries >= len(cluster.nodes) - 1)
+        cluster.set_power(node, "off")
+        cluster.wait_for("recovery from a loss of power", lambda: has_failed_over(cluster, node, len(running)))
+        assert "crm.master.take_powered_off_lock" in master_rows(cluster)
+        assert switches[node].commands == []
+
+
+@pytest.mark.parametrize("case", ["recently on", "never on", "long ago", "other address", "other node"])
+def test_already_off_counts_only_after_a_recent_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, case: str) -> None:
+    def set_power(state: str, code: int) -> None:
+        script = f"test $action = off && echo Success: Already OFF && exit; echo Status: {state}; exit {code}"
+        write_fence_agent(tmp_path / "fence_ipmilan", script, ["ip"])
+
+    def configure(revision: int, node: str, address: str) -> PowerOff:
+        levels = [[{"agent": "fence_ipmilan", "parameters": {"ip": address}}]]
+        settings = Document({"fencing": {node: levels, "node9": "invalid"}}, revision)
+        workers.monitor_devices("node1", Snapshot({SETTINGS: settings}, revision))
+        for thread in threading.enumerate():
+            if thread.name == f"monitor {node}":
+                thread.join()
+        return PowerOff(node, 1, now_s() + 60, levels)
+
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    workers = fencing.FencingWorkers(threading.Event())
+    set_power(*(("OFF", 2) if case == "never on" else ("ON", 0)))
+    configure(1, "node2", "a")
+    set_power("OFF", 2)
+    if case == "long ago":
+        monkeypatch.setattr(fencing, "now_s", lambda: now_s() + fencing.MAX_ON_AGE_S)
+    workers.power_off(
+        configure(2, "node3" if case == "other node" else "node2", "b" if case == "other address" else "a")
+    )
+    workers.wake.wait()
+    (outcome,) = workers.collect_outcomes(CollectPowerOutcomes())
+    assert outcome.off if case == "recently on" else "nothing to switch off" in outcome.reason
+
+
+def test_watchdog_resets_the_node_if_the_fence_agent_hangs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    write_fence_agent(tmp_path / "fence_hangs", f"echo $$ >> {tmp_path}/asked\nexec sleep 1000")
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    with running_cluster(tmp_path, TIMING) as cluster:
+        for node in cluster.nodes:
+            cluster.run_ok("fencing", "add", node, "fence_hangs")
+        assert set(settings_of(cluster.read()).fencing) == set(cluster.nodes)
+        services = len(cluster.running_services())
+        node = pause_daemons(cluster)
+        cluster.wait_for("recovery from a reset", lambda: has_failed_over(cluster, node, services))
+        assert [event["node"] for event in cluster.hardware_events("watchdog_reset")] == [node]
+        rows = master_rows(cluster)
+        assert "crm.master.power_off" in rows
+        assert "crm.master.take_agent_lock" in rows
+        assert "crm.master.take_powered_off_lock" not in rows
+        assert not any(Path(f"/proc/{pid}").exists() for pid in (tmp_path / "asked").read_text().split())

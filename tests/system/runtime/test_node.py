@@ -1,0 +1,100 @@
+"""The node's process: signals, and the lock that keeps a daemon down."""
+
+import os
+import signal
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from hacore.linux.process_lock import AlreadyRunningError, ProcessLock, lock_holder_pid
+from hacore.runtime.node import DAEMONS, HOLD_POLL_INTERVAL_S, NodeSupervisor
+
+
+@pytest.fixture
+def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[NodeSupervisor]:
+    """A node with fake daemons. Its signal mask is restored, because processes of later tests would inherit it."""
+    node = NodeSupervisor(tmp_path, "node1")
+    node.home.mkdir(parents=True)
+    monkeypatch.setattr(node, "_start", lambda daemon: 1000 + DAEMONS.index(daemon))
+    blocked = signal.pthread_sigmask(signal.SIG_BLOCK, ())
+    yield node
+    signal.pthread_sigmask(signal.SIG_SETMASK, blocked)
+
+
+def end_daemon(node: NodeSupervisor, daemon: str, code: int, patch: pytest.MonkeyPatch) -> None:
+    """Make a daemon exit that is due to be restarted."""
+    patch.setattr("hacore.runtime.node.reap", lambda: [(node.pids[daemon], code)])
+    node._reap()
+    node.start_at_s[daemon] = 0.0
+
+
+@pytest.mark.parametrize(("code", "stays_down"), [(0, True), (1, False), (-9, False)])
+def test_hold_prevents_restarts_only_after_an_orderly_exit(
+    node: NodeSupervisor, monkeypatch: pytest.MonkeyPatch, code: int, stays_down: bool
+) -> None:
+    with ProcessLock(node.home / "lrm.hold"):
+        node._start_due()
+        assert set(node.pids) == set(DAEMONS), "it is of no account for a first start"
+        end_daemon(node, "lrm", code, monkeypatch)
+        node._start_due()
+        assert ("lrm" not in node.pids) == stays_down
+        assert not stays_down or 0 < node._wait_s() <= HOLD_POLL_INTERVAL_S
+    node.start_at_s["lrm"] = 0.0
+    node._start_due()
+    assert set(node.pids) == set(DAEMONS)
+
+
+def test_reboot_request_survives_a_later_sigterm(node: NodeSupervisor) -> None:
+    node._handle_signal(signal.SIGUSR1)
+    node._handle_signal(signal.SIGTERM)
+    assert node.stop_request == "reboot"
+
+
+def test_shutdown_can_become_a_reboot(node: NodeSupervisor) -> None:
+    node._handle_signal(signal.SIGTERM)
+    assert node.stop_request == "shutdown"
+    node._handle_signal(signal.SIGUSR1)
+    assert node.stop_request == "reboot"
+
+
+@pytest.mark.parametrize(("code", "ending"), [(0, "restart"), (-9, "")])
+def test_everything_restarts_once_the_lrm_has_released_its_lock(
+    node: NodeSupervisor, monkeypatch: pytest.MonkeyPatch, code: int, ending: str
+) -> None:
+    asked: list[tuple[str, str]] = []
+    monkeypatch.setattr(node, "_signal_daemon", lambda *what: asked.append(what))
+    node._start_due()
+    node._handle_signal(signal.SIGUSR2)
+    node._stop_next()
+    assert asked == [("lrm", "restart")], "who guards services is waited for"
+    end_daemon(node, "lrm", code, monkeypatch)
+    node._stop_next()
+    assert node.stop_request == ending
+    assert asked[1:] == [("crm", "restart")] * (code == 0)
+
+
+def test_shutdown_request_survives_a_restart(node: NodeSupervisor) -> None:
+    node.stop_request = "restart"
+    node._handle_signal(signal.SIGTERM)
+    assert node.stop_request == "shutdown"
+
+
+def test_second_process_for_a_node_is_refused(node: NodeSupervisor) -> None:
+    with ProcessLock(node.home / "node.lock"):
+        with pytest.raises(AlreadyRunningError, match=r"node\.lock"):
+            node.run()
+        assert lock_holder_pid(node.home / "node.lock") == os.getpid()
+
+
+@pytest.mark.parametrize("stop", [signal.SIGTERM, signal.SIGUSR1])
+def test_new_timing_does_not_interrupt_a_shutdown(
+    node: NodeSupervisor, monkeypatch: pytest.MonkeyPatch, stop: int
+) -> None:
+    requests: list[str] = []
+    monkeypatch.setattr(node, "_signal_daemon", lambda _, request: requests.append(request))
+    node._start_due()
+    node._handle_signal(stop)
+    node._handle_signal(signal.SIGUSR2)
+    node._stop_next()
+    assert requests == [node.stop_request]

@@ -1,0 +1,44 @@
+"""A cluster of real processes changes its timing without interrupting a service."""
+
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from hacore.config.machine import CONFIG_NAME
+from hacore.documents.schema import SETTINGS, dump, settings_of
+from tests.system.runtime.process_cluster import ProcessCluster
+
+
+def test_timing_changes_while_services_run(tmp_path: Path) -> None:
+    with closing(ProcessCluster(tmp_path)) as cluster:
+        cluster.settle()
+        before = cluster.running_services()
+        cluster.run_ok("settings", "set", "timing.round_s=1.5", "timing.hardware_s=2", "--wait", "80")
+        cluster.settle()
+        assert cluster.running_services() == before, cluster.format_timeline()
+        assert cluster.hardware_events("watchdog_reset") == []
+        assert not [
+            it for node in cluster.nodes for it in cluster.trace(node, "crm") if it.get("event") == "fence_started"
+        ]
+        for daemon in ("watchdog", "crm", "lrm"):
+            timings = [line["begin"]["timing"] for line in cluster.trace("node1", daemon) if "begin" in line]
+            assert [(it["round_s"], it["hardware_s"]) for it in timings] == [(0.5, 0.75), (0.5, 2), (1.5, 2)]
+
+
+@pytest.mark.slow
+def test_node_that_could_not_start_again_does_not_restart(tmp_path: Path) -> None:
+    with closing(ProcessCluster(tmp_path)) as cluster:
+        cluster.settle()
+        before, lrm = cluster.running_services(), cluster.daemon_pids("node1", "lrm")
+        config = cluster.directory / CONFIG_NAME
+        config.write_text("half edited")
+        settings = settings_of(cluster.read())
+        settings.timing["reboot_s"] = 60
+        cluster.store.transact({}, {SETTINGS: dump(settings)})
+        log = cluster.home("node1") / "console.log"
+        cluster.wait_for("the error", lambda: CONFIG_NAME in log.read_text())
+        config.unlink()
+        assert cluster.daemon_pids("node1", "lrm") == lrm
+        cluster.run_ok("settings", "set", "timing.reboot_s=60", "--wait", "85")
+        assert cluster.running_services() == before

@@ -1,0 +1,121 @@
+"""Another user of the machine can neither hold a lock of the daemons, nor read their traces, nor configure root."""
+
+import os
+import subprocess
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from hacore.config.machine import CONFIG_NAME, Config, ConfigError, load_config
+from hacore.linux.process_lock import ProcessLock
+from hacore.linux.unix_socket import listen
+from hacore.runtime.trace import Trace
+from tests.support.needs import needs
+from tests.support.other_user import NOBODY_UID, needs_root, open_path, run_as_nobody
+from tests.system.runtime.process_cluster import SECRET, ProcessCluster
+
+__all__ = ["open_path"]
+
+pytestmark = needs_root
+
+
+def test_daemons_files_are_private_even_in_an_open_directory(open_path: Path) -> None:
+    cluster = ProcessCluster(open_path)
+    try:
+        cluster.settle()
+        assert run_as_nobody("ls", cluster.directory).returncode != 0, "the directory itself is private"
+        for directory in [cluster.directory, *cluster.directory.rglob("*/")]:
+            with suppress(FileNotFoundError):
+                directory.chmod(0o755)
+        found = run_as_nobody("find", cluster.directory, "-type", "f", "-name", "*.lock")
+        assert "lrm.lock" in found.stdout
+        accessible = run_as_nobody("find", cluster.directory, "-type", "f,s", "(", "-readable", "-o", "-writable", ")")
+        assert (accessible.stdout, accessible.stderr) == ("", "")
+        processes = run_as_nobody(
+            "sh", "-c", "cat /proc/[0-9]*/cmdline /proc/[0-9]*/environ 2>/dev/null | tr '\\0' '\\n'"
+        )
+        assert str(cluster.directory) in processes.stdout
+        assert SECRET not in processes.stdout
+    finally:
+        cluster.close()
+
+
+@needs("flock")
+def test_locks_of_an_earlier_version_become_private(open_path: Path) -> None:
+    lock = open_path / "lrm.lock"
+    lock.touch(0o644)
+    trace = open_path / "trace" / "lrm.jsonl"
+    trace.parent.mkdir()
+    trace.touch(0o644)
+    assert run_as_nobody("flock", "--nonblock", lock, "true").returncode == 0
+    ProcessLock(lock).release()
+    Trace(trace, "node1", "lrm").close()
+    assert run_as_nobody("flock", "--nonblock", lock, "true").returncode != 0
+    assert run_as_nobody("cat", trace).returncode != 0
+
+
+@needs("flock")
+def test_locked_directory_does_not_keep_sockets_from_being_bound(open_path: Path) -> None:
+    holder = subprocess.Popen(
+        ["flock", open_path, "sh", "-c", "echo held; exec sleep 1000"], stdout=subprocess.PIPE, user=NOBODY_UID
+    )
+    try:
+        assert holder.stdout
+        assert holder.stdout.readline() == b"held\n"
+        listen(open_path / "mux.sock").close()
+    finally:
+        holder.kill()
+        holder.wait()
+
+
+# --------------------------------------------------------------------------------------------------- configuration
+
+
+def give_away(path: Path) -> None:
+    os.chown(path, NOBODY_UID, NOBODY_UID)
+
+
+def add_store_of_another_user(directory: Path) -> None:
+    (directory / "store.db").touch()
+    give_away(directory / "store.db")
+
+
+def link_elsewhere(path: Path) -> None:
+    """Replace the directory by a link that the other user can redirect."""
+    path.rename(path.with_name("real"))
+    path.symlink_to(path.with_name("real"))
+    os.chown(path, NOBODY_UID, NOBODY_UID, follow_symlinks=False)
+
+
+EXPOSED: dict[str, tuple[Callable[[Path], object], str]] = {
+    "directory of another user": (give_away, "chown root"),
+    "writable directory": (lambda it: it.chmod(0o777), "chmod go-w"),
+    "sticky directory": (lambda it: it.chmod(0o1777), "hacore -C /root/c"),
+    "writable file": (lambda it: (it / CONFIG_NAME).chmod(0o666), "chmod go-w"),
+    "file of another user": (lambda it: give_away(it / CONFIG_NAME), "chown root"),
+    "store of another user": (add_store_of_another_user, "chown root"),
+    "parent of another user": (lambda it: give_away(it.parent), "hacore -C /root/c"),
+    "writable parent": (lambda it: it.parent.chmod(0o777), "hacore -C /root/c"),
+    "link of another user": (link_elsewhere, "chown root"),
+}
+
+
+@pytest.mark.parametrize("case", EXPOSED)
+def test_root_refuses_configuration_that_others_can_change(open_path: Path, case: str) -> None:
+    directory = open_path / "parent" / "c"
+    directory.mkdir(parents=True)
+    (directory / CONFIG_NAME).write_text('node = "alpha"\n')
+    assert load_config(directory) == Config(node="alpha")
+    expose, fix = EXPOSED[case]
+    expose(directory)
+    with pytest.raises(ConfigError, match=fix):
+        load_config(directory)
+
+
+def test_sticky_parent_is_safe(open_path: Path) -> None:
+    open_path.chmod(0o1777)
+    (open_path / "c").mkdir()
+    assert load_config(open_path / "c") == Config()
+    assert load_config(open_path / "none") == Config()

@@ -1,0 +1,131 @@
+"""Faults that reset no node, in a cluster of real processes: a store outage, killed daemons, a fence mark."""
+
+import os
+import signal
+import sqlite3
+import time
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, closing, contextmanager
+from pathlib import Path
+
+import pytest
+
+from hacore.cli.demo import TIMING
+from hacore.config.directory import read_settings, store_path, timing_of
+from hacore.config.machine import CONFIG_NAME
+from hacore.linux.procfs import children
+from hacore.protocol.requests import Committed
+from hacore.runtime.standby_mux import is_waiting_spare
+from tests.support.needs import needs_fuse
+from tests.system.drivers.pmxcfs_cluster import NODES, pmxcfs_cluster
+from tests.system.runtime.process_cluster import MAX_WAIT_S, ProcessCluster
+
+WEB = "proc:web"
+PATIENT_TIMING = {**TIMING, "watchdog_s": 7.0, "offline_s": 5.0}
+"""Leaves a busy machine the time to start daemons."""
+
+
+@pytest.fixture(scope="module")
+def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
+    with closing(ProcessCluster(tmp_path_factory.mktemp("outages"), timing=PATIENT_TIMING)) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def cluster(shared_cluster: ProcessCluster) -> Iterator[ProcessCluster]:
+    shared_cluster.settle()
+    yield shared_cluster
+    assert shared_cluster.hardware_events("watchdog_reset") == shared_cluster.detector_events("overlap") == []
+
+
+@contextmanager
+def block_writes(cluster: ProcessCluster) -> Iterator[None]:
+    with closing(sqlite3.connect(store_path(cluster.directory), MAX_WAIT_S)) as connection:
+        connection.execute("BEGIN IMMEDIATE")
+        yield
+
+
+def count_events(cluster: ProcessCluster, node: str, event: str) -> int:
+    return sum(line.get("event") == event for line in cluster.trace(node, "lrm"))
+
+
+def check_outage(cluster: ProcessCluster, outage: AbstractContextManager[None]) -> None:
+    """Check that services outlast their locks, and that one that crashes is restarted in place."""
+    before, lock_ttl_s = cluster.running_services(), timing_of(read_settings(cluster.directory)).lock_ttl_s
+    node, pid = before[WEB]
+    with outage:
+        time.sleep(lock_ttl_s)
+        assert cluster.running_services() == before, cluster.format_timeline()
+        os.kill(pid, signal.SIGKILL)
+        cluster.wait_for("the restart", lambda: cluster.running_services().get(WEB, before[WEB]) != before[WEB])
+        restarted = cluster.running_services()[WEB]
+    cluster.settle()
+    assert restarted[0] == node
+    assert cluster.running_services() == {**before, WEB: restarted}
+    assert count_events(cluster, node, "lease_extended")
+
+
+def test_services_run_on_without_sqlite(cluster: ProcessCluster) -> None:
+    check_outage(cluster, block_writes(cluster))
+
+
+def test_services_run_on_after_all_daemons_of_a_node_were_killed(cluster: ProcessCluster) -> None:
+    before = cluster.running_services()
+    node = before[WEB][0]
+    init = cluster.host_status()[node]["pid"]
+    cluster.wait_for("a spare multiplexer", lambda: any(map(is_waiting_spare, children(init))))
+    spares = list(filter(is_waiting_spare, children(init)))
+    for pid in cluster.daemon_pids(node):
+        os.kill(pid, signal.SIGKILL)
+    time.sleep(timing_of(read_settings(cluster.directory)).lock_ttl_s)
+    assert cluster.running_services() == before, cluster.format_timeline()
+    assert count_events(cluster, node, "lrm_resumed") == 1
+    assert cluster.daemon_pid(node, "watchdog") in spares
+
+
+def test_node_that_is_marked_for_fencing_kills_its_services(cluster: ProcessCluster) -> None:
+    node, pid = cluster.running_services()[WEB]
+    cluster.run_ok("fencing", "off", node, "--yes", "--wait", "30")
+    cluster.settle()
+    assert cluster.running_services()[WEB][1] != pid
+    assert count_events(cluster, node, "services_killed")
+
+
+@pytest.mark.slow
+def test_services_are_killed_without_the_store_and_a_peer(cluster: ProcessCluster) -> None:
+    crm = cluster.daemon_pid("node3", "crm")
+    with block_writes(cluster):
+        os.kill(crm, signal.SIGSTOP)
+        cluster.wait_for(
+            "closed watchdogs", lambda: all(it["watchdog_s"] is None for it in cluster.host_status().values())
+        )
+        assert cluster.running_services() == {}
+        cluster.resume(crm)
+    cluster.settle()
+
+
+@pytest.mark.slow
+@needs_fuse
+@pytest.mark.parametrize("fault", ["cut", "cut_at_rename", "kill", "stop"])
+def test_services_run_on_without_pmxcfs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fault: str) -> None:
+    @contextmanager
+    def lose_pmxcfs() -> Iterator[None]:
+        if fault in {"kill", "stop"}:
+            getattr(pmxcfs, fault)(*NODES)
+            yield
+            assert pmxcfs.start(*NODES)
+        else:
+            pmxcfs.control(**{fault: "pve1"}, wait_s=1)
+            yield
+            pmxcfs.control(heal="pve1")
+        cluster.wait_for("the quorum", lambda: isinstance(cluster.store.transact({}, {"tests/up": 0}), Committed))
+
+    with pmxcfs_cluster(tmp_path) as pmxcfs:
+        pmxcfs.set_environment(monkeypatch.setenv)
+        (tmp_path / "cluster").mkdir()
+        (tmp_path / "cluster" / CONFIG_NAME).write_text(f'[store]\nengine = "pmxcfs"\npath = "{pmxcfs.path("pve1")}"\n')
+        timing = {"round_s": 2, "hardware_s": 1, "offline_s": 8, "election_s": 0}
+        with closing(ProcessCluster(tmp_path, timing=timing)) as cluster:
+            cluster.settle()
+            check_outage(cluster, lose_pmxcfs())
+            assert cluster.hardware_events("watchdog_reset") == cluster.detector_events("overlap") == []

@@ -1,0 +1,179 @@
+"""Messages between nodes on real sockets: who is believed, and what operators see while the store is unavailable."""
+
+import json
+import os
+import signal
+import socket
+import sqlite3
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from hacore.cli.store_access import read_unchecked
+from hacore.config.directory import create, store_path
+from hacore.config.machine import Config, ConfigError, parse_config
+from hacore.drivers.stores.sqlite import SqliteStore
+from hacore.linux.peer_socket import PeerMessage, PeerSocket
+from hacore.protocol.requests import AskPeers, CollectAgreements, CollectLeaseRequests, LeaseMessage, SendAgreement
+from hacore.runtime.peer_directory import COPY_NAME, LOOPBACK, SECRET_KEY, PeerDirectory, listener_key
+from hacore.runtime.peers import LeaseClient, LeaseServer, ping_peers
+from hacore.runtime.registration import NodeStore
+from tests.system.runtime.process_cluster import MAX_WAIT_S, ProcessCluster, run_hacore
+
+ASK = PeerMessage("ask", "beta", "alpha", "nonce", 7, 1)
+
+
+def wait_for(condition: Callable[[], Any]) -> Any:
+    until_s = time.monotonic() + MAX_WAIT_S
+    while not (result := condition()):
+        assert time.monotonic() < until_s
+        time.sleep(0.01)
+    return result
+
+
+class Alpha:
+    """The CRM's end on the node alpha, once it has published its address and the key."""
+
+    def __init__(self, home: Path) -> None:
+        create(home, ["alpha", "beta"], {})
+        self.home, self.store, self.wake = home, SqliteStore(store_path(home), 5.0), threading.Event()
+        store = NodeStore(self.store, "alpha", "this boot")
+        self.server = LeaseServer("alpha", Config(), home, store, wake=self.wake, watchdog_s=MAX_WAIT_S)
+        self.directory = PeerDirectory()
+        wait_for(self.refresh)
+
+    def refresh(self) -> bool:
+        snapshot = read_unchecked(self.store)
+        self.server.observe(snapshot)
+        self.directory = PeerDirectory.of(snapshot)
+        return bool(self.directory.secret and self.directory.listeners)
+
+    def deliver(self, message: PeerMessage, secret: str = "") -> tuple[LeaseMessage, ...]:
+        """Send a message, and return what the CRM collects. The answer to a later ping shows that it has arrived."""
+        with closing(PeerSocket(lambda: secret or self.directory.secret, is_local=True)) as sender:
+            sender.send(message, *self.directory.find_endpoints("alpha", "beta"))
+        wait_for(lambda: ping_peers(self.directory, Config())["alpha"].addresses)
+        return self.server.collect(CollectLeaseRequests())
+
+
+@pytest.fixture
+def alpha(tmp_path: Path) -> Iterator[Alpha]:
+    node = Alpha(tmp_path)
+    yield node
+    node.store.close()
+
+
+def test_request_wakes_the_crm_and_its_agreement_returns(alpha: Alpha) -> None:
+    client = LeaseClient("beta", Config())
+    client.observe(read_unchecked(alpha.store))
+    client.ask(AskPeers(("alpha", "unknown"), 3))
+    assert alpha.wake.wait(MAX_WAIT_S)
+    assert alpha.server.collect(CollectLeaseRequests()) == (LeaseMessage("beta", 3),)
+    alpha.server.agree(SendAgreement("beta", 3))
+    assert wait_for(lambda: client.collect(CollectAgreements())) == (LeaseMessage("alpha", 3),)
+    assert wait_for(lambda: ping_peers(alpha.directory, Config())["alpha"].extended) == {"beta"}
+
+
+def test_request_with_another_key_or_receiver_is_ignored(alpha: Alpha) -> None:
+    assert alpha.deliver(ASK, secret="0" * 64) == ()
+    assert alpha.deliver(replace(ASK, receiver="gamma")) == ()
+    with socket.socket(type=socket.SOCK_DGRAM) as stranger:
+        stranger.sendto(b"hello", *alpha.directory.find_endpoints("alpha", "beta"))
+    assert alpha.deliver(ASK) == (LeaseMessage("beta", 7),)
+
+
+def test_replayed_request_is_ignored_and_a_repeated_one_is_not(alpha: Alpha) -> None:
+    assert alpha.deliver(ASK)
+    assert not alpha.deliver(ASK)
+    assert alpha.deliver(replace(ASK, sequence=2))
+
+
+def test_forged_or_replayed_agreement_does_not_count(alpha: Alpha) -> None:
+    secret = alpha.directory.secret
+    with closing(PeerSocket(lambda: secret, is_local=True)) as peer:
+        alpha.store.transact({}, {listener_key("alpha"): {"addresses": [LOOPBACK], "port": peer.port}})
+        client = LeaseClient("beta", Config())
+        client.observe(read_unchecked(alpha.store))
+        client.ask(AskPeers(("alpha",), 1))
+        request, source = wait_for(peer.receive)
+        agreement = PeerMessage("agree", "alpha", "beta", request.nonce, 1)
+        with closing(PeerSocket(lambda: "0" * 64, is_local=True)) as forger:
+            forger.send(replace(agreement, sender="forger"), source)
+        peer.send(replace(agreement, sender="earlier", nonce="of an earlier process run"), source)
+        peer.send(replace(agreement, sender="asker", kind="ask"), source)
+        peer.send(agreement, source)
+        assert wait_for(lambda: client.collect(CollectAgreements())) == (LeaseMessage("alpha", 1),)
+
+
+def test_key_is_replaced_as_documented(alpha: Alpha) -> None:
+    before = alpha.directory.secret
+    result = run_hacore(alpha.home, "document", "delete", SECRET_KEY)
+    assert result.returncode == 0, result.stderr
+    wait_for(alpha.refresh)
+    assert alpha.directory.secret != before
+
+
+def test_doctor_names_the_port_of_a_peer_that_does_not_answer(alpha: Alpha) -> None:
+    (alpha.home / "hacore.toml").write_text('node = "alpha"')
+    assert "beta has published no address" in run_hacore(alpha.home, "doctor").stdout
+    alpha.store.transact({}, {listener_key("beta"): {"addresses": [LOOPBACK], "port": 9}})
+    report = run_hacore(alpha.home, "doctor").stdout
+    assert f"alpha answers on UDP port {alpha.directory.listeners['alpha'].port} of 127.0.0.1" in report
+    assert "on beta: systemctl status hacore; allow UDP port 9 " in report
+
+
+def test_status_asks_the_nodes_if_the_store_does_not_answer(alpha: Alpha) -> None:
+    alpha.deliver(replace(ASK, sender="alpha"))
+    alpha.server.agree(SendAgreement("alpha", ASK.number))
+    wait_for(lambda: PeerDirectory.load(alpha.home) == alpha.directory)
+    store = '[store]\nengine = "etcd"\nendpoints = ["http://127.0.0.1:9"]'
+    (alpha.home / "hacore.toml").write_text(f'node = "alpha"\nstate = "{alpha.home}"\n{store}')
+    result = run_hacore(alpha.home, "status")
+    assert result.returncode == 1
+    assert "node alpha reachable lease extended by alpha" in " ".join(result.stdout.split())
+    assert json.loads(run_hacore(alpha.home, "status", "--json").stdout)["peers"]["alpha"]["extended_by"] == ["alpha"]
+
+
+def test_invalid_key_and_address_are_replaced(alpha: Alpha) -> None:
+    before = alpha.directory
+    alpha.store.transact({}, {SECRET_KEY: {"secret": "short"}, listener_key("alpha"): {"addresses": 1, "port": 0}})
+    wait_for(alpha.refresh)
+    assert alpha.directory.listeners == before.listeners
+    assert alpha.directory.secret != before.secret
+    wait_for(lambda: PeerDirectory.load(alpha.home) == alpha.directory)
+    assert not (alpha.home / COPY_NAME).stat().st_mode & 0o077
+
+
+@pytest.mark.parametrize("line", ['addresses = ["alpha.example"]', "port = 70000"])
+def test_invalid_peer_settings_are_refused(line: str) -> None:
+    with pytest.raises(ConfigError, match="peers"):
+        parse_config(f"[peers]\n{line}", Path("hacore.toml"))
+
+
+def test_crm_restarts_during_an_outage_and_operators_see_the_extensions(tmp_path: Path) -> None:
+    with closing(ProcessCluster(tmp_path, timing={"missed_rounds": 2})) as cluster:
+        cluster.settle()
+        running, secret = cluster.running_services(), PeerDirectory.of(cluster.read()).secret
+
+        def is_extended() -> bool:
+            text = cluster.run_hacore("metrics").stdout
+            return all(f'hacore_lease_extenders{{node="{node}"}} 3' in text for node in cluster.nodes)
+
+        with closing(sqlite3.connect(store_path(cluster.directory), timeout=MAX_WAIT_S)) as blocker:
+            blocker.execute("BEGIN IMMEDIATE")
+            cluster.wait_for("extensions", is_extended)
+            os.kill(cluster.daemon_pid("node2", "crm"), signal.SIGKILL)
+            cluster.wait_for("extensions by the new CRM", is_extended)
+            warnings = json.loads(cluster.run_hacore("status", "--json").stdout)["warnings"]
+            assert any("node1 cannot renew its lock; node1, node2, node3 extend its lease" in it for it in warnings)
+        cluster.settle()
+        assert cluster.running_services() == running
+        assert not cluster.hardware_events("watchdog_reset")
+        assert secret not in cluster.run_hacore("document", "show", SECRET_KEY).stdout
+        assert not [file for file in cluster.directory.rglob("trace/*") if secret in file.read_text()]

@@ -1,0 +1,106 @@
+"""A cluster of real processes with its documents in a fake pmxcfs."""
+
+import subprocess
+import time
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from hacore.config.directory import read_settings, timing_of
+from hacore.config.machine import CONFIG_NAME
+from hacore.local.emulated_host import NODE_VARIABLE
+from hacore.trace.check.runner import check
+from tests.support.needs import needs_fuse
+from tests.system.drivers.pmxcfs_cluster import pmxcfs_cluster
+from tests.system.runtime.process_cluster import (
+    MAX_WAIT_S,
+    ROOT,
+    ProcessCluster,
+    find_processes,
+    hacore_command,
+    kill_processes,
+    run_hacore,
+)
+
+
+@pytest.mark.slow
+@needs_fuse
+def test_service_is_started_relocated_and_recovered(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    directory = tmp_path / "cluster"
+    directory.mkdir()
+
+    def until(words: str) -> None:
+        until_s = time.monotonic() + 2 * MAX_WAIT_S
+        while words not in " ".join((output := run_hacore(directory, "status").stdout).split()):
+            assert time.monotonic() < until_s, output
+            time.sleep(0.5)
+
+    with pmxcfs_cluster(tmp_path) as pmxcfs:
+        pmxcfs.set_environment(monkeypatch.setenv)
+        (directory / CONFIG_NAME).write_text(f'[store]\nengine = "pmxcfs"\npath = "{pmxcfs.path("pve1")}"\n')
+        up = ("local", "up", "--boot", "600", "--set", "round_s=2", "--set", "hardware_s=1", "--set", "offline_s=8")
+        site = subprocess.Popen(hacore_command(directory, *up, "--set", "election_s=0"), cwd=ROOT)
+        try:
+            until("local running")
+            added = run_hacore(directory, "add", "proc:a", "--node", "node2", "--command", "exec sleep 1000")
+            assert added.returncode == 0, added.stderr
+            for node in ("node1", "node2", "node3"):
+                until(f"node {node} online")
+            until("service proc:a started, running node2")
+            moved = run_hacore(directory, "relocate", "proc:a", "node3", "--wait", "60")
+            assert moved.returncode == 0, moved.stderr
+            run_hacore(directory, "local", "power", "node3", "off")
+            until("service proc:a started, running node1")
+            site.terminate()
+            assert site.wait(MAX_WAIT_S) == 0
+            assert find_processes(directory) == []
+            assert [str(problem) for problem in check([directory]).problems] == []
+        finally:
+            site.kill()
+            site.wait()
+            kill_processes(directory)
+
+
+OWN_MOUNT_SCRIPT = f"""
+import os
+from hacore.drivers.stores import pmxcfs_client
+spawn, node = pmxcfs_client._spawn, "/pve" + os.environ.get("{NODE_VARIABLE}", "1")[-1]
+pmxcfs_client._spawn = lambda mode, path, *pipes: spawn(mode, str(path).replace("/pve1", node), *pipes)
+"""
+"""Gives each node of a local cluster its own pmxcfs, although they share one hacore.toml."""
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(400)
+@needs_fuse
+@pytest.mark.parametrize("end", ["stop", "cut"])
+def test_no_service_runs_twice_after_pmxcfs_ran_alone(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, end: str
+) -> None:
+    (tmp_path / "cluster").mkdir()
+    (tmp_path / "sitecustomize.py").write_text(OWN_MOUNT_SCRIPT)
+    with pmxcfs_cluster(tmp_path) as pmxcfs:
+        pmxcfs.set_environment(monkeypatch.setenv)
+        monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=":")
+        (tmp_path / "cluster" / CONFIG_NAME).write_text(f'[store]\nengine = "pmxcfs"\npath = "{pmxcfs.path("pve1")}"\n')
+        timing = {"round_s": 2, "hardware_s": 1, "offline_s": 8, "election_s": 0, "isolation_s": 10}
+        with closing(ProcessCluster(tmp_path, timing=timing)) as cluster:
+            cluster.settle()
+            before = cluster.running_services()
+            failover_s = timing_of(read_settings(cluster.directory)).failover_with_master_s
+            pmxcfs.stop("pve1", "pve2")
+            time.sleep(1.5 * failover_s)
+            meanwhile = cluster.running_services()
+            if end == "cut":
+                pmxcfs.control(cut="pve3")
+            else:
+                pmxcfs.stop("pve3")
+            pmxcfs.start("pve1", "pve2")
+
+            def has_left_node3() -> bool:
+                return sum(node != "node3" for node, _ in cluster.running_services().values()) == len(before)
+
+            cluster.wait_for("the failover", lambda: has_left_node3() or cluster.detector_events("overlap"), 200)
+            assert cluster.detector_events("overlap") == []
+            assert meanwhile == before

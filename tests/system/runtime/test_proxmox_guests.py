@@ -1,0 +1,93 @@
+"""Guests in a cluster of real processes, with stand-ins for Proxmox's programs."""
+
+import os
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+import pytest
+
+from hacore.cli.store_access import update
+from hacore.documents.schema import RESOURCES, Resource
+from tests.support.own_namespaces import in_own_namespaces, run_shell
+from tests.system.drivers.test_proxmox_resource import FakeProxmox
+from tests.system.runtime.process_cluster import ProcessCluster
+
+pytestmark = pytest.mark.slow
+
+SID = "vm:100"
+TIMING = {"round_s": 0.3, "monitor_s": 1.0, "call_timeout_s": 1.0, "hardware_s": 4.0, "offline_s": 6.0}
+
+
+class GuestCluster(ProcessCluster):
+    """The guest begins on node1. All nodes are offline in Proxmox's list, so only hacore's evidence protects it."""
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__(directory, timing=TIMING)
+        self.proxmox = FakeProxmox(directory)
+        for number in "123":
+            (self.proxmox.pve / f"nodes/pve{number}").rename(self.proxmox.pve / f"nodes/node{number}")
+        run_shell(f"cd {directory}; mkdir etc; ln -s $PWD/pve etc; mount -t overlay -o lowerdir=etc:/etc none /etc")
+        os.environ["PATH"] = f"{directory}/bin:{os.environ['PATH']}"
+        update(self.store, RESOURCES, lambda _: {SID: Resource("node1")})
+
+    def migrate_in_proxmox(self, target: str) -> None:
+        (config,) = self.proxmox.pve.glob("nodes/*/*/100.conf")
+        config.rename(self.proxmox.pve / f"nodes/{target}/qemu-server/100.conf")
+
+    def wait_for_record(self, state: str, node: str) -> None:
+        def is_reached() -> bool:
+            record = self.status().services.get(SID)
+            return bool(record and (record.state, record.node, record.running) == (state, node, state == "started"))
+
+        self.wait_for(f"{state} on {node}", is_reached)
+
+
+@contextmanager
+def run_cluster(directory: Path) -> Iterator[GuestCluster]:
+    with closing(GuestCluster(directory)) as cluster:
+        cluster.bring_up()
+        cluster.wait_for_record("started", "node1")
+        yield cluster
+
+
+@in_own_namespaces
+def test_guest_is_not_taken_from_an_unreachable_node(tmp_path: Path) -> None:
+    with run_cluster(tmp_path) as cluster:
+        nodes_with = cluster.proxmox.nodes_with
+        cluster.set_power("node3", "off")
+        cluster.migrate_in_proxmox("node3")
+        cluster.wait_for(
+            "a reaction",
+            lambda: nodes_with(SID) != ["node3"] or "fencing confirm node3" in cluster.run_hacore("status").stdout,
+        )
+        assert nodes_with(SID) == ["node3"]
+        cluster.proxmox.write("state.100", "stopped")
+        cluster.run_ok("fencing", "confirm", "node3", "--yes")
+        cluster.wait_for("the recovery", lambda: cluster.is_running(SID))
+        assert nodes_with(SID) == [cluster.status().services[SID].node] != ["node3"]
+
+
+@in_own_namespaces
+def test_guest_is_followed_and_then_moved_and_recovered(tmp_path: Path) -> None:
+    with run_cluster(tmp_path) as cluster:
+        cluster.migrate_in_proxmox("node3")
+        cluster.wait_for_record("started", "node3")
+        assert cluster.proxmox.calls() == ["qm start 100"]
+
+        cluster.run_ok("set", SID, "--state", "stopped")
+        cluster.wait_for_record("stopped", "node3")
+        cluster.migrate_in_proxmox("node1")
+        cluster.wait_for_record("stopped", "node1")
+        for verb, node in (("relocate", "node3"), ("migrate", "node2")):
+            cluster.run_ok(verb, SID, node)
+            cluster.wait_for_record("stopped", node)
+        cluster.run_ok("set", SID, "--state", "started")
+        cluster.wait_for_record("started", "node2")
+        assert cluster.proxmox.nodes_with(SID) == ["node2"]
+
+        cluster.proxmox.write("start.does", '[ "${HACORE_NODE##*/}" = node3 ] || exit 1')
+        cluster.set_power("node2", "off")
+        cluster.proxmox.write("state.100", "stopped")
+        cluster.wait_for_record("started", "node3")
+        assert cluster.proxmox.nodes_with(SID) == ["node3"]

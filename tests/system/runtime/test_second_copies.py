@@ -1,0 +1,71 @@
+"""Second copies in a cluster of real processes, with an agent whose services are files."""
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from hacore.cli.store_access import update
+from hacore.documents.schema import RESOURCES, Resource
+from tests.system.runtime.process_cluster import ProcessCluster
+
+AGENT = """#!/bin/sh
+cd "$OCF_ROOT"
+name=$OCF_RESOURCE_INSTANCE.${OCF_RESKEY_place:-$OCF_RESKEY_CRM_meta_on_node}
+[ $1 = stop ] && echo $name >> stops
+[ -e $1-$name ] && exit $(cat $1-$name)
+case $1 in
+monitor) [ -e $name ] || exit 7;;
+start) : > $name;;
+stop) rm -f $name;;
+esac
+"""
+"""An action exits with the code in the file ACTION-NAME.NODE if that exists. With `place`, all nodes see one file."""
+MEMBER = {"agent": "test:file"}
+SERVICES = {
+    "group:shop": Resource("node1", config={"members": ["ocf:disk", "ocf:db"], "disk": MEMBER, "db": MEMBER}),
+    "ocf:shared": Resource("node1", config={**MEMBER, "parameters": {"place": "machine"}}),
+}
+TIMING = {"round_s": 0.3, "monitor_s": 0.5, "call_timeout_s": 2.0, "hardware_s": 10.0, "offline_s": 20.0}
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ProcessCluster]:
+    agent = tmp_path / "resource.d/test/file"
+    agent.parent.mkdir(parents=True)
+    agent.write_text(AGENT)
+    agent.chmod(0o755)
+    monkeypatch.setenv("OCF_ROOT", str(tmp_path))
+    cluster = ProcessCluster(tmp_path, timing=TIMING)
+    update(cluster.store, RESOURCES, lambda _: SERVICES)
+    (cluster.directory / "hacore.toml").write_text(f'notify = "cat >> {tmp_path}/notified"\n')
+    cluster.bring_up()
+    yield cluster
+    cluster.close()
+
+
+def test_member_that_starts_at_boot_is_stopped_and_reported(cluster: ProcessCluster, tmp_path: Path) -> None:
+    def wait_for_report(state: str) -> None:
+        cluster.wait_for(state, lambda: f"'{state}'" in str(cluster.read()["copies/node3"].value))
+
+    cluster.wait_for("the starts", lambda: all(map(cluster.is_running, SERVICES)))
+    cluster.set_power("node3", "off")
+    for name in ("disk.node3", "stop-disk.node3", "monitor-db.node2", "monitor-db.node3"):
+        (tmp_path / name).write_text("1")
+    cluster.set_power("node3", "on")
+    cluster.wait_for("an attempt to stop the copy", (tmp_path / "stops").exists)
+    wait_for_report("stuck")
+    assert "group:shop runs on node3 and CANNOT BE STOPPED: ocf:disk" in cluster.run_hacore("status").stdout
+    metrics = cluster.run_hacore("metrics").stdout
+    assert 'hacore_second_copy_running{service="group:shop",node="node3"} 1' in metrics
+    assert 'hacore_second_copies_total{service="group:shop"} 1' in metrics
+
+    (tmp_path / "stop-disk.node3").unlink()
+    wait_for_report("stopped")
+    report = json.loads(cluster.run_hacore("status", "--json").stdout)
+    assert [(copy["node"], copy["may_run"], copy["count"]) for copy in report["second_copies"]] == [("node3", False, 1)]
+    assert "a second copy of group:shop was stopped on node3" in report["warnings"][0]
+    assert not (tmp_path / "disk.node3").exists()
+    assert set((tmp_path / "stops").read_text().split()) == {"disk.node3"}
+    cluster.wait_for("notifications", lambda: (tmp_path / "notified").read_text().count('"second_copy"') == 3)

@@ -1,0 +1,87 @@
+"""The disk with the nodes' state is full, read-only, or does not answer: no node is reset, and daemons can restart."""
+
+import os
+import signal
+import subprocess
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.support.needs import needs
+from tests.support.read_only_directory import make_read_only
+from tests.system.runtime.process_cluster import ProcessCluster
+
+pytestmark = [needs("mkfs.ext4", "fsfreeze", "/dev/loop-control", namespaces=True), pytest.mark.slow]
+
+DISK_BYTES = 32 * 1024 * 1024
+FROZEN_S = 12.0
+"""Longer than a lock of this cluster lives, and than its watchdogs wait."""
+
+
+@pytest.fixture
+def disk(tmp_path: Path) -> Iterator[Path]:
+    """A file system of its own for the state of all nodes. Their output goes elsewhere, as it does to the journal."""
+    image, mount = tmp_path / "image", tmp_path / "cluster" / "nodes"
+    mount.mkdir(parents=True)
+    with image.open("wb") as file:
+        file.truncate(DISK_BYTES)
+    subprocess.run(["mkfs.ext4", "-q", image], check=True)
+    subprocess.run(["mount", "-o", "loop", image, mount], check=True)
+    for node in ("node1", "node2", "node3"):
+        (mount / node).mkdir(mode=0o700)
+        (mount / node / "console.log").symlink_to(tmp_path / f"{node}.log")
+    try:
+        yield mount
+    finally:
+        subprocess.run(["umount", "--lazy", mount], check=True)
+
+
+@pytest.fixture
+def cluster(disk: Path) -> Iterator[ProcessCluster]:
+    """A settled cluster; at the end, no node was reset, and no service was restarted."""
+    cluster = ProcessCluster(disk.parents[1])
+    try:
+        cluster.settle()
+        running = cluster.running_services()
+        yield cluster
+        cluster.wait_for("everything to settle", cluster.is_settled)
+        assert cluster.running_services() == running
+        assert cluster.hardware_events("watchdog_reset") == []
+    finally:
+        cluster.close()
+
+
+def restart_daemons(cluster: ProcessCluster) -> None:
+    """Kill a CRM, restart an LRM in an orderly way, and wait until all is well again."""
+    crm, lrm = cluster.daemon_pid("node1", "crm"), cluster.daemon_pid("node2", "lrm")
+    os.kill(crm, signal.SIGKILL)
+    cluster.run_ok("local", "restart-lrm", "node2")
+    cluster.wait_for("another CRM", lambda: cluster.daemon_pids("node1", "crm") not in ([], [crm]))
+    cluster.wait_for("another LRM", lambda: cluster.daemon_pids("node2", "lrm") not in ([], [lrm]))
+    cluster.wait_for("everything to settle", cluster.is_settled)
+
+
+def test_disk_that_does_not_answer(cluster: ProcessCluster, disk: Path) -> None:
+    subprocess.run(["fsfreeze", "--freeze", disk], check=True)
+    try:
+        restart_daemons(cluster)
+        time.sleep(FROZEN_S)
+        assert cluster.is_settled()
+    finally:
+        subprocess.run(["fsfreeze", "--unfreeze", disk], check=True)
+
+
+def test_full_disk(cluster: ProcessCluster, disk: Path) -> None:
+    filler = disk / "filler"
+    fill = subprocess.run(["dd", "if=/dev/zero", f"of={filler}", "bs=4k"], capture_output=True, text=True, check=False)
+    assert "No space left" in fill.stderr
+    restart_daemons(cluster)
+    filler.unlink()
+
+
+def test_read_only_disk(cluster: ProcessCluster, disk: Path) -> None:
+    """The kernel makes a file system read-only after an error of its disk."""
+    with make_read_only(disk):
+        restart_daemons(cluster)

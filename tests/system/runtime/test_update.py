@@ -1,0 +1,199 @@
+"""``hacore update`` on a cluster of real processes: its effects, refusals, and interrupted updates."""
+
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from hacore.cli.store_access import update
+from hacore.config.machine import CONFIG_NAME
+from hacore.documents.schema import UPDATE, Update, update_of
+from hacore.linux.process_lock import lock_holder_pid
+from hacore.linux.self_exec import own_command
+from tests.system.runtime.process_cluster import MAX_WAIT_S, ROOT, ProcessCluster, hacore_command
+
+REFUSED, INCOMPLETE = 1, 3
+
+
+@pytest.fixture(scope="module")
+def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
+    cluster = ProcessCluster(tmp_path_factory.mktemp("updated"))
+    yield cluster
+    cluster.close()
+
+
+@pytest.fixture
+def cluster(shared_cluster: ProcessCluster) -> Iterator[ProcessCluster]:
+    """A healthy cluster; after the test, no node was reset, and no service has run twice."""
+    shared_cluster.settle()
+    yield shared_cluster
+    assert shared_cluster.detector_events("overlap") == []
+    assert shared_cluster.hardware_events("watchdog_reset") == []
+
+
+def start_update(cluster: ProcessCluster, node: str, *words: str) -> "subprocess.Popen[str]":
+    """Start an update in the background."""
+    wanted = hacore_command(cluster.directory, "update", node, "--", *words)
+    return subprocess.Popen(wanted, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, cwd=ROOT)
+
+
+def test_command_runs_while_the_lrm_is_down_and_no_service_is_touched(cluster: ProcessCluster, tmp_path: Path) -> None:
+    node = cluster.master().owner  # the master's node can be updated, too
+    running, daemons, init = cluster.running_services(), cluster.daemon_pids(node), cluster.host_status()[node]["pid"]
+    looked = tmp_path / "looked"
+    look = f"sleep 1; for each in lrm crm; do flock -n {cluster.home(node)}/$each.lock echo $each is down || true; done"
+    answer = cluster.run_hacore("update", node, "--", "sh", "-c", f"{{ {look}; }} > {looked}")
+    assert answer.returncode == 0, answer.stderr + cluster.format_timeline()
+    assert looked.read_text() == "lrm is down\n"
+    assert cluster.running_services() == running
+    assert cluster.is_settled()
+    assert not set(cluster.daemon_pids(node)) & set(daemons), "all three daemons are new"
+    assert cluster.host_status()[node]["pid"] == init
+    assert b"--lock" in Path(f"/proc/{init}/cmdline").read_bytes(), (
+        "their parent is the same process, and a new program"
+    )
+    assert update_of(cluster.read()).node == ""
+
+
+@pytest.mark.slow
+def test_all_nodes_one_after_the_other(cluster: ProcessCluster, tmp_path: Path) -> None:
+    running = cluster.running_services()
+    listed = tmp_path / "listed"
+    answer = cluster.run_hacore("update", "--rolling", "--", "sh", "-c", f"echo x >> {listed}")
+    assert (answer.returncode, answer.stdout) == (0, "updated: node1, node2, node3\n"), answer.stderr
+    assert listed.read_text() == "x\n" * 3
+    assert cluster.running_services() == running
+
+
+def test_rolling_update_stops_at_the_first_failure(cluster: ProcessCluster, tmp_path: Path) -> None:
+    there = f"sh -c 'echo {{node}} >> {tmp_path}/asked; test {{node}} != node2'"
+    answer = cluster.run_hacore("update", "--rolling", "--via", there, "--", "true")
+    assert answer.returncode == INCOMPLETE
+    assert "stopped at node2" in answer.stderr
+    assert (tmp_path / "asked").read_text() == "node1\nnode2\n"
+
+
+@pytest.mark.slow
+def test_failed_command_is_reported_after_the_node_is_restored(cluster: ProcessCluster) -> None:
+    running = cluster.running_services()
+    answer = cluster.run_hacore("update", "node2", "--", "sh", "-c", "exit 7")
+    assert answer.returncode == INCOMPLETE
+    assert "back to its previous state, but the command exited with 7" in answer.stderr
+    assert cluster.running_services() == running
+
+
+def test_broken_version_never_replaces_a_running_one(cluster: ProcessCluster, tmp_path: Path) -> None:
+    """Not even if the working directory has another version, which works, as a newer checkout does."""
+    (tmp_path / "hacore").mkdir()
+    for module in ("__init__.py", "__main__.py"):
+        (tmp_path / "hacore" / module).touch()
+    running, kept = cluster.running_services(), [cluster.daemon_pid("node3", daemon) for daemon in ("watchdog", "crm")]
+    broken = cluster.directory / CONFIG_NAME
+    command = own_command(cluster.directory, "update", "node3", "--", "sh", "-c", f"echo 'nod = 1' > {broken}")
+    try:
+        answer = subprocess.run(command, capture_output=True, text=True, timeout=MAX_WAIT_S, check=False, cwd=tmp_path)
+    finally:
+        broken.unlink(missing_ok=True)
+    assert answer.returncode == INCOMPLETE, answer.stderr
+    assert "does not run (hacore: " in answer.stderr
+    assert "unknown field `nod`" in answer.stderr
+    cluster.wait_for("the LRM to come back once it can", cluster.is_settled)
+    assert [cluster.daemon_pid("node3", daemon) for daemon in ("watchdog", "crm")] == kept
+    assert cluster.running_services() == running
+
+
+def test_installed_version_is_checked_even_if_another_one_updates_the_node(
+    cluster: ProcessCluster, tmp_path: Path
+) -> None:
+    """As when the virtual environment of a checkout is active. That version does not run after the update."""
+    shutil.copytree(ROOT / "hacore", tmp_path / "hacore")
+    command = own_command(cluster.directory, "update", "node3", "--", "rm", str(tmp_path / "hacore" / "__main__.py"))
+    variables = {**os.environ, "PYTHONPATH": str(tmp_path)}
+    answer = subprocess.run(command, capture_output=True, text=True, timeout=MAX_WAIT_S, check=False, env=variables)
+    assert answer.returncode == 0, answer.stderr
+    assert cluster.is_settled()
+
+
+def test_lrm_restarts_after_a_killed_update(cluster: ProcessCluster, tmp_path: Path) -> None:
+    running, lrm = cluster.running_services(), cluster.daemon_pid("node1", "lrm")
+    here = tmp_path / "here"
+    updating = start_update(cluster, "node1", "sh", "-c", f"touch {here}; exec sleep 300")
+    try:
+        cluster.wait_for("the command to run", here.exists)
+        cluster.wait_for("the LRM to be gone", lambda: not cluster.daemon_pids("node1", "lrm"))
+        time.sleep(1.0)  # long enough for the node to have started another
+        assert cluster.daemon_pids("node1", "lrm") == []
+        second = cluster.run_hacore("update", "node2", "--", "true")
+        assert second.returncode == REFUSED
+        assert "node1 is being updated" in second.stderr
+        (child,) = (int(it) for it in Path(f"/proc/{updating.pid}/task/{updating.pid}/children").read_text().split())
+    finally:
+        updating.kill()
+        updating.wait(MAX_WAIT_S)
+    cluster.wait_for("the LRM to come back", cluster.is_settled)
+    os.kill(child, signal.SIGKILL)  # the command has outlived the update
+    assert cluster.daemon_pid("node1", "lrm") != lrm
+    assert cluster.running_services() == running
+    again = cluster.run_hacore("update", "node1", "--", "true")
+    assert again.returncode == REFUSED
+    assert "hacore update node1 --clear" in again.stderr
+    cluster.run_ok("update", "node1", "--clear")
+    assert cluster.run_hacore("update", "node1", "--clear").returncode == REFUSED
+    cluster.run_ok("update", "node1", "--", "true")
+
+
+def refusal(cluster: ProcessCluster, node: str) -> str:
+    answer = cluster.run_hacore("update", node, "--", "false")
+    assert answer.returncode == REFUSED, answer.stderr
+    return answer.stderr
+
+
+def state_of(cluster: ProcessCluster, sid: str) -> str:
+    services = cluster.status().services
+    return services[sid].state if sid in services else ""
+
+
+def test_refusal_names_the_reason(cluster: ProcessCluster) -> None:
+    before = {node: cluster.daemon_pids(node) for node in cluster.nodes}
+    assert "`hacore node node9` is not running on this machine" in refusal(cluster, "node9")
+    update(cluster.store, UPDATE, lambda _: Update("node3"))
+    assert "node3 is being updated" in refusal(cluster, "node1")
+    cluster.run_ok("update", "node3", "--clear")
+    assert {node: cluster.daemon_pids(node) for node in cluster.nodes} == before
+
+
+def test_update_without_a_live_master_is_refused(cluster: ProcessCluster) -> None:
+    running = cluster.running_services()
+    crms = [cluster.daemon_pid(node, "crm") for node in cluster.nodes]
+    for pid in crms:
+        cluster.pause(pid)
+    try:
+        error = refusal(cluster, "node1")
+    finally:
+        for pid in crms:
+            cluster.resume(pid)
+    assert "has not renewed its lock for" in error
+    assert cluster.running_services() == running
+
+
+def test_lock_holder_pid(tmp_path: Path) -> None:
+    path = tmp_path / "a.lock"
+    assert lock_holder_pid(path) is None
+    imports = "import sys, pathlib, time; from hacore.linux.process_lock import ProcessLock"
+    hold = f"{imports}; lock = ProcessLock(pathlib.Path(sys.argv[1]));"
+    with subprocess.Popen(
+        [sys.executable, "-c", f"{hold} print(flush=True); time.sleep(99)", str(path)],
+        stdout=subprocess.PIPE,
+        cwd=ROOT,
+    ) as process:
+        assert process.stdout
+        process.stdout.readline()
+        assert lock_holder_pid(path) == process.pid
+        process.kill()
+    assert lock_holder_pid(path) is None

@@ -1,0 +1,395 @@
+"""The process of the watchdog multiplexer: when it resets the machine, and that nothing blocks it."""
+
+from __future__ import annotations
+
+import json
+import os
+import select
+import signal
+import socket
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import pytest
+
+from hacore.config.directory import create
+from hacore.drivers.watchdogs.client import WatchdogClient
+from hacore.linux import background_writer
+from hacore.linux.background_writer import BackgroundWriter
+from hacore.linux.clock import now_s
+from hacore.linux.handover import SurvivingRecord
+from hacore.linux.sd_notify import SystemdNotifier
+from hacore.protocol.requests import NO_ANSWER, NO_DEADLINE, Accepted, Refused
+from tests.support.needs import needs_fuse
+from tests.system.drivers.watchdog_machine import ROOT, WatchdogMachine, wait_until, watchdog_machine
+
+HARDWARE_S = 2.0
+LONG_HARDWARE_S = 12.0
+"""Long enough to start another multiplexer on a busy machine."""
+SLACK_S = 1.0
+"""How late a busy machine may be."""
+
+
+class MultiplexerNode:
+    """A multiplexer on a fake machine's watchdog, with one client."""
+
+    def __init__(self, directory: Path, machine: WatchdogMachine, hardware_s: float, **environment: str) -> None:
+        create(directory, ["alpha"], {"hardware_s": hardware_s})
+        (directory / "hacore.toml").write_text(f'[watchdog]\ndevice = "{machine.device}"\n')
+        self.directory, self.environment = directory, os.environ | environment
+        self.machine, self.home, self.stderr_path = machine, directory / "nodes" / "alpha", directory / "stderr"
+        self.record = SurvivingRecord.create()
+        """What the node's main process keeps."""
+        self.start()
+        self.client = WatchdogClient(self.home / "mux.sock", 5.0)
+        wait_until((self.home / "mux.sock").exists)
+
+    def start(self) -> None:
+        """Start the multiplexer, as the node's main process does."""
+        options = ["--record", *map(str, self.record.descriptors)]
+        command = [sys.executable, "-m", "hacore", "-C", str(self.directory), "daemon", "watchdog", "alpha", *options]
+        with self.stderr_path.open("ab") as stderr:
+            self.process = subprocess.Popen(
+                command,
+                cwd=ROOT,
+                env=self.environment,
+                stderr=stderr,
+                start_new_session=True,
+                pass_fds=self.record.descriptors,
+            )
+        self.machine.set_victim(self.process.pid)
+
+    def open(self, ahead_s: float = 100.0) -> float:
+        """Register as a client, and return the deadline."""
+        deadline_s = now_s() + ahead_s
+        answer = self.client.open(deadline_s)
+        assert answer == Accepted(), f"{answer} {self.stderr_path.read_text()}"
+        assert self.machine.state() == "active"
+        return deadline_s
+
+    def wait_for_expiry_s(self, since_s: float) -> float:
+        """Return how long after this the watchdog expired, which also kills the multiplexer."""
+        wait_until(self.machine.expired_s)
+        assert self.process.wait(5) == -signal.SIGKILL
+        return (self.machine.expired_s() or 0.0) - since_s
+
+    def trace(self) -> list[dict[str, object]]:
+        return [json.loads(line) for line in (self.home / "trace" / "watchdog.jsonl").read_text().splitlines()]
+
+    def kill(self) -> None:
+        self.process.kill()
+        self.process.wait()
+
+
+Start = Callable[..., MultiplexerNode]
+
+
+@pytest.fixture
+def start(tmp_path: Path) -> Iterator[Start]:
+    with ExitStack() as stack:
+
+        def start(hardware_s: float = HARDWARE_S, **environment: str) -> MultiplexerNode:
+            machine = stack.enter_context(watchdog_machine(tmp_path / "machine"))
+            node = MultiplexerNode(tmp_path / "cluster", machine, hardware_s, **environment)
+            stack.callback(node.kill)
+            return node
+
+        yield start
+
+
+@needs_fuse
+def test_killed_multiplexer_resets_the_machine(start: Start) -> None:
+    node = start()
+    node.open()
+    time.sleep(HARDWARE_S + 0.5)
+    assert node.machine.expired_s() is None, "it was fed"
+    node.process.kill()
+    after_s = node.wait_for_expiry_s(now_s())
+    assert HARDWARE_S - HARDWARE_S / 4 - SLACK_S < after_s < HARDWARE_S + SLACK_S
+
+
+@needs_fuse
+def test_killed_multiplexer_does_not_feed_the_watchdog(start: Start) -> None:
+    """The kernel would, as it closes the device, if no other process had it open."""
+    node = start()
+    node.open()
+    node.process.send_signal(signal.SIGSTOP)
+    stopped_s = now_s()
+    time.sleep(HARDWARE_S / 2)
+    node.process.kill()
+    assert node.wait_for_expiry_s(stopped_s) < HARDWARE_S + HARDWARE_S / 4
+
+
+@needs_fuse
+def test_killed_multiplexer_is_replaced_without_a_reset(start: Start) -> None:
+    """Its clients stay connected, and keep their deadlines."""
+    node = start(hardware_s=LONG_HARDWARE_S)
+    node.open()
+    for _ in range(2):
+        node.kill()
+        node.start()
+        assert node.client.keepalive(now_s() + 100) == Accepted()
+    assert isinstance(node.client.open(now_s() + 100), Refused), "it is still open"
+    other = WatchdogClient(node.home / "mux.sock", 5.0)
+    assert other.open(now_s() + 100) == Accepted()
+    assert other.close() == node.client.close() == Accepted()
+    node.process.terminate()
+    assert node.process.wait(5) == 0
+    assert (node.machine.state(), node.machine.expired_s()) == ("inactive", None)
+    node.start()
+    wait_until((node.home / "mux.sock").exists)
+    assert node.client.open(now_s() + 100) == Accepted(), "nothing is left of the earlier clients"
+    assert [line["about"] for line in node.trace() if line.get("event") == "watchdog_resumed"] == [{"clients": [1]}] * 2
+
+
+@needs_fuse
+def test_deadline_counts_after_the_multiplexer_was_replaced(start: Start) -> None:
+    node = start(hardware_s=LONG_HARDWARE_S)
+    deadline_s = node.open(LONG_HARDWARE_S / 2)
+    node.kill()
+    node.start()
+    assert 0 < node.wait_for_expiry_s(deadline_s) < 2 * LONG_HARDWARE_S
+
+
+@needs_fuse
+def test_client_that_dies_with_the_multiplexer_has_vanished(start: Start) -> None:
+    """Its deadline counts, unless another client takes it over."""
+    node = start(hardware_s=LONG_HARDWARE_S)
+    deadline_s = node.open(LONG_HARDWARE_S / 2)
+    node.kill()
+    node.client._disconnect()
+    node.start()
+    wait_until(lambda: "watchdog_resumed" in node.stderr_path.read_text())
+    assert isinstance(node.client.open(now_s() + 100), Refused)
+    assert node.wait_for_expiry_s(deadline_s) > 0
+
+
+@needs_fuse
+def test_deadline_is_resumed_after_a_timeout_and_a_replaced_multiplexer(start: Start) -> None:
+    node = start(hardware_s=LONG_HARDWARE_S)
+    assert node.client.resume() == NO_DEADLINE
+    deadline_s = node.open()
+    impatient = WatchdogClient(node.home / "mux.sock", 0.1)
+    assert isinstance(WatchdogClient(node.home / "mux.sock", 5.0).resume(), Refused), "its client is alive"
+    node.process.send_signal(signal.SIGSTOP)
+    node.client._disconnect()
+    assert impatient.resume() == NO_ANSWER
+    node.process.send_signal(signal.SIGCONT)
+    wait_until(lambda: node.client.resume() == Accepted(deadline_s))
+    node.kill()
+    node.client._disconnect()
+    node.start()
+    wait_until(lambda: node.client.resume() == Accepted(deadline_s))
+    assert node.client.close() == Accepted()
+    assert (node.machine.state(), node.machine.expired_s()) == ("inactive", None)
+
+
+@needs_fuse
+def test_stopped_multiplexer_resets_the_machine(start: Start) -> None:
+    node = start()
+    node.open()
+    node.process.send_signal(signal.SIGSTOP)
+    after_s = node.wait_for_expiry_s(now_s())
+    assert HARDWARE_S - HARDWARE_S / 4 - SLACK_S < after_s < HARDWARE_S + SLACK_S
+
+
+@needs_fuse
+def test_reset_after_an_expired_deadline_resets_the_machine(start: Start) -> None:
+    node = start()
+    after_s = node.wait_for_expiry_s(node.open(1.5))
+    assert HARDWARE_S - HARDWARE_S / 4 - SLACK_S < after_s < 2 * HARDWARE_S + SLACK_S
+    assert node.trace()[-1]["about"] == {"from": "armed", "to": "expired"}
+
+
+@needs_fuse
+def test_orderly_exit_does_not_reset_the_machine(start: Start) -> None:
+    node = start()
+    node.open()
+    node.process.terminate()
+    time.sleep(0.5)
+    assert node.process.poll() is None, "not while it has a client"
+    assert node.client.close() == Accepted()
+    assert node.process.wait(5) == 0
+    assert node.machine.state() == "inactive"
+    time.sleep(HARDWARE_S + 0.5)
+    assert node.machine.expired_s() is None
+    assert f"the watchdog is {node.machine.device} (FUSE watchdog), timeout 2 s" in node.stderr_path.read_text()
+
+
+@needs_fuse
+def test_no_client_is_admitted_without_a_reliable_watchdog(start: Start) -> None:
+    node = start(hardware_s=2.5)
+    for _ in range(3):
+        assert isinstance(node.client.open(now_s() + 100), Refused)
+    assert node.machine.state() == "inactive"
+    assert node.stderr_path.read_text().count("whole number of seconds, not 2.5 s") == 1, (
+        "the message must not be repeated"
+    )
+
+
+@needs_fuse
+def test_failed_close_leaves_the_watchdog_open(start: Start) -> None:
+    node = start()
+    node.open()
+    (node.machine.root / "fuse/nowayout").write_text("1")
+    assert isinstance(node.client.close(), Refused)
+    assert node.process.wait(5) == 1
+    assert "it was closed but is still armed (nowayout?)" in node.stderr_path.read_text()
+    wait_until(node.machine.expired_s)
+
+
+# ------------------------------------------------------------------------------------------ process protections
+
+
+@needs_fuse
+def test_process_protections_are_applied_or_reported(start: Start) -> None:
+    node = start()
+    node.open()
+    log = node.stderr_path.read_text()
+    threads = [int(path.name) for path in Path(f"/proc/{node.process.pid}/task").iterdir()]
+    assert len(threads) == 2
+    first = {os.sched_getscheduler(thread) == os.SCHED_RR for thread in threads}
+    assert first == {"without real-time priority" not in log}
+    status = dict(line.split(":", 1) for line in Path(f"/proc/{node.process.pid}/status").read_text().splitlines())
+    assert (int(status["VmLck"].split()[0]) > 10_000) == ("without locked memory" not in log)
+    protected = Path(f"/proc/{node.process.pid}/oom_score_adj").read_text() == "-1000\n"
+    assert protected == ("without protection from the OOM killer" not in log)
+
+
+UNPRIVILEGED = """
+import os, resource
+from hacore.linux.realtime import protect_process
+resource.setrlimit(resource.RLIMIT_RTPRIO, (0, 0))
+resource.setrlimit(resource.RLIMIT_MEMLOCK, (2**20, 2**20))
+os.setresuid(65534, 65534, 65534)
+print("\\n".join(protect_process()))
+"""
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to change the user")
+def test_missing_permissions_are_reported() -> None:
+    warnings = subprocess.run(
+        [sys.executable, "-c", UNPRIVILEGED], capture_output=True, text=True, check=True, cwd=ROOT
+    ).stdout.splitlines()
+    assert [line.split(" (")[0] for line in warnings] == [
+        "without real-time priority",
+        "without locked memory",
+        "without protection from the OOM killer",
+    ]
+
+
+HANGING = """
+import os, signal, sys
+import mfusepy
+
+class Files(mfusepy.Operations):
+    use_ns = True
+    def getattr(self, path, fh=None):
+        return {"st_mode": 0o40755 if path == "/" else 0o100600, "st_nlink": 1, "st_size": 0}
+    def truncate(self, path, length, fh=None): pass
+    def create(self, path, mode, fi=None): return 0
+    def write(self, path, data, offset, fh):
+        if b"keepalive" in data:
+            open(sys.argv[2], "w").close()
+            os.kill(os.getpid(), signal.SIGSTOP)
+        return len(data)
+
+mfusepy.FUSE(Files(), sys.argv[1], foreground=True, nothreads=True, direct_io=True)
+"""
+
+
+@needs_fuse
+def test_hanging_disk_does_not_block_the_multiplexer(start: Start, tmp_path: Path) -> None:
+    """The trace is in a file system that hangs from the first keep-alive on."""
+    disk, hung = tmp_path / "cluster/nodes/alpha/trace", tmp_path / "hung"
+    disk.mkdir(parents=True)
+    with subprocess.Popen([sys.executable, "-c", HANGING, str(disk), str(hung)], cwd=ROOT) as server:
+        try:
+            wait_until(lambda: server.poll() is None and os.path.ismount(disk))
+            node = start()
+            node.open()
+            assert node.client.keepalive(now_s() + 100) == Accepted()
+            wait_until(hung.exists)
+            for _ in range(10):
+                assert node.client.keepalive(now_s() + 100) == Accepted()
+                time.sleep(HARDWARE_S / 5)
+            assert node.client.close() == Accepted()
+            assert node.machine.expired_s() is None
+            node.process.terminate()
+            wait_until(lambda: not (node.home / "mux.sock").exists())
+        finally:
+            server.kill()
+            subprocess.run(["umount", "--lazy", "--quiet", str(disk)], check=False)
+
+
+def test_background_tasks_run_in_order_and_are_limited(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(background_writer, "MAX_QUEUED", 10)
+    writer, go = BackgroundWriter(), threading.Event()
+    writer.submit(go.wait)
+    for number in range(1000):
+        writer.print_line(str(number))
+    go.set()
+    writer.submit(lambda: int(Path("/no/such/file").read_text()))
+    writer.print_line("last")
+    writer.finish(5.0)
+    output = capsys.readouterr().err.split()
+    assert output[:9] == [str(number) for number in range(9)]
+    assert len(output) <= 12
+
+
+# ------------------------------------------------------------------------------------------------------------- systemd
+
+
+def receive_lines(connection: socket.socket, within_s: float) -> list[str]:
+    """Return the notifications within that time."""
+    lines, until_s = [], time.monotonic() + within_s
+    while (left_s := until_s - time.monotonic()) > 0:
+        if select.select([connection], [], [], left_s)[0]:
+            lines += connection.recv(4096).decode().split("\n")
+    return lines
+
+
+@needs_fuse
+def test_systemd_is_notified_only_while_the_loop_runs(start: Start) -> None:
+    with closing(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)) as line:
+        line.bind(f"\0hacore-test-{os.getpid()}")
+        node = start(NOTIFY_SOCKET=f"@hacore-test-{os.getpid()}", WATCHDOG_USEC="2000000")
+        first = receive_lines(line, 1.5)
+        assert first[:2] == ["READY=1", "STATUS=The watchdog is closed."]
+        assert 2 <= first.count("WATCHDOG=1") <= 4
+        node.open()
+        assert "STATUS=The watchdog is armed." in receive_lines(line, 0.3)
+        node.process.send_signal(signal.SIGSTOP)
+        receive_lines(line, 0.3)
+        assert receive_lines(line, 1.0) == []
+
+
+def test_only_changes_are_sent_and_children_cannot_notify(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    with closing(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)) as line:
+        line.bind(str(tmp_path / "notify"))
+        monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
+        monkeypatch.setenv("WATCHDOG_USEC", "1000000")
+        monkeypatch.setenv("WATCHDOG_PID", str(os.getpid() + 1))
+        systemd = SystemdNotifier()
+        assert not {"NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"} & os.environ.keys()
+        systemd.notify(READY=1, STATUS="a")
+        systemd.notify(READY=1, STATUS="b")
+        systemd.notify(READY=1, STATUS="b")
+        systemd.feed_watchdog()
+        assert receive_lines(line, 0.1) == ["READY=1", "STATUS=a", "STATUS=b"], "and the watchdog is another process's"
+        for number in range(1000):
+            systemd.notify(STATUS=number)  # never waits, even if systemd does not read
+
+
+def test_without_systemd_nothing_happens(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
+    systemd = SystemdNotifier()
+    systemd.notify(READY=1)
+    systemd.feed_watchdog()

@@ -1,0 +1,294 @@
+"""Workers on a real node: services that die, break, or cannot be probed for a moment."""
+
+import fcntl
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from hacore.daemons.assignments import MAX_WORKERS
+from hacore.drivers.services import split_config
+from hacore.protocol.requests import CollectOutcomes, EmitEvent, Job, Outcome, Spawn, Stop
+from hacore.runtime import started_configs, workers
+from hacore.runtime.trace import Trace
+from hacore.runtime.workers import Workers
+from tests.system.drivers.store_locations import becomes_true
+
+SID, ADDRESS = "ocf:it", "ocf:address"
+CONFIG = {"agent": "test:it"}
+
+AGENT = """#!/bin/sh
+cd {place}
+echo $1 >> asked
+[ -e fail-$1 ] && echo 7 > monitor && exit $(cat fail-$1)
+case $1 in
+monitor) code=$(head -n 1 monitor); sed -i '1{{$!d}}' monitor; exit $code;;
+start) [ "$(cat monitor)" = 5 ] && exit 5; echo 0 > monitor;;
+stop) echo 7 > monitor;;
+esac
+"""
+"""An agent whose ``monitor`` returns the codes in a file, one per call; the last one is repeated.
+
+An action exits with the code in the file fail-ACTION if that exists; ``monitor`` then reports "not running"."""
+
+
+ADDRESS_AGENT = """#!/bin/sh
+cd {place}
+case $1 in
+monitor) [ -e "up-$OCF_RESKEY_ip" ] || exit 7;;
+start) touch "up-$OCF_RESKEY_ip";;
+stop) rm -f "up-$OCF_RESKEY_ip";;
+esac
+"""
+"""An agent that finds only the instance with the parameters that it is given, as IPaddr2 does."""
+
+
+class WorkerNode:
+    """A node with one service, and a fake agent whose answers are set by the test."""
+
+    def __init__(self, place: Path) -> None:
+        self.directory = place
+        self.has_failed_cleanup = False
+        self.events: list[EmitEvent] = []
+        self.workers = Workers("node1", place, Trace(place / "trace", "node1", "lrm"), self.events.append)
+
+    def run_job(self, state: str, *codes: int, **more: Any) -> str:
+        """Run a job while the agent's ``monitor`` returns these codes, and return the outcome."""
+        (self.directory / "monitor").write_text("".join(f"{code}\n" for code in codes))
+        (self.directory / "asked").unlink(missing_ok=True)
+        self.workers.spawn(Spawn(Job("request_id", SID, state, CONFIG, **more)))
+        assert becomes_true(lambda: bool(self.workers.peek_outcomes()))
+        (outcome,) = self.workers.collect_outcomes(CollectOutcomes())
+        self.has_failed_cleanup = outcome.problem is not None and outcome.problem.is_cleanup
+        assert outcome == Outcome("request_id", SID, outcome.code, started="validate-all" in self.agent_calls())
+        return outcome.code
+
+    def run_address_job(self, state: str, ip: str, **more: Any) -> str:
+        """Run a job of a service with this address, and return the outcome."""
+        config = {"agent": "test:address", "parameters": {"ip": ip}}
+        self.workers.spawn(Spawn(Job("request_id", ADDRESS, state, config, **more)))
+        assert becomes_true(lambda: bool(self.workers.peek_outcomes()))
+        (outcome,) = self.workers.collect_outcomes(CollectOutcomes())
+        return outcome.code
+
+    def addresses(self) -> list[str]:
+        """The addresses that are up."""
+        return sorted(path.name.removeprefix("up-") for path in self.directory.glob("up-*"))
+
+    def problems(self) -> list[str]:
+        return [event.fields["problem"] for event in self.events if event.event == "operation_failed"]
+
+    def agent_calls(self) -> list[str]:
+        return (self.directory / "asked").read_text().split()
+
+
+@pytest.fixture
+def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[WorkerNode]:
+    agents = tmp_path / "ocf" / "resource.d" / "test"
+    agents.mkdir(parents=True)
+    for name, text in (("it", AGENT), ("address", ADDRESS_AGENT)):
+        (agents / name).write_text(text.format(place=tmp_path))
+        (agents / name).chmod(0o755)
+    monkeypatch.setenv("OCF_ROOT", str(tmp_path / "ocf"))
+    monkeypatch.setattr(workers, "PROBE_RETRY_DELAY_S", 0.01)
+    node = WorkerNode(tmp_path)
+    yield node
+    node.workers.trace.close()
+
+
+@pytest.mark.parametrize(
+    ("state", "codes", "outcome", "asked"),
+    [
+        ("watch", (0,), "success", "monitor"),
+        ("watch", (7,), "down", "monitor"),
+        ("watch", (5, 0), "success", "monitor monitor"),  # a transient error
+        ("watch", (5, 5, 7), "down", "monitor monitor monitor"),
+        ("watch", (5, 5, 5), "unknown", "monitor monitor monitor"),
+        ("watch", (1,), "down", "monitor stop"),  # broken: stopped, so that it can be restarted
+        ("started", (7,), "success", "monitor validate-all start monitor"),
+        ("started", (1,), "success", "monitor stop validate-all start monitor"),
+        ("started", (7, 7), "success", "monitor validate-all start monitor"),
+        (
+            "started",
+            (5,),
+            "failed",
+            "monitor monitor monitor validate-all start monitor monitor monitor",
+        ),  # not installed here
+        ("relocate", (5,), "success", "monitor monitor monitor"),
+        ("request_stop", (1,), "success", "monitor stop monitor"),
+        ("request_stop", (7,), "success", "monitor"),
+        ("error", (1,), "success", "monitor"),  # left alone
+        ("new", (1,), "success", "monitor"),
+    ],
+)
+def test_job_outcome(node: WorkerNode, state: str, codes: tuple[int, ...], outcome: str, asked: str) -> None:
+    assert node.run_job(state, *codes) == outcome
+    assert node.agent_calls() == asked.split()
+    assert not node.has_failed_cleanup
+
+
+def test_broken_service_of_another_node_is_left_alone(node: WorkerNode) -> None:
+    assert node.run_job("started", 1, here=False) == "wrong_node"
+    assert node.agent_calls() == ["monitor"]
+
+
+def test_broken_service_that_cannot_be_stopped_has_an_unknown_state(node: WorkerNode) -> None:
+    agent = node.directory / "ocf" / "resource.d" / "test" / "it"
+    agent.write_text(agent.read_text().replace("stop) echo 7 > monitor;;", "stop) exit 1;;"))
+    assert node.run_job("watch", 1) == "unknown"
+    assert node.agent_calls() == ["monitor", "stop"]
+    assert node.has_failed_cleanup
+
+
+def test_probe_errors_are_reported(node: WorkerNode) -> None:
+    node.run_job("watch", 5, 1, 0)
+    failures = node.problems()
+    assert len(failures) == 2
+    assert "a required program is not installed on this node" in failures[0]
+    assert "the service has failed" in failures[1]
+
+
+# ------------------------------------------------------------------------------- only a stop shows a service's end
+
+
+@pytest.mark.parametrize("state", ["request_stop", "relocate"])
+def test_failed_stop_counts_although_the_service_is_no_longer_found(node: WorkerNode, state: str) -> None:
+    (node.directory / "fail-stop").write_text("1")
+    assert node.run_job(state, 0) == "stuck"
+    node.workers = Workers("node1", node.directory, node.workers.trace)
+    assert node.run_job(state, 7) == "stuck"
+    (node.directory / "fail-stop").unlink()
+    assert (node.run_job(state, 7), node.agent_calls()) == ("success", ["monitor", "stop", "monitor"])
+    assert (node.run_job(state, 7), node.agent_calls()) == ("success", ["monitor"])
+
+
+@pytest.mark.parametrize("state", ["request_stop", "stopped", "relocate", "migrate", "watch", "started"])
+def test_service_that_is_no_longer_found_stays_if_its_stop_fails(node: WorkerNode, state: str) -> None:
+    assert node.run_job("started", 7) == "success"
+    (node.directory / "fail-stop").write_text("1")
+    assert node.run_job(state, 7) in {"stuck", "unknown"}
+    assert (node.run_job("watch", 0), node.agent_calls()) == ("success", ["monitor"]), "found again, and left alone"
+
+
+def test_crash_is_followed_by_a_stop(node: WorkerNode) -> None:
+    node.run_job("started", 7)
+    assert (node.run_job("watch", 7), node.agent_calls()) == ("down", ["monitor", "stop"])
+
+
+def test_failed_start_is_followed_by_a_stop(node: WorkerNode) -> None:
+    (node.directory / "fail-start").write_text("1")
+    assert (node.run_job("started", 7), node.agent_calls()[-1]) == ("failed", "stop")
+    (node.directory / "fail-stop").write_text("1")
+    assert (node.run_job("started", 7), node.has_failed_cleanup) == ("unknown", True)
+    assert node.run_job("relocate", 7) == "stuck"
+
+
+def test_refused_start_needs_no_stop(node: WorkerNode) -> None:
+    for action in ("validate-all", "stop"):
+        (node.directory / f"fail-{action}").write_text("6")
+    assert (node.run_job("started", 7), node.run_job("relocate", 7)) == ("failed", "success")
+
+
+def test_record_that_the_disk_rejects_still_counts(node: WorkerNode) -> None:
+    node.workers.started.path(SID).parent.mkdir(mode=0o700)
+    node.workers.started.path(SID).mkdir()
+    assert node.run_job("watch", 0) == "success"
+    assert (node.run_job("relocate", 7), node.agent_calls()) == ("success", ["monitor", "stop", "monitor"])
+
+
+def test_operator_can_declare_the_end_by_deleting_the_record(node: WorkerNode) -> None:
+    (node.directory / "fail-stop").write_text("1")
+    assert node.run_job("request_stop", 0) == "stuck"
+    node.workers.started.path(SID).unlink()
+    assert node.run_job("request_stop", 7) == "success"
+
+
+# ------------------------------------------------------------------------------- a configuration that has changed
+
+
+def test_service_is_stopped_with_the_configuration_it_was_started_with(node: WorkerNode) -> None:
+    assert node.run_address_job("started", "192.0.2.7") == "success"
+    assert node.run_address_job("watch", "192.0.2.8") == "success", "the old instance runs"
+    assert node.run_address_job("request_stop", "192.0.2.8") == "success"
+    assert node.addresses() == []
+    assert node.run_address_job("started", "192.0.2.8") == "success"
+    assert node.addresses() == ["192.0.2.8"]
+
+
+def test_adopted_service_is_stopped_with_the_configuration_it_was_found_with(node: WorkerNode) -> None:
+    (node.directory / "up-192.0.2.7").touch()
+    assert node.run_address_job("new", "192.0.2.7") == "success"
+    assert node.run_address_job("request_stop", "192.0.2.8") == "success"
+    assert node.addresses() == []
+
+
+def test_service_that_was_restarted_by_hand_is_found(node: WorkerNode) -> None:
+    node.run_address_job("started", "192.0.2.7")
+    (node.directory / "up-192.0.2.7").rename(node.directory / "up-192.0.2.8")
+    assert node.run_address_job("watch", "192.0.2.8") == "success"
+    assert node.run_address_job("request_stop", "192.0.2.9") == "success"
+    assert node.addresses() == []
+
+
+def test_record_is_private_and_outlives_the_process(node: WorkerNode) -> None:
+    node.run_address_job("started", "192.0.2.7")
+    assert node.workers.started.path(ADDRESS).stat().st_mode & 0o777 == 0o600
+    node.workers = Workers("node1", node.directory, node.workers.trace)
+    node.run_address_job("request_stop", "192.0.2.8")
+    assert node.addresses() == []
+    assert not node.workers.started.path(ADDRESS).exists()
+
+
+def test_timeouts_take_effect_at_once(node: WorkerNode) -> None:
+    started = {"agent": "x:y", "parameters": {"ip": "192.0.2.7"}, "stop_timeout_s": 60, "monitor_timeout_s": 5}
+    node.workers.started.write(SID, split_config(started)[0])
+    asked = Stop(SID, {"agent": "x:z", "stop_timeout_s": 90}, None)
+    assert node.workers._started_config(asked) == {
+        "agent": "x:y",
+        "parameters": {"ip": "192.0.2.7"},
+        "stop_timeout_s": 90,
+    }
+
+
+def test_record_of_an_earlier_boot_is_void(node: WorkerNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    node.run_address_job("started", "192.0.2.7")
+    monkeypatch.setattr(started_configs, "boot_id", lambda: "another boot")
+    assert node.workers.started.read(ADDRESS) is None
+
+
+@pytest.mark.parametrize("text", [b"", b"{", b"[]", b'{"boot": 1}', b"\xff", b'{"boot": "x", "config": {"a": "\xff"}}'])
+def test_malformed_record_is_reported_and_replaced(node: WorkerNode, text: bytes) -> None:
+    node.run_address_job("started", "192.0.2.7")
+    node.workers.started.path(ADDRESS).write_bytes(text)
+    assert node.run_address_job("watch", "192.0.2.7") == "success"
+    assert "cannot read" in "".join(node.problems())
+    assert node.run_address_job("request_stop", "192.0.2.8") == "success"
+    assert node.addresses() == []
+
+
+def test_service_is_not_started_if_its_configuration_cannot_be_recorded(node: WorkerNode) -> None:
+    (node.directory / "services").write_text("not a directory")
+    assert node.run_address_job("started", "192.0.2.7") == "failed"
+    assert node.addresses() == []
+    assert "cannot write" in "".join(node.problems())
+
+
+def test_message_names_the_record_if_its_configuration_cannot_be_used_any_more(node: WorkerNode) -> None:
+    node.workers.started.write(ADDRESS, {"agent": "test:removed"})
+    assert node.run_address_job("request_stop", "192.0.2.7") == "unknown"
+    assert f"delete {node.workers.started.path(ADDRESS)}" in node.problems()[-1]
+
+
+def test_start_does_not_wait_for_checks(node: WorkerNode) -> None:
+    gate, agent = node.directory / "gate", node.directory / "ocf/resource.d/test/slow"
+    agent.write_text(f"#!/bin/sh\necho >> {gate}\nflock {gate} true\n")
+    agent.chmod(0o755)
+    with gate.open("w") as closed:
+        fcntl.flock(closed, fcntl.LOCK_EX)
+        for number in range(2 * MAX_WORKERS):
+            node.workers.spawn(Spawn(Job(str(number), f"ocf:s{number}", "watch", {"agent": "test:slow"})))
+        assert becomes_true(lambda: len(gate.read_text()) >= MAX_WORKERS)
+        assert node.run_job("started", 7) == "success"
+        assert len(gate.read_text()) == MAX_WORKERS
+    assert becomes_true(lambda: len(node.workers.peek_outcomes()) == 2 * MAX_WORKERS)

@@ -1,0 +1,177 @@
+"""A virtual machine in QEMU, without KVM: its console output, and its resets.
+
+Its time is its own: so many instructions are a second (-icount), and while it has nothing to do, time jumps to when it
+has. So a busy host makes it slower, but never late, and waiting costs nothing. Only a machine with a network runs in
+real time, like its peers.
+"""
+
+from __future__ import annotations
+
+import json
+import queue
+import re
+import socket
+import subprocess
+import threading
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import IO
+
+MAX_WAIT_S = 900.0
+"""Longer than any step takes on a busy host. A machine boots in seconds of its own time."""
+
+SNAPSHOT_NAME = "up"
+EVENT_LINE = re.compile(r"@ (\d+\.\d+) ([\w-]+) ?(.*)$")
+"""A line of the guest: its time, an event, details. Output of the firmware may precede it."""
+
+
+@dataclass(frozen=True)
+class MachineEvent:
+    """A line of the guest, an event of QEMU, or other console output."""
+
+    at_s: float
+    """The machine's own time, as last reported."""
+    name: str
+    detail: str
+
+
+class VirtualMachine:
+    """A running machine and its events so far."""
+
+    def __init__(self, console: IO[str], monitor: IO[str]) -> None:
+        self.events: list[MachineEvent] = []
+        self._console, self._monitor = console, monitor
+        self._lines: queue.Queue[str] = queue.Queue()
+        self._now_s = 0.0
+
+    def send_line(self, line: str) -> None:
+        """Send a line to the guest."""
+        self._console.write(f"{line}\n")
+        self._console.flush()
+
+    def save(self) -> None:
+        """Save the machine's state, to be resumed from the same disk with ``saved``."""
+        self.run_qmp("human-monitor-command", {"command-line": f"savevm {SNAPSHOT_NAME}"})
+
+    def run_qmp(self, command: str, arguments: dict[str, str] | None = None) -> None:
+        """Run a QEMU command, which must succeed."""
+        self._monitor.write(json.dumps({"execute": command, "arguments": arguments or {}}) + "\n")
+        self._monitor.flush()
+        answer = self.wait_for("return").detail
+        assert answer in {"{}", '""'}, answer
+
+    def listen(self, lines: IO[str]) -> None:
+        """Record the lines of the guest's console, or QEMU's events."""
+        with suppress(ConnectionResetError):  # QEMU was killed
+            for line in lines:
+                self._lines.put(line)
+        if lines is self._monitor:
+            self._lines.put('{"timestamp": {}, "event": "GONE"}')
+
+    def wait_for(self, *names: str) -> MachineEvent:
+        """Wait for one of these events and return it; fail with all events if the machine goes down before."""
+        name = " or ".join(names)
+        while True:
+            try:
+                line = self._lines.get(timeout=MAX_WAIT_S)
+            except queue.Empty:
+                raise AssertionError(f"nothing happens any more, no '{name}':\n{self.format_events()}") from None
+            moment = self._parse_line(line.strip())
+            self.events.append(moment)
+            if moment.name in names:
+                return moment
+            assert moment.name not in {"SHUTDOWN", "GONE", "failed"}, (
+                f"it went down before '{name}':\n{self.format_events()}"
+            )
+
+    def _parse_line(self, line: str) -> MachineEvent:
+        if match := EVENT_LINE.search(line):
+            self._now_s = float(match[1])
+            return MachineEvent(self._now_s, match[2], match[3])
+        if line.startswith('{"timestamp"'):
+            event = json.loads(line)
+            return MachineEvent(self._now_s, event["event"], json.dumps(event.get("data", {})))
+        if line.startswith('{"return"'):
+            return MachineEvent(self._now_s, "return", json.dumps(json.loads(line)["return"]))
+        return MachineEvent(self._now_s, "console", line)
+
+    def has_event(self, name: str) -> bool:
+        return any(it.name == name for it in self.events)
+
+    def format_events(self) -> str:
+        return "\n".join(f"{it.at_s:10.2f} {it.name} {it.detail}" for it in self.events)
+
+
+def new_disk(path: Path) -> None:
+    """Create a disk with an empty file system, which also holds the states that :meth:`VirtualMachine.save` saves."""
+    raw = path.with_suffix(".raw")
+    subprocess.run(["mkfs.ext4", "-q", str(raw), "32M"], check=True)
+    subprocess.run(["qemu-img", "convert", "-O", "qcow2", str(raw), str(path)], check=True)
+    raw.unlink()
+
+
+@contextmanager
+def run_machine(
+    kernel: Path,
+    initramfs: Path,
+    disk: Path,
+    *,
+    from_snapshot: bool = False,
+    reboots: bool = False,
+    tco: bool = True,
+    network: Sequence[str] = (),
+) -> Iterator[VirtualMachine]:
+    """Boot a machine, or resume a saved one. A power-off ends it and, unless it ``reboots``, a reset, too.
+
+    It has the hardware of all drivers in guest.py. Without ``tco``, that of iTCO_wdt never resets the machine,
+    which is QEMU's default up to version 7.2. ``network`` is a command prefix that enters a network namespace;
+    the machine is plugged into the device tap0 there.
+    """
+    monitor = disk.with_suffix(".qmp")
+    command = [*network, "qemu-system-x86_64", "-M", "q35", "-accel", "tcg", "-m", "384", "-cpu", "qemu64,+rdrand"]
+    command += ["-nodefaults", "-nographic", *([] if reboots else ["-no-reboot"])]
+    if network:
+        command += ["-netdev", "tap,id=net,ifname=tap0,script=no,downscript=no"]
+        command += ["-device", "virtio-net-pci,netdev=net,romfile="]
+    else:
+        command += ["-icount", "shift=2,sleep=off"]
+    command += ["-device", "i6300esb", "-device", "ib700", "-global", f"ICH9-LPC.noreboot={'off' if tco else 'on'}"]
+    command += ["-device", "ipmi-bmc-sim,id=bmc", "-device", "isa-ipmi-kcs,bmc=bmc"]
+    command += ["-action", "watchdog=reset", "-serial", "stdio", "-qmp", f"unix:{monitor},server=on,wait=off"]
+    command += ["-kernel", str(kernel), "-initrd", str(initramfs)]
+    command += ["-append", "console=ttyS0 quiet panic=0 no_timer_check"]
+    command += ["-drive", f"file={disk},format=qcow2,if=virtio", *(["-loadvm", SNAPSHOT_NAME] if from_snapshot else [])]
+    with subprocess.Popen(
+        command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace"
+    ) as process:
+        assert process.stdin
+        assert process.stdout
+        with _connect(monitor) as events:
+            it = VirtualMachine(process.stdin, events)
+            for lines in (process.stdout, events):
+                threading.Thread(target=it.listen, args=(lines,), daemon=True).start()
+            try:
+                it.run_qmp("qmp_capabilities")  # required before QEMU sends events
+                yield it
+            finally:
+                process.kill()  # before closing the files, which the listening threads use
+                process.wait()
+
+
+@contextmanager
+def _connect(monitor: Path) -> Iterator[IO[str]]:
+    """Yield a connection to QEMU's monitor (docs/interop/qmp-spec.txt in its source)."""
+    with socket.socket(socket.AF_UNIX) as link:
+        until_s = time.monotonic() + MAX_WAIT_S
+        while True:
+            try:
+                link.connect(str(monitor))
+                break
+            except OSError:
+                assert time.monotonic() < until_s, "QEMU does not come up"
+                time.sleep(0.05)
+        with link.makefile("rw", encoding="utf-8") as lines:
+            yield lines

@@ -1,0 +1,104 @@
+"""Who can read the status page: requests to the real server."""
+
+import shutil
+import ssl
+import subprocess
+import sys
+from base64 import b64encode
+from contextlib import closing
+from http.client import HTTPConnection, HTTPSConnection
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import pytest
+from click.testing import CliRunner
+
+from hacore.cli import main
+from hacore.protocol.tables import TABLES
+from tests.support.needs import needs
+from tests.system.web.serving import serve
+
+PASSWORD = "correct horse: bättery"
+
+
+def request(url: str, method: str = "GET", source: str = "127.0.0.1", ca: Path | None = None, **headers: str) -> int:
+    """Return the status of the answer, which must have the security headers."""
+    parts = urlsplit(url)
+    connection = HTTPConnection(parts.netloc, source_address=(source, 0))
+    if ca:
+        connection = HTTPSConnection(parts.netloc, context=ssl.create_default_context(cafile=ca))
+    with closing(connection):
+        connection.request(method, parts.path, headers={name.replace("_", "-"): it for name, it in headers.items()})
+        response = connection.getresponse()
+        assert response.headers["Content-Security-Policy"].startswith("default-src 'none'")
+        return response.status
+
+
+def test_requests_of_other_sites_and_writes_are_refused(tmp_path: Path) -> None:
+    with serve(tmp_path) as url:
+        assert url.startswith("http://127.0.0.1:")
+        assert [request(url, host=it) for it in ("localhost:1", "[::1]:9652")] == [200, 200]
+        assert {request(url, host=it) for it in ("example.org", "127.0.0.1.example.org", "")} <= {400, 421}
+        assert request(url, sec_fetch_site="cross-site") == 200
+        assert request(f"{url}api/status", sec_fetch_site="cross-site") == 403
+        assert request(f"{url}api/status", "POST") == 405
+        assert {request(url + it) for it in ("../server.py", "api/diagram/x", "api/why/x", "api/waiting/")} == {404}
+
+
+def test_only_the_proxy_is_answered(tmp_path: Path) -> None:
+    with serve(tmp_path, "--proxy", "127.0.0.2", "--host", "ha.example.org") as url:
+        assert request(url, source="127.0.0.2", host="ha.example.org") == 200
+        assert request(url, source="127.0.0.2", host="example.org") == 421
+        assert request(url, x_forwarded_for="127.0.0.2") == 403
+
+
+@needs("openssl")
+def test_tls_with_a_password(tmp_path: Path) -> None:
+    cert, key, password = (tmp_path / it for it in ("web.crt", "web.key", "password"))
+    make = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=alpha"
+    subprocess.run([*make.split(), "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", key, "-out", cert], check=True)
+    password.write_text(f"{PASSWORD}\n")
+    right, wrong = (f"Basic {b64encode(f'me:{it}'.encode()).decode()}" for it in (PASSWORD, PASSWORD[:-1]))
+    with serve(tmp_path, "--cert", cert, "--key", key, "--password-file", password) as url:
+        for path in ("", "page.js", "api/status"):
+            assert {request(url + path, ca=cert, authorization=it) for it in ("", wrong, "Basic ä")} == {401}
+            assert request(url + path, ca=cert, authorization=right, host="alpha") == 200
+    result = CliRunner().invoke(main, ["web", "--listen", "0.0.0.0:0", "--cert", str(cert), "--key", str(key)])
+    assert "other machines can reach" in result.output
+
+
+@pytest.mark.parametrize(
+    ("options", "content", "error"),
+    [
+        ("--listen 0.0.0.0:0", "", "add --cert and --password-file, or --proxy"),
+        ("--listen 0.0.0.0:0 --password-file FILE", PASSWORD, "other machines can reach"),
+        ("--password-file FILE", "", "fewer than 16 characters"),
+        ("--cert FILE", "", "check --cert and --key"),
+        ("--key FILE", "", "--key needs --cert"),
+        ("--proxy alpha", "", "Invalid value for '--proxy'"),
+        ("--check FILE", "[]", "run `hacore protocol check --json"),
+        ("--check FILE", '{"checks": []}', "contains no counterexample"),
+    ],
+)
+def test_unsafe_and_invalid_options_are_refused(tmp_path: Path, options: str, content: str, error: str) -> None:
+    (tmp_path / "file").write_text(content)
+    result = CliRunner().invoke(main, ["web", *options.replace("FILE", str(tmp_path / "file")).split()])
+    assert result.exit_code in {1, 2}
+    assert error in result.output
+
+
+@pytest.mark.slow
+def test_installed_package_needs_no_checkout_and_no_graphviz(tmp_path: Path, traces: Path) -> None:
+    checkout, hacore = tmp_path / "checkout", str(tmp_path / "venv/bin/hacore")
+    shutil.copytree(Path(__file__).parents[3], checkout, ignore=shutil.ignore_patterns(".*", "__pycache__"))
+    subprocess.run([sys.executable, "-m", "venv", tmp_path / "venv"], check=True)
+    install = [str(tmp_path / "venv/bin/pip"), "install", "-q", "-c", "constraints.txt"]
+    subprocess.run([*install, "."], cwd=checkout, check=True)
+    assert (
+        "pip install hacore[web]" in subprocess.run([hacore, "web"], capture_output=True, text=True, check=False).stderr
+    )
+    subprocess.run([*install, ".[web]"], cwd=checkout, check=True)
+    shutil.rmtree(checkout)
+    with serve(tmp_path, "--trace", traces / "nodes/n1", program=("env", "-i", "PATH=", hacore)) as url:
+        paths = ["", "page.js", "api/status", "api/waiting/", *(f"api/diagram/{it}" for it in TABLES)]
+        assert {request(url + it) for it in paths} == {200}

@@ -1,0 +1,159 @@
+"""A cluster for tests of operators' commands: a real store, and a master and LRMs without processes."""
+
+from __future__ import annotations
+
+import json
+import threading
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+from click.testing import CliRunner, Result
+
+from hacore.cli import main
+from hacore.documents.schema import (
+    MEMBERS,
+    RESOURCES,
+    SETTINGS,
+    STATUS,
+    LrmStatus,
+    dump,
+    lrm_key,
+    presence_key,
+    status_of,
+)
+from hacore.drivers.stores.sqlite import SqliteStore
+from hacore.manager.round_state import NodeObservations
+from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
+from hacore.protocol.requests import JSON, Committed, Snapshot
+from tests.unit.manager.cluster_state import decide
+
+NODES = ["node1", "node2", "node3"]
+
+
+def resource(node: str, state: str = "started", **more: Any) -> dict[str, Any]:
+    return {"node": node, "state": state, "config": {"command": "exec sleep 1000"}, **more}
+
+
+class FakeCluster:
+    """A cluster's directory, its documents, and ``hacore -C DIR`` in this process."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        SqliteStore.create(directory / "store.db")
+        self.store = SqliteStore(directory / "store.db", 10.0)
+        self.write(**{MEMBERS: NODES, SETTINGS: {}})
+
+    def write(self, **documents: JSON) -> None:
+        assert isinstance(self.store.transact({}, documents), Committed)
+
+    def put(self, key: str, value: JSON) -> None:
+        self.write(**{key: value})
+
+    def snapshot(self) -> Snapshot:
+        answer = self.store.read(("",))
+        assert isinstance(answer, Snapshot)
+        return answer
+
+    def value(self, key: str) -> Any:
+        return self.snapshot()[key].value
+
+    def queued_commands(self) -> list[str]:
+        return [command["text"] for command in (self.value("commands") or {"queue": []})["queue"]]
+
+    def run(self, *words: str) -> Result:
+        return CliRunner().invoke(main, ["-C", str(self.directory), *words])
+
+    def run_ok(self, *words: str) -> str:
+        """Run a command that must succeed, and return what it prints."""
+        result = self.run(*words)
+        assert result.exit_code == 0, result.output
+        return result.stdout
+
+    def run_json(self, *words: str) -> Any:
+        return json.loads(self.run_ok(*words, "--json"))
+
+    def run_refused(self, *words: str) -> str:
+        """Run a command that must fail with one line and change nothing, and return that line."""
+        before = self.snapshot()
+        result = self.run(*words)
+        assert result.exit_code == 1, result.output
+        assert result.stdout == ""
+        assert result.stderr.startswith("hacore: ")
+        assert result.stderr.count("\n") == 1
+        assert self.snapshot() == before
+        return result.stderr.removeprefix("hacore: ").strip()
+
+    def run_usage_error(self, *words: str) -> str:
+        """Run a command that must end with a usage error and change nothing, and return that error."""
+        before = self.snapshot()
+        result = self.run(*words)
+        assert result.exit_code == 2, result.output
+        assert self.snapshot() == before
+        return result.stderr
+
+    def run_round(self, answers: Mapping[str, str], online: frozenset[str]) -> None:
+        """Run one round of a master on node1, and of every online LRM.
+
+        ``answers`` maps the state of a service to the LRM's result for it; other requests succeed.
+        """
+        seen = self.snapshot()
+        decision = decide("node1", seen, NodeObservations(online=online))
+        status = status_of(seen)
+        writes = dict(decision.writes)
+        for node in online:
+            mode = "maintenance" if node in status.maintenance else "disarm" if status.disarm else "active"
+            results = {
+                it.request_id: answers.get(it.state, "success") for it in status.services.values() if it.node == node
+            }
+            report = dump(LrmStatus(mode, 1 if mode == "disarm" else 0, results))
+            if seen[lrm_key(node)].value != report:
+                writes[lrm_key(node)] = report
+            new = {it.request_id: "absent" for it in status.services.values() if it.state == "new" and it.node != node}
+            if new and seen[presence_key(node)].value != new:
+                writes[presence_key(node)] = new
+        if writes:
+            self.store.transact(decision.basis, writes)
+
+    @contextmanager
+    def renew_manager_lock(self) -> Iterator[None]:
+        """Renew the manager lock again and again until the context ends, as an active master does."""
+        stopped = threading.Event()
+
+        def work() -> None:
+            while not stopped.wait(0.05):
+                self.put(MANAGER_LOCK_KEY, Lock.from_document(self.snapshot()[MANAGER_LOCK_KEY]).renew().to_document())
+
+        thread = threading.Thread(target=work)
+        thread.start()
+        try:
+            yield
+        finally:
+            stopped.set()
+            thread.join()
+
+    @contextmanager
+    def run_master(
+        self, answers: Mapping[str, str] | None = None, online: frozenset[str] = frozenset(NODES)
+    ) -> Iterator[None]:
+        """Run rounds in a thread until the context ends."""
+        stopped = threading.Event()
+
+        def work() -> None:
+            while not stopped.wait(0.01):
+                self.run_round(answers or {}, online)
+
+        self.put(MANAGER_LOCK_KEY, Lock("node1", 1, 0, 1.0).to_document())
+        for _ in range(5):  # until the existing services are settled
+            self.run_round({}, online)
+        thread = threading.Thread(target=work)
+        thread.start()
+        try:
+            yield
+        finally:
+            stopped.set()
+            thread.join()
+
+
+__all__ = ["MEMBERS", "NODES", "RESOURCES", "SETTINGS", "STATUS", "FakeCluster", "resource"]

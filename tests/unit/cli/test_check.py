@@ -1,0 +1,105 @@
+"""``hacore protocol check``."""
+
+from __future__ import annotations
+
+import json
+import multiprocessing
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from hacore.cli import main
+from hacore.protocol.export import export
+from hacore.protocol.tables import TABLES
+
+EARLY_ACTIVE = Path(__file__).parents[3] / "docs" / "examples" / "early_active.py"
+
+
+def test_help_explains_checks_and_exit_codes() -> None:
+    answer = CliRunner().invoke(main, ["protocol", "check", "--help"])
+    assert answer.exit_code == 0
+    for term in ("explore", "prove", "tlc", "--tables", "--upgrade", "Exit codes", "12"):
+        assert term in answer.output
+
+
+def test_invalid_tables_file_is_refused(tmp_path: Path) -> None:
+    file = tmp_path / "mine.json"
+    file.write_text("{")
+    answer = CliRunner().invoke(main, ["protocol", "check", "--tables", str(file)])
+    assert answer.exit_code == 1
+    assert "is not JSON" in answer.output
+    assert "Traceback" not in answer.output
+
+
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [("{", "is not JSON"), ('{"lrm": {"name": "lrm"}}', "is not an export of tables"), ("[]", "contains no tables")],
+)
+def test_invalid_upgrade_file_is_refused(tmp_path: Path, text: str, error: str) -> None:
+    file = tmp_path / "old.json"
+    file.write_text(text)
+    answer = CliRunner().invoke(main, ["protocol", "check", "--upgrade", str(file)])
+    assert answer.exit_code == 1
+    assert error in answer.output
+    assert "Traceback" not in answer.output
+
+
+def test_first_counterexample_is_explained_and_ends_the_check() -> None:
+    """The example of docs/verification.md."""
+    children = set(multiprocessing.active_children())
+    tables = EARLY_ACTIVE.with_name("no_fencing.py")
+    answer = CliRunner().invoke(main, ["protocol", "check", "--quick", "--tables", str(tables)])
+    assert answer.exit_code == 12, answer.output
+    text = " ".join(answer.output.split())
+    for part in (
+        "Node 0 is alive, but its heartbeat is late, so the master considers it lost.",
+        "CHANGED: the guard of service.fence.fenced is NODE_LOST instead of FENCED",
+        "so it runs twice",
+        "lock[node] The owner of the node's lock.",
+        " 2 checks, ",
+    ):
+        assert text.count(part) == 1, part
+    assert set(multiprocessing.active_children()) <= children, "the proof has ended"
+
+
+@pytest.mark.slow
+def test_unsafe_upgrade_has_a_counterexample_with_both_versions(tmp_path: Path) -> None:
+    report, page = tmp_path / "report.xml", tmp_path / "report.html"
+    options = ["--json", "--upgrade", str(EARLY_ACTIVE), "--junit", str(report), "--html", str(page)]
+    answer = CliRunner().invoke(main, ["protocol", "check", "--quick", *options])
+    assert answer.exit_code == 12, answer.output
+    output = json.loads(answer.output)
+    assert output["about"]["this run"]["old tables"] == str(EARLY_ACTIVE)
+    counterexample = next(check["violations"][0] for check in output["checks"] if check["violations"])
+    assert {step["name"].rpartition(", ")[2] for step in counterexample["steps"] if step["row"]} == {"old", "new"}
+    assert "NodeGuarded" in report.read_text()
+    assert "lrm.wait.set_mode_active" in page.read_text()
+
+
+@pytest.mark.slow
+def test_upgrade_to_the_same_tables_passes(tmp_path: Path) -> None:
+    old = tmp_path / "old.json"
+    old.write_text(CliRunner().invoke(main, ["tables", "--json"]).output)
+    answer = CliRunner().invoke(main, ["protocol", "check", "--quick", "--upgrade", str(old)])
+    assert answer.exit_code == 0, answer.output
+
+
+@pytest.mark.slow
+def test_quick_check_finds_a_weakened_guard(tmp_path: Path) -> None:
+    answer = CliRunner().invoke(main, ["protocol", "check", "--quick", "--json"])
+    assert answer.exit_code == 0, answer.output
+    assert json.loads(answer.output)["verdict"] == "passed"
+
+    tables = {name: export(table) for name, table in TABLES.items()}
+    rows = tables["lrm"]["rows"]
+    assert isinstance(rows, list)
+    leave = next(row for row in rows if row["id"] == "lrm.active.exit_frozen")
+    leave["guard"] = {"text": "RESTART_REQUESTED & ~WORKER_RUNNING"}
+    mine, junit = tmp_path / "mine.json", tmp_path / "report.xml"
+    mine.write_text(json.dumps(tables))
+    answer = CliRunner().invoke(main, ["protocol", "check", "--quick", "--tables", str(mine), "--junit", str(junit)])
+    assert answer.exit_code == 12
+    assert "NodeGuarded" in answer.output
+    assert "lrm.active.exit_frozen" in answer.output
+    assert "failure" in junit.read_text()

@@ -1,0 +1,159 @@
+"""hacore node-maintenance, disarm, arm, settings."""
+
+import pytest
+
+from tests.unit.cli.fake_cluster import SETTINGS, STATUS, FakeCluster
+
+DISARMED = {"disarm": {"mode": "freeze", "state": "disarmed"}}
+
+
+@pytest.mark.parametrize(
+    ("words", "queued"),
+    [
+        (("node-maintenance", "enable", "node2"), "enable-node-maintenance node2"),
+        (("node-maintenance", "disable", "node2"), "disable-node-maintenance node2"),
+        (("disarm",), "disarm-ha freeze"),
+        (("disarm", "--mode", "ignore"), "disarm-ha ignore"),
+    ],
+)
+def test_commands_are_queued(cluster: FakeCluster, words: tuple[str, ...], queued: str) -> None:
+    assert cluster.run_ok(*words) == f"queued as command 1: {queued}\n"
+    assert cluster.queued_commands() == [queued]
+
+
+def test_arm_requires_a_disarmed_cluster(cluster: FakeCluster) -> None:
+    assert cluster.run_refused("arm") == "the cluster is not disarmed"
+    cluster.run_ok("disarm")
+    cluster.run_ok("arm")
+    assert cluster.queued_commands() == ["disarm-ha freeze", "arm-ha"]
+
+
+def test_commands_in_a_disarmed_cluster(cluster: FakeCluster) -> None:
+    cluster.put(STATUS, DISARMED)
+    assert "already disarmed (mode freeze)" in cluster.run_refused("disarm", "--mode", "ignore")
+    assert "no service can move; run `hacore arm`" in cluster.run_refused("node-maintenance", "enable", "node1")
+    cluster.run_ok("arm")
+    cluster.run_ok("node-maintenance", "enable", "node1")
+    cluster.run_ok("disarm")
+    assert cluster.queued_commands() == ["arm-ha", "enable-node-maintenance node1", "disarm-ha freeze"]
+
+
+@pytest.mark.parametrize("action", ["enable", "disable"])
+@pytest.mark.parametrize(("node", "reason"), [("node9", "its nodes: node1, node2"), ("a b", "bad node name")])
+def test_unknown_nodes(cluster: FakeCluster, action: str, node: str, reason: str) -> None:
+    assert reason in cluster.run_refused("node-maintenance", action, node)
+
+
+def test_usage_errors(cluster: FakeCluster) -> None:
+    cluster.run_usage_error("disarm", "--mode", "maybe")
+    cluster.run_usage_error("node-maintenance", "start", "node1")
+
+
+def test_wait_for_maintenance_and_back(populated_cluster: FakeCluster) -> None:
+    with populated_cluster.run_master():
+        result = populated_cluster.run("node-maintenance", "enable", "node1", "--wait", "10")
+        assert result.exit_code == 0, result.output
+        assert result.stderr.splitlines()[-1] == "node1: maintenance, no active services"
+        assert populated_cluster.run_json("status")["services"]["proc:web"]["node"] != "node1"
+        result = populated_cluster.run("node-maintenance", "disable", "node1", "--wait", "10")
+    assert result.exit_code == 0, result.output
+    assert result.stderr.splitlines()[-1] == "node1: online"
+
+
+def test_wait_sees_maintenance_refused(populated_cluster: FakeCluster) -> None:
+    with populated_cluster.run_master(online=frozenset({"node1", "node2"})):
+        result = populated_cluster.run("node-maintenance", "enable", "node3", "--wait", "10")
+    assert result.exit_code == 1
+    assert "refused: node3 is not online" in result.stderr
+
+
+def test_wait_for_disarm_and_arm(populated_cluster: FakeCluster) -> None:
+    with populated_cluster.run_master():
+        result = populated_cluster.run("disarm", "--wait", "10")
+        assert result.exit_code == 0, result.output
+        assert result.stderr.splitlines()[-1] == "the cluster is disarmed (freeze)"
+        result = populated_cluster.run("arm", "--wait", "10")
+    assert result.exit_code == 0, result.output
+    assert result.stderr.splitlines()[-1] == "the cluster is armed"
+
+
+# ------------------------------------------------------------------------------------------------------- settings
+
+
+def test_settings_are_shown(cluster: FakeCluster) -> None:
+    assert cluster.run_json("settings") == {
+        "shutdown_policy": "conditional",
+        "scheduler": "basic",
+        "rebalance_on_start": False,
+        "rebalance": False,
+        "rebalance_method": "bruteforce",
+        "rebalance_threshold": 0.3,
+        "rebalance_hold_rounds": 3,
+        "rebalance_margin": 0.1,
+        "timing": {},
+    }
+    cluster.put(SETTINGS, {"shutdown_policy": "migrate", "timing": {"round_s": 0.5}})
+    lines = cluster.run_ok("settings").splitlines()
+    assert [line.split() for line in lines] == [
+        ["shutdown_policy", "migrate"],
+        ["scheduler", "basic"],
+        ["rebalance_on_start", "false"],
+        ["rebalance", "false"],
+        ["rebalance_method", "bruteforce"],
+        ["rebalance_threshold", "0.3"],
+        ["rebalance_hold_rounds", "3"],
+        ["rebalance_margin", "0.1"],
+        ["timing.round_s", "0.5"],
+    ]
+
+
+def test_settings_are_changed_and_reset(cluster: FakeCluster) -> None:
+    cluster.run_ok("settings", "set", "shutdown_policy=freeze", "rebalance_on_start=true", "timing.round_s=0.5")
+    assert cluster.value(SETTINGS) == {
+        "shutdown_policy": "freeze",
+        "rebalance_on_start": True,
+        "timing": {"round_s": 0.5},
+    }
+    cluster.run_ok("settings", "set", "timing.hardware_s=3")
+    assert cluster.value(SETTINGS)["timing"] == {"round_s": 0.5, "hardware_s": 3}
+    output = cluster.run_ok("settings", "set", "shutdown_policy=", "timing.round_s=", "timing.hardware_s=")
+    assert output.splitlines()[0] == "shutdown_policy: default"
+    assert cluster.value(SETTINGS) == {"rebalance_on_start": True}
+
+
+@pytest.mark.parametrize(
+    ("change", "reason"),
+    [
+        (
+            "policy=freeze",
+            "unknown setting 'policy'; known settings: shutdown_policy, scheduler, rebalance_on_start, ",
+        ),
+        ("scheduler=fair", "scheduler 'fair' is not one of basic, static, dynamic"),
+        ("rebalance_margin=NaN", "rebalance_margin must be at least 0"),
+        ("rebalance_hold_rounds=1.5", "Expected `int`, got `float`"),
+        ("timing={}", "unknown setting 'timing'"),
+        ("timing.rounds=1", "unknown setting 'timing.rounds'"),
+        ("shutdown_policy=never", "is not one of conditional, freeze, failover, migrate"),
+        ("rebalance_on_start=yes", "rebalance_on_start is 'yes', but must be true or false"),
+        ("rebalance_on_start=1", "rebalance_on_start"),
+        ("timing.round_s=fast", "timing.round_s is 'fast', but must be a number"),
+        ("timing.round_s=[1]", "must be a number"),
+        ("timing.round_s=true", "must be a number"),
+        ("timing.round_s=1e999", "must be a number"),
+        ("timing.round_s=NaN", "must be a number"),
+        ("timing.round_s=-1", "must be more than 0"),
+        ("timing.idle_rounds=1.5", "must be a whole number"),
+        (
+            "timing.lock_ttl_s=1",
+            "unsafe: lock_ttl_s * (1 - drift) >= (watchdog_s + reset_s) * (1 + drift) does not hold: 1 *",
+        ),
+    ],
+)
+def test_refused_settings_change_nothing(cluster: FakeCluster, change: str, reason: str) -> None:
+    assert reason in cluster.run_refused("settings", "set", "shutdown_policy=freeze", change)
+
+
+def test_settings_usage_errors(cluster: FakeCluster) -> None:
+    assert "is not NAME=VALUE" in cluster.run_usage_error("settings", "set", "shutdown_policy")
+    cluster.run_usage_error("settings", "set")
+    cluster.run_usage_error("settings", "get")

@@ -1,0 +1,157 @@
+"""Invalid parts of documents are shown with the command that repairs them, and disturb no other command."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from hacore.documents.schema import COMMANDS, MEMBERS, RESOURCES, RULES, SETTINGS, STATUS
+from hacore.protocol.requests import JSON
+from tests.unit.cli.fake_cluster import FakeCluster, resource
+
+RULE = {"type": "resource-affinity", "resources": ["proc:a", "proc:b"], "affinity": "negative"}
+RECORD = {"state": "started", "node": "node1", "request_id": "1"}
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "repair"),
+    [
+        (RESOURCES, {"proc:a": resource("node1", max_restart="x")}, "delete resources proc:a max_restart"),
+        (RESOURCES, {"proc:a": resource("node1", max_restart=-1)}, "delete resources proc:a max_restart"),
+        (RESOURCES, {"proc:a": resource("node1", "running")}, "set resources proc:a state started"),
+        (RESOURCES, {"proc:a": {"node": 7}}, "set resources proc:a node node1"),
+        (RESOURCES, {"proc:a": {}}, "set resources proc:a node node1"),
+        (RESOURCES, {"proc:a": "x"}, "delete resources proc:a"),
+        (RESOURCES, "hello", "set resources {}"),
+        (SETTINGS, {"scheduler": "fair"}, "delete settings scheduler"),
+        (SETTINGS, {"fencing": {"node1": []}}, "delete settings fencing node1"),
+        (RULES, {"r": {**RULE, "type": "new"}}, "set rules r type resource-affinity"),
+        (RULES, 7, "delete rules"),
+        (MEMBERS, 7, 'set members ["node1"]'),
+        (COMMANDS, {"last_id": 1, "queue": [{"id": 1, "text": "arm-ha"}, 7]}, "delete commands queue 1"),
+        (
+            STATUS,
+            {"services": {"proc:a": {**RECORD, "state": "x"}}},
+            "set manager/status services proc:a state started",
+        ),
+        (
+            STATUS,
+            {"services": {"proc:a": {**RECORD, "timeout_s": "x"}}},
+            "delete manager/status services proc:a timeout_s",
+        ),
+        (STATUS, {"disarm": {"mode": "freeze", "state": "x"}}, "set manager/status disarm state armed"),
+        ("lrm/node1", {"generation": "x"}, "delete lrm/node1 generation"),
+    ],
+    ids=str,
+)
+def test_status_shows_the_command_that_repairs_a_document(
+    cluster: FakeCluster, key: str, value: JSON, repair: str
+) -> None:
+    """Where the command has VALUE, the operator must know the value."""
+    cluster.put(key, value)
+    (invalid,) = cluster.run_json("status")["invalid"]
+    verb, *place = repair.split()
+    shown = place if verb == "delete" else [*place[:-1], "VALUE"]
+    assert invalid["repair"] == " ".join(["hacore", "document", verb, *shown])
+    assert invalid["repair"] in cluster.run_ok("status")
+    cluster.run_ok("document", verb, *place)
+    assert cluster.run_json("status")["invalid"] == []
+
+
+def test_invalid_entry_does_not_prevent_other_changes(cluster: FakeCluster) -> None:
+    broken = {"node": "node1", "max_restart": "x", "config": {"command": "true"}}
+    cluster.put(RESOURCES, {"proc:a": broken, "proc:b": resource("node2", from_a_newer_version=1)})
+    cluster.run_ok("set", "proc:b", "--state", "stopped")
+    cluster.run_ok("add", "proc:c", "--node", "node3", "--command", "true")
+    after = cluster.value(RESOURCES)
+    assert after["proc:a"] == broken
+    assert after["proc:b"] == resource("node2", "stopped", from_a_newer_version=1)
+    assert "proc:c" in after
+
+
+def test_unknown_settings_are_kept(cluster: FakeCluster) -> None:
+    cluster.put(SETTINGS, {"from_a_newer_version": 1, "timing": {"new_s": 1}, "scheduler": 7})
+    cluster.run_ok("settings", "set", "shutdown_policy=freeze")
+    assert cluster.value(SETTINGS) == {
+        "from_a_newer_version": 1,
+        "timing": {"new_s": 1},
+        "scheduler": 7,
+        "shutdown_policy": "freeze",
+    }
+    cluster.run_ok("timing")
+
+
+def test_nothing_is_changed_while_the_services_are_unknown(cluster: FakeCluster) -> None:
+    cluster.put(RESOURCES, "hello")
+    refused = cluster.run_refused("add", "proc:c", "--node", "node3", "--command", "true")
+    assert refused == "resources: Expected `object`, got `str`; `hacore status` shows how to repair it"
+    assert cluster.value(RESOURCES) == "hello"
+
+
+def test_repair_that_makes_it_worse_is_refused(cluster: FakeCluster) -> None:
+    cluster.put(RESOURCES, {"proc:a": resource("node1")})
+    refused = cluster.run_refused("document", "set", RESOURCES, "proc:a", "max_restart", "many")
+    assert refused.startswith("nothing was changed, because the result is invalid: resources proc:a max_restart: ")
+    assert "cannot be changed" in cluster.run_refused("document", "delete", "lock/agent/node1")
+    assert "there is no proc:b" in cluster.run_refused("document", "show", RESOURCES, "proc:b")
+    assert json.loads(cluster.run_ok("document", "show", RESOURCES, "proc:a")) == resource("node1")
+
+
+@pytest.mark.parametrize(
+    ("words", "option"),
+    [
+        (["add", "proc:x", "--node", "node1", "--command", "M\udcfcller"], "--command"),
+        (["add", "proc:x", "--node", "node1", "--command", "x", "--comment", "M\udcfcller"], "--comment"),
+        (["add", "proc:x", "--node", "node1", "--command", "x", "--set", "environment.A=M\udcfcller"], "--set"),
+        (["rules", "add", "M\udcfcller", "proc:a", "proc:b", "--apart"], "ID"),
+    ],
+    ids=lambda it: it if isinstance(it, str) else it[0],
+)
+def test_text_that_cannot_be_stored_is_refused_with_its_option(
+    cluster: FakeCluster, words: list[str], option: str
+) -> None:
+    before = cluster.snapshot()
+    error = cluster.run_usage_error(*words)
+    assert option in error
+    assert "is not UTF-8 text" in error
+    assert cluster.snapshot() == before
+
+
+def test_no_command_shows_secrets_unless_asked(cluster: FakeCluster) -> None:
+    config = {"command": "x", "environment": {"COLOUR": "s3cret"}, "parameters": {"password": "s3cret", "port": 1}}
+    device = {"agent": "fence_pdu", "parameters": {"passwd": "s3cret", "ip": "10.0.0.1"}}
+    cluster.put(RESOURCES, {"proc:a": {**resource("node1"), "config": config}})
+    cluster.put(SETTINGS, {"fencing": {"node1": [[device]]}})
+    commands = (
+        "config",
+        "config --json",
+        "fencing",
+        "fencing list --json",
+        "settings",
+        "settings --json",
+        "status --json",
+    )
+    documents = ("plan documents", "document show resources", "document show settings fencing")
+    for words in (*commands, *documents, "document show resources proc:a config environment"):
+        assert "s3cret" not in cluster.run_ok(*words.split()), words
+    assert cluster.run_json("config")["proc:a"]["config"]["parameters"] == {"password": "***", "port": 1}
+    assert json.loads(cluster.run_ok("document", "show", RESOURCES, "proc:a", "config", "--secrets")) == config
+
+
+def test_errors_show_no_values(cluster: FakeCluster) -> None:
+    cluster.put(RESOURCES, {"proc:a": {"node": "node1", "config": {"environment": {"TOKEN": "s3cret"}}}})
+    environment = (RESOURCES, "proc:a", "config", "environment")
+    assert cluster.run_refused("document", "delete", *environment, "X") == "there is no X, only TOKEN"
+    assert cluster.run_refused("document", "delete", *environment, "TOKEN", "X") == "there is no X"
+
+
+def test_number_that_cannot_be_stored_is_a_text(cluster: FakeCluster) -> None:
+    cluster.put(SETTINGS, {"rebalance_threshold": 1})
+    assert "Expected `float`" in cluster.run_refused("document", "set", SETTINGS, "rebalance_threshold", "1e400")
+
+
+@pytest.mark.parametrize("key", [RESOURCES, MEMBERS, STATUS])
+def test_services_and_nodes_cannot_be_deleted_all_at_once(cluster: FakeCluster, key: str) -> None:
+    cluster.write(**{RESOURCES: {"proc:a": resource("node1")}, STATUS: {"services": {"proc:a": RECORD}}})
+    assert f"`hacore document set {key} VALUE`" in cluster.run_refused("document", "delete", key)

@@ -1,0 +1,231 @@
+"""hacore fencing add, remove, list, confirm, test."""
+
+import os
+import threading
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from hacore.documents.schema import SETTINGS, STATUS
+from hacore.drivers.stores.sqlite import SqliteStore
+from hacore.protocol.locks import agent_lock_key, heartbeat_key
+from tests.support.fence_agent import write_fence_agent
+from tests.support.needs import needs
+from tests.unit.cli.fake_cluster import FakeCluster
+
+BMC = ["fence_bmc", "--set", "ip=10.0.0.11", "--set", "lanplus=1"]
+PDU = ["fence_pdu", "--set", "ip=10.0.0.9"]
+
+
+@pytest.fixture(autouse=True)
+def agents(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The directory of the agents fence_bmc and fence_pdu, which answer nothing but their metadata."""
+    directory = tmp_path_factory.mktemp("agents")
+    for name in ("fence_bmc", "fence_pdu"):
+        write_fence_agent(directory / name, "exit 1", ("ip", "lanplus", "port", "password", "passwd"))
+    monkeypatch.setenv("PATH", str(directory), prepend=os.pathsep)
+    return directory
+
+
+def device(words: list[str]) -> dict[str, Any]:
+    return {"agent": words[0], "parameters": dict(pair.split("=") for pair in words[2::2])}
+
+
+def stored_devices(cluster: FakeCluster) -> Any:
+    return cluster.value(SETTINGS).get("fencing")
+
+
+def test_levels_are_added_shown_and_removed(cluster: FakeCluster) -> None:
+    cluster.put(SETTINGS, {"shutdown_policy": "freeze"})
+    assert cluster.run_ok("fencing") == "no fence devices; nodes are fenced by their watchdogs\n"
+    output = cluster.run_ok("fencing", "add", "node1", *BMC, "--secret", "password=/etc/hacore/bmc")
+    assert output == "added fence_bmc for node1; test it with `hacore fencing test node1`\n"
+    cluster.run_ok("fencing", "add", "node1", *PDU)
+    cluster.run_ok("fencing", "add", "node1", *PDU, "--set", "port=2", "--level", "2")
+    cluster.run_ok("fencing", "add", "node2", "fence_pdu", "--level", "1", "--set", "port=a=b")
+    bmc = device(BMC)
+    bmc["parameters"]["password"] = {"file": "/etc/hacore/bmc"}
+    both = [device(PDU), device([*PDU, "--set", "port=2"])]
+    assert stored_devices(cluster) == {
+        "node1": [[bmc], both],
+        "node2": [[{"agent": "fence_pdu", "parameters": {"port": "a=b"}}]],
+    }
+    assert cluster.run_json("fencing", "list") == stored_devices(cluster)
+    assert [" ".join(line.split()) for line in cluster.run_ok("fencing").splitlines()] == [
+        "node1 level 1 fence_bmc ip=10.0.0.11 lanplus=1 password=file:/etc/hacore/bmc",
+        "node1 level 2 fence_pdu ip=10.0.0.9",
+        "node1 level 2 fence_pdu ip=10.0.0.9 port=2",
+        "node2 level 1 fence_pdu port=a=b",
+    ]
+    assert cluster.run_ok("fencing", "remove", "node1", "--level", "1") == "removed level 1 of node1\n"
+    assert stored_devices(cluster)["node1"] == [both]
+    cluster.run_ok("fencing", "remove", "node1")
+    cluster.run_ok("fencing", "remove", "node2", "--level", "1")
+    assert cluster.value(SETTINGS) == {"shutdown_policy": "freeze"}
+
+
+@pytest.mark.parametrize("node", ["node1", "node2"])
+def test_device_of_another_node_is_refused(cluster: FakeCluster, node: str) -> None:
+    """As after copying the command for the first node. The second device of a level has nothing to switch off."""
+    cluster.run_ok("fencing", "add", "node1", *BMC, "--secret", "password=/etc/hacore/bmc1")
+    again = ("fencing", "add", node, *BMC, "--secret", "passwd=/etc/hacore/bmc2")
+    assert "node1 already has this device: fence_bmc ip=10.0.0.11 lanplus=1" in cluster.run_refused(*again)
+    cluster.run_ok(*again, "--set", "port=2")
+
+
+def test_other_settings_keep_the_devices(cluster: FakeCluster) -> None:
+    cluster.run_ok("fencing", "add", "node1", "fence_pdu")
+    cluster.run_ok("settings", "set", "shutdown_policy=freeze")
+    assert list(stored_devices(cluster)) == ["node1"]
+
+
+def test_password_on_the_command_line_is_refused(cluster: FakeCluster) -> None:
+    error = cluster.run_usage_error("fencing", "add", "node1", *BMC, "--set", "password=s3cret")
+    assert "pass --secret password=FILE" in error
+    assert "s3cret" not in error
+
+
+@pytest.mark.parametrize(
+    ("words", "reason"),
+    [
+        ("add node9 fence_pdu", "node9 is not a node of this cluster; its nodes: node1, node2, node3"),
+        ("add node1 /bin/sh", "agent '/bin/sh' is not a fence agent: the name must begin with fence_"),
+        ("add node1 fence_pdu --set action=on", "'action' cannot be set as a parameter of a fence agent"),
+        ("add node1 fence_pdu --level 3", "node1 has 1 levels; the next one is 2"),
+        ("remove node2", "node2 has no fence devices; nodes with fence devices: node1"),
+        ("remove node1 --level 2", "node1 has no level 2, only 1"),
+        ("test node2", "node2 has no fence devices; nodes with fence devices: node1"),
+    ],
+)
+def test_refused_commands_change_nothing(cluster: FakeCluster, words: str, reason: str) -> None:
+    cluster.run_ok("fencing", "add", "node1", "fence_pdu")
+    assert reason in cluster.run_refused("fencing", *words.split())
+
+
+def test_confirmation_that_a_node_is_off(cluster: FakeCluster) -> None:
+    """The confirmation applies to the current revision of the lock only."""
+    cluster.put(agent_lock_key("node1"), {"owner": "", "token": 3})
+    revision = cluster.snapshot()[agent_lock_key("node1")].revision
+    assert "Aborted" in cluster.run("fencing", "confirm", "node1").output
+    assert cluster.queued_commands() == []
+    cluster.run_ok("fencing", "confirm", "node1", "--yes")
+    assert cluster.queued_commands() == [f"confirm-off node1 {revision}"]
+    assert "node9 is not a node of this cluster" in cluster.run_refused("fencing", "confirm", "node9", "--yes")
+    cluster.put(STATUS, {"disarm": {"mode": "freeze", "state": "disarmed"}})
+    assert "the cluster is disarmed" in cluster.run_refused("fencing", "confirm", "node1", "--yes")
+
+
+def test_node_is_fenced_by_hand_after_a_confirmation(cluster: FakeCluster) -> None:
+    assert "Aborted" in cluster.run("fencing", "off", "node1").output
+    assert cluster.queued_commands() == []
+    cluster.run_ok("fencing", "off", "node1", "--yes")
+    assert cluster.queued_commands() == ["fence node1"]
+    assert "node9 is not a node of this cluster" in cluster.run_refused("fencing", "off", "node9", "--yes")
+    cluster.put(STATUS, {"disarm": {"mode": "freeze", "state": "disarmed"}})
+    assert "the cluster is disarmed" in cluster.run_refused("fencing", "off", "node1", "--yes")
+
+
+def test_usage_errors(cluster: FakeCluster) -> None:
+    assert "is not NAME=VALUE" in cluster.run_usage_error("fencing", "add", "node1", "fence_pdu", "--set", "ip")
+
+
+def test_reports_the_status_of_each_device(cluster: FakeCluster, agents: Path) -> None:
+    for name, script in (("on", "echo Status: ON"), ("off", "echo Status: OFF; exit 2"), ("deaf", "exec sleep 1000")):
+        write_fence_agent(agents / f"fence_{name}", script)
+        cluster.run_ok("fencing", "add", "node1" if name == "deaf" else "node2", f"fence_{name}")
+    assert [" ".join(line.split()[:4]) for line in cluster.run_ok("fencing", "test", "node2").splitlines()] == [
+        "level 1 fence_on on",
+        "level 2 fence_off off",
+    ]
+    result = cluster.run("fencing", "test", "node1", "--timeout", "1", "--json")
+    assert result.exit_code == 1
+    assert '"state": "unknown"' in result.stdout
+    assert "fence_deaf status timed out" in result.stdout
+
+
+def test_device_that_reports_a_running_node_off_has_a_problem(cluster: FakeCluster, agents: Path) -> None:
+    write_fence_agent(agents / "fence_wrong", "echo Status: OFF; exit 2")
+    cluster.run_ok("fencing", "add", "node2", "fence_wrong")
+    over = threading.Event()
+
+    def beat() -> None:
+        with closing(SqliteStore(cluster.directory / "store.db", 10.0)) as store:
+            while not over.wait(0.1):
+                store.transact({}, {heartbeat_key("node2"): {}})
+
+    node = threading.Thread(target=beat)
+    node.start()
+    result = cluster.run("fencing", "test", "node2")
+    over.set()
+    node.join()
+    assert (result.exit_code, "reports off, but node2 is running" in result.stdout) == (1, True)
+
+
+def test_agents_are_listed_with_the_reason_for_a_refusal(cluster: FakeCluster, agents: Path) -> None:
+    write_fence_agent(agents / "fence_port", "", actions=("on", "off", "status"))
+    listed = {it["agent"]: it for it in cluster.run_json("fencing", "agents")}
+    assert listed["fence_bmc"] == {"agent": "fence_bmc", "usable": True, "reason": ""}
+    assert (listed["fence_port"]["usable"], "leaves the node running" in listed["fence_port"]["reason"]) == (
+        False,
+        True,
+    )
+
+
+# --------------------------------------------------------------------------------------------------- real agents
+
+IPMI = "fence_ipmilan --set ip=10.0.0.11"
+
+
+@needs("fence_ipmilan")
+@pytest.mark.parametrize(
+    ("words", "reason"),
+    [
+        ("fence_sbd --set devices=/dev/sdx --set plug=node1", "even if no sbd on the node reads it"),
+        ("fence_crosslink --set crosscableip=10.0.0.1 --set plug=a", "may have lost only its network"),
+        ("fence_scsi --set devices=/dev/sdx --set plug=a", "leaves the node running"),
+        ("fence_ifmib --set ip=10.0.0.1 --set plug=3", "leaves the node running"),
+        ("fence_kdump --set nodename=node1", "cannot report whether a node is off"),
+        ("fence_ack_manual", "hacore fencing confirm"),
+        ("fence_impilan --set ip=10.0.0.11", "fence_impilan is not installed; did you mean fence_ipmilan?"),
+        (f"{IPMI} --set ipprt=6230", "there is no parameter 'ipprt'; did you mean 'ipport'?"),
+        (f"{IPMI} --set port=6230", "'port' is not the network port of the device; that is 'ipport'"),
+        (f"{IPMI} --set ipaddr=10.0.0.12", "'ip' and 'ipaddr' are the same parameter"),
+        (f"{IPMI} --set ipport=6.5", "'ipport' must be a whole number"),
+        (f"{IPMI} --set lanplus=maybe", "'lanplus' must be 1 or 0"),
+        (f"{IPMI} --set method=fast", "'method' must be one of: onoff, cycle"),
+        (f"{IPMI} --set port_as_ip=1", "'port_as_ip' cannot be used"),
+        ("fence_ipmilan --set ip=", "'ip' has no value"),
+        ("fence_ipmilan --set username=admin", "You have to enter fence address"),
+        ("fence_redfish --set ip=10.0.0.11 --set username=admin", "You have to enter password"),
+        ("fence_ibm_vpc --set plug=a --set region=b", "'apikey' is missing"),
+        ("fence_virsh --set ip=10.0.0.1 --set plug=a --set missing_as_off=1", "'missing_as_off' cannot be used"),
+        ("fence_azure_arm --set plug=a --set network-fencing=1", "'network-fencing' cannot be used"),
+    ],
+)
+def test_device_that_cannot_work_is_refused(cluster: FakeCluster, words: str, reason: str) -> None:
+    assert reason in cluster.run_refused("fencing", "add", "node1", *words.split())
+
+
+@needs("fence_ipmilan")
+def test_valid_parameters_of_a_real_agent_are_accepted(cluster: FakeCluster) -> None:
+    plain = ["--set", "ipport=6230", "--set", "lanplus=yes", "--set", "method=ONOFF", "--set", "power_wait=0"]
+    cluster.run_ok("fencing", "add", "node1", *IPMI.split(), *plain, "--secret", "password=/not/on/this/machine")
+    cluster.run_ok("fencing", "add", "node1", "fence_apc_snmp", "--set", "ip=10.0.0.9", "--set", "port=1,2")
+    assert [devices[0]["agent"] for devices in stored_devices(cluster)["node1"]] == ["fence_ipmilan", "fence_apc_snmp"]
+
+
+@needs("fence_virsh")
+def test_message_names_the_cause_of_a_failure(cluster: FakeCluster) -> None:
+    """The last line of an agent's output often only refers to its help."""
+    plain = ["--set", "ip=127.0.0.1", "--set", "plug=a", "--set", "username=a", "--set", "identity_file=/etc/hostname"]
+    cluster.run_ok("fencing", "add", "node1", "fence_virsh", *plain, "--set", "ssh_path=/bin/false")
+    assert "Unable to connect/login to fencing device" in cluster.run("fencing", "test", "node1").stdout
+
+
+def test_parameter_that_is_not_utf8_is_refused_with_its_option(cluster: FakeCluster) -> None:
+    """It once ended all daemons, because it could not be written to their traces."""
+    error = cluster.run_usage_error("fencing", "add", "node1", *BMC, "--set", "port=M\udcfcller")
+    assert "--set" in error
+    assert "is not UTF-8 text" in error

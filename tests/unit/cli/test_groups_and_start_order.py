@@ -1,0 +1,64 @@
+"""The commands for groups and start order."""
+
+import pytest
+
+from hacore.documents.schema import RESOURCES, RULES, STATUS, lrm_key
+from tests.unit.cli.fake_cluster import FakeCluster
+
+ADD = ("add", "group:shop", "--node", "node1", "--wait", "0")
+SHOP = (*ADD, "--members", "unit:redis,proc:app", "--set", "app.command=date")
+
+
+def test_group_is_added_shown_and_changed(cluster: FakeCluster) -> None:
+    cluster.run_ok(*SHOP, "--set", "app.environment.A=5ecret", "--secret", "app.environment.B=/etc/b")
+    assert "5ecret" not in cluster.run_ok("config")
+    cluster.put(STATUS, {"nodes": {"node1": "online"}})
+    cluster.put(lrm_key("node1"), {"exits": {"group:shop/proc:app": 2}})
+    assert "member proc:app 2 of 2 in group:shop unexpected exits: 2" in " ".join(cluster.run("status").output.split())
+    assert 'hacore_member_exits_total{service="group:shop",member="proc:app"} 2' in cluster.run_ok("metrics")
+    assert "has not been started on this machine" in cluster.run_refused("logs", "proc:app")
+    assert "at once" in cluster.run_ok("set", "group:shop", "--set", "redis.stop_timeout_s=5")
+    cluster.run_ok("stop", "group:shop")
+    assert cluster.queued_commands()[-1] == "stop group:shop 15"
+    assert "--set app=" in cluster.run_refused("set", "group:shop", "--members", "unit:redis")
+    cluster.run_ok("set", "group:shop", "--members", "unit:redis", "--set", "app=")
+    assert cluster.value(RESOURCES)["group:shop"]["config"].keys() == {"members", "redis"}
+
+
+@pytest.mark.parametrize(
+    ("options", "error"),
+    [
+        ("", "needs a list of members"),
+        ("--members group:inner", "unknown type 'group'"),
+        ("--members unit:a,proc:a", "different names"),
+        ("--members unit:a.b", "cannot contain a dot"),
+        ("--members proc:a", "proc:a: 'command' is missing"),
+        ("--members unit:a --set a=1", "--set a.KEY=VALUE"),
+        ("--members unit:a,unit:b --set b.unit=a.service", "two members of group:shop manage a.service"),
+        ("--members ocf:a --set a.agent=test:a --set a.check_level=3", "'check_level' must be"),
+    ],
+)
+def test_invalid_group_is_refused(cluster: FakeCluster, options: str, error: str) -> None:
+    assert error in cluster.run_refused(*ADD, *options.split())
+
+
+def test_member_is_no_service(cluster: FakeCluster) -> None:
+    cluster.run_ok(*SHOP)
+    assert "group:shop manages" in cluster.run_refused("add", "proc:app", "--node", "node2", "--command", "true")
+    assert "is a member of group:shop" in cluster.run_refused("restart", "proc:app")
+    assert "is a member of group:shop" in cluster.run_refused("rules", "add", "r", "proc:web", "--after", "proc:app")
+
+
+def test_cycles_are_refused_and_not_followed(cluster: FakeCluster) -> None:
+    assert "vm:1 after vm:2, or after 300 s" in cluster.run_ok("rules", "add", "a", "vm:1", "--after", "vm:2")
+    cluster.run_ok("rules", "add", "b", "vm:2", "--after", "vm:3", "--strict")
+    assert "vm:3 after vm:1" in cluster.run_refused("rules", "add", "c", "vm:3", "--after", "vm:1")
+    assert "vm:4 after vm:4" in cluster.run_refused("rules", "add", "c", "vm:4", "--after", "vm:4")
+    cluster.put(RULES, {**cluster.value(RULES), "c": {"type": "start-order", "resources": ["vm:3"], "after": ["vm:2"]}})
+    assert [line.split()[1] for line in cluster.run_ok("rules").splitlines()] == ["followed", *["infeasible"] * 2]
+
+
+def test_status_shows_a_waiting_start(cluster: FakeCluster) -> None:
+    cluster.run_ok("rules", "add", "boot", "proc:web", "--after", "proc:db", "--timeout", "60")
+    cluster.put(STATUS, {"services": {"proc:web": {"state": "started", "node": "node1", "request_id": "1"}}})
+    assert "proc:web starts after proc:db, or after a wait of 60 s" in cluster.run("status").output

@@ -1,0 +1,60 @@
+"""``hacore init``: an initial hacore.toml that the daemons accept, and that is never overwritten."""
+
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner, Result
+
+from hacore.cli import main
+from hacore.config.machine import CONFIG_NAME, load_config
+from hacore.config.store_backends import EtcdBackend, PmxcfsBackend, SqliteBackend
+
+
+def run_hacore(directory: Path, *words: str) -> Result:
+    return CliRunner().invoke(main, ["-C", str(directory), *words])
+
+
+def test_written_file_is_valid(tmp_path: Path) -> None:
+    members = [f"https://10.0.0.{number}:2379" for number in (1, 2, 3)]
+    words = [argument for url in members for argument in ("--endpoint", url)]
+    made = run_hacore(tmp_path / "etc", "init", "alpha", *words, "--watchdog", "/dev/watchdog0")
+    assert made.exit_code == 0, made.output
+    config = load_config(tmp_path / "etc")
+    assert (config.node, config.state, config.watchdog.device) == ("alpha", "/var/lib/hacore", "/dev/watchdog0")
+    assert isinstance(config.store, EtcdBackend)
+    assert config.store.endpoints == tuple(members)
+    assert config.store.ca
+
+
+@pytest.mark.parametrize(
+    ("words", "kind"),
+    [
+        ((), EtcdBackend),
+        (("--endpoint", "http://10.0.0.1:2379"), EtcdBackend),
+        (("--engine", "pmxcfs"), PmxcfsBackend),
+        (("--engine", "sqlite"), SqliteBackend),
+    ],
+)
+def test_each_engine_with_and_without_commented_settings(tmp_path: Path, words: tuple[str, ...], kind: type) -> None:
+    printed = run_hacore(tmp_path, "init", "alpha", *words, "--print").stdout
+    assert not (tmp_path / CONFIG_NAME).exists()
+    without_tls = [line for line in printed.splitlines() if not line.startswith(("# ca", "# cert", "# key"))]
+    for text in (printed, "\n".join(without_tls).replace("\n# ", "\n")):
+        (tmp_path / CONFIG_NAME).write_text(text)
+        assert isinstance(load_config(tmp_path).store, kind)
+
+
+def test_existing_file_is_not_changed(tmp_path: Path) -> None:
+    (tmp_path / CONFIG_NAME).write_text('node = "mine"\n')
+    made = run_hacore(tmp_path, "init", "alpha")
+    assert (made.exit_code, "already exists" in made.stderr) == (1, True)
+    assert (tmp_path / CONFIG_NAME).read_text() == 'node = "mine"\n'
+
+
+@pytest.mark.parametrize(
+    "words",
+    [("al pha",), ("alpha", "--watchdog", "watchdog0"), ("alpha", "--endpoint", "http://a", "--endpoint", "https://b")],
+)
+def test_invalid_configuration_is_not_written(tmp_path: Path, words: tuple[str, ...]) -> None:
+    assert run_hacore(tmp_path, "init", *words).exit_code == 1
+    assert not (tmp_path / CONFIG_NAME).exists()

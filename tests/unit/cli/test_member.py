@@ -1,0 +1,48 @@
+"""``hacore member``: add and remove nodes."""
+
+import pytest
+
+from hacore.documents.schema import MEMBERS, RESOURCES, STATUS
+from hacore.protocol.locks import Lock, agent_lock_key
+from tests.unit.cli.fake_cluster import NODES, FakeCluster, resource
+
+
+def test_add_and_remove(cluster: FakeCluster) -> None:
+    assert cluster.run_ok("member", "add", "node4") == "cluster nodes: node1, node2, node3, node4\n"
+    assert "already" in cluster.run_refused("member", "add", "node4")
+    cluster.put(STATUS, {"nodes": {"node4": "unknown"}})
+    cluster.run_ok("member", "remove", "node4")
+    assert cluster.value(MEMBERS) == NODES
+    assert "not a node of this cluster" in cluster.run_refused("member", "remove", "node4")
+
+
+REMOVAL_OBSTACLES = {
+    "configured": (RESOURCES, {"proc:web": resource("node1", "stopped")}),
+    "move target": (
+        STATUS,
+        {"services": {"proc:web": {"state": "relocate", "node": "node2", "request_id": "1", "target": "node1"}}},
+    ),
+    "lock held": (agent_lock_key("node1"), Lock("node1", 1, 0, 9.0).to_document()),
+    "online": (STATUS, {"nodes": {"node1": "online"}}),
+}
+
+
+@pytest.mark.parametrize("obstacle", REMOVAL_OBSTACLES)
+def test_node_in_use_cannot_be_removed(cluster: FakeCluster, obstacle: str) -> None:
+    cluster.put(*REMOVAL_OBSTACLES[obstacle])
+    assert cluster.run_refused("member", "remove", "node1")
+
+
+@pytest.mark.parametrize(
+    ("node_state", "state", "advice"),
+    [
+        ("online", "started", "node-maintenance enable node1"),
+        ("online", "stopped", "relocate proc:web NODE"),
+        ("unknown", "stopped", "relocate proc:web NODE"),
+        ("unknown", "freeze", "status"),
+    ],
+)
+def test_advice_fits_the_remaining_services(cluster: FakeCluster, node_state: str, state: str, advice: str) -> None:
+    record = {"state": state, "node": "node1", "request_id": "1"}
+    cluster.put(STATUS, {"nodes": {"node1": node_state}, "services": {"proc:web": record}})
+    assert cluster.run_refused("member", "remove", "node1").endswith(f"run `hacore {advice}`")

@@ -1,0 +1,93 @@
+"""The alert rules and the dashboard, evaluated by Prometheus's promtool."""
+
+import json
+import re
+import subprocess
+from collections.abc import Mapping
+from pathlib import Path
+
+import pytest
+
+from hacore.cli.metrics import METRICS
+from hacore.documents.schema import STATUS
+from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
+from tests.support.needs import needs
+from tests.system.runtime.process_cluster import ROOT
+from tests.unit.cli.fake_cluster import FakeCluster
+
+ALERTS = ROOT / "packaging/monitoring/alerts.yml"
+DASHBOARD = ALERTS.with_name("dashboard.json")
+HEALTHY_MACHINE = {
+    "up": "1",
+    "hacore_node_up": "1",
+    'hacore_peer_paths{node="node1"}': "1",
+    'hacore_lease_extenders{node="node1"}': "0",
+    'hacore_etcd_size_bytes{endpoint="a"}': "1000",
+    'hacore_etcd_near_quota{endpoint="a"}': "0",
+    "hacore_etcd_space_alarm": "0",
+}
+"""Series that a local cluster lacks."""
+FAULTS = [
+    ("MetricsMissing", "up", "0"),
+    ("NotRunning", "hacore_node_up", "0"),
+    ("StoreUnavailable", "hacore_store_up", "0"),
+    ("NoMaster", 'hacore_master{node="node2"}', "0"),
+    ("NodeLost", 'hacore_node_state{node="node1",state="unknown"}', "1"),
+    ("PeerUnreachable", 'hacore_peer_paths{node="node1"}', "0"),
+    ("ServiceDown", 'hacore_service_running{service="proc:web"}', "0"),
+    ("ServiceDown", 'hacore_service_state{service="proc:web",node="node1",state="error"}', "1"),
+    ("ServiceFrozen", 'hacore_service_state{service="proc:web",node="node1",state="freeze"}', "1"),
+    ("ServiceCrashing", 'hacore_unexpected_exits_total{service="proc:web"}', "0+1"),
+    ("SecondCopyRunning", 'hacore_second_copy_running{service="proc:web",node="node2"}', "1"),
+    ("SecondCopyFound", 'hacore_second_copies_total{service="proc:web"}', "0+1"),
+    ("LockUnstable", 'hacore_lock_token{lock="manager"}', "0+1"),
+    ("Disarmed", "hacore_disarmed", "1"),
+    ("EtcdFillingUp", 'hacore_etcd_near_quota{endpoint="a"}', "1"),
+    ("EtcdFull", "hacore_etcd_space_alarm", "1"),
+]
+"""An alert, and a series that must raise it: its value, or its first value and its growth per minute."""
+
+
+@pytest.fixture
+def healthy(populated_cluster: FakeCluster) -> dict[str, str]:
+    """The series of `hacore metrics` for a healthy cluster."""
+    services = {"proc:web": {"state": "started", "node": "node1", "request_id": "1", "running": True}}
+    populated_cluster.put(STATUS, {"master": "node2", "nodes": {"node1": "online"}, "services": services})
+    populated_cluster.put(MANAGER_LOCK_KEY, Lock("node2", 1, 3, 9.0).to_document())
+    with populated_cluster.renew_manager_lock():
+        lines = populated_cluster.run_ok("metrics").splitlines()
+    return dict(line.split() for line in lines if not line.startswith("#")) | HEALTHY_MACHINE
+
+
+def make_case(series: Mapping[str, str], query: str, *expected_labels: str) -> dict[str, object]:
+    """Return a test for promtool: after 40 minutes of these series, the query returns 1 for exactly these labels."""
+    named = {name: name.replace("{", '{job="hacore",') if "{" in name else name + '{job="hacore"}' for name in series}
+    inputs = [{"series": named[name], "values": f"{it}{'' if '+' in it else '+0'}x40"} for name, it in series.items()]
+    samples = [{"labels": labels, "value": 1} for labels in expected_labels]
+    test = {"expr": query, "eval_time": "40m", "exp_samples": samples}
+    return {"interval": "1m", "input_series": inputs, "promql_expr_test": [test]}
+
+
+def run_promtool(directory: Path, cases: list[dict[str, object]]) -> None:
+    file = directory / "tests.yml"
+    file.write_text(json.dumps({"rule_files": [str(ALERTS)], "tests": cases}))
+    done = subprocess.run(["promtool", "test", "rules", file], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@needs("promtool")
+def test_each_fault_raises_its_alert_and_no_other(healthy: dict[str, str], tmp_path: Path) -> None:
+    assert {alert for alert, _, _ in FAULTS} == set(re.findall(r"alert: Hacore(\w+)", ALERTS.read_text()))
+    firing = 'count by (alertname) (ALERTS{alertstate="firing"})'
+    cases = [make_case(healthy | {name: it}, firing, f'{{alertname="Hacore{alert}"}}') for alert, name, it in FAULTS]
+    run_promtool(tmp_path, [make_case(healthy, firing), *cases])
+
+
+@needs("promtool")
+def test_each_panel_has_data(healthy: dict[str, str], tmp_path: Path) -> None:
+    panels = json.loads(DASHBOARD.read_text().replace("$job", "hacore"))["panels"]
+    run_promtool(tmp_path, [make_case(healthy, f"group({it['targets'][0]['expr']})", "{}") for it in panels])
+
+
+def test_only_existing_metrics_are_used() -> None:
+    assert set(re.findall(r"hacore_\w+", ALERTS.read_text() + DASHBOARD.read_text())) <= METRICS.keys()

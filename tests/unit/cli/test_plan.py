@@ -1,0 +1,100 @@
+"""hacore plan."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from hacore.documents.schema import RESOURCES, RULES
+from tests.unit.cli.fake_cluster import FakeCluster, resource
+
+
+def normalise_lines(output: str) -> list[str]:
+    return [" ".join(line.split()) for line in output.splitlines()]
+
+
+@pytest.fixture
+def two_service_cluster(cluster: FakeCluster) -> FakeCluster:
+    cluster.put(RESOURCES, {"proc:a": resource("node1", "started"), "proc:b": resource("node2", "started")})
+    return cluster
+
+
+@pytest.mark.parametrize(
+    ("words", "answer"),
+    [
+        ("node-down node1", ["node node1 is fenced", "service proc:a is recovered from node1 on node3"]),
+        (
+            "node-maintenance node1",
+            ["node node1 is in maintenance", "service proc:a is relocated from node1 to node3"],
+        ),
+        ("relocate proc:a node3", ["service proc:a is relocated from node1 to node3"]),
+        ("migrate proc:a node3", ["service proc:a is relocated from node1 to node3"]),
+        ("service proc:a stopped", ["service proc:a is stopped on node1"]),
+        ("service proc:a ignored", ["service proc:a is removed"]),
+        ("add proc:c node3", ["service proc:c is added", "service proc:c runs on node3"]),
+        ("service proc:a started", ["nothing would change"]),
+    ],
+)
+def test_plan_changes_nothing(two_service_cluster: FakeCluster, words: str, answer: list[str]) -> None:
+    before = two_service_cluster.run_ok("plan", "documents")
+    assert (
+        answer
+        == [
+            line
+            for line in normalise_lines(two_service_cluster.run_ok("plan", *words.split()))
+            if "recovery" not in line
+        ][: len(answer)]
+    )
+    assert two_service_cluster.run_ok("plan", "documents") == before
+
+
+def test_plan_names_services_that_stay_behind(two_service_cluster: FakeCluster) -> None:
+    home = {"type": "node-affinity", "resources": ["proc:a"], "nodes": {"node1": 0}, "strict": True}
+    two_service_cluster.put(RULES, {"home": home})
+    result = two_service_cluster.run("plan", "node-maintenance", "node1")
+    assert result.exit_code == 1
+    assert normalise_lines(result.stdout) == [
+        "node node1 is in maintenance",
+        "stays proc:a cannot leave node1: the rules allow no other node",
+    ]
+
+
+def test_plan_with_saved_documents(two_service_cluster: FakeCluster, tmp_path: Path) -> None:
+    saved = tmp_path / "saved.json"
+    saved.write_text(two_service_cluster.run_ok("plan", "documents"))
+    two_service_cluster.put(RESOURCES, {})
+    assert "proc:a" in two_service_cluster.run_ok("plan", "node-down", "node1", "--status", str(saved))
+    assert two_service_cluster.run_ok("plan", "node-down", "node1") == "nothing would change\n"
+
+
+def test_plan_of_rules_as_json(two_service_cluster: FakeCluster, tmp_path: Path) -> None:
+    rules = tmp_path / "rules.json"
+    rules.write_text(
+        '[{"id": "near", "type": "resource-affinity", "resources": ["proc:a", "proc:b"], "affinity": "positive"}]'
+    )
+    answer = json.loads(two_service_cluster.run_ok("plan", "rule", str(rules), "--json"))
+    assert [it["sid"] for it in answer["events"] if it.get("to") == "relocate"] == ["proc:a"]
+    assert (answer["unplaced"], answer["infeasible"], answer["converged"]) == ({}, {}, True)
+
+
+@pytest.mark.parametrize(
+    ("words", "reason"),
+    [
+        ("migrate proc:a node9", "refused  migrate proc:a node9  node9 is not online"),
+        ("migrate proc:x node1", "proc:x is not managed"),
+        ("node-down node9", "node9 is not a node of this cluster"),
+        ("service proc:x stopped", "there is no service proc:x"),
+        ("add proc:a node1", "proc:a already exists"),
+    ],
+)
+def test_impossible_changes_are_refused(two_service_cluster: FakeCluster, words: str, reason: str) -> None:
+    result = two_service_cluster.run("plan", *words.split())
+    assert result.exit_code == 1
+    assert reason in result.output
+
+
+def test_service_without_an_allowed_node(two_service_cluster: FakeCluster) -> None:
+    two_service_cluster.run_ok("rules", "add", "here", "proc:a", "--on", "node1", "--strict")
+    result = two_service_cluster.run("plan", "node-down", "node1")
+    assert result.exit_code == 1
+    assert "proc:a  was on node1; no remaining node is allowed" in result.output

@@ -1,0 +1,221 @@
+"""``hacore protocol prove``: obligations, exit codes, and the analysis of weakened protocols."""
+
+import json
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from click.testing import CliRunner, Result
+
+from hacore.cli import main
+from hacore.protocol.tables import TABLES
+from model_check.language.model import BOOL, Context, Count, Domain, Field, Model, every, some
+from model_check.models.properties import SAFETY_PROPERTIES
+from model_check.models.weakened_protocols import IMPOSSIBLE_RUNS, WEAKENED_PROTOCOLS
+from model_check.proof import theorem, timing_conditions
+from model_check.proof.induction import Prover
+
+
+def run(*words: str) -> Result:
+    return CliRunner().invoke(main, ["protocol", "prove", *words])
+
+
+def run_ok(*words: str) -> str:
+    result = run(*words)
+    assert result.exit_code == 0, result.output
+    return result.stdout
+
+
+def use_model(monkeypatch: pytest.MonkeyPatch, make: Callable[[], Model]) -> None:
+    """Replace the model to be proved."""
+    monkeypatch.setattr(theorem, "make_prover", lambda *_: Prover(make(), timeout_s=0.1))
+
+
+# ------------------------------------------------------------------------------------------------------------- proof
+
+
+def test_each_obligation_has_a_line() -> None:
+    lines = run_ok("lrm.wait.arm", "--workers", "1").splitlines()
+    assert lines[-2].startswith("100%  ")
+    assert all(" preserves " in line and ": proved (" in line for line in lines[:-1])
+    assert lines[-1].startswith(f"{len(lines) - 1} obligations in ")
+    assert lines[-1].endswith(f": {len(lines) - 1} proved, 0 refuted, 0 unknown")
+    assert run_ok("lrm.wait.arm", "--workers", "1", "--quiet").count("\n") == 1
+
+
+def test_json_from_several_processes_lists_all_obligations() -> None:
+    answer = json.loads(run_ok("world.lrm_starts", "--json"))
+    assert answer["rows"] == ["world.lrm_starts"]
+    assert (answer["refuted"], answer["unknown"]) == (0, 0)
+    assert answer["proved"] == len(answer["obligations"])
+    assert {it["action"] for it in answer["obligations"]} == {"start", "world.lrm_starts"}
+    assert answer["safety"] == {it.name: it.sentence for it in SAFETY_PROPERTIES}
+    assert answer["assumptions"] == {it.name: it.sentence for it in theorem.ASSUMPTIONS}
+    (shield,) = (
+        it for it in answer["obligations"] if (it["action"], it["invariant"]) == ("world.lrm_starts", "Shield")
+    )
+    assert (shield["verdict"], shield["counterexample"]) == ("proved", "")
+
+
+def switch_model() -> Model:
+    model = Model("switch", [Field("on", BOOL)])
+
+    @model.action()
+    def turn(c: Context) -> None:
+        c.on = ~c.on
+
+    model.invariants["off"] = ~model.state().on
+    return model
+
+
+def infinite_model() -> Model:
+    """Return a model without a finite counterexample: each node has one above it only if there are infinitely many."""
+    node = Domain("Node", 2)
+    model = Model("endless", [Field("rank", Count(3), (node,)), Field("over", BOOL)])
+
+    @model.action()
+    def end(c: Context) -> None:
+        c.over = True
+
+    c = model.state()
+    model.invariants["endless"] = every(node, lambda n: some(node, lambda k: c.rank[n] < c.rank[k]))
+    model.invariants["some_node"] = some(node, lambda n: c.rank[n] == c.rank[n])
+    model.invariants["going"] = ~c.over
+    return model
+
+
+def test_refuted_obligation_is_shown_with_its_counterexample(monkeypatch: pytest.MonkeyPatch) -> None:
+    use_model(monkeypatch, switch_model)
+    result = run("--workers", "1", "--quiet")
+    assert result.exit_code == 12
+    assert "turn preserves off: refuted (" in result.stdout
+    assert "\n  after  on: False -> True\n" in result.stdout
+    assert "So the following always holds" not in result.stdout
+    answer = json.loads(run("--workers", "1", "--json").stdout)
+    assert "on: False -> True" in next(
+        it["counterexample"] for it in answer["obligations"] if it["verdict"] == "refuted"
+    )
+
+
+def test_undecided_obligation_exits_with_3(monkeypatch: pytest.MonkeyPatch) -> None:
+    use_model(monkeypatch, infinite_model)
+    monkeypatch.setattr(Prover, "prove", lambda self: iter([self.check(1, "going")]))
+    result = run("--workers", "1")
+    assert result.exit_code == 3
+    assert "end preserves going: unknown (" in result.stdout
+
+
+def test_summary_of_a_whole_proof_lists_properties_and_assumptions(monkeypatch: pytest.MonkeyPatch) -> None:
+    def off() -> Model:
+        model = switch_model()
+        model.actions.clear()
+        model.add_action("idle", lambda c: setattr(c, "on", False), {})
+        return model
+
+    use_model(monkeypatch, off)
+    text = run_ok("--workers", "1")
+    assert "2 proved, 0 refuted, 0 unknown" in text
+    assert [it.sentence for it in SAFETY_PROPERTIES if it.sentence not in text] == []
+    assert [it for it in theorem.ASSUMPTIONS if it.sentence not in text] == []
+
+
+@pytest.mark.slow
+def test_protocol_is_proved() -> None:
+    text = run_ok("--quiet")
+    assert " 0 refuted, 0 unknown\n" in text
+    assert "So the following always holds, with any number of nodes, services and masters:\n" in text
+
+
+def test_unknown_row_is_refused() -> None:
+    result = run("lrm.weit")
+    assert (result.exit_code, result.stdout) == (1, "")
+    assert result.stderr == "hacore: no action's name begins with lrm.weit: see hacore tables\n"
+
+
+def test_every_row_of_a_daemon_is_in_the_proof() -> None:
+    actions = {name for action in theorem.build_model().actions for name in (action.row, *action.tags)}
+    rows = {row.id for name in ("lrm", "crm") for row in TABLES[name].rows}
+    assert sorted(rows - actions) == [
+        "crm.master.quit",
+        "crm.standby.quit",
+        "crm.wait.quit",
+    ]  # covered by an assumption
+
+
+# ------------------------------------------------------------------------------------------------------------- --why
+
+
+def test_weakened_protocol_is_explained_with_an_example_run() -> None:
+    text = run_ok("--why", "short_lock")
+    assert "two nodes run the service: lock_ttl_s < watchdog_s + reset_s\n" in text
+    assert "if lock_ttl_s >= watchdog_s + reset_s: impossible\n" in text
+    assert "example with watchdog_s = 5.6, reset_s = 3.5, lock_ttl_s = 9.09:\n" in text
+    lines = [line for line in text.splitlines() if line.startswith("    t=")]
+    assert len(lines) == len(next(it.script for it in WEAKENED_PROTOCOLS if it.name == "short_lock"))
+    assert lines[-1].split() == ["t=", "9.10", "worker.begin.start", "n=1", "s=0", "runs[1,0]:", "False", "->", "True"]
+
+
+def test_json_contains_the_example_run() -> None:
+    (answer,) = json.loads(run_ok("--why", "mark_in_memory", "--json"))
+    assert (answer["name"], answer["condition"], answer["expected"], answer["condition_if_safe"]) == (
+        "mark_in_memory",
+        "always",
+        True,
+        "always",
+    )
+    assert answer["tables"] == ["crm", "lrm", "service"]
+    assert [it["action"] for it in answer["steps"]] == answer["script"]
+    assert answer["steps"][-1]["changes"]["runs[1,0]"] == ["False", "True"]
+    assert answer["durations"] == {"watchdog_s": 5.6, "reset_s": 3.5, "lock_ttl_s": 9.11}
+
+
+def test_first_part_of_a_name_selects_all_that_begin_with_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    explained = stub_explain(monkeypatch)
+    run_ok("--why", "start")
+    assert [protocol.name for protocol, _ in explained] == [
+        "start.late_watchdog",
+        "start.bounded_pause",
+        "start.no_recheck",
+    ]
+    assert all(with_example for _, with_example in explained)
+
+
+def test_without_a_name_all_weakened_protocols_are_explained(monkeypatch: pytest.MonkeyPatch) -> None:
+    explained = stub_explain(monkeypatch)
+    assert "hacore protocol prove." in run_ok("--why")
+    assert [protocol for protocol, _ in explained] == [*WEAKENED_PROTOCOLS, *IMPOSSIBLE_RUNS]
+    assert not any(with_example for _, with_example in explained)
+
+
+def test_unexpected_condition_exits_with_3(monkeypatch: pytest.MonkeyPatch) -> None:
+    stub_explain(monkeypatch, "impossible")
+    result = run("--why", "short_lock")
+    assert result.exit_code == 3
+    assert "impossible, expected: lock_ttl_s < watchdog_s + reset_s" in result.stdout
+
+
+def stub_explain(monkeypatch: pytest.MonkeyPatch, condition: str = "") -> list[tuple[Any, bool]]:
+    """Replace the solver, and return the list of what is explained."""
+    explained = []
+
+    def explain(protocol: Any, with_example: bool = True) -> timing_conditions.Explanation:
+        explained.append((protocol, with_example))
+        return timing_conditions.Explanation(protocol, condition or protocol.possible_if, "always", "impossible", None)
+
+    monkeypatch.setattr(timing_conditions, "explain", explain)
+    return explained
+
+
+def test_unknown_name_is_refused() -> None:
+    result = run("--why", "z")
+    assert result.exit_code == 2
+    assert "no weakened protocol is called 'z', only start.late_watchdog, " in result.stderr
+
+
+def test_difference_from_proxmox_ve_ha_is_explained() -> None:
+    answer = run_ok("--why", "new assumed stopped")
+    assert "A new service is assumed not to run" in answer
+    assert "NodeGuarded is broken" in answer
+    assert "crm.master.write service.new.start" in answer
+    (check,) = json.loads(run_ok("--why", "new assumed stopped", "--json"))["checks"]
+    assert check["violations"][0]["property"] == check["figures"]["breaks"] == "NodeGuarded"

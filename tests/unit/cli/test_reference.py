@@ -1,0 +1,54 @@
+"""docs/reference/ is generated from the program, and complete."""
+
+import ast
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+import pytest
+
+from hacore.cli.reference import reference_pages
+from hacore.protocol.requests import JSON, EmitEvent
+from hacore.runtime.log import EVENTS
+from hacore.sim.faults.fault_injection import FaultRun
+
+ROOT = Path(__file__).parents[3]
+
+
+@pytest.mark.parametrize("name", reference_pages())
+def test_reference_page_is_fresh(name: str) -> None:
+    page = ROOT / "docs/reference" / name
+    assert page.exists(), "run make docs"
+    assert page.read_text() == reference_pages()[name], "run make docs"
+
+
+def test_every_event_in_the_source_is_documented() -> None:
+    assert set(_event_names()) <= set(EVENTS)
+
+
+def _event_names() -> Iterator[str]:
+    """Yield the names in calls that emit an event, where they are literals."""
+    for package in ("daemons", "manager", "runtime"):
+        for path in (ROOT / "hacore" / package).rglob("*.py"):
+            for node in ast.walk(ast.parse(path.read_text())):
+                if isinstance(node, ast.Call) and ast.unparse(node.func).endswith(("EmitEvent", ".add_event")):
+                    yield from (
+                        name.value
+                        for name in ast.walk(node.args[0])
+                        if isinstance(name, ast.Constant) and isinstance(name.value, str)
+                    )
+
+
+def test_emitted_events_have_the_documented_fields(monkeypatch: pytest.MonkeyPatch) -> None:
+    emitted = dict[str, set[str]]()
+    create = EmitEvent.__init__
+
+    def record(self: EmitEvent, event: str, fields: Mapping[str, JSON]) -> None:
+        emitted.setdefault(event, set()).update(fields)
+        create(self, event, fields)
+
+    monkeypatch.setattr(EmitEvent, "__init__", record)
+    for seed in range(4):
+        FaultRun(seed).run()
+    assert len(emitted) >= 15
+    undocumented = {event: fields - set(EVENTS[event].fields.split()) for event, fields in emitted.items()}
+    assert not any(undocumented.values()), undocumented

@@ -1,0 +1,138 @@
+"""hacore rules, rules add, rules remove, rules check."""
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from hacore.documents.schema import RESOURCES, RULES
+from tests.unit.cli.fake_cluster import NODES, FakeCluster, resource
+
+PAIR = {"type": "resource-affinity", "resources": ["proc:web", "proc:db"], "affinity": "positive"}
+HOME = {"type": "node-affinity", "resources": ["proc:db"], "nodes": {"node1": 2, "node2": 0}, "strict": True}
+APART = {**PAIR, "affinity": "negative"}
+
+
+def test_rules_are_added_shown_and_removed(cluster: FakeCluster) -> None:
+    assert cluster.run_ok("rules") == "no rules\n"
+    output = cluster.run_ok("rules", "add", "pair", "proc:web", "proc:db", "--together", "--comment", "see ticket 17")
+    assert output == "added pair: proc:web proc:db together\n"
+    cluster.run_ok("rules", "add", "home", "proc:old", "--on", "node1=2", "--on", "node2", "--strict")
+    cluster.run_ok("rules", "add", "later", "proc:web", "proc:db", "--apart", "--disable")
+    assert cluster.value(RULES) == {
+        "pair": {**PAIR, "comment": "see ticket 17"},
+        "home": {**HOME, "resources": ["proc:old"]},
+        "later": {**APART, "disable": True},
+    }
+    assert cluster.run_json("rules") == cluster.value(RULES)
+    assert [" ".join(line.split()) for line in cluster.run_ok("rules").splitlines()] == [
+        "home followed proc:old on node1=2 node2=0 only",
+        "later disabled proc:web proc:db apart",
+        "pair followed proc:web proc:db together see ticket 17",
+    ]
+    assert cluster.run_ok("rules", "remove", "pair") == "removed pair\n"
+    assert sorted(cluster.value(RULES)) == ["home", "later"]
+
+
+def test_adding_a_rule_reports_contradictions(cluster: FakeCluster) -> None:
+    cluster.put(RULES, {"pair": PAIR})
+    assert cluster.run_ok("rules", "add", "apart", "proc:web", "proc:db", "--apart").splitlines() == [
+        "added apart: proc:web proc:db apart",
+        "not followed: apart  proc:web and proc:db would be together and apart: pair, apart",
+        "not followed: pair   proc:web and proc:db would be together and apart: pair, apart",
+    ]
+    assert {line.split()[1] for line in cluster.run_ok("rules").splitlines()} == {"infeasible"}
+
+
+def test_adding_a_rule_announces_the_moves(cluster: FakeCluster) -> None:
+    cluster.put(RESOURCES, {sid: resource("node2") for sid in ("proc:a", "proc:x")})
+    move = "proc:x is relocated from node2 to node1\n"
+    words = ("rules", "add", "spread", "proc:a", "proc:x", "--apart")
+    assert cluster.run_ok(*words, "--dry-run") == f"would add spread: proc:a proc:x apart\n{move}"
+    assert cluster.value(RULES) is None
+    assert cluster.run_ok(*words) == f"added spread: proc:a proc:x apart\n{move}"
+    assert list(cluster.value(RULES)) == ["spread"]
+
+
+@pytest.mark.parametrize(
+    ("words", "reason"),
+    [
+        ("pair proc:x --on node1", "rule pair already exists; remove it with `hacore rules remove pair`"),
+        ("new proc:x --on node9", "node9 is not a node of this cluster; its nodes: node1, node2, node3"),
+        ("new x --on node1", "bad service id 'x'"),
+        ("new proc:x proc:x --together", "proc:x is named twice"),
+    ],
+)
+def test_refused_rule_changes_nothing(cluster: FakeCluster, words: str, reason: str) -> None:
+    cluster.put(RULES, {"pair": PAIR})
+    assert reason in cluster.run_refused("rules", "add", *words.split())
+
+
+@pytest.mark.parametrize(
+    ("words", "reason"),
+    [
+        ("new proc:x", "give one of --on NODE, --together, --apart and --after"),
+        ("new proc:x --on node1 --apart", "give one of --on NODE, --together, --apart and --after"),
+        ("new proc:x proc:y --apart --strict", "--strict requires --on"),
+        ("new proc:x --on node1=high", "write NODE or NODE=PRIORITY"),
+        ("new --apart", "Missing argument 'SERVICE...'"),
+    ],
+)
+def test_usage_error_changes_nothing(cluster: FakeCluster, words: str, reason: str) -> None:
+    assert reason in cluster.run_usage_error("rules", "add", *words.split())
+
+
+def test_removing_an_unknown_rule_is_refused(cluster: FakeCluster) -> None:
+    assert cluster.run_refused("rules", "remove", "pair") == "there is no rule pair; existing rules: none"
+
+
+# ----------------------------------------------------------------------------------------------------------- check
+
+
+def run_check(cluster: FakeCluster, *words: str) -> tuple[int, str]:
+    result = cluster.run("rules", "check", *words)
+    assert result.stderr == ""
+    return result.exit_code, result.stdout
+
+
+def test_check_reports_infeasible_rules(cluster: FakeCluster) -> None:
+    assert run_check(cluster) == (0, "all 0 rules can be followed\n")
+    cluster.put(RULES, {"pair": PAIR, "home": HOME})
+    reason = "home has several priorities, and pair is about a resource of it"
+    assert run_check(cluster) == (1, f"home  {reason}\npair  {reason}\n")
+    code, output = run_check(cluster, "--json")
+    assert (code, json.loads(output)) == (1, {"rules": 2, "infeasible": {"home": [reason], "pair": [reason]}})
+
+
+def write_rules(directory: Path, value: Any) -> str:
+    path = directory / "rules.json"
+    path.write_text(value if isinstance(value, str) else json.dumps(value))
+    return str(path)
+
+
+@pytest.mark.parametrize("nodes", [NODES, {"node1": {"power": "on"}, "node2": {}, "node3": {}}])
+@pytest.mark.parametrize("rules", [{"a": PAIR, "b": APART}, [{"id": "a", **PAIR}, {"id": "b", **APART}]])
+def test_check_reads_a_file_without_a_cluster(cluster: FakeCluster, nodes: Any, rules: Any) -> None:
+    file = write_rules(cluster.directory, {"nodes": nodes, "rules": rules, "services": {}})
+    result = cluster.run("-C", "/nowhere", "rules", "check", "--file", file, "--json")
+    assert result.exit_code == 1
+    assert sorted(json.loads(result.stdout)["infeasible"]) == ["a", "b"]
+    assert run_check(cluster, "--file", write_rules(cluster.directory, {"nodes": nodes}))[0] == 0
+
+
+@pytest.mark.parametrize(
+    ("value", "reason"),
+    [
+        ("{", "this is not JSON"),
+        ([], 'write {"nodes": [...], "rules": [...]}'),
+        ({"rules": []}, 'write {"nodes": [...], "rules": [...]}'),
+        ({"nodes": [], "rules": [PAIR]}, "each rule needs a unique id"),
+        ({"nodes": [], "rules": {"a": {**PAIR, "affinty": 1}}}, "unknown field `affinty`"),
+    ],
+)
+def test_check_refuses_an_invalid_file(cluster: FakeCluster, value: Any, reason: str) -> None:
+    file = write_rules(cluster.directory, value)
+    error = cluster.run_refused("rules", "check", "--file", file)
+    assert reason in error
+    assert "rules.json" in error

@@ -1,0 +1,524 @@
+"""hacore add, set, remove, config, migrate, relocate, stop."""
+
+from typing import Any
+
+import pytest
+
+from hacore.documents.schema import RULES
+from hacore.runtime.started_configs import StartedConfigs
+from tests.unit.cli.fake_cluster import MEMBERS, RESOURCES, STATUS, FakeCluster, resource
+
+ADD = ("add", "proc:new", "--node", "node1", "--command", "exec ./new")
+
+
+# -------------------------------------------------------------------------------------------------- configuration
+
+
+def test_add_writes_what_was_given(cluster: FakeCluster) -> None:
+    output = cluster.run_ok(*ADD)
+    assert output == "added proc:new on node1, requested state started\n"
+    assert cluster.value(RESOURCES) == {"proc:new": {"node": "node1", "config": {"command": "exec ./new"}}}
+
+
+def test_add_takes_every_option(cluster: FakeCluster) -> None:
+    counts = ("--max-restart", "3", "--stop-timeout", "2.5")
+    cluster.run_ok(*ADD, *counts, "--state", "stopped", "--no-failback", "--comment", "grüße")
+    assert cluster.value(RESOURCES)["proc:new"] == {
+        "node": "node1",
+        "state": "stopped",
+        "max_restart": 3,
+        "failback": False,
+        "comment": "grüße",
+        "config": {"command": "exec ./new", "stop_timeout_s": 2.5},
+    }
+
+
+def test_settings_are_json_or_text(cluster: FakeCluster) -> None:
+    words = ("environment.A=text", 'environment.B="1"', "stop_timeout_s=2.5", "directory=/srv/a=b")
+    cluster.run_ok(*ADD, *(argument for each in words for argument in ("--set", each)))
+    config = cluster.value(RESOURCES)["proc:new"]["config"]
+    assert config.pop("environment") == {"A": "text", "B": "1"}
+    assert config == {"command": "exec ./new", "stop_timeout_s": 2.5, "directory": "/srv/a=b"}
+    cluster.run_ok("set", "proc:new", "--set", "environment.A=", "--set", "stop_timeout_s=", "--set", "nothing=")
+    config = cluster.value(RESOURCES)["proc:new"]["config"]
+    assert config == {"command": "exec ./new", "directory": "/srv/a=b", "environment": {"B": "1"}}
+    assert "'directory' is not a group" in cluster.run_usage_error("set", "proc:new", "--set", "directory.x=1")
+
+
+def test_invalid_json_number_is_text(cluster: FakeCluster) -> None:
+    cluster.run_ok("add", "ocf:x", "--node", "node1", "--set", "agent=no:such", "--set", "parameters.a=1e999")
+    assert cluster.value(RESOURCES)["ocf:x"]["config"] == {"agent": "no:such", "parameters": {"a": "1e999"}}
+
+
+def test_add_keeps_the_others(populated_cluster: FakeCluster) -> None:
+    before = populated_cluster.value(RESOURCES)
+    populated_cluster.run_ok(*ADD)
+    after = populated_cluster.value(RESOURCES)
+    assert after.pop("proc:new")
+    assert after == before
+
+
+@pytest.mark.parametrize(
+    ("words", "reason"),
+    [
+        (("proc:web", "--node", "node1", "--command", "x"), "proc:web already exists"),
+        (("proc:x", "--node", "node9", "--command", "x"), "its nodes: node1, node2, node3"),
+        (("proc:x", "--node", "Node 1", "--command", "x"), "bad node name"),
+        (("proc:x", "--node", "node1"), "'command' is missing"),
+        (("proc:x", "--node", "node1", "--command", "  "), "'command' is empty"),
+        (("proc:x", "--node", "node1", "--command", "x", "--stop-timeout", "inf"), "'stop_timeout_s' must be"),
+        (("proc:x", "--node", "node1", "--command", "x", "--stop-timeout", "nan"), "'stop_timeout_s' must be"),
+        (("db:1", "--node", "node1", "--command", "x"), "unknown type 'db' (known: ct, group, ocf, proc, unit, vm)"),
+        (("vm:100", "--node", "node1", "--command", "x"), "unknown key 'command' (known: start_timeout_s"),
+        (("vm:web", "--node", "node1"), "the id of a Proxmox guest is a number from 100, such as vm:100"),
+        (("unit:x", "--node", "node1", "--set", "unti=x"), "unknown key 'unti' (known: unit, stop_timeout_s)"),
+        (("unit:x", "--node", "node1", "--set", "unit=x.socket"), "'unit' must be the name of a systemd service"),
+        (("ocf:x", "--node", "node1"), "'agent' must be PROVIDER:AGENT, such as heartbeat:IPaddr2"),
+        (("ocf:x", "--node", "node1", "--set", "agent=../x:y"), "'agent' must be PROVIDER:AGENT"),
+        (("ocf:x", "--node", "node1", "--set", "agent=a:b", "--set", "parameters=1"), "'parameters' must map names"),
+        *(
+            ((sid, "--node", "node1", "--command", "x"), "bad service id")
+            for sid in ("web", "proc:", ":web", "proc:a b", "proc:../x", "proc:" + "x" * 64, "", "proc:web\n", "\udcff")
+        ),
+    ],
+)
+def test_add_refuses(populated_cluster: FakeCluster, words: tuple[str, ...], reason: str) -> None:
+    assert reason in populated_cluster.run_refused("add", *words)
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ("--state", "running"),
+        ("--max-restart", "-1"),
+        ("--max-restart", "many"),
+        ("--stop-timeout", "-1"),
+        ("--comment", "\udcff"),
+        ("--set", "directory"),
+        ("--set", "=x"),
+        ("--set", "environment.=x"),
+        ("--set", "environment.A=\udcff"),
+        ("--unknown",),
+    ],
+)
+def test_usage_errors(populated_cluster: FakeCluster, words: tuple[str, ...]) -> None:
+    populated_cluster.run_usage_error(*ADD, *words)
+    populated_cluster.run_usage_error("set", "proc:web", *words)
+
+
+@pytest.fixture
+def no_agents(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Agents need not be installed on the machine on which services are configured."""
+    monkeypatch.setenv("OCF_ROOT", "/nonexistent")
+
+
+@pytest.mark.usefixtures("no_agents")
+@pytest.mark.parametrize(
+    ("kind", "agent", "same", "different"),
+    [
+        ("unit", "", ("unit=nginx.service", "unit=nginx.service"), "unit=web.service"),
+        ("ocf", "IPaddr2", ("parameters.ip=192.0.2.7", "parameters.ip=192.0.2.7/24"), "parameters.ip=192.0.2.8"),
+        ("ocf", "Filesystem", ("parameters.device=/dev/b", "parameters.device=/dev/b"), "parameters.device=/dev/c"),
+    ],
+)
+def test_second_service_for_the_same_thing_is_refused(
+    cluster: FakeCluster, kind: str, agent: str, same: tuple[str, str], different: str
+) -> None:
+    """Each would run it, on different nodes. An ignored service does not count, until it is managed again."""
+    first, second = f"{kind}:first", f"{kind}:second"
+    common = ["--set", f"agent=heartbeat:{agent}"] if agent else []
+    cluster.run_ok("add", first, "--node", "node1", *common, "--set", same[0])
+    refusal = cluster.run_refused("add", second, "--node", "node1", *common, "--set", same[1])
+    assert f"{first} manages " in refusal
+    cluster.run_ok("add", second, "--node", "node1", *common, "--set", different)
+    assert cluster.run_refused("set", second, "--set", same[1]) == refusal
+    cluster.run_ok("set", second, "--state", "ignored", "--set", same[1])
+    assert cluster.run_refused("set", second, "--state", "started") == refusal
+    cluster.run_ok("set", first, "--state", "ignored")
+    cluster.run_ok("set", second, "--state", "started")
+
+
+def test_add_needs_a_node(cluster: FakeCluster) -> None:
+    assert "--node" in cluster.run_usage_error("add", "proc:new", "--command", "x")
+
+
+def test_set_changes_what_is_given_only(cluster: FakeCluster) -> None:
+    config = {"command": "exec ./a", "directory": "/srv", "environment": {"A": "b"}, "stop_timeout_s": 1}
+    cluster.put(RESOURCES, {"proc:a": {"node": "node2", "max_restart": 5, "comment": "c", "config": config}})
+    assert cluster.run_ok("set", "proc:a", "--state", "disabled") == "proc:a: requested state disabled\n"
+    cluster.run_ok("set", "proc:a", "--command", "exec ./b", "--stop-timeout", "7", "--no-failback")
+    assert cluster.value(RESOURCES)["proc:a"] == {
+        "version": 1,
+        "node": "node2",
+        "state": "disabled",
+        "max_restart": 5,
+        "failback": False,
+        "comment": "c",
+        "config": {**config, "command": "exec ./b", "stop_timeout_s": 7.0},
+    }
+    cluster.run_ok("set", "proc:a", "--comment", "", "--failback", "--state", "started")
+    assert cluster.value(RESOURCES)["proc:a"].keys() == {"node", "max_restart", "config", "version"}
+
+
+def test_set_without_a_difference_writes_nothing(populated_cluster: FakeCluster) -> None:
+    before = populated_cluster.snapshot()
+    populated_cluster.run_ok("set", "proc:db", "--state", "stopped")
+    after = populated_cluster.snapshot()
+    assert after[RESOURCES].value["proc:db"]["state"] == "stopped"
+    assert set(after.documents) == set(before.documents)
+
+
+@pytest.mark.parametrize(
+    ("words", "reason"),
+    [
+        (("proc:x", "--state", "stopped"), "there is no service proc:x; configured services: proc:db, proc:old"),
+        (("x", "--state", "stopped"), "bad service id"),
+        (("proc:web", "--command", ""), "'command' is empty"),
+    ],
+)
+def test_set_refuses(populated_cluster: FakeCluster, words: tuple[str, ...], reason: str) -> None:
+    assert reason in populated_cluster.run_refused("set", *words)
+
+
+def test_set_without_options_is_a_usage_error(populated_cluster: FakeCluster) -> None:
+    assert "nothing to change" in populated_cluster.run_usage_error("set", "proc:web")
+
+
+def test_remove_takes_one_service_out(populated_cluster: FakeCluster) -> None:
+    assert "left unchanged on node1 (not managed)" in populated_cluster.run_ok("remove", "proc:web")
+    assert sorted(populated_cluster.value(RESOURCES)) == ["proc:db", "proc:old", "proc:own"]
+    assert "there is no service proc:web" in populated_cluster.run_refused("remove", "proc:web")
+
+
+def put_record(cluster: FakeCluster, sid: str, state: str, **more: Any) -> None:
+    cluster.put("manager/status", {"services": {sid: {"state": state, "node": "node1", "request_id": "1", **more}}})
+
+
+@pytest.mark.parametrize("state", ["new", "started", "error"])
+def test_remove_of_a_running_service_needs_an_option(populated_cluster: FakeCluster, state: str) -> None:
+    put_record(populated_cluster, "proc:web", state)
+    output = populated_cluster.run_refused("remove", "proc:web")
+    assert "`hacore remove proc:web --stop`" in output
+    assert "--leave-running" in output
+    assert f"on node1 ({state})" in populated_cluster.run_ok("remove", "proc:web", "--leave-running")
+
+
+def test_remove_of_a_stopped_service_needs_no_option(populated_cluster: FakeCluster) -> None:
+    put_record(populated_cluster, "proc:db", "stopped")
+    populated_cluster.run_ok("remove", "proc:db")
+
+
+@pytest.mark.parametrize("state", ["migrate", "relocate", "freeze", "fence", "recovery"])
+@pytest.mark.parametrize("option", ["--stop", "--leave-running"])
+def test_remove_of_a_changing_service_is_refused(populated_cluster: FakeCluster, state: str, option: str) -> None:
+    put_record(populated_cluster, "proc:web", state)
+    assert f"proc:web is in state {state}; wait" in populated_cluster.run_refused("remove", "proc:web", option)
+
+
+def test_remove_stops_a_service_first(populated_cluster: FakeCluster) -> None:
+    with populated_cluster.run_master():
+        result = populated_cluster.run("remove", "proc:web", "--stop")
+        assert result.exit_code == 0, result.output
+    assert "proc:web: stopped on node1" in result.stderr
+    assert "proc:web" not in populated_cluster.value(RESOURCES)
+
+
+def test_remove_keeps_a_service_that_cannot_be_stopped(populated_cluster: FakeCluster) -> None:
+    with populated_cluster.run_master(answers={"request_stop": "stuck"}):
+        result = populated_cluster.run("remove", "proc:web", "--stop")
+    assert result.exit_code == 1
+    assert "could not be stopped; fix the cause, then run `hacore set proc:web --state stopped`" in result.stderr
+    assert populated_cluster.value(RESOURCES)["proc:web"]["state"] == "disabled"
+
+
+def test_remove_does_not_stop_an_unmanaged_service(populated_cluster: FakeCluster) -> None:
+    assert "remove it without --stop" in populated_cluster.run_refused("remove", "proc:own", "--stop")
+    populated_cluster.run_usage_error("remove", "proc:own", "--stop", "--leave-running")
+    populated_cluster.run_ok("remove", "proc:own")
+
+
+# --------------------------------------------------------------------------------------------------------- restart
+
+
+@pytest.mark.parametrize(
+    ("words", "effect", "versions"),
+    [
+        (("--state", "started"), "started\n", (0, 0)),
+        (("--max-restart", "3", "--comment", "x", "--restart", "now"), "; the change takes effect at once", (0, 0)),
+        (("--stop-timeout", "5"), "; the change takes effect at once", (0, 0)),
+        (("--command", "exec sleep 1000"), "; the change takes effect at once", (0, 0)),
+        (("--command", "exec ./b"), "; to restart it now, run `hacore restart proc:web`", (1, 0)),
+        (
+            ("--command", "exec ./b", "--restart", "now"),
+            "; it is restarted, so that the change of command takes effect",
+            (1, 1),
+        ),
+        (
+            ("--set", "directory=/srv", "--command", "x", "--restart", "now"),
+            "; it is restarted, so that the change of command, directory takes effect",
+            (1, 1),
+        ),
+    ],
+)
+def test_set_says_when_a_change_takes_effect(
+    populated_cluster: FakeCluster, words: tuple[str, ...], effect: str, versions: tuple[int, int]
+) -> None:
+    put_record(populated_cluster, "proc:web", "started", running=True)
+    output = populated_cluster.run_ok("set", "proc:web", *words)
+    assert output.startswith("proc:web: requested state started")
+    assert output.endswith(effect if effect.endswith("\n") else f"{effect}\n")
+    new = populated_cluster.value(RESOURCES)["proc:web"]
+    assert (new.get("version", 0), new.get("restart_version", 0)) == versions
+
+
+def test_change_of_a_stopped_service_takes_effect_when_it_starts(populated_cluster: FakeCluster) -> None:
+    put_record(populated_cluster, "proc:db", "stopped")
+    output = populated_cluster.run_ok("set", "proc:db", "--command", "exec ./b", "--restart", "now")
+    assert output == "proc:db: requested state stopped; the change of command takes effect when it starts\n"
+
+
+def test_each_restart_is_a_new_one(populated_cluster: FakeCluster) -> None:
+    put_record(populated_cluster, "proc:web", "started", running=True)
+    for number in (1, 2):
+        assert populated_cluster.run_ok("restart", "proc:web") == "proc:web: restart requested\n"
+        assert populated_cluster.value(RESOURCES)["proc:web"]["restart_version"] == number
+
+
+@pytest.mark.parametrize(
+    ("sid", "state", "because"),
+    [
+        ("proc:x", "started", "there is no service proc:x"),
+        ("proc:own", "started", "is ignored"),
+        ("proc:db", "stopped", "start it with `hacore start proc:db`"),
+        ("proc:web", "new", "cannot be restarted now (new)"),
+        ("proc:web", "error", "cannot be restarted now (error)"),
+        ("proc:web", "migrate", "cannot be restarted now (migrate)"),
+    ],
+)
+def test_restarts_that_are_refused(populated_cluster: FakeCluster, sid: str, state: str, because: str) -> None:
+    put_record(populated_cluster, sid, state)
+    assert because in populated_cluster.run_refused("restart", sid)
+
+
+def test_config(populated_cluster: FakeCluster) -> None:
+    populated_cluster.run_ok("set", "proc:db", "--comment", "two\nlines")
+    shown = populated_cluster.run_json("config")
+    assert list(shown) == ["proc:db", "proc:old", "proc:own", "proc:web"]
+    assert shown["proc:web"] == {
+        **resource("node1"),
+        "max_restart": 1,
+        "max_relocate": 1,
+        "failback": True,
+        "fence_if_stuck": False,
+        "reset_if_fenced": False,
+        "shared_storage": True,
+        "comment": "",
+        "lock": "",
+    }
+    lines = populated_cluster.run_ok("config").splitlines()
+    assert [line for line in lines if not line.startswith(" ")] == list(shown)
+    assert "  comment          two lines" in lines
+
+
+def test_secrets_are_configured_by_their_files(cluster: FakeCluster) -> None:
+    cluster.run_ok("add", "proc:a", "--node", "node1", "--command", "x", "--secret", "environment.PASSWORD=/etc/a")
+    assert cluster.value(RESOURCES)["proc:a"]["config"]["environment"] == {"PASSWORD": {"file": "/etc/a"}}
+    assert cluster.run_json("config")["proc:a"]["config"]["environment"] == {"PASSWORD": {"file": "/etc/a"}}
+    for wrong in ("command=/etc/a", "environment.PASSWORD=secret", "environment.PASSWORD"):
+        assert "is not KEY=/FILE" in cluster.run_usage_error("set", "proc:a", "--secret", wrong)
+
+
+def test_config_without_services(cluster: FakeCluster) -> None:
+    assert cluster.run_json("config") == {}
+    assert "no services are configured" in cluster.run_ok("config")
+
+
+# ------------------------------------------------------------------------------------------------------- commands
+
+
+def test_commands_are_queued_in_order(populated_cluster: FakeCluster) -> None:
+    assert populated_cluster.run_ok("migrate", "proc:web", "node2") == "queued as command 1: migrate proc:web node2\n"
+    populated_cluster.run_ok("relocate", "proc:db", "node3")
+    populated_cluster.run_ok("stop", "proc:web", "--timeout", "0")
+    assert populated_cluster.queued_commands() == [
+        "migrate proc:web node2",
+        "relocate proc:db node3",
+        "stop proc:web 0",
+    ]
+    assert populated_cluster.value("commands")["last_id"] == 3
+
+
+@pytest.mark.parametrize(("config", "seconds"), [({}, 10), ({"stop_timeout_s": 2.5}, 3), ({"stop_timeout_s": 0}, 0)])
+def test_stop_uses_the_configured_timeout(cluster: FakeCluster, config: dict[str, float], seconds: int) -> None:
+    cluster.put(RESOURCES, {"proc:a": {"node": "node1", "config": {"command": "x", **config}}})
+    cluster.run_ok("stop", "proc:a")
+    assert cluster.queued_commands() == [f"stop proc:a {seconds}"]
+
+
+def test_each_type_has_its_own_stop_timeout(cluster: FakeCluster) -> None:
+    cluster.put(RESOURCES, {"vm:100": {"node": "node1"}, "unit:a": {"node": "node1"}})
+    cluster.run_ok("stop", "vm:100")
+    cluster.run_ok("stop", "unit:a")
+    assert cluster.queued_commands() == ["stop vm:100 180", "stop unit:a 90"]
+
+
+@pytest.mark.parametrize("verb", ["migrate", "relocate"])
+def test_moves_against_a_rule(populated_cluster: FakeCluster, verb: str) -> None:
+    """A strict rule forbids them. A preference will undo them, which is announced."""
+    home = {"type": "node-affinity", "resources": ["proc:web"], "nodes": {"node1": 0}}
+    populated_cluster.put(RULES, {"home": {**home, "strict": True}})
+    refusal = "a strict rule does not allow proc:web on node2; see `hacore rules`"
+    assert populated_cluster.run_refused(verb, "proc:web", "node2") == refusal
+    populated_cluster.put(RULES, {"home": home})
+    warning = "warning: proc:web will not stay on node2, but move to node1"
+    assert populated_cluster.run(verb, "proc:web", "node2").stderr.startswith(warning)
+    populated_cluster.put(RULES, {})
+    assert populated_cluster.run(verb, "proc:web", "node3").stderr == ""
+
+
+@pytest.mark.parametrize("verb", ["migrate", "relocate"])
+@pytest.mark.parametrize(
+    ("sid", "node", "reason"),
+    [
+        ("proc:x", "node2", "there is no service proc:x"),
+        ("proc", "node2", "bad service id"),
+        ("proc:own", "node2", "its requested state is ignored"),
+        ("proc:web", "node9", "node9 is not a node of this cluster; its nodes: node1, node2, node3"),
+        ("proc:web", "NODE", "bad node name"),
+        ("proc:web", "node1", "proc:web is already on node1"),
+    ],
+)
+def test_impossible_moves_are_refused(
+    populated_cluster: FakeCluster, verb: str, sid: str, node: str, reason: str
+) -> None:
+    assert reason in populated_cluster.run_refused(verb, sid, node)
+
+
+def test_current_node_is_taken_from_the_record(populated_cluster: FakeCluster) -> None:
+    record = {"state": "started", "node": "node2", "request_id": "1"}
+    populated_cluster.put("manager/status", {"services": {"proc:web": record}})
+    assert "proc:web is already on node2" in populated_cluster.run_refused("migrate", "proc:web", "node2")
+    populated_cluster.run_ok("migrate", "proc:web", "node1")
+
+
+@pytest.mark.parametrize(
+    ("sid", "reason"),
+    [
+        ("proc:x", "there is no service proc:x"),
+        ("proc:own", "is ignored"),
+        ("proc:db", "requested state of proc:db is already stopped"),
+        ("proc:old", "requested state of proc:old is already disabled"),
+    ],
+)
+def test_impossible_stops_are_refused(populated_cluster: FakeCluster, sid: str, reason: str) -> None:
+    assert reason in populated_cluster.run_refused("stop", sid)
+
+
+@pytest.mark.parametrize("words", [("--timeout", "-1"), ("--timeout", "soon"), ("--wait", "-1"), ("--wait", "nan0")])
+def test_invalid_durations(populated_cluster: FakeCluster, words: tuple[str, ...]) -> None:
+    populated_cluster.run_usage_error("stop", "proc:web", *words)
+
+
+def test_errors_without_services_and_nodes(cluster: FakeCluster) -> None:
+    assert "configured services: none" in cluster.run_refused("stop", "proc:x")
+    cluster.put(MEMBERS, None)
+    assert "its nodes: none" in cluster.run_refused(*ADD)
+
+
+# ------------------------------------------------------------------------------------------------------------ wait
+
+
+@pytest.mark.parametrize("verb", ["migrate", "relocate"])
+def test_wait_for_a_move(populated_cluster: FakeCluster, verb: str) -> None:
+    with populated_cluster.run_master():
+        result = populated_cluster.run(verb, "proc:web", "node2", "--wait", "10")
+    assert result.exit_code == 0, result.output
+    assert result.stderr.splitlines()[-1] == "proc:web: started on node2, running"
+    assert populated_cluster.value(RESOURCES)["proc:web"]["node"] == "node2"
+
+
+def test_wait_for_a_stopped_service_to_move(populated_cluster: FakeCluster) -> None:
+    with populated_cluster.run_master():
+        result = populated_cluster.run("relocate", "proc:db", "node1", "--wait", "10")
+    assert result.exit_code == 0, result.output
+    assert result.stderr.splitlines()[-1] == "proc:db: stopped on node1"
+
+
+def test_wait_for_a_stop(populated_cluster: FakeCluster) -> None:
+    with populated_cluster.run_master():
+        result = populated_cluster.run("stop", "proc:web", "--wait", "10")
+    assert result.exit_code == 0, result.output
+    assert result.stderr.splitlines()[-1] == "proc:web: stopped on node1"
+    assert populated_cluster.value(RESOURCES)["proc:web"]["state"] == "stopped"
+
+
+def test_wait_sees_a_refusal(populated_cluster: FakeCluster) -> None:
+    with populated_cluster.run_master(online=frozenset({"node1", "node2"})):
+        result = populated_cluster.run("migrate", "proc:web", "node3", "--wait", "10")
+    assert result.exit_code == 1
+    assert result.stderr.splitlines()[-1] == "hacore: not done: refused: node3 is not online"
+
+
+def test_wait_sees_a_move_fail(populated_cluster: FakeCluster) -> None:
+    with populated_cluster.run_master(answers={"relocate": "failed"}):
+        result = populated_cluster.run("relocate", "proc:web", "node3", "--wait", "10")
+    assert result.exit_code == 1
+    assert "started on node1 (" in result.stderr.splitlines()[-1]
+
+
+def test_wait_sees_a_stop_fail(populated_cluster: FakeCluster) -> None:
+    with populated_cluster.run_master(answers={"request_stop": "stuck"}):
+        result = populated_cluster.run("stop", "proc:web", "--wait", "10")
+    assert result.exit_code == 1
+    assert "error on node1 (it may still run)" in result.stderr.splitlines()[-1]
+
+
+def test_wait_times_out(populated_cluster: FakeCluster) -> None:
+    result = populated_cluster.run("migrate", "proc:web", "node2", "--wait", "0.1")
+    assert result.exit_code == 1
+    assert "not done after 0.1 s: queued: no master is elected; the command remains in effect" in result.stderr
+    assert populated_cluster.queued_commands() == ["migrate proc:web node2"]
+
+
+def test_remove_with_stop_waits_for_a_stop_in_progress(cluster: FakeCluster) -> None:
+    cluster.put("resources", {"proc:a": resource("node1", "stopped")})
+    cluster.put(STATUS, {"services": {"proc:a": {"state": "request_stop", "node": "node1", "request_id": "1"}}})
+    assert "is in state request_stop; wait" in cluster.run_refused("remove", "proc:a", "--leave-running")
+    assert "not done after 0 s" in cluster.run("remove", "proc:a", "--stop", "--wait", "0").stderr
+    assert cluster.value("resources")["proc:a"]["state"] == "disabled"
+    assert "--wait requires --stop" in cluster.run_usage_error("remove", "proc:a", "--wait", "1")
+
+
+def test_move_from_a_lost_node_warns_of_the_recovery(cluster: FakeCluster) -> None:
+    nodes = {"node1": "unknown", "node2": "online", "node3": "online"}
+    record = {"state": "stopped", "node": "node1", "request_id": "0"}
+    cluster.put("resources", {"proc:a": resource("node1", "disabled")})
+    cluster.put(STATUS, {"nodes": nodes, "services": {"proc:a": record}})
+    assert "proc:a is recovered on node2 instead" in cluster.run("relocate", "proc:a", "node3").stderr
+
+
+@pytest.mark.parametrize("sid", ["proc:db", "proc:old", "proc:own"])
+def test_start(populated_cluster: FakeCluster, sid: str) -> None:
+    with populated_cluster.run_master():
+        populated_cluster.run_ok("start", sid, "--wait", "60")
+    assert populated_cluster.value(STATUS)["services"][sid]["running"]
+
+
+def test_start_without_effect_is_refused(populated_cluster: FakeCluster) -> None:
+    populated_cluster.run_ok("stop", "proc:web")
+    assert "a stop of proc:web is still queued" in populated_cluster.run_refused("start", "proc:web")
+    populated_cluster.put(STATUS, {"services": {"proc:db": {"state": "error", "node": "node2", "request_id": "1"}}})
+    assert "--state disabled" in populated_cluster.run_refused("start", "proc:db")
+    assert "--state disabled" in populated_cluster.run("set", "proc:db", "--state", "started").stderr
+
+
+@pytest.mark.parametrize(("command", "is_changed"), [("exec ./web 8002", False), ("exec ./web 8003", True)])
+def test_add_warns_of_an_instance_with_another_command(cluster: FakeCluster, command: str, is_changed: bool) -> None:
+    StartedConfigs(cluster.directory / "nodes/node1").write("proc:web", {"command": "exec ./web 8002"})
+    result = cluster.run("add", "proc:web", "--node", "node1", "--command", command)
+    assert (result.exit_code, "hacore restart proc:web" in result.stderr) == (0, is_changed)
+
+
+def test_config_of_one_service(populated_cluster: FakeCluster) -> None:
+    lines = populated_cluster.run_ok("config", "proc:db").splitlines()
+    assert [line for line in lines if not line.startswith(" ")] == ["proc:db"]

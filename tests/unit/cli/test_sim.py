@@ -1,0 +1,225 @@
+"""The output and exit codes of ``hacore sim``."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner, Result
+
+from hacore.cli import main, sim_faults
+from hacore.protocol.properties import SINGLE_OWNER
+from hacore.protocol.tables import TABLES
+from hacore.sim import scenario_runner
+from hacore.sim.faults import targeted_faults
+from hacore.sim.faults.fault_injection import FaultInjector
+from tests.simulation.daemons.weakened_variants import RECOVER_WITHOUT_FENCE
+from tests.simulation.simulator.make_scenario import write_scenario
+
+
+def run(*args: object) -> Result:
+    return CliRunner().invoke(main, ["sim", *map(str, args)])
+
+
+def test_help_lists_exit_codes() -> None:
+    assert "run" in run("--help").output
+    assert "Exit codes" in run("run", "--help").output
+    assert "Exit codes" in run("faults", "--help").output
+
+
+def test_events_are_printed_and_written_as_json_lines(tmp_path: Path) -> None:
+    out = tmp_path / "out.jsonl"
+    result = run("run", write_scenario(tmp_path, ("power node1 off",)), "--events", out)
+    assert result.exit_code == 0
+    assert " operator     command              text=power node1 off\n" in result.stdout
+    assert result.stdout.splitlines()[-1].startswith("ok: ")
+    events = [json.loads(line) for line in out.read_text().splitlines()]
+    assert len(events) == len(result.stdout.splitlines()) - 1
+    assert {"t", "actor", "event"} <= events[0].keys()
+
+
+def test_documented_example_runs(tmp_path: Path) -> None:
+    text = (Path(__file__).parents[3] / "docs" / "simulation.md").read_text()
+    path = tmp_path / "failover.json"
+    path.write_text(text.partition("```json\n")[2].partition("```")[0])
+    result = json.loads(run("run", path, "--json").stdout)
+    assert result["ok"]
+    assert result["scenario"] == "failover"
+
+
+def test_run_prints_its_result_as_json(tmp_path: Path) -> None:
+    result = json.loads(run("run", write_scenario(tmp_path), "--seed", "3", "--json").stdout)
+    assert (result["ok"], result["profile"], result["seed"], result["violation"]) == (True, "hacore", 3, "")
+
+
+def test_check_compares_with_the_expected_events(tmp_path: Path) -> None:
+    out = tmp_path / "out.jsonl"
+    args = ("--profile", "pve", "--check")
+    assert run("run", write_scenario(tmp_path), *args, "--events", out).exit_code == 1
+    expect = [json.loads(line) for line in out.read_text().splitlines()]
+    assert run("run", write_scenario(tmp_path, expect=expect), *args).exit_code == 0
+    del expect[20]
+    result = run("run", write_scenario(tmp_path, expect=expect), *args)
+    assert result.exit_code == 1
+    assert "expected" in result.stdout
+    assert run("run", write_scenario(tmp_path, expect=expect), "--profile", "pve").exit_code == 0
+
+
+def test_violations_of_proxmox_are_reported_without_failing(tmp_path: Path) -> None:
+    path = write_scenario(tmp_path, ("service ct:2 delete",), ("service ct:2 add node3 started",))
+    result = run("run", path, "--profile", "pve")
+    assert result.exit_code == 0
+    assert "Proxmox VE HA violates SingleOwner: ct:2 runs on node2 and node3" in result.stdout
+
+
+def test_safety_violation_is_reported_with_the_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(TABLES, "service", RECOVER_WITHOUT_FENCE)
+    result = run("run", write_scenario(tmp_path, ("network node2 off",)))
+    assert result.exit_code == 12
+    assert (
+        "The last log lines:\
+"
+        in result.stdout
+    )
+    assert "SAFETY VIOLATION: " in result.stdout.splitlines()[-1]
+
+
+def test_missing_convergence_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(TABLES, "service", TABLES["service"].replace_rows({"service.started.stop": ()}))
+    monkeypatch.setattr(scenario_runner, "CONVERGENCE_TIMEOUT_S", 5.0)
+    result = run("run", write_scenario(tmp_path, ("service ct:2 disabled",)))
+    assert result.exit_code == 13
+    assert "ct:2 should be disabled, is started" in result.stdout.splitlines()[-1]
+
+
+@pytest.mark.parametrize(
+    ("overrides", "message"),
+    [
+        ({"commands": [["powr node1 on"]]}, "unknown command"),
+        ({"commands": [["power node9 on"]]}, "with one of node1, node2, node3"),
+        ({"services": {"vm:1": {"node": "node9"}}}, "there is no node node9"),
+        ({"services": {"vm 1": {"node": "node1"}}}, "bad service id"),
+        ({"settings": {"crs": {"ha": "magic"}}}, "'magic' is not one of basic, static, dynamic"),
+        ({"manager_status": {"service_status": {"vm:1": {"node": "node1"}}}}, "a service without 'state'"),
+        ({"nodes": {"node1": {"cpus": 3}}}, "unknown field `cpus`"),
+    ],
+)
+def test_invalid_scenario_is_reported_in_one_line(tmp_path: Path, overrides: Any, message: str) -> None:
+    result = run("run", write_scenario(tmp_path, **overrides))
+    assert result.exit_code == 2
+    assert message in result.stderr
+    assert result.stderr.count("\n") == 1
+
+
+def test_missing_file_is_reported(tmp_path: Path) -> None:
+    result = run("run", tmp_path / "none.json")
+    assert result.exit_code == 2
+    assert "No such file" in result.stderr
+
+
+# ---------------------------------------------------------------------------------------------------------- faults
+
+
+FAILING_SEED = 10
+"""A seed with a service crash among other faults."""
+
+
+def test_fault_rates_are_printed_first_and_the_result_last() -> None:
+    lines = run("faults", "--seed", "7", "--minutes", "0.1").stdout.splitlines()
+    assert lines[0].startswith("seeds 7 to 7: 3 nodes, 4 services, 0.1 min")
+    assert lines[-1].startswith("0 of 1 seeds failed; ")
+
+
+def test_idle_time_is_reported_separately() -> None:
+    result = json.loads(run("faults", "--seed", "1", "--minutes", "134", "--json").stdout)
+    assert result["failed"] == []
+    assert 2.0 < result["idle_hours"] < result["simulated_hours"] < 2.3
+
+
+@pytest.mark.timeout(600)
+def test_eight_nights_with_faults() -> None:
+    """Twelve hours each, always the same seeds. `make faults` runs more, and longer ones."""
+    result = run("faults", "--seeds", "8", "--minutes", "720")
+    assert result.exit_code == 0, result.stdout
+    assert "0 of 8 seeds failed; 96." in result.stdout
+
+
+def test_proxmox_fails_on_a_seed_that_hacore_survives() -> None:
+    args = ("faults", "--seed", "17", "--minutes", "0.2")
+    result = run(*args, "--profile", "pve")
+    assert result.exit_code == 12
+    assert "seed 17: safety: ServicesGuarded: " in result.stdout
+    assert run(*args).exit_code == 0
+
+
+def test_two_processes_give_the_same_result_as_one() -> None:
+    args = ("--minutes", "0.05", "--nodes", "1", "--services", "1", "--json")
+    both = json.loads(run("faults", "--seeds", "2", *args).stdout)
+    single = [json.loads(run("faults", "--seed", seed, *args).stdout)["simulated_hours"] for seed in (0, 1)]
+    assert both["failed"] == []
+    assert both["simulated_hours"] == pytest.approx(sum(single))
+
+
+@pytest.mark.parametrize(("kind", "code"), [("safety", 12), ("liveness", 13), ("crash", 14)])
+def test_failing_seed_is_reported_with_its_log(kind: str, code: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(injector: FaultInjector, _: float) -> float:
+        if kind == "crash":
+            raise ZeroDivisionError
+        if kind == "safety":
+            injector.sim.checker.fail(SINGLE_OWNER, "injected")
+        return 0.0
+
+    monkeypatch.setattr(FaultInjector, "start_faults", fail)
+    monkeypatch.setattr(FaultInjector, "_find_problem", lambda _: "injected" if kind == "liveness" else "")
+    result = run("faults", "--minutes", "0.05")
+    assert result.exit_code == code
+    assert f"seed 0: {kind}: " in result.stdout
+    assert "n1/crm#" in result.stdout
+    assert result.stdout.splitlines()[-1].startswith("1 of 1 seeds failed")
+
+
+def test_shrink_finds_the_fault_that_matters(monkeypatch: pytest.MonkeyPatch) -> None:
+    def crash(injector: FaultInjector) -> str:
+        injector.sim.schedule(1.0, lambda: injector.sim.checker.fail(SINGLE_OWNER, "injected"))
+        return "the cause"
+
+    monkeypatch.setattr(FaultInjector, "_crash_service", crash)
+    monkeypatch.setattr(FaultInjector, "_before_request", lambda *_: None)
+    args = ("faults", "--seeds", "1", "--seed", FAILING_SEED, "--minutes", "0.3", "--shrink")
+    result = run(*args)
+    assert result.exit_code == 12
+    lines = result.stdout.splitlines()
+    at = next(n for n, line in enumerate(lines) if line.startswith(f"seed {FAILING_SEED}: SingleOwner by 1 of "))
+    assert int(lines[at].split()[6]) > 1
+    assert lines[at + 1].endswith(" s  the cause")
+    assert lines[at + 2].startswith("SingleOwner: injected")
+    assert json.loads(run(*args, "--json").stdout)["minimal_faults"] == lines[at : at + 3]
+
+
+CHANGED_TABLE_SOURCE = """
+from hacore.protocol.lrm import LRM
+from hacore.protocol.table import ALWAYS
+
+lrm = LRM.replace_rows({"lrm.active.confirmed": (LRM.copy_row("lrm.active.confirmed", guard=ALWAYS),)})
+"""
+
+
+def test_targeted_faults_find_a_changed_row(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """An LRM that takes any answer as a success prevents a watchdog reset while its lock expires."""
+    monkeypatch.setattr(targeted_faults, "MAX_TARGET_SEEDS", 1)
+    path = tmp_path / "mine.py"
+    path.write_text(CHANGED_TABLE_SOURCE)
+    args = ("faults", "--nodes", 2, "--services", 2, "--around", "lrm.active.confirmed", "--tables", path)
+    result = run(*args, "--seed", 1)
+    assert result.exit_code == 12
+    assert "run 1: safety: ResetBeforeTakeover: " in result.stdout
+    assert "hacore's own tables pass the same run" in result.stdout
+    path.write_text("lrm = 1")
+    assert "contains no tables" in run(*args).stderr
+    assert "there is no row 'lrm.none'" in run("faults", "--around", "lrm.none").stderr
+
+
+def test_most_severe_failure_determines_the_exit_code() -> None:
+    assert list(sim_faults.EXIT_CODES.values()) == [14, 12, 13]

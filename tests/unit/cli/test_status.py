@@ -1,0 +1,387 @@
+"""hacore status."""
+
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from hacore.cli.status import format_age
+from hacore.documents.schema import RULES, SETTINGS, LrmStatus, dump, lrm_key
+from hacore.linux.clock import time_of_day_s
+from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key, heartbeat_key
+from hacore.protocol.requests import Problem
+from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster, resource
+
+RECORDS: dict[str, dict[str, Any]] = {
+    "proc:a": {"state": "started", "node": "node1", "request_id": "1", "running": True},
+    "proc:b": {"state": "migrate", "node": "node1", "request_id": "2", "target": "node2"},
+    "proc:c": {"state": "error", "node": "node2", "request_id": "3", "failed_nodes": ["node1", "node2"]},
+    "proc:d": {"state": "recovery", "node": "node3", "request_id": "4"},
+    "proc:e": {"state": "fence", "node": "node3", "request_id": "5"},
+    "proc:f": {"state": "freeze", "node": "node2", "request_id": "6", "generation": 2},
+    "proc:g": {"state": "started", "node": "node2", "request_id": "7", "failed_nodes": ["node1"]},
+    "proc:h": {"state": "error", "node": "node2", "request_id": "8", "stop_tried": True},
+}
+
+
+@pytest.fixture
+def busy_cluster(cluster: FakeCluster) -> FakeCluster:
+    """A cluster with services and nodes in many different states."""
+    configured = {sid: resource(record["node"]) for sid, record in RECORDS.items() if sid != "proc:g"}
+    configured["proc:h"]["state"] = "disabled"
+    cluster.write(
+        **{
+            MANAGER_LOCK_KEY: Lock("node2", 7, 30, 7.51).to_document(),
+            STATUS: {
+                "master": "node2",
+                "nodes": {"node1": "maintenance", "node2": "online", "node3": "fence", "node4": "unknown"},
+                "services": RECORDS,
+                "maintenance": ["node1"],
+            },
+            "resources": {**configured, "proc:new": resource("node1"), "proc:own": resource("node1", "ignored")},
+            "commands": {"last_id": 9, "queue": [{"id": 9, "text": "stop proc:a 10"}]},
+            "lrm/node2": {"mode": "restart", "generation": 2, "results": {"1": "success"}},
+            agent_lock_key("node2"): Lock("node2", 3, 1, 7.51).to_document(),
+            agent_lock_key("node3"): Lock(FENCING_OWNER, 5, 0, 7.51).to_document(),
+        }
+    )
+    cluster.put(heartbeat_key("node2"), {"by": "lrm"})
+    return cluster
+
+
+@pytest.fixture
+def active_cluster(busy_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeCluster]:
+    """The same, with an active master."""
+    monkeypatch.setattr("hacore.local.cluster.call_cluster", lambda *_, **__: {"nodes": {}})
+    with busy_cluster.renew_manager_lock():
+        yield busy_cluster
+
+
+def test_fresh_cluster(cluster: FakeCluster) -> None:
+    report = cluster.run_json("status")
+    assert report["master"] == {"node": None, "active": False, "token": 0, "renewals": 0, "last_seen_s": None}
+    assert report["services"] == {}
+    assert report["commands"] == []
+    assert list(report["nodes"]) == ["node1", "node2", "node3"]
+    assert report["nodes"]["node1"] == {
+        "refused_machines": [],
+        "state": None,
+        "member": True,
+        "maintenance_requested": False,
+        "lrm": None,
+        "lock": {"owner": None, "token": 0},
+        "heartbeat": 0,
+        "last_seen_s": None,
+    }
+    lines = cluster.run_ok("status").splitlines()
+    assert lines[1] == f"store   answered, revision {report['revision']}"
+    assert lines[2] == "master  none"
+    assert lines[3] == "node  node1  not seen yet  lrm not seen yet  lock free, token 0  heartbeat 0"
+    assert lines[-1] == "warning  no master is elected; none is needed without services"
+
+
+def test_empty_store(cluster: FakeCluster) -> None:
+    cluster.write(members=None, settings=None)
+    assert cluster.run_json("status")["nodes"] == {}
+    assert "store   answered" in cluster.run_ok("status")
+
+
+def test_json_report(busy_cluster: FakeCluster) -> None:
+    report = busy_cluster.run_json("status")
+    assert report["directory"] == str(busy_cluster.directory)
+    assert report["master"] == {"node": "node2", "active": False, "token": 7, "renewals": 30, "last_seen_s": None}
+    assert report["nodes"]["node2"]["lrm"] == {"mode": "restart", "generation": 2}
+    assert report["nodes"]["node2"]["lock"] == {"owner": "node2", "token": 3}
+    assert report["nodes"]["node2"]["heartbeat"] == report["revision"]
+    assert not report["nodes"]["node4"]["member"]
+    assert report["nodes"]["node1"]["maintenance_requested"]
+    assert report["commands"] == [{"id": 9, "text": "stop proc:a 10"}]
+    assert report["services"]["proc:b"] == {
+        "followed": False,
+        "members": [],
+        "start_order": None,
+        "last_failure": None,
+        "state": "migrate",
+        "node": "node1",
+        "target": "node2",
+        "requested": "started",
+        "running": False,
+        "restart": None,
+        "failed_nodes": [],
+        "failed_cycles": 0,
+        "problem": None,
+        "exits": 0,
+        "maintenance_node": None,
+        "request_id": "2",
+        "outcome": None,
+        "comment": "",
+        "returns_to": None,
+        "conflict": None,
+        "found": {},
+    }
+    assert report["services"]["proc:g"]["requested"] is None
+    assert report["services"]["proc:new"]["state"] is None
+
+
+@pytest.mark.parametrize(
+    ("record", "lrm", "text"),
+    [
+        (
+            {"failed_nodes": ["node1"]},
+            {},
+            "proc:a could not be started on node1; next attempt now; last failure on node2",
+        ),
+        ({}, {"tries": 9}, "proc:a could not be started on node2; next attempt in "),
+        ({"failed_cycles": 9}, {}, "proc:a could not be started on any node; next attempt in "),
+        (
+            {"running": True},
+            {"outcome": "unknown"},
+            "proc:a cannot be monitored on node2, so it is left running and checked again: no space left",
+        ),
+        ({"running": True}, {"outcome": "success"}, ""),
+    ],
+)
+def test_problem_of_a_service(
+    active_cluster: FakeCluster, record: dict[str, Any], lrm: dict[str, Any], text: str
+) -> None:
+    problem = Problem("no space left", time_of_day_s(), lrm.get("tries", 0))
+    results = {"1": lrm["outcome"]} if "outcome" in lrm else {}
+    status = {
+        "nodes": {"node2": "online"},
+        "services": {"proc:a": {**RECORDS["proc:a"], "running": False, "node": "node2", **record}},
+    }
+    active_cluster.write(
+        **{STATUS: status, lrm_key("node2"): dump(LrmStatus("active", 0, results, problems={"proc:a": problem}))}
+    )
+    report = active_cluster.run_json("status")
+    assert (report["services"]["proc:a"]["problem"] or "").startswith(text)
+    assert bool(report["services"]["proc:a"]["problem"]) == bool(text)
+
+
+def test_text_report(active_cluster: FakeCluster) -> None:
+    lines = [" ".join(line.split()) for line in active_cluster.run_ok("status").splitlines()]
+    for line in (
+        "master node2, token 7",
+        "node node1 maintenance, maintenance requested lrm not seen yet lock free, token 0 heartbeat 0",
+        "node node3 fence lrm not seen yet lock held for fencing, token 5 heartbeat 0",
+        "service proc:a started, running node1 requested started",
+        "service proc:b migrate node1 -> node2 requested started",
+        "service proc:c error node2 requested started failed on node1, node2",
+        "service proc:g started node2 requested nothing: removed failed on node1",
+        "service proc:new new node1 requested started",
+        "service proc:own ignored node1 requested ignored",
+        "command 9: stop proc:a 10",
+    ):
+        assert line in lines
+    assert any(line.startswith("node node2 online lrm restart lock held by node2, token 3") for line in lines)
+
+
+@pytest.mark.parametrize(
+    ("versions", "restart_version", "shown"),
+    [
+        ({}, 0, "changes wait for a restart"),
+        ({"proc:a": 1}, 1, "changes wait for a restart"),
+        ({"proc:a": 1}, 2, "restart requested"),
+        ({"proc:a": 2}, 2, ""),
+    ],
+)
+def test_pending_restarts(cluster: FakeCluster, versions: dict[str, int], restart_version: int, shown: str) -> None:
+    cluster.write(
+        **{
+            RESOURCES: {"proc:a": resource("node1", version=2, restart_version=restart_version)},
+            STATUS: {"services": {"proc:a": {"state": "started", "node": "node1", "request_id": "1", "running": True}}},
+            "lrm/node1": dump(LrmStatus("active", 0, {"1": "success"}, versions)),
+        }
+    )
+    (line,) = [line for line in cluster.run_ok("status").splitlines() if line.startswith("service")]
+    assert line.partition("requested started")[2].strip() == shown
+    assert bool(cluster.run_json("status")["services"]["proc:a"]["restart"]) == bool(shown)
+
+
+def test_warnings(active_cluster: FakeCluster) -> None:
+    assert active_cluster.run_json("status")["warnings"] == [
+        "node1 is in maintenance until `hacore node-maintenance disable node1`",
+        "node3 is being fenced: its services are recovered when its lock has expired",
+        "node4 is not online; if it is powered on, run `hacore doctor` there",
+        "the maintenance of node1 waits for proc:a to leave; see `hacore why waiting proc:a`",
+        "the maintenance of node1 waits for proc:b to leave; see `hacore why waiting proc:b`",
+        "proc:c is in error and not managed; fix the cause (`hacore why waiting proc:c`), "
+        "then run `hacore set proc:c --state disabled`",
+        "proc:d cannot be recovered: no allowed node is online; see `hacore why waiting proc:d`",
+        "proc:e waits for node3 to be fenced",
+        "proc:f is frozen until the LRM of node2 is active again",
+        "proc:g could not be started on node1; see `hacore logs proc:g` and `hacore why waiting proc:g`",
+        "proc:h is in error and could not be stopped; fix the cause (`hacore why waiting proc:h`), "
+        "then run `hacore set proc:h --state stopped`",
+        "proc:new has not been processed by a master yet",
+    ]
+    lines = active_cluster.run_ok("status").splitlines()
+    assert [line for line in lines if line.startswith("warning")] == lines[-12:]
+
+
+def test_active_master(active_cluster: FakeCluster) -> None:
+    report = active_cluster.run_json("status")
+    assert report["master"]["active"]
+    assert report["outdated"] == []
+
+
+def test_dead_master_is_not_shown_as_active(busy_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hacore.local.cluster.call_cluster", lambda *_, **__: {"nodes": {}})
+    busy_cluster.put(heartbeat_key("node2"), {"by": "crm", "at_s": time.time() - 3 * 3600})
+    assert not busy_cluster.run_json("status")["master"]["active"]
+    lines = [" ".join(line.split()) for line in busy_cluster.run_ok("status").splitlines()]
+    assert lines[0].startswith("warning no master is active: this is the last known state, 3 h old; no services are")
+    assert "master was node2, token 7" in lines
+    assert "service proc:a was started, running node1 requested started" in lines
+    assert sum("no master" in line for line in lines) == 1
+
+
+def test_service_that_was_stopped_for_a_reboot(active_cluster: FakeCluster) -> None:
+    active_cluster.put("lrm/node2", {"mode": "restart", "generation": 2, "results": {"6": "success"}})
+    assert (
+        "proc:f was stopped for a reboot of node2, and starts elsewhere if node2 does not return in time"
+        in active_cluster.run_json("status")["warnings"]
+    )
+
+
+@pytest.mark.parametrize(("age_s", "text"), [(0.4, "0 s"), (119, "119 s"), (7100, "118 min"), (1e6, "12 days")])
+def test_format_age(age_s: float, text: str) -> None:
+    assert format_age(age_s) == text
+
+
+def test_stopped_local_cluster(busy_cluster: FakeCluster) -> None:
+    (warning,) = busy_cluster.run_json("status")["outdated"]
+    assert warning == "the local cluster is not running, so this is the last known state; run `hacore local up`"
+
+
+def test_disarmed_cluster(busy_cluster: FakeCluster) -> None:
+    status = busy_cluster.value(STATUS)
+    busy_cluster.put(STATUS, {**status, "disarm": {"mode": "ignore", "state": "disarming"}})
+    report = busy_cluster.run_json("status")
+    assert report["disarm"] == {"mode": "ignore", "state": "disarming"}
+    assert any(it.startswith("the cluster is disarming: no service is") for it in report["warnings"])
+    assert not any("frozen" in it for it in report["warnings"])
+    assert "disarm  disarming, mode ignore" in busy_cluster.run_ok("status").splitlines()
+
+
+def test_local_cluster_power_states(busy_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    machines = {"node1": {"power": "on"}, "node2": {"power": "off"}, "node3": {"power": "off"}}
+    monkeypatch.setattr("hacore.local.cluster.call_cluster", lambda *_, **__: {"nodes": machines})
+    report = busy_cluster.run_json("status")
+    assert report["local_cluster"] == {"power": {"node1": "on", "node2": "off", "node3": "off"}}
+    assert not any("local cluster" in it for it in report["warnings"])
+    assert "local   running, off: node2, node3" in busy_cluster.run_ok("status").splitlines()
+
+
+@pytest.mark.parametrize(
+    ("key", "value"),
+    [
+        (STATUS, {"services": {"proc:a": {"node": "node1"}}}),
+        ("resources", {"proc:a": {"node": "node1", "state": "running"}}),
+        ("members", "node1"),
+        ("commands", {"queue": 1}),
+        ("lrm/node1", {"mode": 1}),
+    ],
+)
+def test_invalid_document_is_reported_with_the_rest(cluster: FakeCluster, key: str, value: object) -> None:
+    cluster.put(key, value)
+    (invalid,) = cluster.run_json("status")["invalid"]
+    assert invalid["document"] == key
+
+
+def test_watch_refreshes_until_ctrl_c(cluster: FakeCluster) -> None:
+    words = [sys.executable, "-m", "hacore", "-C", str(cluster.directory), "status", "--watch"]
+    restore_ctrl_c = ["env", "--default-signal=INT"]  # a shell's background jobs ignore it
+    with subprocess.Popen([*restore_ctrl_c, *words], stdout=subprocess.PIPE, text=True) as process:
+        assert process.stdout
+        revisions = []
+        for line in process.stdout:
+            if line.startswith("store"):
+                revisions.append(line)
+                cluster.put("settings", {"rebalance_threshold": len(revisions)})
+            if len(revisions) == 2:
+                break
+        process.send_signal(signal.SIGINT)
+        assert process.wait(60) == 0
+    assert revisions[0] != revisions[1]
+    assert cluster.run("status", "--watch", "--json").exit_code == 2
+
+
+def test_status_explains_rules_that_are_not_followed_and_delayed_returns(cluster: FakeCluster) -> None:
+    home = {"type": "node-affinity", "resources": ["proc:a"], "nodes": {"node1": 0}}
+    alone = {"type": "resource-affinity", "resources": ["proc:a"], "affinity": "positive"}
+    cluster.put(RESOURCES, {"proc:a": resource("node2")})
+    cluster.put(RULES, {"home": home, "alone": alone})
+    record = {"state": "started", "node": "node2", "request_id": "1", "running": True}
+    status = {"nodes": dict.fromkeys(NODES, "online"), "services": {"proc:a": record}}
+    later = "proc:a returns to node1 when node1 has been online for a while, because it has failed recently"
+    cluster.put(STATUS, {**status, "failures": {"node1": {"": 1}}})
+    warnings = cluster.run_json("status")["warnings"]
+    assert later in warnings
+    assert "rule alone is not followed: it names one resource only; see `hacore rules check`" in warnings
+    cluster.put(STATUS, {**status, "failures": {"node3": {"": 1}}})
+    assert later not in cluster.run_json("status")["warnings"]
+
+
+def test_new_service_on_an_offline_node_is_explained(cluster: FakeCluster) -> None:
+    cluster.put(RESOURCES, {"proc:a": resource("node2")})
+    record = {"state": "new", "node": "node2", "request_id": "1"}
+    cluster.put(STATUS, {"nodes": {"node2": "unknown"}, "services": {"proc:a": record}})
+    assert any(line.startswith("proc:a waits for node2") for line in cluster.run_json("status")["warnings"])
+
+
+def test_service_on_a_node_that_does_not_exist(cluster: FakeCluster) -> None:
+    """As after a typing error in a document that was written by another tool."""
+    cluster.put(STATUS, {"services": {"proc:a": {"state": "new", "node": "typo", "request_id": "1"}}})
+    cluster.put(RESOURCES, {"proc:a": resource("typo")})
+    assert "proc:a is not started, because typo is not a node of this cluster" in cluster.run_ok("status")
+
+
+def test_timing_with_which_no_node_can_start(cluster: FakeCluster) -> None:
+    cluster.put(RESOURCES, {"proc:a": resource("node1")})
+    cluster.put(SETTINGS, {"timing": {"lock_ttl_s": 1}})
+    (invalid,) = cluster.run_json("status")["invalid"]
+    assert (invalid["document"], invalid["path"]) == (SETTINGS, ["timing"])
+    assert "unsafe: lock_ttl_s" in invalid["reason"]
+    cluster.run_ok("settings", "set", "timing.lock_ttl_s=")
+    assert cluster.run_json("status")["invalid"] == []
+
+
+def test_active_master_and_unreadable_services(active_cluster: FakeCluster) -> None:
+    active_cluster.put(RESOURCES, "hello")
+    lines = active_cluster.run_ok("status").splitlines()
+    assert "master  node2, token 7" in lines
+    (service,) = [line.split() for line in lines if line.startswith("service  proc:a")]
+    assert service[-2:] == ["requested", "unknown"]
+    assert any("run `hacore document set resources VALUE`" in line for line in lines)
+
+
+@pytest.mark.parametrize(
+    ("record", "warning"),
+    [
+        ({"state": "relocate", "target": "node2", "failed_nodes": ["node1"]}, "last failure on node1: disk is locked"),
+        ({"node": "node2", "failed_nodes": ["node1"]}, "last failure on node1: disk is locked"),
+        ({"state": "error"}, "last failure of proc:a on node1: disk is locked"),
+        ({"state": "error", "target": "node2"}, "proc:a may run on node1 or node2"),
+        ({"node": "node3", "running": True}, "the maintenance of node3 waits for proc:a to leave"),
+    ],
+)
+def test_obstacles_are_explained(cluster: FakeCluster, record: dict[str, object], warning: str) -> None:
+    nodes = {"node1": "online", "node2": "online", "node3": "maintenance"}
+    record = {"state": "started", "node": "node1", "request_id": "1", **record}
+    cluster.put(RESOURCES, {"proc:a": resource(str(record["node"]))})
+    cluster.put(STATUS, {"nodes": nodes, "services": {"proc:a": record}})
+    cluster.put("lrm/node1", {"problems": {"proc:a": {"reason": "disk is locked", "at_s": 1.0}}})
+    assert warning in cluster.run_ok("status")
+
+
+def test_refusal_shows_its_age(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hacore.cli.services.time_of_day_s", lambda: 1000.0)
+    monkeypatch.setattr("hacore.cli.status.time_of_day_s", lambda: 1300.0)
+    cluster.run_ok("node-maintenance", "enable", "node2")
+    cluster.run_round({}, frozenset({"node1"}))
+    assert "node2 is not online  5 min ago" in cluster.run_ok("status")

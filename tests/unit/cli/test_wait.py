@@ -1,0 +1,34 @@
+"""``--wait`` reports why a command has not reached its goal."""
+
+import pytest
+
+from hacore.cli.wait import Progress, move_progress, stop_progress
+from hacore.documents.schema import Resource, ServiceRecord
+from hacore.protocol.requests import Problem
+from tests.unit.manager.cluster_state import WEB, ClusterState
+
+
+@pytest.mark.parametrize("node", ["n1", "n2"])
+def test_failed_move_has_the_reason_of_source_or_target(node: str) -> None:
+    cluster = ClusterState()
+    cluster.add_service(WEB, ServiceRecord("started", "n1", "1"))
+    cluster.lrms[node].problems[WEB] = Problem("no route", 1.0)
+    text = f"proc:web: started on n1 (the move to n2 failed on {node}: no route)"
+    assert move_progress(WEB, "n2")(cluster.snapshot()) == Progress(text, done=False)
+
+
+def test_failed_stop_has_a_reason() -> None:
+    cluster = ClusterState()
+    cluster.add_service(WEB, ServiceRecord("error", "n1", "1"), Resource("n1", "stopped"))
+    cluster.lrms["n1"].problems[WEB] = Problem("no route", 1.0)
+    assert stop_progress(WEB)(cluster.snapshot()).text.endswith("(it may still run): no route")
+
+
+@pytest.mark.parametrize(("node", "done"), [("n2", True), ("n3", False)])
+def test_move_from_a_lost_node_waits_for_the_recovery(node: str, done: bool) -> None:
+    cluster, goal = ClusterState(), move_progress(WEB, "n2")
+    cluster.add_service(WEB, ServiceRecord("fence", "n1", "1"))
+    assert goal(cluster.snapshot()).done is None
+    cluster.add_service(WEB, ServiceRecord("stopped", node, "2"))
+    progress = goal(cluster.snapshot())
+    assert (progress.done, "repeat the command" in progress.text) == (done, not done)

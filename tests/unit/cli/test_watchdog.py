@@ -1,0 +1,195 @@
+"""hacore watchdog."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from hacore.cli.watchdog import RESET_TEST_COMMAND
+from hacore.config.machine import load_config
+from hacore.drivers.watchdogs import sysfs
+from hacore.drivers.watchdogs.reset_log import LOG_PATH
+from hacore.linux.clock import boot_id, now_s
+from tests.support.needs import needs_fuse
+from tests.system.drivers.watchdog_machine import ROOT, WatchdogMachine, wait_until, watchdog_machine
+from tests.unit.cli.fake_cluster import FakeCluster
+
+
+@pytest.fixture
+def root_without_watchdog(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The root of a machine without a watchdog, whose configuration selects the watchdog automatically."""
+    root = cluster.directory / "machine"
+    root.mkdir()
+    monkeypatch.setattr(sysfs, "SYSTEM_ROOT", root)
+    configure(cluster, "auto")
+    return root
+
+
+@pytest.fixture
+def stack() -> Iterator[ExitStack]:
+    with ExitStack() as stack:
+        yield stack
+
+
+def configure(cluster: FakeCluster, device: str) -> None:
+    (cluster.directory / "hacore.toml").write_text(f'[watchdog]\ndevice = "{device}"\n')
+    cluster.put("settings", {"timing": {"hardware_s": 4}})
+
+
+def attach(stack: ExitStack, root: Path, **settings: Any) -> WatchdogMachine:
+    return stack.enter_context(watchdog_machine(root, **settings))
+
+
+def read_problem(cluster: FakeCluster) -> str:
+    """Return the problem, which the command reports in JSON, on stderr and with its exit code."""
+    result = cluster.run("watchdog", "status", "--json")
+    assert result.exit_code == 1
+    problem: str = json.loads(result.stdout)["problem"]
+    assert result.stderr == f"hacore: {problem}\n"
+    return problem
+
+
+def test_missing_watchdog_names_the_module_to_load(cluster: FakeCluster, root_without_watchdog: Path) -> None:
+    modules = root_without_watchdog / "lib/modules" / os.uname().release
+    device = root_without_watchdog / "sys/bus/acpi/devices/IPI0001:00"
+    for directory in (modules, device):
+        directory.mkdir(parents=True)
+    (modules / "modules.alias").write_text("alias acpi*:IPI0001:* ipmi_si\n")
+    (device / "modalias").write_text("acpi:IPI0001:\n")
+    assert read_problem(cluster) == "there is no watchdog: modprobe ipmi_watchdog or softdog"
+    configure(cluster, f"{root_without_watchdog}/dev/watchdog0")
+    assert "there is no such device: modprobe ipmi_watchdog or softdog" in read_problem(cluster)
+    assert "No such file" in cluster.run_refused("watchdog", "test")
+
+
+@pytest.mark.usefixtures("root_without_watchdog")
+def test_local_cluster_has_emulated_watchdogs(cluster: FakeCluster) -> None:
+    (cluster.directory / "hacore.toml").unlink()
+    assert "emulated" in cluster.run_ok("watchdog", "status")
+    assert "name a device" in cluster.run_refused("watchdog", "test")
+
+
+@needs_fuse
+def test_hardware_is_used_before_softdog(cluster: FakeCluster, root_without_watchdog: Path, stack: ExitStack) -> None:
+    attach(stack, root_without_watchdog, identity="i6300ESB timer", min_timeout_s=2)
+    text = cluster.run_ok("watchdog", "status")
+    assert f"hacore uses {root_without_watchdog}/dev/watchdog0: the first that is not softdog" in text
+    assert "i6300ESB timer" in text
+    assert "never seen to reset this machine" in text
+    assert "2 s to 600 s" in text
+    assert "WARNING" not in text
+    report = cluster.run_json("watchdog", "status")
+    assert (report["uses"], report["problem"], report["warning"]) == (
+        f"{root_without_watchdog}/dev/watchdog0",
+        "",
+        None,
+    )
+
+
+@needs_fuse
+def test_softdog_is_the_fallback_with_a_warning(
+    cluster: FakeCluster, root_without_watchdog: Path, stack: ExitStack
+) -> None:
+    attach(stack, root_without_watchdog, identity="Software Watchdog")
+    text = cluster.run_ok("watchdog", "status")
+    assert "softdog, because there is no other" in text
+    assert (
+        "WARNING: softdog is a timer in the kernel: it does not reset the machine if the kernel itself panics or hangs"
+        in text
+    )
+
+
+@needs_fuse
+def test_unusable_watchdog(cluster: FakeCluster, root_without_watchdog: Path, stack: ExitStack) -> None:
+    machine = attach(stack, root_without_watchdog, min_timeout_s=3)
+    cluster.put("settings", {"timing": {"hardware_s": 2}})
+    assert "can be from 3 to 600 s, not 2 s; stop the cluster and set" in read_problem(cluster)
+    cluster.put("settings", {"timing": {"hardware_s": 4}})
+    holder = os.open(machine.device, os.O_WRONLY)
+    assert f"process {os.getpid()} (" in read_problem(cluster)
+    assert f"{os.getpid()} (" in cluster.run("watchdog", "status").stdout
+    os.close(holder)
+    assert "the process that armed it has died" in read_problem(cluster)
+    os.write(holder := os.open(machine.device, os.O_WRONLY), b"V")
+    os.close(holder)
+    cluster.run_ok("watchdog", "status")
+    (root_without_watchdog / "fuse/nowayout").write_text("1")
+    assert "nowayout=0" in read_problem(cluster)
+
+
+@needs_fuse
+def test_test_feeds_and_closes_the_watchdog(
+    cluster: FakeCluster, root_without_watchdog: Path, stack: ExitStack
+) -> None:
+    machine = attach(stack, root_without_watchdog, identity="i6300ESB timer", boot_status=0x20)
+    seen = cluster.run_json("watchdog", "test")
+    assert (seen["identity"], seen["asked_s"], seen["timeout_s"], seen["disarmed"]) == (
+        "i6300ESB timer",
+        4,
+        4,
+        True,
+    )
+    assert seen["left_s"] == [[2, 3]] * 3
+    assert seen["last_boot"] == ["the watchdog reset the machine"]
+    assert machine.expired_s() is None
+    assert "can be from 1 to 600 s, not 601 s" in cluster.run_refused("watchdog", "test", "--timeout", "601")
+
+
+@needs_fuse
+def test_reset_needs_confirmation_and_can_be_cancelled(
+    cluster: FakeCluster, root_without_watchdog: Path, stack: ExitStack
+) -> None:
+    machine = attach(stack, root_without_watchdog)
+    assert cluster.run("watchdog", "test", "--reset").exit_code == 1, "not confirmed"
+    assert machine.state() == "inactive"
+    command = [sys.executable, "-m", "hacore", "watchdog", "test", str(machine.device), "--reset", "--yes"]
+
+    def start(timeout_s: int) -> subprocess.Popen[bytes]:
+        process = subprocess.Popen(
+            [*command, "--timeout", str(timeout_s)], cwd=ROOT, start_new_session=True, stderr=subprocess.DEVNULL
+        )
+        machine.set_victim(process.pid)
+        wait_until(lambda: machine.state() == "active")
+        return process
+
+    log = root_without_watchdog / LOG_PATH
+    process = start(60)
+    wait_until(lambda: "waited_s" in log.read_text())
+    process.terminate()
+    assert process.wait(5) == 1
+    assert machine.state() == "inactive"
+    assert '"end":"interrupted"' in log.read_text()
+    assert f"Only a reset proves that it works: {RESET_TEST_COMMAND}" in cluster.run_ok("watchdog", "status")
+    process, armed_s = start(1), now_s()
+    assert process.wait(10) == -signal.SIGKILL
+    assert 0.5 < (machine.expired_s() or 0) - armed_s < 3
+    wait_until(lambda: machine.state() == "inactive")
+    log.write_text(log.read_text().replace(boot_id(), "the boot before"))
+    text = cluster.run_ok("watchdog", "status")
+    assert "the first that was seen to reset this machine" in text
+    assert re.search(r"reset after \d\.\d s on \d{4}-\d\d-\d\d", text)
+
+
+@needs_fuse
+def test_watchdog_that_fails_the_reset_test_is_refused(
+    cluster: FakeCluster, root_without_watchdog: Path, stack: ExitStack
+) -> None:
+    """The emulated hardware has no victim here."""
+    machine = attach(stack, root_without_watchdog)
+    result = cluster.run("watchdog", "test", "--reset", "--yes", "--timeout", "1")
+    assert result.exit_code == 1
+    assert "it has not reset this machine; hacore will not use it" in result.stderr
+    assert machine.state() == "inactive"
+    assert re.search(r"its last test ended with no reset within \d s on .*; use another", read_problem(cluster))
+    with pytest.raises(OSError, match="no reset within"):
+        load_config(cluster.directory).watchdog.open(cluster.directory, 4.0)

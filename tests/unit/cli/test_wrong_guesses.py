@@ -1,0 +1,108 @@
+"""Command lines that users of Pacemaker and Proxmox VE HA try first: each changes nothing, and shows what to type."""
+
+import re
+from pathlib import Path
+
+import click
+import pytest
+
+from hacore.cli import COMMANDS, main
+from hacore.cli.suggestions import EQUIVALENTS, FOREIGN_OPTIONS, FOREIGN_SETTINGS
+from tests.unit.cli.fake_cluster import FakeCluster
+
+ROOT = Path(__file__).parents[3]
+GUESSES = {
+    "add web --command x": "--node: The node that runs the service now",
+    "add web --node node1": "such as proc:web",
+    "add vm:100 --group fast": "hacore rules add ID SERVICE --on",
+    "add vm:100 --max_restart 2": "--max-restart",
+    "add vm:100 --max_relocate 2": "tries all nodes",
+    "add ocf:vip ip=192.0.2.7 --node node1": "--set parameters.ip=192.0.2.7",
+    "add systemd:nginx --node node1": "unit",
+    "create vip ocf:heartbeat:IPaddr2": "hacore add",
+    "update proc:web --command x": "hacore set",
+    "set proc:web --port 8002": "--command TEXT --restart now",
+    "set proc:web --node node2": "hacore migrate",
+    "set proc:web --state enabled": "--state started",
+    "set proc:web migration-threshold=3": "--max-restart N",
+    "restart web": "write proc:web",
+    "logs web": "write proc:web",
+    "restart proc:db": "hacore start proc:db",
+    "relocate proc:web node1": "hacore restart proc:web",
+    "migrate proc:web": "hacore migrate proc:web node2",
+    "power off node1": "hacore local power NODE off",
+    "local power off node1": "hacore local power NODE off",
+    "local down": "Ctrl-C",
+    "rules add resource-affinity r --resources proc:web,proc:db --affinity negative": "--apart",
+    "rules add node-affinity r --resources proc:web --nodes node1:2": "--on NODE=PRIORITY",
+    "rules add proc:web proc:db --apart": "hacore rules add ID proc:web proc:db",
+    "rules add r proc:web --on node1:2": "such as node1=2",
+    "constraint order web then db": "--after SERVICE",
+    "resource group add g web db": "hacore add group:NAME",
+    "resource group remove g web": "hacore set group:NAME --members",
+    "resource ungroup g": "hacore remove group:NAME",
+    "add group:g --node node1 --members proc:web,proc:db": "--set web.KEY=VALUE",
+    "restart proc:web --wait": "--wait 60",
+    "logs proc:web --tail 5": "-n 100",
+    "config web": "write proc:web",
+    "settings set call_timeout_s=0.5": "write timing.call_timeout_s=0.5",
+    "why restarted proc:web": "hacore why waiting SERVICE",
+    "rules list": "`hacore rules`",
+    "groupadd fast --nodes node1": "--on NODE=PRIORITY",
+    "constraint colocation add web with db": "--together",
+    "constraint location web prefers node1": "--on NODE=PRIORITY",
+    "list": "hacore status",
+    "move proc:web node2": "hacore migrate",
+    "delete proc:web": "hacore remove SERVICE --stop",
+    "cleanup proc:web": "--state disabled`, then `hacore start",
+    "standby node1": "node-maintenance enable NODE",
+    "maintenance node1": "node-maintenance enable NODE",
+    "node standby node1": "node-maintenance enable NODE",
+    "node list": "hacore status",
+    "node-maintenance node1": "Commands: disable, enable",
+    "crm-command node-maintenance enable node1": "`hacore node-maintenance`",
+    "crm-command disarm-ha freeze": "`hacore disarm`",
+    "resource": "hacore status",
+    "resource create web systemd:nginx": "hacore add",
+    "resource update web port=1": "hacore set",
+    "resource restart web": "hacore restart",
+    "pcs resource unmanage web": "--state ignored",
+    "resource promote db": "one copy of each service",
+    "cluster stop": "systemctl stop hacore",
+    "cluster node add node4": "hacore member add NODE",
+    "stonith confirm node1": "hacore fencing confirm NODE",
+    "property set maintenance-mode=true": "hacore disarm",
+    "settings set stonith-enabled=false": "watchdogs always fence",
+    "why proc:web": "hacore why waiting proc:web",
+    "status --full": "hacore status --json",
+    "status -C here": "hacore -C DIR",
+    "stauts": "`hacore status`",
+    "stanbdy node1": "node-maintenance enable NODE",
+    "xyzzy": "hacore --help",
+}
+"""A part of the answer, by command line."""
+
+
+@pytest.mark.parametrize("guess", GUESSES)
+def test_wrong_guess_is_answered(populated_cluster: FakeCluster, guess: str) -> None:
+    before = populated_cluster.snapshot()
+    result = populated_cluster.run(*guess.split())
+    assert result.exit_code in {1, 2}
+    assert GUESSES[guess] in result.stderr
+    assert populated_cluster.snapshot() == before
+
+
+def test_suggested_commands_options_and_pages_exist() -> None:
+    advice = " ".join((*EQUIVALENTS.values(), *FOREIGN_OPTIONS.values(), *FOREIGN_SETTINGS.values()))
+    for line in re.findall(r"`hacore (.*?)`", advice):
+        command: click.Command | None = main
+        for word in line.split():
+            assert command is not None
+            ctx = click.Context(command)
+            if word.startswith("-"):
+                assert any(word in (*it.opts, *it.secondary_opts) for it in command.get_params(ctx)), line
+            elif isinstance(command, click.Group):
+                command = command.get_command(ctx, word)
+                assert command is not None, line
+    assert all((ROOT / page).exists() for page in re.findall(r"docs/\S+\.md", advice))
+    assert not EQUIVALENTS.keys() & COMMANDS.keys()

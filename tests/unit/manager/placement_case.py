@@ -1,0 +1,47 @@
+"""Nodes, services and rules for tests of placement."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from hacore.documents.rules import Rule, compile_rules
+from hacore.documents.schema import Capacity, DynamicStats, NodeFailure, ServiceRecord, StaticStats, Usage
+from hacore.manager.placement.load import Load
+from hacore.manager.placement.selection import Placement
+
+NODES = ("n1", "n2", "n3")
+GIB = 2**30
+
+
+def record(
+    node: str = "n1", *, state: str = "started", to: str = "", failed: str = "", maintenance_node: str = ""
+) -> ServiceRecord:
+    return ServiceRecord(state, node, "1", to, failed_nodes=failed.split(), maintenance_node=maintenance_node)
+
+
+def running_record(node: str) -> ServiceRecord:
+    return ServiceRecord("started", node, "1", running=True)
+
+
+@dataclass
+class PlacementCase:
+    """Three nodes of 16 processors and 64 GiB, all online. Each test changes what it needs."""
+
+    online: list[str] = field(default_factory=lambda: list(NODES))
+    records: dict[str, ServiceRecord] = field(default_factory=dict)
+    rules: dict[str, Rule] = field(default_factory=dict)
+    scheduler: str = "basic"
+    static: StaticStats = field(default_factory=lambda: StaticStats({node: Capacity(16, 64 * GIB) for node in NODES}))
+    dynamic: DynamicStats = field(default_factory=lambda: DynamicStats({node: Usage() for node in NODES}))
+
+    recent_failures: frozenset[NodeFailure] = frozenset()
+
+    def load(self) -> Load:
+        return Load(self.scheduler, self.online, self.static, self.dynamic)
+
+    def placement(self) -> Placement:
+        return Placement(compile_rules(self.rules, NODES), self.load(), self.records, self.recent_failures)
+
+
+def fill_nodes(counts: Mapping[str, int]) -> dict[str, ServiceRecord]:
+    """Records that put the given number of services on each node."""
+    return {f"ct:{node}-{number}": record(node) for node, count in counts.items() for number in range(count)}

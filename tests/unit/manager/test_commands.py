@@ -1,0 +1,278 @@
+"""Commands are checked when they are queued; one that cannot be carried out is refused without other effects."""
+
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from hacore.documents.schema import (
+    COMMANDS,
+    RULES,
+    STATUS,
+    Command,
+    Commands,
+    Disarm,
+    LrmStatus,
+    Resource,
+    ServiceRecord,
+    commands_of,
+    dump,
+    lrm_key,
+    status_of,
+)
+from hacore.manager.commands import COMMAND_ARGUMENTS, CommandError, append, parse_command
+from hacore.manager.dry_run import with_documents
+from hacore.manager.round_state import MAX_REFUSALS
+from hacore.protocol.names import InvalidNameError
+from hacore.protocol.requests import Document, Snapshot
+from tests.unit.manager.cluster_state import (
+    MASTER_NODE,
+    VM,
+    WEB,
+    ClusterState,
+    apply_decision,
+    decide,
+    event_kinds,
+    only_event,
+    run_until_idle,
+)
+
+# ------------------------------------------------------------------------------------------- when it is written
+
+
+@pytest.mark.parametrize(
+    ("text", "words"),
+    [
+        ("migrate proc:web n2", ["migrate", "proc:web", "n2"]),
+        ("  relocate   vm:100 n2\n", ["relocate", "vm:100", "n2"]),
+        ("stop proc:web 0", ["stop", "proc:web", "0"]),
+        ("enable-node-maintenance n1", ["enable-node-maintenance", "n1"]),
+        ("disable-node-maintenance n1", ["disable-node-maintenance", "n1"]),
+        ("fence n1", ["fence", "n1"]),
+        ("confirm-off n1 17", ["confirm-off", "n1", "17"]),
+        ("disarm-ha ignore", ["disarm-ha", "ignore"]),
+        ("arm-ha", ["arm-ha"]),
+    ],
+)
+def test_command_is_split_into_verb_and_arguments(text: str, words: list[str]) -> None:
+    assert parse_command(text) == words
+
+
+def test_every_command_of_the_grammar_is_tested() -> None:
+    others = ["migrate", "relocate", "stop", "fence", "confirm-off", "disarm-ha", "arm-ha"]
+    assert set(COMMAND_ARGUMENTS) == {*others, "enable-node-maintenance", "disable-node-maintenance"}
+
+
+@pytest.mark.parametrize(
+    ("text", "problem", "words"),
+    [
+        ("", CommandError, "unknown command ''"),
+        ("reboot n1", CommandError, "unknown command 'reboot'; known commands: migrate, "),
+        ("Migrate proc:web n2", CommandError, "unknown command"),
+        ("migrate proc:web", CommandError, "write: migrate SID NODE"),
+        ("migrate proc:web n2 n3", CommandError, "write: migrate SID NODE"),
+        ("arm-ha now", CommandError, "write: arm-ha"),
+        ("migrate web n2", InvalidNameError, "bad service id 'web'"),
+        ("migrate proc:web N2", InvalidNameError, "bad node name 'N2'"),
+        ("confirm-off n1 now", CommandError, "bad revision 'now'"),
+        ("stop proc:web soon", CommandError, "bad timeout 'soon'"),
+        ("stop proc:web -1", CommandError, "bad timeout '-1'"),
+        ("stop proc:web 1.5", CommandError, "bad timeout '1.5'"),
+        ("disarm-ha", CommandError, "write: disarm-ha MODE"),
+        ("disarm-ha off", CommandError, "bad mode 'off'"),
+        ("enable-node-maintenance ../n1", InvalidNameError, "bad node name"),
+    ],
+)
+def test_malformed_command_is_refused_with_its_reason(text: str, problem: type[ValueError], words: str) -> None:
+    with pytest.raises(problem) as refused:
+        parse_command(text)
+    assert str(refused.value).startswith(words)
+    assert "\n" not in str(refused.value)
+    with pytest.raises(problem):
+        append(Commands(), text)
+
+
+def test_commands_are_numbered_in_their_order() -> None:
+    queue = append(append(Commands(7, [Command(7, "arm-ha")]), "disarm-ha freeze"), "  stop  proc:web 5")
+    assert queue == Commands(9, [Command(7, "arm-ha"), Command(8, "disarm-ha freeze"), Command(9, "stop proc:web 5")])
+
+
+@given(st.text())
+def test_any_text_is_parsed_or_refused(text: str) -> None:
+    try:
+        words = parse_command(text)
+    except (CommandError, InvalidNameError):
+        return
+    assert parse_command(" ".join(words)) == words == text.split()
+
+
+# ---------------------------------------------------------------------------------------- when the master reads it
+
+
+def idle_cluster(
+    *, disarm: str = "", state: str = "started", requested_state: str = "started"
+) -> tuple[ClusterState, Snapshot]:
+    """A cluster in which the master has nothing to do: proc:web on n1, n2 not online."""
+    cluster = ClusterState()
+    cluster.add_service(WEB, ServiceRecord(state, "n1", "7", running=True), Resource("n1", requested_state))
+    cluster.lose_nodes("n2", condition="away")
+    cluster.lose_nodes("n4")
+    if disarm:
+        cluster.status.disarm = Disarm("freeze", disarm)
+    return cluster, run_until_idle(cluster.snapshot(), cluster.observations)
+
+
+def with_commands(snapshot: Snapshot, *texts: str) -> Snapshot:
+    """The documents with these commands in the queue, unchecked: the queue may be written by other programs."""
+    last = commands_of(snapshot).last_id
+    queue = [Command(last + number, text) for number, text in enumerate(texts, 1)]
+    document = Document(dump(Commands(last + len(texts), queue)), snapshot.revision + 1)
+    return Snapshot({**snapshot.documents, COMMANDS: document}, snapshot.revision + 1)
+
+
+@pytest.mark.parametrize(
+    ("text", "reason", "world"),
+    [
+        ("nonsense", "unknown command 'nonsense'", {}),
+        ("migrate proc:web", "write: migrate SID NODE", {}),
+        ("migrate proc:nope n3", "proc:nope is not managed", {}),
+        ("relocate proc:nope n3", "proc:nope is not managed", {}),
+        ("stop proc:nope 5", "proc:nope is not managed", {}),
+        ("migrate proc:web n2", "n2 is not online", {}),
+        ("relocate proc:web n9", "n9 is not online", {}),
+        ("migrate proc:web n1", "proc:web is on n1 already", {}),
+        ("relocate proc:web n1", "proc:web is on n1 already", {}),
+        ("migrate proc:web n3", "proc:web is in state error", {"state": "error"}),
+        ("stop proc:web 5", "proc:web is in state stopped", {"state": "stopped", "requested_state": "stopped"}),
+        (
+            "migrate proc:web n3",
+            "proc:web is in state request_stop",
+            {"state": "request_stop", "requested_state": "stopped"},
+        ),
+        ("migrate proc:web n3", "proc:web is in state freeze", {"disarm": "disarming"}),
+        ("enable-node-maintenance n2", "n2 is not online", {}),
+        ("enable-node-maintenance n9", "n9 is not online", {}),
+        ("enable-node-maintenance n1", "the cluster is disarmed", {"disarm": "disarming"}),
+        ("fence n9", "n9 is not a node of this cluster", {}),
+        ("fence n2", "no service is guarded on n2", {}),
+        ("fence n1", "no service is guarded on n1", {"state": "stopped", "requested_state": "disabled"}),
+        ("fence n1", "the cluster is disarmed", {"disarm": "disarming"}),
+        ("confirm-off n1 0", "n1 was online a moment ago", {}),
+        ("confirm-off n2 0", "n2 was online a moment ago", {}),
+        ("confirm-off n4 0", "the cluster is disarmed", {"disarm": "disarming"}),
+        ("confirm-off n4 7", "n4 has been running since it was confirmed to be off", {}),
+    ],
+)
+def test_impossible_command_is_refused_without_other_effects(text: str, reason: str, world: dict[str, Any]) -> None:
+    cluster, before = idle_cluster(**world)
+    asked = with_commands(before, text)
+    decision = decide(MASTER_NODE, asked, cluster.observations)
+    assert event_kinds(decision) == ["command_refused"]
+    refusal_fields = only_event(decision, "command_refused")
+    assert (refusal_fields["id"], refusal_fields["command"]) == (1, text)
+    assert refusal_fields["reason"].startswith(reason)
+    assert set(decision.writes) == {STATUS, COMMANDS}
+    assert decision.writes[COMMANDS] == {"last_id": 1, "queue": []}
+    refusals = decision.writes[STATUS].pop("refusals")
+    assert refusals == [{"id": 1, "text": text, "reason": refusal_fields["reason"]}]
+    assert decision.writes[STATUS] == before[STATUS].value
+
+
+def test_only_the_last_few_refusals_are_kept() -> None:
+    cluster, before = idle_cluster()
+    asked = with_commands(before, *(f"nonsense-{number}" for number in range(MAX_REFUSALS + 3)))
+    status = status_of(apply_decision(asked, decide(MASTER_NODE, asked, cluster.observations)))
+    assert [refusal.id for refusal in status.refusals] == [*range(4, MAX_REFUSALS + 4)]
+
+
+def test_refused_command_does_not_block_the_next() -> None:
+    cluster, before = idle_cluster()
+    asked = with_commands(before, "nonsense", "relocate proc:web n3", "stop proc:nope 1")
+    decision = decide(MASTER_NODE, asked, cluster.observations)
+    assert [each.fields["id"] for each in decision.events if each.kind == "command_refused"] == [1, 3]
+    assert status_of(apply_decision(asked, decision)).services[WEB].target == "n3"
+
+
+def test_command_is_pending_for_one_round() -> None:
+    cluster, before = idle_cluster()
+    asked = with_commands(before, "stop proc:web 5")
+    written = apply_decision(asked, decide(MASTER_NODE, asked, cluster.observations))
+    assert commands_of(written).queue == []
+    assert decide(MASTER_NODE, written, cluster.observations).events == ()
+
+
+def test_move_to_a_forbidden_node_is_refused() -> None:
+    cluster = ClusterState()
+    cluster.add_service(WEB, ServiceRecord("started", "n1", "1", running=True))
+    cluster.add_command(f"migrate {WEB} n2")
+    rule = {"type": "node-affinity", "resources": [WEB], "nodes": {"n1": 0}, "strict": True}
+    decision = decide(MASTER_NODE, with_documents(cluster.snapshot(), {RULES: {"home": rule}}), cluster.observations)
+    reason = only_event(decision, "command_refused")["reason"]
+    assert reason == f"a strict rule does not allow {WEB} on n2, only on n1"
+
+
+def test_service_that_could_not_leave_for_maintenance_stays_where_a_later_command_moves_it() -> None:
+    """It has never left its node, so there is none to which it returns."""
+    cluster = ClusterState()
+    cluster.add_service(WEB, ServiceRecord("relocate", "n1", "1", target="n2", maintenance_node="n1"))
+    cluster.lrms["n1"].results["1"] = "failed"
+    cluster.add_command("disable-node-maintenance n1")
+    snapshot = run_until_idle(cluster.snapshot(), cluster.observations)
+    command = {COMMANDS: dump(append(commands_of(snapshot), f"migrate {WEB} n2"))}
+    snapshot = run_until_idle(with_documents(snapshot, command), cluster.observations)
+    moving = status_of(snapshot).services[WEB]
+    assert (moving.state, moving.target) == ("relocate", "n2")
+    done = {lrm_key("n1"): dump(LrmStatus("active", 0, {moving.request_id: "success"}))}
+    arrived = status_of(run_until_idle(with_documents(snapshot, done), cluster.observations)).services[WEB]
+    assert (arrived.state, arrived.node) == ("started", "n2")
+
+
+@pytest.mark.parametrize("sid", [WEB, VM])
+def test_command_takes_effect_in_the_same_round(sid: str) -> None:
+    cluster = ClusterState()
+    cluster.add_service(sid, ServiceRecord("started", "n1", "7", running=True))
+    cluster.add_command(f"migrate {sid} n2")
+    record = status_of(apply_decision(cluster.snapshot(), cluster.decide())).services[sid]
+    assert (record.state, record.target) == ("migrate" if sid == VM else "relocate", "n2")
+
+
+def test_maintenance_is_requested_once_and_withdrawn() -> None:
+    cluster, before = idle_cluster()
+    asked = with_commands(before, "enable-node-maintenance n1", "enable-node-maintenance n1")
+    written = apply_decision(asked, decide(MASTER_NODE, asked, cluster.observations))
+    assert status_of(written).maintenance == ["n1"]
+    withdrawn = with_commands(written, "disable-node-maintenance n1", "disable-node-maintenance n3")
+    assert status_of(apply_decision(withdrawn, decide(MASTER_NODE, withdrawn, cluster.observations))).maintenance == []
+
+
+def test_master_whose_own_node_is_offline_leaves_commands_queued() -> None:
+    cluster = ClusterState()
+    cluster.lose_nodes(MASTER_NODE, condition="away")
+    cluster.add_command("enable-node-maintenance n1")
+    assert COMMANDS not in cluster.decide().writes
+
+
+def test_second_command_to_a_service_replaces_the_first_with_a_refusal() -> None:
+    cluster, before = idle_cluster()
+    decision = decide(
+        MASTER_NODE, with_commands(before, "stop proc:web 5", "relocate proc:web n3"), cluster.observations
+    )
+    assert "command_refused" in event_kinds(decision)
+
+
+@pytest.mark.parametrize(
+    ("disarm", "text"),
+    [("", "arm-ha"), ("disarming", "disarm-ha freeze"), ("disarming", "disarm-ha ignore")],
+)
+def test_redundant_disarm_or_arm_is_refused(disarm: str, text: str) -> None:
+    cluster, before = idle_cluster(disarm=disarm)
+    decision = decide(MASTER_NODE, with_commands(before, text), cluster.observations)
+    assert event_kinds(decision) == ["command_refused"]
+
+
+def test_command_to_an_unguarded_service_is_refused() -> None:
+    cluster = ClusterState(resources={WEB: Resource("n1")})
+    cluster.add_command("relocate proc:web n2")
+    refused = [event for event in cluster.decide().events if event.kind == "command_refused"]
+    assert [event.fields["reason"] for event in refused] == ["proc:web is in state new"]

@@ -1,0 +1,161 @@
+"""Every row of the disarm table fires in a decision over real documents; nothing is touched while disarmed."""
+
+from dataclasses import dataclass
+
+import pytest
+
+from hacore.documents.schema import Disarm, LrmStatus, Resource, ServiceRecord, Status, status_of
+from hacore.manager.round_state import RoundState
+from hacore.protocol.disarm import DISARM
+from hacore.protocol.locks import Lock
+from tests.unit.manager.cluster_state import (
+    MASTER_NODE,
+    NODES,
+    VM,
+    WEB,
+    ClusterState,
+    apply_decision,
+    decide,
+    event_kinds,
+    record_fired_rows,
+    run_until_idle,
+)
+
+
+@dataclass(frozen=True)
+class DisarmCase:
+    """The state of the disarm request before and after one decision; "" is armed."""
+
+    row: str
+    state: str
+    expected: str
+    command: str = ""
+    mode: str = "freeze"
+    busy: bool = False
+    """A service is moving to another node."""
+    released: bool = False
+    """Every LRM has published mode disarm and freed its lock."""
+    moved: bool = False
+    """The service's record follows the resources document."""
+
+    def build_cluster(self) -> ClusterState:
+        cluster = ClusterState()
+        cluster.add_service(WEB, ServiceRecord("freeze", "n1", "7", generation=4), Resource("n2"))
+        if self.busy:
+            cluster.add_service(VM, ServiceRecord("migrate", "n1", "8", target="n2"))
+        if self.state:
+            cluster.status.disarm = Disarm(self.mode, self.state)
+        if self.released:
+            cluster.lrms = {node: LrmStatus("disarm", 4) for node in NODES}
+        cluster.locks = {node: Lock("" if self.released else node, 3, 0, 9.0) for node in NODES}
+        if self.command:
+            cluster.add_command(self.command)
+        return cluster
+
+
+CASES = [
+    DisarmCase("disarm.armed.request", "", "disarming", "disarm-ha freeze"),
+    DisarmCase("disarm.armed.stay", "", ""),
+    DisarmCase("disarm.deferred.arm", "deferred", "", "arm-ha", busy=True),
+    DisarmCase("disarm.deferred.start", "deferred", "disarming"),
+    DisarmCase("disarm.deferred.wait", "deferred", "deferred", busy=True),
+    DisarmCase("disarm.disarming.arm_after_moves", "disarming", "", "arm-ha", mode="ignore", moved=True),
+    DisarmCase("disarm.disarming.arm", "disarming", "", "arm-ha"),
+    DisarmCase("disarm.disarming.defer", "disarming", "deferred", busy=True),
+    DisarmCase("disarm.disarming.done", "disarming", "disarmed", released=True),
+    DisarmCase("disarm.disarming.wait", "disarming", "disarming"),
+    DisarmCase("disarm.disarmed.arm_after_moves", "disarmed", "", "arm-ha", mode="ignore", released=True, moved=True),
+    DisarmCase("disarm.disarmed.arm", "disarmed", "", "arm-ha", released=True),
+    DisarmCase("disarm.disarmed.stay", "disarmed", "disarmed", released=True),
+]
+
+
+@pytest.mark.parametrize("case", CASES, ids=[case.row for case in CASES])
+def test_row_fires_with_the_expected_result(case: DisarmCase) -> None:
+    cluster = case.build_cluster()
+    before = cluster.snapshot()
+    with record_fired_rows() as rows:
+        decision = decide(MASTER_NODE, before, cluster.observations)
+    status = status_of(apply_decision(before, decision))
+    assert case.row in rows
+    assert (status.disarm.state if status.disarm else "") == case.expected
+    assert status.disarm is None or status.disarm.mode == case.mode
+    assert status.services[WEB].node == ("n2" if case.moved else "n1")
+
+
+def test_every_row_of_the_disarm_table_has_a_case() -> None:
+    assert sorted(set(DISARM.by_id) - {case.row for case in CASES}) == []
+
+
+@pytest.mark.parametrize("mode", ["freeze", "ignore"])
+def test_command_carries_the_mode(mode: str) -> None:
+    cluster = ClusterState()
+    cluster.add_command(f"disarm-ha {mode}")
+    after_it = apply_decision(cluster.snapshot(), cluster.decide())
+    assert status_of(after_it).disarm == Disarm(mode, "disarming")
+
+
+def test_one_lock_that_is_held_defers_the_end_of_disarming() -> None:
+    case = next(case for case in CASES if case.row == "disarm.disarming.done")
+    for node in NODES:
+        cluster = case.build_cluster()
+        cluster.locks[node] = Lock(node, 3, 0, 9.0)
+        assert "disarmed" not in event_kinds(cluster.decide())
+
+
+def test_one_lrm_that_has_not_answered_defers_the_end_of_disarming() -> None:
+    case = next(case for case in CASES if case.row == "disarm.disarming.done")
+    for node in NODES:
+        cluster = case.build_cluster()
+        cluster.lrms[node] = LrmStatus("active", 4)
+        assert "disarmed" not in event_kinds(cluster.decide())
+
+
+def test_node_that_is_away_does_not_defer_the_end_of_disarming() -> None:
+    """Its services are in freeze, or it is fenced first: that is what deferred is for."""
+    cluster = next(case for case in CASES if case.row == "disarm.disarming.done").build_cluster()
+    cluster.lose_nodes("n2", condition="away")
+    cluster.locks["n2"] = Lock("n2", 3, 0, 9.0)
+    assert "disarmed" in event_kinds(cluster.decide())
+
+
+def test_services_freeze_with_the_generation_of_their_lrm_and_stay_until_armed() -> None:
+    cluster = ClusterState()
+    for number, state in enumerate(("started", "stopped", "request_stop", "request_start"), 1):
+        want = "started" if state.endswith("start") or state == "started" else "stopped"
+        sid = f"proc:{state.replace('_', '-')}"
+        cluster.add_service(
+            sid, ServiceRecord(state, f"n{number % 3 + 1}", str(number)), Resource(f"n{number % 3 + 1}", want)
+        )
+    cluster.lrms = {node: LrmStatus("disarm", 10 + number) for number, node in enumerate(NODES)}
+    cluster.add_command("disarm-ha freeze")
+    settled = run_until_idle(cluster.snapshot(), cluster.observations)
+    records = status_of(settled).services.values()
+    assert {(record.state, record.node, record.generation) for record in records} == {
+        ("freeze", node, 10 + number) for number, node in enumerate(NODES)
+    }
+    cluster.lose_nodes("n1", "n2")
+    assert {"fence", "recovery"}.isdisjoint(
+        record.state for record in status_of(run_until_idle(settled, cluster.observations)).services.values()
+    )
+
+
+def test_records_are_kept_while_disarmed() -> None:
+    cluster = ClusterState()
+    cluster.add_service(WEB, ServiceRecord("freeze", "n1", "7"))
+    cluster.status.disarm = Disarm("freeze", "disarmed")
+    cluster.resources = {VM: Resource("n1")}
+    round_state = RoundState.from_snapshot(
+        MASTER_NODE, apply_decision(cluster.snapshot(), cluster.decide()), cluster.observations
+    )
+    assert set(round_state.status.services) == {WEB}
+
+
+@pytest.mark.parametrize(("state", "event"), [("disarmed", "rearmed"), ("disarming", "disarm_withdrawn")])
+def test_arming_is_reported_after_its_effects(state: str, event: str) -> None:
+    cluster = ClusterState(
+        status=Status(MASTER_NODE, dict.fromkeys(NODES, "online"), disarm=Disarm("freeze", state), last_request_id=9)
+    )
+    cluster.add_service(WEB, ServiceRecord("freeze", "n1", "7"))
+    cluster.add_command("arm-ha")
+    assert event_kinds(cluster.decide()) == ["service_state", event]

@@ -1,0 +1,164 @@
+"""Documents round-trip, malformed ones are refused with document and field, and names are checked."""
+
+from typing import Any
+
+import msgspec
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from hacore.documents import schema
+from hacore.documents.schema import (
+    COMMANDS,
+    DYNAMIC_STATS,
+    MEMBERS,
+    RESOURCES,
+    SETTINGS,
+    STATIC_STATS,
+    STATUS,
+    Capacity,
+    Command,
+    Commands,
+    Disarm,
+    DocumentError,
+    DynamicStats,
+    LrmStatus,
+    Resource,
+    ServiceRecord,
+    Settings,
+    StaticStats,
+    Status,
+    Usage,
+    dump,
+    lrm_key,
+)
+from hacore.protocol.names import InvalidNameError, check_node, check_sid
+from hacore.protocol.requests import Document, Snapshot
+
+EMPTY = Snapshot({}, 0)
+
+
+def snapshot_with(key: str, value: Any) -> Snapshot:
+    return Snapshot({key: Document(value, 3)}, 3)
+
+
+def test_absent_documents_have_defaults() -> None:
+    assert schema.status_of(EMPTY) == Status()
+    assert schema.resources_of(EMPTY) == {}
+    assert schema.settings_of(EMPTY) == Settings()
+    assert schema.members_of(EMPTY) == []
+    assert schema.commands_of(EMPTY) == Commands()
+    assert schema.lrm_of(EMPTY, "n1") == LrmStatus()
+
+
+def test_absent_documents_do_not_share_their_defaults() -> None:
+    schema.status_of(EMPTY).nodes["n1"] = "online"
+    schema.commands_of(EMPTY).queue.append(Command(1, "arm-ha"))
+    schema.lrm_of(EMPTY, "n1").results["1"] = "success"
+    assert (Status().nodes, Commands().queue, LrmStatus().results) == ({}, [], {})
+    assert ServiceRecord("started", "n1", "1").failed_nodes is not ServiceRecord("started", "n1", "1").failed_nodes
+
+
+RECORDS = {"vm:1": ServiceRecord("migrate", "n1", "4", target="n2")}
+ROUND_TRIPS: list[tuple[Any, Any]] = [
+    (
+        Status("n1", {"n1": "online"}, RECORDS, ["n2"], Disarm("freeze", "deferred"), 4),
+        schema.status_of,
+    ),
+    ({"proc:a": Resource("n1", config={"command": ["sleep", "9"], "deep": {"x": [1, None]}})}, schema.resources_of),
+    (Settings("migrate", rebalance_on_start=True, timing={"round_s": 0.2}), schema.settings_of),
+    (StaticStats({"n1": Capacity(8.0, 2**33)}, {"vm:1": Capacity(0.5, 2**31)}), schema.static_stats_of),
+    (DynamicStats({"n1": Usage(1.5, 2**31)}, {"vm:1": Usage(0.25, 2**30)}), schema.dynamic_stats_of),
+    (["n1", "n2"], schema.members_of),
+    (Commands(3, [Command(3, "arm-ha")]), schema.commands_of),
+    (LrmStatus("active", 2, {"4": "success"}), lambda seen: schema.lrm_of(seen, "n1")),
+]
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "read"),
+    [
+        (key, value, read)
+        for key, (value, read) in zip(
+            (STATUS, RESOURCES, SETTINGS, STATIC_STATS, DYNAMIC_STATS, MEMBERS, COMMANDS, lrm_key("n1")),
+            ROUND_TRIPS,
+            strict=True,
+        )
+    ],
+    ids=["status", "resources", "settings", "static", "dynamic", "members", "commands", "lrm"],
+)
+def test_documents_round_trip(key: str, value: Any, read: Any) -> None:
+    stored = msgspec.json.decode(msgspec.json.encode(dump(value)))
+    assert read(snapshot_with(key, stored)) == value
+    assert dump(read(snapshot_with(key, stored))) == stored
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "words"),
+    [
+        (STATUS, [], "document 'manager/status': Expected `object`"),
+        (STATUS, {"services": {"proc:a": {"state": "started"}}}, "missing required field `node`"),
+        (STATUS, {"last_request_id": "9"}, "$.last_request_id"),
+        (RESOURCES, {"proc:a": {}}, "missing required field `node`"),
+        (RESOURCES, {"proc:a": {"node": "n1", "state": "running"}}, "state 'running' is not one of started, stopped, "),
+        (RESOURCES, {"proc:a": {"node": "n1", "max_restart": -1}}, "max_restart and max_relocate must be at least 0"),
+        (SETTINGS, {"shutdown_policy": "none"}, "shutdown_policy 'none' is not one of conditional, "),
+        (SETTINGS, {"scheduler": "fair"}, "scheduler 'fair' is not one of basic, static, dynamic"),
+        (SETTINGS, {"rebalance_method": "luck"}, "rebalance_method 'luck' is not one of bruteforce, topsis"),
+        (SETTINGS, {"rebalance_margin": -0.1}, "rebalance_margin must be at least 0"),
+        (STATIC_STATS, {"nodes": {"n1": {"maxcpu": 4}}}, "node n1 must have processors and memory"),
+        (DYNAMIC_STATS, {"services": {"vm:1": {"cpu": -4}}}, "processors and memory must be numbers of at least 0"),
+        (MEMBERS, "n1", "document 'members': Expected `array`"),
+        (COMMANDS, {"queue": [{"id": 1}]}, "missing required field `text`"),
+    ],
+)
+def test_malformed_document_is_refused_with_its_name_and_field(key: str, value: Any, words: str) -> None:
+    read: Any = {
+        STATUS: schema.status_of,
+        RESOURCES: schema.resources_of,
+        SETTINGS: schema.settings_of,
+        STATIC_STATS: schema.static_stats_of,
+        DYNAMIC_STATS: schema.dynamic_stats_of,
+        MEMBERS: schema.members_of,
+        COMMANDS: schema.commands_of,
+    }[key]
+    with pytest.raises(DocumentError) as refused:
+        read(snapshot_with(key, value))
+    assert str(refused.value).startswith(f"document '{key}': ")
+    assert words in str(refused.value)
+    assert "\n" not in str(refused.value)
+
+
+@pytest.mark.parametrize("sid", ["proc:web", "vm:100", "ct:a-b_c.D@1", "p2:" + "x" * 63])
+def test_valid_service_id_is_accepted(sid: str) -> None:
+    assert check_sid(sid) == sid
+
+
+@pytest.mark.parametrize(
+    "sid", ["", "web", "proc:", ":web", "Proc:web", "proc:-web", "proc:web ", "proc:a/b", "proc:web\n", "p:" + "x" * 64]
+)
+def test_invalid_service_id_is_refused(sid: str) -> None:
+    with pytest.raises(InvalidNameError, match="bad service id"):
+        check_sid(sid)
+
+
+@pytest.mark.parametrize("node", ["n1", "a", "node-1", "0a", "x" * 63])
+def test_valid_node_name_is_accepted(node: str) -> None:
+    assert check_node(node) == node
+
+
+@pytest.mark.parametrize("node", ["", "N1", "-a", "a-", "a.b", "a/b", "..", "a\n", "x" * 64, "knö"])
+def test_invalid_node_name_is_refused(node: str) -> None:
+    with pytest.raises(InvalidNameError, match="bad node name"):
+        check_node(node)
+
+
+@given(st.text(max_size=12))
+def test_name_never_leaves_its_directory_or_key(name: str) -> None:
+    """Names become parts of keys and of paths."""
+    try:
+        check_node(name)
+    except InvalidNameError:
+        return
+    assert not set(name) & set("/.\0\n ")
+    assert len(lrm_key(name).split("/")) == 2

@@ -1,0 +1,202 @@
+"""Plans preview what the master would do, and change nothing."""
+
+from collections.abc import Callable
+from copy import deepcopy
+from functools import partial
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+from hypothesis import given, settings
+
+from hacore.documents.schema import (
+    COMMANDS,
+    RULES,
+    Commands,
+    Disarm,
+    Resource,
+    ServiceRecord,
+    Settings,
+    commands_of,
+    dump,
+)
+from hacore.drivers.services import describe_service
+from hacore.manager import dry_run as module
+from hacore.manager.commands import append
+from hacore.manager.dry_run import Plan, with_documents
+from hacore.protocol.requests import Snapshot
+from tests.unit.manager.cluster_state import MASTER_NODE, VM, WEB, ClusterState
+from tests.unit.manager.cluster_strategies import clusters
+
+plan = partial(module.plan, describe=describe_service)
+simulate_round = partial(module.simulate_round, describe=describe_service)
+
+STRICT = {"type": "node-affinity", "resources": [WEB], "nodes": {"n1": 1}, "strict": True}
+
+
+def running_cluster() -> ClusterState:
+    cluster = ClusterState()
+    cluster.add_service(WEB, ServiceRecord("started", "n1", "1", running=True))
+    cluster.add_service(VM, ServiceRecord("started", "n2", "2", running=True))
+    return cluster
+
+
+def with_command(text: str) -> Callable[[Snapshot], Snapshot]:
+    return lambda seen: with_documents(seen, {COMMANDS: dump(append(commands_of(seen), text))})
+
+
+def keep_documents(seen: Snapshot) -> Snapshot:
+    return seen
+
+
+def event_fields(result: Plan, kind: str) -> list[dict[str, Any]]:
+    return [dict(event.fields) for event in result.events if event.kind == kind]
+
+
+def test_nothing_happens_without_a_change() -> None:
+    found = plan(running_cluster().snapshot(), keep_documents)
+    assert (found.events, found.unplaced, found.converged) == ((), {}, True)
+
+
+def test_failed_node_is_fenced_and_its_services_are_recovered() -> None:
+    found = plan(running_cluster().snapshot(), keep_documents, failed_nodes=["n1"])
+    assert event_fields(found, "fence_done") == [{"node": "n1"}]
+    assert event_fields(found, "service_recovered") == [{"sid": WEB, "node": "n1", "target": "n3"}]
+    assert found.converged
+    assert not found.unplaced
+
+
+def test_node_that_has_failed_recently_is_avoided() -> None:
+    cluster = running_cluster()
+    cluster.add_service(WEB, ServiceRecord("started", "n2", "1", running=True))
+    cluster.status.failures["n1"] = {"": 1}
+    apart = {"apart": {"type": "resource-affinity", "resources": [WEB, VM], "affinity": "negative"}}
+    found = plan(cluster.snapshot(), lambda seen: with_documents(seen, {RULES: apart}))
+    assert set(found.nodes.values()) == {"n2", "n3"}
+
+
+def test_plan_includes_delayed_returns_only_if_the_change_causes_them() -> None:
+    def prefer_n3(seen: Snapshot) -> Snapshot:
+        return with_documents(seen, {RULES: {"there": {**STRICT, "nodes": {"n3": 2, "n1": 1}}}})
+
+    cluster = running_cluster()
+    cluster.status.failures["n3"] = {"": 1}
+    assert event_fields(plan(cluster.snapshot(), prefer_n3), "service_state")[-1]["node"] == "n3"
+    assert not event_fields(plan(prefer_n3(cluster.snapshot()), keep_documents), "service_state")
+
+
+def test_failed_master_is_replaced() -> None:
+    cluster = running_cluster()
+    cluster.add_service("proc:c", ServiceRecord("started", MASTER_NODE, "3", running=True))
+    assert (
+        event_fields(plan(cluster.snapshot(), keep_documents, failed_nodes=[MASTER_NODE]), "service_recovered")[0][
+            "node"
+        ]
+        == MASTER_NODE
+    )
+
+
+def test_service_bound_to_a_failed_node_is_unplaced() -> None:
+    before = with_documents(running_cluster().snapshot(), {RULES: {"here": STRICT}})
+    found = plan(before, keep_documents, failed_nodes=["n1"])
+    assert found.unplaced == {WEB: "n1"}
+
+
+def test_plan_covers_all_steps_of_a_move() -> None:
+    moves = event_fields(plan(running_cluster().snapshot(), with_command(f"migrate {VM} n1")), "service_state")
+    assert [(it["from"], it["to"], it["node"]) for it in moves] == [
+        ("started", "migrate", "n2"),
+        ("migrate", "new", "n1"),
+        ("new", "started", "n1"),
+    ]
+
+
+def test_plan_reports_refused_commands() -> None:
+    assert (
+        plan(running_cluster().snapshot(), with_command(f"migrate {VM} n9")).refused_commands[0]["reason"]
+        == "n9 is not online"
+    )
+
+
+def test_maintenance_moves_services_away() -> None:
+    found = plan(running_cluster().snapshot(), with_command("enable-node-maintenance n1"))
+    assert [(it["sid"], it["target"]) for it in event_fields(found, "service_state") if it["to"] == "relocate"] == [
+        (WEB, "n3")
+    ]
+    assert event_fields(found, "node_state") == [{"node": "n1", "from": "online", "to": "maintenance"}]
+
+
+def test_plan_reports_moves_and_infeasible_rules() -> None:
+    rules = {"together": {"type": "resource-affinity", "resources": [WEB, VM], "affinity": "positive"}}
+    found = plan(running_cluster().snapshot(), lambda seen: with_documents(seen, {RULES: rules}))
+    assert {it["to"] for it in event_fields(found, "service_state")} & {"migrate", "relocate"}
+    rules["apart"] = {**rules["together"], "affinity": "negative"}
+    found = plan(running_cluster().snapshot(), lambda seen: with_documents(seen, {RULES: rules}))
+    assert set(found.infeasible) == {"apart", "together"}
+    assert not found.events
+
+
+def test_plan_reports_only_effects_of_the_change() -> None:
+    cluster = running_cluster()
+    cluster.resources["proc:new"] = Resource("n2")
+    cluster.commands = append(Commands(), f"migrate {VM} n3")
+    found = plan(cluster.snapshot(), with_command(f"relocate {WEB} n2"))
+    assert {it["sid"] for it in event_fields(found, "service_state")} == {WEB}
+
+
+def test_automatic_rebalancing_is_left_out() -> None:
+    cluster = running_cluster()
+    cluster.settings = Settings(rebalance=True, scheduler="static")
+    assert plan(cluster.snapshot(), keep_documents).converged
+
+
+def test_round_without_end_is_reported() -> None:
+    """The simulated lock has the wrong owner, so the master never sees the node as fenced."""
+    cluster = running_cluster()
+    cluster.lose_nodes("n1")
+    observations = type(cluster.observations)(
+        cluster.observations.online, cluster.observations.lost, expired=frozenset({"n1"})
+    )
+    fenced = simulate_round(MASTER_NODE, cluster.snapshot(), observations)[0]
+    assert fenced.revision > cluster.snapshot().revision
+    with patch.object(module, "FENCING_OWNER", "unknown owner"), pytest.raises(RuntimeError, match="still writes"):
+        simulate_round(MASTER_NODE, cluster.snapshot(), observations)
+
+
+def test_stale_record_in_fence_does_not_cause_fencing() -> None:
+    """The record is removed only after the disarm; until then its node would be fenced again and again."""
+    cluster = running_cluster()
+    cluster.lose_nodes("n1")
+    cluster.status.services[WEB] = ServiceRecord("fence", "n1", "1")
+    del cluster.resources[WEB]
+    cluster.status.disarm = Disarm("freeze", "disarming")
+    found = plan(cluster.snapshot(), keep_documents, failed_nodes=["n1"])
+    assert found.converged
+    assert not event_fields(found, "fence_started")
+
+
+@settings(max_examples=10)
+@given(clusters())
+def test_any_plan_ends_and_leaves_the_documents_unchanged(cluster: ClusterState) -> None:
+    before = cluster.snapshot()
+    kept = deepcopy(before)
+    plan(before, keep_documents, failed_nodes=["n1"])
+    assert before == kept
+
+
+def test_service_in_error_does_not_leave_for_a_maintenance() -> None:
+    cluster = running_cluster()
+    cluster.add_service(WEB, ServiceRecord("error", "n1", "1"))
+    found = plan(cluster.snapshot(), with_command("enable-node-maintenance n1"))
+    assert found.stranded == {WEB: "cannot leave n1, because its state is error"}
+
+
+def test_node_that_does_not_return_from_a_reboot() -> None:
+    cluster = ClusterState()
+    cluster.add_service(WEB, ServiceRecord("freeze", "n1", "1"))
+    cluster.add_service(VM, ServiceRecord("freeze", "n1", "2"))
+    cluster.lrms["n1"].results["1"] = "success"
+    cluster.lose_nodes("n1")
+    found = plan(cluster.snapshot(), keep_documents, ["n1"])
+    assert found.nodes == {WEB: "n2", VM: "n1"}
+    assert found.stranded.keys() == {VM}

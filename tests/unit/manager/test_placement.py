@@ -1,0 +1,454 @@
+"""The choice of a node for a service."""
+
+from collections.abc import Callable
+from dataclasses import replace
+
+import msgspec
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from hacore.documents.rules import NodeAffinity, ResourceAffinity, Rule, compile_rules
+from hacore.documents.schema import NodeFailure, ServiceRecord
+from hacore.manager.placement.selection import Strategy, choose_node
+from hacore.manager.pve_placement import choose_pve_node
+from tests.unit.manager.placement_case import NODES, PlacementCase, fill_nodes, record, running_record
+
+VM = "vm:1"
+
+
+def choose_for_vm(
+    strategy: Strategy,
+    vm_record: ServiceRecord,
+    counts: dict[str, int] | None = None,
+    others: dict[str, ServiceRecord] | None = None,
+    *,
+    rules: list[Rule] | None = None,
+    failback: bool = True,
+    online: str = "n1 n2 n3",
+) -> str:
+    """The node for vm:1, which itself occupies no node."""
+    named = {f"r{number}": rule for number, rule in enumerate(rules or [])}
+    cluster = PlacementCase(online.split(), {**fill_nodes(counts or {}), **(others or {})}, named)
+    return choose_node(strategy, VM, vm_record, cluster.placement(), failback=failback)
+
+
+@pytest.mark.parametrize(
+    ("state", "counted"),
+    [
+        ("request_start", ""),
+        ("request_start_balance", "n2"),
+        ("started", "n1"),
+        ("request_stop", "n1"),
+        ("stopped", ""),
+        ("migrate", "n1 n2"),
+        ("relocate", "n1 n2"),
+        ("freeze", "n1"),
+        ("fence", "n1"),
+        ("recovery", "n1"),
+        ("error", "n1"),
+    ],
+)
+def test_service_counts_on_its_node_and_its_target(state: str, counted: str) -> None:
+    places = PlacementCase(records={VM: record("n1", state=state, to="n2")}).placement()
+    assert places.load.counts == {node: int(node in counted.split()) for node in NODES}
+    places.set_record(VM, None)
+    assert places.load.counts == dict.fromkeys(NODES, 0)
+
+
+def test_service_counts_on_online_nodes_only() -> None:
+    places = PlacementCase(
+        ["n1"], {"vm:1": record("n2", state="recovery"), "vm:2": record("n1"), "vm:3": record("n3")}
+    ).placement()
+    assert places.load.counts == {"n1": 1}
+
+
+@pytest.mark.parametrize(
+    ("strategy", "it", "used", "node"),
+    [
+        ("stay", record("n1"), {"n1": 9}, "n1"),
+        ("best", record("n1"), {"n1": 9}, "n2"),
+        ("best", record("n1"), {"n1": 1, "n2": 1, "n3": 1}, "n1"),
+        ("best", record("n1"), {"n1": 2, "n2": 1, "n3": 1}, "n2"),
+        ("best", record("n1"), {"n1": 2, "n2": 2, "n3": 1}, "n3"),
+        ("stay", record("n4"), {"n1": 1}, "n2"),
+        ("next", record("n1", failed="n1"), {}, "n2"),
+        ("next", record("n1", failed="n2 n1"), {}, "n3"),
+        ("next", record("n1", failed="n1 n2 n3"), {}, ""),
+        ("next", record("n2"), {}, "n3"),
+        ("next", record("n3"), {}, "n1"),
+        ("next", record("n2"), {"n3": 1}, "n3"),
+        ("stay", record("n1", failed="n1 n2"), {}, "n1"),
+        ("stay", record("n1", maintenance_node="n3"), {"n3": 9}, "n3"),
+        ("best", record("n1", maintenance_node="n3"), {"n3": 9}, "n3"),
+        ("stay", record("n1", maintenance_node="n4"), {}, "n1"),
+        ("next", record("n1", failed="n1 n3", maintenance_node="n3"), {}, "n2"),
+    ],
+)
+def test_node_chosen(strategy: Strategy, it: ServiceRecord, used: dict[str, int], node: str) -> None:
+    assert choose_for_vm(strategy, it, used) == node
+
+
+def test_without_failback_a_service_stays_while_it_can() -> None:
+    away = record("n1", maintenance_node="n3")
+    assert choose_for_vm("stay", away, failback=False) == "n1"
+    assert choose_for_vm("stay", away, failback=False, online="n2 n3") == "n3"
+    assert choose_for_vm("next", away, failback=False) == "n3"
+
+
+# ---------------------------------------------------------------------------------------------------------- rules
+
+
+def keep_on(nodes: dict[str, int], *, strict: bool = False) -> NodeAffinity:
+    return NodeAffinity([VM], nodes, strict)
+
+
+@pytest.mark.parametrize(
+    ("rule", "online", "node"),
+    [
+        (keep_on({"n2": 0, "n3": 0}), "n1 n2 n3", "n2"),
+        (keep_on({"n2": 1, "n3": 2}), "n1 n2 n3", "n3"),
+        (keep_on({"n2": 1, "n3": 2}), "n1 n2", "n2"),
+        (keep_on({"n3": 0}), "n1 n2", "n1"),
+        (keep_on({"n3": 0}, strict=True), "n1 n2", ""),
+        (keep_on({"n1": 0, "n3": 0}, strict=True), "n1 n2 n3", "n1"),
+    ],
+)
+def test_node_affinity_prefers_its_online_nodes_of_the_highest_priority(
+    rule: NodeAffinity, online: str, node: str
+) -> None:
+    assert choose_for_vm("stay", record("n1"), rules=[rule], online=online) == node
+
+
+def test_without_failback_a_service_stays_on_a_node_that_is_allowed_though_not_preferred() -> None:
+    for strict, node in ((False, "n1"), (True, "n3")):
+        assert choose_for_vm("stay", record("n1"), rules=[keep_on({"n3": 0}, strict=strict)], failback=False) == node
+    assert choose_for_vm("stay", record("n1"), rules=[keep_on({"n1": 1, "n3": 2}, strict=True)], failback=False) == "n1"
+
+
+def keep_apart(*others: str) -> ResourceAffinity:
+    return ResourceAffinity([VM, *others], "negative")
+
+
+def keep_together(*others: str) -> ResourceAffinity:
+    return ResourceAffinity([VM, *others], "positive")
+
+
+def test_negative_affinity_excludes_nodes_that_others_occupy() -> None:
+    others = {"vm:2": record("n1", state="migrate", to="n2")}
+    assert choose_for_vm("best", record("n1"), others=others, rules=[keep_apart("vm:2")]) == "n3"
+    assert choose_for_vm("stay", record("n2"), others=others, rules=[keep_apart("vm:2")], failback=False) == "n3"
+    assert (
+        choose_for_vm("best", record("n1"), others={"vm:2": record("n3")}, rules=[keep_apart("vm:2")], online="n3")
+        == ""
+    )
+
+
+def test_blockers_are_services_that_must_be_kept_apart() -> None:
+    rules: dict[str, Rule] = {
+        "apart": keep_apart("vm:2", "vm:4"),
+        "pair": ResourceAffinity(["vm:2", "vm:3"], "positive"),
+    }
+    homes = {
+        "vm:2": record("n1", state="migrate", to="n2"),
+        "vm:3": record("n2"),
+        "vm:4": record("n3", state="stopped"),
+    }
+    places = PlacementCase(records=homes, rules=rules).placement()
+    assert [places.blockers(VM, node) for node in NODES] == [["vm:2"], ["vm:2", "vm:3"], []]
+
+
+@pytest.mark.parametrize(
+    ("others", "node"),
+    [
+        ({"vm:2": record("n3")}, "n3"),
+        ({"vm:2": record("n3"), "vm:3": record("n2")}, "n2"),
+        ({"vm:2": record("n3"), "vm:3": record("n2"), "vm:4": record("n3")}, "n3"),
+        ({"vm:2": record("n3", state="migrate", to="n2")}, "n2"),
+        ({"vm:2": record("n3", state="stopped")}, "n1"),
+        ({"vm:2": record("n4", state="recovery")}, "n1"),
+    ],
+)
+def test_positive_affinity_keeps_the_node_with_most_companions(others: dict[str, ServiceRecord], node: str) -> None:
+    rules: list[Rule] = [keep_together("vm:2", "vm:3", "vm:4")]
+    assert choose_for_vm("stay", record("n1"), others=others, rules=rules) == node
+    assert choose_for_vm("best", record("n1"), others=others, rules=rules) == node
+    assert choose_for_vm("stay", record("n1"), others=others, rules=rules, failback=False) == node
+
+
+def test_companions_on_nodes_that_are_not_preferred_do_not_count() -> None:
+    node_rule = NodeAffinity([VM, "vm:2"], {"n1": 0, "n2": 0}, strict=True)
+    others = {"vm:2": record("n3")}
+    assert choose_for_vm("best", record("n3"), {"n1": 1}, others, rules=[node_rule, keep_together("vm:2")]) == "n2"
+
+
+def test_without_failback_companions_outweigh_services_to_be_kept_apart_from() -> None:
+    rules: list[Rule] = [keep_together("vm:2"), ResourceAffinity([VM, "vm:3"], "negative")]
+    beside = {"vm:2": record("n1"), "vm:3": record("n1")}
+    assert choose_for_vm("stay", record("n1"), others=beside, rules=rules, failback=False) == "n1"
+    assert (
+        choose_for_vm("stay", record("n1"), others=beside | {"vm:2": record("n2")}, rules=rules, failback=False) == "n2"
+    )
+
+
+def test_two_groups_that_a_rule_keeps_apart_find_a_node_each() -> None:
+    """In the first round vm:102 cannot join its companions yet, because vm:201 is still leaving their node.
+
+    In Proxmox VE HA (scenario resource-affinity-strict-mixed3) both groups leave n1.
+    """
+    rules: dict[str, Rule] = {
+        "together-100s": ResourceAffinity(["vm:101", "vm:102", "vm:103"], "positive"),
+        "together-200s": ResourceAffinity(["vm:201", "vm:202", "vm:203"], "positive"),
+        "apart": ResourceAffinity(["vm:101", "vm:201"], "negative"),
+    }
+    homes = {"vm:101": "n1", "vm:102": "n2", "vm:103": "n1", "vm:201": "n1", "vm:202": "n2", "vm:203": "n1"}
+    cluster = PlacementCase(records={sid: record(node) for sid, node in homes.items()}, rules=rules)
+    expected = {"vm:101": "n1", "vm:102": "n2", "vm:103": "n1", "vm:201": "n3", "vm:202": "n3", "vm:203": "n3"}
+    assert homes | move_services(cluster) == expected
+    assert move_services(cluster) == {"vm:102": "n1"}
+    cluster = PlacementCase(records={sid: record(node) for sid, node in homes.items()}, rules=rules)
+    expected = {"vm:101": "n3", "vm:102": "n3", "vm:103": "n3", "vm:201": "n1", "vm:202": "n2", "vm:203": "n2"}
+    assert homes | move_services(cluster, choose_pve_node) == expected
+
+
+def move_services(cluster: PlacementCase, choose: Callable[..., str] = choose_node) -> dict[str, str]:
+    """Let all started services choose a node in the order of their names, then complete all moves; return the moves."""
+    places, moves = cluster.placement(), {}
+    for sid, it in sorted(cluster.records.items()):
+        node = choose("stay", sid, it, places)
+        if it.state == "started" and node not in {"", it.node}:
+            moves[sid] = node
+            places.set_record(sid, msgspec.structs.replace(it, state="migrate", target=node))
+    for sid, node in moves.items():
+        home = cluster.records[sid].maintenance_node
+        cluster.records[sid] = record(node, maintenance_node="" if home == node else home)
+    return moves
+
+
+# --------------------------------------------------------------------------------------- preferences and availability
+
+
+@pytest.mark.parametrize("strict", [True, False])
+def test_nodes_of_lower_priority_are_used_when_no_better_node_is_available(strict: bool) -> None:
+    """The better node may be offline, occupied by a service to be kept apart from, or the service has failed there."""
+    rule = keep_on({"n1": 2, "n2": 1}, strict=strict)
+    assert choose_for_vm("best", record("n1"), rules=[rule], online="n2 n3") == "n2"
+    assert choose_for_vm("next", record("n1", failed="n1"), rules=[rule]) == "n2"
+    others = {"vm:2": record("n1")}
+    assert choose_for_vm("best", record("n3"), others=others, rules=[rule, keep_apart("vm:2")]) == "n2"
+    last = choose_for_vm("next", record("n2", failed="n1 n2"), rules=[rule])
+    assert last == ("" if strict else "n3")
+
+
+def test_pve_placement_considers_the_highest_priority_only() -> None:
+    cluster = PlacementCase(rules={"home": keep_on({"n1": 2, "n2": 1})})
+    assert choose_pve_node("next", VM, record("n1", failed="n1"), cluster.placement()) == ""
+
+
+def test_services_that_are_apart_and_prefer_two_nodes_use_the_third_when_one_dies() -> None:
+    rules: list[Rule] = [NodeAffinity([VM, "vm:2"], {"n1": 0, "n2": 0}), keep_apart("vm:2")]
+    assert choose_for_vm("best", record("n1"), others={"vm:2": record("n2")}, rules=rules, online="n2 n3") == "n3"
+
+
+def test_companions_return_together_after_maintenance() -> None:
+    """Also if one of them has already returned, or a move has failed."""
+    for nodes in ({VM: "n1", "vm:2": "n1"}, {VM: "n3", "vm:2": "n1"}, {VM: "n1", "vm:2": "n2"}):
+        records = {sid: record(node, maintenance_node="" if node == "n3" else "n3") for sid, node in nodes.items()}
+        cluster = PlacementCase(records=records, rules={"pair": keep_together("vm:2")})
+        move_services(cluster)
+        assert {it.node for it in cluster.records.values()} == {"n3"}
+        assert move_services(cluster) == {}
+
+
+def test_services_do_not_return_to_a_node_that_has_failed_recently() -> None:
+    rule, pair = keep_on({"n1": 1}), keep_together("vm:2")
+    for failure in (NodeFailure("n1"), NodeFailure("n1", VM)):
+        cluster = PlacementCase(records={VM: record("n2")}, rules={"home": rule}, recent_failures=frozenset({failure}))
+        assert move_services(cluster) == {}
+        cluster.online.remove("n2")  # now the service needs a node
+        cluster.online.remove("n3")
+        assert choose_node("best", VM, record("n2"), cluster.placement()) == "n1"
+    cluster = PlacementCase(records={VM: record("n2")}, rules={"home": rule})
+    assert move_services(cluster) == {VM: "n1"}
+    failed_there = frozenset({NodeFailure("n1", VM)})
+    cluster = PlacementCase(records={VM: record("n1")}, recent_failures=failed_there)
+    assert move_services(cluster) == {}, "it was started there in the end"
+    cluster = PlacementCase(
+        records={VM: record("n2"), "vm:2": record("n1")}, rules={"pair": pair}, recent_failures=failed_there
+    )
+    assert move_services(cluster) == {"vm:2": "n2"}, "a companion follows the service that could not be started"
+
+
+# ------------------------------------------------------------------------------------------------------- minimal moves
+
+
+@pytest.mark.parametrize(
+    ("records", "rules", "moves"),
+    [
+        ({"a": "n2", "b": "n2"}, [], {"b": "n1"}),
+        ({"a": "n1", "b": "n1", "c": "n1"}, [], {"b": "n2", "c": "n3"}),
+        ({"a": "n2", "b": "n2"}, [NodeAffinity(["proc:a"], {"n3": 0})], {"a": "n3"}),
+        ({"a": "n2", "b": "n2"}, [NodeAffinity(["proc:b"], {"n2": 0}, strict=True)], {"a": "n1"}),
+        ({"a": "n1", "b": "n1"}, [NodeAffinity(["proc:a", "proc:b"], {"n1": 0, "n2": 0})], {"b": "n2"}),
+        ({"a": "n2", "b": "n2", "d": "n2"}, [ResourceAffinity(["proc:b", "proc:d"], "positive")], {"a": "n1"}),
+    ],
+)
+def test_of_services_to_be_kept_apart_only_those_move_that_must(
+    records: dict[str, str], rules: list[Rule], moves: dict[str, str]
+) -> None:
+    apart = ResourceAffinity([f"proc:{name}" for name in records if name != "d"], "negative")
+    cluster = PlacementCase(
+        records={f"proc:{name}": running_record(node) for name, node in records.items()},
+        rules={"apart": apart, **{str(number): rule for number, rule in enumerate(rules)}},
+    )
+    assert move_services(cluster) == {f"proc:{name}": node for name, node in moves.items()}
+    assert move_services(cluster) == {}
+
+
+def test_the_service_that_does_not_run_yet_leaves() -> None:
+    cluster = PlacementCase(
+        records={VM: record("n1"), "vm:2": running_record("n1")}, rules={"apart": keep_apart("vm:2")}
+    )
+    assert move_services(cluster) == {VM: "n2"}
+
+
+def test_no_service_leaves_because_of_one_that_is_moved_or_stopped() -> None:
+    for passing in (record("n1", state="relocate", to="n2"), record("n1", state="request_stop")):
+        cluster = PlacementCase(
+            records={VM: running_record("n1"), "vm:2": passing}, rules={"apart": keep_apart("vm:2")}
+        )
+        assert move_services(cluster) == {}
+
+
+# ------------------------------------------------------------------------------------------------------ properties
+
+SIDS = [f"vm:{number}" for number in range(1, 6)]
+strategies: st.SearchStrategy[Strategy] = st.sampled_from(["stay", "next", "best"])
+some_nodes = st.lists(st.sampled_from([*NODES, "n4"]), unique=True)
+states = st.sampled_from(["request_start", "started", "stopped", "migrate", "request_start_balance", "recovery"])
+records = st.builds(
+    ServiceRecord,
+    state=states,
+    node=st.sampled_from([*NODES, "n4"]),
+    request_id=st.just("1"),
+    target=st.sampled_from(NODES),
+    failed_nodes=some_nodes,
+    maintenance_node=st.sampled_from(["", *NODES]),
+)
+populations = st.dictionaries(st.sampled_from(SIDS), records)
+sids = st.lists(st.sampled_from(SIDS), min_size=2, max_size=3, unique=True)
+node_rules = st.builds(
+    NodeAffinity, sids, st.dictionaries(st.sampled_from(NODES), st.integers(0, 2), min_size=1), strict=st.booleans()
+)
+rule_lists = st.lists(
+    st.one_of(node_rules, st.builds(ResourceAffinity, sids, st.sampled_from(["positive", "negative"]))), max_size=4
+)
+clusters = st.builds(
+    PlacementCase,
+    online=st.lists(st.sampled_from(NODES), unique=True),
+    records=populations,
+    rules=rule_lists.map(lambda rules: {f"r{number}": rule for number, rule in enumerate(rules)}),
+    scheduler=st.sampled_from(["basic", "static"]),
+)
+
+
+@given(strategies, records, clusters, st.booleans())
+def test_chosen_node_is_online_and_follows_the_rules(
+    strategy: Strategy, it: ServiceRecord, cluster: PlacementCase, failback: bool
+) -> None:
+    cluster.records[VM] = it
+    node = choose_node(strategy, VM, it, cluster.placement(), failback=failback)
+    assert node == "" or node in cluster.online
+    assert strategy != "next" or node not in it.failed_nodes
+    kept = set(cluster.rules) - set(compile_rules(cluster.rules, NODES).infeasible)
+    for rule in (cluster.rules[id_] for id_ in sorted(kept) if node and VM in cluster.rules[id_].resources):
+        assert isinstance(rule, NodeAffinity | ResourceAffinity)
+        if isinstance(rule, NodeAffinity):
+            assert node in rule.nodes or not rule.strict
+        elif rule.affinity == "negative" and (strategy != "stay" or node != it.node):
+            for other in set(rule.resources) & cluster.records.keys() - {VM}:
+                assert node not in _nodes_used(cluster.records[other])
+
+
+@given(st.sampled_from(["best", "next"]), records, clusters)
+def test_a_node_is_found_whenever_one_can_take_the_service(
+    strategy: Strategy, it: ServiceRecord, cluster: PlacementCase
+) -> None:
+    """No preference, companion or recent failure prevents that; and the node found has the highest priority of all."""
+    cluster.records.pop(VM, None)
+    places = cluster.placement()
+    possible = {
+        node
+        for node in places.allowed_nodes(VM)
+        if not places.blockers(VM, node) and not (strategy == "next" and node in it.failed_nodes)
+    }
+    node = choose_node(strategy, VM, it, places)
+    assert node in possible if possible else node == ""
+    rule = places.rules.node_rules.get(places.rules.group(VM))
+    if node and rule:
+        assert rule.nodes.get(node, -1) == max(rule.nodes.get(each, -1) for each in possible)
+
+
+@given(clusters)
+def test_services_stop_moving(cluster: PlacementCase) -> None:
+    for sid, it in cluster.records.items():
+        cluster.records[sid] = record(it.node, maintenance_node=it.maintenance_node)
+    rounds = [move_services(cluster) for _ in range(2 * len(SIDS))]
+    assert rounds[-1] == {}, rounds
+
+
+def _nodes_used(record: ServiceRecord) -> set[str]:
+    return {
+        "started": {record.node},
+        "recovery": {record.node},
+        "migrate": {record.node, record.target},
+        "request_start_balance": {record.target},
+    }.get(record.state, set())
+
+
+@given(strategies, clusters, st.lists(st.tuples(st.sampled_from(SIDS), st.one_of(st.none(), records)), max_size=6))
+def test_updated_placement_equals_a_new_one(
+    strategy: Strategy, cluster: PlacementCase, changes: list[tuple[str, ServiceRecord | None]]
+) -> None:
+    updated = cluster.placement()
+    for sid, it in changes:
+        updated.set_record(sid, it)
+        if it is None:
+            cluster.records.pop(sid, None)
+        else:
+            cluster.records[sid] = it
+    rebuilt = cluster.placement()
+    for sid, it in cluster.records.items():
+        assert updated.load.scores(sid) == rebuilt.load.scores(sid)
+        assert choose_node(strategy, sid, it, updated) == choose_node(strategy, sid, it, rebuilt)
+
+
+@given(clusters)
+def test_excluded_nodes_are_those_with_blockers(cluster: PlacementCase) -> None:
+    places = cluster.placement()
+    for sid in SIDS:
+        assert places.excluded_nodes(sid) == {node for node in cluster.online if places.blockers(sid, node)}
+
+
+@given(strategies, clusters, st.booleans())
+def test_shortcut_gives_the_same_node(strategy: Strategy, cluster: PlacementCase, failback: bool) -> None:
+    places = cluster.placement()
+    short = {sid: choose_node(strategy, sid, it, places, failback=failback) for sid, it in cluster.records.items()}
+    places.rules = replace(places.rules, affected_services=frozenset(SIDS))
+    assert short == {
+        sid: choose_node(strategy, sid, it, places, failback=failback) for sid, it in cluster.records.items()
+    }
+
+
+@given(records, clusters, st.booleans())
+def test_service_without_rules_moves_only_to_its_home_node(
+    it: ServiceRecord, cluster: PlacementCase, failback: bool
+) -> None:
+    node = choose_node("stay", "ct:9", it, cluster.placement(), failback=failback)
+    if it.node in cluster.online:
+        assert node == it.node or (node == it.maintenance_node and failback)
+
+
+def test_of_two_services_kept_apart_the_one_on_its_preferred_node_stays() -> None:
+    rules: dict[str, Rule] = {"apart": keep_apart("vm:2"), "home": NodeAffinity(["vm:2"], {"n1": 0})}
+    assert move_services(PlacementCase(records={VM: record("n1"), "vm:2": record("n1")}, rules=rules)) == {VM: "n2"}

@@ -1,0 +1,203 @@
+"""The move that evens out the load, and the conditions for it."""
+
+from statistics import mean, pstdev
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from hacore.documents.rules import NodeAffinity, ResourceAffinity, Rule
+from hacore.documents.schema import Capacity, DynamicStats, ServiceRecord, Settings, StaticStats, Usage
+from hacore.manager.placement.rebalance import RebalanceMove, imbalance, rebalance
+from hacore.manager.placement.topsis import Loads
+from tests.unit.manager.placement_case import GIB, PlacementCase, record, running_record
+
+REBALANCE_NOW = Settings(scheduler="static", rebalance=True, rebalance_hold_rounds=0)
+
+
+def crowded_cluster(**rules: Rule) -> PlacementCase:
+    """Three services on n1, of 1, 2 and 4 processors, and nothing elsewhere."""
+    cluster = PlacementCase(scheduler="static", rules=rules)
+    for number in (1, 2, 4):
+        cluster.static.services[f"vm:{number}"] = Capacity(number, GIB)
+        cluster.records[f"vm:{number}"] = running_record("n1")
+    return cluster
+
+
+def run_rebalance(cluster: PlacementCase, settings: Settings = REBALANCE_NOW) -> RebalanceMove | None:
+    return rebalance(settings, cluster.records, cluster.placement(), 0, move_pending=False)[1]
+
+
+def describe_move(cluster: PlacementCase, settings: Settings = REBALANCE_NOW) -> str:
+    it = run_rebalance(cluster, settings)
+    return f"{it.sid} {it.target}" if it else ""
+
+
+@given(st.lists(st.integers(0, 10**20), min_size=1, max_size=8))
+def test_imbalance_is_the_deviation_as_a_part_of_the_mean(loads: list[int]) -> None:
+    wanted = pstdev(loads) / mean(loads) if any(loads) else 0
+    assert imbalance(Loads(loads)) == pytest.approx(wanted)
+
+
+# ------------------------------------------------------------------------------------------------------------ when
+
+
+def test_rebalancing_must_be_enabled() -> None:
+    assert run_rebalance(crowded_cluster())
+    assert not run_rebalance(crowded_cluster(), Settings(scheduler="static", rebalance_hold_rounds=0))
+    basic = crowded_cluster()
+    basic.scheduler = "basic"
+    assert not run_rebalance(basic)
+
+
+def test_imbalance_must_last() -> None:
+    cluster, settings, held, after = crowded_cluster(), Settings(scheduler="static", rebalance=True), 0, []
+    for _ in range(7):
+        held, it = rebalance(settings, cluster.records, cluster.placement(), held, move_pending=False)
+        after.append((held, it is not None))
+    assert after == [(1, False), (2, False), (0, True)] * 2 + [(1, False)]
+
+
+def test_moves_pause_the_count_and_balance_resets_it() -> None:
+    cluster, settings = crowded_cluster(), Settings(scheduler="static", rebalance=True)
+    assert rebalance(settings, cluster.records, cluster.placement(), 2, move_pending=True) == (2, None)
+    for state in ("migrate", "relocate"):
+        moving = {**cluster.records, "vm:9": record("n1", state=state, to="n2")}
+        assert rebalance(settings, moving, cluster.placement(), 2, move_pending=False) == (2, None)
+    balanced = PlacementCase(scheduler="static")
+    assert rebalance(settings, balanced.records, balanced.placement(), 2, move_pending=False) == (0, None)
+
+
+def test_move_must_reduce_the_imbalance_by_the_margin() -> None:
+    it = run_rebalance(crowded_cluster())
+    assert it is not None
+    gain = (it.before - it.after) / it.before
+    for margin, worth in ((gain - 1e-9, True), (gain + 1e-9, False)):
+        settings = Settings(scheduler="static", rebalance=True, rebalance_hold_rounds=0, rebalance_margin=margin)
+        assert (run_rebalance(crowded_cluster(), settings) is not None) == worth
+
+
+def test_imbalance_below_the_threshold_is_ignored() -> None:
+    it = run_rebalance(crowded_cluster())
+    assert it is not None
+    for threshold, done in ((it.before - 1e-9, True), (it.before + 1e-9, False)):
+        settings = Settings(scheduler="static", rebalance=True, rebalance_hold_rounds=0, rebalance_threshold=threshold)
+        assert (run_rebalance(crowded_cluster(), settings) is not None) == done
+
+
+# ------------------------------------------------------------------------------------------------------------ what
+
+
+def test_best_move_is_chosen_and_ties_are_broken_by_name() -> None:
+    assert describe_move(crowded_cluster()) == "vm:4 n2"
+    cluster = crowded_cluster()
+    for number in (1, 2):
+        cluster.static.services[f"vm:{number}"] = Capacity(4, GIB)
+    assert describe_move(cluster) == "vm:1 n2"
+
+
+def test_service_that_cannot_move_live_is_relocated() -> None:
+    cluster = crowded_cluster()
+    cluster.static.services["ct:9"], cluster.records["ct:9"] = Capacity(7, 4 * GIB), running_record("n1")
+    assert describe_move(cluster) == "ct:9 n2"
+
+
+def test_rules_are_kept() -> None:
+    everywhere = ["vm:1", "vm:2", "vm:4"]
+    assert describe_move(crowded_cluster(home=NodeAffinity(everywhere, {"n1": 0}, strict=True))) == ""
+    assert describe_move(crowded_cluster(home=NodeAffinity(everywhere, {"n1": 0}))) == ""
+    assert describe_move(crowded_cluster(home=NodeAffinity(everywhere, {"n1": 0, "n3": 0}))) == "vm:4 n3"
+    cluster = crowded_cluster(apart=ResourceAffinity(["vm:4", "vm:8"], "negative"))
+    cluster.records["vm:8"] = running_record("n2")
+    assert describe_move(cluster) == "vm:4 n3"
+
+
+def test_companions_move_together_or_not_at_all() -> None:
+    pair = ResourceAffinity(["vm:1", "vm:2"], "positive")
+    cluster = crowded_cluster(pair=pair)
+    cluster.static.services["vm:4"] = Capacity(0.5, 0)
+    assert describe_move(cluster) == "vm:1 n2"
+    it = run_rebalance(cluster)
+    assert it is not None
+    cluster.records.update({sid: running_record("n2") for sid in pair.resources})
+    before = rebalance(Settings(rebalance=True), cluster.records, cluster.placement(), 0, move_pending=False)
+    assert before[0] == 1
+    cluster.records["vm:1"] = running_record("n1")
+    assert describe_move(cluster) == "vm:4 n3"
+    cluster.records.update({"vm:1": running_record("n1"), "vm:2": record("n1", state="error")})
+    assert describe_move(cluster) == "vm:4 n2"
+
+
+def test_dynamic_scheduler_moves_by_measured_usage() -> None:
+    cluster = crowded_cluster()
+    cluster.scheduler = "dynamic"
+    assert describe_move(cluster) == ""
+    cluster.dynamic = DynamicStats(
+        {"n1": Usage(8, 8 * GIB), "n2": Usage(), "n3": Usage()}, {"vm:1": Usage(5, 4 * GIB), "vm:2": Usage(3, 4 * GIB)}
+    )
+    assert describe_move(cluster) == "vm:1 n2"
+
+
+# ------------------------------------------------------------------------------------------------- reference cases
+
+
+def format_move(move: RebalanceMove | None) -> tuple[str, str, str, str]:
+    assert move is not None
+    return move.sid, move.target, f"{move.before:.2f}", f"{move.after:.2f}"
+
+
+def test_four_consecutive_moves_match_proxmox() -> None:
+    """Reference case crs-static-auto-rebalance3."""
+    cluster = PlacementCase(
+        scheduler="static", static=StaticStats({f"n{it}": Capacity(24, 48 * GIB) for it in (1, 2, 3)})
+    )
+    for number, node in enumerate(("n1", "n1", "n2", "n2", "n3", "n3", "n3"), 101):
+        cluster.records[f"vm:{number}"] = running_record(node)
+        cluster.static.services[f"vm:{number}"] = Capacity(2, 2 * GIB) if number < 105 else Capacity(8, 8 * GIB)
+
+    def step() -> tuple[str, str, str, str]:
+        it = format_move(run_rebalance(cluster))
+        cluster.records[it[0]] = running_record(it[1])
+        return it
+
+    assert step() == ("vm:105", "n1", "0.88", "0.47")
+    cluster.static.services.update({f"vm:{number}": Capacity(1, GIB) for number in range(101, 106)})
+    assert [step(), step(), step()] == [
+        ("vm:106", "n2", "0.91", "0.42"),
+        ("vm:103", "n1", "0.42", "0.31"),
+        ("vm:104", "n1", "0.31", "0.20"),
+    ]
+
+
+def test_two_moves_by_topsis() -> None:
+    """Random case 274: nodes of several sizes, services of 4 processors and 4 GiB."""
+    gb = 10**9
+    nodes = {
+        "n1": Capacity(32, 100 * gb),
+        "n2": Capacity(16, 100 * gb),
+        "n3": Capacity(24, 200 * gb),
+        "n4": Capacity(32, 150 * gb),
+    }
+    homes = {"ct:101": "n2", "ct:102": "n1", "fa:200014": "n1", "fa:611011": "n1"}
+    records: dict[str, ServiceRecord] = {sid: running_record(node) for sid, node in homes.items()}
+    cluster = PlacementCase(
+        [*nodes], records, {}, "static", StaticStats(nodes, dict.fromkeys(homes, Capacity(4, 4 * GIB)))
+    )
+    settings = Settings(scheduler="static", rebalance=True, rebalance_hold_rounds=0, rebalance_method="topsis")
+    assert format_move(run_rebalance(cluster, settings)) == ("ct:102", "n4", "1.07", "0.67")
+    records["ct:102"] = running_record("n4")
+    records["fa:200014"] = record("n1", state="stopped")
+    assert format_move(run_rebalance(cluster, settings))[:2] == ("ct:101", "n3")
+
+
+def test_dynamic_rebalancing_matches_proxmox() -> None:
+    """Reference case crs-dynamic-constrained-auto-rebalance1: three of four services may not leave n1."""
+    static = StaticStats({f"n{it}": Capacity(24, 48 * GIB) for it in (1, 2, 3)})
+    mib = 2**20
+    uses = {"vm:101": (0.9, 2500), "vm:102": (7.9, 8192), "vm:103": (4.7, 5000), "vm:104": (4.0, 4096)}
+    dynamic = DynamicStats({"n1": Usage(17.5, 19788 * mib), "n2": Usage(), "n3": Usage()})
+    dynamic.services.update({sid: Usage(cpu, mem * mib) for sid, (cpu, mem) in uses.items()})
+    rules: dict[str, Rule] = {"home": NodeAffinity(["vm:101", "vm:102", "vm:103"], {"n1": 0}, strict=True)}
+    records = {sid: running_record("n1") for sid in uses}
+    cluster = PlacementCase(records=records, rules=rules, scheduler="dynamic", static=static, dynamic=dynamic)
+    assert format_move(run_rebalance(cluster)) == ("vm:104", "n2", "1.41", "0.98")

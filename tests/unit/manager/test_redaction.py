@@ -1,0 +1,143 @@
+"""No secret remains in what is written to traces or shown, and hidden documents are as valid as the real ones."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from hacore.documents.redaction import SnapshotHider, hide_document, hide_request, is_secret, mask_secrets
+from hacore.documents.schema import MEMBERS, RESOURCES, SETTINGS, STATUS
+from hacore.documents.validation import find_invalid_parts
+from hacore.protocol.requests import (
+    JSON,
+    Document,
+    FindServices,
+    Job,
+    Migrate,
+    Probe,
+    Request,
+    Snapshot,
+    Spawn,
+    Start,
+    Stop,
+    Transact,
+)
+
+SECRET, PIN = "s3cret", 271828
+CONFIG = {
+    "command": f"exec db --login {SECRET}",
+    "environment": {"DATABASE": f"postgres://db:{SECRET}@host", "LINES": f"{SECRET}\n{SECRET}"},
+    "parameters": {"colour": SECRET, "pin": PIN, "list": [SECRET, {"inner": SECRET}]},
+    "state": SECRET,
+}
+DEVICE = {"agent": "fence_pdu", "parameters": {"ip": "10.0.0.1", "colour": SECRET, "agent": SECRET}}
+SERVICE = {"node": "node1", "state": "stopped", "config": CONFIG}
+
+DOCUMENTS: dict[str, tuple[str, JSON]] = {
+    "service": (RESOURCES, {"proc:db": SERVICE}),
+    "field of a newer version": (RESOURCES, {"proc:db": {**SERVICE, "variables": CONFIG}}),
+    "service that is a text": (RESOURCES, {"proc:db": SECRET}),
+    "document that is a text": (RESOURCES, f"{{'a': {SECRET}"),
+    "configuration that is a text": (RESOURCES, {"proc:db": {"node": "node1", "config": SECRET}}),
+    "invalid service": (RESOURCES, {"proc:db": {**SERVICE, "max_restart": "x"}}),
+    "device": (SETTINGS, {"scheduler": "static", "fencing": {"node1": [[DEVICE, DEVICE]]}}),
+    "setting of a newer version": (SETTINGS, {"timing": {"round_s": 1}, "webhook": SECRET}),
+    "device without a level": (SETTINGS, {"fencing": {"node1": [DEVICE]}}),
+    "device without a node": (SETTINGS, {"fencing": DEVICE}),
+    "parameter with two lines": (
+        SETTINGS,
+        {"fencing": {"node1": [[{"agent": "fence_pdu", "parameters": {"a": f"{SECRET}\n{SECRET}"}}]]}},
+    ),
+    "parameter that is a number": (
+        SETTINGS,
+        {"fencing": {"node1": [[{"agent": "fence_pdu", "parameters": {"a": PIN}}]]}},
+    ),
+    "copy made by an operator": ("resources.old", {"proc:db": SERVICE}),
+}
+
+
+def as_text(value: object) -> str:
+    return json.dumps(value, default=repr) + repr(value)
+
+
+@pytest.mark.parametrize("case", DOCUMENTS)
+def test_documents_have_no_secrets_and_stay_as_valid_as_they_were(case: str) -> None:
+    key, value = DOCUMENTS[case]
+    real = Snapshot({key: Document(value, 7)}, 7)
+    hidden = SnapshotHider().hide(real)
+    assert SECRET not in as_text(hidden)
+    assert str(PIN) not in as_text(hidden)
+    assert find_invalid_parts(hidden) == find_invalid_parts(real), "a replayed daemon must report the same"
+
+
+def test_public_parts_remain() -> None:
+    shown = hide_document(RESOURCES, {"proc:db": SERVICE})["proc:db"]
+    assert {**shown, "config": CONFIG} == SERVICE
+    assert shown["config"].keys() == CONFIG.keys()
+    settings = {"scheduler": "static", "fencing": {"node1": [[DEVICE]]}}
+    assert hide_document(SETTINGS, settings)["fencing"]["node1"][0][0]["agent"] == "fence_pdu"
+    for key, value in ((STATUS, {"nodes": {"config": "online"}}), (MEMBERS, ["a"]), ("lock/manager", {"owner": "a"})):
+        assert hide_document(key, value) == value
+
+
+JOB = Job("1", "proc:db", "started", CONFIG)
+
+
+@pytest.mark.parametrize(
+    "request_",
+    [
+        Transact({}, {RESOURCES: {"proc:db": SERVICE}}),
+        Spawn(JOB),
+        FindServices((JOB,)),
+        Probe("proc:db", CONFIG),
+        Start("proc:db", CONFIG),
+        Stop("proc:db", CONFIG, 1.0),
+        Migrate("proc:db", CONFIG, "node2"),
+    ],
+    ids=lambda it: type(it).__name__,
+)
+def test_requests_have_no_secrets(request_: Request[object]) -> None:
+    hidden = hide_request(request_)
+    assert SECRET in as_text(request_)
+    assert SECRET not in as_text(hidden)
+    assert type(hidden) is type(request_)
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "secret"),
+    [
+        ("password", "a", True),
+        ("snmp_priv_passwd", "a", True),
+        ("PGPASSWORD", "a", True),
+        ("secret_key", 7, True),
+        ("uri", "ldap://admin:a@host/", True),
+        ("uri", "ldap://host:389/user@example.org", False),
+        ("password", {"file": "/etc/password"}, False),
+        ("passwd_script", "/usr/bin/get", False),
+        ("snmp_auth_prot", "SHA", False),
+        ("ip", "10.0.0.1", False),
+    ],
+)
+def test_secret_parameters(name: str, value: JSON, secret: bool) -> None:
+    assert is_secret(name, value) == secret
+
+
+@pytest.mark.parametrize(
+    "variables", [f"A={SECRET}", [f"A={SECRET}"], {"A": [SECRET]}, {"A": {"file": "/a", "b": SECRET}}]
+)
+def test_operators_see_no_malformed_environment(variables: JSON) -> None:
+    assert SECRET not in as_text(mask_secrets({"environment": variables}))
+
+
+def test_operators_see_no_environment_and_no_passwords() -> None:
+    config = {
+        "agent": "heartbeat:pgsql",
+        "environment": {"A": SECRET, "B": {"file": "/b"}},
+        "parameters": {"rep_password": SECRET, "port": 5432},
+    }
+    assert mask_secrets(config) == {
+        "agent": "heartbeat:pgsql",
+        "environment": {"A": "***", "B": {"file": "/b"}},
+        "parameters": {"rep_password": "***", "port": 5432},
+    }

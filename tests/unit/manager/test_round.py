@@ -1,0 +1,397 @@
+"""A round of the master: every row of the node table, and safety properties of decisions for any documents."""
+
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+from hypothesis import given, settings
+
+from hacore.documents.schema import (
+    COMMANDS,
+    RESOURCES,
+    STATIC_STATS,
+    STATUS,
+    DocumentError,
+    FenceDevice,
+    LrmStatus,
+    Resource,
+    ServiceRecord,
+    Settings,
+    resources_of,
+    status_of,
+)
+from hacore.manager.dry_run import with_documents
+from hacore.manager.round import can_be_master, has_pending_work
+from hacore.manager.round_state import NodeObservations
+from hacore.protocol import service
+from hacore.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
+from hacore.protocol.node import NODE
+from hacore.protocol.requests import Document, Snapshot
+from hacore.protocol.service import SERVICE
+from hacore.protocol.table import ALWAYS
+from hacore.protocol.tables import TABLES
+from tests.unit.manager.cluster_state import (
+    MASTER_NODE,
+    VM,
+    WEB,
+    ClusterState,
+    apply_decision,
+    decide,
+    event_kinds,
+    only_event,
+    record_fired_rows,
+    run_until_idle,
+)
+from tests.unit.manager.cluster_strategies import clusters
+from tests.unit.manager.decision_properties import (
+    SAFETY_PROPERTIES,
+    DecisionRun,
+    check_converges,
+    check_error_untouched,
+    check_fence_needs_evidence,
+    check_frozen_untouched,
+    check_no_move_while_running,
+    check_operator_settings_kept,
+    check_power_off,
+)
+
+# ------------------------------------------------------------------------------------------------- the node table
+
+
+@dataclass(frozen=True)
+class NodeCase:
+    """The state of n1, what is seen of it, and its state after the decision; "" is forgotten."""
+
+    row: str
+    state: str
+    expected: str
+    visibility: str = "online"
+    """online, away (for short), lost, gone (for long)."""
+    member: bool = True
+    mode: str = "active"
+    maintenance_requested: bool = False
+    """Maintenance is requested for it."""
+    service_in_fence: bool = False
+    """A service of it is in fence."""
+    lock_fenced: bool = False
+    """Its lock is held for fencing."""
+    expected_events: tuple[str, ...] = ("node_state",)
+
+    def build_cluster(self) -> ClusterState:
+        cluster = ClusterState()
+        if self.visibility != "online":
+            cluster.lose_nodes("n1", condition=self.visibility)
+        cluster.status.nodes["n1"] = self.state
+        cluster.lrms["n1"] = LrmStatus(self.mode)
+        cluster.members = ["n1", "n2", "n3"] if self.member else ["n2", "n3"]
+        cluster.status.maintenance = ["n1"] if self.maintenance_requested else []
+        cluster.locks["n1"] = Lock(FENCING_OWNER if self.lock_fenced else "n1", 5, 3, 9.0)
+        if self.service_in_fence:
+            cluster.add_service(WEB, ServiceRecord("fence", "n1", "7"))
+        return cluster
+
+
+FENCE_EVENTS = ("node_state", "fence_started")
+CASES = [
+    NodeCase("node.unknown.fence", "unknown", "fence", "lost", service_in_fence=True, expected_events=FENCE_EVENTS),
+    NodeCase("node.unknown.online", "unknown", "online"),
+    NodeCase("node.unknown.gone", "unknown", "gone", "lost", member=False),
+    NodeCase("node.unknown.wait", "unknown", "unknown", "lost", expected_events=()),
+    NodeCase("node.online.fence", "online", "fence", "lost", service_in_fence=True, expected_events=FENCE_EVENTS),
+    NodeCase("node.online.maintenance", "online", "maintenance", mode="maintenance", maintenance_requested=True),
+    NodeCase("node.online.lost", "online", "unknown", "away"),
+    NodeCase("node.online.stay", "online", "online", expected_events=()),
+    NodeCase(
+        "node.maintenance.fence",
+        "maintenance",
+        "fence",
+        "lost",
+        mode="maintenance",
+        service_in_fence=True,
+        expected_events=FENCE_EVENTS,
+    ),
+    NodeCase("node.maintenance.back", "maintenance", "online"),
+    NodeCase("node.maintenance.lost", "maintenance", "unknown", "away"),
+    NodeCase("node.maintenance.stay", "maintenance", "maintenance", mode="maintenance", expected_events=()),
+    NodeCase("node.maintenance.stay", "maintenance", "maintenance", maintenance_requested=True, expected_events=()),
+    NodeCase(
+        "node.fence.done", "fence", "unknown", "lost", lock_fenced=True, expected_events=("node_state", "fence_done")
+    ),
+    NodeCase("node.fence.wait", "fence", "fence", service_in_fence=True, expected_events=()),
+    NodeCase(
+        "node.gone.fence", "gone", "fence", "lost", member=False, service_in_fence=True, expected_events=FENCE_EVENTS
+    ),
+    NodeCase("node.gone.online", "gone", "online"),
+    NodeCase("node.gone.forget", "gone", "", "gone", member=False, expected_events=("node_state", "node_removed")),
+    NodeCase("node.gone.stay", "gone", "gone", "lost", member=False, expected_events=()),
+]
+
+
+@pytest.mark.parametrize("case", CASES, ids=[case.row for case in CASES])
+def test_row_fires_with_the_expected_result(case: NodeCase) -> None:
+    cluster = case.build_cluster()
+    before = cluster.snapshot()
+    with record_fired_rows() as rows:
+        decision = decide(MASTER_NODE, before, cluster.observations)
+    assert case.row in rows
+    assert status_of(apply_decision(before, decision)).nodes.get("n1", "") == case.expected
+    assert tuple(each.kind for each in decision.events if each.fields.get("node") == "n1") == case.expected_events
+    freed = decision.writes.get(agent_lock_key("n1"))
+    assert freed == (Lock("", 5, 3, 9.0).to_document() if case.row == "node.fence.done" else None)
+
+
+def test_every_row_of_the_node_table_has_a_case() -> None:
+    assert sorted(set(NODE.by_id) - {case.row for case in CASES}) == []
+
+
+# ---------------------------------------------------------------------------------------------- what a round is like
+
+
+def test_records_follow_the_configured_services() -> None:
+    cluster = ClusterState(
+        resources={"proc:a": Resource("n1"), "proc:b": Resource("n2", "stopped"), "proc:c": Resource("n1", "ignored")}
+    )
+    cluster.status.services = {
+        "proc:c": ServiceRecord("started", "n1", "3"),
+        "proc:d": ServiceRecord("started", "n1", "4"),
+    }
+    decision = cluster.decide()
+    made = status_of(apply_decision(cluster.snapshot(), decision)).services
+    assert {sid: (record.state, record.node) for sid, record in made.items()} == {
+        "proc:a": ("new", "n1"),
+        "proc:b": ("new", "n2"),
+    }
+    removed = [dict(each.fields) for each in decision.events if each.kind == "service_removed"]
+    assert removed == [{"sid": "proc:c", "reason": "ignored"}, {"sid": "proc:d", "reason": "unconfigured"}]
+
+
+def test_fenced_nodes_services_are_recovered_and_its_lock_freed_in_one_transaction() -> None:
+    cluster = ClusterState()
+    cluster.add_service(WEB, ServiceRecord("fence", "n1", "7"))
+    cluster.fence("n1")
+    before = cluster.snapshot()
+    decision = cluster.decide()
+    assert set(decision.writes) == {STATUS, RESOURCES, agent_lock_key("n1")}
+    assert decision.basis == {key: before[key].revision for key in (STATUS, RESOURCES, agent_lock_key("n1"))}
+    assert resources_of(apply_decision(before, decision))[WEB].node == "n2"
+    assert only_event(decision, "service_recovered") == {"sid": WEB, "node": "n1", "target": "n2"}
+
+
+def test_node_is_marked_before_its_expired_lock_is_taken() -> None:
+    cluster = ClusterState(locks={"n1": Lock("n1", 4, 9, 9.0)})
+    cluster.add_service(WEB, ServiceRecord("started", "n1", "7", running=True))
+    cluster.lose_nodes("n1")
+    marking = cluster.decide()
+    assert (marking.node_to_fence, [*marking.writes]) == ("", [STATUS])
+    marked = apply_decision(cluster.snapshot(), marking)
+    assert decide(MASTER_NODE, marked, cluster.observations).node_to_fence == ""
+    observations = NodeObservations(
+        cluster.observations.online, cluster.observations.lost, expired=frozenset({"n1", "n2"})
+    )
+    decision = decide(MASTER_NODE, marked, observations)
+    assert (decision.node_to_fence, decision.writes) == ("n1", {})
+
+
+def test_marked_node_is_powered_off_once_while_its_lock_cannot_be_taken() -> None:
+    cluster = ClusterState(locks={"n1": Lock("n1", 4, 9, 9.0), "n2": Lock("n2", 4, 9, 9.0)})
+    cluster.settings = Settings(fencing={"n1": [[FenceDevice("fence_dummy")]]})
+    cluster.add_service(WEB, ServiceRecord("started", "n1", "7", running=True))
+    cluster.add_service(VM, ServiceRecord("started", "n2", "8", running=True))
+    cluster.lose_nodes("n1", "n2")
+    marking = cluster.decide()
+    assert (marking.node_to_power_off, [*marking.writes]) == ("", [STATUS]), "the mark is written first"
+    marked = run_until_idle(cluster.snapshot(), cluster.observations)
+
+    def due(**observations: Any) -> tuple[str, str]:
+        decision = decide(MASTER_NODE, marked, replace(cluster.observations, **observations))
+        assert decision.writes == {}
+        return decision.node_to_power_off, decision.node_to_fence
+
+    n1 = frozenset({"n1"})
+    assert due() == ("n1", ""), "n2 has no devices"
+    assert due(power_off_requested=n1) == ("", "")
+    assert due(power_off_requested=n1, powered_off=n1) == ("", "n1")
+    assert due(expired=n1) == ("", "n1"), "its watchdog was first"
+
+
+def test_lock_that_is_held_already_is_not_taken_again() -> None:
+    cluster = ClusterState()
+    cluster.add_service(WEB, ServiceRecord("recovery", "n2", "7"))
+    cluster.fence("n1")
+    cluster.observations = NodeObservations(
+        online=frozenset({MASTER_NODE}), lost=frozenset({"n1", "n2"}), expired=frozenset({"n1"})
+    )
+    assert cluster.decide().node_to_fence == ""
+
+
+def test_unknown_node_of_a_service_is_fenced() -> None:
+    cluster = ClusterState()
+    cluster.add_service(WEB, ServiceRecord("started", "n9", "7"))
+    settled = run_until_idle(cluster.snapshot(), cluster.observations)
+    assert status_of(settled).nodes["n9"] == "fence"
+    assert (
+        decide(
+            MASTER_NODE, settled, NodeObservations(cluster.observations.online, expired=frozenset({"n9"}))
+        ).node_to_fence
+        == "n9"
+    )
+
+
+def test_fencing_lock_is_kept_until_it_was_used() -> None:
+    cluster = ClusterState()
+    cluster.add_service(WEB, ServiceRecord("fence", "n1", "7"))
+    cluster.fence("n1")
+    cluster.lose_nodes(MASTER_NODE, condition="away")
+    assert agent_lock_key("n1") not in cluster.decide().writes
+
+
+def test_unchanged_documents_are_not_written() -> None:
+    cluster = ClusterState()
+    cluster.add_service(WEB, ServiceRecord("started", "n1", "7", running=True))
+    decision = cluster.decide()
+    assert (decision.writes, decision.events, decision.node_to_fence) == ({}, (), "")
+    assert decision.basis == {STATUS: cluster.snapshot()[STATUS].revision}
+
+
+def test_absent_documents_are_not_created() -> None:
+    """Operators write them; the master creates only the manager status."""
+    decision = decide(
+        MASTER_NODE,
+        Snapshot({"members": Document([MASTER_NODE], 1)}, 1),
+        NodeObservations(online=frozenset({MASTER_NODE})),
+    )
+    assert [*decision.writes] == [STATUS]
+
+
+@pytest.mark.parametrize("key", [STATUS, RESOURCES, COMMANDS, "settings", "members", "lrm/n1"])
+def test_malformed_document_is_named(key: str) -> None:
+    before = ClusterState().snapshot()
+    broken = Snapshot({**before.documents, key: Document(7, 99)}, 99)
+    with pytest.raises(DocumentError, match=f"document '{key}': "):
+        decide(MASTER_NODE, broken, NodeObservations())
+
+
+def test_node_with_work_that_is_not_being_fenced_can_be_master() -> None:
+    idle = ClusterState()
+    assert not can_be_master(MASTER_NODE, idle.snapshot(), idle.observations)
+    busy = ClusterState(resources={WEB: Resource("n1")})
+    assert can_be_master(MASTER_NODE, busy.snapshot(), busy.observations)
+    fencing = ClusterState()
+    fencing.add_service(WEB, ServiceRecord("fence", "n1", "7"))
+    assert not can_be_master("n1", fencing.snapshot(), fencing.observations)
+    assert can_be_master(MASTER_NODE, fencing.snapshot(), fencing.observations)
+
+
+def test_master_clears_the_mark_of_its_own_node() -> None:
+    """Otherwise it could never decide again, because an LRM that guards nothing is not reset by its watchdog."""
+    cluster = ClusterState(resources={WEB: Resource("n1")})
+    cluster.status.nodes[MASTER_NODE] = "fence"
+    cluster.settings = Settings(fencing={MASTER_NODE: [[FenceDevice("fence_dummy")]]})
+    assert cluster.decide().node_to_power_off == "", "that would be the end of the master"
+    cluster.observations = replace(cluster.observations, expired=frozenset({MASTER_NODE}))
+    assert (
+        decide(
+            MASTER_NODE, run_until_idle(cluster.snapshot(), cluster.observations), cluster.observations
+        ).node_to_fence
+        == MASTER_NODE
+    )
+    cluster.locks[MASTER_NODE] = Lock(FENCING_OWNER, 5, 0, 9.0)
+    assert status_of(run_until_idle(cluster.snapshot(), cluster.observations)).nodes[MASTER_NODE] == "online"
+
+
+# --------------------------------------------------------------------------- whatever the documents hold: properties
+
+
+@given(clusters())
+@settings(max_examples=100)
+def test_any_decision_has_the_safety_properties(cluster: ClusterState) -> None:
+    trial = DecisionRun.of(cluster)
+    for check in SAFETY_PROPERTIES:
+        check(trial)
+
+
+@pytest.mark.parametrize(
+    ("row", "changes", "check"),
+    [
+        ("service.fence.fenced", {"guard": ALWAYS}, check_fence_needs_evidence),
+        ("service.freeze.thaw", {"guard": ALWAYS}, check_frozen_untouched),
+        ("service.freeze.stay", {"do": (service.ADOPT_CONFIGURED_NODE,)}, check_frozen_untouched),
+        ("service.freeze.stay", {"do": (service.ADOPT_CONFIGURED_NODE,)}, check_no_move_while_running),
+        ("service.error.stay", {"target": "started"}, check_error_untouched),
+        ("service.started.stay", {"do": (service.NEW_REQUEST_ID,)}, check_converges),
+        ("service.started.stay", {"do": (service.WANT_STOP,)}, check_operator_settings_kept),
+    ],
+)
+def test_violation_by_a_broken_row_is_detected(
+    row: str, changes: dict[str, Any], check: Callable[[DecisionRun], None]
+) -> None:
+    """With a broken row in the service table, a small cluster is enough to show it."""
+    rows = tuple(replace(each, **changes) if each.id == row else each for each in SERVICE.rows)
+    cluster = ClusterState()
+    for sid, state in (("proc:a", "fence"), ("proc:b", "freeze"), ("proc:c", "error"), ("proc:d", "started")):
+        node = "n2" if state == "started" else "n1"
+        cluster.add_service(sid, ServiceRecord(state, node, sid[-1], running=True), Resource(node))
+    cluster.resources["proc:b"].node = "n2"
+    cluster.lrms["n1"] = LrmStatus("idle")
+    check(DecisionRun.of(cluster))
+    with patch.dict(TABLES, service=replace(SERVICE, rows=rows)), pytest.raises(AssertionError):
+        check(DecisionRun.of(cluster))
+
+
+def test_power_off_of_an_unmarked_node_is_detected() -> None:
+    cluster = ClusterState(settings=Settings(fencing={"n1": [[FenceDevice("fence_dummy")]]}))
+    check_power_off(DecisionRun.of(cluster))
+    with patch("hacore.manager.nodes._unfenced_nodes", lambda *_: iter(["n1"])), pytest.raises(AssertionError):
+        check_power_off(DecisionRun.of(cluster))
+
+
+def test_master_records_its_own_name() -> None:
+    cluster = ClusterState()
+    cluster.status.master = "n1"
+    assert status_of(apply_decision(cluster.snapshot(), cluster.decide())).master == MASTER_NODE
+    assert event_kinds(cluster.decide()) == []
+
+
+def test_work_without_services_is_left_to_the_recorded_master() -> None:
+    cluster = ClusterState()
+    cluster.status.master = "n1"
+    cluster.add_command("enable-node-maintenance n2")
+    assert not can_be_master(MASTER_NODE, cluster.snapshot(), cluster.observations)
+    assert can_be_master("n1", cluster.snapshot(), cluster.observations)
+    cluster.lose_nodes("n1")
+    assert can_be_master(MASTER_NODE, cluster.snapshot(), cluster.observations)
+
+
+def test_configured_services_are_pending_work_and_commands_are_not() -> None:
+    cluster = ClusterState()
+    cluster.add_command("enable-node-maintenance n2")
+    assert not has_pending_work(cluster.snapshot())
+    assert has_pending_work(ClusterState(resources={WEB: Resource("n1")}).snapshot())
+
+
+def test_nodes_are_marked_and_fenced_one_at_a_time() -> None:
+    """A node whose lock can be taken is fenced before the next one is marked, in the order of the services."""
+    cluster = ClusterState()
+    cluster.add_service("proc:a", ServiceRecord("fence", "n2", "7"))
+    cluster.add_service("proc:b", ServiceRecord("fence", "n1", "8"))
+    cluster.lose_nodes("n1", "n2")
+    cluster.observations = replace(cluster.observations, expired=frozenset({"n1", "n2"}), repeated=True)
+    decision = cluster.decide()
+    status = status_of(apply_decision(cluster.snapshot(), decision))
+    assert (status.nodes["n2"], status.nodes["n1"]) == ("fence", "unknown")
+    assert decide(MASTER_NODE, apply_decision(cluster.snapshot(), decision), cluster.observations).node_to_fence == "n2"
+
+
+@pytest.mark.parametrize(("type_name", "how"), [("vm", "migrate"), ("ct", "relocate")])
+def test_rebalancing_migrates_only_services_that_can_move_live(type_name: str, how: str) -> None:
+    cluster = ClusterState(settings=Settings(scheduler="static", rebalance=True, rebalance_hold_rounds=0))
+    for number in range(100, 104):
+        cluster.add_service(f"{type_name}:{number}", ServiceRecord("started", "n1", str(number), running=True))
+    sizes = {
+        "nodes": {node: {"maxcpu": 8, "maxmem": 8} for node in cluster.members},
+        "services": {sid: {"maxcpu": 1, "maxmem": 1} for sid in cluster.resources},
+    }
+    decision = decide(MASTER_NODE, with_documents(cluster.snapshot(), {STATIC_STATS: sizes}), cluster.observations)
+    assert only_event(decision, "rebalance")["how"] == how

@@ -1,0 +1,303 @@
+"""Infeasible rules are dropped with their reasons, and the others are compiled."""
+
+import time
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from hacore.documents.rules import (
+    CHECKS,
+    NO_RULES,
+    CompiledRules,
+    NodeAffinity,
+    ResourceAffinity,
+    Rule,
+    StartOrder,
+    compile_rules,
+    parse_rules,
+    rules_of,
+)
+from hacore.documents.schema import RULES, DocumentError, dump
+from hacore.protocol.requests import Document, Snapshot
+
+NODES = ["n1", "n2", "n3"]
+SIDS = [f"vm:{number}" for number in range(1, 8)]
+
+
+def sids_of(letters: str) -> list[str]:
+    return [f"vm:{letter}" for letter in letters]
+
+
+def keep_together(letters: str, **more: Any) -> ResourceAffinity:
+    return ResourceAffinity(sids_of(letters), "positive", **more)
+
+
+def keep_apart(letters: str, **more: Any) -> ResourceAffinity:
+    return ResourceAffinity(sids_of(letters), "negative", **more)
+
+
+def keep_on(letters: str, nodes: str, **more: Any) -> NodeAffinity:
+    """Services on nodes, all of priority 0, or ``n1=2 n2=1``."""
+    priorities = (each.partition("=") for each in nodes.split())
+    return NodeAffinity(sids_of(letters), {node: int(number or 0) for node, _, number in priorities}, **more)
+
+
+def compile_named(**rules: Rule) -> CompiledRules:
+    return compile_rules(rules, NODES)
+
+
+def test_without_rules_a_service_is_a_group_by_itself() -> None:
+    assert compile_rules({}, NODES) == NO_RULES
+    assert (NO_RULES.group("vm:1"), NO_RULES.companions("vm:1")) == ("vm:1", ("vm:1",))
+
+
+# --------------------------------------------------------------------------------------------------------- checks
+
+
+@pytest.mark.parametrize(
+    ("rules", "dropped"),
+    [
+        ({"a": keep_on("x", "n1"), "b": keep_on("xy", "n2"), "c": keep_on("z", "n1")}, "a b"),
+        ({"a": keep_together("x"), "b": keep_apart("y"), "c": keep_together("yz")}, "a b"),
+        ({"a": keep_apart("wxyz"), "b": keep_apart("xyz")}, "a"),
+        ({"a": keep_together("xy"), "b": keep_apart("xyz"), "c": keep_together("vw")}, "a b"),
+        ({"a": keep_together("xy"), "b": keep_together("yz"), "c": keep_apart("xz")}, "a b c"),
+        ({"a": keep_together("xy"), "b": keep_apart("xz")}, ""),
+        (
+            {"a": keep_on("x", "n1=1 n2=2"), "b": keep_apart("xy"), "c": keep_together("xz"), "d": keep_on("y", "n1")},
+            "a b c",
+        ),
+        ({"a": keep_on("x", "n1=1 n2=1"), "b": keep_apart("xy")}, ""),
+        ({"a": keep_on("x", "n1=1 n2=2"), "b": keep_apart("yz")}, ""),
+        ({"a": keep_on("x", "n1"), "b": keep_on("y", "n1"), "c": keep_together("xyz")}, "a b c"),
+        (
+            {"a": keep_on("x", "n1"), "b": keep_on("z", "n1"), "c": keep_together("xy"), "d": keep_together("yz")},
+            "a b c d",
+        ),
+        ({"a": keep_on("xy", "n1"), "c": keep_together("xyz")}, ""),
+        ({"a": keep_on("xy", "n1"), "b": keep_apart("xyz")}, "a b"),
+        ({"a": keep_on("x", "n1"), "b": keep_on("y", "n1"), "c": keep_apart("xyz")}, "a b c"),
+        ({"a": keep_on("x", "n1"), "b": keep_on("y", "n2"), "c": keep_apart("xyz")}, ""),
+        # What one check drops, the others have seen all the same.
+        ({"a": keep_on("xy", "n1"), "b": keep_apart("xy"), "c": keep_together("xy")}, "a b c"),
+        # Disabled rules are seen by none.
+        ({"a": keep_on("x", "n1"), "b": keep_on("xy", "n2", disable=True)}, ""),
+        ({"a": keep_together("xy", disable=True), "b": keep_apart("xyz")}, ""),
+    ],
+)
+def test_rules_that_cannot_be_followed_are_dropped(rules: dict[str, Rule], dropped: str) -> None:
+    assert sorted(compile_named(**rules).infeasible) == dropped.split()
+
+
+def test_reasons_name_the_conflicting_rules() -> None:
+    rules: dict[str, Rule] = {
+        "home": keep_on("wx", "n1"),
+        "other": keep_on("x", "n1=1 n2=2"),
+        "pair": keep_together("xy"),
+        "single": keep_apart("z"),
+        "split": keep_apart("wxyz"),
+    }
+    assert compile_named(**rules).infeasible == {
+        "home": [
+            "vm:x is in more than one node-affinity rule: home, other",
+            "resources of pair are in more than one node-affinity rule: home, other",
+        ],
+        "other": [
+            "vm:x is in more than one node-affinity rule: home, other",
+            "other has several priorities, and pair is about a resource of it",
+            "other has several priorities, and split is about a resource of it",
+            "resources of pair are in more than one node-affinity rule: home, other",
+        ],
+        "pair": [
+            "vm:x and vm:y would be together and apart: pair, split",
+            "other has several priorities, and pair is about a resource of it",
+            "resources of pair are in more than one node-affinity rule: home, other",
+        ],
+        "single": ["it names one resource only"],
+        "split": [
+            "it keeps 4 resources apart, but there are 3 nodes",
+            "vm:x and vm:y would be together and apart: pair, split",
+            "other has several priorities, and split is about a resource of it",
+        ],
+    }
+
+
+@pytest.mark.parametrize("check", CHECKS, ids=lambda check: check.__name__.strip("_"))
+def test_each_check_is_needed(check: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    """For each check there is a set of rules that only this check rejects."""
+    needed: dict[str, dict[str, Rule]] = {
+        "_find_multiple_node_rules": {"a": keep_on("x", "n1"), "b": keep_on("x", "n2")},
+        "_find_single_resource": {"a": keep_apart("x")},
+        "_find_more_than_nodes": {"a": keep_apart("wxyz")},
+        "_find_contradictions": {"a": keep_together("xy"), "b": keep_apart("xy")},
+        "_find_several_priorities": {"a": keep_on("x", "n1=1 n2=2"), "b": keep_apart("xy")},
+        "_find_split_groups": {"a": keep_on("x", "n1"), "b": keep_on("y", "n2"), "c": keep_together("xy")},
+        "_find_too_few_nodes": {"a": keep_on("xy", "n1"), "b": keep_apart("xy")},
+        "_find_cyclic_orders": {"a": StartOrder(["vm:x"], ["vm:y"]), "b": StartOrder(["vm:y"], ["vm:x"])},
+    }
+    rules = needed[check.__name__]
+    assert compile_named(**rules).infeasible
+    monkeypatch.setattr("hacore.documents.rules.CHECKS", [each for each in CHECKS if each is not check])
+    assert not compile_named(**rules).infeasible
+
+
+# ------------------------------------------------------------------------------------------------ transformations
+
+
+def test_connected_positive_rules_are_one_group() -> None:
+    rules = compile_named(a=keep_together("xy"), b=keep_together("vw"), c=keep_together("yz"))
+    assert rules.companions("vm:z") == ("vm:x", "vm:y", "vm:z")
+    assert rules.companions("vm:v") == ("vm:v", "vm:w")
+    assert {rules.group(sid) for sid in sids_of("xyz")} == {"vm:x"}
+
+
+def test_node_affinity_of_one_member_holds_for_all() -> None:
+    rules = compile_named(a=keep_on("y", "n2", strict=True), b=keep_together("xyz"))
+    assert {rules.node_rules[rules.group(sid)].nodes["n2"] for sid in sids_of("xyz")} == {0}
+
+
+def sids_kept_apart(rules: CompiledRules, sid: str) -> set[str]:
+    groups = rules.separate_groups.get(sid, ())
+    return set(rules.separate_services.get(rules.group(sid), ())).union(*(rules.members[group] for group in groups))
+
+
+@pytest.mark.parametrize(
+    ("sid", "others"),
+    [("vm:a", "bxyz"), ("vm:x", "abc"), ("vm:y", "ab"), ("vm:z", "ab"), ("vm:b", "axyz"), ("vm:c", "ax"), ("vm:d", "")],
+)
+def test_negative_rule_about_one_member_holds_for_all_but_not_between_two_that_it_does_not_name(
+    sid: str, others: str
+) -> None:
+    rules = compile_named(apart=keep_apart("abx"), left=keep_together("xyz"), right=keep_together("bc"))
+    assert sids_kept_apart(rules, sid) == set(sids_of(others if sid != "vm:a" else "bcxyz"))
+
+
+def test_dropped_rule_has_no_effect() -> None:
+    rules = compile_named(a=keep_together("xy"), b=keep_together("yz"), c=keep_apart("xz"), d=keep_on("x", "n1"))
+    assert (rules.leader, rules.members, rules.separate_services, rules.separate_groups) == ({}, {}, {}, {})
+    assert rules.node_rules == {"vm:x": keep_on("x", "n1")}
+
+
+# ------------------------------------------------------------------------------------------------------ properties
+
+
+sids = st.lists(st.sampled_from(SIDS), min_size=1, max_size=4, unique=True)
+any_rule = st.one_of(
+    st.builds(NodeAffinity, sids, st.dictionaries(st.sampled_from(NODES), st.integers(0, 2), min_size=1)),
+    st.builds(ResourceAffinity, sids, st.sampled_from(["positive", "negative"]), st.booleans()),
+)
+any_rules = st.lists(any_rule, max_size=5).map(lambda rules: {f"r{number}": it for number, it in enumerate(rules)})
+
+
+@given(any_rules)
+def test_kept_rules_are_followed_and_feasible_together(rules: dict[str, Rule]) -> None:
+    it = compile_rules(rules, NODES)
+    for id_, rule in rules.items():
+        if rule.disable or id_ in it.infeasible:
+            continue
+        assert isinstance(rule, NodeAffinity | ResourceAffinity)
+        for sid in rule.resources:
+            if isinstance(rule, NodeAffinity):
+                assert it.node_rules[it.group(sid)] is rule
+            elif rule.affinity == "positive":
+                assert set(rule.resources) <= set(it.companions(sid))
+            else:
+                assert set(rule.resources) - {sid} <= sids_kept_apart(it, sid)
+    assert compile_rules({id_: rule for id_, rule in rules.items() if id_ not in it.infeasible}, NODES).infeasible == {}
+
+
+@given(any_rules)
+def test_separation_is_mutual_and_excludes_companions(rules: dict[str, Rule]) -> None:
+    it = compile_rules(rules, NODES)
+    for sid in SIDS:
+        others = sids_kept_apart(it, sid)
+        assert not others & set(it.companions(sid))
+        assert all(sid in sids_kept_apart(it, other) for other in others)
+
+
+@given(any_rules)
+def test_neither_the_order_of_rules_nor_of_resources_matters(rules: dict[str, Rule]) -> None:
+    turned = {id_: rules[id_] for id_ in reversed(rules)}
+    assert compile_rules(turned, NODES) == compile_rules(rules, NODES)
+
+
+def test_compiling_rules_takes_linear_time() -> None:
+    def cpu_s(services: int) -> float:
+        rules: dict[str, Rule] = {"all": ResourceAffinity([f"vm:{it}" for it in range(services)], "positive")}
+        for it in range(services // 2):
+            rules[f"apart{it}"] = ResourceAffinity([f"ct:{2 * it}", f"ct:{2 * it + 1}"], "negative")
+            rules[f"home{it}"] = NodeAffinity([f"fa:{it}"], {"n1": 0})
+        rules["link"] = ResourceAffinity(["vm:7", "ct:7"], "negative")
+        start = time.process_time()
+        assert not compile_rules(rules, NODES).infeasible
+        return time.process_time() - start
+
+    cpu_s(10)
+    assert min(cpu_s(10_000) for _ in range(2)) < 40 * min(cpu_s(1_000) for _ in range(2))
+
+
+# ------------------------------------------------------------------------------------------------------- documents
+
+
+def snapshot_with(value: Any) -> Snapshot:
+    return Snapshot({RULES: Document(value, 3)}, 3)
+
+
+def test_rules_round_trip() -> None:
+    rules: dict[str, Rule] = {
+        "a": keep_on("xy", "n1=2 n2=1", strict=True),
+        "b": keep_apart("xy", comment="see ticket 17"),
+    }
+    assert rules_of(snapshot_with(dump(rules))) == rules
+    assert rules_of(Snapshot({}, 0)) == {}
+
+
+def test_rules_may_be_listed() -> None:
+    items = [
+        {"type": "node-affinity", "id": "a", "resources": ["vm:x"], "nodes": {"n1": 0}, "strict": 1},
+        {
+            "type": "resource-affinity",
+            "id": "b",
+            "resources": ["vm:x", "vm:y"],
+            "affinity": "negative",
+            "disable": True,
+        },
+    ]
+    assert parse_rules(items, "it") == {"a": keep_on("x", "n1", strict=True), "b": keep_apart("xy", disable=True)}
+    assert items[0]["id"] == "a"
+
+
+NODE_RULE = {"type": "node-affinity", "resources": ["vm:x"], "nodes": {"n1": 0}}
+PAIR = {"type": "resource-affinity", "resources": ["vm:x", "vm:y"], "affinity": "positive"}
+
+
+@pytest.mark.parametrize(
+    ("rule", "words"),
+    [
+        ({**NODE_RULE, "node": "n1"}, "rule it has an unknown field `node`"),
+        ({**NODE_RULE, "affinity": "positive"}, "unknown field `affinity`"),
+        ({**NODE_RULE, "nodes": {}}, "a node-affinity rule needs nodes"),
+        ({**NODE_RULE, "nodes": {"N1": 0}}, "bad node name 'N1'"),
+        ({**NODE_RULE, "nodes": {"n1": -1}}, "the priority of n1 must be at least 0"),
+        ({**NODE_RULE, "nodes": {"n1": "high"}}, "Expected `int`, got `str`"),
+        ({**NODE_RULE, "resources": []}, "a rule needs resources"),
+        ({**PAIR, "resources": ["vm:x", "vm:x"]}, "vm:x is named twice"),
+        ({**PAIR, "resources": ["x"]}, "bad service id 'x'"),
+        ({**PAIR, "affinity": "neutral"}, "Invalid enum value 'neutral'"),
+        ({**PAIR, "type": "affinity"}, "Invalid value 'affinity'"),
+        ({"resources": ["vm:x"]}, "missing required field `type`"),
+    ],
+)
+def test_rule_that_does_not_fit_is_refused_with_document_and_field(rule: Any, words: str) -> None:
+    with pytest.raises(DocumentError) as refused:
+        parse_rules({"it": rule}, "rules")
+    assert str(refused.value).startswith("document 'rules': ")
+    assert words in str(refused.value)
+
+
+@pytest.mark.parametrize("items", [[PAIR], [{**PAIR, "id": "a"}, {**NODE_RULE, "id": "a"}], [{**PAIR, "id": 3}]])
+def test_each_listed_rule_needs_a_unique_id(items: Any) -> None:
+    with pytest.raises(DocumentError, match="document 'it': each rule needs a unique id"):
+        parse_rules(items, "it")

@@ -1,0 +1,93 @@
+"""Conditions for updating a node, and the differences that are reported afterwards."""
+
+from typing import Any
+
+import pytest
+
+from hacore.documents.schema import MEMBERS, RESOURCES, STATUS, UPDATE, lrm_key
+from hacore.manager.update_checks import first_difference, has_released_lock, refusal_reason
+from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
+from hacore.protocol.requests import Document, Snapshot
+
+
+def snapshot(**changed: Any) -> Snapshot:
+    """A healthy cluster whose node1 runs a service; ``changed`` replaces documents."""
+    services = {
+        "proc:web": {"state": "started", "node": "node1", "request_id": "1", "running": True},
+        "proc:far": {"state": "error", "node": "node2", "request_id": "2"},
+    }
+    documents: dict[str, Any] = {
+        MEMBERS: ["node1", "node2"],
+        RESOURCES: {"proc:web": {"node": "node1"}, "proc:far": {"node": "node2"}},
+        STATUS: {"master": "node2", "nodes": {"node1": "online", "node2": "online"}, "services": services},
+        MANAGER_LOCK_KEY: Lock("node2", 1, 1, 9.0).to_document(),
+        agent_lock_key("node1"): Lock("node1", 1, 1, 9.0).to_document(),
+        lrm_key("node1"): {"mode": "active", "generation": 0, "results": {}},
+    } | changed
+    return Snapshot({key: Document(value, 1) for key, value in documents.items()}, 9)
+
+
+def web(**changed: Any) -> dict[str, Any]:
+    """The status, with changes to the record of proc:web."""
+    status: dict[str, Any] = snapshot()[STATUS].value
+    return {**status, "services": {"proc:web": {**status["services"]["proc:web"], **changed}}}
+
+
+def status(**changed: Any) -> dict[str, Any]:
+    return {**web(), **changed}
+
+
+def test_healthy_node_may_be_updated_despite_problems_elsewhere() -> None:
+    assert refusal_reason(snapshot(), "node1") == ""
+
+
+def test_update_without_services_needs_no_master() -> None:
+    empty: dict[str, Any] = {MEMBERS: ["node1"], RESOURCES: {}, STATUS: {}, MANAGER_LOCK_KEY: None}
+    assert refusal_reason(snapshot(**empty), "node1") == ""
+
+
+REFUSALS: dict[str, tuple[dict[str, Any], str]] = {
+    "no member": ({MEMBERS: ["node2"]}, "node1 is not a node of this cluster: node2"),
+    "another": ({UPDATE: {"node": "node2"}}, "hacore update node2 --clear"),
+    "itself": ({UPDATE: {"node": "node1"}}, "hacore update node1 --clear"),
+    "disarmed": ({STATUS: status(disarm={"mode": "freeze", "state": "disarmed"})}, "the cluster is disarmed"),
+    "no master": ({MANAGER_LOCK_KEY: Lock("", 1).to_document()}, "there is no master"),
+    "unhealthy": ({STATUS: status(nodes={"node1": "unknown"})}, "state: unknown"),
+    "error": ({STATUS: web(state="error")}, "proc:web is in error"),
+    "frozen": ({STATUS: web(state="freeze")}, "proc:web is in state freeze"),
+    "leaving": ({STATUS: web(state="migrate", target="node2")}, "proc:web is in state migrate"),
+    "coming": ({STATUS: web(state="migrate", node="node2", target="node1")}, "proc:web is in state migrate"),
+}
+
+
+@pytest.mark.parametrize("how", REFUSALS)
+def test_update_is_refused(how: str) -> None:
+    changed, expected = REFUSALS[how]
+    assert expected in refusal_reason(snapshot(**changed), "node1")
+
+
+def test_lrm_has_released_its_node_when_it_no_longer_owns_the_lock() -> None:
+    assert not has_released_lock(snapshot(), "node1")
+    assert has_released_lock(snapshot(**{agent_lock_key("node1"): Lock("", 1, 1, 9.0).to_document()}), "node1")
+
+
+DIFFERENCES: dict[str, tuple[dict[str, Any], str]] = {
+    "gone": ({STATUS: status(services={})}, "proc:web is no longer managed"),
+    "moved": ({STATUS: web(node="node2")}, "proc:web is on node2"),
+    "frozen": ({STATUS: web(state="freeze")}, "proc:web is in state freeze, and was started"),
+    "down": ({STATUS: web(running=False)}, "proc:web is not running"),
+    "silent": ({lrm_key("node1"): {"mode": "restart"}}, "its LRM has not yet reported that it is back"),
+    "idle": ({lrm_key("node1"): {"mode": "idle"}}, "its LRM does not guard its services"),
+    "no lock": ({agent_lock_key("node1"): Lock().to_document()}, "its LRM does not guard its services"),
+    "lost": ({STATUS: status(nodes={"node1": "unknown"})}, "its state is unknown"),
+}
+
+
+@pytest.mark.parametrize("how", DIFFERENCES)
+def test_difference_after_the_update_is_reported(how: str) -> None:
+    changed, expected = DIFFERENCES[how]
+    assert expected in first_difference(snapshot(), snapshot(**changed), "node1")
+
+
+def test_other_request_ids_are_no_difference() -> None:
+    assert first_difference(snapshot(), snapshot(**{STATUS: web(request_id="7")}), "node1") == ""

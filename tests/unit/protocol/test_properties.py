@@ -1,0 +1,60 @@
+"""Each property has one name, one sentence and one meaning, in every tool that checks it."""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+from hacore.protocol import properties
+from hacore.protocol.properties import PropertyDeclaration
+from model_check.models.properties import NO_NEEDLESS_RESET, REACHABILITY_PROPERTIES, SAFETY_PROPERTIES
+from model_check.proof.invariants import INVARIANTS
+from model_check.proof.invariants.auxiliary import AUXILIARY_INVARIANTS
+from model_check.pve_deviations import DEVIATIONS
+from tests.simulation.past_bugs.bugs import BUGS
+
+ROOT = Path(__file__).parents[3]
+DECLARED = [it for it in vars(properties).values() if isinstance(it, PropertyDeclaration)]
+SENTENCES = dict(DECLARED)
+SPEC_TYPES = "TypeOK"
+"""The only invariant of the specification that is no property of the protocol."""
+
+
+def test_no_two_properties_share_a_name_or_a_sentence() -> None:
+    assert len({it.name for it in DECLARED}) == len(DECLARED)
+    assert len({it.sentence for it in DECLARED}) == len(DECLARED)
+
+
+def test_proof_does_not_use_a_name_for_something_else() -> None:
+    """Its auxiliary invariants have names of their own, which must not be those of other properties."""
+    formulas = (*SAFETY_PROPERTIES, *INVARIANTS, *AUXILIARY_INVARIANTS, NO_NEEDLESS_RESET)
+    assert {it.name: it.sentence for it in formulas if SENTENCES.get(it.name, it.sentence) != it.sentence} == {}
+
+
+def test_all_checked_properties_are_declared() -> None:
+    checked = {it.name for it in (*SAFETY_PROPERTIES, *REACHABILITY_PROPERTIES.values())}
+    broken = {getattr(it, "broken_property", properties.SINGLE_OWNER.name) for it in DEVIATIONS}
+    names = checked | {getattr(it, "name", it) for it in broken} | {bug.broken_property for bug in BUGS}
+    assert names - SENTENCES.keys() == set()
+
+
+def test_specification_uses_the_same_names() -> None:
+    names = set[str]()
+    for config in (ROOT / "spec").glob("MC*.cfg"):
+        for words in re.findall(r"^(?:INVARIANTS?|PROPERTY|PROPERTIES) (.*)$", config.read_text(), re.MULTILINE):
+            names |= set(words.split())
+    assert names - SENTENCES.keys() == {SPEC_TYPES}
+
+
+def find_declarations(path: Path) -> Iterator[int]:
+    """The lines in which a property is declared."""
+    for node in ast.walk(ast.parse(path.read_text())):
+        if isinstance(node, ast.Call) and getattr(node.func, "id", "") == PropertyDeclaration.__name__:
+            yield node.lineno
+
+
+def test_properties_are_declared_in_one_module() -> None:
+    files = [path for package in ("hacore", "model_check") for path in (ROOT / package).rglob("*.py")]
+    assert [path for path in files if any(find_declarations(path))] == [Path(properties.__file__)]

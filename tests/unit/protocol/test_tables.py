@@ -1,0 +1,281 @@
+"""The tables have their structural properties, and a deliberately broken table is detected."""
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from hacore.protocol import crm, lrm
+from hacore.protocol.crm import CRM
+from hacore.protocol.lrm import LRM
+from hacore.protocol.shared_names import RESTART_REQUESTED
+from hacore.protocol.table import ALWAYS, Action, Scope, Table, TableError
+from hacore.protocol.tables import TABLES, declared_names
+from tests.unit.protocol.table_properties import (
+    Problems,
+    find_active_published_elsewhere,
+    find_double_effects,
+    find_effects_on_read_facts,
+    find_endless_rounds,
+    find_exits_while_active,
+    find_feeds_without_lock,
+    find_fences_before_write,
+    find_fences_without_mark,
+    find_masters_without_lock,
+    find_premature_campaigns,
+    find_releases_before_close,
+    find_spawns_on_stale_read,
+    find_unarmed_lock_requests,
+    find_unconditional_lock_requests,
+    find_unconfirmed_masters,
+    find_undecided_power_offs,
+    find_undocumented_names,
+    find_unguarded_active,
+    find_unguarded_spawns,
+    find_unjustified_closes,
+    find_unreachable_states,
+    find_work_before_mark_check,
+    find_writes_without_token,
+)
+
+TABLE_PROPERTIES = (
+    find_effects_on_read_facts,
+    find_double_effects,
+    find_unreachable_states,
+    find_undocumented_names,
+)
+LRM_PROPERTIES = (
+    find_feeds_without_lock,
+    find_unguarded_spawns,
+    find_unguarded_active,
+    find_spawns_on_stale_read,
+    find_work_before_mark_check,
+    find_active_published_elsewhere,
+    find_unjustified_closes,
+    find_releases_before_close,
+    find_unconditional_lock_requests,
+    find_unarmed_lock_requests,
+)
+CRM_PROPERTIES = (
+    find_writes_without_token,
+    find_fences_without_mark,
+    find_fences_before_write,
+    find_undecided_power_offs,
+    find_masters_without_lock,
+    find_premature_campaigns,
+    find_unconfirmed_masters,
+)
+PROPERTIES: list[tuple[Callable[[Table], Problems], Table]] = [
+    *((check, table) for check in TABLE_PROPERTIES for table in TABLES.values()),
+    *((find_endless_rounds, table) for table in TABLES.values() if table.name in {"crm", "lrm", "worker", "watchdog"}),
+    *((check, LRM) for check in LRM_PROPERTIES),
+    *((check, CRM) for check in CRM_PROPERTIES),
+]
+
+
+@pytest.mark.parametrize(
+    ("check", "table"), PROPERTIES, ids=lambda it: getattr(it, "__name__", getattr(it, "name", ""))
+)
+def test_table_has_the_property(check: Callable[[Table], Problems], table: Table) -> None:
+    assert check(table) == []
+
+
+def test_lrm_does_not_release_frozen_services_that_may_be_thawed() -> None:
+    assert find_exits_while_active(LRM) == []
+
+
+def test_row_id_means_one_row_in_all_tables() -> None:
+    ids = [row.id for table in TABLES.values() for row in table.rows]
+    assert sorted(ids) == sorted(set(ids))
+
+
+def test_every_effect_is_declared_with_its_sentence() -> None:
+    effects = [each for each in declared_names() if isinstance(each, Action) and each.scope is not Scope.LOCAL]
+    assert {row.effect for table in TABLES.values() for row in table.rows if row.effect} == {*effects}
+    assert [each.name for each in effects if len(each.sentence.split()) < 3] == []
+
+
+# ------------------------------------------------------------------------------------------- broken copies are found
+
+
+def change_row(table: Table, row: str, **changes: Any) -> Table:
+    """The table with one row changed, without the checks that a table makes itself."""
+    rows = tuple(replace(each, **changes) if each.id == row else each for each in table.rows)
+    assert row in table.by_id
+    copy = object.__new__(Table)
+    for name in ("name", "theory", "states", "assumptions"):
+        object.__setattr__(copy, name, getattr(table, name))
+    object.__setattr__(copy, "rows", rows)
+    return copy
+
+
+def swap_rows(table: Table, one: str, other: str) -> Table:
+    """The table with two rows swapped."""
+    of = {one: table.by_id[other], other: table.by_id[one]}
+    return replace(table, rows=tuple(of.get(row.id, row) for row in table.rows))
+
+
+UNDOCUMENTED_ACTION = replace(lrm.OPEN_WATCHDOG, sentence="")
+BROKEN_TABLES: list[tuple[Callable[[Table], Problems], Table, str]] = [
+    (
+        find_effects_on_read_facts,
+        change_row(LRM, "lrm.active.job", do=(lrm.CHOOSE_JOB, lrm.SPAWN_WORKER)),
+        "lrm.active.job",
+    ),
+    (
+        find_double_effects,
+        change_row(LRM, "lrm.active.close", do=(lrm.CLOSE_WATCHDOG, lrm.RELEASE_LOCK)),
+        "lrm.active.close",
+    ),
+    (find_unreachable_states, change_row(LRM, "lrm.lost.quit", target="lost.round_done"), "lost.closing_to_exit"),
+    (
+        find_endless_rounds,
+        change_row(CRM, "crm.master.end_round", target="master.round_done", ends_round=False),
+        "master.round_done",
+    ),
+    (find_undocumented_names, change_row(LRM, "lrm.wait.arm", do=(UNDOCUMENTED_ACTION,)), "OPEN_WATCHDOG"),
+    (find_feeds_without_lock, change_row(LRM, "lrm.active.confirmed", guard=ALWAYS), "lrm.active.confirmed"),
+    (
+        find_feeds_without_lock,
+        change_row(LRM, "lrm.wait.refused", target="active.deadline_answered"),
+        "lrm.wait.refused",
+    ),
+    (find_unguarded_spawns, change_row(LRM, "lrm.active.guarded", guard=~lrm.ACCEPTED), "lrm.active.spawn"),
+    (find_unguarded_spawns, change_row(LRM, "lrm.active.unconfirmed", target="active.working"), "lrm.active.spawn"),
+    (
+        find_unguarded_spawns,
+        change_row(LRM, "lrm.wait.granted", target="active.working", do=()),
+        "lrm.maintenance.spawn",
+    ),
+    (find_unguarded_spawns, change_row(LRM, "lrm.active.end_round", target="active.working"), "lrm.active.spawn"),
+    (
+        find_unguarded_active,
+        change_row(LRM, "lrm.active.deadline_passed", target="active.working"),
+        "lrm.active.set_mode_active",
+    ),
+    (
+        find_unguarded_active,
+        change_row(LRM, "lrm.wait.set_mode_idle", do=(lrm.SET_MODE_ACTIVE,)),
+        "lrm.wait.set_mode_idle",
+    ),
+    (
+        find_spawns_on_stale_read,
+        change_row(LRM, "lrm.active.spawn", state="active.publish_answered"),
+        "lrm.active.publish",
+    ),
+    (find_spawns_on_stale_read, change_row(LRM, "lrm.active.guarded", target="active.spawning"), "lrm.active.guarded"),
+    (find_work_before_mark_check, change_row(LRM, "lrm.active.marked", guard=lrm.WORKER_RUNNING), "active.working"),
+    (
+        find_work_before_mark_check,
+        swap_rows(LRM, "lrm.maintenance.no_quorum", "lrm.maintenance.over"),
+        "maintenance.working",
+    ),
+    (
+        find_work_before_mark_check,
+        change_row(LRM, "lrm.lost.no_quorum", target="lost.retaking_lock"),
+        "lrm.lost.no_quorum",
+    ),
+    (
+        find_active_published_elsewhere,
+        change_row(LRM, "lrm.wait.set_mode_disarm", do=(lrm.SET_MODE_ACTIVE,)),
+        "lrm.wait.set_mode_disarm",
+    ),
+    (
+        find_unjustified_closes,
+        change_row(LRM, "lrm.active.exit_frozen", guard=RESTART_REQUESTED & ~lrm.WORKER_RUNNING),
+        "lrm.active.exit_frozen",
+    ),
+    (
+        find_unjustified_closes,
+        change_row(LRM, "lrm.active.disarm", guard=lrm.DISARM_DUE & lrm.RELEASABLE),
+        "lrm.active.disarm",
+    ),
+    (find_unjustified_closes, change_row(LRM, "lrm.active.idle", guard=~lrm.EXIT_REQUESTED), "lrm.active.idle"),
+    (find_unjustified_closes, change_row(LRM, "lrm.lost.not_regained", do=(lrm.CLOSE_WATCHDOG,)), "lrm.lost.take_lock"),
+    (find_unjustified_closes, change_row(LRM, "lrm.lost.retry", target="lost.closing_to_exit"), "lrm.lost.retry"),
+    (
+        find_exits_while_active,
+        change_row(LRM, "lrm.active.set_mode_restart", guard=lrm.MODE_RESTART),
+        "lrm.active.exit_frozen",
+    ),
+    (
+        find_exits_while_active,
+        change_row(LRM, "lrm.active.set_mode_disarm", guard=lrm.MODE_DISARM),
+        "lrm.active.disarm",
+    ),
+    (find_releases_before_close, change_row(LRM, "lrm.active.disarm", target="active.releasing"), "lrm.active.release"),
+    (
+        find_unconditional_lock_requests,
+        change_row(LRM, "lrm.lost.take_lock", given=(lrm.LOCK_AVAILABLE,)),
+        "lrm.lost.take_lock",
+    ),
+    (find_unconditional_lock_requests, change_row(LRM, "lrm.active.exit", given=()), "lrm.active.exit"),
+    (find_unconditional_lock_requests, change_row(LRM, "lrm.active.publish", given=()), "lrm.active.publish"),
+    (find_unarmed_lock_requests, change_row(LRM, "lrm.wait.take_lock", guard=ALWAYS), "lrm.wait.take_lock"),
+    (find_unarmed_lock_requests, change_row(LRM, "lrm.wait.arm", do=()), "lrm.wait.take_lock"),
+    (find_writes_without_token, change_row(CRM, "crm.master.write", given=(crm.BASIS_CURRENT,)), "crm.master.write"),
+    (find_writes_without_token, change_row(CRM, "crm.master.retire", given=()), "crm.master.retire"),
+    (
+        find_fences_without_mark,
+        change_row(CRM, "crm.master.take_agent_lock", given=(crm.TOKEN_CURRENT, crm.AGENT_LOCK_SEEN)),
+        "crm.master.take_agent_lock",
+    ),
+    (
+        find_fences_without_mark,
+        change_row(CRM, "crm.master.take_powered_off_lock", given=(crm.TOKEN_CURRENT, crm.MARK_WRITTEN)),
+        "crm.master.take_powered_off_lock",
+    ),
+    (find_fences_before_write, swap_rows(CRM, "crm.master.choose_changes", "crm.master.fence"), "master.deciding"),
+    (
+        find_fences_before_write,
+        swap_rows(CRM, "crm.master.choose_changes", "crm.master.choose_power_off"),
+        "master.deciding",
+    ),
+    (
+        find_undecided_power_offs,
+        change_row(CRM, "crm.master.choose_power_off", guard=ALWAYS),
+        "crm.master.choose_power_off",
+    ),
+    (
+        find_masters_without_lock,
+        change_row(CRM, "crm.standby.lost_election", target="master"),
+        "crm.standby.lost_election",
+    ),
+    (find_masters_without_lock, change_row(CRM, "crm.lost.forget", target="master"), "crm.lost.forget"),
+    (find_premature_campaigns, change_row(CRM, "crm.wait.campaign", guard=ALWAYS), "crm.wait.campaign"),
+    (find_premature_campaigns, change_row(CRM, "crm.standby.campaign", given=()), "crm.standby.campaign"),
+    (
+        find_unconfirmed_masters,
+        change_row(CRM, "crm.master.unconfirmed", target="master.deciding"),
+        "master.deciding",
+    ),
+]
+
+
+@pytest.mark.parametrize(
+    ("check", "table", "where"),
+    BROKEN_TABLES,
+    ids=lambda it: getattr(it, "__name__", it if isinstance(it, str) else "-"),
+)
+def test_violation_is_detected(check: Callable[[Table], Problems], table: Table, where: str) -> None:
+    assert where in check(table)
+
+
+def test_every_property_has_a_table_that_violates_it() -> None:
+    assert {check for check, _ in PROPERTIES} | {find_exits_while_active} == {check for check, _, _ in BROKEN_TABLES}
+
+
+@pytest.mark.parametrize(
+    ("row", "changes", "words"),
+    [
+        ("lrm.active.job", {"do": (lrm.SPAWN_WORKER,)}, "was merely read: decide on it in a separate row"),
+        ("lrm.active.close", {"do": (lrm.CLOSE_WATCHDOG, lrm.RELEASE_LOCK)}, "two effects"),
+        ("lrm.active.begin_round", {"given": (lrm.LOCK_OWNED,)}, "needs an effect on the store"),
+        ("lrm.active.renew_lock", {"given": (lrm.RELEASABLE,)}, "is for facts that the store checks"),
+    ],
+)
+def test_table_itself_refuses_what_breaks_its_rules(row: str, changes: dict[str, Any], words: str) -> None:
+    rows = tuple(replace(each, **changes) if each.id == row else each for each in LRM.rows)
+    with pytest.raises(TableError, match=words):
+        replace(LRM, rows=rows)
