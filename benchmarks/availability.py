@@ -300,8 +300,8 @@ TITLES = (
 
 def add_results(results: Sequence[Result]) -> Result:
     """Return the sums, and the longest gap of all."""
-    sums = {name: sum(getattr(it, name) for it in results) for name in ("downtime_s", "resets", "never_back")}
-    return Result(longest_gap_s=max(it.longest_gap_s for it in results), **sums)
+    sums = {name: sum(getattr(result, name) for result in results) for name in ("downtime_s", "resets", "never_back")}
+    return Result(longest_gap_s=max(result.longest_gap_s for result in results), **sums)
 
 
 def format_number(number: float) -> str:
@@ -322,14 +322,14 @@ def format_row(name: str, before: Result, now: Results) -> str:
 
 
 def format_total(name: str, before: Sequence[Result], now: Sequence[Results]) -> str:
-    totals = {profile: add_results([it[profile] for it in now]) for profile in TIMINGS}
+    totals = {profile: add_results([by_profile[profile] for by_profile in now]) for profile in TIMINGS}
     return format_row(f"**{name}**", add_results(before), totals)
 
 
 def read_results(path: Path) -> dict[str, Results]:
     """Read the output of ``--json``: results by fault and profile."""
     faults = json.loads(path.read_text())["faults"]
-    return {name: {profile: Result(**it) for profile, it in found.items()} for name, found in faults.items()}
+    return {name: {profile: Result(**result) for profile, result in found.items()} for name, found in faults.items()}
 
 
 def print_table(names: Collection[str], seeds: int) -> None:
@@ -351,7 +351,7 @@ def print_json(names: Collection[str], seeds: int) -> None:
     results = {}
     for number, name in enumerate(names, 1):
         print(f"{number} of {len(names)}: {FAULTS[name][0]}", file=sys.stderr)
-        results[name] = {profile: asdict(it) for profile, it in measure_profiles(name, seeds).items()}
+        results[name] = {profile: asdict(result) for profile, result in measure_profiles(name, seeds).items()}
     print(json.dumps({"seeds": seeds, "faults": results}, indent=2))
 
 

@@ -95,7 +95,7 @@ def _wait_for(what: str, condition: Callable[[], object]) -> None:
 
 def _list_running(store: Store) -> dict[str, str]:
     """Return the node of each running service."""
-    return {sid: it.node for sid, it in status_of(wait_for_answer(store)).services.items() if it.running}
+    return {sid: record.node for sid, record in status_of(wait_for_answer(store)).services.items() if record.running}
 
 
 @contextmanager
@@ -142,7 +142,7 @@ def measure_pve_ha(store: MeasuredStore, services: int) -> tuple[float, float]:
     }
     for node in NODES:
         own = {sid: record for sid, record in records.items() if record["node"] == node}
-        results = {it["uid"]: {"sid": sid, "state": "started", "exit_code": 0} for sid, it in own.items()}
+        results = {record["uid"]: {"sid": sid, "state": "started", "exit_code": 0} for sid, record in own.items()}
         statuses[node] = {"mode": "active", "state": "active", "results": results}
     for name in statuses:
         (root / "priv/lock" / name).mkdir()

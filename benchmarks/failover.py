@@ -82,8 +82,8 @@ class Measurement:
             with outages.measure_impact(cluster) as impact:
                 times_s.append(cluster.time_failover(node, getattr(cluster, fault)))
                 cluster.heal()
-            healthy.reset += [it for it in impact.reset if it != node]
-            healthy.interrupted += [it for it in impact.interrupted if it != node]
+            healthy.reset += [other for other in impact.reset if other != node]
+            healthy.interrupted += [other for other in impact.interrupted if other != node]
             roles = ", master" * (node == master) + ", etcd's leader" * (node == leader)
             print(f"{times_s[-1]:6.2f} s  {fault:10} {node}{roles}: {_format_impact(impact)}", file=sys.stderr)
         self.has_failed = healthy != outages.Impact() or max(times_s) > cluster.timing().failover_with_master_s

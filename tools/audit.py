@@ -32,11 +32,11 @@ def audit() -> list[dict[str, Any]]:
 def main() -> int:
     """Print the vulnerabilities. Returns the exit code."""
     dependencies = audit()
-    checked = [it for it in dependencies if "vulns" in it]
-    vulnerabilities = [(it, vulnerability) for it in checked for vulnerability in it["vulns"]]
-    for it, vulnerability in vulnerabilities:
+    checked = [package for package in dependencies if "vulns" in package]
+    vulnerabilities = [(package, vulnerability) for package in checked for vulnerability in package["vulns"]]
+    for package, vulnerability in vulnerabilities:
         fixed = ", ".join(vulnerability["fix_versions"]) or "no version"
-        print(f"{it['name']} {it['version']}: {vulnerability['id']}, fixed in {fixed}")
+        print(f"{package['name']} {package['version']}: {vulnerability['id']}, fixed in {fixed}")
     pinned = sum(1 for line in PINS.read_text().splitlines() if "==" in line)
     print(f"{len(checked)} of {pinned} dependencies checked, {len(vulnerabilities)} known vulnerabilities")
     if len(checked) < pinned:

@@ -89,5 +89,6 @@ def _sign(secret: str, body: bytes) -> bytes:
 
 def find_addresses() -> list[str]:
     """Return the addresses of all interfaces that other machines may be able to reach."""
-    texts = (it.ip if isinstance(it.ip, str) else it.ip[0] for adapter in ifaddr.get_adapters() for it in adapter.ips)
-    return [str(it) for it in map(ip_address, texts) if not (it.is_loopback or it.is_link_local)]
+    entries = (entry.ip for adapter in ifaddr.get_adapters() for entry in adapter.ips)
+    addresses = (ip_address(entry if isinstance(entry, str) else entry[0]) for entry in entries)
+    return [str(address) for address in addresses if not (address.is_loopback or address.is_link_local)]

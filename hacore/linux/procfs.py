@@ -16,6 +16,8 @@ import signal
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
+from hacore.linux.pidfd import open_pidfd, signal_pidfd
+
 GONE_ERRORS = (FileNotFoundError, ProcessLookupError)
 
 _PF_KTHREAD = 0x00200000  # include/linux/sched.h
@@ -128,12 +130,12 @@ def send_signal(process: Process, number: signal.Signals) -> None:
     none.
     """
     try:
-        pidfd = os.pidfd_open(process.pid)
+        pidfd = open_pidfd(process.pid)
     except GONE_ERRORS:
         return
     try:
         if read_process(process.pid) == process:
-            signal.pidfd_send_signal(pidfd, number)
+            signal_pidfd(pidfd, number)
     except (ProcessLookupError, PermissionError):
         pass  # callers check afterwards whether the process is gone
     finally:

@@ -23,5 +23,5 @@ def command_of_process(pid: int, directory: Path, *words: str) -> tuple[list[str
     the environment variables for it."""
     python, *_ = (procfs.read_file(f"/proc/{pid}/cmdline") or os.fsencode(sys.executable)).split(b"\0")
     variables = (procfs.read_file(f"/proc/{pid}/environ") or b"").split(b"\0")
-    environment = {name: value for name, equals, value in (it.partition(b"=") for it in variables) if equals}
+    environment = {name: value for name, equals, value in (entry.partition(b"=") for entry in variables) if equals}
     return [os.fsdecode(python), *own_command(directory, *words)[1:]], environment

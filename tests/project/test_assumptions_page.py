@@ -12,7 +12,7 @@ SECTIONS = re.findall(r"^## (.+)\n\n((?:> .+\n)+)", PAGE, re.MULTILINE)
 
 def test_page_has_a_section_for_each_assumption() -> None:
     sections = {name: " ".join(quote.replace("> ", "").split()) for name, quote in SECTIONS}
-    assert sections == {it.name: it.sentence for it in ASSUMPTIONS}
+    assert sections == {assumption.name: assumption.sentence for assumption in ASSUMPTIONS}
 
 
 def test_page_names_only_tests_that_exist() -> None:

@@ -23,6 +23,7 @@ from hacore.drivers.services.operation import CancelledError, current_operation,
 from hacore.drivers.services.orphans import kill_command, mark_command
 from hacore.linux import cgroup_exec
 from hacore.linux.clock import now_s
+from hacore.linux.pidfd import open_pidfd
 
 GRACE_S = 2.0
 """Time from SIGTERM to SIGKILL, in which a helper can clean up."""
@@ -97,7 +98,7 @@ def run(
     assert child.stdout
     assert child.stderr
     received = {child.stdout: b"", child.stderr: b""}
-    pidfd = os.pidfd_open(child.pid)
+    pidfd = open_pidfd(child.pid)
     try:
         if not _read_until_exit(pidfd, received, timeout_s):
             _terminate(child.pid, pidfd, received)

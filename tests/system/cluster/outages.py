@@ -13,6 +13,7 @@ from functools import partial
 
 from hacore.drivers.stores.etcd import EtcdStore
 from hacore.linux.clock import now_s
+from hacore.linux.pidfd import open_pidfd, signal_pidfd
 from hacore.linux.procfs import read_process
 from hacore.protocol.requests import Committed
 from tests.system.cluster.namespace_cluster import NamespaceCluster
@@ -54,13 +55,13 @@ def measure_impact(cluster: NamespaceCluster) -> Iterator[Impact]:
 def pause_etcd(cluster: NamespaceCluster, duration_s: float) -> Impact:
     """Pause all members. A reset ends the pause of its node's member."""
     with measure_impact(cluster) as impact:
-        members = [os.pidfd_open(cluster.etcd_pid(node)) for node in cluster.nodes]
+        members = [open_pidfd(cluster.etcd_pid(node)) for node in cluster.nodes]
         for member in members:
-            signal.pidfd_send_signal(member, signal.SIGSTOP)
+            signal_pidfd(member, signal.SIGSTOP)
         time.sleep(duration_s)
         for member in members:
             with suppress(ProcessLookupError):
-                signal.pidfd_send_signal(member, signal.SIGCONT)
+                signal_pidfd(member, signal.SIGCONT)
             os.close(member)
     return impact
 

@@ -1,0 +1,27 @@
+"""Process descriptors work the same whether or not Python was built with them."""
+
+import os
+import select
+import signal
+import subprocess
+
+import pytest
+
+from hacore.linux.pidfd import open_pidfd, signal_pidfd
+
+
+@pytest.mark.parametrize("build", ["this", "without pidfd"])
+def test_process_is_signalled_until_it_is_reaped(build: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    if build == "without pidfd":
+        monkeypatch.delattr(os, "pidfd_open", raising=False)
+        monkeypatch.delattr(signal, "pidfd_send_signal", raising=False)
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child, os.fdopen(open_pidfd(child.pid)) as pidfd:
+        assert not os.get_inheritable(pidfd.fileno())
+        assert select.select([pidfd], [], [], 0)[0] == []
+        signal_pidfd(pidfd.fileno(), signal.SIGTERM)
+        assert select.select([pidfd], [], [])[0] == [pidfd]
+        assert child.wait() == -signal.SIGTERM
+        with pytest.raises(ProcessLookupError):
+            signal_pidfd(pidfd.fileno(), signal.SIGTERM)
+        with pytest.raises(ProcessLookupError):
+            open_pidfd(child.pid)
