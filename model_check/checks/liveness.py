@@ -48,7 +48,7 @@ def check_liveness(prop: LivenessProperty, tables: Mapping[str, Table]) -> Check
         seconds=time.perf_counter() - begin,
         figures={"distinct states": result.states, "fair groups": result.groups, **config_figures(prop.config)},
         problem=problem,
-        violations=tuple(narrate(it, result.ground, tables) for it in violations),
+        violations=tuple(narrate(violation, result.ground, tables) for violation in violations),
     )
 
 

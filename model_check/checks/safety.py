@@ -32,7 +32,7 @@ from model_check.report.outcome import Check, Figure, Step, Verdict, Violation
 
 PROPERTY_SENTENCES = {
     **{prop.name: prop.sentence for prop in (*SAFETY_PROPERTIES, NO_NEEDLESS_RESET)},
-    **{it.name: it.sentence for it in (*MULTIPLEXER_PROPERTIES, *PMXCFS_PROPERTIES)},
+    **{prop.name: prop.sentence for prop in (*MULTIPLEXER_PROPERTIES, *PMXCFS_PROPERTIES)},
 }
 MULTIPLEXER_SENTENCE = (
     "The watchdog multiplexer: clients open, move, close, vanish; it is killed, or paused between reading the clock "
@@ -120,7 +120,7 @@ def explore_model(
     reachable = {name: ground.encode_expr(formula) for name, formula in (sometimes or {}).items()}
     exploration = explore(ground, deadlock=True, progress=on_progress, limit=limit, sometimes=reachable)
     fired = count_fired_rows(ground, exploration)
-    violations = tuple(narrate(it, ground, tables, old) for it in counterexamples(ground, exploration))
+    violations = tuple(narrate(violation, ground, tables, old) for violation in counterexamples(ground, exploration))
     unfinished = "" if exploration.complete or violations else f"stopped at {exploration.distinct:,} states"
     return Check(
         group=group,

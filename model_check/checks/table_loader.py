@@ -45,7 +45,7 @@ def _require_own_facts(path: Path, tables: Mapping[str, Table]) -> None:
     for name, table in tables.items():
         own = set(map(str, TABLES[name].facts))
         for fact in sorted(set(map(str, table.facts)) - own):
-            if others := [it.name for it in TABLES.values() if fact in map(str, it.facts)]:
+            if others := [other.name for other in TABLES.values() if fact in map(str, other.facts)]:
                 raise TableFileError(
                     f"{path}: {fact} is a fact of the table {others[0]}, not of {name}; see `hacore tables {name}`"
                 )

@@ -64,7 +64,9 @@ def _build_cluster_model(
     episodes = FaultEpisodes(dims, config, frozenset(row.id for row in tables["service"].rows if row.target == "fence"))
     fields = build_fields(dims, config, *(versions or (tables,)))
     model = model_type(config.name, [*fields, *Leases(dims, config).fields(), *episodes.fields()])
-    model.premises += [Premise((it.lock,), (it.watchdog, it.reset)) for it in (dims, dims.other) if it]
+    model.premises += [
+        Premise((timing.lock,), (timing.watchdog, timing.reset)) for timing in (dims, dims.other) if timing
+    ]
     plans = MasterPlans(dims, config, episodes, tables)
     for semantics in (
         LrmSemantics(dims, config, episodes).build(),

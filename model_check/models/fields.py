@@ -75,19 +75,19 @@ class Dimensions:
 
     def new_deadline(self, c: Context, n: Expr) -> Expr:
         """The node's watchdog_s from now."""
-        return self.in_timing(c.other_timing[n], lambda it: now_plus(it.watchdog))
+        return self.in_timing(c.other_timing[n], lambda timing: now_plus(timing.watchdog))
 
     def reset_after(self, c: Context, n: Expr, deadline: Expr) -> Expr:
         """The node's reset_s after a deadline."""
-        return self.in_timing(c.other_timing[n], lambda it: postpone(deadline, it.reset))
+        return self.in_timing(c.other_timing[n], lambda timing: postpone(deadline, timing.reset))
 
     def is_deadline_ahead(self, c: Context, n: Expr) -> Expr:
         """Whether the deadline of the node's watchdog has not been reached."""
-        return self.in_timing(c.other_timing[n], lambda it: is_ahead(c.reset_at[n], it.reset))
+        return self.in_timing(c.other_timing[n], lambda timing: is_ahead(c.reset_at[n], timing.reset))
 
     def new_expiry(self, is_other: Expr) -> Expr:
         """The lock_ttl_s of the first or the other timing from now."""
-        return self.in_timing(is_other, lambda it: now_plus(it.lock))
+        return self.in_timing(is_other, lambda timing: now_plus(timing.lock))
 
 
 def faults_allowed(dims: Dimensions, config: ModelConfig, n: Expr) -> Expr:

@@ -108,7 +108,7 @@ class TableSemantics:
 
     def is_disabled(self, row: Row) -> bool:
         """Whether the row cannot fire because of ``false_facts``."""
-        values = {it: ThreeValued.of(FALSE) if it in self.false_facts else UNKNOWN for it in row.guard.facts()}
+        values = {fact: ThreeValued.of(FALSE) if fact in self.false_facts else UNKNOWN for fact in row.guard.facts()}
         return not self.false_facts.isdisjoint(values) and evaluate_guard(row.guard, values).may is FALSE
 
 

@@ -297,7 +297,7 @@ def guided_search(explorer: MutantExplorer, mutant: str) -> list[ExploredRun]:
     so on. Conjuncts that lead nowhere are skipped the next time.
     """
     start: State = ()
-    left = [*PROPERTIES, *(it.name for it in INVARIANTS if it.name in explorer.ground.invariants)]
+    left = [*PROPERTIES, *(prop.name for prop in INVARIANTS if prop.name in explorer.ground.invariants)]
     found, states = list[ExploredRun](), 0
     while states < MAX_DEEP_STATES:
         run = explorer.run(mutant, left, start=start, max_states=MAX_DEEP_STATES - states)

@@ -51,7 +51,7 @@ def affected_rows(mutant: Mutant) -> frozenset[str]:
     states = {row.state}
     while table.name not in PLANNED_TABLES:
         before = {
-            it.state for it in table.rows if it.target in states and it in _passing_rows(table, it.state)
+            other.state for other in table.rows if other.target in states and other in _passing_rows(table, other.state)
         } - states
         if not before:
             break
@@ -98,7 +98,9 @@ class MutantModels:
         )
         known = {action.identity for action in self.original.actions if not rows.isdisjoint(action.name.split())}
         new = {action.identity: action for action in part.actions}
-        return MutantDelta(tuple(it for key, it in new.items() if key not in known), frozenset(known - set(new)))
+        return MutantDelta(
+            tuple(action for key, action in new.items() if key not in known), frozenset(known - set(new))
+        )
 
     def _relevant_tables(self, mutant: Mutant, rows: frozenset[str]) -> dict[str, Table]:
         """Return the tables without rows that are irrelevant to the given ones, which makes building the model much
@@ -129,7 +131,7 @@ class MutantModels:
             model.actions.append(replace(action, guards=(only, *action.guards)))
             mutants_of[id(model.actions[-1])] = having
         add_safety(model, Dimensions.of(self.config))
-        model.invariants |= {it.name: it.formula(model.state(), Dimensions.of(self.config)) for it in invariants}
+        model.invariants |= {prop.name: prop.formula(model.state(), Dimensions.of(self.config)) for prop in invariants}
         ground = GroundModel(model)
         alive = {id(instance.action): instance.action for instance in ground.instances}
         changes = {str(k): frozenset(key for key in alive if str(k) in mutants_of[key]) for k in range(len(deltas))}

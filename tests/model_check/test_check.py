@@ -36,7 +36,9 @@ def change_row(table: Table, row_id: str, **changes: object) -> Mapping[str, Tab
     return {**TABLES, table.name: replace(table, rows=rows)}
 
 
-@pytest.mark.parametrize("config", [CONFIGS_BY_NAME["failover"], CONFIGS_BY_NAME["new"]], ids=lambda it: it.name)
+@pytest.mark.parametrize(
+    "config", [CONFIGS_BY_NAME["failover"], CONFIGS_BY_NAME["new"]], ids=lambda config: config.name
+)
 def test_tables_keep_every_safety_property(config: ModelConfig) -> None:
     check = explore_config(config, TABLES)
     assert (check.verdict, check.problem) == (Verdict.PASSED, "")
@@ -84,7 +86,7 @@ def test_broken_table_is_found_with_a_counterexample(name: str) -> None:
 
 
 def test_every_property_that_tables_can_break_has_a_consequence() -> None:
-    assert PROPERTY_SENTENCES.keys() - CONSEQUENCES.keys() == {it.name for it in PMXCFS_PROPERTIES}
+    assert PROPERTY_SENTENCES.keys() - CONSEQUENCES.keys() == {prop.name for prop in PMXCFS_PROPERTIES}
 
 
 def test_too_short_lock_timeout_is_found() -> None:

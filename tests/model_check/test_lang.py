@@ -136,7 +136,10 @@ def fired_changes(
     body: Callable[..., None], *, ticks: bool = False, params: dict[str, Domain] | None = None, **initial: Any
 ) -> Any:
     """Return the changes of each instance of an action that may fire in a state with these values."""
-    model = Model("steps", [Field(it.name, it.type, it.domains, initial.get(it.name, it.initial)) for it in FIELDS])
+    model = Model(
+        "steps",
+        [Field(field.name, field.type, field.domains, initial.get(field.name, field.initial)) for field in FIELDS],
+    )
     model.add_action("step", body, params or {}, passes_time=ticks)
     ground = GroundModel(model)
     return [

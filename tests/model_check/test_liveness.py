@@ -50,7 +50,7 @@ def change_rows(rows: RowReplacements) -> Mapping[str, Table]:
 # ---------------------------------------------------------------------------------------------------------- liveness
 
 
-@pytest.mark.parametrize("prop", [FROZEN_IS_THAWED, MASTER_EMERGES], ids=lambda it: it.name)
+@pytest.mark.parametrize("prop", [FROZEN_IS_THAWED, MASTER_EMERGES], ids=lambda prop: prop.name)
 def test_hacores_tables_fulfil_liveness_properties(prop: LivenessProperty) -> None:
     check = check_liveness(prop, TABLES)
     assert (check.verdict, check.problem, check.violations) == (Verdict.PASSED, "", ())
@@ -58,7 +58,9 @@ def test_hacores_tables_fulfil_liveness_properties(prop: LivenessProperty) -> No
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "prop", [it for it in DEFAULT_PROPERTIES if it not in (FROZEN_IS_THAWED, MASTER_EMERGES)], ids=lambda it: it.name
+    "prop",
+    [prop for prop in DEFAULT_PROPERTIES if prop not in (FROZEN_IS_THAWED, MASTER_EMERGES)],
+    ids=lambda prop: prop.name,
 )
 def test_hacores_tables_fulfil_the_other_liveness_properties(prop: LivenessProperty) -> None:
     assert check_liveness(prop, TABLES).verdict is Verdict.PASSED
@@ -66,7 +68,7 @@ def test_hacores_tables_fulfil_the_other_liveness_properties(prop: LivenessPrope
 
 def test_description_lists_the_assumptions() -> None:
     sentence = describe_liveness(FROZEN_IS_THAWED)
-    assert all(it.sentence in sentence for it in FROZEN_IS_THAWED.assumptions)
+    assert all(assumption.sentence in sentence for assumption in FROZEN_IS_THAWED.assumptions)
     assert "Time passes, unless the LRM of a connected node must end a round first." in sentence
 
 
@@ -115,7 +117,7 @@ def test_needless_assumption_is_reported() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("missing", MISSING_BY_NAME.values(), ids=lambda it: it.name)
+@pytest.mark.parametrize("missing", MISSING_BY_NAME.values(), ids=lambda missing: missing.name)
 def test_each_assumption_is_needed(missing: MissingAssumption) -> None:
     assert check_assumption_needed(missing).problem == ""
 
@@ -134,9 +136,9 @@ def test_levels_are_nested_and_names_are_unique() -> None:
 def test_liveness_never_relies_on_faults_or_operators() -> None:
     for prop in (MASTER_EMERGES, ARMED_IS_THAWED):
         ground = GroundModel(build_cluster_model(prop.config, TABLES))
-        groups = [group for it in prop.assumptions for group in it.groups(ground, TABLES)]
+        groups = [group for assumption in prop.assumptions for group in assumption.groups(ground, TABLES)]
         for group in groups:
-            names = {it.action.name for it in ground.instances if group.instances(it)}
+            names = {instance.action.name for instance in ground.instances if group.instances(instance)}
             events = {name for name in names if name.startswith("world.")}
             assert events <= {"world.time_passes", "world.watchdog_resets", "world.lrm_starts"}
             if group.strong:

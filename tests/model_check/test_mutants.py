@@ -40,9 +40,14 @@ def results() -> dict[str, MutantResult]:
     """Classify some mutants in two configurations."""
     lrm, row = TABLES["lrm"], TABLES["lrm"].by_id[REDUNDANT_MUTANT.row]
     again = replace(row, guard=row.guard & row.guard)
-    twice = replace(REDUNDANT_MUTANT, table=replace(lrm, rows=tuple(again if it is row else it for it in lrm.rows)))
-    chosen = [*(ALL_MUTANTS[it] for it in (UNSAFE_MUTANT, EQUIVALENT_MUTANT, LIVENESS_MUTANT, HARMLESS_MUTANT)), twice]
-    return {it.mutant.name: it for it in MutationRunner(TABLES, ("suspect", "one restart")).run(chosen)}
+    twice = replace(
+        REDUNDANT_MUTANT, table=replace(lrm, rows=tuple(again if other is row else other for other in lrm.rows))
+    )
+    chosen = [
+        *(ALL_MUTANTS[name] for name in (UNSAFE_MUTANT, EQUIVALENT_MUTANT, LIVENESS_MUTANT, HARMLESS_MUTANT)),
+        twice,
+    ]
+    return {result.mutant.name: result for result in MutationRunner(TABLES, ("suspect", "one restart")).run(chosen)}
 
 
 def test_table_with_an_endless_loop_makes_a_model() -> None:
@@ -59,12 +64,12 @@ def test_every_table_has_all_kinds_of_mutants() -> None:
     assert len(ALL_MUTANTS) > 1000
     assert all(mutant.table != TABLES[mutant.table.name] for mutant in ALL_MUTANTS.values())
     kinds = {"given without", "does not", "left out", "without", "with the opposite of", "leads to"}
-    assert {it.kind for it in ALL_MUTANTS.values()} == kinds
-    assert {it.table.name for it in ALL_MUTANTS.values()} == set(MODELLED_TABLES)
+    assert {mutant.kind for mutant in ALL_MUTANTS.values()} == kinds
+    assert {mutant.table.name for mutant in ALL_MUTANTS.values()} == set(MODELLED_TABLES)
 
 
 def test_every_part_of_a_guard_is_dropped_and_negated() -> None:
-    kinds = {(it.kind, it.part) for it in ALL_MUTANTS.values() if it.row == "lrm.lost.quit"}
+    kinds = {(mutant.kind, mutant.part) for mutant in ALL_MUTANTS.values() if mutant.row == "lrm.lost.quit"}
     assert {
         ("without", "RELEASABLE"),
         ("with the opposite of", "RELEASABLE"),
@@ -93,15 +98,15 @@ def test_every_part_of_a_guard_is_dropped_and_negated() -> None:
 )
 def test_delta_matches_that_of_complete_models(name: str) -> None:
     models = MutantModels(CONFIGS_BY_NAME["suspect"], TABLES)
-    ours = {it.identity for it in models.original.actions}
+    ours = {action.identity for action in models.original.actions}
     theirs = {
-        it.identity
-        for it in build_cluster_model(
+        action.identity
+        for action in build_cluster_model(
             models.config, {**TABLES, ALL_MUTANTS[name].table.name: ALL_MUTANTS[name].table}
         ).actions
     }
     found = models.delta(ALL_MUTANTS[name])
-    assert {it.identity for it in found.new} == theirs - ours
+    assert {action.identity for action in found.new} == theirs - ours
     assert found.removed == ours - theirs
 
 
@@ -111,7 +116,7 @@ def test_delta_matches_that_of_complete_models(name: str) -> None:
 def test_unsafe_mutant_is_caught(results: dict[str, MutantResult]) -> None:
     result = results[UNSAFE_MUTANT]
     assert (result.status, result.property) == (MutantStatus.KILLED, "NodeGuarded")
-    assert [it.number for it in result.steps] == list(range(1, len(result.steps) + 1))
+    assert [step.number for step in result.steps] == list(range(1, len(result.steps) + 1))
     assert result.steps[-1].row == "lrm.active.close_to_exit"
 
 
@@ -155,9 +160,9 @@ def test_selection_covers_tables_kinds_and_results() -> None:
     chosen = select_mutants(record)
     assert len(chosen) == SELECTION_SIZE >= 60
     assert chosen == select_mutants(dict(reversed(record.items()))), "and is always the same"
-    assert {ALL_MUTANTS[it].table.name for it in chosen} == set(MODELLED_TABLES)
-    assert {ALL_MUTANTS[it].kind for it in chosen} == {it.kind for it in ALL_MUTANTS.values()}
-    assert {record[it].status for it in chosen} == set(MutantStatus) - {MutantStatus.NEEDED}, (
+    assert {ALL_MUTANTS[name].table.name for name in chosen} == set(MODELLED_TABLES)
+    assert {ALL_MUTANTS[name].kind for name in chosen} == {mutant.kind for mutant in ALL_MUTANTS.values()}
+    assert {record[name].status for name in chosen} == set(MutantStatus) - {MutantStatus.NEEDED}, (
         "such mutants take too long"
     )
 
@@ -172,16 +177,16 @@ def test_mutants_that_need_deep_configurations_are_not_selected() -> None:
 def test_every_mutant_is_decided() -> None:
     record = load_results()
     assert set(record) == set(ALL_MUTANTS)
-    assert [name for name, it in record.items() if it.status == MutantStatus.NEEDED] == []
+    assert [name for name, result in record.items() if result.status == MutantStatus.NEEDED] == []
 
 
 def test_record_names_existing_mutants_properties_and_configurations() -> None:
     record = load_results()
     assert set(record) <= set(ALL_MUTANTS)
-    names = {it.name for it in SAFETY_PROPERTIES}
-    assert {it.property for it in record.values() if it.status == MutantStatus.KILLED} <= names
-    assert {it.config for it in record.values()} - {""} <= set(CONFIGS_BY_NAME)
-    assert all(it.steps for it in record.values() if it.status == MutantStatus.KILLED)
+    names = {prop.name for prop in SAFETY_PROPERTIES}
+    assert {result.property for result in record.values() if result.status == MutantStatus.KILLED} <= names
+    assert {result.config for result in record.values()} - {""} <= set(CONFIGS_BY_NAME)
+    assert all(result.steps for result in record.values() if result.status == MutantStatus.KILLED)
 
 
 def test_pages_match_the_record() -> None:

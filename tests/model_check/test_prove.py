@@ -51,8 +51,12 @@ NODE, SERVICE = Domain("Node", 2), Domain("Service", 2)
 
 
 def failures(model: Model) -> dict[tuple[str, str], Obligation]:
-    found = {(it.action, it.invariant): it for it in Prover(model).prove() if it.verdict is not ProofVerdict.PROVED}
-    assert all(it.verdict is ProofVerdict.REFUTED for it in found.values())
+    found = {
+        (proof.action, proof.invariant): proof
+        for proof in Prover(model).prove()
+        if proof.verdict is not ProofVerdict.PROVED
+    }
+    assert all(proof.verdict is ProofVerdict.REFUTED for proof in found.values())
     return found
 
 
@@ -69,7 +73,7 @@ def example_lines(obligation: Obligation) -> list[str]:
 
 
 def test_inductive_invariant_is_proved() -> None:
-    found = {(it.action, it.invariant): it.verdict for it in Prover(owner_model()).prove()}
+    found = {(proof.action, proof.invariant): proof.verdict for proof in Prover(owner_model()).prove()}
     assert set(found.values()) == {ProofVerdict.PROVED}
     assert found.keys() == {
         *(("", "sole"), ("", "key_first")),
@@ -209,7 +213,7 @@ def place_model(*, careful: bool) -> Model:
 
 
 def test_references_keep_their_type() -> None:
-    found = {(it.action, it.invariant): it.verdict for it in Prover(place_model(careful=True)).prove()}
+    found = {(proof.action, proof.invariant): proof.verdict for proof in Prover(place_model(careful=True)).prove()}
     assert found == dict.fromkeys(
         [("", "somewhere"), ("move", "somewhere"), ("move", "at is set")], ProofVerdict.PROVED
     )
@@ -226,7 +230,7 @@ def test_none_is_checked_only_where_it_is_possible() -> None:
     def jump(c: Context, s: Expr) -> None:
         c.at[s] = ite(c.goal[s] == None, c.at[s], c.goal[s])  # noqa: E711 - symbolic
 
-    found = {(it.action, it.verdict) for it in Prover(model).prove(invariants=["at is set"])}
+    found = {(proof.action, proof.verdict) for proof in Prover(model).prove(invariants=["at is set"])}
     assert found == {("move", ProofVerdict.PROVED), ("jump", ProofVerdict.PROVED)}
 
 
@@ -412,10 +416,10 @@ def test_point_in_time_has_no_number() -> None:
 def test_protocol_is_proved_and_all_invariants_are_needed() -> None:
     prover = lock_protocol.prover()
     found = list(prove_all(lock_protocol.prover))
-    assert {(it.step, it.invariant) for it in found} == {
+    assert {(proof.step, proof.invariant) for proof in found} == {
         (number, name) for number in range(len(prover.steps)) for name in prover.affected_invariants(number)
     }
-    assert {it.verdict for it in found} == {ProofVerdict.PROVED}
+    assert {proof.verdict for proof in found} == {ProofVerdict.PROVED}
     assert [name for name, loss in find_needed(prover, found) if loss is None] == ["sole_runner"]
 
 
@@ -453,7 +457,7 @@ def test_invariant_is_not_needed_only_for_itself() -> None:
     model.invariants["still"] = model.state().still
     prover = Prover(model)
     found = list(prover.prove())
-    assert [it.used for it in found] == [(), ("still",)]
+    assert [proof.used for proof in found] == [(), ("still",)]
     assert dict(find_needed(prover, found)) == {"still": None}
 
 
@@ -518,7 +522,8 @@ def check_counterexample(model: Model, found: Obligation) -> None:
     ((guard, updates),) = (
         (guard, updates)
         for action, binding, guard, updates in raw.instances
-        if sample.step == f"{action.name}({', '.join(f'{it}={letter(action, it)}{at}' for it, at in binding.items())})"
+        if sample.step
+        == f"{action.name}({', '.join(f'{param}={letter(action, param)}{at}' for param, at in binding.items())})"
     )
     assert evaluate(guard, tuple(before))
     successor = [evaluate(updates[slot], tuple(before)) if slot in updates else old for slot, old in enumerate(before)]
@@ -563,7 +568,7 @@ mutations = st.sampled_from(BUILDERS).flatmap(
 @given(mutations)
 def test_proved_invariants_hold_when_explored(mutation: tuple[Builder, set[int], set[int]]) -> None:
     model = weaken_model(mutation[0](), *mutation[1:])
-    while lost := {it.invariant for it in Prover(model).prove() if it.verdict is not ProofVerdict.PROVED}:
+    while lost := {proof.invariant for proof in Prover(model).prove() if proof.verdict is not ProofVerdict.PROVED}:
         if not lost & model.invariants.keys():
             return  # a reference may become None, so nothing is proved
         model.invariants = {name: expr for name, expr in model.invariants.items() if name not in lost}

@@ -110,11 +110,11 @@ def test_daemon_changes_its_version_only_at_a_restart() -> None:
         TABLES,
     )
     for field, state in (("version", "lrm"), ("crm_version", "crm")):
-        changing = [it for it in model.actions if any(update.field.name == field for update in it.updates)]
-        assert {it.row for it in changing} == {""}
-        others = {it.name for it in changing if all(update.field.name != state for update in it.updates)}
+        changing = [action for action in model.actions if any(update.field.name == field for update in action.updates)]
+        assert {action.row for action in changing} == {""}
+        others = {action.name for action in changing if all(update.field.name != state for update in action.updates)}
         assert others == ({"world.lrm_is_new"} if state == "lrm" else set())
-    assert {it.name.removesuffix(" as new") for it in model.actions if it.name.endswith(" as new")} == {
+    assert {action.name.removesuffix(" as new") for action in model.actions if action.name.endswith(" as new")} == {
         *("world.watchdog_resets", "world.node_crashes", "world.node_shuts_down"),
         *("world.lrm_starts", "world.lrm_dies", "world.crm_dies"),
     }
@@ -136,7 +136,7 @@ def test_orphaned_worker_may_have_either_version() -> None:
 def test_versions_are_tracked_only_for_daemons_that_differ() -> None:
     def changed(old: Mapping[str, Table]) -> set[str]:
         actions = mixed_version_model(UPDATE, old, TABLES).actions
-        return {update.field.name for it in actions for update in it.updates} & {"version", "crm_version"}
+        return {update.field.name for action in actions for update in action.updates} & {"version", "crm_version"}
 
     assert changed(TABLES) == set()
     assert changed({**HARMLESS_TABLES, "lrm": TABLES["lrm"]}) == {"crm_version"}
@@ -154,7 +154,9 @@ def test_cluster_of_new_daemons_reaches_the_ordinary_states() -> None:
         for action in model.actions
         if all(update.field.name not in {"version", "crm_version"} for update in action.updates)
     ]
-    alone, together = (explore(GroundModel(it), keep=False) for it in (build_checked_model(UPDATE, TABLES), model))
+    alone, together = (
+        explore(GroundModel(variant), keep=False) for variant in (build_checked_model(UPDATE, TABLES), model)
+    )
     assert together.distinct == alone.distinct
 
 

@@ -92,7 +92,7 @@ def test_timing_is_safe_exactly_if_no_early_takeover_exists(basic: dict[str, Any
     slack = timing.lock_ttl_s * (1 - timing.drift) - (timing.watchdog_s + timing.reset_s) * (1 + timing.drift)
     assume(abs(slack) > NOISE * lock_ttl_s)
     found = find_early_takeover(
-        *(to_fraction(getattr(timing, it)) for it in ("watchdog_s", "reset_s", "lock_ttl_s", "drift"))
+        *(to_fraction(getattr(timing, name)) for name in ("watchdog_s", "reset_s", "lock_ttl_s", "drift"))
     )
     assert timing.is_safe() == (found is None)
 

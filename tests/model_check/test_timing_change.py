@@ -17,7 +17,7 @@ CONFIG = ModelConfig("timing", "", frozenset({"time_passes", "suspect", "timing_
 
 
 def find_violation(model: Model) -> str | None:
-    model.invariants = {it.name: it.formula(model.state(), Dimensions.of(CONFIG)) for it in SAFETY_PROPERTIES}
+    model.invariants = {prop.name: prop.formula(model.state(), Dimensions.of(CONFIG)) for prop in SAFETY_PROPERTIES}
     violated = explore(GroundModel(model), keep=False).violated
     return violated[0] if violated else None
 
@@ -28,7 +28,9 @@ def test_change_between_process_runs_is_safe() -> None:
 
 def test_change_with_an_open_watchdog_is_unsafe() -> None:
     model = build_cluster_model(CONFIG)
-    model.actions = [replace(it, guards=(TRUE,)) if it.name == "world.timing_changes" else it for it in model.actions]
+    model.actions = [
+        replace(action, guards=(TRUE,)) if action.name == "world.timing_changes" else action for action in model.actions
+    ]
     assert find_violation(model) == "FenceBeforeRecover"
 
 

@@ -72,13 +72,15 @@ def test_time_between_steps_is_constrained_by_durations() -> None:
     assert timing_condition(run, [Premise((LONG,), (SHORT, SHORT))]) == "impossible"
     assert timing_condition(run, [Premise((SHORT,), (LONG,))]) == "always"
     assert timing_condition(SymbolicRun(race_model(bars=True), ["begin n=0", "win n=0"])) == "lock_ttl_s < watchdog_s"
-    assert [it.at_s for it in find_example(run).steps] == [0, PREFERRED_DURATIONS["lock_ttl_s"] + Fraction(1, 100)]
+    assert [step.at_s for step in find_example(run).steps] == [0, PREFERRED_DURATIONS["lock_ttl_s"] + Fraction(1, 100)]
 
 
 def test_no_time_passes_where_deadlines_forbid_it() -> None:
     both = ["begin n=0", "begin n=1", "win n=0", "win n=1"]
     assert timing_condition(SymbolicRun(race_model(bars=False), both)) == "lock_ttl_s < 2 * watchdog_s"
-    assert {it.at_s for it in find_example(SymbolicRun(race_model(bars=False), both)).steps[2:]} == {Fraction("9.12")}
+    assert {step.at_s for step in find_example(SymbolicRun(race_model(bars=False), both)).steps[2:]} == {
+        Fraction("9.12")
+    }
     still = race_model(bars=False)
     still.actions = [action for action in still.actions if not action.passes_time]
     assert timing_condition(SymbolicRun(still, both)) == "impossible"
@@ -110,10 +112,14 @@ def test_symbolic_run_reaches_the_explorers_state(name: str) -> None:
     model, lines = protocol.model(), protocol.script
     ground, run = GroundModel(model), SymbolicRun(model, lines)
     state = ground.decode(ground.unpack(script.run_script(ground, lines)))
-    places = {f"{it}[{','.join(map(str, index))}]" if index else it: (it, index) for it, index in run.values}
-    discrete = {it: at for it, at in places.items() if it in state and not isinstance(model.fields[at[0]].type, Timer)}
-    assert {it: run.format_value(at[0], run.values[at]) for it, at in discrete.items()} == {
-        it: state[it] for it in discrete
+    places = {
+        f"{field}[{','.join(map(str, index))}]" if index else field: (field, index) for field, index in run.values
+    }
+    discrete = {
+        place: at for place, at in places.items() if place in state and not isinstance(model.fields[at[0]].type, Timer)
+    }
+    assert {place: run.format_value(at[0], run.values[at]) for place, at in discrete.items()} == {
+        place: state[place] for place in discrete
     }
     with pytest.raises(LookupError, match="is impossible there"):
         script.run_script(ground, [*lines, lines[0]])
@@ -157,13 +163,13 @@ def test_conditions_are_exact(name: str) -> None:
     @settings(max_examples=15)
     @given(st.lists(st.integers(1, 30), min_size=6, max_size=6), st.sampled_from([-3, -1, 0, 1]))
     def check(numbers: list[int], more: int) -> None:
-        lengths = {it.name: Fraction(number) for it, number in zip(run.durations, numbers, strict=False)} | {
-            longer: Fraction(1)
-        }
+        lengths = {
+            duration.name: Fraction(number) for duration, number in zip(run.durations, numbers, strict=False)
+        } | {longer: Fraction(1)}
         while is_fulfilled(protocol.possible_if, lengths):
             lengths[longer] += 1
         lengths[longer] = max(lengths[longer] + more, Fraction(1))
-        found = solver.check(*(length == str(lengths[it.name]) for it, length in run.durations.items()))
+        found = solver.check(*(length == str(lengths[duration.name]) for duration, length in run.durations.items()))
         assert (found == z3.sat) == is_fulfilled(protocol.possible_if, lengths)
 
     check()
@@ -178,7 +184,7 @@ def test_example_uses_default_durations_and_earliest_steps() -> None:
     assert found.example.durations == {
         name: PREFERRED_DURATIONS[name] for name in ("watchdog_s", "reset_s", "lock_ttl_s")
     }
-    moments = [it.at_s for it in found.example.steps]
+    moments = [step.at_s for step in found.example.steps]
     assert moments == sorted(moments)
     assert moments[-1] == PREFERRED_DURATIONS["lock_ttl_s"] + Fraction(1, 100)
     data = as_json(found)
@@ -205,7 +211,9 @@ def test_script_without_violation_is_rejected() -> None:
 def test_names_are_unique_and_sentences_end_with_a_full_stop() -> None:
     assert len(WEAKENED_BY_NAME) == len(WEAKENED_PROTOCOLS) + len(IMPOSSIBLE_RUNS)
     assert [
-        it.name for it in WEAKENED_BY_NAME.values() if not it.sentence.endswith(".") or it.safeguard.endswith(".")
+        protocol.name
+        for protocol in WEAKENED_BY_NAME.values()
+        if not protocol.sentence.endswith(".") or protocol.safeguard.endswith(".")
     ] == []
 
 

@@ -101,7 +101,7 @@ def places(name: str, value: object, index: tuple[int, ...] = ()) -> Iterator[tu
 
 
 def rows_of(shown: Iterable[Mapping[str, object]]) -> list[str]:
-    return sorted(str(sorted(it.items())) for it in shown)
+    return sorted(str(sorted(state.items())) for state in shown)
 
 
 # ------------------------------------------------------------------------------------------------- small models
@@ -354,7 +354,7 @@ def combine(*makes: Callable[[], Model]) -> Model:
     parts = [make() for make in makes]
     names = Enum("Part", ("none", *(part.name for part in parts)))
     model = Model(
-        "together", [Field("part", names, (), "none"), *(it for part in parts for it in part.fields.values())]
+        "together", [Field("part", names, (), "none"), *(field for part in parts for field in part.fields.values())]
     )
     for part in parts:
 
@@ -364,7 +364,10 @@ def combine(*makes: Callable[[], Model]) -> Model:
 
         model.add_action(f"begin.{part.name}", begin, {})
         begun = model.state().part == part.name
-        model.actions += [replace(it, name=f"{part.name}.{it.name}", guards=(begun, *it.guards)) for it in part.actions]
+        model.actions += [
+            replace(action, name=f"{part.name}.{action.name}", guards=(begun, *action.guards))
+            for action in part.actions
+        ]
     return model
 
 
@@ -381,7 +384,7 @@ def odd_names_model() -> Model:
 
         model.add_action(name, write, {"n": NODE, "m": NODE})
     last = model.actions[-1]
-    swapped = [replace(it, index=last.params[1:], value=TRUE) for it in last.updates if it.field.domains]
+    swapped = [replace(update, index=last.params[1:], value=TRUE) for update in last.updates if update.field.domains]
     model.actions[-1] = replace(last, updates=(*last.updates, *swapped))
     model.invariants["always.on"] = model.state().Spec | TRUE
     return model
