@@ -112,7 +112,7 @@ class LazyGroup(click.Group):
             commands = {name: self.get_command(ctx, name) for name in names}
             with formatter.section(title):
                 formatter.write_dl(
-                    [(name, it.get_short_help_str(80)) for name, it in commands.items() if it and not it.hidden]
+                    [(name, command.get_short_help_str(80)) for name, command in commands.items() if command]
                 )
 
     def invoke(self, ctx: click.Context) -> Any:

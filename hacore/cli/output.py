@@ -1,14 +1,21 @@
-"""Formats the output of commands: aligned text, or JSON."""
+"""Formats the output of commands: aligned text, JSON, and a progress bar."""
 
 from __future__ import annotations
 
 import ast
 import inspect
+import io
 import json
-from collections.abc import Iterable, Sequence
+import sys
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
+from itertools import repeat
 from typing import Any
 
 import click
+
+ERASE_LINE = "\r\033[K"
 
 
 def format_columns(rows: Iterable[Sequence[object]], gap: str = "  ") -> list[str]:
@@ -28,6 +35,25 @@ def format_value(value: Any) -> str:
 
 def print_json(answer: Any) -> None:
     click.echo(json.dumps(answer, indent=2))
+
+
+@contextmanager
+def progress_bar(steps: int | None = None) -> Iterator[Callable[[str], None]]:
+    """Show a bar on stderr, if that is a terminal. ``steps`` is None if their number is unknown.
+
+    Yields a function that counts one step and shows a text beside the bar. Print with :func:`print_above_bar`.
+    """
+    file = sys.stderr if sys.stderr.isatty() else io.StringIO()
+    with click.progressbar(repeat(""), steps, item_show_func=lambda text: text, width=10, file=file) as bar:
+        yield partial(bar.update, 1)
+        click.echo(ERASE_LINE, file, nl=False)
+
+
+def print_above_bar(text: str) -> None:
+    """Print in place of the progress bar, which returns with its next step."""
+    if sys.stderr.isatty():
+        click.echo(ERASE_LINE, err=True, nl=False)
+    click.echo(text)
 
 
 def field_docs(struct: type) -> dict[str, str]:
