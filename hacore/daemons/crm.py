@@ -289,7 +289,9 @@ class Crm(Daemon):
         yield from ()
         locks = {node: self.snapshot[agent_lock_key(node)] for node in sorted(self.observations.expired)}
         master = Lock.from_document(self.snapshot[MANAGER_LOCK_KEY]).owner
-        report = {node: it.revision for node, it in locks.items() if not Lock.from_document(it).is_timed_by(master)}
+        report = {
+            node: lock.revision for node, lock in locks.items() if not Lock.from_document(lock).is_timed_by(master)
+        }
         key = expiry_key(self.node)
         return {key: report} if self.quorate and master and report != (self.snapshot[key].value or {}) else {}
 
@@ -341,14 +343,16 @@ class Crm(Daemon):
 
     @evaluates(protocol.REQUESTER_MARKED)
     def _requester_marked(self) -> bool:
-        return any(status_summary_of(self.snapshot).nodes.get(it.node) == "fence" for it in self.lease_requests[:1])
+        return any(
+            status_summary_of(self.snapshot).nodes.get(request.node) == "fence" for request in self.lease_requests[:1]
+        )
 
     @evaluates(protocol.REQUESTER_ISOLATED)
     def _requester_isolated(self) -> bool:
         """With invalid documents, no LRM retakes its lock and no master recovers services."""
         return not self.documents.is_blocked and any(
-            self.tracker.silent_s(agent_lock_key(it.node), self.now_s) >= self.timing.isolation_s
-            for it in self.lease_requests[:1]
+            self.tracker.silent_s(agent_lock_key(request.node), self.now_s) >= self.timing.isolation_s
+            for request in self.lease_requests[:1]
         )
 
     @evaluates(protocol.RETIRE_DUE)

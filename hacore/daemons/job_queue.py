@@ -333,7 +333,9 @@ class JobQueue:
     def problems_to_publish(self, duties: NodeDuties) -> dict[str, Problem]:
         """The last problems with services that do not run, or cannot be monitored here."""
         known = {**duties.lrm_status.problems, **self._new_problems}
-        elsewhere = {sid for sid, it in duties.status.services.items() if it.running and it.node != duties.node}
+        elsewhere = {
+            sid for sid, record in duties.status.services.items() if record.running and record.node != duties.node
+        }
         kept = duties.status.services.keys() - elsewhere
         return {sid: problem for sid, problem in sorted(known.items()) if problem and sid in kept}
 

@@ -103,7 +103,7 @@ class LeaseExtension:
     def record(self, agreements: Iterable[LeaseMessage]) -> None:
         """Record the agreements to the open request. An agreement to an earlier request covers an earlier time."""
         if self.asked_s is not None:
-            self._agreed.update(it.node for it in agreements if it.number == self._number)
+            self._agreed.update(agreement.node for agreement in agreements if agreement.number == self._number)
 
     def close_request(self) -> None:
         self.asked_s = None

@@ -34,7 +34,10 @@ def describe_failed_check(snapshot: Snapshot, status: Status, sid: str, record: 
 
 def describe_obstacle(sid: str, node: str, reports: Mapping[str, str]) -> str:
     """Return why the new service is not started on its node, and what to do; "" if no report prevents it."""
-    found = {answer: ", ".join(it for it in reports if reports[it] == answer) for answer in reports.values()}
+    found = {
+        answer: ", ".join(reporter for reporter in reports if reports[reporter] == answer)
+        for answer in reports.values()
+    }
     if "running" in found:
         where = found["running"]
         return (

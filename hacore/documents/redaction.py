@@ -40,9 +40,9 @@ R = TypeVar("R", bound=Request[Any])
 def hide(value: JSON) -> JSON:
     """Return the value without its texts and numbers; the names in it remain."""
     if isinstance(value, dict):
-        return {name: hide(it) for name, it in value.items()}
+        return {name: hide(item) for name, item in value.items()}
     if isinstance(value, list):
-        return [hide(it) for it in value]
+        return [hide(item) for item in value]
     if isinstance(value, str):
         return "\n".join(MASK if line else "" for line in value.split("\n"))
     return value if value is None or isinstance(value, bool) else type(value)()
@@ -65,13 +65,13 @@ def hide_request(request: R) -> R:
     if isinstance(request, Transact):
         return replace(request, writes={key: hide_document(key, value) for key, value in request.writes.items()})
     values = {field.name: getattr(request, field.name) for field in fields(request)}  # type: ignore[arg-type] # all are dataclasses
-    hidden = {name: hide(it) if name == "config" else _hide_jobs(it) for name, it in values.items()}
+    hidden = {name: hide(item) if name == "config" else _hide_jobs(item) for name, item in values.items()}
     return request if hidden == values else replace(request, **hidden)  # type: ignore[type-var]
 
 
 def _hide_jobs(value: object) -> object:
     if isinstance(value, tuple) and value and isinstance(value[0], Job):
-        return tuple([_hide_jobs(it) for it in value])
+        return tuple([_hide_jobs(item) for item in value])
     return replace(value, config=hide(value.config)) if isinstance(value, Job) else value
 
 
@@ -101,13 +101,13 @@ def _hide_fencing(nodes: JSON) -> JSON:
 
 
 def _hide_items(value: JSON, hide_item: Callable[[JSON], JSON]) -> JSON:
-    return [hide_item(it) for it in value] if isinstance(value, list) else hide(value)
+    return [hide_item(item) for item in value] if isinstance(value, list) else hide(value)
 
 
 def _hide_fields(value: JSON, public: Collection[str]) -> JSON:
     if not isinstance(value, dict):
         return hide(value)
-    return {name: it if name in public else hide(it) for name, it in value.items()}
+    return {name: item if name in public else hide(item) for name, item in value.items()}
 
 
 def _is_public(key: str) -> bool:
@@ -129,10 +129,10 @@ def is_secret(name: str, value: JSON) -> bool:
 def mask_secrets(value: JSON) -> JSON:
     """Return a configuration without environment variables and passwords, which operators need not see."""
     if isinstance(value, list):
-        return [mask_secrets(it) for it in value]
+        return [mask_secrets(item) for item in value]
     if not isinstance(value, dict):
         return value
-    masked = {name: MASK if is_secret(name, it) else mask_secrets(it) for name, it in value.items()}
+    masked = {name: MASK if is_secret(name, item) else mask_secrets(item) for name, item in value.items()}
     if "environment" in value:
         masked["environment"] = _mask_variables(value["environment"])
     return masked
@@ -142,7 +142,10 @@ def _mask_variables(variables: JSON) -> JSON:
     """Hide all values but the files of secrets. Malformed variables, such as ["A=value"], are hidden as a whole."""
     if not isinstance(variables, dict):
         return MASK
-    return {name: it if isinstance(it, dict) and it.keys() == {"file"} else MASK for name, it in variables.items()}
+    return {
+        name: source if isinstance(source, dict) and source.keys() == {"file"} else MASK
+        for name, source in variables.items()
+    }
 
 
 def mask_document(key: str, value: JSON) -> JSON:

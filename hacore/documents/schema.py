@@ -97,7 +97,7 @@ class Resource(msgspec.Struct, omit_defaults=True):
     def member_ids(self) -> list[str]:
         """The members of a group, in start order. Only for display, because traces hide the configuration."""
         members = self.config.get("members")
-        return [str(it) for it in members] if isinstance(members, list) else []
+        return [str(member) for member in members] if isinstance(members, list) else []
 
 
 class Admitted(msgspec.Struct, omit_defaults=True):

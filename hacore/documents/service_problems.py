@@ -33,7 +33,7 @@ def find_problem(
     has_failed = record.failed_nodes or record.failed_cycles or record.node in problems
     if record.running or not (problems and has_failed):
         return None
-    node = max(problems, key=lambda it: problems[it].at_s)
+    node = max(problems, key=lambda name: problems[name].at_s)
     tries = problems[node].tries if node == record.node else 0
     pause_s = start_pause_s(timing, record.failed_cycles + tries)
     return ServiceProblem(node, problems[node].reason, problems[node].at_s + pause_s)

@@ -95,7 +95,9 @@ def _find_unknown_state(status: Status) -> str:
         *((DISARM, disarm.state, ".disarm.state") for disarm in (status.disarm,) if disarm),
     ]
     unknown = ((state, place) for table, state, place in states if state not in table.states_by_name)
-    return next((f"state '{it}' is unknown to this version of hacore - at `${place}`" for it, place in unknown), "")
+    return next(
+        (f"state '{state}' is unknown to this version of hacore - at `${place}`" for state, place in unknown), ""
+    )
 
 
 _OUTCOMES = frozenset(state.name for state in WORKER.states if state.final)
@@ -104,8 +106,10 @@ _OUTCOMES = frozenset(state.name for state in WORKER.states if state.final)
 
 def _find_unknown_outcome(lrm: LrmStatus) -> str:
     """Return which outcome is unknown. It counts as none, so the service is left as it is."""
-    unknown = (it for it in lrm.results.values() if it not in _OUTCOMES)
-    return next((f"outcome '{it}' is unknown to this version of hacore - at `$.results[...]`" for it in unknown), "")
+    unknown = (outcome for outcome in lrm.results.values() if outcome not in _OUTCOMES)
+    return next(
+        (f"outcome '{outcome}' is unknown to this version of hacore - at `$.results[...]`" for outcome in unknown), ""
+    )
 
 
 _EACH_ENTRY = (("*",),)
@@ -245,8 +249,8 @@ def _prune(
     is_list, kept, errors = isinstance(value, list), dict[Any, JSON](), list[tuple[Path, str]]()
     for key, part in value.items() if isinstance(value, dict) else enumerate(value):
 
-        def find_part_error(it: JSON, key: Any = key) -> str:
-            return find_error([it] if is_list else {key: it})
+        def find_part_error(found: JSON, key: Any = key) -> str:
+            return find_error([found] if is_list else {key: found})
 
         if name not in {"*", key}:
             kept[key] = part
@@ -297,7 +301,7 @@ _PLACE_FIELDS = ("node", "request_id", "target")
 def _unreadable_record(raw: JSON) -> JSON:
     """A record that keeps what is known of the service's place. Without a node, it may run on each."""
     fields = raw if isinstance(raw, dict) else {}
-    node, request_id, target = (it if isinstance(it := fields.get(name), str) else "" for name in _PLACE_FIELDS)
+    node, request_id, target = (value if isinstance(value := fields.get(name), str) else "" for name in _PLACE_FIELDS)
     return dump(ServiceRecord(UNREADABLE, node, request_id, target))
 
 
@@ -319,5 +323,7 @@ def _merge(raw: JSON, known: JSON, new: JSON) -> JSON:
         return new
     if raw.get("request_id") != new.get("request_id"):
         return new  # a record of another request: unknown fields of the old one may not hold for it
-    merged = {name: _merge(raw.get(name), known[name], it) if name in known else it for name, it in new.items()}
-    return {**{name: it for name, it in raw.items() if name not in known}, **merged}
+    merged = {
+        name: _merge(raw.get(name), known[name], value) if name in known else value for name, value in new.items()
+    }
+    return {**{name: value for name, value in raw.items() if name not in known}, **merged}

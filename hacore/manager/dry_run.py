@@ -227,7 +227,9 @@ def _answer_requests(snapshot: Snapshot, online: Collection[str]) -> Snapshot:
         if new != old:
             published[lrm_key(node)] = dump(new)
         found = presence_of(snapshot, node)
-        new_services = {it.request_id for it in status.services.values() if it.state == "new" and it.node != node}
+        new_services = {
+            record.request_id for record in status.services.values() if record.state == "new" and record.node != node
+        }
         if not new_services <= found.keys():
             published[presence_key(node)] = {**dict.fromkeys(new_services, "absent"), **found}
     return with_documents(snapshot, published) if published else snapshot

@@ -117,7 +117,11 @@ class ServiceStep:
 
     def find_elsewhere(self) -> list[str]:
         """The other nodes on which this new service runs, or may run."""
-        return [] if self.old.arrived else [node for node, it in self.reports.items() if it in {"running", "unknown"}]
+        return (
+            []
+            if self.old.arrived
+            else [node for node, report in self.reports.items() if report in {"running", "unknown"}]
+        )
 
     def has_failed_cleanup(self) -> bool:
         problem = self.condition.lrm.problems.get(self.sid)

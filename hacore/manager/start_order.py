@@ -32,7 +32,11 @@ def start_orders_of(snapshot: Snapshot) -> list[StartOrder]:
     """The start-order rules in force. Raises DocumentError."""
     rules = rules_of(snapshot)
     cyclic = dict(find_cycles(rules))
-    return [it for id_, it in sorted(rules.items()) if isinstance(it, StartOrder) and not (it.disable or id_ in cyclic)]
+    return [
+        rule
+        for id_, rule in sorted(rules.items())
+        if isinstance(rule, StartOrder) and not (rule.disable or id_ in cyclic)
+    ]
 
 
 def find_ordered_starts(snapshot: Snapshot, status: Status, rules: Sequence[StartOrder]) -> OrderedStarts:

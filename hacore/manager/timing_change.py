@@ -40,14 +40,14 @@ def make_bridge(target: Timing, others: Collection[Timing]) -> Timing:
     It has the target's ``call_timeout_s``, because the old one may be too short to reach the store at all.
     """
     timings = (target, *others)
-    slowest = SimpleNamespace(**asdict(target) | {"round_s": max(it.round_s for it in timings)})
-    offline_s = max(min_offline_s(slowest), *(it.offline_s for it in timings))
+    slowest = SimpleNamespace(**asdict(target) | {"round_s": max(timing.round_s for timing in timings)})
+    offline_s = max(min_offline_s(slowest), *(timing.offline_s for timing in timings))
     return replace(
         target,
-        round_s=min(it.round_s for it in timings),
-        watchdog_s=max(min_watchdog_s(slowest), *(it.watchdog_s for it in timings)),
+        round_s=min(timing.round_s for timing in timings),
+        watchdog_s=max(min_watchdog_s(slowest), *(timing.watchdog_s for timing in timings)),
         offline_s=offline_s,
-        offline_delay_s=max(offline_s, *(it.offline_delay_s for it in timings)),
+        offline_delay_s=max(offline_s, *(timing.offline_delay_s for timing in timings)),
         lock_ttl_s=0.0,
     )
 
@@ -67,8 +67,12 @@ class TimingChange:
 
     def next_timing(self, node: str) -> Timing:
         """Return the timing with which the node's daemons must start now."""
-        others = {self.in_use[it] for it in self._active if it != node and it in self.in_use}
-        return self.target if all(can_coexist(self.target, it) for it in others) else make_bridge(self.target, others)
+        others = {self.in_use[other] for other in self._active if other != node and other in self.in_use}
+        return (
+            self.target
+            if all(can_coexist(self.target, other) for other in others)
+            else make_bridge(self.target, others)
+        )
 
     @property
     def pending(self) -> list[str]:

@@ -207,7 +207,13 @@ class Timing:
     @classmethod
     def from_settings(cls, settings: Mapping[str, Any]) -> Timing:
         """Return the timing with these settings. Unknown names are ignored: a newer version may have written them."""
-        return cls(**{it.name: settings[it.name] for it in fields(cls) if it.init and it.name in settings})
+        return cls(
+            **{
+                setting.name: settings[setting.name]
+                for setting in fields(cls)
+                if setting.init and setting.name in settings
+            }
+        )
 
     def settings(self) -> dict[str, int | float]:
         """Return the settings, without the values that are always derived."""

@@ -188,7 +188,7 @@ class Placement:
         Of two such services only one leaves, and neither leaves because of a service that is being moved or stopped.
         """
         rivals = self._staying_rivals(sid, node)
-        return bool(rivals) and self._leaving_rank(sid, node) > min(self._leaving_rank(it, node) for it in rivals)
+        return bool(rivals) and self._leaving_rank(sid, node) > min(self._leaving_rank(rival, node) for rival in rivals)
 
     def _staying_rivals(self, sid: str, node: str) -> list[str]:
         """The services that this one must be kept apart from, and which neither leave the node nor are stopped."""
@@ -205,14 +205,14 @@ class Placement:
         run yet; it has fewer companions there; it does not prefer this node. Otherwise the last by name leaves.
         """
         companions = self.rules.companions(sid)
-        here = [self._occupied[it] for it in companions if self.nodes_of(it)[-1:] == (node,)]
+        here = [self._occupied[companion] for companion in companions if self.nodes_of(companion)[-1:] == (node,)]
         elsewhere = reduce(frozenset.intersection, map(self.available_nodes, companions)) - {node}
         preferred = self.keep_preferred(sid, elsewhere | {node})
         return (
-            bool(elsewhere) and all(it.state == "started" for it in here),
+            bool(elsewhere) and all(occupant.state == "started" for occupant in here),
             node not in preferred,
-            len({rival for it in companions for rival in self._staying_rivals(it, node)}),
-            not any(it.runs_on for it in here),
+            len({rival for companion in companions for rival in self._staying_rivals(companion, node)}),
+            not any(occupant.runs_on for occupant in here),
             -len(here),
             preferred != {node},
             companions[0],
@@ -220,8 +220,8 @@ class Placement:
 
     def home_counts(self, sid: str, record: ServiceRecord) -> Counter[str]:
         """By node: how many of the service and its companions left it because of maintenance."""
-        others = (self._records.get(it) for it in self.rules.companions(sid) if it != sid)
-        return Counter(it.maintenance_node for it in (record, *others) if it and it.maintenance_node)
+        others = (self._records.get(companion) for companion in self.rules.companions(sid) if companion != sid)
+        return Counter(member.maintenance_node for member in (record, *others) if member and member.maintenance_node)
 
     def companion_counts(self, sid: str) -> dict[str, int]:
         """By node: how many companions of the service are there, or are moving there."""

@@ -91,7 +91,7 @@ class Hardware:
         self.written_s: dict[str, int] = {}
         """When each lock was last written, by key."""
         nodes = scenario.nodes
-        self.hosts = {name: HostState(it.power == "on", it.network == "on") for name, it in nodes.items()}
+        self.hosts = {name: HostState(node.power == "on", node.network == "on") for name, node in nodes.items()}
         self.services = Services({name: set(scenario.running.get(name, {})) for name in nodes}, self.store)
         self.stats = LoadStats.from_scenario(scenario)
         self.violation_log = ViolationLog(self.services, self.store, lambda: daemons.now_s)

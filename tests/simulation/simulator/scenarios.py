@@ -37,9 +37,9 @@ def format_scenario(scenario: dict[str, Any]) -> str:
 
 def _format_items(value: dict[str, Any] | list[Any]) -> str:
     if isinstance(value, dict):
-        lines, (begin, end) = [f"{json.dumps(key)}: {json.dumps(it)}" for key, it in value.items()], "{}"
+        lines, (begin, end) = [f"{json.dumps(key)}: {json.dumps(item)}" for key, item in value.items()], "{}"
     else:
-        lines, (begin, end) = [json.dumps(it) for it in value], "[]"
+        lines, (begin, end) = [json.dumps(item) for item in value], "[]"
     return begin + "\n  " + ",\n  ".join(lines) + "\n " + end if lines else begin + end
 
 

@@ -104,7 +104,7 @@ def test_service_bound_to_a_failed_node_is_unplaced() -> None:
 
 def test_plan_covers_all_steps_of_a_move() -> None:
     moves = event_fields(plan(running_cluster().snapshot(), with_command(f"migrate {VM} n1")), "service_state")
-    assert [(it["from"], it["to"], it["node"]) for it in moves] == [
+    assert [(move["from"], move["to"], move["node"]) for move in moves] == [
         ("started", "migrate", "n2"),
         ("migrate", "new", "n1"),
         ("new", "started", "n1"),
@@ -120,16 +120,16 @@ def test_plan_reports_refused_commands() -> None:
 
 def test_maintenance_moves_services_away() -> None:
     found = plan(running_cluster().snapshot(), with_command("enable-node-maintenance n1"))
-    assert [(it["sid"], it["target"]) for it in event_fields(found, "service_state") if it["to"] == "relocate"] == [
-        (WEB, "n3")
-    ]
+    assert [
+        (event["sid"], event["target"]) for event in event_fields(found, "service_state") if event["to"] == "relocate"
+    ] == [(WEB, "n3")]
     assert event_fields(found, "node_state") == [{"node": "n1", "from": "online", "to": "maintenance"}]
 
 
 def test_plan_reports_moves_and_infeasible_rules() -> None:
     rules = {"together": {"type": "resource-affinity", "resources": [WEB, VM], "affinity": "positive"}}
     found = plan(running_cluster().snapshot(), lambda seen: with_documents(seen, {RULES: rules}))
-    assert {it["to"] for it in event_fields(found, "service_state")} & {"migrate", "relocate"}
+    assert {event["to"] for event in event_fields(found, "service_state")} & {"migrate", "relocate"}
     rules["apart"] = {**rules["together"], "affinity": "negative"}
     found = plan(running_cluster().snapshot(), lambda seen: with_documents(seen, {RULES: rules}))
     assert set(found.infeasible) == {"apart", "together"}
@@ -141,7 +141,7 @@ def test_plan_reports_only_effects_of_the_change() -> None:
     cluster.resources["proc:new"] = Resource("n2")
     cluster.commands = append(Commands(), f"migrate {VM} n3")
     found = plan(cluster.snapshot(), with_command(f"relocate {WEB} n2"))
-    assert {it["sid"] for it in event_fields(found, "service_state")} == {WEB}
+    assert {event["sid"] for event in event_fields(found, "service_state")} == {WEB}
 
 
 def test_automatic_rebalancing_is_left_out() -> None:

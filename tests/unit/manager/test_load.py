@@ -101,8 +101,8 @@ def test_rounding_errors_decide_nothing() -> None:
 def test_criteria_after_a_change_equal_those_of_changed_loads(loads: list[int], data: st.DataObject) -> None:
     more = [data.draw(st.integers(0, FULL_LOAD)) for _ in loads]
 
-    it = Loads(loads)
-    for index, judged in enumerate(it.criteria_after_adding(more)):
+    compared = Loads(loads)
+    for index, judged in enumerate(compared.criteria_after_adding(more)):
         then = [load + added * (number == index) for number, (load, added) in enumerate(zip(loads, more, strict=True))]
         assert judged == Loads(then).criteria_after_adding([0] * len(loads))[0]
     for source, target in pairwise(range(len(loads))):
@@ -110,7 +110,7 @@ def test_criteria_after_a_change_equal_those_of_changed_loads(loads: list[int], 
         then = [
             load - less * (number == source) + more[target] * (number == target) for number, load in enumerate(loads)
         ]
-        assert it.criteria_after_move(source, less, target, more[target]) == Loads(then).criteria_after_move(
+        assert compared.criteria_after_move(source, less, target, more[target]) == Loads(then).criteria_after_move(
             source, 0, target, 0
         )
 

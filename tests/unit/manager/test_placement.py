@@ -64,7 +64,7 @@ def test_service_counts_on_online_nodes_only() -> None:
 
 
 @pytest.mark.parametrize(
-    ("strategy", "it", "used", "node"),
+    ("strategy", "service", "used", "node"),
     [
         ("stay", record("n1"), {"n1": 9}, "n1"),
         ("best", record("n1"), {"n1": 9}, "n2"),
@@ -85,8 +85,8 @@ def test_service_counts_on_online_nodes_only() -> None:
         ("next", record("n1", failed="n1 n3", maintenance_node="n3"), {}, "n2"),
     ],
 )
-def test_node_chosen(strategy: Strategy, it: ServiceRecord, used: dict[str, int], node: str) -> None:
-    assert choose_for_vm(strategy, it, used) == node
+def test_node_chosen(strategy: Strategy, service: ServiceRecord, used: dict[str, int], node: str) -> None:
+    assert choose_for_vm(strategy, service, used) == node
 
 
 def test_without_failback_a_service_stays_while_it_can() -> None:
@@ -214,11 +214,11 @@ def test_two_groups_that_a_rule_keeps_apart_find_a_node_each() -> None:
 def move_services(cluster: PlacementCase, choose: Callable[..., str] = choose_node) -> dict[str, str]:
     """Let all started services choose a node in the order of their names, then complete all moves; return the moves."""
     places, moves = cluster.placement(), {}
-    for sid, it in sorted(cluster.records.items()):
-        node = choose("stay", sid, it, places)
-        if it.state == "started" and node not in {"", it.node}:
+    for sid, service in sorted(cluster.records.items()):
+        node = choose("stay", sid, service, places)
+        if service.state == "started" and node not in {"", service.node}:
             moves[sid] = node
-            places.set_record(sid, msgspec.structs.replace(it, state="migrate", target=node))
+            places.set_record(sid, msgspec.structs.replace(service, state="migrate", target=node))
     for sid, node in moves.items():
         home = cluster.records[sid].maintenance_node
         cluster.records[sid] = record(node, maintenance_node="" if home == node else home)
@@ -256,7 +256,7 @@ def test_companions_return_together_after_maintenance() -> None:
         records = {sid: record(node, maintenance_node="" if node == "n3" else "n3") for sid, node in nodes.items()}
         cluster = PlacementCase(records=records, rules={"pair": keep_together("vm:2")})
         move_services(cluster)
-        assert {it.node for it in cluster.records.values()} == {"n3"}
+        assert {service.node for service in cluster.records.values()} == {"n3"}
         assert move_services(cluster) == {}
 
 
@@ -354,25 +354,25 @@ clusters = st.builds(
 
 @given(strategies, records, clusters, st.booleans())
 def test_chosen_node_is_online_and_follows_the_rules(
-    strategy: Strategy, it: ServiceRecord, cluster: PlacementCase, failback: bool
+    strategy: Strategy, service: ServiceRecord, cluster: PlacementCase, failback: bool
 ) -> None:
-    cluster.records[VM] = it
-    node = choose_node(strategy, VM, it, cluster.placement(), failback=failback)
+    cluster.records[VM] = service
+    node = choose_node(strategy, VM, service, cluster.placement(), failback=failback)
     assert node == "" or node in cluster.online
-    assert strategy != "next" or node not in it.failed_nodes
+    assert strategy != "next" or node not in service.failed_nodes
     kept = set(cluster.rules) - set(compile_rules(cluster.rules, NODES).infeasible)
     for rule in (cluster.rules[id_] for id_ in sorted(kept) if node and VM in cluster.rules[id_].resources):
         assert isinstance(rule, NodeAffinity | ResourceAffinity)
         if isinstance(rule, NodeAffinity):
             assert node in rule.nodes or not rule.strict
-        elif rule.affinity == "negative" and (strategy != "stay" or node != it.node):
+        elif rule.affinity == "negative" and (strategy != "stay" or node != service.node):
             for other in set(rule.resources) & cluster.records.keys() - {VM}:
                 assert node not in _nodes_used(cluster.records[other])
 
 
 @given(st.sampled_from(["best", "next"]), records, clusters)
 def test_a_node_is_found_whenever_one_can_take_the_service(
-    strategy: Strategy, it: ServiceRecord, cluster: PlacementCase
+    strategy: Strategy, service: ServiceRecord, cluster: PlacementCase
 ) -> None:
     """No preference, companion or recent failure prevents that; and the node found has the highest priority of all."""
     cluster.records.pop(VM, None)
@@ -380,9 +380,9 @@ def test_a_node_is_found_whenever_one_can_take_the_service(
     possible = {
         node
         for node in places.allowed_nodes(VM)
-        if not places.blockers(VM, node) and not (strategy == "next" and node in it.failed_nodes)
+        if not places.blockers(VM, node) and not (strategy == "next" and node in service.failed_nodes)
     }
-    node = choose_node(strategy, VM, it, places)
+    node = choose_node(strategy, VM, service, places)
     assert node in possible if possible else node == ""
     rule = places.rules.node_rules.get(places.rules.group(VM))
     if node and rule:
@@ -391,8 +391,8 @@ def test_a_node_is_found_whenever_one_can_take_the_service(
 
 @given(clusters)
 def test_services_stop_moving(cluster: PlacementCase) -> None:
-    for sid, it in cluster.records.items():
-        cluster.records[sid] = record(it.node, maintenance_node=it.maintenance_node)
+    for sid, service in cluster.records.items():
+        cluster.records[sid] = record(service.node, maintenance_node=service.maintenance_node)
     rounds = [move_services(cluster) for _ in range(2 * len(SIDS))]
     assert rounds[-1] == {}, rounds
 
@@ -411,16 +411,16 @@ def test_updated_placement_equals_a_new_one(
     strategy: Strategy, cluster: PlacementCase, changes: list[tuple[str, ServiceRecord | None]]
 ) -> None:
     updated = cluster.placement()
-    for sid, it in changes:
-        updated.set_record(sid, it)
-        if it is None:
+    for sid, service in changes:
+        updated.set_record(sid, service)
+        if service is None:
             cluster.records.pop(sid, None)
         else:
-            cluster.records[sid] = it
+            cluster.records[sid] = service
     rebuilt = cluster.placement()
-    for sid, it in cluster.records.items():
+    for sid, service in cluster.records.items():
         assert updated.load.scores(sid) == rebuilt.load.scores(sid)
-        assert choose_node(strategy, sid, it, updated) == choose_node(strategy, sid, it, rebuilt)
+        assert choose_node(strategy, sid, service, updated) == choose_node(strategy, sid, service, rebuilt)
 
 
 @given(clusters)
@@ -433,20 +433,22 @@ def test_excluded_nodes_are_those_with_blockers(cluster: PlacementCase) -> None:
 @given(strategies, clusters, st.booleans())
 def test_shortcut_gives_the_same_node(strategy: Strategy, cluster: PlacementCase, failback: bool) -> None:
     places = cluster.placement()
-    short = {sid: choose_node(strategy, sid, it, places, failback=failback) for sid, it in cluster.records.items()}
+    short = {
+        sid: choose_node(strategy, sid, service, places, failback=failback) for sid, service in cluster.records.items()
+    }
     places.rules = replace(places.rules, affected_services=frozenset(SIDS))
     assert short == {
-        sid: choose_node(strategy, sid, it, places, failback=failback) for sid, it in cluster.records.items()
+        sid: choose_node(strategy, sid, service, places, failback=failback) for sid, service in cluster.records.items()
     }
 
 
 @given(records, clusters, st.booleans())
 def test_service_without_rules_moves_only_to_its_home_node(
-    it: ServiceRecord, cluster: PlacementCase, failback: bool
+    service: ServiceRecord, cluster: PlacementCase, failback: bool
 ) -> None:
-    node = choose_node("stay", "ct:9", it, cluster.placement(), failback=failback)
-    if it.node in cluster.online:
-        assert node == it.node or (node == it.maintenance_node and failback)
+    node = choose_node("stay", "ct:9", service, cluster.placement(), failback=failback)
+    if service.node in cluster.online:
+        assert node == service.node or (node == service.maintenance_node and failback)
 
 
 def test_of_two_services_kept_apart_the_one_on_its_preferred_node_stays() -> None:

@@ -29,8 +29,8 @@ def run_rebalance(cluster: PlacementCase, settings: Settings = REBALANCE_NOW) ->
 
 
 def describe_move(cluster: PlacementCase, settings: Settings = REBALANCE_NOW) -> str:
-    it = run_rebalance(cluster, settings)
-    return f"{it.sid} {it.target}" if it else ""
+    move = run_rebalance(cluster, settings)
+    return f"{move.sid} {move.target}" if move else ""
 
 
 @given(st.lists(st.integers(0, 10**20), min_size=1, max_size=8))
@@ -53,8 +53,8 @@ def test_rebalancing_must_be_enabled() -> None:
 def test_imbalance_must_last() -> None:
     cluster, settings, held, after = crowded_cluster(), Settings(scheduler="static", rebalance=True), 0, []
     for _ in range(7):
-        held, it = rebalance(settings, cluster.records, cluster.placement(), held, move_pending=False)
-        after.append((held, it is not None))
+        held, move = rebalance(settings, cluster.records, cluster.placement(), held, move_pending=False)
+        after.append((held, move is not None))
     assert after == [(1, False), (2, False), (0, True)] * 2 + [(1, False)]
 
 
@@ -69,18 +69,18 @@ def test_moves_pause_the_count_and_balance_resets_it() -> None:
 
 
 def test_move_must_reduce_the_imbalance_by_the_margin() -> None:
-    it = run_rebalance(crowded_cluster())
-    assert it is not None
-    gain = (it.before - it.after) / it.before
+    move = run_rebalance(crowded_cluster())
+    assert move is not None
+    gain = (move.before - move.after) / move.before
     for margin, worth in ((gain - 1e-9, True), (gain + 1e-9, False)):
         settings = Settings(scheduler="static", rebalance=True, rebalance_hold_rounds=0, rebalance_margin=margin)
         assert (run_rebalance(crowded_cluster(), settings) is not None) == worth
 
 
 def test_imbalance_below_the_threshold_is_ignored() -> None:
-    it = run_rebalance(crowded_cluster())
-    assert it is not None
-    for threshold, done in ((it.before - 1e-9, True), (it.before + 1e-9, False)):
+    move = run_rebalance(crowded_cluster())
+    assert move is not None
+    for threshold, done in ((move.before - 1e-9, True), (move.before + 1e-9, False)):
         settings = Settings(scheduler="static", rebalance=True, rebalance_hold_rounds=0, rebalance_threshold=threshold)
         assert (run_rebalance(crowded_cluster(), settings) is not None) == done
 
@@ -117,8 +117,8 @@ def test_companions_move_together_or_not_at_all() -> None:
     cluster = crowded_cluster(pair=pair)
     cluster.static.services["vm:4"] = Capacity(0.5, 0)
     assert describe_move(cluster) == "vm:1 n2"
-    it = run_rebalance(cluster)
-    assert it is not None
+    move = run_rebalance(cluster)
+    assert move is not None
     cluster.records.update({sid: running_record("n2") for sid in pair.resources})
     before = rebalance(Settings(rebalance=True), cluster.records, cluster.placement(), 0, move_pending=False)
     assert before[0] == 1
@@ -149,16 +149,16 @@ def format_move(move: RebalanceMove | None) -> tuple[str, str, str, str]:
 def test_four_consecutive_moves_match_proxmox() -> None:
     """Reference case crs-static-auto-rebalance3."""
     cluster = PlacementCase(
-        scheduler="static", static=StaticStats({f"n{it}": Capacity(24, 48 * GIB) for it in (1, 2, 3)})
+        scheduler="static", static=StaticStats({f"n{number}": Capacity(24, 48 * GIB) for number in (1, 2, 3)})
     )
     for number, node in enumerate(("n1", "n1", "n2", "n2", "n3", "n3", "n3"), 101):
         cluster.records[f"vm:{number}"] = running_record(node)
         cluster.static.services[f"vm:{number}"] = Capacity(2, 2 * GIB) if number < 105 else Capacity(8, 8 * GIB)
 
     def step() -> tuple[str, str, str, str]:
-        it = format_move(run_rebalance(cluster))
-        cluster.records[it[0]] = running_record(it[1])
-        return it
+        move = format_move(run_rebalance(cluster))
+        cluster.records[move[0]] = running_record(move[1])
+        return move
 
     assert step() == ("vm:105", "n1", "0.88", "0.47")
     cluster.static.services.update({f"vm:{number}": Capacity(1, GIB) for number in range(101, 106)})
@@ -192,7 +192,7 @@ def test_two_moves_by_topsis() -> None:
 
 def test_dynamic_rebalancing_matches_proxmox() -> None:
     """Reference case crs-dynamic-constrained-auto-rebalance1: three of four services may not leave n1."""
-    static = StaticStats({f"n{it}": Capacity(24, 48 * GIB) for it in (1, 2, 3)})
+    static = StaticStats({f"n{number}": Capacity(24, 48 * GIB) for number in (1, 2, 3)})
     mib = 2**20
     uses = {"vm:101": (0.9, 2500), "vm:102": (7.9, 8192), "vm:103": (4.7, 5000), "vm:104": (4.0, 4096)}
     dynamic = DynamicStats({"n1": Usage(17.5, 19788 * mib), "n2": Usage(), "n3": Usage()})

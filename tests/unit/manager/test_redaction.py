@@ -95,7 +95,7 @@ JOB = Job("1", "proc:db", "started", CONFIG)
         Stop("proc:db", CONFIG, 1.0),
         Migrate("proc:db", CONFIG, "node2"),
     ],
-    ids=lambda it: type(it).__name__,
+    ids=lambda request: type(request).__name__,
 )
 def test_requests_have_no_secrets(request_: Request[object]) -> None:
     hidden = hide_request(request_)

@@ -188,33 +188,36 @@ any_rule = st.one_of(
     st.builds(NodeAffinity, sids, st.dictionaries(st.sampled_from(NODES), st.integers(0, 2), min_size=1)),
     st.builds(ResourceAffinity, sids, st.sampled_from(["positive", "negative"]), st.booleans()),
 )
-any_rules = st.lists(any_rule, max_size=5).map(lambda rules: {f"r{number}": it for number, it in enumerate(rules)})
+any_rules = st.lists(any_rule, max_size=5).map(lambda rules: {f"r{number}": rule for number, rule in enumerate(rules)})
 
 
 @given(any_rules)
 def test_kept_rules_are_followed_and_feasible_together(rules: dict[str, Rule]) -> None:
-    it = compile_rules(rules, NODES)
+    compiled = compile_rules(rules, NODES)
     for id_, rule in rules.items():
-        if rule.disable or id_ in it.infeasible:
+        if rule.disable or id_ in compiled.infeasible:
             continue
         assert isinstance(rule, NodeAffinity | ResourceAffinity)
         for sid in rule.resources:
             if isinstance(rule, NodeAffinity):
-                assert it.node_rules[it.group(sid)] is rule
+                assert compiled.node_rules[compiled.group(sid)] is rule
             elif rule.affinity == "positive":
-                assert set(rule.resources) <= set(it.companions(sid))
+                assert set(rule.resources) <= set(compiled.companions(sid))
             else:
-                assert set(rule.resources) - {sid} <= sids_kept_apart(it, sid)
-    assert compile_rules({id_: rule for id_, rule in rules.items() if id_ not in it.infeasible}, NODES).infeasible == {}
+                assert set(rule.resources) - {sid} <= sids_kept_apart(compiled, sid)
+    assert (
+        compile_rules({id_: rule for id_, rule in rules.items() if id_ not in compiled.infeasible}, NODES).infeasible
+        == {}
+    )
 
 
 @given(any_rules)
 def test_separation_is_mutual_and_excludes_companions(rules: dict[str, Rule]) -> None:
-    it = compile_rules(rules, NODES)
+    compiled = compile_rules(rules, NODES)
     for sid in SIDS:
-        others = sids_kept_apart(it, sid)
-        assert not others & set(it.companions(sid))
-        assert all(sid in sids_kept_apart(it, other) for other in others)
+        others = sids_kept_apart(compiled, sid)
+        assert not others & set(compiled.companions(sid))
+        assert all(sid in sids_kept_apart(compiled, other) for other in others)
 
 
 @given(any_rules)
@@ -225,10 +228,10 @@ def test_neither_the_order_of_rules_nor_of_resources_matters(rules: dict[str, Ru
 
 def test_compiling_rules_takes_linear_time() -> None:
     def cpu_s(services: int) -> float:
-        rules: dict[str, Rule] = {"all": ResourceAffinity([f"vm:{it}" for it in range(services)], "positive")}
-        for it in range(services // 2):
-            rules[f"apart{it}"] = ResourceAffinity([f"ct:{2 * it}", f"ct:{2 * it + 1}"], "negative")
-            rules[f"home{it}"] = NodeAffinity([f"fa:{it}"], {"n1": 0})
+        rules: dict[str, Rule] = {"all": ResourceAffinity([f"vm:{number}" for number in range(services)], "positive")}
+        for number in range(services // 2):
+            rules[f"apart{number}"] = ResourceAffinity([f"ct:{2 * number}", f"ct:{2 * number + 1}"], "negative")
+            rules[f"home{number}"] = NodeAffinity([f"fa:{number}"], {"n1": 0})
         rules["link"] = ResourceAffinity(["vm:7", "ct:7"], "negative")
         start = time.process_time()
         assert not compile_rules(rules, NODES).infeasible

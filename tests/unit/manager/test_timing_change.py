@@ -47,7 +47,7 @@ class Cluster:
             STATUS: dump(self.status),
             SETTINGS: dump(Settings(timing=self.target.settings())),
             MANAGER_LOCK_KEY: Lock("n1").to_document(),
-            **{timing_key(node): it.settings() for node, it in self.in_use.items()},
+            **{timing_key(node): timing.settings() for node, timing in self.in_use.items()},
         }
         return TimingChange(Snapshot({key: Document(value, 1) for key, value in values.items()}, 1))
 

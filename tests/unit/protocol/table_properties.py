@@ -128,7 +128,7 @@ def find_spawns_on_stale_read(table: Table) -> Problems:
     """
 
     def is_upkeep(row: Row) -> bool:
-        extended = all(is_guarded(it) or it.state == row.target for it in rows_into(table, row.state))
+        extended = all(is_guarded(earlier) or earlier.state == row.target for earlier in rows_into(table, row.state))
         return extended and requires_any(row, lrm.UPKEEP_READY) and row.do == (lrm.CHOOSE_UPKEEP,)
 
     spawning = {row.state for row in table.rows if lrm.SPAWN_WORKER in row.do}

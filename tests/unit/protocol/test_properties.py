@@ -16,27 +16,33 @@ from model_check.pve_deviations import DEVIATIONS
 from tests.simulation.past_bugs.bugs import BUGS
 
 ROOT = Path(__file__).parents[3]
-DECLARED = [it for it in vars(properties).values() if isinstance(it, PropertyDeclaration)]
+DECLARED = [value for value in vars(properties).values() if isinstance(value, PropertyDeclaration)]
 SENTENCES = dict(DECLARED)
 SPEC_TYPES = "TypeOK"
 """The only invariant of the specification that is no property of the protocol."""
 
 
 def test_no_two_properties_share_a_name_or_a_sentence() -> None:
-    assert len({it.name for it in DECLARED}) == len(DECLARED)
-    assert len({it.sentence for it in DECLARED}) == len(DECLARED)
+    assert len({declared.name for declared in DECLARED}) == len(DECLARED)
+    assert len({declared.sentence for declared in DECLARED}) == len(DECLARED)
 
 
 def test_proof_does_not_use_a_name_for_something_else() -> None:
     """Its auxiliary invariants have names of their own, which must not be those of other properties."""
     formulas = (*SAFETY_PROPERTIES, *INVARIANTS, *AUXILIARY_INVARIANTS, NO_NEEDLESS_RESET)
-    assert {it.name: it.sentence for it in formulas if SENTENCES.get(it.name, it.sentence) != it.sentence} == {}
+    assert {
+        formula.name: formula.sentence
+        for formula in formulas
+        if SENTENCES.get(formula.name, formula.sentence) != formula.sentence
+    } == {}
 
 
 def test_all_checked_properties_are_declared() -> None:
-    checked = {it.name for it in (*SAFETY_PROPERTIES, *REACHABILITY_PROPERTIES.values())}
-    broken = {getattr(it, "broken_property", properties.SINGLE_OWNER.name) for it in DEVIATIONS}
-    names = checked | {getattr(it, "name", it) for it in broken} | {bug.broken_property for bug in BUGS}
+    checked = {formula.name for formula in (*SAFETY_PROPERTIES, *REACHABILITY_PROPERTIES.values())}
+    broken = {getattr(deviation, "broken_property", properties.SINGLE_OWNER.name) for deviation in DEVIATIONS}
+    names = (
+        checked | {getattr(violated, "name", violated) for violated in broken} | {bug.broken_property for bug in BUGS}
+    )
     assert names - SENTENCES.keys() == set()
 
 

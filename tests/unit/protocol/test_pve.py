@@ -20,14 +20,14 @@ def ordered_rows(table: Table) -> list[Row]:
 
 def test_names_are_unique_and_descriptions_are_sentences() -> None:
     assert len(SUBSTITUTIONS_BY_NAME) == len(SUBSTITUTIONS)
-    assert [it.name for it in SUBSTITUTIONS if not it.sentence.endswith(".")] == []
+    assert [substitution.name for substitution in SUBSTITUTIONS if not substitution.sentence.endswith(".")] == []
 
 
-@pytest.mark.parametrize("one", SUBSTITUTIONS, ids=lambda it: it.name)
+@pytest.mark.parametrize("one", SUBSTITUTIONS, ids=lambda substitution: substitution.name)
 def test_each_substitution_has_an_effect_alone_and_among_all(one: Substitution) -> None:
     alone, without = (
         apply_substitutions(TABLES, one),
-        apply_substitutions(TABLES, *(it for it in SUBSTITUTIONS if it is not one)),
+        apply_substitutions(TABLES, *(other for other in SUBSTITUTIONS if other is not one)),
     )
     assert any(ordered_rows(alone[name]) != ordered_rows(table) for name, table in TABLES.items())
     assert any(ordered_rows(without[name]) != ordered_rows(table) for name, table in PVE_TABLES.items())
@@ -36,12 +36,12 @@ def test_each_substitution_has_an_effect_alone_and_among_all(one: Substitution) 
 def test_every_difference_comes_from_a_substitution() -> None:
     """Each row is hacore's own, or comes from a substitution, after the transforms that some apply to every row."""
     for name, table in PVE_TABLES.items():
-        known = {*TABLES[name].rows, *(row for it in SUBSTITUTIONS for row in substituted_rows(it))}
-        for it in SUBSTITUTIONS:
-            known = {it.transforms[name](row) for row in known} if name in it.transforms else known
-        known |= {row for it in SUBSTITUTIONS for row in it.first_rows}
-        for it in SUBSTITUTIONS:
-            known = {replace(row, guard=replace_facts(row.guard, it.facts)) for row in known}
+        known = {*TABLES[name].rows, *(row for substitution in SUBSTITUTIONS for row in substituted_rows(substitution))}
+        for substitution in SUBSTITUTIONS:
+            known = {substitution.transforms[name](row) for row in known} if name in substitution.transforms else known
+        known |= {row for substitution in SUBSTITUTIONS for row in substitution.first_rows}
+        for substitution in SUBSTITUTIONS:
+            known = {replace(row, guard=replace_facts(row.guard, substitution.facts)) for row in known}
         assert {*table.rows} <= known
 
 

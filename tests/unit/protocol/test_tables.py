@@ -75,7 +75,7 @@ PROPERTIES: list[tuple[Callable[[Table], Problems], Table]] = [
 
 
 @pytest.mark.parametrize(
-    ("check", "table"), PROPERTIES, ids=lambda it: getattr(it, "__name__", getattr(it, "name", ""))
+    ("check", "table"), PROPERTIES, ids=lambda value: getattr(value, "__name__", getattr(value, "name", ""))
 )
 def test_table_has_the_property(check: Callable[[Table], Problems], table: Table) -> None:
     assert check(table) == []
@@ -256,7 +256,7 @@ BROKEN_TABLES: list[tuple[Callable[[Table], Problems], Table, str]] = [
 @pytest.mark.parametrize(
     ("check", "table", "where"),
     BROKEN_TABLES,
-    ids=lambda it: getattr(it, "__name__", it if isinstance(it, str) else "-"),
+    ids=lambda value: getattr(value, "__name__", value if isinstance(value, str) else "-"),
 )
 def test_violation_is_detected(check: Callable[[Table], Problems], table: Table, where: str) -> None:
     assert where in check(table)
