@@ -12,6 +12,7 @@ from typing import Any
 import click
 
 from hacore.cli.suggestions import find_equivalent, suggest_command, suggest_usage
+from hacore.errors import ArgumentError
 
 SECTIONS = {
     "Services": {
@@ -126,6 +127,8 @@ class LazyGroup(click.Group):
                 raise
             advice = suggest_usage(problem, failed, ctx.meta["words"])
             raise click.UsageError(f"{problem.format_message()}\n\n{advice}".strip(), failed) from None
+        except ArgumentError as problem:
+            raise click.UsageError(str(problem)) from None
         except CliError:
             raise  # it may have an exit code of its own
         except Exception as problem:

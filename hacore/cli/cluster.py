@@ -9,11 +9,11 @@ from typing import Any
 import click
 import msgspec
 
+from hacore.api.store_access import connect_store, read, update
 from hacore.cli import wait
 from hacore.cli.completion import complete_node
 from hacore.cli.output import format_columns, format_value, print_json
 from hacore.cli.services import queue_command, require_member
-from hacore.cli.store_access import connect_store, read, update
 from hacore.cli.timing import SETTING_NAMES as TIMINGS
 from hacore.cli.timing import timing_with
 from hacore.documents.schema import SETTINGS, Settings, commands_of, dump, settings_of, status_of

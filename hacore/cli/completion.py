@@ -8,7 +8,7 @@ from contextlib import suppress
 import click
 from click.shell_completion import get_completion_class
 
-from hacore.cli.store_access import connect_store, read
+from hacore.api.store_access import connect_store, read
 from hacore.documents.schema import members_of, resources_of
 from hacore.protocol.requests import Snapshot
 

@@ -12,8 +12,8 @@ from contextlib import contextmanager
 
 from msgspec.structs import replace
 
+from hacore.api.store_access import describe_service, read, update
 from hacore.cli import wait
-from hacore.cli.store_access import describe_service, read, update
 from hacore.documents.schema import PROPOSAL_PREFIX, RESOURCES, Resource, resources_of
 from hacore.drivers.stores import Store
 from hacore.manager.change_rules import collect_proposal_reports, is_search_needed

@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING, Any
 import click
 from msgspec.structs import replace
 
+from hacore.api.store_access import describe_service
 from hacore.cli.document import repair_command
 from hacore.cli.output import format_columns, print_json
-from hacore.cli.store_access import describe_service
 from hacore.documents.reset_forecast import containment_of, describe_reset, explain_reset, forecast_reset
 from hacore.documents.schema import Settings, members_of, resources_of, settings_of
 from hacore.documents.validation import DocumentFilter
@@ -156,9 +156,9 @@ def _run_checks(directory: Path) -> Iterator[Finding]:
 
 
 def _check_local_cluster(directory: Path) -> Iterator[Finding]:
+    from hacore.api.store_access import connect_store
     from hacore.cli.master_watch import MasterWatch, timing_or_default
     from hacore.cli.status import cluster_report
-    from hacore.cli.store_access import connect_store
 
     yield ok("config", f"{directory} is a local cluster, with emulated watchdogs")
     try:
@@ -335,7 +335,7 @@ def _check_clock_rate(timing: Timing) -> Iterator[Finding]:
 
 
 def _check_store(directory: Path, node: str) -> Iterator[Finding]:
-    from hacore.cli.store_access import connect_store, read_unchecked
+    from hacore.api.store_access import connect_store, read_unchecked
 
     try:
         with connect_store(directory) as store:
@@ -428,7 +428,7 @@ def _check_endpoints(directory: Path) -> Iterator[Finding]:
 
 def _check_etcd_space(directory: Path) -> Iterator[Finding]:
     """Check etcd's quota and compaction, also if the store has failed its check: the quota may be the reason."""
-    from hacore.cli.store_access import connect_store
+    from hacore.api.store_access import connect_store
     from hacore.drivers.stores.etcd import EtcdStore
 
     try:
@@ -650,8 +650,8 @@ def _check_starters(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
 
 def _check_fencing(directory: Path, settings: Settings) -> Iterator[Finding]:
     """Check all fence devices: each node can become master, and must then reach them."""
+    from hacore.api.store_access import connect_store
     from hacore.cli.fencing import query_devices
-    from hacore.cli.store_access import connect_store
 
     for node in sorted(settings.fencing):
         with connect_store(directory) as store:

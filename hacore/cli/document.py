@@ -8,8 +8,8 @@ from pathlib import Path
 
 import click
 
+from hacore.api.store_access import connect_store, describe_service, read_unchecked
 from hacore.cli.output import print_json
-from hacore.cli.store_access import connect_store, describe_service, read_unchecked
 from hacore.documents.redaction import mask_document
 from hacore.documents.schema import MEMBERS, RESOURCES, STATUS
 from hacore.documents.validation import DocumentFilter, InvalidPart, find_invalid_parts, type_of

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any
 import click
 from msgspec.structs import replace
 
+from hacore.api.store_access import connect_store, read, update
 from hacore.cli import wait
 from hacore.cli.output import format_columns, print_json
 from hacore.cli.services import queue_command, require_member
-from hacore.cli.store_access import connect_store, read, update
 from hacore.documents.redaction import is_secret, mask_secrets
 from hacore.documents.schema import MEMBERS, SETTINGS, FenceDevice, Secret, Settings, dump, settings_of, status_of
 from hacore.drivers.stores import Store

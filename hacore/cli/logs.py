@@ -10,9 +10,9 @@ from pathlib import Path
 
 import click
 
+from hacore.api.store_access import connect_store, has_cluster, read
 from hacore.cli.completion import complete_service
 from hacore.cli.services import get_configured
-from hacore.cli.store_access import connect_store, has_cluster, read
 from hacore.documents.schema import Resource, resources_of
 from hacore.drivers.stores import StoreError
 from hacore.protocol.names import check_sid

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 
-from hacore.cli.store_access import read_unchecked
+from hacore.api.store_access import read_unchecked
 from hacore.documents.schema import settings_of
 from hacore.documents.validation import DocumentFilter
 from hacore.drivers.stores import Store

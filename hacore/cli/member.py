@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 
-from hacore.cli.store_access import connect_store, read, update
+from hacore.api.store_access import connect_store, read, update
 from hacore.documents.schema import MEMBERS, RESOURCES, STATUS, members_of
 from hacore.manager.change_rules import check_node_can_leave
 from hacore.manager.registration import Registration

@@ -10,11 +10,11 @@ from typing import Any, NamedTuple, TypeAlias
 
 import click
 
+from hacore.api.store_access import connect_store
 from hacore.cli.master_watch import MasterWatch
 from hacore.cli.options import open_listener
 from hacore.cli.peers import report_peers
 from hacore.cli.status import cluster_report
-from hacore.cli.store_access import connect_store
 from hacore.drivers.stores import Store, StoreError
 
 HELP = """Print metrics of the cluster and of this machine for Prometheus.

@@ -9,9 +9,9 @@ from typing import IO, Any
 
 import click
 
+from hacore.api.store_access import connect_store, describe_service, read, read_unchecked
 from hacore.cli.completion import complete_node, complete_service
 from hacore.cli.output import format_columns, print_json
-from hacore.cli.store_access import connect_store, describe_service, read, read_unchecked
 from hacore.documents.redaction import hide_document
 from hacore.documents.rules import parse_rules, rules_of
 from hacore.documents.schema import (

@@ -12,11 +12,11 @@ from typing import Any
 import click
 import msgspec
 
+from hacore.api.store_access import connect_store, describe_service, read, update
 from hacore.cli import config_proposal, wait
 from hacore.cli.completion import complete_node, complete_service
 from hacore.cli.output import format_columns, format_value, print_json
 from hacore.cli.service_options import apply_options, changed_start_settings, count_change, service_options
-from hacore.cli.store_access import connect_store, describe_service, read, update
 from hacore.documents.presence_reports import describe_obstacle, reports_on_new_service
 from hacore.documents.redaction import mask_secrets
 from hacore.documents.reset_forecast import containment_of, describe_reset, forecast_reset

@@ -10,11 +10,11 @@ from typing import Any
 
 import click
 
+from hacore.api.store_access import connect_store, describe_service, read_unchecked
 from hacore.cli.document import repair_command
 from hacore.cli.master_watch import MasterWatch, timing_or_default
 from hacore.cli.output import format_columns, print_json
 from hacore.cli.peers import describe_extensions, format_outage, report_peers
-from hacore.cli.store_access import connect_store, describe_service, read_unchecked
 from hacore.documents.presence_reports import describe_failed_check, describe_obstacle, reports_on_new_service
 from hacore.documents.rules import compile_rules, rules_of
 from hacore.documents.schema import (

@@ -9,9 +9,9 @@ from typing import Any
 
 import click
 
+from hacore.api.store_access import has_cluster
 from hacore.cli.options import timing_option
 from hacore.cli.output import field_docs, format_columns, print_json
-from hacore.cli.store_access import has_cluster
 from hacore.documents.schema import Settings
 from hacore.protocol.timing import DERIVABLE_NAMES, SAFETY_INEQUALITY, Timing
 

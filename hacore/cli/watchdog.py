@@ -15,8 +15,8 @@ from typing import Any
 
 import click
 
+from hacore.api.store_access import has_cluster
 from hacore.cli.output import format_columns, print_json
-from hacore.cli.store_access import has_cluster
 from hacore.drivers.stores import StoreError
 from hacore.drivers.watchdogs import sysfs
 from hacore.drivers.watchdogs.linux import LinuxWatchdog, unusable_reason

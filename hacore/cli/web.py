@@ -9,12 +9,12 @@ from typing import Any
 
 import click
 
+from hacore.api.store_access import has_cluster, read_unchecked
 from hacore.cli.master_watch import MasterWatch
 from hacore.cli.metrics import connect_read_only
 from hacore.cli.options import open_listener
 from hacore.cli.peers import OUTAGE_WARNING, report_peers
 from hacore.cli.status import read_report
-from hacore.cli.store_access import has_cluster, read_unchecked
 from hacore.cli.timing import timing_report
 from hacore.documents.schema import settings_of
 from hacore.documents.validation import DocumentFilter

@@ -47,6 +47,7 @@ from hacore.drivers.stores import Store
 from hacore.drivers.watchdogs import HardwareWatchdog, sysfs
 from hacore.drivers.watchdogs.emulated import EmulatedWatchdogClient
 from hacore.drivers.watchdogs.selection import choose_default, open_trusted
+from hacore.errors import InvalidInputError
 from hacore.linux.file_access import find_exposed, is_shared
 
 Risk: TypeAlias = Literal["plain-http", "no-authentication", "readable-files"]
@@ -54,7 +55,7 @@ Risk: TypeAlias = Literal["plain-http", "no-authentication", "readable-files"]
 CONFIG_NAME = "hacore.toml"
 
 
-class ConfigError(ValueError):
+class ConfigError(InvalidInputError):
     """An error in the file. The message is one line."""
 
 

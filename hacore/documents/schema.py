@@ -29,6 +29,7 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from hacore.errors import InvalidInputError
 from hacore.protocol.requests import JSON, Document, Problem, Snapshot
 
 RESOURCES, SETTINGS, MEMBERS, COMMANDS, STATUS = "resources", "settings", "members", "commands", "manager/status"
@@ -53,7 +54,7 @@ UNREADABLE = "unreadable"
 """The state of a record if it or the service's configuration is invalid: see hacore.documents.validation."""
 
 
-class DocumentError(ValueError):
+class DocumentError(InvalidInputError):
     """A document is malformed; the message names the document and the field."""
 
 

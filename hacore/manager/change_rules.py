@@ -19,6 +19,7 @@ from hacore.documents.schema import (
     status_of,
 )
 from hacore.documents.service_facts import Describer, collect_named_facts
+from hacore.errors import RefusedError
 from hacore.manager.admission import Holdings
 from hacore.manager.dry_run import with_documents
 from hacore.protocol.locks import Lock, agent_lock_key
@@ -30,7 +31,7 @@ UNSTABLE_STATES = frozenset(
 """States in which a service is moved or stopped, or in which it is unknown where it runs."""
 
 
-class ChangeRefusedError(ValueError):
+class ChangeRefusedError(RefusedError):
     """A change of the documents is not allowed now; the message gives the reason."""
 
 

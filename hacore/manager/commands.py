@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from hacore.documents.schema import Command, Commands
+from hacore.errors import InvalidInputError
 from hacore.manager import disarm
 from hacore.manager.round_state import RoundState
 from hacore.protocol.locks import agent_lock_key
@@ -23,7 +24,7 @@ COMMAND_ARGUMENTS = {
 }
 
 
-class CommandError(ValueError):
+class CommandError(InvalidInputError):
     """A command that is malformed or cannot be carried out; the message gives the reason."""
 
 

@@ -13,6 +13,7 @@ from __future__ import annotations
 import msgspec
 
 from hacore.documents.schema import dump, lrm_of, status_of
+from hacore.errors import RefusedError
 from hacore.manager.timing_change import TimingChange
 from hacore.protocol.locks import ChangeTracker, Lock, agent_lock_key, heartbeat_key
 from hacore.protocol.requests import Snapshot, Transact
@@ -24,7 +25,7 @@ REFUSAL_SHOWN_S = 300.0
 """How long after its last attempt a refused machine is reported."""
 
 
-class MachineRefusedError(RuntimeError):
+class MachineRefusedError(RefusedError):
     """The node belongs to another machine."""
 
 

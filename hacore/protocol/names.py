@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import re
 
+from hacore.errors import InvalidInputError
+
 _SID_PATTERN = re.compile(r"[a-z][a-z0-9]*:[A-Za-z0-9][A-Za-z0-9_.@-]{0,62}\Z")
 _NODE_PATTERN = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\Z")
 
 
-class InvalidNameError(ValueError):
+class InvalidNameError(InvalidInputError):
     """A malformed name; the message shows what it should look like."""
 
 

@@ -25,6 +25,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, fields
 from typing import Any
 
+from hacore.errors import InvalidInputError
+
 CALLS_PER_ROUND = 6
 """Store calls of an LRM from one renewal to the next, in addition to those within round_s: renew, read, publish, read,
 heartbeat, read. After round_s it begins no further work (row lrm.active.round_late)."""
@@ -110,7 +112,7 @@ def failover_with_master_s(timing: Any, wait_s: Any) -> Any:
 # ------------------------------------------------------------------------------------------------------- settings
 
 
-class TimingError(ValueError):
+class TimingError(InvalidInputError):
     """A configuration that is unsafe or cannot work; the message has the numbers."""
 
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import ClassVar
 
+from hacore.errors import HacoreError
 from hacore.protocol.requests import JSON
 
 Config = Mapping[str, JSON]
@@ -31,7 +32,7 @@ def join_config(at_start: Config, at_once: Config) -> dict[str, JSON]:
     return {**at_start, **{key: {**sections[key], **it} if key in sections else it for key, it in at_once.items()}}
 
 
-class ResourceError(Exception):
+class ResourceError(HacoreError):
     """An operation on a service failed, or its state could not be determined. The message is one line, for
     operators."""
 

@@ -11,11 +11,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Protocol
 
+from hacore.errors import StoreError as StoreError
 from hacore.protocol.requests import JSON, Committed, Conflict, Snapshot, Unavailable
-
-
-class StoreError(Exception):
-    """A problem that an operator must fix before the store can be used. The message is one line and says how."""
 
 
 class Store(Protocol):

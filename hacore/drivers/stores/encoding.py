@@ -7,6 +7,7 @@ import sys
 from collections.abc import Callable, Iterable
 from math import isfinite
 
+from hacore.errors import ArgumentError
 from hacore.protocol.requests import JSON, Document
 
 MAX_DEPTH = 100
@@ -15,7 +16,7 @@ MAX_DEPTH = 100
 _encode = json.JSONEncoder(sort_keys=True, separators=(",", ":"), allow_nan=False).encode
 
 
-class UnstorableValueError(ValueError):
+class UnstorableValueError(ArgumentError):
     """A value that cannot be stored; the message shows where it is and why."""
 
     def __init__(self, place: Iterable[object], reason: str, text: str = "") -> None:

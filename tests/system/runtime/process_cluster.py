@@ -14,8 +14,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from hacore.api.store_access import update
 from hacore.cli.demo import TIMING
-from hacore.cli.store_access import update
 from hacore.config.directory import create
 from hacore.config.machine import open_store
 from hacore.documents.schema import RESOURCES, Resource, Status, lrm_of, resources_of, status_of

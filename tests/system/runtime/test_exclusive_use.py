@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from hacore.api.store_access import update
 from hacore.cli.demo import TIMING
-from hacore.cli.store_access import update
 from hacore.documents.schema import RESOURCES, Resource
 from tests.system.runtime.process_cluster import SECRET, ProcessCluster
 

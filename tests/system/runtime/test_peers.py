@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from hacore.cli.store_access import read_unchecked
+from hacore.api.store_access import read_unchecked
 from hacore.config.directory import create, store_path
 from hacore.config.machine import Config, ConfigError, parse_config
 from hacore.drivers.stores.sqlite import SqliteStore

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.cli.store_access import update
+from hacore.api.store_access import update
 from hacore.documents.schema import RESOURCES, Resource
 from tests.support.own_namespaces import in_own_namespaces, run_shell
 from tests.system.drivers.test_proxmox_resource import FakeProxmox

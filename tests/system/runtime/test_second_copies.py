@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.cli.store_access import update
+from hacore.api.store_access import update
 from hacore.documents.schema import RESOURCES, Resource
 from tests.system.runtime.process_cluster import ProcessCluster
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.cli.store_access import update
+from hacore.api.store_access import update
 from hacore.config.machine import CONFIG_NAME
 from hacore.documents.schema import UPDATE, Update, update_of
 from hacore.linux.process_lock import lock_holder_pid

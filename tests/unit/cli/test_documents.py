@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from hacore.api.store_access import MAX_ATTEMPTS, read, update
 from hacore.cli import main
-from hacore.cli.store_access import MAX_ATTEMPTS, read, update
 from hacore.drivers.stores import StoreError
 from hacore.protocol.requests import JSON, Committed, Conflict, Document, Snapshot, Unavailable
 from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster, resource

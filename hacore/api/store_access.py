@@ -1,18 +1,16 @@
-"""Reads and changes the cluster's documents for operators' commands."""
+"""Reads and changes the cluster's documents on behalf of an operator."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping
+from contextlib import closing
 from pathlib import Path
-from typing import Any, TypeVar
-
-import click
+from typing import TypeVar
 
 from hacore.documents.schema import dump
 from hacore.documents.validation import keep_unread_parts, leave_out_invalid
-from hacore.drivers.stores import Store, StoreError
-from hacore.drivers.stores.encoding import UnstorableValueError
+from hacore.drivers.stores import Store
+from hacore.errors import StoreError, StoreUnavailableError
 from hacore.protocol.requests import JSON, Committed, ServiceDescription, Snapshot, Unavailable
 
 MAX_ATTEMPTS = 100
@@ -21,22 +19,22 @@ MAX_ATTEMPTS = 100
 A = TypeVar("A")
 
 
-@contextmanager
-def connect_store(directory: Path) -> Iterator[Store]:
+def open_store(directory: Path) -> Store:
     """Open the store of the cluster in ``directory``. Raises StoreError, with the command that may fix the problem."""
     from hacore.config.directory import OPERATOR_TIMEOUT_S
-    from hacore.config.machine import open_store
+    from hacore.config.machine import load_config
 
     if not has_cluster(directory):
         raise StoreError(
             f"no cluster in {directory}; give its directory (`hacore -C DIR ...` or HACORE_DIR), "
             f"or create one: `hacore -C {directory} local up`"
         )
-    store = open_store(directory, OPERATOR_TIMEOUT_S)
-    try:
-        yield store
-    finally:
-        store.close()
+    return load_config(directory).store.open(directory, OPERATOR_TIMEOUT_S)
+
+
+def connect_store(directory: Path) -> closing[Store]:
+    """Open the store for a ``with`` statement. Raises StoreError."""
+    return closing(open_store(directory))
 
 
 def has_cluster(directory: Path) -> bool:
@@ -62,7 +60,7 @@ def read_unchecked(store: Store) -> Snapshot:
     """Read all documents as they are. Raises StoreError if the store does not answer."""
     answer = store.read(("",))
     if isinstance(answer, Unavailable):
-        raise StoreError(f"the store did not answer: {answer.reason}; nothing was changed, try again")
+        raise StoreUnavailableError(f"the store did not answer: {answer.reason}; nothing was changed, try again")
     return answer
 
 
@@ -73,8 +71,8 @@ def update(store: Store, key: str, change: Callable[[Snapshot], A], depends_on: 
     called again with the new documents. If ``change`` raises an exception, nothing is written. Invalid parts of the
     document are not shown to ``change``, and remain as they are.
 
-    Raises StoreError, whose message tells whether the document may have been changed, and BadParameter if an option has
-    a value that cannot be stored.
+    Raises StoreError, whose message tells whether the document may have been changed, and ArgumentError for a value
+    that cannot be stored.
     """
     for _ in range(MAX_ATTEMPTS):
         seen = read_unchecked(store)
@@ -83,28 +81,14 @@ def update(store: Store, key: str, change: Callable[[Snapshot], A], depends_on: 
         value = keep_unread_parts(key, seen[key].value, valid[key].value, dump(new))
         if value == seen[key].value:
             return new
-        try:
-            answer = store.transact({each: seen[each].revision for each in (key, *depends_on)}, {key: value})
-        except UnstorableValueError as problem:
-            raise click.BadParameter(str(problem), param=_find_parameter(problem.text)) from None
+        answer = store.transact({each: seen[each].revision for each in (key, *depends_on)}, {key: value})
         if isinstance(answer, Committed):
             return new
         if isinstance(answer, Unavailable):
-            raise StoreError(
+            raise StoreUnavailableError(
                 f"the store did not answer: {answer.reason}; '{key}' may or may not have been changed; "
                 f"check it, then try again"
             )
-    raise StoreError(f"'{key}' was changed by others {MAX_ATTEMPTS} times in a row; nothing was changed, try again")
-
-
-def _find_parameter(text: str) -> click.Parameter | None:
-    """Return the option or argument of the current command that contains the text."""
-    ctx = click.get_current_context()
-    return next((it for it in ctx.command.params if text and _contains(ctx.params.get(it.name or ""), text)), None)
-
-
-def _contains(value: Any, text: str) -> bool:
-    if isinstance(value, str):
-        return text in value
-    parts = [*value, *value.values()] if isinstance(value, dict) else value if isinstance(value, list | tuple) else ()
-    return any(_contains(part, text) for part in parts)
+    raise StoreUnavailableError(
+        f"'{key}' was changed by others {MAX_ATTEMPTS} times in a row; nothing was changed, try again"
+    )

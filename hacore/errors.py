@@ -1,0 +1,44 @@
+"""The errors that hacore reports to operators and to programs that use its API.
+
+Every layer derives its own errors from these, so that no layer has to translate them.
+"""
+
+
+class HacoreError(Exception):
+    """The base class. Each message names the subject, the problem and, if there is one, the command that helps."""
+
+
+class InvalidInputError(HacoreError, ValueError):
+    """An argument, a file or a document is malformed, or has an unsafe value."""
+
+
+class ArgumentError(InvalidInputError):
+    """An argument has the wrong form, or does not go with the others. The command line shows it as a usage error."""
+
+
+class NotFoundError(HacoreError, LookupError):
+    """There is no such service, node, rule, fence device or document."""
+
+
+class RefusedError(HacoreError):
+    """The state of the cluster does not allow the request."""
+
+
+class OperationFailedError(HacoreError):
+    """A request was accepted, but did not have the intended result."""
+
+
+class WaitTimeoutError(HacoreError):
+    """An operation was not done in time. It was not cancelled, and may still succeed."""
+
+
+class UpdateIncompleteError(OperationFailedError):
+    """A package update was started, but did not finish cleanly."""
+
+
+class StoreError(HacoreError):
+    """The store cannot be used. The message is one line, and says what to do."""
+
+
+class StoreUnavailableError(StoreError):
+    """The store did not answer, or is contended. The message states whether a change may have been written."""
