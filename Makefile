@@ -2,7 +2,7 @@
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
 unexport PYTHONDONTWRITEBYTECODE # otherwise each process that the tests start compiles hacore again
-.PHONY: help setup run check check-long faults test lint types tests test-long test-deploy test-guides test-engines test-etcd test-vm diagrams docs recording screenshots format audit clean constraints
+.PHONY: help setup run check check-long faults test lint types tests test-long test-deploy test-guides test-engines test-etcd test-vm diagrams pages docs recording screenshots format audit clean constraints
 
 BIN := .venv/bin
 ETCD_TESTS := tests/system/etcd tests/system/cluster tests/system/drivers/test_stores.py tests/unit/cli/test_doctor.py
@@ -65,8 +65,13 @@ test-vm: setup ## Test watchdogs and late writes in virtual machines: see docs/w
 diagrams: setup ## Draw the tables into diagrams/
 	@$(BIN)/hacore protocol diagram
 
-docs: setup ## Generate docs/reference/, and build all pages as a searchable website
-	@$(BIN)/python -m hacore.cli.reference
+pages: setup ## Generate the reference and the other pages that are derived from the code
+	@$(BIN)/python -m tools.pages.reference
+	@$(BIN)/python -m tools.pages.pve_deviations
+	@$(BIN)/python -m tools.pages.mutants
+
+docs: pages ## Measure the coverage of the tables, and build all pages as a searchable website; takes minutes
+	@$(BIN)/hacore protocol coverage --write
 	@$(BIN)/sphinx-build -q -W --keep-going -c docs . build/docs
 	@echo build/docs/README.html
 

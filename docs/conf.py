@@ -1,23 +1,29 @@
 """Sphinx: the searchable site that `make docs` builds from the Markdown files, which are written for GitHub."""
 
+import inspect
 import re
 from pathlib import Path
+from textwrap import indent
 from typing import Any
+
+import click
 
 ROOT = Path(__file__).parents[1]
 
 project = "hacore"
-extensions = ["myst_parser"]
-include_patterns = ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", "SECURITY.md", "docs/**", "diagrams/**"]
+extensions = ["myst_parser", "sphinx_click"]
+include_patterns = ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", "SECURITY.md", "docs/**", "diagrams/**", "spec/**"]
 root_doc = "README"
 html_theme = "furo"
 html_title = "hacore"
 myst_heading_anchors = 4
+default_role = "code"  # for `commands` in help texts
+smartquotes = False  # they would turn --option into a dash
 suppress_warnings = ["toc.not_included"]
 
 
-def add_navigation(_: Any, page: str, text: list[str]) -> None:
-    """Give the root page the pages of docs/README.md as its table of contents, by section."""
+def add_navigation(app: Any, page: str, text: list[str]) -> None:
+    """Give the root page the pages of docs/README.md as its table of contents, by section; then docs/generated/."""
     if page != root_doc:
         return
     for section in (ROOT / "docs/README.md").read_text().split("\n## ")[1:]:
@@ -25,7 +31,18 @@ def add_navigation(_: Any, page: str, text: list[str]) -> None:
         pages = re.findall(r"\]\(([^):]+)\.md\)", links)
         entries = "\n".join(f"/docs/{page}" if not page.startswith("../") else page[2:] for page in pages)
         text[0] += f"\n\n```{{toctree}}\n:hidden:\n:caption: {title}\n\n{entries}\n```\n"
+    if any(name.startswith("docs/generated/") for name in app.env.found_docs):
+        text[0] += "\n```{toctree}\n:hidden:\n:glob:\n:caption: Results\n\n/docs/generated/*\n```\n"
+
+
+def keep_columns(_: Any, context: click.Context, lines: list[str]) -> None:
+    """Show the preformatted paragraphs of a help text as code, because sphinx-click would lose their alignment."""
+    lines.clear()
+    for paragraph in inspect.cleandoc(context.command.help or "").split("\n\n"):
+        code = ".. code-block:: text\n" + indent(paragraph[1:], "   ")
+        lines += [*(code if paragraph.startswith("\b") else paragraph).splitlines(), ""]
 
 
 def setup(app: Any) -> None:
     app.connect("source-read", add_navigation)
+    app.connect("sphinx-click-process-description", keep_columns)

@@ -27,7 +27,7 @@ HELP = """Check the protocol, that is, the tables that the daemons run, with sev
   must fail     weakened protocols, each of which must break a property
   pve           each deviation of Proxmox VE HA: it must break a property, or be harmless
   refine        each step of the model is a step of the specification in spec/ (TLC)
-  mutants       tables with one change: each is caught, or proved harmless; see docs/generated/mutants.md
+  mutants       tables with one change: each is caught, or proved harmless; see `hacore protocol mutants`
   spec          the specification in spec/, and its configurations that must fail (TLC)
 
 Each check prints one line. --quick takes about a minute, the default some minutes, --long much longer. Without a C
@@ -136,7 +136,7 @@ def check(
 
 def _count_fired_rows() -> dict[str, int]:
     """Count how often each row fires in a few seconds of simulation."""
-    from hacore.cli.coverage import seed_runs, simulated_coverage
+    from hacore.sim.coverage import seed_runs, simulated_coverage
 
     return dict(simulated_coverage(seed_runs(range(3))).rows)
 

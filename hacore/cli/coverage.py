@@ -1,262 +1,28 @@
 """``hacore protocol coverage``: show which parts of the tables occur in simulated runs, a real run, and the models."""
 
-from __future__ import annotations
-
-from collections.abc import Iterable, Iterator
-from itertools import chain
+import subprocess
+import sys
 from pathlib import Path
-from tempfile import TemporaryDirectory
-from typing import TYPE_CHECKING
 
 import click
 
-from hacore.protocol.tables import TABLES
-
-if TYPE_CHECKING:
-    from hacore.sim.faults.fault_injection import FaultRun
-    from hacore.sim.scenario_runner import ScenarioRun
-    from hacore.trace.coverage import Coverage
-
-FAULT_SEEDS = range(16)
-"""Seeds of `hacore sim faults`, with one minute of faults each."""
-FAULT_COMBINATIONS = (
-    "failing crash power request",
-    "failing stuck request policy migrate",
-    "stuck request migrate relocate",
-    "disarm migrate cut",
-    "maintenance cut power",
-    "maintenance shutdown",
-    "kill pause update",
-    "configure request",
-    "request stuck",
-    "request update",
-    "maintenance refusal",
-    "policy configure disarm request",
-    "maintenance pause power",
-    "shutdown cut relocate",
-    "crash disarm pause",
-    "pause stop power",
-    "crash stop configure",
-    "outage stop power",
-    "relocate lost_answers maintenance",
-    "shutdown power",
-    "copy stuck power relocate",
-)
-"""Kinds of faults that together reach rows which are otherwise rare."""
-COMBINATION_SEEDS = range(6)
-"""Seeds for each combination, with two nodes and two services."""
-SCENARIOS = (
-    "rebalance-on-start-interrupted",
-    "rebalance-on-start-fails",
-    "idle-master",
-    "node-leaves-cluster",
-    "recovery-without-target-node",
-    "record-names-removed-node",
-)
-"""Scenarios of tests/scenarios, run with hacore's own protocol."""
-PAGE_PATH = Path("docs/generated/coverage.md")
-
-ONE_CLIENT_REASON = "In hacore, a multiplexer has only one client, the LRM."
-SHORT_STATE_REASON = (
-    "Another node is chosen for a start within a moment, and something else would have to happen just then."
-)
-NO_RESTARTS_REASON = "The simulated operators do not restart single services. A test lets them do so among faults."
-NO_HOLDER_REASON = "Simulated guests are moved only by hacore. A test with real processes migrates one by hand."
-UNSEEN_REASONS = {
-    "watchdog.armed.admit": ONE_CLIENT_REASON,
-    "watchdog.armed.remove_client": ONE_CLIENT_REASON,
-    "service.request_start.disarm": SHORT_STATE_REASON,
-    "service.request_start_balance": SHORT_STATE_REASON,
-    "worker.begin.ignore": SHORT_STATE_REASON,
-    "worker.begin.restart": NO_RESTARTS_REASON,
-    "worker.stopping.restart": NO_RESTARTS_REASON,
-    **{f"service.{state}.follow": NO_HOLDER_REASON for state in ("started", "request_stop", "stopped", "relocate")},
-    "service.new.node_off": NO_HOLDER_REASON,
-}
-"""Why rows do not occur in runs, by the prefix of their ids."""
-CHANCE_REASON = "Two things would have to happen at the same moment, which did not occur in these runs."
-REPORTING_REASON = "The row only changes what is reported to operators, which the models leave out."
-
-HELP = f"""Show which parts of the tables occur in runs: rows, values of facts, and pairs of consecutive rows.
-
-The simulated runs are {len(FAULT_SEEDS)} seeds of `hacore sim faults`,
-{len(FAULT_COMBINATIONS) * len(COMBINATION_SEEDS)} small clusters with selected kinds of faults, and {len(SCENARIOS)}
-scenarios of tests/scenarios. The real run is one `hacore local demo`. The rows that never fire in the models are listed
-in the code, and `hacore protocol check` fails if the list is wrong. This takes about two minutes.
-
-With --write, {PAGE_PATH} is updated. Run this in the project's directory.
-"""
+CHECKOUT = Path(__file__).parents[2]
+PAGE = Path("docs/generated/coverage.md")
 
 
-@click.command(help=HELP, short_help="Show which parts of the tables occur in runs.")
-@click.option("--write", is_flag=True, help=f"Update {PAGE_PATH}.")
+@click.command(short_help="Show which parts of the tables occur in runs.")
+@click.option("--write", is_flag=True, help=f"Update {PAGE}.")
 def coverage(*, write: bool) -> None:
-    simulated = simulated_coverage(chain(seed_runs(FAULT_SEEDS), focused_runs(), scenario_runs()))
-    text = coverage_page(simulated, demo_coverage(), model_rows())
+    """Show which parts of the tables occur in runs: rows, values of facts, and pairs of consecutive rows.
+
+    The runs are seeds of `hacore sim faults`, small clusters with selected kinds of faults, scenarios of the tests, and
+    one `hacore local demo`. This takes about two minutes, and needs a checkout of hacore.
+    """
+    if not (CHECKOUT / "tools/pages").is_dir():
+        raise click.ClickException("the scenarios of the tests are not installed; run `make docs` in a checkout")
+    text = subprocess.check_output([sys.executable, "-m", "tools.pages.coverage"], cwd=CHECKOUT, text=True)
     if write:
-        PAGE_PATH.write_text(text)
+        (CHECKOUT / PAGE).parent.mkdir(exist_ok=True)
+        (CHECKOUT / PAGE).write_text(text)
     else:
         click.echo(text, nl=False)
-
-
-# ----------------------------------------------------------------------------------------------------------- sources
-
-
-def seed_runs(numbers: Iterable[int], minutes: float = 1.0) -> Iterator[FaultRun]:
-    """Yield runs like those of `hacore sim faults`."""
-    from hacore.sim.faults.fault_injection import FaultRun, assign_round_robin
-
-    yield from (FaultRun(number, assign_round_robin(4, 3), minutes * 60) for number in numbers)
-
-
-def focused_runs() -> Iterator[FaultRun]:
-    """Yield runs of small clusters in which a few kinds of faults coincide often."""
-    from hacore.sim.faults.fault_injection import FaultRun, assign_round_robin
-
-    for kinds in FAULT_COMBINATIONS:
-        yield from (
-            FaultRun(number, assign_round_robin(2, 2), 60.0, fault_kinds=kinds.split(), nodes=2)
-            for number in COMBINATION_SEEDS
-        )
-
-
-def scenario_runs() -> Iterator[ScenarioRun]:
-    from hacore.sim.scenario_reader import read_scenario
-    from hacore.sim.scenario_runner import ScenarioRun
-
-    yield from (ScenarioRun(read_scenario(Path("tests/scenarios") / f"{name}.json")) for name in SCENARIOS)
-
-
-def simulated_coverage(runs: Iterable[FaultRun | ScenarioRun]) -> Coverage:
-    """Run simulations and return their coverage."""
-    from hacore.sim.trace_writer import record_in_memory
-    from hacore.trace.coverage import Coverage
-
-    seen = Coverage()
-    for run in runs:
-        traces = record_in_memory(run.sim)
-        run.run()
-        seen.add(traces)
-    return seen
-
-
-def demo_coverage() -> Coverage:
-    """Run a demo with real processes and return its coverage."""
-    from hacore.cli.demo import TIMING
-    from hacore.local.demo import Demo
-    from hacore.trace.coverage import Coverage
-    from hacore.trace.reader import read_traces
-
-    seen = Coverage()
-    with TemporaryDirectory(prefix="hacore-demo-") as directory:
-        Demo(Path(directory), TIMING, lambda _: None).run()
-        seen.add(read_traces([Path(directory)]))
-    return seen
-
-
-def model_rows() -> set[str]:
-    """Return the rows that fire in some configuration of `hacore protocol check`, or in a model of their own."""
-    from model_check.checks.reachability import UNREACHABLE_ROWS, observable_rows
-
-    return {row.id for row in observable_rows(TABLES)} - UNREACHABLE_ROWS.keys() | {
-        row.id for name in ("watchdog", "copy") for row in TABLES[name].rows
-    }
-
-
-# ---------------------------------------------------------------------------------------------------------- the page
-
-
-def coverage_page(simulated: Coverage, real: Coverage, models: set[str]) -> str:
-    return "\n".join(_page_lines(simulated, real, models)) + "\n"
-
-
-def _page_lines(simulated: Coverage, real: Coverage, models: set[str]) -> Iterator[str]:
-    names, kinds = (", ".join(f"`{name}`" for name in them) for them in (SCENARIOS, FAULT_COMBINATIONS))
-    yield "<!-- Written by `hacore protocol coverage --write`. Not edited by hand. -->\n"
-    yield "# Coverage of the tables\n"
-    seeds = f"seeds {FAULT_SEEDS[0]} to {FAULT_SEEDS[-1]}"
-    yield f"- Simulated: {seeds} of `hacore sim faults`, with one minute of faults each."
-    seeds = f"seeds {COMBINATION_SEEDS[0]} to {COMBINATION_SEEDS[-1]}"
-    yield f"- Simulated: two nodes and two services, {seeds} for each of these combinations of faults: {kinds}."
-    yield f"- Simulated: the scenarios {names} of `tests/scenarios`."
-    yield "- Real: one `hacore local demo`."
-    yield "- Models: `hacore protocol check` fails if a marked row fires in none of its configurations."
-    yield ""
-    yield "A value is a fact that was evaluated as true or as false. A pair is a row and the next row of the same state"
-    yield "machine: a process, a worker, a record, a node, or the disarm request. The states allow many pairs that are"
-    yield "impossible for other reasons. A master does not record rows that change no document, so no run shows them.\n"
-    yield from _summary(simulated, real, models)
-    yield from _unseen_sections(simulated, real, models)
-    yield "\n## All rows\n"
-    for table in TABLES.values():
-        yield f"\n### {table.name}\n\n| row | simulated | real | models |\n|---|---|---|---|"
-        for row in table.rows:
-            marks = (row.id in simulated.rows, row.id in real.rows, row.id in models)
-            yield f"| {row.id} | {' | '.join('yes' if mark else '-' for mark in marks)} |"
-
-
-def _summary(simulated: Coverage, real: Coverage, models: set[str]) -> Iterator[str]:
-    from hacore.trace.coverage import possible_pairs, possible_values
-
-    yield "| table | rows | simulated | real | models | values | simulated | real | pairs | simulated | real |"
-    yield "|---|---|---|---|---|---|---|---|---|---|---|"
-    for table in TABLES.values():
-        rows, values = {row.id for row in table.rows}, set(possible_values(table))
-        seen = [len(rows & it.keys()) for it in (simulated.rows, real.rows)]
-        held = [len(values & it.values.keys()) for it in (simulated, real)]
-        pairs = [sum(one in rows for one, _ in it.pairs) for it in (simulated, real)]
-        numbers = [len(rows), *seen, len(rows & models), len(values), *held, possible_pairs(table), *pairs]
-        yield f"| {table.name} | {' | '.join(map(str, numbers))} |"
-
-
-def _unseen_sections(simulated: Coverage, real: Coverage, models: set[str]) -> Iterator[str]:
-    from hacore.trace.coverage import possible_values
-    from model_check.checks.reachability import UNREACHABLE_ROWS
-
-    rows = [row for table in TABLES.values() for row in table.rows]
-    unseen = [row for row in rows if row.id not in simulated.rows and row.id not in real.rows]
-    untraced = {row.id for row in unseen if is_untraced(row.id)}
-    yield "\n## Rows that occur only in the models\n"
-    yield _group_by_reason(
-        {row.id: _unseen_reason(row.id) for row in unseen if row.id in models and row.id not in untraced}
-    )
-    yield "\n## Rows that occur nowhere\n"
-    yield "The reasons explain why no configuration of the model has these rows. They apply to runs as well.\n"
-    yield _group_by_reason(
-        {
-            row.id: UNREACHABLE_ROWS.get(row.id, REPORTING_REASON)
-            for row in unseen
-            if row.id not in models and row.id not in untraced
-        }
-    )
-    yield "\n## Values of facts that occur in no run\n"
-    values = [value for table in TABLES.values() for value in possible_values(table)]
-    missing = (value for value in values if value not in simulated.values and value not in real.values)
-    yield _bullet_list(f"`{table}: {'' if held else '~'}{fact}`" for table, fact, held in missing)
-
-
-def _unseen_reason(row_id: str) -> str:
-    return next((reason for begin, reason in UNSEEN_REASONS.items() if row_id.startswith(begin)), CHANCE_REASON)
-
-
-def is_untraced(row_id: str) -> bool:
-    """Return whether traces omit the row: it changes no document, or fires in every round of an idle multiplexer."""
-    from hacore.trace.format import ROUTINE_ROWS
-
-    name = row_id.partition(".")[0]
-    row = TABLES[name].by_id[row_id]
-    return row_id in ROUTINE_ROWS or (
-        name in {"service", "node", "disarm", "copy"} and row.state == row.target and not row.do
-    )
-
-
-def _group_by_reason(rows: dict[str, str]) -> str:
-    """Format rows as a list, grouped by the reason why they do not occur."""
-    reasons = dict.fromkeys(rows.values())
-    return _bullet_list(
-        f"{it} {', '.join(f'`{row}`' for row, reason in rows.items() if reason == it)}" for it in reasons
-    )
-
-
-def _bullet_list(items: Iterable[str]) -> str:
-    return "\n".join(f"- {item}" for item in items) or "None."

@@ -14,11 +14,10 @@ from hacore.cli.output import print_json
 HELP = """Test mutants of the tables: tables with one change, which should violate a property.
 
 Without options, the command counts the mutants by result. --row tests the mutants of one row, and shows the run that
-violates a property, step by step. docs/generated/mutants.md lists all mutants, docs/generated/guards.md the purpose of
-each guard.
+violates a property, step by step. The website that `make docs` builds lists all mutants, and the purpose of each guard.
 
---write tests mutants without a stored result (model_check/mutants/results.json), and updates the results and the pages.
-It can be interrupted at any time. --all tests all mutants again, which takes hours.
+--write tests mutants without a stored result, and updates model_check/mutants/results.json. It can be interrupted at
+any time. --all tests all mutants again, which takes hours.
 
 \b
 Examples:
@@ -35,7 +34,7 @@ SAVE_INTERVAL_S = 10.0
 
 @click.command(help=HELP, short_help="Test tables with one change, to see what each part is for.")
 @click.option("--row", metavar="ROW", help="Test the mutants of this row, and show each result.")
-@click.option("--write", is_flag=True, help="Test mutants without a stored result; update results and pages.")
+@click.option("--write", is_flag=True, help="Test mutants without a stored result, and store their results.")
 @click.option("--all", "test_all", is_flag=True, help="With --write: test all mutants again.")
 @click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
 def mutants(*, row: str | None, write: bool, test_all: bool, as_json: bool) -> None:
@@ -82,7 +81,6 @@ def _format_step(step: Any) -> str:
 
 def _update_results(test_all: bool, as_json: bool) -> None:
     from model_check.mutants.operators import builtin_mutants
-    from model_check.mutants.pages import build_pages
     from model_check.mutants.results import load_results, run_mutants, save_results
 
     known = {} if test_all else {name: entry for name, entry in load_results().items() if name in builtin_mutants()}
@@ -99,16 +97,13 @@ def _update_results(test_all: bool, as_json: bool) -> None:
                 kept = time.monotonic()
     finally:
         save_results(known)
-        for path, text in build_pages(known).items():
-            path.write_text(text, encoding="utf8")
     if as_json:
         print_json({"tested": due, "stored": len(known)})
 
 
 def _print_summary(as_json: bool) -> None:
     from model_check.mutants.operators import builtin_mutants
-    from model_check.mutants.pages import UNTRIED
-    from model_check.mutants.results import load_results
+    from model_check.mutants.results import UNTRIED, load_results
 
     known, counts = load_results(), dict[str, int]()
     for name in builtin_mutants():

@@ -7,7 +7,6 @@ from collections import Counter
 from collections.abc import Callable
 
 from model_check.mutants.operators import builtin_mutants
-from model_check.mutants.pages import stale_pages
 from model_check.mutants.results import Results, load_results, run_mutants
 from model_check.mutants.runner import MutantStatus
 from model_check.mutants.selection import SELECTION_CONFIGS, select_mutants
@@ -25,10 +24,6 @@ def check_mutants(
     names = [name for name in (recorded if long else select_mutants(recorded)) if name in mutants]
     obsolete = sorted(recorded.keys() - mutants.keys())
     problems = [f"{name} is recorded, but does not exist; run `hacore protocol mutants --write`" for name in obsolete]
-    if results is None:
-        problems += [
-            f"{path} does not match the record; run `hacore protocol mutants --write`" for path in stale_pages(recorded)
-        ]
     if not names:
         problems.append("no mutants are recorded; run `hacore protocol mutants --write`")
     for number, (name, entry) in enumerate(
@@ -43,7 +38,7 @@ def check_mutants(
     return Check(
         group="mutants",
         name="all" if long else "selection",
-        sentence="Each mutant of the tables is caught, or proved harmless, as recorded in docs/generated/mutants.md.",
+        sentence="Each mutant of the tables is caught, or proved harmless, as recorded.",
         verdict=Verdict.BROKEN if problems else Verdict.PASSED,
         seconds=time.perf_counter() - begin,
         figures={

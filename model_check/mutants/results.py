@@ -22,6 +22,8 @@ BATCH_SIZE = 60
 """Mutants per batch: they share compilations."""
 POLL_INTERVAL_S = 5.0
 """How often to check that the worker processes are alive."""
+UNTRIED = "not yet run"
+"""Shown as the status of a mutant without a result."""
 MessageCallback = Callable[[str], None]
 
 

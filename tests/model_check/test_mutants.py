@@ -18,12 +18,12 @@ from model_check.models.properties import SAFETY_PROPERTIES
 from model_check.mutants.configs import CONFIGS_BY_NAME
 from model_check.mutants.lost_behaviour import ObservedBehaviour
 from model_check.mutants.operators import builtin_mutants
-from model_check.mutants.pages import UNTRIED, guards_page, mutants_page, stale_pages
-from model_check.mutants.results import StoredResult, load_results, save_results
+from model_check.mutants.results import UNTRIED, StoredResult, load_results, save_results
 from model_check.mutants.runner import MutantResult, MutantStatus, MutationRunner
 from model_check.mutants.schemata import MutantModels
 from model_check.mutants.selection import SELECTION_SIZE, select_mutants
 from model_check.report.outcome import Verdict
+from tools.pages.mutants import guards_page, mutants_page
 
 ALL_MUTANTS = builtin_mutants()
 
@@ -187,10 +187,6 @@ def test_record_names_existing_mutants_properties_and_configurations() -> None:
     assert {result.property for result in record.values() if result.status == MutantStatus.KILLED} <= names
     assert {result.config for result in record.values()} - {""} <= set(CONFIGS_BY_NAME)
     assert all(result.steps for result in record.values() if result.status == MutantStatus.KILLED)
-
-
-def test_pages_match_the_record() -> None:
-    assert stale_pages(load_results()) == [], "run hacore protocol mutants --write"
 
 
 def test_page_lists_mutants_that_were_not_run() -> None:

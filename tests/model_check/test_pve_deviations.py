@@ -24,8 +24,8 @@ from model_check.pve_deviations import (
     StallingDeviation,
     UnsafeDeviation,
 )
-from model_check.pve_deviations_page import PAGE_PATH, render_page
 from model_check.report.outcome import Verdict
+from tools.pages.pve_deviations import PAGE_PATH, render_page
 
 DEVIATIONS_BY_NAME = {it.name: it for it in DEVIATIONS}
 QUICK_DEVIATIONS = ("new assumed stopped", "any freeze accepted", "exit after lock loss", "offline timers restarted")
@@ -45,7 +45,7 @@ def test_each_substitution_has_its_verdict() -> None:
 
 
 def test_page_is_up_to_date() -> None:
-    assert PAGE_PATH.read_text(encoding="utf8") == render_page(), "python -m model_check.pve_deviations_page"
+    assert PAGE_PATH.read_text(encoding="utf8") == render_page(), "python -m tools.pages.pve_deviations"
 
 
 @pytest.mark.parametrize("name", QUICK_DEVIATIONS)

@@ -1,4 +1,4 @@
-"""The coverage of the tables is counted from traces, and docs/generated/coverage.md is up to date."""
+"""The coverage of the tables is counted from traces, and shown as a page."""
 
 from __future__ import annotations
 
@@ -7,48 +7,38 @@ from pathlib import Path
 
 import pytest
 
-from hacore.cli import coverage as command
 from hacore.protocol.tables import TABLES
+from hacore.sim.coverage import seed_runs, simulated_coverage
 from hacore.trace.coverage import Coverage, possible_pairs, possible_values
 from hacore.trace.reader import read_traces
 from model_check.report.html_page import as_html
 from tests.simulation.trace.forgeries import TraceLine, write
-
-PAGE = Path(__file__).parents[3] / "docs" / "generated" / "coverage.md"
+from tools.pages.coverage import FAULT_SEEDS, SCENARIOS, UNSEEN_REASONS, coverage_page, model_rows, scenario_runs
 
 
 @pytest.fixture(scope="module")
 def seen() -> Coverage:
-    return command.simulated_coverage(command.seed_runs(command.FAULT_SEEDS[:1], minutes=0.05))
+    return simulated_coverage(seed_runs(FAULT_SEEDS[:1], minutes=0.05))
 
 
-def read_marks() -> dict[str, tuple[bool, ...]]:
-    """Return for each row on the page whether it occurs in simulated runs, the real run, and the models."""
-    found = re.findall(r"^\| (\w+\.\S+) \| (\S+) \| (\S+) \| (\S+) \|$", PAGE.read_text(), re.MULTILINE)
-    return {row: tuple(mark == "yes" for mark in given) for row, *given in found}
+def test_page_marks_every_row_by_where_it_occurs(seen: Coverage) -> None:
+    page = coverage_page(seen, Coverage(), model_rows())
+    marks = re.findall(r"^\| (\w+\.\S+) \| (\S+) \| - \| (\S+) \|$", page, re.MULTILINE)
+    assert [row for row, _, _ in marks] == [row.id for table in TABLES.values() for row in table.rows]
+    assert {row for row, simulated, _ in marks if simulated == "yes"} == seen.rows.keys()
+    assert {row for row, _, modelled in marks if modelled == "yes"} == model_rows()
 
 
-def test_page_lists_all_rows() -> None:
+def test_scenarios_and_rows_that_the_page_names_exist() -> None:
+    assert len(list(scenario_runs())) == len(SCENARIOS)
     rows = [row.id for table in TABLES.values() for row in table.rows]
-    assert list(read_marks()) == rows, "run hacore protocol coverage --write"
+    assert [prefix for prefix in UNSEEN_REASONS if not any(row.startswith(prefix) for row in rows)] == []
 
 
-def test_page_describes_the_current_runs() -> None:
-    text = " ".join(PAGE.read_text().split())
-    assert f"seeds {command.FAULT_SEEDS[0]} to {command.FAULT_SEEDS[-1]} of" in text
-    assert all(f"`{name}`" in text for name in (*command.SCENARIOS, *command.FAULT_COMBINATIONS))
-
-
-def test_page_marks_the_rows_of_the_models() -> None:
-    assert {row for row, (*_, model) in read_marks().items() if model} == command.model_rows()
-
-
-def test_rows_of_a_short_run_are_on_the_page(seen: Coverage) -> None:
-    """The short run is the beginning of the page's first run."""
+def test_rows_of_a_short_run_are_counted(seen: Coverage) -> None:
     assert len(seen.rows) > 40
     common = {"lrm.wait.arm", "lrm.wait.take_lock", "lrm.wait.granted", "crm.master.write", "service.new.start"}
     assert common <= seen.rows.keys()
-    assert common <= {row for row, (simulated, real, _) in read_marks().items() if simulated and real}
 
 
 def test_counted_values_and_pairs_are_possible(seen: Coverage) -> None:
@@ -65,7 +55,7 @@ def test_counted_values_and_pairs_are_possible(seen: Coverage) -> None:
 
 def test_row_that_occurs_only_in_models_is_listed(seen: Coverage) -> None:
     del seen.rows["lrm.wait.arm"]
-    text = command.coverage_page(seen, Coverage(), command.model_rows())
+    text = coverage_page(seen, Coverage(), model_rows())
     only = text.partition("## Rows that occur only in the models")[2].partition("##")[0]
     assert "`lrm.wait.arm`" in only
     assert "`lrm.wait.take_lock`" not in only

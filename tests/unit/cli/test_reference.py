@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from hacore.cli.reference import reference_pages
 from hacore.protocol.requests import JSON, EmitEvent
 from hacore.runtime.log import EVENTS
 from hacore.sim.faults.fault_injection import FaultRun
+from tools.pages.reference import reference_pages
 
 ROOT = Path(__file__).parents[3]
 
@@ -17,8 +17,8 @@ ROOT = Path(__file__).parents[3]
 @pytest.mark.parametrize("name", reference_pages())
 def test_reference_page_is_fresh(name: str) -> None:
     page = ROOT / "docs/reference" / name
-    assert page.exists(), "run make docs"
-    assert page.read_text() == reference_pages()[name], "run make docs"
+    assert page.exists(), "run make pages"
+    assert page.read_text() == reference_pages()[name], "run make pages"
 
 
 def test_every_event_in_the_source_is_documented() -> None:

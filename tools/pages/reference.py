@@ -1,4 +1,4 @@
-"""Generates docs/reference/ from the program: ``python -m hacore.cli.reference``, or ``make docs``."""
+"""Generates docs/reference/ from the program: ``python -m tools.pages.reference``, or ``make docs``."""
 
 from __future__ import annotations
 
@@ -29,13 +29,11 @@ from hacore.runtime.log import ERROR, EVENTS, INFO, NOTICE, STATE_SEVERITY, WARN
 NOTICE_TEXT = "<!-- Generated from the program by `make docs`; do not edit. -->"
 SEVERITY_NAMES = {ERROR: "error", WARNING: "warning", NOTICE: "notice", INFO: "info"}
 BACKENDS: tuple[Any, ...] = (SqliteBackend, EtcdBackend, PmxcfsBackend)
-HELP_WIDTH = 100
 
 
 def reference_pages() -> dict[str, str]:
     """Return the text of each page by its file name."""
     pages = {
-        "cli.md": ("Commands", _cli_page()),
         "exit-codes.md": ("Exit codes", _exit_codes_page()),
         "hacore-toml.md": (CONFIG_NAME, _config_page()),
         "settings.md": ("Settings", _settings_page()),
@@ -71,13 +69,7 @@ def _all_commands(context: click.Context) -> Iterator[click.Context]:
 
 
 def _context(command: click.Command, name: str, parent: click.Context | None = None) -> click.Context:
-    return click.Context(command, parent, name, terminal_width=HELP_WIDTH, **command.context_settings)
-
-
-def _cli_page() -> Iterator[str]:
-    yield "Each section is the output of `COMMAND --help`. See also [exit codes](exit-codes.md)."
-    for context in _all_commands(_context(main, "hacore")):
-        yield from ("", f"## {context.command_path}", "", "```text", context.get_help(), "```")
+    return click.Context(command, parent, name, **command.context_settings)
 
 
 def _exit_codes_page() -> Iterator[str]:
@@ -120,7 +112,7 @@ def _format_default(field: Any) -> str:
 
 def _settings_page() -> Iterator[str]:
     yield "Settings of the whole cluster. `hacore settings` shows them;"
-    yield "[`hacore settings set`](cli.md#hacore-settings-set) changes them, and explains each value."
+    yield "`hacore settings set` changes them, and explains each value."
     yield ""
     docs = field_docs(Settings)
     yield from markdown_table(
@@ -200,7 +192,7 @@ def _event_severity(name: str) -> str:
 
 
 def _metrics_page() -> Iterable[str]:
-    yield "[`hacore metrics`](cli.md#hacore-metrics) prints them in Prometheus's format, or serves them over HTTP."
+    yield "`hacore metrics` prints them in Prometheus's format, or serves them over HTTP."
     yield ""
     yield from markdown_table(
         ("metric", "type", "labels", "meaning"),

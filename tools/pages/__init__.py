@@ -1,0 +1,1 @@
+"""Generators of documentation pages. `make docs` runs them."""
