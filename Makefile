@@ -69,6 +69,7 @@ pages: setup ## Generate the reference and the other pages that are derived from
 	@$(BIN)/python -m tools.pages.reference
 	@$(BIN)/python -m tools.pages.pve_deviations
 	@$(BIN)/python -m tools.pages.mutants
+	@$(BIN)/python -m model_check.tla.tables_module > spec/Tables.tla
 
 docs: pages ## Measure the coverage of the tables, and build all pages as a searchable website; takes minutes
 	@$(BIN)/hacore protocol coverage --write

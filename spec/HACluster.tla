@@ -37,24 +37,23 @@ CONSTANTS
   Survivors     \* nodes and CRMs that run, or return, once nothing fails any more
 
 (* The safeguards. Each of these is TRUE. With any one of them FALSE, a property is     *)
-(* violated: see the MC*.cfg files that must fail.                                      *)
-CONSTANTS
-  RecheckAfterArming,  \* the LRM reads the status again after it has lock and watchdog, and acts on that
-  ActiveOnlyGuarded,   \* the LRM publishes mode active only when it has lock and watchdog
-  Generations,         \* a freeze counts only if it answers the LRM's newest request for release
-  MarkFirst,           \* the master writes the fence mark before it takes the node's lock
-  ReleaseChecked,      \* the store frees a lock only for the owner that holds it now
-  TokenChecked,        \* the store refuses what a former master writes
-  CountRestarted,      \* a CRM restarts its count for a lock before it agrees to an extension
-  OnlyListedCount,     \* a lock expires only on the clocks of the peers that it lists
-  UnansweredIncluded,  \* the LRM also needs the peers of lock requests that got no answer
-  RequestsNumbered,    \* an agreement counts only for the request that it answers
-  ExtendedFromRequest, \* an extension counts from when its request was sent
-  KillVerified,        \* after a kill, the LRM closes its watchdog only if nothing is left
-  ResetAwaited,        \* nor does it if the kill may have left writes pending
-  ResetRemembered,     \* a new LRM does not resume after such a kill
-  OrphansEnded,        \* a new LRM ends the workers of a killed one before it resumes
-  DeadlineKept         \* resuming does not move the deadline
+(* violated: the configurations in must_fail/ override them, one at a time.             *)
+RecheckAfterArming  == TRUE  \* the LRM reads the status again after it has lock and watchdog, and acts on that
+ActiveOnlyGuarded   == TRUE  \* the LRM publishes mode active only when it has lock and watchdog
+Generations         == TRUE  \* a freeze counts only if it answers the LRM's newest request for release
+MarkFirst           == TRUE  \* the master writes the fence mark before it takes the node's lock
+ReleaseChecked      == TRUE  \* the store frees a lock only for the owner that holds it now
+TokenChecked        == TRUE  \* the store refuses what a former master writes
+CountRestarted      == TRUE  \* a CRM restarts its count for a lock before it agrees to an extension
+OnlyListedCount     == TRUE  \* a lock expires only on the clocks of the peers that it lists
+UnansweredIncluded  == TRUE  \* the LRM also needs the peers of lock requests that got no answer
+RequestsNumbered    == TRUE  \* an agreement counts only for the request that it answers
+ExtendedFromRequest == TRUE  \* an extension counts from when its request was sent
+KillVerified        == TRUE  \* after a kill, the LRM closes its watchdog only if nothing is left
+ResetAwaited        == TRUE  \* nor does it if the kill may have left writes pending
+ResetRemembered     == TRUE  \* a new LRM does not resume after such a kill
+OrphansEnded        == TRUE  \* a new LRM ends the workers of a killed one before it resumes
+DeadlineKept        == TRUE  \* resuming does not move the deadline
 
 VARIABLES
   node,    \* what a reset erases: node[n] is a record of

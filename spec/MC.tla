@@ -1,8 +1,5 @@
 ---------------------------------- MODULE MC ----------------------------------
-(* Model configurations for TLC. Each MC*.cfg in this folder is one run: it defines the *)
-(* sizes, the possible faults, and the properties to check. A configuration that begins *)
-(* with "Must fail" removes one safeguard, and names the property that is then          *)
-(* violated.                                                                            *)
+(* The module that TLC checks with each configuration in models/ and must_fail/.        *)
 EXTENDS Properties, TLC
 
 CrmSymmetry == Permutations(Crm)

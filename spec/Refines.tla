@@ -88,11 +88,6 @@ Watched == Init /\ mapped = View /\ [][Next /\ mapped' = View']_<<vars, mapped>>
 Abstract == INSTANCE HACluster WITH  \* with every possible fault
   Crm <- Manager, NoCrm <- None, W <- watchdog_s, R <- reset_s, L <- lock_ttl_s,
   Failing <- Node, Updated <- Node, OperatorsAct <- TRUE, Survivors <- {},
-  RecheckAfterArming <- TRUE, ActiveOnlyGuarded <- TRUE, Generations <- TRUE,
-  MarkFirst <- TRUE, ReleaseChecked <- TRUE, TokenChecked <- TRUE,
-  CountRestarted <- TRUE, OnlyListedCount <- TRUE, UnansweredIncluded <- TRUE, RequestsNumbered <- TRUE,
-  ExtendedFromRequest <- TRUE, KillVerified <- TRUE, OrphansEnded <- TRUE, DeadlineKept <- TRUE,
-  ResetAwaited <- TRUE, ResetRemembered <- TRUE,
   node <- mapped.node, runs <- mapped.runs, lock <- mapped.lock, mode <- mapped.mode, record <- mapped.record,
   plan <- mapped.plan, master <- mapped.master, stable <- FALSE
 

@@ -13,7 +13,8 @@ from model_check.language.ground import GroundModel
 from model_check.models import build_cluster_model
 from model_check.models.configs import TLC_CONFIGS, ModelConfig
 from model_check.report.outcome import Check, Step, Verdict, Violation
-from model_check.tla.cross_check import SPEC_DIR, compare_with_spec, compare_with_tlc
+from model_check.tla.cross_check import compare_with_spec, compare_with_tlc
+from model_check.tla.spec import SPEC_DIR
 from model_check.tla.tlc import TlcError, TlcResult, run_tlc
 from model_check.tla.tlc import TlcVerdict as Tlc
 
@@ -83,7 +84,7 @@ def check_refinement(config: ModelConfig, tables: TableSource) -> Check:
 
 def spec_configs(slow: bool = False) -> Iterator[Path]:
     """Return the specification's configurations, with ``slow`` also those that take minutes."""
-    yield from (path for path in sorted(SPEC_DIR.glob("MC*.cfg")) if slow or path.stem not in SLOW_CONFIGS)
+    yield from (path for path in sorted(SPEC_DIR.glob("*/*.cfg")) if slow or path.stem not in SLOW_CONFIGS)
 
 
 def check_spec(config: Path) -> Check:

@@ -6,7 +6,6 @@ text. So equal numbers of states are evidence that both are right.
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,10 +15,10 @@ from typing import Protocol
 from hacore.protocol.table import Table
 from model_check.language.ground import GroundModel
 from model_check.language.model import Model
-from model_check.tla import module_writer, tables_module, tlc
+from model_check.tla import module_writer, tlc
+from model_check.tla.spec import run_spec
 
 MODULE_NAME = "Model"
-SPEC_DIR = Path(__file__).parents[2] / "spec"
 
 
 class HasCounts(Protocol):
@@ -89,7 +88,7 @@ def compare_with_tlc(
 
 
 def compare_with_spec(
-    model: Model, ground: GroundModel, tables: Iterable[Table], features: Iterable[str], timeout_s: float | None = None
+    model: Model, ground: GroundModel, tables: Iterable[Table], features: Iterable[str]
 ) -> tlc.TlcResult:
     """Check with TLC that every step of the model is a step of ``spec/HACluster.tla``, as defined in
     ``spec/Refines.tla``.
@@ -104,10 +103,4 @@ def compare_with_spec(
     )
     quoted = ", ".join(f'"{feature}"' for feature in features)
     settings += f"CONSTANT Features = {{{quoted}}}\n"
-    with TemporaryDirectory() as name:
-        folder = Path(name)
-        for path in (SPEC_DIR / "HACluster.tla", SPEC_DIR / "Refines.tla"):
-            shutil.copy(path, folder)
-        (folder / tables_module.FILE_NAME).write_text(tables_module.module_text(tables))
-        (folder / f"{MODULE_NAME}.tla").write_text(module_writer.module_text(model, MODULE_NAME, ground))
-        return tlc.run_tlc(folder / "Refines.tla", settings, deadlock=False, short_run=True, timeout_s=timeout_s)
+    return run_spec("Refines", settings, tables, {MODULE_NAME: module_writer.module_text(model, MODULE_NAME, ground)})

@@ -13,12 +13,10 @@ Guards are left out: the specification has its own, and TLC checks its steps aga
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from pathlib import Path
 
 from hacore.protocol.table import Row, Table
 from hacore.protocol.tables import TABLES
 
-FILE_NAME = "Tables.tla"
 WIDTH = 80
 HEADER = """\
 (* Generated from the tables in hacore/protocol. Not edited by hand.                   *)
@@ -35,19 +33,6 @@ def module_text(tables: Iterable[Table]) -> str:
         "=" * WIDTH,
     ]
     return "\n\n".join(parts) + "\n"
-
-
-def write_module(directory: Path) -> Path:
-    """Write the module for the protocol's tables to a directory."""
-    path = directory / FILE_NAME
-    path.write_text(module_text(TABLES.values()))
-    return path
-
-
-def is_stale(directory: Path) -> bool:
-    """Whether the module in a directory is missing or out of date."""
-    path = directory / FILE_NAME
-    return not path.is_file() or path.read_text() != module_text(TABLES.values())
 
 
 def _format_table(table: Table) -> Iterator[str]:
@@ -68,3 +53,7 @@ def _format_row(row: Row) -> str:
 
 def _format_set(names: Iterable[str]) -> str:
     return "{" + ", ".join(f'"{name}"' for name in names) + "}"
+
+
+if __name__ == "__main__":
+    print(module_text(TABLES.values()), end="")

@@ -8,16 +8,11 @@ to follow a trace, it follows many traces in one run.
 from __future__ import annotations
 
 import re
-import shutil
 from collections.abc import Mapping, Sequence
-from pathlib import Path
-from tempfile import TemporaryDirectory
 
 from hacore.protocol.tables import TABLES
-from model_check.tla import tables_module, tlc
+from model_check.tla.spec import run_spec
 
-SPEC_DIR = Path(__file__).parents[2] / "spec"
-SPEC_MODULE = "TraceHACluster"
 STEPS_MODULE = "TraceSteps"
 WIDTH = 80
 REACHED_PATTERN = re.compile(r'<<"event", (\d+), (\d+)>>')
@@ -36,22 +31,6 @@ CONSTANTS
   OperatorsAct = TRUE
   Features = {{"extend", "join", "kill", "writes", "resume"}}
   Survivors = {{}}
-  RecheckAfterArming = TRUE
-  ActiveOnlyGuarded = TRUE
-  Generations = TRUE
-  MarkFirst = TRUE
-  ReleaseChecked = TRUE
-  TokenChecked = TRUE
-  CountRestarted = TRUE
-  OnlyListedCount = TRUE
-  UnansweredIncluded = TRUE
-  RequestsNumbered = TRUE
-  ExtendedFromRequest = TRUE
-  KillVerified = TRUE
-  ResetAwaited = TRUE
-  ResetRemembered = TRUE
-  OrphansEnded = TRUE
-  DeadlineKept = TRUE
 SPECIFICATION TraceSpec
 CONSTRAINT Shown
 """
@@ -63,9 +42,7 @@ ServiceTrace = tuple[str, Sequence[Event]]
 """The initial node of a service, and the events that concern it."""
 
 
-def count_matched_events(
-    nodes: Sequence[str], traces: Sequence[ServiceTrace], timeout_s: float | None = None
-) -> list[int]:
+def count_matched_events(nodes: Sequence[str], traces: Sequence[ServiceTrace]) -> list[int]:
     """Return how many events of each trace match steps of the specification; all of them if the trace is a behaviour.
 
     All traces are from the same nodes. An event has ``do`` and ``node``; a write also has ``state`` and ``home``, and a
@@ -75,15 +52,7 @@ def count_matched_events(
     if not traces:
         return []
     config = CONFIG_TEMPLATE.format(nodes=", ".join(f'"{node}"' for node in nodes))
-    with TemporaryDirectory() as name:
-        folder = Path(name)
-        for path in (SPEC_DIR / "HACluster.tla", SPEC_DIR / f"{SPEC_MODULE}.tla"):
-            shutil.copy(path, folder)
-        (folder / tables_module.FILE_NAME).write_text(tables_module.module_text(TABLES.values()))
-        (folder / f"{STEPS_MODULE}.tla").write_text(steps_module_text(traces))
-        answer = tlc.run_tlc(
-            folder / f"{SPEC_MODULE}.tla", config, workers=1, deadlock=False, short_run=True, timeout_s=timeout_s
-        )
+    answer = run_spec("TraceHACluster", config, TABLES.values(), {STEPS_MODULE: steps_module_text(traces)}, workers=1)
     reached = [0] * len(traces)
     for number, next_event in REACHED_PATTERN.findall(answer.text):
         reached[int(number) - 1] = int(next_event) - 1

@@ -1,7 +1,6 @@
 """The TLA+ specification keeps its properties, needs each of its safeguards, and takes only steps that rows allow."""
 
 import re
-import shutil
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
@@ -11,13 +10,12 @@ import pytest
 from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
 from hacore.protocol.tables import TABLES
 from model_check.tla import tables_module
+from model_check.tla.spec import SPEC_DIR, run_spec
 from model_check.tla.tlc import TlcResult, TlcVerdict, run_tlc
 
-SPEC = Path(__file__).parents[2] / "spec"
-CONFIGS = sorted(SPEC.glob("MC*.cfg"))
-FAST_CONFIGS = {"MCShortLock"}
+FAST_CONFIGS = {"MCLateWrite"}
 """The others take TLC longer; ``hacore protocol check`` runs them all."""
-COVERAGE_CONFIG = "MCOutage"
+COVERAGE_CONFIG = SPEC_DIR / "models/MCOutage.cfg"
 """In this run every step of the specification is taken."""
 
 
@@ -31,8 +29,8 @@ def constants(config: Path) -> dict[str, str]:
     return dict(re.findall(r"^  (\w+) = (.*)$", config.read_text(), re.MULTILINE))
 
 
-PASSING_CONFIGS = [config for config in CONFIGS if not expected_violation(config)]
-FAILING_CONFIGS = [config for config in CONFIGS if expected_violation(config)]
+PASSING_CONFIGS = sorted(SPEC_DIR.glob("models/*.cfg"))
+FAILING_CONFIGS = sorted(SPEC_DIR.glob("must_fail/*.cfg"))
 
 
 def parameters(configs: list[Path]) -> list[object]:
@@ -44,7 +42,7 @@ def parameters(configs: list[Path]) -> list[object]:
 
 @cache
 def check_config(config: Path) -> TlcResult:
-    return run_tlc(SPEC / "MC.tla", config, coverage=config.stem == COVERAGE_CONFIG, short_run=True)
+    return run_tlc(SPEC_DIR / "MC.tla", config, coverage=config == COVERAGE_CONFIG, short_run=True)
 
 
 @pytest.mark.parametrize("config", parameters(PASSING_CONFIGS))
@@ -67,13 +65,13 @@ def test_each_missing_safeguard_violates_its_property(config: Path) -> None:
 def test_each_safeguard_is_removed_once() -> None:
     missing = [name for config in FAILING_CONFIGS for name, value in constants(config).items() if value == "FALSE"]
     short = [config.stem for config in FAILING_CONFIGS if not is_safe(config)]
-    declared = (SPEC / "HACluster.tla").read_text().partition("Each of these is TRUE")[2].partition("VARIABLES")[0]
-    safeguards = re.findall(r"^  (\w+)", declared, re.MULTILINE)
+    declared = (SPEC_DIR / "HACluster.tla").read_text().partition("Each of these is TRUE")[2].partition("VARIABLES")[0]
+    safeguards = re.findall(r"^(\w+) +== TRUE", declared, re.MULTILINE)
     assert len(safeguards) == 16
     assert sorted(name for name in missing if name != "OperatorsAct") == sorted(safeguards)
     assert short == ["MCShortLock"]
     assert [config.stem for config in PASSING_CONFIGS if not is_safe(config)] == []
-    assert {constants(config)[name] for config in PASSING_CONFIGS for name in safeguards} == {"TRUE"}
+    assert [config.stem for config in PASSING_CONFIGS if constants(config).keys() & safeguards] == []
 
 
 def is_safe(config: Path) -> bool:
@@ -83,7 +81,7 @@ def is_safe(config: Path) -> bool:
 
 @pytest.mark.slow
 def test_every_step_is_taken() -> None:
-    taken = check_config(SPEC / f"{COVERAGE_CONFIG}.cfg").action_counts
+    taken = check_config(COVERAGE_CONFIG).action_counts
     assert {"Tick", "Feed", "TakeAgentLock"} < set(taken)
     assert [action for action, times in taken.items() if not times] == []
 
@@ -92,11 +90,11 @@ def test_every_step_is_taken() -> None:
 
 
 def test_tables_module_is_up_to_date() -> None:
-    assert not tables_module.is_stale(SPEC), "run model_check.tla.tables_module.write_module"
+    assert (SPEC_DIR / "Tables.tla").read_text() == tables_module.module_text(TABLES.values()), "run make pages"
 
 
 def test_rows_named_by_the_specification_exist() -> None:
-    named = re.findall(r"\b(?:lrm|crm|service|node)\.[a-z_]+\.[a-z_]+\b", (SPEC / "HACluster.tla").read_text())
+    named = re.findall(r"\b(?:lrm|crm|service|node)\.[a-z_]+\.[a-z_]+\b", (SPEC_DIR / "HACluster.tla").read_text())
     assert len(named) > 50
     assert set(named) - {row.id for table in TABLES.values() for row in table.rows} == set()
 
@@ -108,11 +106,8 @@ def test_rows_named_by_the_specification_exist() -> None:
         ("lrm.wait.granted", "LrmStepsAreRows"),
     ],
 )
-def test_step_without_a_row_is_reported(tmp_path: Path, row: str, violated: str) -> None:
-    for module in SPEC.glob("*.tla"):
-        shutil.copy(module, tmp_path)
-    (tmp_path / tables_module.FILE_NAME).write_text(tables_module.module_text(without_row(row)))
-    answer = run_tlc(tmp_path / "MC.tla", SPEC / f"{COVERAGE_CONFIG}.cfg", short_run=True)
+def test_step_without_a_row_is_reported(row: str, violated: str) -> None:
+    answer = run_spec("MC", COVERAGE_CONFIG.read_text(), without_row(row), {})
     assert answer.violated_property == violated
 
 
@@ -157,12 +152,3 @@ RoomRows == {
         + "=" * tables_module.WIDTH
         + "\n"
     )
-
-
-def test_missing_or_changed_module_is_stale(tmp_path: Path) -> None:
-    assert tables_module.is_stale(tmp_path)
-    written = tables_module.write_module(tmp_path)
-    assert written == tmp_path / "Tables.tla"
-    assert not tables_module.is_stale(tmp_path)
-    written.write_text(written.read_text().replace("lrm.wait.arm", "lrm.wait.army"))
-    assert tables_module.is_stale(tmp_path)

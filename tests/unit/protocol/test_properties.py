@@ -48,7 +48,7 @@ def test_all_checked_properties_are_declared() -> None:
 
 def test_specification_uses_the_same_names() -> None:
     names = set[str]()
-    for config in (ROOT / "spec").glob("MC*.cfg"):
+    for config in (ROOT / "spec").glob("*/*.cfg"):
         for words in re.findall(r"^(?:INVARIANTS?|PROPERTY|PROPERTIES) (.*)$", config.read_text(), re.MULTILINE):
             names |= set(words.split())
     assert names - SENTENCES.keys() == {SPEC_TYPES}
