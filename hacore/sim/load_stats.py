@@ -25,12 +25,15 @@ class LoadStats:
     def from_scenario(cls, scenario: Scenario) -> LoadStats:
         sized, used = scenario.static_stats or {}, scenario.dynamic_stats or {}
         return cls(
-            {node: Capacity(it.maxcpu, int(it.maxmem)) for node, it in scenario.nodes.items()},
+            {node: Capacity(host.maxcpu, int(host.maxmem)) for node, host in scenario.nodes.items()},
             {
-                sid: Capacity(_or_default(it.maxcpu, 4), int(_or_default(it.maxmem, 4 * GIB)))
-                for sid, it in sized.items()
+                sid: Capacity(_or_default(stats.maxcpu, 4), int(_or_default(stats.maxmem, 4 * GIB)))
+                for sid, stats in sized.items()
             },
-            {sid: Usage(_or_default(it.cpu, 2), int(_or_default(it.mem, 2 * GIB))) for sid, it in used.items()},
+            {
+                sid: Usage(_or_default(stats.cpu, 2), int(_or_default(stats.mem, 2 * GIB)))
+                for sid, stats in used.items()
+            },
         )
 
     def set_stats(self, sid: str, command: str, values: Mapping[str, str]) -> None:
@@ -51,7 +54,10 @@ class LoadStats:
         measured = {
             node: [self.usages.get(sid, DEFAULT_USAGE) for sid in sorted(here)] for node, here in running.items()
         }
-        nodes = {node: Usage(sum(it.cpu for it in uses), sum(it.mem for it in uses)) for node, uses in measured.items()}
+        nodes = {
+            node: Usage(sum(usage.cpu for usage in uses), sum(usage.mem for usage in uses))
+            for node, uses in measured.items()
+        }
         return DynamicStats(nodes, {sid: self.usages.get(sid, DEFAULT_USAGE) for sid in sids})
 
 

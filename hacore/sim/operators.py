@@ -83,7 +83,7 @@ class Operator:
             case "crm", _, *command:
                 self.queue_command(" ".join(command))
             case "member", node, action:
-                others = [it for it in self.cluster.store[MEMBERS].value or [] if it != node]
+                others = [member for member in self.cluster.store[MEMBERS].value or [] if member != node]
                 self.cluster.write(MEMBERS, [*others, node] if action == "add" else others)
             case "service", sid, action, *args:
                 self._run_service_command(sid, action, *args)
@@ -110,7 +110,7 @@ class Operator:
 
     def configure(self, sid: str, resource: Resource | None) -> None:
         """Add or change the configuration of a service; None removes it."""
-        known = {name: dump(it) for name, it in self.resources.items() if name != sid}
+        known = {name: dump(other) for name, other in self.resources.items() if name != sid}
         self.cluster.write(RESOURCES, known if resource is None else {**known, sid: dump(resource)})
 
     def request(self, sid: str, state: str) -> None:

@@ -329,7 +329,9 @@ class RequestHandler:
             if client and client.number == number:
                 client.mux = mux
                 client.pending_calls = deque(
-                    (call, message) for call, message in client.pending_calls if any(message is it for it in waiting)
+                    (call, message)
+                    for call, message in client.pending_calls
+                    if any(message is unread for unread in waiting)
                 )
             else:
                 mux.messages.append(Message(number, "gone"))

@@ -101,9 +101,9 @@ class SimulatorCore(EventQueue, ABC):
         """Whether messages pass between the node and the store."""
         if node.cut_off or node.store_fails:
             return False
-        return not self.needs_majority or 2 * sum(it.powered and not it.cut_off for it in self.nodes.values()) > len(
-            self.nodes
-        )
+        return not self.needs_majority or 2 * sum(
+            peer.powered and not peer.cut_off for peer in self.nodes.values()
+        ) > len(self.nodes)
 
     @abstractmethod
     def boot(self, name: str) -> None:

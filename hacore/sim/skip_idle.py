@@ -50,11 +50,13 @@ def skip_idle_time(sim: Simulator, duration_s: float) -> None:
 def state_fingerprint(sim: Simulator) -> Any:
     """Return everything that does not change while a cluster is idle."""
     documents = {
-        key: {**it.value, "renewals": 0} if key.startswith("lock/") else it.value
-        for key, it in sim.store.documents.items()
+        key: {**wait_s.value, "renewals": 0} if key.startswith("lock/") else wait_s.value
+        for key, wait_s in sim.store.documents.items()
         if not key.startswith(heartbeat_key(""))
     }
-    nodes = [(it.powered, it.armed, it.running.copy(), _daemon_states(it.daemons)) for it in sim.nodes.values()]
+    nodes = [
+        (node.powered, node.armed, node.running.copy(), _daemon_states(node.daemons)) for node in sim.nodes.values()
+    ]
     return documents, nodes, sim.services.down_members.copy()
 
 
@@ -97,11 +99,11 @@ def longest_timer_s(sim: Simulator) -> float:
         timing.reboot_s if is_frozen else 0.0,
         timing.isolation_s + timing.lock_ttl_s if is_extending else 0.0,
         *(
-            it
+            wait_s
             for lrm in lrms
             for waits in lrm.duties.ordered_starts.waits_s.values()
-            for it in waits.values()
-            if it < inf
+            for wait_s in waits.values()
+            if wait_s < inf
         ),
     )
     return max(waits_s) + 2 * _longest_cycle_s(timing)

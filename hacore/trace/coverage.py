@@ -29,7 +29,7 @@ class Coverage:
                 if TABLES[machine[0]].initial != row.state or machine in last:
                     self._count_pair(last.get(machine), row)
                 last[machine] = row.id
-            for machine in [it for it in last if it[0] in {"crm", "lrm", "watchdog", "worker"}]:
+            for machine in [key for key in last if key[0] in {"crm", "lrm", "watchdog", "worker"}]:
                 del last[machine]
 
     def _count_pair(self, before: str | None, row: Row) -> None:
@@ -60,9 +60,9 @@ def _fired_rows(process_run: ProcessRun) -> Iterator[tuple[tuple[str, ...], Row,
         name = line.row.partition(".")[0]
         if name in TABLES and line.row in TABLES[name].by_id:
             yield (name, *(line.worker or ())), TABLES[name].by_id[line.row], frozenset(line.fields["facts"])
-        for it in line.fields.get("decided", ()):
-            table = TABLES[it["row"].partition(".")[0]]
-            yield (table.name, it["subject"]), table.by_id[it["row"]], frozenset(it["facts"])
+        for decision in line.fields.get("decided", ()):
+            table = TABLES[decision["row"].partition(".")[0]]
+            yield (table.name, decision["subject"]), table.by_id[decision["row"]], frozenset(decision["facts"])
 
 
 def possible_pairs(table: Table) -> int:

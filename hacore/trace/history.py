@@ -88,11 +88,11 @@ class History:
     def _state_changes(self, moment: TimedLine, decision_line: Line) -> Iterator[StateChange]:
         before, after = self.document(STATUS_KEY), valid_value(STATUS_KEY, moment.line.fields["writes"][STATUS_KEY])
         rows: dict[tuple[str, str], list[tuple[Row, frozenset[str]]]] = {}
-        for it in decision_line.fields["decided"]:
-            name = it["row"].partition(".")[0]
-            if it["row"] in TABLES[name].by_id:
-                found = TABLES[name].by_id[it["row"]], frozenset(it["facts"])
-                rows.setdefault((name, it["subject"]), []).append(found)
+        for decided in decision_line.fields["decided"]:
+            name = decided["row"].partition(".")[0]
+            if decided["row"] in TABLES[name].by_id:
+                found = TABLES[name].by_id[decided["row"]], frozenset(decided["facts"])
+                rows.setdefault((name, decided["subject"]), []).append(found)
         for (name, subject), fired in rows.items():
             old, new = (_state_of(status, name, subject) for status in (before, after))
             yield StateChange(moment, subject, tuple(fired), old, new, decision_line)
@@ -121,7 +121,11 @@ class History:
 
     def node_ends(self, node: str) -> list[TimedLine]:
         """Return the events after which nothing runs on the node, from the log of the emulated hardware."""
-        return [it for it in self.by_daemon.get((node, "hardware"), []) if it.line.fields["event"] in NODE_DOWN_EVENTS]
+        return [
+            moment
+            for moment in self.by_daemon.get((node, "hardware"), [])
+            if moment.line.fields["event"] in NODE_DOWN_EVENTS
+        ]
 
     def commits(self, key: str, node: str = "") -> list[TimedLine]:
         """Return the transactions that wrote the document; only those of ``node``, if given."""
@@ -132,13 +136,13 @@ class History:
         key = agent_lock_key(node)
         taken = self.commits(key)
         return sorted(
-            (it for it in taken if it.line.fields["writes"][key]["owner"] == FENCING_OWNER),
+            (moment for moment in taken if moment.line.fields["writes"][key]["owner"] == FENCING_OWNER),
             key=lambda moment: moment.at,
         )
 
     def last_before(self, moments: Iterable[TimedLine], before: float) -> TimedLine | None:
         """Return the last line that is not later than a time; None if there is none."""
-        return max((it for it in moments if it.at <= before), key=lambda moment: moment.at, default=None)
+        return max((moment for moment in moments if moment.at <= before), key=lambda moment: moment.at, default=None)
 
 
 def _state_of(status: Mapping[str, Any], name: str, subject: str) -> Mapping[str, Any]:

@@ -255,7 +255,10 @@ def line_problem(fields: dict[str, Any]) -> str:
     types = {"t": int | float, "node": str, "daemon": str}
     missing = [name for name, kind in types.items() if not isinstance(fields.get(name), kind)]
     missing += [
-        it for name in (*fields, fields.get("request")) for it in REQUIRED_KEYS.get(str(name), ()) if it not in fields
+        key
+        for name in (*fields, fields.get("request"))
+        for key in REQUIRED_KEYS.get(str(name), ())
+        if key not in fields
     ]
     if missing:
         return f"a line without {', '.join(missing)}"

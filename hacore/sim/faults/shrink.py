@@ -55,7 +55,7 @@ def shrink(make_run: Callable[[Sequence[str]], FaultRun], original: Failure) -> 
     while original.faults and runs < MAX_RUNS:
         at, smaller = 0, False
         while at < len(original.faults) and runs < MAX_RUNS:
-            kept = [it.name for it in (*original.faults[:at], *original.faults[at + part :])]
+            kept = [fault.name for fault in (*original.faults[:at], *original.faults[at + part :])]
             runs += 1
             less = find_failure(make_run(kept))
             if less is not None and less.name == original.name:
@@ -70,4 +70,4 @@ def shrink(make_run: Callable[[Sequence[str]], FaultRun], original: Failure) -> 
 
 def describe_faults(failure: Failure) -> list[str]:
     """Return one line per fault, with its time."""
-    return [f"{it.at_s:9.2f} s  {it.text or '(no effect)'}" for it in failure.faults]
+    return [f"{fault.at_s:9.2f} s  {fault.text or '(no effect)'}" for fault in failure.faults]

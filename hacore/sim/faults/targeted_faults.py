@@ -75,14 +75,14 @@ class TargetFinder(FaultInjector):
         table = _find_table(row)
         self.table, self.row, self.targets = table.name, table.by_id[row], list[TargetPoint]()
         self._conjuncts = flatten(self.row.guard, And)
-        self._adjacent_rows = {it.id for it in table.rows if self.row.state in {it.state, it.target}}
+        self._adjacent_rows = {other.id for other in table.rows if self.row.state in {other.state, other.target}}
 
     def _before_request(self, process: Process, request: Request[Any]) -> None:
         if isinstance(request, RowFired):
             seed, now = self.sim.seed, self.sim.now
             for row, subject in self._find_relevant_rows(process, request):
-                it = TargetPoint(seed, now, process.actor, request.row, subject, is_exact=row == self.row.id)
-                self.targets.append(it)
+                point = TargetPoint(seed, now, process.actor, request.row, subject, is_exact=row == self.row.id)
+                self.targets.append(point)
         super()._before_request(process, request)
 
     def _find_relevant_rows(self, process: Process, request: RowFired) -> Iterator[tuple[str, str]]:
@@ -91,7 +91,11 @@ class TargetFinder(FaultInjector):
         A row of one of the master's tables matters where a subject enters or leaves the row's state.
         """
         if process.machine.active_table.name != self.table:
-            yield from ((it.row, it.subject) for it in request.decisions if it.row in self._adjacent_rows)
+            yield from (
+                (decision.row, decision.subject)
+                for decision in request.decisions
+                if decision.row in self._adjacent_rows
+            )
         elif request.state == self.row.state:
             missing = sum(not part.holds(lambda fact: fact.name in request.facts) for part in self._conjuncts)
             if missing <= 1:
@@ -178,8 +182,8 @@ class TargetedFaultInjector(FaultInjector):
         super()._before_request(process, request)
 
     def _is_target(self, process: Process, request: RowFired) -> bool:
-        it, now = self.target, self.sim.now
-        return process.actor == it.actor and (now > it.at_s or (now == it.at_s and request.row == it.row))
+        point, now = self.target, self.sim.now
+        return process.actor == point.actor and (now > point.at_s or (now == point.at_s and request.row == point.row))
 
     # ------------------------------------------------------------------------------------------- choice of the target
 
@@ -195,7 +199,9 @@ class TargetedFaultInjector(FaultInjector):
             return super()._pick_node()
         record = self.operator.status.get("services", {}).get(self.target.subject, {})
         related = {self.target.subject, record.get("node"), record.get("target")}
-        return self.rng.choice([it for it in self.sim.nodes if it in related] or [self.target.actor.split("/")[0]])
+        return self.rng.choice(
+            [name for name in self.sim.nodes if name in related] or [self.target.actor.split("/")[0]]
+        )
 
     def _pick_sid(self) -> str:
         subject = self.target.subject
@@ -203,7 +209,7 @@ class TargetedFaultInjector(FaultInjector):
 
     def _pick_extra_sid(self) -> str:
         sids = [self.target.subject, *sorted(self.sim.nodes[self.target.actor.split("/")[0]].running)]
-        known = [it for it in sids if it in self.operator.resources]
+        known = [sid for sid in sids if sid in self.operator.resources]
         return self.rng.choice(known) if known and self._hits_target() else super()._pick_extra_sid()
 
     # -------------------------------------------------------------------------------------------- additional faults
@@ -239,11 +245,11 @@ class TargetedFaultInjector(FaultInjector):
 
     def _count_write(self) -> None:
         """Count a write, and run the actions that were waiting for it."""
-        for it in self._write_triggers:
-            it.writes_left -= 1
-            if not it.writes_left:
-                self.sim.schedule(self.rng.uniform(0, 0.03), it.action)
-        self._write_triggers = [it for it in self._write_triggers if it.writes_left > 0]
+        for trigger in self._write_triggers:
+            trigger.writes_left -= 1
+            if not trigger.writes_left:
+                self.sim.schedule(self.rng.uniform(0, 0.03), trigger.action)
+        self._write_triggers = [trigger for trigger in self._write_triggers if trigger.writes_left > 0]
 
     def _remove_service(self) -> str:
         """Remove a service from the configuration. If it is running, the operator has to stop it manually."""
@@ -285,11 +291,11 @@ def find_targets(row: str, services: Mapping[str, str] = SERVICES, **options: An
         run.run(converge=False)
         found = cast(TargetFinder, run.injector).targets
         near += [found] if found else []
-        taken += [[it for it in found if it.is_exact]] if any(it.is_exact for it in found) else []
+        taken += [[point for point in found if point.is_exact]] if any(point.is_exact for point in found) else []
         if len(taken) == MAX_TARGET_SEEDS:
             break
     count = max(len(taken), min(len(near), MAX_TARGET_SEEDS))
-    return [it for pair in zip_longest(taken[:count], near[:count]) for it in pair if it]
+    return [points for pair in zip_longest(taken[:count], near[:count]) for points in pair if points]
 
 
 def make_targeted_run(
@@ -297,13 +303,13 @@ def make_targeted_run(
 ) -> FaultRun:
     """Return the targeted run of this number. It uses the seeds in turn, and a random target point of the seed."""
     rng, points = Random(number), targets[number % len(targets)]
-    row = rng.choice(sorted({it.row for it in points}))
-    it = rng.choice([it for it in points if it.row == row])
-    duration_s = it.at_s + MAX_DELAY_S
+    row = rng.choice(sorted({point.row for point in points}))
+    target = rng.choice([point for point in points if point.row == row])
+    duration_s = target.at_s + MAX_DELAY_S
     return FaultRun(
-        it.seed,
+        target.seed,
         services,
         duration_s,
-        make_injector=partial(TargetedFaultInjector, target=it, variation=number),
+        make_injector=partial(TargetedFaultInjector, target=target, variation=number),
         **options,
     )

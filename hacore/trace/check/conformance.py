@@ -41,7 +41,9 @@ def _writes_lock(
 
 
 def _writes_renewal(node: str, writes: Writes) -> bool:
-    return _writes_lock(agent_lock_key)(node, {key: it for key, it in writes.items() if key != heartbeat_key(node)})
+    return _writes_lock(agent_lock_key)(
+        node, {key: value for key, value in writes.items() if key != heartbeat_key(node)}
+    )
 
 
 def _manager_lock_key(_: str) -> str:
@@ -49,12 +51,14 @@ def _manager_lock_key(_: str) -> str:
 
 
 def _writes_fencing_lock(_: str, writes: Writes) -> bool:
-    agents = all(key.startswith(agent_lock_key("")) and it["owner"] == FENCING_OWNER for key, it in writes.items())
+    agents = all(
+        key.startswith(agent_lock_key("")) and value["owner"] == FENCING_OWNER for key, value in writes.items()
+    )
     return len(writes) == 1 and agents
 
 
 def _writes_changes(_: str, writes: Writes) -> bool:
-    released = (it["owner"] == "" for key, it in writes.items() if key.startswith(agent_lock_key("")))
+    released = (value["owner"] == "" for key, value in writes.items() if key.startswith(agent_lock_key("")))
     return all(key in MASTER_DOCUMENTS or key.startswith(agent_lock_key("")) for key in writes) and all(released)
 
 

@@ -59,9 +59,9 @@ class _DeadlineChecker:
             case "AskPeers":
                 self.asked_s.setdefault(fields["number"], self.clock_s)
             case "CollectAgreements":
-                for it in fields["answer"]:
-                    asked_s = self.asked_s.get(it["number"], -inf)
-                    self.agreed_s[it["node"]] = max(asked_s, self.agreed_s.get(it["node"], -inf))
+                for message in fields["answer"]:
+                    asked_s = self.asked_s.get(message["number"], -inf)
+                    self.agreed_s[message["node"]] = max(asked_s, self.agreed_s.get(message["node"], -inf))
             case "KeepAlive":
                 return self._check_lease(fields["deadline_s"] - self.watchdog_s - ROUNDING_S)
         return ""
@@ -113,7 +113,9 @@ class _ExpiryChecker:
                 self.count_start_s[key] = self.collected_s
             case "CollectPowerOutcomes":
                 answer = line.fields["answer"]
-                self.powered_off |= {(agent_lock_key(it["target"]), it["revision"]) for it in answer if it["off"]}
+                self.powered_off |= {
+                    (agent_lock_key(outcome["target"]), outcome["revision"]) for outcome in answer if outcome["off"]
+                }
             case "Transact" if self.documents:
                 if COMMANDS in line.fields["writes"]:
                     self._record_confirmations()
@@ -153,7 +155,7 @@ class _ExpiryChecker:
             if (left_s := self._remaining_s(key)) > 0:
                 yield f"the lock of {node} is taken {left_s:.2f} s before its lease ends"
             reports = (self._document(expiry_key(peer)).value for peer in lock.peers)
-            is_reported = any(isinstance(it, dict) and it.get(node) == document.revision for it in reports)
+            is_reported = any(isinstance(report, dict) and report.get(node) == document.revision for report in reports)
             if lock.peers and line.node not in lock.peers and not is_reported:
                 yield f"the lock of {node} is taken, but does not list {line.node}, and no peer has reported its expiry"
 

@@ -150,7 +150,7 @@ class _SpecTraceBuilder:
         """The revisions of the LRMs' recorded transactions."""
         self.decisions: dict[str, list[dict[str, Any]]] = {}
         """By node: the last decisions of its master."""
-        self.first_home = next((it["node"] for line in self.lines if (it := self._written_record(line))), "")
+        self.first_home = next((record["node"] for line in self.lines if (record := self._written_record(line))), "")
         self.spawns = self._find_spawns()
 
     def _written_record(self, line: Line) -> dict[str, Any]:
@@ -244,7 +244,7 @@ class _SpecTraceBuilder:
             self.agreements[node] = line.fields["number"], set()
             yield SpecStep("ask", node, line)
         elif line.request == "CollectAgreements":
-            agreed.update(it["node"] for it in line.fields["answer"] if it["number"] == number)
+            agreed.update(message["node"] for message in line.fields["answer"] if message["number"] == number)
         elif is_accepted and self.phase[node] == "lost.deadline_answered":
             yield from (SpecStep("agree", peer, line, home=node) for peer in sorted(agreed))
             yield SpecStep("extend", node, line)
@@ -387,11 +387,11 @@ class _SpecTraceBuilder:
 
     def _states_passed(self, line: Line) -> list[str]:
         """Return the states through which the master's decisions led the record."""
-        rows = [it for it in self.decisions.get(line.node, ()) if it["subject"] == self.sid]
-        for it in rows:
-            if UNSPECIFIED_FACTS & set(it["facts"]):
-                raise OutsideSpecError(f"{it['row']} ({line.place})")
-        return [TABLES["service"].by_id[it["row"]].target for it in rows]
+        rows = [decision for decision in self.decisions.get(line.node, ()) if decision["subject"] == self.sid]
+        for decision in rows:
+            if UNSPECIFIED_FACTS & set(decision["facts"]):
+                raise OutsideSpecError(f"{decision['row']} ({line.place})")
+        return [TABLES["service"].by_id[decision["row"]].target for decision in rows]
 
 
 def _is_upkeep(line: Line) -> bool:

@@ -60,7 +60,7 @@ class _Replay:
         """
         for memory in (self.jobs, self.workers, self.outcomes):
             memory.clear()
-        for line in takewhile(lambda it: not it.is_verified_kill, self.lines_ahead):
+        for line in takewhile(lambda line: not line.is_verified_kill, self.lines_ahead):
             if line.request == "Spawn":
                 job = msgspec.convert(line.fields["job"], Job)
                 self.jobs[job.sid, job.request_id].append(job)
@@ -173,7 +173,8 @@ def _describe_line(fields: dict[str, Any]) -> str:
     if "event" in fields:
         return f"report {fields['event']} {fields['about']}"
     return shorten(
-        f"request {fields['request']} { {key: it for key, it in fields.items() if key != 'request'} }", MAX_SHOWN_CHARS
+        f"request {fields['request']} { {key: value for key, value in fields.items() if key != 'request'} }",
+        MAX_SHOWN_CHARS,
     )
 
 

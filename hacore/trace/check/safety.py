@@ -235,7 +235,9 @@ class SafetyChecker:
     def _may_have_ended(self, moment: TimedLine, line: Line) -> bool:
         """Return whether the service seen at ``moment`` may have ended with its node, given the error of the clocks."""
         unsure = self.merged.uncertainty_s(moment.line.boot, line.boot)
-        now = next((it.at for it in self.merged.moments if it.line is line), moment.at) if unsure else moment.at
+        now = (
+            next((timed.at for timed in self.merged.moments if timed.line is line), moment.at) if unsure else moment.at
+        )
         return unsure > 0 and any(
             end.line.node == moment.line.node and moment.at <= end.at <= now + unsure for end in self.ends
         )

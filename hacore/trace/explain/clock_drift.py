@@ -54,14 +54,14 @@ def find_clock_drift(history: History, node: str, begin: float, end: float) -> E
             if (found_drift := _largest_drift(own, bounds, drift) if fast else _largest_drift(bounds, own, drift))
         }
         if 2 * len(found) > len([bounds for bounds in bounds_of_others.values() if bounds]):
-            it = min(found.values(), key=lambda each: each.first.at)
-            ours, theirs = (it.longer_s, it.shorter_s) if fast else (it.shorter_s, it.longer_s)
+            earliest = min(found.values(), key=lambda each: each.first.at)
+            ours, theirs = (earliest.longer_s, earliest.shorter_s) if fast else (earliest.shorter_s, earliest.longer_s)
             than = "at most" if fast else "at least"
             measured = (
                 f"it measured {ours:.2f} s, but {than} {theirs:.2f} s passed on the clock of {join_names(list(found))}"
             )
             text = f"the clock of {node} ran too {'fast' if fast else 'slow'}: {measured}"
-            return Evidence(it.first.at, text, (it.first.place, it.last.place))
+            return Evidence(earliest.first.at, text, (earliest.first.place, earliest.last.place))
     return None
 
 

@@ -85,7 +85,7 @@ class FencingEvent:
 def fencing_events(history: History, node: str) -> list[FencingEvent]:
     """Return each time that a master marked the node for fencing, or that its watchdog reset it, in order."""
     marks = _fence_marks(history, node)
-    resets = [it for it in history.node_ends(node) if it.line.fields["event"] == "watchdog_reset"]
+    resets = [moment for moment in history.node_ends(node) if moment.line.fields["event"] == "watchdog_reset"]
     found = [_fencing_event(history, node, mark.moment.at, mark) for mark in marks]
     known = {fence.node_end.line.place for fence in found if fence.node_end}
     found += [_fencing_event(history, node, reset.at, None) for reset in resets if reset.line.place not in known]
@@ -98,16 +98,20 @@ def _fence_marks(history: History, node: str) -> list[StateChange]:
 
 def _fencing_event(history: History, node: str, at: float, mark: StateChange | None) -> FencingEvent:
     taken = (
-        min((it for it in history.fencing_commits(node) if it.at >= at), key=lambda it: it.at, default=None)
+        min(
+            (moment for moment in history.fencing_commits(node) if moment.at >= at),
+            key=lambda moment: moment.at,
+            default=None,
+        )
         if mark
         else None
     )
     # An end before the previous fencing belongs to that fencing.
-    since = max([at - LOOKBACK_S, *(it.at for it in history.fencing_commits(node) if it.at < at)])
-    ends = [it for it in history.node_ends(node) if it.at > since]
+    since = max([at - LOOKBACK_S, *(moment.at for moment in history.fencing_commits(node) if moment.at < at)])
+    ends = [moment for moment in history.node_ends(node) if moment.at > since]
     ended = history.last_before(ends, taken.at if taken else at)
-    kept = [it for it in history.commits(agent_lock_key(node), node) if it.line.daemon == "lrm"]
-    first = min([at, *(it.at for it in [ended] if it)])
+    kept = [moment for moment in history.commits(agent_lock_key(node), node) if moment.line.daemon == "lrm"]
+    first = min([at, *(moment.at for moment in [ended] if moment)])
     return FencingEvent(history.last_before(kept, first), ended, mark, taken)
 
 
@@ -122,7 +126,7 @@ def needless_resets(history: History) -> Iterator[Problem]:
 
 def _has_been_marked(history: History, node: str, at: float) -> bool:
     """Return whether a master had marked the node since it booted."""
-    boot = max((it.at for it in history.node_ends(node) if it.at < at), default=-inf)
+    boot = max((moment.at for moment in history.node_ends(node) if moment.at < at), default=-inf)
     return any(boot < mark.moment.at < at for mark in _fence_marks(history, node))
 
 
@@ -150,7 +154,9 @@ def _explain_fencing(history: History, node: str, fence: FencingEvent, count: st
         because = f", because {', '.join(stuck)} could not be stopped there (--fence-if-stuck)"
     how = first.text if first and first.kind in {"power", "shutdown"} else _describe_end(history, node, fence, because)
     short = f"{node} was fenced{count}: {how}."
-    return Answer(short, fence.at, first, tuple(sorted(_describe_course(history, node, fence), key=lambda it: it.at)))
+    return Answer(
+        short, fence.at, first, tuple(sorted(_describe_course(history, node, fence), key=lambda evidence: evidence.at))
+    )
 
 
 def _describe_end(history: History, node: str, fence: FencingEvent, because: str) -> str:
@@ -189,7 +195,7 @@ def _failures_before(history: History, node: str, fence: FencingEvent) -> list[F
     """Return what failed on the node since it was last healthy: since its last lock renewal, heartbeat or keepalive."""
     beat = history.last_before(history.commits(heartbeat_key(node), node), fence.at)
     fed = _last_feed(history, node, fence)
-    healthy = [it.at for it in (fence.last_renewal, beat, fed) if it]
+    healthy = [moment.at for moment in (fence.last_renewal, beat, fed) if moment]
     earliest = fence.at - LOOKBACK_S
     begin = earliest if fence.is_reset and not fed else max(min(healthy, default=fence.at), earliest)
     found = find_failed_assumptions(history, node, begin - JUST_BEFORE_S, fence.at)
@@ -198,7 +204,11 @@ def _failures_before(history: History, node: str, fence: FencingEvent) -> list[F
     if starved or any(failure.kind in {"power", "shutdown"} for failure in found):  # the silence is a consequence
         found = [failure for failure in found if failure.kind != "silent"]
     deciding = {node, *([fence.mark.moment.line.node] if fence.mark else [])}
-    clocks = [it for each in sorted(deciding) for it in check_clock(history, each, fence.at - LOOKBACK_S, fence.at)]
+    clocks = [
+        evidence
+        for each in sorted(deciding)
+        for evidence in check_clock(history, each, fence.at - LOOKBACK_S, fence.at)
+    ]
     return sorted([*found, *starved, *clocks], key=lambda failure: failure.at)
 
 
@@ -223,10 +233,10 @@ def _unfed_watchdog(history: History, node: str, fence: FencingEvent) -> Iterato
     lasts = [
         history.last_before(history.by_daemon.get((node, daemon), []), fence.node_end.at) for daemon in ("lrm", "crm")
     ]
-    last_seen = max((it.at for it in lasts if it), default=fence.node_end.at)
+    last_seen = max((moment.at for moment in lasts if moment), default=fence.node_end.at)
     timing = history.run_by_line[until.line.place].timing
     last = history.last_before(mux_lines, fence.node_end.at)
-    lines = tuple(it.line.place for it in (last, *lasts, fence.node_end, until) if it)
+    lines = tuple(moment.line.place for moment in (last, *lasts, fence.node_end, until) if moment)
     early = f"the watchdog fired {until.at - fence.node_end.at:.2f} s before the LRM's deadline"
     if timing and fence.node_end.at - last_seen > timing.round_s:
         yield FailedAssumption("silent", last_seen, f"{describe_silent_node(node)}; {early}", lines)
@@ -240,7 +250,7 @@ def _describe_course(history: History, node: str, fence: FencingEvent) -> Iterat
         yield evidence(fence.last_renewal, f"the LRM of {node} renewed its lock for the last time")
     until = last_deadline(history, node, fence)
     events = outage_events(history, node, *fence.span)
-    yield from (describe_event(history, it) for it in events.values())
+    yield from (describe_event(history, moment) for moment in events.values())
     if until and until.at <= fence.at and not has_closed_watchdog(history, events.get("services_killed")):
         yield evidence(until, f"the watchdog deadline of the LRM of {node} passed: the watchdog is no longer fed")
     for failure in _failures_before(history, node, fence):
@@ -276,9 +286,9 @@ def _is_related(step: StateChange, fence: FencingEvent) -> bool:
 def _last_feed(history: History, node: str, fence: FencingEvent) -> TimedLine | None:
     """Return when the LRM last gave the multiplexer a new deadline."""
     accepted = (
-        it
-        for it in history.by_daemon.get((node, "lrm"), [])
-        if it.line.request in {"KeepAlive", "OpenWatchdog"} and it.line.answer("Accepted") is not None
+        moment
+        for moment in history.by_daemon.get((node, "lrm"), [])
+        if moment.line.request in {"KeepAlive", "OpenWatchdog"} and moment.line.answer("Accepted") is not None
     )
     return history.last_before(accepted, fence.node_end.at if fence.node_end else fence.at)
 
@@ -342,24 +352,26 @@ def _explain_move(history: History, steps: list[StateChange], last: int, count: 
         start -= 1
     chain = steps[start : last + 1]
     source, target = chain[-1].before["node"], chain[-1].after["node"]
-    row, facts = next((it for it in reversed(chain[0].rows) if it[0].target in MOVING_STATES), chain[0].rows[0])
-    fence = next((it for it in reversed(fencing_events(history, source)) if it.at <= chain[-1].moment.at), None)
+    row, facts = next((step for step in reversed(chain[0].rows) if step[0].target in MOVING_STATES), chain[0].rows[0])
+    fence = next(
+        (event for event in reversed(fencing_events(history, source)) if event.at <= chain[-1].moment.at), None
+    )
     first, reasons = None, list(_move_reasons(history, chain[0], facts, target))
-    because = "; ".join(it.text for it in reasons) or explain_row(row, facts)
+    because = "; ".join(reason.text for reason in reasons) or explain_row(row, facts)
     if any(step.after.get("state") == "recovery" or step.before.get("state") == "fence" for step in chain) and fence:
         first = _find_cause(history, source, fence)
         because = f"{source} was fenced" + (f", because {first.text}" if first else "")
     then = [*reasons, *describe_decisions(chain)]
     if fence and first:
         then.append(Evidence(first.at, first.text, first.lines))
-        then += (describe_event(history, it) for it in outage_events(history, source, *fence.span).values())
+        then += (describe_event(history, moment) for moment in outage_events(history, source, *fence.span).values())
         if fence.node_end and fence.is_reset:
             then.append(evidence(fence.node_end, f"the watchdog reset {source}: everything on it ended"))
     short = f"{sid} moved from {source} to {target}{count}: {because}."
     for started in _first_start(history, sid, target, chain[-1].moment.at):
         then += [started, *member_events(history, sid, chain[0].moment.at, started.at)]
         short += _describe_downtime(history, chain[-1], first, started.at) if first else ""
-    return Answer(short, chain[-1].moment.at, first, tuple(sorted(then, key=lambda it: it.at)))
+    return Answer(short, chain[-1].moment.at, first, tuple(sorted(then, key=lambda evidence: evidence.at)))
 
 
 def _describe_downtime(history: History, move: StateChange, failure: FailedAssumption, started_at: float) -> str:
@@ -383,8 +395,10 @@ def _move_reasons(history: History, begin: StateChange, facts: Collection[str], 
         if begin.before.get("maintenance_node") == target:
             yield evidence(begin.moment, f"the maintenance of {target} ended, and {sid} returns")
             return
-        reads = [it for it in history.by_daemon[begin.moment.line.node, "crm"] if it.line.read_revision >= 0]
-        read = max((it for it in reads if it.at <= begin.moment.at), key=lambda it: it.at)
+        reads = [
+            moment for moment in history.by_daemon[begin.moment.line.node, "crm"] if moment.line.read_revision >= 0
+        ]
+        read = max((moment for moment in reads if moment.at <= begin.moment.at), key=lambda moment: moment.at)
         documents = read.line.answer("Snapshot")["documents"]
         seen = Snapshot(
             {key: Document(**documents[key]) for key in {RULES} & documents.keys()}, read.line.read_revision
@@ -397,12 +411,16 @@ def _move_reasons(history: History, begin: StateChange, facts: Collection[str], 
 def last_service_failure(history: History, sid: str, node: str, before: float) -> Iterator[Evidence]:
     """Yield the last failed action on a service on a node, with the error message reported just before."""
     found = [
-        it
-        for it in history.by_daemon.get((node, "lrm"), [])
-        if it.at <= before and it.line.fields.get("event") in FAILURE_EVENTS and it.line.fields["about"]["sid"] == sid
+        moment
+        for moment in history.by_daemon.get((node, "lrm"), [])
+        if moment.at <= before
+        and moment.line.fields.get("event") in FAILURE_EVENTS
+        and moment.line.fields["about"]["sid"] == sid
     ]
     for moment in found[-1:]:
-        problems = [it.line.fields["about"]["problem"] for it in found[-2:] if "problem" in it.line.fields["about"]]
+        problems = [
+            moment.line.fields["about"]["problem"] for moment in found[-2:] if "problem" in moment.line.fields["about"]
+        ]
         text = f"{moment.line.fields['event'].replace('_', ' ')}: {sid} on {node}"
         yield evidence(moment, ": ".join([text, *(problem.removeprefix(f"{sid}: ") for problem in problems[-1:])]))
 
@@ -417,8 +435,8 @@ def member_events(history: History, sid: str, since: float, until: float) -> Ite
 
 def last_member_failure(history: History, sid: str) -> Iterator[Evidence]:
     """Yield the last failure of a member of this group, and the stops and starts since."""
-    failures = (it for it in history.moments if it.line.fields.get("event") == "member_failed")
-    if last := history.last_before((it for it in failures if it.line.fields["about"]["sid"] == sid), inf):
+    failures = (moment for moment in history.moments if moment.line.fields.get("event") == "member_failed")
+    if last := history.last_before((moment for moment in failures if moment.line.fields["about"]["sid"] == sid), inf):
         yield from member_events(history, sid, last.at, history.end)
 
 

@@ -64,12 +64,12 @@ def find_failed_assumptions(history: History, node: str, begin: float, end: floa
     pairs = {
         daemon: [(one, other) for one, other in pairwise(moments) if other.at > begin and one.at < end]
         for daemon in ("lrm", "crm")
-        if (moments := [it for it in history.by_daemon.get((node, daemon), []) if it.line.worker is None])
+        if (moments := [moment for moment in history.by_daemon.get((node, daemon), []) if moment.line.worker is None])
     }
     found = [*_silences(history, node, begin, end), *_power_losses(history, node, begin, end), *_refusals(node, pairs)]
     found += [
         *_pauses(history, node, pairs),
-        *_failed_calls(history, node, [it for each in pairs.values() for it in each]),
+        *_failed_calls(history, node, [moment for each in pairs.values() for moment in each]),
     ]
     return sorted(found, key=lambda failure: failure.at)
 
@@ -81,7 +81,7 @@ def find_invalid_documents(history: History, node: str, begin: float, end: float
         line = moment.line
         if line.read_revision < 0 or not begin <= moment.at <= end:
             continue
-        read = {key: Document(**it) for key, it in line.answer("Snapshot")["documents"].items()}
+        read = {key: Document(**document) for key, document in line.answer("Snapshot")["documents"].items()}
         snapshot = documents.apply(Snapshot(read, line.read_revision))
         reasons = {part.key: part.reason for part in documents.invalid_parts if part.blocks}
         if Lock.from_document(snapshot[lock_key]).owner == UNKNOWN_OWNER:
@@ -132,7 +132,7 @@ def _failed_calls(history: History, node: str, pairs: list[tuple[TimedLine, Time
             call = _Call(one, other, "" if refused is None else refused["reason"] or "for no reason")
             if call.error or SLOW_CALL_FRACTION * timeout_s < call.took_s <= 2 * timeout_s:
                 run.append(call)
-            elif call.took_s <= timeout_s and call.request in {it.request for it in run}:
+            elif call.took_s <= timeout_s and call.request in {earlier.request for earlier in run}:
                 yield _describe_calls(history, node, run)
                 run = []
     if run:
@@ -172,11 +172,11 @@ def _compare_other_nodes(
     begin, failed, end = times
     for other, daemon in history.by_daemon:
         if other != node and daemon in {"lrm", "crm"}:
-            for it in history.between(other, daemon, begin, end):
-                if begin < it.at and it.line.request in asks:
-                    if it.line.answer("Unavailable") is not None:
+            for moment in history.between(other, daemon, begin, end):
+                if begin < moment.at and moment.line.request in asks:
+                    if moment.line.answer("Unavailable") is not None:
                         failed_nodes.add(other)
-                    elif it.at > failed:
+                    elif moment.at > failed:
                         answered_nodes.add(other)
     return sorted(answered_nodes), sorted(failed_nodes - answered_nodes)
 
@@ -200,7 +200,7 @@ def _refusals(node: str, pairs: dict[str, list[tuple[TimedLine, TimedLine]]]) ->
             run.append(moment)
         if run and (following is None or following.line.answer("Refused") is None):
             reason, often = run[0].line.answer("Refused")["reason"], f", {len(run)} times" if len(run) > 1 else ""
-            lines = tuple(dict.fromkeys(it.line.place for it in (run[0], run[-1])))
+            lines = tuple(dict.fromkeys(moment.line.place for moment in (run[0], run[-1])))
             yield FailedAssumption(
                 "multiplexer", run[0].at, f"the multiplexer refused the LRM of {node} ({reason}){often}", lines
             )
@@ -295,7 +295,7 @@ def _has_stopped_responding(history: History, one: TimedLine, other: TimedLine |
         return True
     if one.line.daemon == "watchdog":  # without requests it writes no lines
         others = [history.by_daemon.get((one.line.node, daemon), []) for daemon in ("lrm", "crm")]
-        if any(one.at + SIMULTANEOUS_S < it.at < end for moments in others for it in moments):
+        if any(one.at + SIMULTANEOUS_S < moment.at < end for moments in others for moment in moments):
             return False
     return end - one.at > silence_limit_s(history, one)
 
@@ -308,7 +308,7 @@ def silence_limit_s(history: History, moment: TimedLine) -> float:
 
 def has_exited_cleanly(history: History, line: Line) -> bool:
     """Return whether the process exited in a final state, or, as a multiplexer, without clients."""
-    lines = [it for it in history.run_by_line[line.place].lines if it.row.startswith(f"{line.daemon}.")]
+    lines = [other for other in history.run_by_line[line.place].lines if other.row.startswith(f"{line.daemon}.")]
     if not lines:
         return line.daemon == "watchdog"
     state = TABLES[line.daemon].states_by_name.get(lines[-1].fields["to"])

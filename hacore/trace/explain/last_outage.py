@@ -20,32 +20,38 @@ def explain_outage(history: History, node: str) -> Answer:
     if node not in history.nodes:
         raise NotInTraceError(f"the trace has no node {node}, only {', '.join(history.nodes)}")
     moments = lrm_lines(history, node, -inf, inf)
-    last = history.last_before((it for it in moments if it.line.fields.get("event") in OUTAGE_EVENTS), inf)
+    last = history.last_before((moment for moment in moments if moment.line.fields.get("event") in OUTAGE_EVENTS), inf)
     if last is None:
         raise NotInTraceError(
             f"the LRM of {node} had no lease extended, killed no services and did not resume during the trace; "
             f"for a reset, run `hacore why fenced {node}`"
         )
-    renewals = [it for it in moments if it.line.row in RENEWED_ROWS]
+    renewals = [moment for moment in moments if moment.line.row in RENEWED_ROWS]
     before = history.last_before(renewals, last.at)
     begin = (before or moments[0]).at
-    ends = [*renewals, *history.node_ends(node), *(it for it in moments if it.line.boot != last.line.boot)]
-    ends += [it for it in moments if it.line.request == "CloseWatchdog" and it.line.answer("Accepted") is not None]
-    end = min((it for it in ends if it.at >= last.at), key=lambda it: it.at, default=None)
+    ends = [*renewals, *history.node_ends(node), *(moment for moment in moments if moment.line.boot != last.line.boot)]
+    ends += [
+        moment
+        for moment in moments
+        if moment.line.request == "CloseWatchdog" and moment.line.answer("Accepted") is not None
+    ]
+    end = min((moment for moment in ends if moment.at >= last.at), key=lambda moment: moment.at, default=None)
     failures = find_failed_assumptions(history, node, begin - JUST_BEFORE_S, last.at)
     invalid = find_invalid_documents(history, node, begin - JUST_BEFORE_S, last.at)
-    failures = sorted([*failures, *invalid], key=lambda it: it.at)
-    first = next((it for it in failures if it.kind not in HARMLESS_KINDS), None)
-    events = [describe_event(history, it) for it in outage_events(history, node, begin, last.at).values()]
+    failures = sorted([*failures, *invalid], key=lambda failure: failure.at)
+    first = next((failure for failure in failures if failure.kind not in HARMLESS_KINDS), None)
+    events = [describe_event(history, moment) for moment in outage_events(history, node, begin, last.at).values()]
     result = _describe_result(last, end, (end.at if end else history.end) - begin)
     then = [
         *([evidence(before, f"the LRM of {node} renewed its lock")] if before else []),
-        *(Evidence(it.at, it.text, it.lines) for it in failures),
+        *(Evidence(failure.at, failure.text, failure.lines) for failure in failures),
         *events,
         *([evidence(end, result)] if end else []),
     ]
-    short = f"{result}: {'; '.join(it.text for it in dict.fromkeys((first, *invalid, *events)) if it)}."
-    return Answer(short, last.at, first, tuple(sorted(then, key=lambda it: it.at)))
+    short = (
+        f"{result}: {'; '.join(evidence.text for evidence in dict.fromkeys((first, *invalid, *events)) if evidence)}."
+    )
+    return Answer(short, last.at, first, tuple(sorted(then, key=lambda evidence: evidence.at)))
 
 
 def _describe_result(last: TimedLine, end: TimedLine | None, duration_s: float) -> str:

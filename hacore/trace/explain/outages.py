@@ -53,10 +53,10 @@ def describe_event(history: History, moment: TimedLine) -> Evidence:
         result = f"could not verify the end of {services or 'its workers'}, which it had to kill"
     else:
         result = "had restarted and could not read from the store which services it had to kill"
-    text = f"the LRM of {node} {result} ({'; '.join(it.text for it in reasons)})"
+    text = f"the LRM of {node} {result} ({'; '.join(reason.text for reason in reasons)})"
     if event == "reset_needed":
         text += f", and a kill was not enough: {'; '.join(about['reasons'])}"
-    return Evidence(moment.at, text, (moment.line.place, *(place for it in reasons for place in it.lines)))
+    return Evidence(moment.at, text, (moment.line.place, *(place for reason in reasons for place in reason.lines)))
 
 
 def _kill_reasons(history: History, kill: TimedLine) -> list[Evidence]:
@@ -65,9 +65,9 @@ def _kill_reasons(history: History, kill: TimedLine) -> list[Evidence]:
         return [Evidence(kill.at, f"the master had marked {node} for fencing")]
     if not about["missing_peers"]:
         return [Evidence(kill.at, "no extension was possible: since its start, it had not listed peers in its lock")]
-    earlier = (it for it in reversed(history.by_daemon[node, "lrm"]) if it.at <= kill.at)
-    since_deadline = takewhile(lambda it: it.line.request != "KeepAlive", earlier)
-    asked = [it.at for it in since_deadline if it.line.request == "AskPeers"]
+    earlier = (moment for moment in reversed(history.by_daemon[node, "lrm"]) if moment.at <= kill.at)
+    since_deadline = takewhile(lambda moment: moment.line.request != "KeepAlive", earlier)
+    asked = [moment.at for moment in since_deadline if moment.line.request == "AskPeers"]
     if not asked:
         return [Evidence(kill.at, "its deadline was too close to ask for an extension")]
     return [_explain_missing_peer(history, peer, min(asked) - CLOCK_ERROR_S, kill) for peer in about["missing_peers"]]
@@ -77,9 +77,9 @@ def _explain_missing_peer(history: History, peer: str, asked_at: float, kill: Ti
     node = kill.line.node
     if (peer, "crm") not in history.by_daemon:
         return Evidence(kill.at, f"{peer} did not agree to extend the lease, and its trace is not here")
-    answer = next((it for it in lease_answers(history, peer, node) if asked_at <= it.at <= kill.at), None)
+    answer = next((moment for moment in lease_answers(history, peer, node) if asked_at <= moment.at <= kill.at), None)
     if answer is None:
-        if any(kill.at >= it.at >= asked_at for it in history.by_daemon[peer, "crm"]):
+        if any(kill.at >= moment.at >= asked_at for moment in history.by_daemon[peer, "crm"]):
             return Evidence(kill.at, f"the request to extend the lease did not reach {peer}")
         return Evidence(kill.at, f"the CRM of {peer} was not running, so it did not extend the lease")
     if is_agreement(answer):
@@ -94,7 +94,7 @@ def lease_answers(history: History, peer: str, node: str) -> Iterator[TimedLine]
     requesters: deque[str] = deque()
     for moment in history.by_daemon.get((peer, "crm"), []):
         if moment.line.request == "CollectLeaseRequests":
-            requesters = deque(it["node"] for it in moment.line.fields["answer"])
+            requesters = deque(message["node"] for message in moment.line.fields["answer"])
         elif "LEASE_REQUESTED" in moment.line.fields.get("facts", ()) and requesters and requesters.popleft() == node:
             yield moment
 
@@ -108,14 +108,14 @@ def has_closed_watchdog(history: History, kill: TimedLine | None) -> bool:
     if kill is None:
         return False
     lines = history.run_by_line[kill.line.place].lines
-    close = next((it for it in lines if it.request == "CloseWatchdog" and it.t >= kill.line.t), None)
+    close = next((line for line in lines if line.request == "CloseWatchdog" and line.t >= kill.line.t), None)
     return close is not None and close.answer("Accepted") is not None
 
 
 def explain_reset(history: History, node: str, begin: float, end: float) -> str:
     """Return why the LRM did not prevent the reset at ``end``; "" if it made no attempt since ``begin``."""
     events, moments = outage_events(history, node, begin, end), lrm_lines(history, node, begin, end)
-    rows = {it.line.row for it in moments}
+    rows = {moment.line.row for moment in moments}
     if "services_killed" in events:
         return "its LRM had killed the services, but did not close the watchdog in time"
     if kill := find_kill(events):

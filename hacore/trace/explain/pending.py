@@ -47,7 +47,7 @@ class PendingService:
 def explain_pending(history: History, sid: str = "") -> Answer:
     """Explain what one service, or the cluster, waits for at the end of the trace. Raises NotInTraceError."""
     if invalid := list(_explain_invalid_documents(history)):
-        return _make_answer(history, f"{sid or 'the cluster'} waits", [it.text for it in invalid], invalid)
+        return _make_answer(history, f"{sid or 'the cluster'} waits", [evidence.text for evidence in invalid], invalid)
     services, resources = history.document(STATUS_KEY).get("services", {}), history.document(RESOURCES_KEY)
     names = sorted({*services, *resources})
     if sid and sid not in names:
@@ -55,10 +55,12 @@ def explain_pending(history: History, sid: str = "") -> Answer:
         raise NotInTraceError(f"{sid} is not managed at the end of the trace, only {', '.join(names) or 'nothing'}")
     away = {node: absence for node in history.nodes if (absence := _explain_absence(history, node))}
     if away.keys() == {*history.nodes}:
-        return _make_answer(history, "the cluster is down", [it.text for it in away.values()], away.values())
+        return _make_answer(
+            history, "the cluster is down", [evidence.text for evidence in away.values()], away.values()
+        )
     pending = [service for name in ([sid] if sid else names) if (service := _find_pending(history, name, away))]
     nodes = {service.node for service in pending} if sid else {*history.nodes}
-    general = [it for node, it in away.items() if node in nodes]
+    general = [evidence for node, evidence in away.items() if node in nodes]
     if pending or not sid:
         general += [
             *_store_outages(history, nodes - away.keys()),
@@ -66,14 +68,14 @@ def explain_pending(history: History, sid: str = "") -> Answer:
             *_explain_disarm(history),
         ]
     homes = {record["node"] for name, record in services.items() if sid in {"", name}}
-    general += (it for node in sorted(homes) for it in _explain_lease(history, node, away.keys()))
-    reasons = [*(it.text for it in general), *_group_services(pending)]
+    general += (evidence for node in sorted(homes) for evidence in _explain_lease(history, node, away.keys()))
+    reasons = [*(evidence.text for evidence in general), *_group_services(pending)]
     if reasons:
         return _make_answer(
             history,
             f"{sid or 'the cluster'} waits",
             reasons,
-            [*general, *(it for service in pending for it in service.reasons)],
+            [*general, *(evidence for service in pending for evidence in service.reasons)],
         )
     settled = [_describe_settled(history, sid)] if sid else []
     return _make_answer(
@@ -83,7 +85,7 @@ def explain_pending(history: History, sid: str = "") -> Answer:
 
 def _make_answer(history: History, short: str, why: Iterable[str], then: Iterable[Evidence]) -> Answer:
     text = f"{short}: {'; '.join(why)}." if why else f"{short}."
-    return Answer(text, history.end, None, tuple(sorted(dict.fromkeys(then), key=lambda it: it.at)))
+    return Answer(text, history.end, None, tuple(sorted(dict.fromkeys(then), key=lambda evidence: evidence.at)))
 
 
 def _group_services(pending: Iterable[PendingService]) -> Iterator[str]:
@@ -111,9 +113,15 @@ def _explain_absence(history: History, node: str) -> Evidence | None:
     if not moments:
         return None
     last = moments[-1]
-    resets = [it for it in history.node_ends(node) if it.at >= last.at and it.line.fields["event"] == "watchdog_reset"]
+    resets = [
+        moment
+        for moment in history.node_ends(node)
+        if moment.at >= last.at and moment.line.fields["event"] == "watchdog_reset"
+    ]
     found = find_failed_assumptions(history, node, last.at - JUST_BEFORE_S, history.end)
-    failures = [it for it in found if it.kind in {"power", "shutdown"}] or [it for it in found if it.kind == "silent"]
+    failures = [failure for failure in found if failure.kind in {"power", "shutdown"}] or [
+        failure for failure in found if failure.kind == "silent"
+    ]
     if resets:
         return evidence(
             resets[-1], f"the watchdog reset {node} {history.end - resets[-1].at:.1f} s ago, and it is not back"
@@ -129,11 +137,11 @@ def _explain_absence(history: History, node: str) -> Evidence | None:
 def _store_outages(history: History, nodes: Iterable[str]) -> Iterator[Evidence]:
     """Yield the nodes that the store does not answer at present; only one if it answers none of them."""
     for node in sorted(nodes):
-        moments = [it for daemon in ("lrm", "crm") for it in history.by_daemon.get((node, daemon), [])]
-        last = {it.line.request: it.line for it in sorted(moments, key=lambda it: it.at)}
+        moments = [moment for daemon in ("lrm", "crm") for moment in history.by_daemon.get((node, daemon), [])]
+        last = {moment.line.request: moment.line for moment in sorted(moments, key=lambda moment: moment.at)}
         if any(last[ask].answer("Unavailable") is not None for ask in ("Read", "Transact") if ask in last):
             found = find_failed_assumptions(history, node, history.end - LOOKBACK_S, history.end)
-            failed = [it for it in found if it.kind in {"store", "latency", "quorum"}][-1]
+            failed = [failure for failure in found if failure.kind in {"store", "latency", "quorum"}][-1]
             yield Evidence(failed.at, failed.text, failed.lines)
             if failed.kind == "quorum":
                 return
@@ -150,8 +158,12 @@ def _explain_lease(history: History, node: str, away: Collection[str]) -> Iterat
     kill = find_kill(events)
     if kill:
         yield describe_event(history, kill)
-    agreements = (it for peer in lock.peers for it in lease_answers(history, peer, node) if is_agreement(it))
-    agreed = history.last_before((it for it in agreements if it.line.node != node and it.at > renewed_at), inf)
+    agreements = (
+        moment for peer in lock.peers for moment in lease_answers(history, peer, node) if is_agreement(moment)
+    )
+    agreed = history.last_before(
+        (moment for moment in agreements if moment.line.node != node and moment.at > renewed_at), inf
+    )
     if "lease_extended" in events and not kill and node not in away:
         text = f"{node} keeps its services without the store, and none fails over, while its peers extend its lease"
         yield evidence(events["lease_extended"], text)
@@ -174,26 +186,30 @@ def _last_change(history: History, key: str) -> float:
     """Return when the document's last confirmed write happened; without the writer's trace, when it was first read."""
     if commits := history.commits(key):
         return commits[-1].at
-    reads = (it for it in history.moments if it.line.read_revision >= 0)
+    reads = (moment for moment in history.moments if moment.line.read_revision >= 0)
     value, _ = history.documents[key]
-    return next(it.at for it in reads if it.line.answer("Snapshot")["documents"].get(key, {}).get("value") == value)
+    return next(
+        moment.at for moment in reads if moment.line.answer("Snapshot")["documents"].get(key, {}).get("value") == value
+    )
 
 
 def _explain_no_master(history: History, away: Collection[str]) -> Iterator[Evidence]:
     """Yield why there is no working master, and what the CRMs do instead."""
     owner = history.document(MANAGER_LOCK_KEY).get("owner")
-    written = max(history.commits(MANAGER_LOCK_KEY), key=lambda it: it.at, default=None)
+    written = max(history.commits(MANAGER_LOCK_KEY), key=lambda moment: moment.at, default=None)
     if written and owner:
         late_s = history.end - written.at
         if late_s > silence_limit_s(history, written):
             yield evidence(written, f"{owner} is master, but has not renewed its lock for {late_s:.1f} s")
         return
-    crms = [it for node in history.nodes if node not in away and (it := _last_row(history, node, "crm"))]
-    if all(it.line.fields["to"] == "exited" for it in crms):
-        yield Evidence(history.end, "there is no master: all CRMs were stopped", tuple(it.line.place for it in crms))
+    crms = [moment for node in history.nodes if node not in away and (moment := _last_row(history, node, "crm"))]
+    if all(moment.line.fields["to"] == "exited" for moment in crms):
+        yield Evidence(
+            history.end, "there is no master: all CRMs were stopped", tuple(moment.line.place for moment in crms)
+        )
     else:
         yield Evidence(history.end, "there is no master, so no decisions are made")
-        yield from (_describe_daemon(it) for it in crms)
+        yield from (_describe_daemon(moment) for moment in crms)
 
 
 def _explain_disarm(history: History) -> Iterator[Evidence]:
@@ -208,8 +224,8 @@ def _explain_disarm(history: History) -> Iterator[Evidence]:
 def _last_row(history: History, node: str, daemon: str) -> TimedLine | None:
     """Return the last row of a daemon that explains its state."""
     rows = TABLES[daemon].by_id
-    moments = [it for it in history.by_daemon.get((node, daemon), []) if it.line.row in rows]
-    explanatory = (it for it in reversed(moments) if rows[it.line.row].why or it.line.fields["facts"])
+    moments = [moment for moment in history.by_daemon.get((node, daemon), []) if moment.line.row in rows]
+    explanatory = (moment for moment in reversed(moments) if rows[moment.line.row].why or moment.line.fields["facts"])
     return next(explanatory, moments[-1] if moments else None)
 
 
@@ -266,7 +282,7 @@ def _find_pending_after_start(
     node = probe.line.node
     last_seen = (evidence(probe, f"{sid} was last found running on {node}"),)
     has_rebooted = history.by_daemon[node, "lrm"][-1].line.boot != probe.line.boot
-    if has_rebooted or any(it.at >= probe.at for it in history.node_ends(node)):
+    if has_rebooted or any(moment.at >= probe.at for moment in history.node_ends(node)):
         return PendingService(sid, node, "ended with its node, and not started again yet", last_seen)
     if node in away:
         return PendingService(sid, node, "no longer monitored, and not recovered yet", last_seen)
@@ -292,7 +308,10 @@ def _describe_settled(history: History, sid: str) -> str:
 def _last_probe(history: History, sid: str, node: str) -> TimedLine | None:
     """Return the last check whether the service runs on the node."""
     moments = history.by_daemon.get((node, "lrm"), [])
-    return next((it for it in reversed(moments) if it.line.request == "Probe" and it.line.fields["sid"] == sid), None)
+    return next(
+        (moment for moment in reversed(moments) if moment.line.request == "Probe" and moment.line.fields["sid"] == sid),
+        None,
+    )
 
 
 def _explain_delay(history: History, sid: str, record: Mapping[str, Any]) -> Iterator[Evidence]:
@@ -311,7 +330,7 @@ def _explain_delay(history: History, sid: str, record: Mapping[str, Any]) -> Ite
     moments = history.by_daemon.get((node, "lrm"), [])
     if not moments:
         yield Evidence(history.end, f"there is no trace of the LRM of {node}")
-    rows = [it for it in moments if it.line.row and it.line.worker == (sid, record["request_id"])]
+    rows = [moment for moment in moments if moment.line.row and moment.line.worker == (sid, record["request_id"])]
     if rows and not TABLES["worker"].states_by_name[rows[-1].line.fields["to"]].final:
         state = lower_first(TABLES["worker"].states_by_name[rows[-1].line.fields["to"]].sentence)
         busy_s = history.end - rows[-1].at

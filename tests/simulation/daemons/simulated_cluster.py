@@ -69,7 +69,7 @@ def pause_former_master(row: str, **options: Any) -> None:
     master = cluster.get_daemon(cluster.operator.find_master(), "crm")
     sid, name = cluster.find_service_not_on(master.node.name)
     cluster.sim.power_off(name, "power")
-    cluster.on_row(f"{master.node.name}/crm", row, lambda it: cluster.sim.pause(it, 30))
+    cluster.on_row(f"{master.node.name}/crm", row, lambda crm: cluster.sim.pause(crm, 30))
     cluster.sim.schedule(20, lambda: cluster.sim.boot(name))
     cluster.sim.schedule(25, lambda: cluster.operator.give_command(f"relocate {sid} {name}"))
     cluster.wait_until(20, lambda: master.paused)

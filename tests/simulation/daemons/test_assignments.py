@@ -69,12 +69,12 @@ def test_idle_and_unclaimed_services_need_no_guarding(state: str) -> None:
 @given(st.lists(st.tuples(st.sampled_from(["n1", "n2"]), st.sampled_from(STATES), st.integers(0, 2)), max_size=4))
 def test_idle_node_has_no_active_services(records: list[tuple[str, str, int]]) -> None:
     """The LRM's table assumes it."""
-    it = node_duties(
+    duties = node_duties(
         *(record_on(node, state, generation=number) for node, state, number in records),
         lrm_status=LrmStatus("disarm", 1),
     )
-    assert not (it.is_idle() and it.has_active_services())
-    assert it.has_frozen_services() == any((node, state) == ("n1", "freeze") for node, state, _ in records)
+    assert not (duties.is_idle() and duties.has_active_services())
+    assert duties.has_frozen_services() == any((node, state) == ("n1", "freeze") for node, state, _ in records)
 
 
 @pytest.mark.parametrize("state", STATES)
@@ -105,9 +105,9 @@ def test_shutdown_policy_decides_whether_to_freeze(policy: str, asked: str, free
 
 
 def test_local_records_are_sorted() -> None:
-    it = node_duties(record_on("n1", "started"), record_on("n2", "started", target="n1"), record_on("n1", "error"))
-    assert [sid for sid, _ in it.local_records()] == ["proc:0", "proc:2"]
-    assert {sid for sid, _ in it.records()} == {"proc:0", "proc:1", "proc:2"}
+    duties = node_duties(record_on("n1", "started"), record_on("n2", "started", target="n1"), record_on("n1", "error"))
+    assert [sid for sid, _ in duties.local_records()] == ["proc:0", "proc:2"]
+    assert {sid for sid, _ in duties.records()} == {"proc:0", "proc:1", "proc:2"}
 
 
 @pytest.mark.parametrize("state", STATES)
@@ -126,9 +126,11 @@ def test_live_move_waits_until_the_target_is_guarded() -> None:
 
 
 def test_job_contains_placement_and_remaining_retries() -> None:
-    it = node_duties(record_on("n1", "started"))
-    it = NodeDuties(it.node, it.status, {"proc:0": Resource("n2", max_restart=2)}, it.lrm_status, it.settings)
-    job = it.make_job("proc:0", record_on("n1", "started"), executed=False, tries=3)
+    duties = node_duties(record_on("n1", "started"))
+    duties = NodeDuties(
+        duties.node, duties.status, {"proc:0": Resource("n2", max_restart=2)}, duties.lrm_status, duties.settings
+    )
+    job = duties.make_job("proc:0", record_on("n1", "started"), executed=False, tries=3)
     assert job is not None
     assert (job.here, job.retries_left) == (False, -1)
 
@@ -143,8 +145,8 @@ def test_executed_start_becomes_a_check(state: str) -> None:
 
 def test_unconfigured_service_has_no_job() -> None:
     assert node_duties().make_job("proc:9", record_on("n1", "started"), executed=False, tries=0) is None
-    it = node_duties(record_on("n1", "started"))
-    assert [*NodeDuties("n1", it.status, {}, it.lrm_status, it.settings).shutdown_jobs()] == []
+    duties = node_duties(record_on("n1", "started"))
+    assert [*NodeDuties("n1", duties.status, {}, duties.lrm_status, duties.settings).shutdown_jobs()] == []
 
 
 @pytest.mark.parametrize(
@@ -165,8 +167,8 @@ def test_started_and_stopped_services_are_monitored(state: str, outcome: str, ag
 
 
 def test_everything_here_is_stopped_for_a_shutdown() -> None:
-    it = node_duties(record_on("n1", "started"), record_on("n2", "started"), record_on("n1", "freeze"))
-    assert [(job.request_id, job.sid, job.state) for job in it.shutdown_jobs()] == [
+    duties = node_duties(record_on("n1", "started"), record_on("n2", "started"), record_on("n1", "freeze"))
+    assert [(job.request_id, job.sid, job.state) for job in duties.shutdown_jobs()] == [
         ("shutdown proc:0", "proc:0", "request_stop"),
         ("shutdown proc:2", "proc:2", "request_stop"),
     ]

@@ -36,7 +36,7 @@ def is_outage_survived(timing: Timing, duration_s: float, offset_s: float) -> bo
         sim.cut(name)
         sim.schedule(duration_s, partial(sim.heal, name))
     is_interrupted = sim.run(
-        duration_s + timing.failover_s, lambda: [it.running for it in sim.nodes.values()] != before
+        duration_s + timing.failover_s, lambda: [node.running for node in sim.nodes.values()] != before
     )
     return not is_interrupted and not cluster.operator.status.get("failures")
 

@@ -36,7 +36,7 @@ OTHER_DOCUMENTS: Mapping[str, JSON] = {
     "key-of-a-newer-version": "this is not JSON",
 }
 INVALID_VALUES: tuple[JSON, ...] = (None, "", "x", "\x00", -1, 2**70, 1.5, [], {}, True, ["x"], {"x": 1}, [[["x"]]])
-ALL_PROPERTIES = frozenset(it for it in vars(properties).values() if isinstance(it, PropertyDeclaration))
+ALL_PROPERTIES = frozenset(value for value in vars(properties).values() if isinstance(value, PropertyDeclaration))
 NEW_FIELD = "field of a newer version"
 json_values = st.sampled_from(INVALID_VALUES) | st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False) | st.text(max_size=5),
@@ -51,7 +51,9 @@ class _Checker(SafetyChecker):
     def read_records(self) -> Mapping[str, Any]:
         status = self.sim.store[STATUS].value
         records = status.get("services") if isinstance(status, dict) else None
-        return {sid: it for sid, it in (records.items() if isinstance(records, dict) else ()) if _is_record(it)}
+        return {
+            sid: record for sid, record in (records.items() if isinstance(records, dict) else ()) if _is_record(record)
+        }
 
     def on_commit(self, process: Process | None, writes: Mapping[str, JSON], lock: JSON, token: Any) -> None:
         if process is not None:
@@ -146,7 +148,7 @@ def test_invalid_document_is_reported_once_per_daemon_and_does_not_speed_up_roun
     cluster.damage(key, (), "x")
     lock = cluster.sim.store[agent_lock_key("n1")].value
     cluster.sim.run(20)
-    reports = [it["actor"] for it in cluster.sim.events.entries if it["event"] == "document_error"]
+    reports = [entry["actor"] for entry in cluster.sim.events.entries if entry["event"] == "document_error"]
     assert sorted(reports) == [f"n{node}/{daemon}" for node in (1, 2, 3) for daemon in ("crm", "lrm")]
     assert cluster.sim.store[agent_lock_key("n1")].value["renewals"] - lock["renewals"] <= 25
     cluster.assert_unharmed()
@@ -291,5 +293,5 @@ def test_missed_renewal_kills_nothing_while_a_required_document_is_invalid() -> 
         sim.run(duration_s)
     sim.write(RESOURCES, resources)
     sim.run(10)
-    assert not [it for it in sim.events.entries if it["event"] in {"services_killed", "kill_failed"}]
+    assert not [entry for entry in sim.events.entries if entry["event"] in {"services_killed", "kill_failed"}]
     assert cluster.operator.is_running(*SIDS)

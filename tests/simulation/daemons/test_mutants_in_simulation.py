@@ -140,8 +140,8 @@ def test_targeted_run_repeats_the_seed_up_to_the_target_point() -> None:
         partial(targeted_faults.TargetedFaultInjector, target=target, variation=1),
     )
     runs = [
-        FaultRun(target.seed, SMALL_CLUSTER, target.at_s - 6.0, make_injector=it).run(converge=False)
-        for it in injectors
+        FaultRun(target.seed, SMALL_CLUSTER, target.at_s - 6.0, make_injector=injector).run(converge=False)
+        for injector in injectors
     ]
     logs = [re.sub("#[0-9]+", "", run.format_log(600)) for run in runs]
     assert logs[0] == logs[1]

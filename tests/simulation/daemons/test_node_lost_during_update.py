@@ -21,7 +21,7 @@ class LostDuringUpdate(SimulatedCluster):
         self.sim.power_off("n1", "power")
 
     def read_refusals(self) -> list[str]:
-        return [it["reason"] for it in self.operator.status.get("refusals", [])]
+        return [refusal["reason"] for refusal in self.operator.status.get("refusals", [])]
 
 
 def test_recovery_waits_until_an_operator_confirms_that_the_node_is_off() -> None:

@@ -217,7 +217,9 @@ def test_restarts_among_faults(seed: int) -> None:
     run = FaultRun(seed, fault_kinds=("crash", "kill", "stuck", "relocate"), make_injector=RestartInjector)
     run.run()
     operator = run.injector.operator
-    requested = {sid: it.restart_version for sid, it in operator.resources.items() if it.restart_version}
+    requested = {
+        sid: resource.restart_version for sid, resource in operator.resources.items() if resource.restart_version
+    }
 
     def started_versions() -> dict[str, int]:
         lrms = {node: run.sim.store[lrm_key(node)].value for node in run.sim.nodes}
@@ -405,7 +407,7 @@ def test_weakened_variant_fails_as_documented(variant: WeakenedVariant) -> None:
 @pytest.mark.slow
 def test_pve_tables_fail_as_documented() -> None:
     runs = [find_failure(FaultRun(seed, assign_round_robin(4, 3), 60.0, **PROFILES["pve"])) for seed in range(40)]
-    found = Counter(it.name for it in runs if it)
+    found = Counter(failure.name for failure in runs if failure)
     assert set(found) == {"Converges", "ServicesGuarded", "OneMaster"}
     counts = ", ".join(f"{number} by `{name}`" for name, number in sorted(found.items()))
     assert f"of the seeds 0 to 39, {found.total()} fail: {counts}." in " ".join(PAGE.split())
@@ -420,7 +422,7 @@ def test_failing_seed_is_shrunk_to_the_faults_that_matter() -> None:
         assert found
         minimal, _ = shrink(lambda keep: FaultRun(seed, fault_kinds=variant.fault_kinds, keep=keep, **options), found)
         repeated = find_failure(
-            FaultRun(seed, fault_kinds=variant.fault_kinds, keep=[it.name for it in minimal.faults], **options)
+            FaultRun(seed, fault_kinds=variant.fault_kinds, keep=[fault.name for fault in minimal.faults], **options)
         )
     assert (minimal.name, len(minimal.faults)) == (found.name, 2)
     assert len(found.faults) > 2

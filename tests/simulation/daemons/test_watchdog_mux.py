@@ -221,7 +221,7 @@ def test_deadline_that_passed_between_two_multiplexers_is_final() -> None:
 def test_deadlines_are_saved_before_they_are_confirmed() -> None:
     answers = {Receive: Message(1, "open", 9.0), Clock: 1.0, OpenHardware: True}
     _, asked = drive(WatchdogMux(TIMING).run_round(), lambda request: answers.get(type(request)))
-    saved, confirmed = (asked.index(it) for it in (SaveDeadlines({1: 9.0}), accept_reply()))
+    saved, confirmed = (asked.index(request) for request in (SaveDeadlines({1: 9.0}), accept_reply()))
     assert saved < confirmed
 
 

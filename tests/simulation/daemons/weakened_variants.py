@@ -165,7 +165,7 @@ RECOVER_WITHOUT_FENCE = service.SERVICE.replace_rows(
 RETRY_WITH_SAME_REQUEST_ID = service.SERVICE.replace_rows(
     {
         row: service.SERVICE.copy_row(
-            row, do=tuple(it for it in service.SERVICE.by_id[row].do if it != service.NEW_REQUEST_ID)
+            row, do=tuple(action for action in service.SERVICE.by_id[row].do if action != service.NEW_REQUEST_ID)
         )
         for row in ("service.started.retry", "service.started.found_down")
     }
@@ -318,7 +318,7 @@ class AnyAgreementExtension(LeaseExtension):
     """Counts agreements to earlier requests."""
 
     def record(self, agreements: Iterable[LeaseMessage]) -> None:
-        super().record(LeaseMessage(it.node, self._number) for it in agreements)
+        super().record(LeaseMessage(message.node, self._number) for message in agreements)
 
 
 def make_lrm_type(extension: type[LeaseExtension]) -> type[Lrm]:

@@ -118,8 +118,10 @@ class ServicesOnlyLrm(Lrm):
     table = LRM
 
     def _read_duties(self, snapshot: Snapshot) -> NodeDuties:
-        it = super()._read_duties(snapshot)
-        return ServicesOnlyDuties(it.node, it.status, it.resources, it.lrm_status, it.settings, it.guarding_nodes)
+        duties = super()._read_duties(snapshot)
+        return ServicesOnlyDuties(
+            duties.node, duties.status, duties.resources, duties.lrm_status, duties.settings, duties.guarding_nodes
+        )
 
 
 class WaitingLrm(Lrm):
@@ -128,9 +130,10 @@ class WaitingLrm(Lrm):
     table = LRM
 
     def _read_duties(self, snapshot: Snapshot) -> NodeDuties:
-        it = super()._read_duties(snapshot)
+        duties = super()._read_duties(snapshot)
         return replace(
-            it, guarding_nodes=frozenset(node for node in it.guarding_nodes if read_mode(snapshot, node) == "active")
+            duties,
+            guarding_nodes=frozenset(node for node in duties.guarding_nodes if read_mode(snapshot, node) == "active"),
         )
 
 

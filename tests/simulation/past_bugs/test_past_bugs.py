@@ -29,12 +29,12 @@ def test_faulty_variant_fails(bug: PastBug) -> None:
 def test_bug_is_documented(bug: PastBug) -> None:
     line = next(line for line in PAGE.splitlines() if line.startswith(f"| {bug.name} |"))
     missing = [
-        it
-        for it in (bug.project, *bug.reports, bug.summary, f"`{bug.broken_property}`", bug.describe())
-        if it not in line
+        part
+        for part in (bug.project, *bug.reports, bug.summary, f"`{bug.broken_property}`", bug.describe())
+        if part not in line
     ]
     assert missing == []
-    assert all(it.startswith("https://") for it in bug.reports), "each bug has a public report"
+    assert all(report.startswith("https://") for report in bug.reports), "each bug has a public report"
 
 
 def test_lock_that_expires_before_the_watchdog_is_refused() -> None:

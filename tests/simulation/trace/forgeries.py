@@ -80,7 +80,7 @@ def toggle_fact(lines: list[TraceLine], at: int) -> bool:
     fact = used[at % len(used)]
     line["facts"] = sorted({*line["facts"]} ^ {fact})
     # The multiplexer's trace omits routine requests and cannot be replayed, so only facts that select the row count.
-    row = TABLES[line["row"].partition(".")[0]].find_row(line["from"], lambda it: it.name in line["facts"])
+    row = TABLES[line["row"].partition(".")[0]].find_row(line["from"], lambda fact: fact.name in line["facts"])
     return bool(line["daemon"] != "watchdog" or row.id != line["row"])
 
 

@@ -28,7 +28,7 @@ from tests.simulation.daemons.weakened_variants import VARIANTS, BlindFencingCrm
 from tests.simulation.simulator.make_scenario import make_scenario
 from tests.simulation.trace.forgeries import FORGERIES, TraceFiles, TraceLine, find_checked_lines, load, simulate, write
 
-ALL_PROPERTIES = frozenset(it for it in vars(properties).values() if isinstance(it, PropertyDeclaration))
+ALL_PROPERTIES = frozenset(value for value in vars(properties).values() if isinstance(value, PropertyDeclaration))
 
 
 def find_problems(*paths: Path) -> list[str]:
@@ -89,7 +89,7 @@ def test_clocks_are_aligned_by_the_store(tmp_path: Path) -> None:
 def test_boots_of_a_node_do_not_overlap(seed: int, traces_of_simulated_runs: list[tuple[Simulator, Traces]]) -> None:
     """Neither in the order nor on the common clock, even if a node's clock is unknown while it is cut off."""
     sim = FaultRun(seed, assign_round_robin(4, 3), duration_s=60.0).run()
-    (traces,) = (traces for it, traces in traces_of_simulated_runs if it is sim)
+    (traces,) = (traces for recorded, traces in traces_of_simulated_runs if recorded is sim)
     ended, now = set(), dict.fromkeys(sim.nodes, 0.0)
     for moment in merge_traces(traces).moments:
         line = moment.line
@@ -141,7 +141,7 @@ def test_forgery_is_detected(
     forged = tmp_path / lines[0]["node"] / path.name
     forged.parent.mkdir(exist_ok=True)
     write(forged, lines)
-    others = [it for it in valid_traces if it != path] if kind == "change_revision" else []
+    others = [other for other in valid_traces if other != path] if kind == "change_revision" else []
     found = check([forged, *others]).problems
     assert found, (path.name, at, valid_traces[path][at])
     assert any(line.startswith(str(forged)) for problem in found for line in problem.lines)
@@ -173,8 +173,8 @@ WEAKENED_RUNS = [
 
 @pytest.mark.parametrize(
     ("variant", "seed", "violated"),
-    [pytest.param(*it, marks=pytest.mark.slow) if number % 2 else it for number, it in enumerate(WEAKENED_RUNS)],
-    ids=lambda it: getattr(it, "name", ""),
+    [pytest.param(*case, marks=pytest.mark.slow) if number % 2 else case for number, case in enumerate(WEAKENED_RUNS)],
+    ids=lambda value: getattr(value, "name", ""),
 )
 def test_weakened_protocol_violates_a_safety_property(
     variant: WeakenedVariant, seed: int, violated: str, tmp_path: Path
@@ -231,7 +231,7 @@ def test_forged_violation_is_detected(
     path = next(
         path
         for path, lines in valid_traces.items()
-        if path.name == "lrm.jsonl" and any(it.get("request") == "Spawn" for it in lines)
+        if path.name == "lrm.jsonl" and any(line.get("request") == "Spawn" for line in lines)
     )
     lines = deepcopy(valid_traces[path])
     change(lines)

@@ -45,16 +45,18 @@ def requests(lines: list[TraceLine], kind: str) -> list[TraceLine]:
 
 def drop_agreement(lines: list[TraceLine], at: int) -> None:
     for line in requests(lines[:at], "CollectAgreements"):
-        line["answer"] = [it for it in line["answer"] if it["node"] != "n1"]
+        line["answer"] = [entry for entry in line["answer"] if entry["node"] != "n1"]
 
 
 def outdate_agreements(lines: list[TraceLine], at: int) -> None:
     for line in requests(lines[at:], "CollectAgreements"):
-        line["answer"] = [{**it, "number": it["number"] - 1} for it in line["answer"]]
+        line["answer"] = [{**entry, "number": entry["number"] - 1} for entry in line["answer"]]
 
 
 def list_peer_in_unanswered_request(lines: list[TraceLine], at: int) -> None:
-    [it for it in requests(lines[:at], "Transact") if LOCK in it["writes"]][-1]["writes"][LOCK]["peers"].append("n4")
+    [entry for entry in requests(lines[:at], "Transact") if LOCK in entry["writes"]][-1]["writes"][LOCK][
+        "peers"
+    ].append("n4")
 
 
 def postpone_deadline(lines: list[TraceLine], at: int) -> None:
@@ -83,7 +85,7 @@ def unlist_master_with_report(peer: str, age: int) -> Forgery:
 
 def report_early(lines: list[TraceLine], at: int) -> None:
     revision = requests(lines[at:], "Transact")[0]["checks"][LOCK]
-    early = [it for it in requests(lines, "Transact") if it["t"] < lines[at]["t"] - 1.0][-1]
+    early = [entry for entry in requests(lines, "Transact") if entry["t"] < lines[at]["t"] - 1.0][-1]
     early["writes"][expiry_key(early["node"])] = {"n2": revision}
 
 
@@ -105,7 +107,9 @@ def resume_with_later_deadline(lines: list[TraceLine], at: int) -> None:
 
 def find_violations(traces: TraceFiles, row: str, forge: Forgery, directory: Path) -> list[tuple[str, str]]:
     """Forge the file in which the row fires, and return the names and texts of its problems."""
-    path, at = next((path, n) for path, lines in traces.items() for n, it in enumerate(lines) if it.get("row") == row)
+    path, at = next(
+        (path, n) for path, lines in traces.items() for n, entry in enumerate(lines) if entry.get("row") == row
+    )
     lines = deepcopy(traces[path])
     forge(lines, at)
     write(directory / path.name, lines)

@@ -89,8 +89,10 @@ def test_runs_with_faults_follow_the_specification(
         FaultRun(seed, assign_round_robin(4, 3), duration_s=60.0).run()
     merged = [(traces, merge_traces(traces)) for _, traces in traces_of_simulated_runs]
     found = [to_spec_trace(traces, order, sid) for traces, order in merged for sid in find_services(order)]
-    reached = count_matched_events(found[0].nodes, [(it.home, [step.fields() for step in it.steps]) for it in found])
-    refused = [it.steps[steps] for it, steps in zip(found, reached, strict=True) if steps < len(it.steps)]
+    reached = count_matched_events(
+        found[0].nodes, [(trace.home, [step.fields() for step in trace.steps]) for trace in found]
+    )
+    refused = [trace.steps[steps] for trace, steps in zip(found, reached, strict=True) if steps < len(trace.steps)]
     assert refused == []
     assert sum(reached) > 400 * len(seeds)
 
@@ -132,7 +134,7 @@ def test_outage_follows_the_specification(tmp_path: Path) -> None:
     events = [step.fields() for step in trace.steps]
     left_out = [find_step(trace, action) for action in ("end_orphans", "agree", "kill")]
     variants = [events, *(events[:at] + events[at + 1 :] for at in left_out)]
-    complete, *forged = count_matched_events(trace.nodes, [(trace.home, it) for it in variants])
+    complete, *forged = count_matched_events(trace.nodes, [(trace.home, variant) for variant in variants])
     assert (complete, trace.end) == (len(events), "")
     assert all(at <= steps < len(events) - 1 for at, steps in zip(left_out, forged, strict=True))
 
