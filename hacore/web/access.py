@@ -28,7 +28,7 @@ class Access:
 
     def find_refusal(self, client: str, path: str, headers: Mapping[str, str]) -> tuple[HTTPStatus, str] | None:
         """Return the status and the reason with which a request is refused; None if it is allowed."""
-        if self.proxies and not any(ip_address(client) in it for it in self.proxies):
+        if self.proxies and not any(ip_address(client) in proxy for proxy in self.proxies):
             return HTTPStatus.FORBIDDEN, "only the proxy may connect; see --proxy in `hacore web --help`"
         if not (self.has_tls and self.password) and not self._is_own_host(headers.get("host", "")):
             return HTTPStatus.MISDIRECTED_REQUEST, "unknown host name; run `hacore web` with --host NAME"

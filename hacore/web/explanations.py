@@ -33,7 +33,7 @@ def load_around(summary: TraceSummary, event: Event, *, with_sequel: bool = True
 
 def covers(answer: Answer, at: float) -> bool:
     """Whether a time lies within the course of events of an answer."""
-    times = [answer.at, *(it.at for it in answer.then)]
+    times = [answer.at, *(sentence.at for sentence in answer.then)]
     return min(times) - EMIT_DELAY_S <= at <= max(times) + EMIT_DELAY_S
 
 
@@ -57,8 +57,8 @@ def explain_event(summary: TraceSummary, event: Event) -> dict[str, Any]:
     except NotInTraceError:  # the service was removed
         sid, answer = "", explain_pending(history)
     subject = event.about.get("sid") or event.about.get("node")
-    decisions = describe_decisions([it for it in history.changes if it.subject == subject][-1:])
-    then = tuple(sorted(dict.fromkeys((*answer.then, *decisions)), key=lambda it: it.at))
+    decisions = describe_decisions([change for change in history.changes if change.subject == subject][-1:])
+    then = tuple(sorted(dict.fromkeys((*answer.then, *decisions)), key=lambda sentence: sentence.at))
     return _report(f"waiting {sid}", replace(answer, short=f"At that moment, {answer.short}", then=then))
 
 
@@ -76,8 +76,8 @@ def _find_answers(history: History, event: Event) -> Iterator[tuple[str, Answer]
         with suppress(NotInTraceError):
             yield f"outage {node}", explain_outage(history, node)
     if sid:
-        yield from ((f"moved {sid}", it) for it in explain_all_moves(history, sid))
-    yield from ((f"fenced {node}", it) for it in explain_all_fencings(history, node))
+        yield from ((f"moved {sid}", answer) for answer in explain_all_moves(history, sid))
+    yield from ((f"fenced {node}", answer) for answer in explain_all_fencings(history, node))
 
 
 def _report(question: str, answer: Answer) -> dict[str, Any]:

@@ -63,9 +63,11 @@ class StatusTracker:
         document = snapshot["documents"].get(STATUS) if snapshot else None
         if not document or document["revision"] <= self.revision:
             return []
-        before = {it.key: it for it in self._machines()}
+        before = {machine.key: machine for machine in self._machines()}
         self.revision, self.status = document["revision"], valid_value(STATUS, document["value"]) or {}
-        return [(before.get(it.key), it) for it in self._machines() if before.get(it.key) != it]
+        return [
+            (before.get(machine.key), machine) for machine in self._machines() if before.get(machine.key) != machine
+        ]
 
     def _machines(self) -> Iterator[Machine]:
         yield from (Machine("node", node, state, node) for node, state in self.status.get("nodes", {}).items())
@@ -77,8 +79,8 @@ class StatusTracker:
 def load_diagrams() -> Diagrams:
     """Return the drawings in ``diagrams/`` of a checkout, or their installed copies; so nodes need no Graphviz."""
     paths = list(Path(__file__).parents[2].glob("diagrams/*.svg"))
-    paths = paths or [Path(it.locate()) for it in metadata.files("hacore") or () if it.match("diagrams/*.svg")]
-    sources = {name: [it.read_text("utf-8") for it in paths if it.name.startswith(f"{name}.")] for name in TABLES}
+    paths = paths or [Path(file.locate()) for file in metadata.files("hacore") or () if file.match("diagrams/*.svg")]
+    sources = {name: [path.read_text("utf-8") for path in paths if path.name.startswith(f"{name}.")] for name in TABLES}
     return Diagrams(TABLES, sources)
 
 

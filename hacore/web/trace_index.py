@@ -136,8 +136,8 @@ class TraceSummary:
         recent_s = time_of_day_s() - 2 * self.timing.offline_s
         return {
             "nodes": sorted(self.boots),
-            "events": [self.report_event(it) for it in self.events],
-            "machines": [{**asdict(it), "is_current": seen_s > recent_s} for it, seen_s in self.machines],
+            "events": [self.report_event(event) for event in self.events],
+            "machines": [{**asdict(machine), "is_current": seen_s > recent_s} for machine, seen_s in self.machines],
         }
 
     def report_event(self, event: Event) -> dict[str, Any]:
@@ -191,17 +191,17 @@ class TraceIndex:
         return self._summarise(list(files.values()))
 
     def _summarise(self, files: Sequence[_FileIndex]) -> TraceSummary:
-        daemons = [it for it in files if it.node]
-        boots = {it.node: it.boot for it in daemons}
-        boot_times_s = {boot: at_s for it in daemons for boot, at_s in it.boot_times_s.items()}
+        daemons = [file for file in files if file.node]
+        boots = {file.node: file.boot for file in daemons}
+        boot_times_s = {boot: at_s for file in daemons for boot, at_s in file.boot_times_s.items()}
         boot_times_s[boot_id()] = time_of_day_s() - now_s()  # also if no heartbeat has been written yet
         summary = TraceSummary(self._places, boots, boot_times_s, daemons[-1].timing if daemons else Timing())
-        seen_s = {(it.node, it.daemon): summary.date_s(it.node, it.boot, it.last_t) for it in daemons}
+        seen_s = {(file.node, file.daemon): summary.date_s(file.node, file.boot, file.last_t) for file in daemons}
         machines = {  # an idle multiplexer writes no lines, so those of its LRM count
-            key: (machine, seen_s.get((it.node, "crm" if it.daemon == "crm" else "lrm"), 0.0))
-            for it in daemons
-            for key, machine in it.machines.items()
+            key: (machine, seen_s.get((file.node, "crm" if file.daemon == "crm" else "lrm"), 0.0))
+            for file in daemons
+            for key, machine in file.machines.items()
         }
-        events = [event for it in files for event in it.events if event.decided_by not in boots]
+        events = [event for file in files for event in file.events if event.decided_by not in boots]
         newest = sorted(events, key=summary.event_date_s)[::-1][:MAX_EVENTS]
         return replace(summary, events=newest, machines=list(machines.values()))

@@ -73,7 +73,7 @@ def host(
 
 
 def findings_at(result: Result, level: str) -> set[str]:
-    return {it["subject"] for it in json.loads(result.stdout) if it["level"] == level}
+    return {finding["subject"] for finding in json.loads(result.stdout) if finding["level"] == level}
 
 
 def test_healthy_machine_passes(host: HealthyHost) -> None:
@@ -101,21 +101,21 @@ def test_healthy_machine_passes(host: HealthyHost) -> None:
 
 
 ERROR_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
-    "invalid config": ("config", lambda it: it.write("nod = 1\n")),
-    "no node name": ("config", lambda it: it.write("")),
-    "world-writable state": ("state", lambda it: (it.path / "state").chmod(0o777)),
-    "readable state": ("state", lambda it: (it.path / "state").chmod(0o755)),
-    "not a member": ("store", lambda it: it.cluster.put(MEMBERS, ["node2"])),
-    "no cluster": ("store", lambda it: it.cluster.put(MEMBERS, None)),
-    "unsafe timing": ("timing", lambda it: it.cluster.put(SETTINGS, {"timing": {"lock_ttl_s": 1}})),
-    "slow store": ("latency", lambda it: it.set_write_latency(0.31)),
-    "no watchdog": ("watchdog", lambda it: it.watchdog.update(problem="there is no watchdog")),
-    "emulated watchdog": ("watchdog", lambda it: it.watchdog.update(uses=None)),
-    "coarse clock": ("clock", lambda it: (it.path / "clock").write_text("jiffies\n")),
-    "service enabled in systemd": ("service", lambda it: it.program_outputs.update(web="enabled")),
-    "group without members": ("service", lambda it: it.cluster.put("resources", {"group:a": {"node": "node1"}})),
-    "world-writable config": ("config", lambda it: (it.directory / CONFIG_NAME).chmod(0o666)),
-    "fence device without status": ("fencing", lambda it: it.program_outputs.update(power="?")),
+    "invalid config": ("config", lambda host: host.write("nod = 1\n")),
+    "no node name": ("config", lambda host: host.write("")),
+    "world-writable state": ("state", lambda host: (host.path / "state").chmod(0o777)),
+    "readable state": ("state", lambda host: (host.path / "state").chmod(0o755)),
+    "not a member": ("store", lambda host: host.cluster.put(MEMBERS, ["node2"])),
+    "no cluster": ("store", lambda host: host.cluster.put(MEMBERS, None)),
+    "unsafe timing": ("timing", lambda host: host.cluster.put(SETTINGS, {"timing": {"lock_ttl_s": 1}})),
+    "slow store": ("latency", lambda host: host.set_write_latency(0.31)),
+    "no watchdog": ("watchdog", lambda host: host.watchdog.update(problem="there is no watchdog")),
+    "emulated watchdog": ("watchdog", lambda host: host.watchdog.update(uses=None)),
+    "coarse clock": ("clock", lambda host: (host.path / "clock").write_text("jiffies\n")),
+    "service enabled in systemd": ("service", lambda host: host.program_outputs.update(web="enabled")),
+    "group without members": ("service", lambda host: host.cluster.put("resources", {"group:a": {"node": "node1"}})),
+    "world-writable config": ("config", lambda host: (host.directory / CONFIG_NAME).chmod(0o666)),
+    "fence device without status": ("fencing", lambda host: host.program_outputs.update(power="?")),
 }
 
 
@@ -126,7 +126,7 @@ def test_each_problem_is_an_error(host: HealthyHost, case: str) -> None:
     apply(host)
     result = host.run_doctor("--json")
     assert (result.exit_code, findings_at(result, "fail")) == (1, {subject})
-    assert all(it["fix"] for it in json.loads(result.stdout) if it["level"] != "ok")
+    assert all(finding["fix"] for finding in json.loads(result.stdout) if finding["level"] != "ok")
 
 
 INSECURE_ETCD = """
@@ -150,7 +150,7 @@ def test_insecure_settings_fail_unless_accepted(host: HealthyHost, login: str, r
     (host.directory / "password").chmod(0o644)
     risks = {"plain-http", "no-authentication", "readable-files"}
     for accepted, failures in ((risks - {risk}, {subject, "store"}), (risks, {"store"})):
-        host.write(INSECURE_ETCD.format(accepted=", ".join(f'"{it}"' for it in accepted), login=login))
+        host.write(INSECURE_ETCD.format(accepted=", ".join(f'"{name}"' for name in accepted), login=login))
         result = host.run_doctor("--json")
         assert findings_at(result, "fail") == failures, "and no store answers"
     assert "accepted in hacore.toml" in result.stdout
@@ -175,28 +175,31 @@ def test_certificate_expiry(host: HealthyHost, age_days: int, level: str) -> Non
 
 
 WARNING_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
-    "store near the limit": ("latency", lambda it: it.set_write_latency(0.15)),
-    "untested watchdog": ("watchdog", lambda it: it.watchdog.update(tested=None)),
-    "softdog": ("watchdog", lambda it: it.watchdog.update(warning="softdog is not a hardware watchdog")),
-    "unit disabled": ("unit", lambda it: it.program_outputs.update(hacore="UnitFileState=disabled")),
-    "no unit": ("unit", lambda it: it.program_outputs.update(hacore="UnitFileState=")),
+    "store near the limit": ("latency", lambda host: host.set_write_latency(0.15)),
+    "untested watchdog": ("watchdog", lambda host: host.watchdog.update(tested=None)),
+    "softdog": ("watchdog", lambda host: host.watchdog.update(warning="softdog is not a hardware watchdog")),
+    "unit disabled": ("unit", lambda host: host.program_outputs.update(hacore="UnitFileState=disabled")),
+    "no unit": ("unit", lambda host: host.program_outputs.update(hacore="UnitFileState=")),
     "unit not reloaded": (
         "unit",
-        lambda it: it.program_outputs.update(hacore="UnitFileState=enabled\nNeedDaemonReload=yes"),
+        lambda host: host.program_outputs.update(hacore="UnitFileState=enabled\nNeedDaemonReload=yes"),
     ),
     "unit without delegation": (
         "unit",
-        lambda it: it.program_outputs.update(hacore="UnitFileState=enabled\nDelegate=no"),
+        lambda host: host.program_outputs.update(hacore="UnitFileState=enabled\nDelegate=no"),
     ),
-    "chronyd changes the clock's rate": ("clock", lambda it: (it.path / "chrony.conf").write_text("makestep 1 3\n")),
+    "chronyd changes the clock's rate": (
+        "clock",
+        lambda host: (host.path / "chrony.conf").write_text("makestep 1 3\n"),
+    ),
     "no control groups": (
         "groups",
-        lambda it: it.patch.setattr(control_group, "unavailable_reason", lambda _: "not mounted"),
+        lambda host: host.patch.setattr(control_group, "unavailable_reason", lambda _: "not mounted"),
     ),
-    "needrestart may restart it": ("unit", lambda it: (it.path / "needrestart").mkdir()),
+    "needrestart may restart it": ("unit", lambda host: (host.path / "needrestart").mkdir()),
     "old version running": (
         "version",
-        lambda it: it.program_outputs.update(hacore="UnitFileState=enabled\nStatusText=hacore 0.0 runs it."),
+        lambda host: host.program_outputs.update(hacore="UnitFileState=enabled\nStatusText=hacore 0.0 runs it."),
     ),
 }
 

@@ -181,7 +181,7 @@ def test_many_requests_read_the_store_once(monkeypatch: pytest.MonkeyPatch, fail
             server.cancel()
         return answers
 
-    assert all(it.endswith(b"\r\n\r\n" + answer) for it in asyncio.run(flood()))
+    assert all(response.endswith(b"\r\n\r\n" + answer) for response in asyncio.run(flood()))
     assert len(readings) == 1
 
 

@@ -62,7 +62,9 @@ def healthy(populated_cluster: FakeCluster) -> dict[str, str]:
 def make_case(series: Mapping[str, str], query: str, *expected_labels: str) -> dict[str, object]:
     """Return a test for promtool: after 40 minutes of these series, the query returns 1 for exactly these labels."""
     named = {name: name.replace("{", '{job="hacore",') if "{" in name else name + '{job="hacore"}' for name in series}
-    inputs = [{"series": named[name], "values": f"{it}{'' if '+' in it else '+0'}x40"} for name, it in series.items()]
+    inputs = [
+        {"series": named[name], "values": f"{value}{'' if '+' in value else '+0'}x40"} for name, value in series.items()
+    ]
     samples = [{"labels": labels, "value": 1} for labels in expected_labels]
     test = {"expr": query, "eval_time": "40m", "exp_samples": samples}
     return {"interval": "1m", "input_series": inputs, "promql_expr_test": [test]}
@@ -79,14 +81,16 @@ def run_promtool(directory: Path, cases: list[dict[str, object]]) -> None:
 def test_each_fault_raises_its_alert_and_no_other(healthy: dict[str, str], tmp_path: Path) -> None:
     assert {alert for alert, _, _ in FAULTS} == set(re.findall(r"alert: Hacore(\w+)", ALERTS.read_text()))
     firing = 'count by (alertname) (ALERTS{alertstate="firing"})'
-    cases = [make_case(healthy | {name: it}, firing, f'{{alertname="Hacore{alert}"}}') for alert, name, it in FAULTS]
+    cases = [
+        make_case(healthy | {name: value}, firing, f'{{alertname="Hacore{alert}"}}') for alert, name, value in FAULTS
+    ]
     run_promtool(tmp_path, [make_case(healthy, firing), *cases])
 
 
 @needs("promtool")
 def test_each_panel_has_data(healthy: dict[str, str], tmp_path: Path) -> None:
     panels = json.loads(DASHBOARD.read_text().replace("$job", "hacore"))["panels"]
-    run_promtool(tmp_path, [make_case(healthy, f"group({it['targets'][0]['expr']})", "{}") for it in panels])
+    run_promtool(tmp_path, [make_case(healthy, f"group({panel['targets'][0]['expr']})", "{}") for panel in panels])
 
 
 def test_only_existing_metrics_are_used() -> None:

@@ -263,8 +263,8 @@ def test_disarmed_cluster(busy_cluster: FakeCluster) -> None:
     busy_cluster.put(STATUS, {**status, "disarm": {"mode": "ignore", "state": "disarming"}})
     report = busy_cluster.run_json("status")
     assert report["disarm"] == {"mode": "ignore", "state": "disarming"}
-    assert any(it.startswith("the cluster is disarming: no service is") for it in report["warnings"])
-    assert not any("frozen" in it for it in report["warnings"])
+    assert any(text.startswith("the cluster is disarming: no service is") for text in report["warnings"])
+    assert not any("frozen" in text for text in report["warnings"])
     assert "disarm  disarming, mode ignore" in busy_cluster.run_ok("status").splitlines()
 
 
@@ -273,7 +273,7 @@ def test_local_cluster_power_states(busy_cluster: FakeCluster, monkeypatch: pyte
     monkeypatch.setattr("hacore.local.cluster.call_cluster", lambda *_, **__: {"nodes": machines})
     report = busy_cluster.run_json("status")
     assert report["local_cluster"] == {"power": {"node1": "on", "node2": "off", "node3": "off"}}
-    assert not any("local cluster" in it for it in report["warnings"])
+    assert not any("local cluster" in text for text in report["warnings"])
     assert "local   running, off: node2, node3" in busy_cluster.run_ok("status").splitlines()
 
 
