@@ -32,9 +32,9 @@ from hacore.documents.schema import RESOURCES, Resource, status_of
 from hacore.drivers.stores import Store
 from hacore.drivers.stores.etcd import EtcdStore
 from hacore.local.cluster import LocalClusterError, call_cluster
-from tests.system.drivers.pmxcfs_cluster import NODES, pmxcfs_cluster
-from tests.system.etcd.member import one_member, wait_for_answer
-from tests.system.runtime.process_cluster import MAX_WAIT_S, ROOT, hacore_command, kill_processes
+from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT, hacore_command, kill_processes
+from tests.support.etcd.member import one_member, wait_for_answer
+from tests.support.pmxcfs.pmxcfs_cluster import NODES, pmxcfs_cluster
 
 MAX_START_S = 300.0
 SETTLE_S = 15.0

@@ -26,9 +26,9 @@ from pathlib import Path
 from statistics import median
 
 from tests.support.bmc import attach_bmcs
-from tests.system.cluster import outages
-from tests.system.cluster.namespace_cluster import ELECTION_TIMEOUT_MS, NamespaceCluster
-from tests.system.runtime.process_cluster import ROOT
+from tests.support.clusters import outages
+from tests.support.clusters.namespace_cluster import ELECTION_TIMEOUT_MS, NamespaceCluster
+from tests.support.clusters.process_cluster import ROOT
 
 FAULTS = ("unplug", "suspend", "kill_node", "power_off")
 

@@ -10,8 +10,8 @@ from functools import partial
 from importlib import import_module
 from typing import Any
 
+from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.needs import needs
-from tests.system.runtime.process_cluster import ProcessCluster
 
 USER, PASSWORD = "admin", "correct horse"
 needs_ipmi = needs("fence_ipmilan", "ipmitool", python="pyghmi")

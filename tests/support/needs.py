@@ -26,7 +26,9 @@ def can_make_namespaces() -> bool:
 def needs(*requirements: str, python: str = "", namespaces: bool = False) -> pytest.MarkDecorator:
     """Skip a test if something is missing: ``requirements`` are programs or file paths, ``python`` is a module."""
     missing = [
-        it for it in requirements if not (Path(it).exists() if "/" in it else shutil.which(it, path=SEARCH_PATH))
+        name
+        for name in requirements
+        if not (Path(name).exists() if "/" in name else shutil.which(name, path=SEARCH_PATH))
     ]
     missing += [python] if python and not find_spec(python) else []
     missing += ["root's right to make namespaces and mounts"] if namespaces and not can_make_namespaces() else []

@@ -6,8 +6,8 @@ import sys
 
 import pytest
 
+from tests.support.clusters.process_cluster import ROOT
 from tests.support.needs import needs_fuse
-from tests.system.runtime.process_cluster import ROOT
 
 PVE_CHANGES_PER_MINUTE = 96
 """Measured on the real pmxcfs."""

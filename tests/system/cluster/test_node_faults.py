@@ -15,13 +15,13 @@ from click.testing import CliRunner
 from hacore.cli import main
 from hacore.linux.clock import now_s
 from tests.support.bmc import attach_bmcs, needs_ipmi
-from tests.system.cluster import outages
-from tests.system.cluster.fake_clocks import needs_compiler
-from tests.system.cluster.namespace_cluster import NamespaceCluster
-from tests.system.cluster.outages import Impact
-from tests.system.etcd.member import needs_etcd
-from tests.system.etcd.network import needs_namespaces
-from tests.system.runtime.process_cluster import ROOT
+from tests.support.clusters import outages
+from tests.support.clusters.fake_clocks import needs_compiler
+from tests.support.clusters.namespace_cluster import NamespaceCluster
+from tests.support.clusters.outages import Impact
+from tests.support.clusters.process_cluster import ROOT
+from tests.support.etcd.member import needs_etcd
+from tests.support.etcd.network import needs_namespaces
 
 pytestmark = [needs_etcd, needs_namespaces, needs_compiler, pytest.mark.timeout(300)]
 
@@ -140,7 +140,7 @@ def test_partitioned_node_is_fenced_over_another_network(tmp_path: Path) -> None
         with attach_bmcs(cluster, cluster.net.outside) as switches:
             took_s = cluster.fail_over(node, cluster.unplug)
         assert took_s < cluster.timing().watchdog_s
-        assert {name: it.commands for name, it in switches.items() if it.commands} == {node: ["off"]}
+        assert {name: switch.commands for name, switch in switches.items() if switch.commands} == {node: ["off"]}
         assert cluster.hardware_events("watchdog_reset") == []
         assert cluster.detector_events("overlap") == []
 

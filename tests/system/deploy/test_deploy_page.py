@@ -13,12 +13,12 @@ from pathlib import Path
 import pytest
 
 from hacore.trace.check.runner import check
+from tests.support.doc_commands import read_sections
+from tests.support.etcd.cluster import wait_for
+from tests.support.etcd.network import Network, needs_namespaces
+from tests.support.machine import DeployMachine
 from tests.support.needs import needs, needs_fuse
-from tests.system.deploy.doc_commands import read_sections
-from tests.system.deploy.machine import DeployMachine
-from tests.system.drivers.systemd_machine import ROOT, unavailable_reason
-from tests.system.etcd.cluster import wait_for
-from tests.system.etcd.network import Network, needs_namespaces
+from tests.support.systemd_machine import ROOT, unavailable_reason
 
 VENV_CHECK = "import ensurepip, sys; sys.exit(sys.version_info < (3, 11))"
 """The modules that the page needs in the system's own Python."""
@@ -150,7 +150,7 @@ def cluster(tmp_path: Path) -> Iterator[DeployedCluster]:
 
 
 def read_steps(page: Path) -> list[tuple[str, list[str]]]:
-    return [(title, it) for title, it in read_sections(page) if title.endswith(tuple(MACHINES_BY_HEADING))]
+    return [(title, commands) for title, commands in read_sections(page) if title.endswith(tuple(MACHINES_BY_HEADING))]
 
 
 def test_deployment_guide(cluster: DeployedCluster) -> None:
@@ -220,7 +220,7 @@ def check_restore(cluster: DeployedCluster) -> None:
     for machine in cluster.machines.values():
         machine.run(stop)
     for machine in cluster.machines.values():
-        wait_for("the reset", lambda it=machine: not it.is_on() or it.watchdog.state() == "inactive", MAX_WAIT_S)  # type: ignore[misc] # mypy cannot infer a default argument
+        wait_for("the reset", lambda host=machine: not host.is_on() or host.watchdog.state() == "inactive", MAX_WAIT_S)  # type: ignore[misc] # mypy cannot infer a default argument
         if not machine.is_on():
             machine.boot()
         assert machine.run("systemctl is-active hacore").stdout.strip() in {"inactive", "failed"}
@@ -237,7 +237,7 @@ def check_reset_recovery(cluster: DeployedCluster) -> None:
     wait_for("the service elsewhere", cluster.find_web_service, MAX_WAIT_S)
     cluster.boot_and_settle("alpha")
     assert cluster.reset_machines() == {"alpha"}
-    assert any("to=fence" in it.run_ok("journalctl -u hacore -p err") for it in cluster.machines.values())
+    assert any("to=fence" in host.run_ok("journalctl -u hacore -p err") for host in cluster.machines.values())
 
 
 def check_updates(cluster: DeployedCluster, follow: Callable[[str], None]) -> None:

@@ -9,14 +9,14 @@ from pathlib import Path
 import pytest
 
 from hacore.config.corosync import NETWORK_OUTAGE_S, THREE_NODE_TIMEOUTS
+from tests.support.doc_commands import read_sections
+from tests.support.etcd.cluster import wait_for
+from tests.support.etcd.network import Network, needs_namespaces
+from tests.support.machine import DeployMachine
 from tests.support.needs import needs, needs_fuse
-from tests.system.deploy.corosync_config import format_corosync_config
-from tests.system.deploy.doc_commands import read_sections
-from tests.system.deploy.machine import DeployMachine
-from tests.system.drivers.pmxcfs_cluster import pmxcfs_cluster
-from tests.system.drivers.systemd_machine import ROOT, unavailable_reason
-from tests.system.etcd.cluster import wait_for
-from tests.system.etcd.network import Network, needs_namespaces
+from tests.support.pmxcfs.corosync_config import format_corosync_config
+from tests.support.pmxcfs.pmxcfs_cluster import pmxcfs_cluster
+from tests.support.systemd_machine import ROOT, unavailable_reason
 
 pytestmark = [
     *(needs("corosync", "/sys/class/watchdog"), needs_namespaces, needs_fuse),
@@ -56,8 +56,8 @@ class ProxmoxCluster:
 
     def _format_mounts(self, name: str) -> str:
         """Return a script that gives a host this Python and its view of pmxcfs, and hides its watchdog."""
-        python = [it for it in (ROOT, sys.prefix, sys.base_prefix) if not Path(it).is_relative_to("/usr")]
-        lines = [f'mount --mkdir -o bind,ro "{it}" ".{it}"' for it in python]
+        python = [folder for folder in (ROOT, sys.prefix, sys.base_prefix) if not Path(folder).is_relative_to("/usr")]
+        lines = [f'mount --mkdir -o bind,ro "{folder}" ".{folder}"' for folder in python]
         lines += [f'mount --mkdir --bind "{self.pmxcfs.mount / name}" srv/pve']
         return "\n".join([*lines, "mount -t tmpfs tmpfs sys/class/watchdog"])
 
@@ -119,7 +119,9 @@ def test_move_to_hacore_and_back(cluster: ProxmoxCluster) -> None:
     cluster.follow(move, "Add the guests")
     assert cluster.guest_pids() == pids
     assert pve1.run_ok("ha-manager status").count("started") == 2
-    assert {(it.watchdog.state(), it.watchdog.expired_s()) for it in cluster.hosts.values()} == {("inactive", None)}
+    assert {(host.watchdog.state(), host.watchdog.expired_s()) for host in cluster.hosts.values()} == {
+        ("inactive", None)
+    }
     assert [*set_up, *move] == []
 
 

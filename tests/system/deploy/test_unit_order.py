@@ -4,8 +4,8 @@ from contextlib import closing
 
 import pytest
 
-from tests.system.drivers.systemd_machine import ROOT, UNITS, SystemdMachine, unavailable_reason
-from tests.system.drivers.watchdog_machine import wait_until
+from tests.support.systemd_machine import ROOT, UNITS, SystemdMachine, unavailable_reason
+from tests.support.watchdog_machine import wait_until
 
 SERVICES = ("corosync", "pve-cluster", "pve-guests", "pvedaemon", "pveproxy", "qmeventd", "lxc", "ssh")
 NEEDED_UNITS = ("pve-storage.target", *SERVICES)
@@ -29,5 +29,5 @@ def test_units_of_proxmox_wait_until_hacore_has_stopped() -> None:
         machine.run("systemctl", "start", "--no-block", "shutdown.target")
         wait_until(lambda: read_state("unrelated") == "inactive")
         assert read_state("hacore") == "deactivating"
-        assert [it for it in NEEDED_UNITS if read_state(it) != "active"] == []
+        assert [unit for unit in NEEDED_UNITS if read_state(unit) != "active"] == []
         assert machine.run("systemctl", "show", "hacore", "-P", "TimeoutStopUSec").stdout == "infinity\n"

@@ -9,15 +9,15 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.doc_commands import read_sections
+from tests.support.etcd.cluster import wait_for
+from tests.support.etcd.releases import PROGRAMS, SERIES
 from tests.support.needs import needs
+from tests.support.systemd_machine import ROOT
 from tests.system.deploy import test_deploy_page as deployment
-from tests.system.deploy.doc_commands import read_sections
 from tests.system.deploy.test_deploy_page import MACHINES_BY_HEADING, MAX_WAIT_S, DeployedCluster, check_traces
-from tests.system.drivers.systemd_machine import ROOT
-from tests.system.etcd.cluster import wait_for
-from tests.system.etcd.releases import PROGRAMS, SERIES
 
-pytestmark = [*deployment.pytestmark, needs("curl", *(PROGRAMS[it] for it in SERIES))]
+pytestmark = [*deployment.pytestmark, needs("curl", *(PROGRAMS[series] for series in SERIES))]
 
 PAGE = ROOT / "docs" / "howto" / "upgrade-etcd.md"
 SERVICE_COMMAND = "sleep 86400"

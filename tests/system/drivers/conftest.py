@@ -12,11 +12,11 @@ from hacore.drivers.services.process import ProcessResource
 from hacore.drivers.stores import Store
 from hacore.drivers.stores.etcd import EtcdStore
 from hacore.drivers.stores.sqlite import SqliteStore
+from tests.support.etcd.member import needs_etcd, one_member, wait_for_answer
 from tests.support.needs import needs_fuse
-from tests.system.drivers.pmxcfs_cluster import PmxcfsCluster, pmxcfs_cluster
+from tests.support.pmxcfs.pmxcfs_cluster import PmxcfsCluster, pmxcfs_cluster
+from tests.support.store_locations import MAX_WAIT_S, EtcdLocation, PmxcfsLocation, SqliteLocation, StoreLocation
 from tests.system.drivers.proc_services import SID
-from tests.system.drivers.store_locations import MAX_WAIT_S, EtcdLocation, PmxcfsLocation, SqliteLocation, StoreLocation
-from tests.system.etcd.member import needs_etcd, one_member, wait_for_answer
 
 
 @pytest.fixture(scope="session")

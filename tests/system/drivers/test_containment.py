@@ -9,7 +9,7 @@ import pytest
 
 from hacore.drivers.services import Config, ResourceError, resource_for, validate
 from tests.support.needs import needs
-from tests.system.drivers.systemd_machine import ROOT, UNITS, SystemdMachine, unavailable_reason
+from tests.support.systemd_machine import ROOT, UNITS, SystemdMachine, unavailable_reason
 
 AGENTS = "/usr/lib/ocf/resource.d"
 PLAIN: Config = {"command": "exec sleep 1000"}

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from hacore.drivers.services import _TYPES, Config, ResourceDriver, ResourceError
-from tests.system.drivers.systemd_machine import SystemdMachine, unavailable_reason
+from tests.support.systemd_machine import SystemdMachine, unavailable_reason
 from tests.system.drivers.test_proxmox_resource import proxmox_cluster
 
 __all__ = ["proxmox_cluster"]

@@ -118,10 +118,10 @@ def test_nothing_else_is_evidence(log: Path, off: str, status: str, because: str
 )
 def test_recent_on_is_not_enough(log: Path, agent: str, plug: str, status: str, because: str) -> None:
     write_fence_agent(log.parent / agent, AGENT_SCRIPT, AGENT_PARAMETERS)
-    it = {**device(log, "echo Success: Already OFF", status), "agent": agent}
-    it["parameters"]["plug"] = plug
+    switch = {**device(log, "echo Success: Already OFF", status), "agent": agent}
+    switch["parameters"]["plug"] = plug
     with pytest.raises(PowerError, match=because):
-        power_off([[it]], now_s() + MAX_WAIT_S, [it])
+        power_off([[switch]], now_s() + MAX_WAIT_S, [switch])
 
 
 @pytest.mark.parametrize(
@@ -193,22 +193,22 @@ def test_level_fails_if_one_device_is_still_on(log: Path, first: bool) -> None:
 def test_secret_is_read_from_its_file(log: Path, tmp_path: Path) -> None:
     secret = tmp_path / "secret"
     secret.write_text("s3cret\n")
-    it = device(log, status=f'test "$password" = s3cret && {STATUS_OFF}')
-    it["parameters"]["password"] = {"file": str(secret)}
-    power_off([[it]], now_s() + MAX_WAIT_S)
+    switch = device(log, status=f'test "$password" = s3cret && {STATUS_OFF}')
+    switch["parameters"]["password"] = {"file": str(secret)}
+    power_off([[switch]], now_s() + MAX_WAIT_S)
     secret.write_text("two\nlines\n")
-    assert power_off_error([[it]]) == f"level 1: {secret}: more than one line"
+    assert power_off_error([[switch]]) == f"level 1: {secret}: more than one line"
     secret.unlink()
-    assert power_off_error([[it]]) == f"level 1: {secret}: No such file or directory"
+    assert power_off_error([[switch]]) == f"level 1: {secret}: No such file or directory"
 
 
 def test_agent_is_not_run_with_a_parameter_that_it_does_not_know(log: Path) -> None:
     """It would ignore the parameter and use the default, which may be another machine."""
-    it = device(log)
-    it["parameters"]["stauts"] = STATUS_ON
-    assert "there is no parameter 'stauts'; did you mean 'status'?" in power_off_error([[it]])
+    switch = device(log)
+    switch["parameters"]["stauts"] = STATUS_ON
+    assert "there is no parameter 'stauts'; did you mean 'status'?" in power_off_error([[switch]])
     with pytest.raises(PowerError, match="stauts"):
-        query_status(it, now_s() + MAX_WAIT_S)
+        query_status(switch, now_s() + MAX_WAIT_S)
     assert not log.exists()
 
 

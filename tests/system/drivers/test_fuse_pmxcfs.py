@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from tests.support.needs import needs_fuse
-from tests.system.drivers.pmxcfs_cluster import PmxcfsCluster, pmxcfs_cluster
-from tests.system.drivers.store_locations import MAX_WAIT_S, becomes_true
+from tests.support.pmxcfs.pmxcfs_cluster import PmxcfsCluster, pmxcfs_cluster
+from tests.support.store_locations import MAX_WAIT_S, becomes_true
 
 pytestmark = needs_fuse
 
@@ -41,7 +41,7 @@ def fails_with(number: int) -> AbstractContextManager[object]:
 
 
 def list_names(cluster: PmxcfsCluster, node: str) -> list[str]:
-    return [it.name for it in cluster.path(node).iterdir()]
+    return [entry.name for entry in cluster.path(node).iterdir()]
 
 
 def test_only_an_empty_directory_can_be_renamed(cluster: PmxcfsCluster, file: Path) -> None:

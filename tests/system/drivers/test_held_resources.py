@@ -17,7 +17,7 @@ from hacore.drivers.services.ocf import OcfResource
 from hacore.drivers.services.service_processes import ServiceProcesses
 from tests.support.needs import needs
 from tests.support.own_namespaces import in_own_namespaces, run_shell
-from tests.system.drivers.systemd_machine import DRIVER
+from tests.support.systemd_machine import DRIVER
 
 AGENTS = Path(ocf.DEFAULT_OCF_ROOT, "resource.d", "heartbeat")
 SID = "ocf:it"

@@ -19,9 +19,9 @@ from hacore.drivers.watchdogs import HardwareWatchdog
 from hacore.drivers.watchdogs.linux import LinuxWatchdog
 from hacore.drivers.watchdogs.sysfs import driver_modules, find_device, find_watchdogs, holder_pids
 from hacore.linux.clock import now_s
+from tests.support.machine_files import sysfs_files, write_machine_files
 from tests.support.needs import needs_fuse
-from tests.system.drivers.machine_files import sysfs_files, write_machine_files
-from tests.system.drivers.watchdog_machine import ROOT, WatchdogMachine, wait_until, watchdog_machine
+from tests.support.watchdog_machine import ROOT, WatchdogMachine, wait_until, watchdog_machine
 
 
 class MachineFactory(Protocol):
@@ -248,13 +248,13 @@ def test_old_device_name_is_listed_only_if_it_is_another_watchdog(tmp_path: Path
     ipmi = {"dev__watchdog": "", "sys__module__ipmi_watchdog__parameters__nowayout": "N\n"}
     machine = write_machine_files(tmp_path, **ipmi, **sysfs_files(1, "iTCO_wdt"), **sysfs_files(10, "iTCO_wdt"))
     found = find_watchdogs(machine)
-    assert [(it.path.name, it.identity) for it in found] == [
+    assert [(watchdog.path.name, watchdog.identity) for watchdog in found] == [
         ("watchdog", "IPMI"),
         ("watchdog1", "iTCO_wdt"),
         ("watchdog10", "iTCO_wdt"),
     ]
     write_machine_files(machine, **sysfs_files(0, "i6300ESB timer"))
-    assert [it.path.name for it in find_watchdogs(machine)] == ["watchdog0", "watchdog1", "watchdog10"]
+    assert [watchdog.path.name for watchdog in find_watchdogs(machine)] == ["watchdog0", "watchdog1", "watchdog10"]
 
 
 def test_unknown_nowayout_is_refused_before_opening(tmp_path: Path) -> None:

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.etcd.network import Network, needs_namespaces
 from tests.support.needs import SEARCH_PATH, needs
-from tests.system.deploy.corosync_config import format_corosync_config
+from tests.support.pmxcfs.corosync_config import format_corosync_config
+from tests.support.store_locations import becomes_true
 from tests.system.drivers import cpg_member
-from tests.system.drivers.store_locations import becomes_true
-from tests.system.etcd.network import Network, needs_namespaces
 
 pytestmark = [needs("corosync"), needs_namespaces]
 

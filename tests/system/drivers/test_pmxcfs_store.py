@@ -21,8 +21,8 @@ from hacore.drivers.stores.pmxcfs import PmxcfsStore
 from hacore.drivers.stores.pmxcfs_content import REMOVALS_KEPT
 from hacore.protocol.requests import Committed, Conflict, Document, Snapshot, Unavailable
 from tests.support.needs import needs_fuse
-from tests.system.drivers.pmxcfs_cluster import LIBRARIES, NODES, PmxcfsCluster, pmxcfs_cluster
-from tests.system.drivers.store_locations import MAX_WAIT_S, becomes_true, committed_revision, read_snapshot
+from tests.support.pmxcfs.pmxcfs_cluster import LIBRARIES, NODES, PmxcfsCluster, pmxcfs_cluster
+from tests.support.store_locations import MAX_WAIT_S, becomes_true, committed_revision, read_snapshot
 
 pytestmark = needs_fuse
 
@@ -154,8 +154,8 @@ def test_old_documents_are_removed_unless_a_transaction_may_use_them(
     for of in ("0.killed", "1.lost", "2.lost", "3.next", "30.later"):
         (directory / f"documents.{of}").touch()
     committed_revision(store.transact({}, {"a": None}))
-    left = {it.name for it in directory.glob("[dh]*.*")}
-    (head,) = (it for it in left if it.startswith("head.2."))
+    left = {file.name for file in directory.glob("[dh]*.*")}
+    (head,) = (file for file in left if file.startswith("head.2."))
     assert left == {head, head.replace("head", "documents"), "documents.3.next", "documents.30.later"}
 
 
@@ -205,7 +205,7 @@ def test_without_quorum_no_read_is_answered_from_memory(cluster: PmxcfsCluster, 
         unavailable_reason(each.read(("",)))
         assert time.monotonic() - began_s < 2 * 1.0 + SLACK_S
     assert becomes_true(lambda: isinstance(rest.transact({"a": first}, {"a": 2}), Committed))
-    assert [it.name for it in cluster.path("pve1", name).glob("head.1.*")], "pve1 still has the old files"
+    assert [file.name for file in cluster.path("pve1", name).glob("head.1.*")], "pve1 still has the old files"
     for _ in range(2):
         assert "ermi" in unavailable_reason(store.read(("",)))
         unavailable_reason(store.transact({"a": first}, {"a": "wrong"}))
@@ -497,7 +497,7 @@ def test_store_is_refused_while_proxmox_ha_runs_here(
 ) -> None:
     cluster.set_unit_states(*states)
     assert "systemctl disable --now pve-ha-lrm.service pve-ha-crm.service" in required_action(open_store("pve1"))
-    assert [it.name for it in cluster.path("pve1", name).glob("head.*")] == ["head.0.new"]
+    assert [file.name for file in cluster.path("pve1", name).glob("head.*")] == ["head.0.new"]
 
 
 def test_store_is_refused_while_proxmox_ha_runs_elsewhere(cluster: PmxcfsCluster, open_store: Opener) -> None:
@@ -524,12 +524,12 @@ def test_too_large_documents_are_refused(open_store: Opener) -> None:
 @pytest.mark.parametrize(
     ("spoil", "message"),
     [
-        (lambda it: (it / "head.0.new").rename(it / "head.1.id.AAAA.0.new"), "are damaged"),
-        (lambda it: (it / "head.7.other").touch(), "2 heads"),
-        (lambda it: (it / "head.0.new").unlink(), "0 heads"),
-        (lambda it: (it / "documents.0.new").unlink(), "documents.0.new is missing"),
-        (lambda it: (it / "documents.0.new").write_text("{"), "the documents of 0.new in /"),
-        (lambda it: (it / "documents.0.new").write_text("[]"), "the documents of 0.new in /"),
+        (lambda folder: (folder / "head.0.new").rename(folder / "head.1.id.AAAA.0.new"), "are damaged"),
+        (lambda folder: (folder / "head.7.other").touch(), "2 heads"),
+        (lambda folder: (folder / "head.0.new").unlink(), "0 heads"),
+        (lambda folder: (folder / "documents.0.new").unlink(), "documents.0.new is missing"),
+        (lambda folder: (folder / "documents.0.new").write_text("{"), "the documents of 0.new in /"),
+        (lambda folder: (folder / "documents.0.new").write_text("[]"), "the documents of 0.new in /"),
     ],
 )
 def test_damaged_store_is_refused(

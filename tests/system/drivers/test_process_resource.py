@@ -151,15 +151,15 @@ def test_service_has_a_clean_environment(
         os.close(leaked)
     wait_until(lambda: find_pids(f"sleep\0{TOKEN}", "cmdline") & service_pids(resource))
     (pid,) = service_pids(resource)
-    it = Path(f"/proc/{pid}")
-    assert (it / "cwd").readlink() == Path("/usr")
+    entry = Path(f"/proc/{pid}")
+    assert (entry / "cwd").readlink() == Path("/usr")
     assert os.getsid(pid) == pid
-    status = dict(line.split(":\t", 1) for line in (it / "status").read_text().splitlines())
+    status = dict(line.split(":\t", 1) for line in (entry / "status").read_text().splitlines())
     assert int(status["SigBlk"], 16) == 0
     assert int(status["SigIgn"], 16) & 0x7FFFFFFF == 0  # above are 32 and 33, which glibc's posix_spawn ignores
-    assert sorted(fd.name for fd in (it / "fd").iterdir()) == ["0", "1", "2"]
-    assert (it / "fd" / "0").readlink() == Path("/dev/null")
-    environment = dict(item.split("=", 1) for item in (it / "environ").read_text().rstrip("\0").split("\0"))
+    assert sorted(fd.name for fd in (entry / "fd").iterdir()) == ["0", "1", "2"]
+    assert (entry / "fd" / "0").readlink() == Path("/dev/null")
+    environment = dict(item.split("=", 1) for item in (entry / "environ").read_text().rstrip("\0").split("\0"))
     assert environment.items() >= {"COLOUR": "green", "PASSWORD": "s3cret"}.items()
     assert environment["HACORE_NODE"] == "the-node's-marker"
     assert environment.items() >= {"HACORE_SID": SID, "HACORE_NODE_NAME": "node1"}.items()

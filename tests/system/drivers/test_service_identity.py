@@ -134,7 +134,7 @@ def mount(open_path: Path) -> Iterator[tuple[Path, Path, subprocess.Popen[bytes]
     point, log = open_path / "mount", open_path / "log"
     point.mkdir()
     with log.open("wb") as output:
-        command = [sys.executable, "-m", "tests.system.drivers.fuse_file", str(point)]
+        command = [sys.executable, "-m", "tests.support.fuse_file", str(point)]
         server = subprocess.Popen(command, cwd=Path(__file__).parents[3], stdout=output, stderr=output)
     try:
         wait_until((point / "file").exists)

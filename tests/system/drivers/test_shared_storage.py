@@ -7,9 +7,9 @@ import pytest
 
 from hacore.linux import procfs, shared_storage
 from hacore.linux.shared_storage import SharedStorage
+from tests.support.file_server import mount_file_server
 from tests.support.needs import needs_fuse
 from tests.support.own_namespaces import in_own_namespaces, run_shell
-from tests.system.drivers.file_server import mount_file_server
 
 
 def describe(search: SharedStorage) -> list[str]:

@@ -16,7 +16,7 @@ import pytest
 from hacore.drivers.stores import Store, StoreError, sqlite
 from hacore.drivers.stores.sqlite import SqliteStore
 from hacore.protocol.requests import Committed, Document, Unavailable
-from tests.system.drivers.store_locations import MAX_WAIT_S, committed_revision, is_intact, read_snapshot
+from tests.support.store_locations import MAX_WAIT_S, committed_revision, is_intact, read_snapshot
 
 NOBODY_UID = 65534
 

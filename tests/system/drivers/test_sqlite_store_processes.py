@@ -18,7 +18,7 @@ import pytest
 from hacore.drivers.stores import Store, sqlite
 from hacore.drivers.stores.sqlite import SqliteStore
 from hacore.protocol.requests import Committed, Document, Snapshot, Unavailable
-from tests.system.drivers.store_locations import MAX_WAIT_S, committed_revision, is_intact, read_snapshot
+from tests.support.store_locations import MAX_WAIT_S, committed_revision, is_intact, read_snapshot
 
 CHILD = """
 import os, signal, sqlite3, sys, time

@@ -17,7 +17,7 @@ from hypothesis.stateful import RuleBasedStateMachine, rule, run_state_machine_a
 
 from hacore.drivers.stores import Store
 from hacore.protocol.requests import ABSENT, Committed, Conflict, Document, Snapshot, Unavailable
-from tests.system.drivers.store_locations import (
+from tests.support.store_locations import (
     PmxcfsLocation,
     StoreLocation,
     becomes_true,

@@ -11,7 +11,7 @@ import pytest
 from hacore.drivers.services import ResourceError, helper_process, resource_for, systemctl, systemd
 from hacore.linux import procfs
 from hacore.linux.procfs import read_file
-from tests.system.drivers.systemd_machine import ROOT, UNITS, SystemdMachine, unavailable_reason
+from tests.support.systemd_machine import ROOT, UNITS, SystemdMachine, unavailable_reason
 
 needs_systemd = pytest.mark.skipif(unavailable_reason() != "", reason=f"a machine with systemd {unavailable_reason()}")
 

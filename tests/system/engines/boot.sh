@@ -1,4 +1,4 @@
-# Boots the Debian in $root as a machine of the lab; see Machine in tests/system/deploy/machine.py for the other variables.
+# Boots the Debian in $root as a machine of the lab; see Machine in tests/support/machine.py for the other variables.
 set -e
 mount -t overlay overlay -o "lowerdir=$root,upperdir=$disk/upper,workdir=$disk/work" "$disk/root"
 cd "$disk/root"

@@ -15,12 +15,12 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.etcd.member import EtcdMember, needs_etcd
+from tests.support.etcd.network import Network, needs_namespaces
+from tests.support.etcd.releases import BUILD_DIR
+from tests.support.machine import Machine
 from tests.support.needs import needs, needs_fuse
-from tests.system.deploy.machine import Machine
-from tests.system.drivers.systemd_machine import ROOT, unavailable_reason
-from tests.system.etcd.member import EtcdMember, needs_etcd
-from tests.system.etcd.network import Network, needs_namespaces
-from tests.system.etcd.releases import BUILD_DIR
+from tests.support.systemd_machine import ROOT, unavailable_reason
 
 ENGINE_ROOT = BUILD_DIR.with_name("engines")
 BUILD = Path(os.environ.get("HACORE_TEST_BUILD", ROOT))

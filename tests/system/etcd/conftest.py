@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.system.etcd.cluster import EtcdCluster
+from tests.support.etcd.cluster import EtcdCluster
 
 
 @pytest.fixture(scope="module")

@@ -20,9 +20,9 @@ from hacore.drivers.stores import Store, StoreError
 from hacore.drivers.stores.etcd import EtcdStore
 from hacore.drivers.stores.tls_files import TlsFiles
 from hacore.protocol.requests import Committed, Snapshot, Unavailable
+from tests.support.etcd.cluster import call_member, read_snapshot, wait_for
+from tests.support.etcd.member import EtcdMember, needs_etcd, one_member, wait_for_answer
 from tests.support.needs import needs
-from tests.system.etcd.cluster import call_member, read_snapshot, wait_for
-from tests.system.etcd.member import EtcdMember, needs_etcd, one_member, wait_for_answer
 
 pytestmark = [
     needs_etcd,

@@ -10,9 +10,9 @@ import pytest
 from hacore.drivers.stores.etcd import EtcdStore
 from hacore.drivers.stores.etcd_watch import SILENCE_LIMIT_S
 from hacore.protocol.requests import Committed, Snapshot, Unavailable
-from tests.system.etcd.cluster import EtcdCluster, call_member, read_snapshot, wait_for
-from tests.system.etcd.member import needs_etcd
-from tests.system.etcd.network import needs_namespaces
+from tests.support.etcd.cluster import EtcdCluster, call_member, read_snapshot, wait_for
+from tests.support.etcd.member import needs_etcd
+from tests.support.etcd.network import needs_namespaces
 
 pytestmark = [needs_etcd, needs_namespaces]
 

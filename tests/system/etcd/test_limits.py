@@ -14,8 +14,8 @@ from hacore.config.machine import CONFIG_NAME
 from hacore.drivers.stores import StoreError, etcd_space
 from hacore.drivers.stores.etcd import EtcdStore
 from hacore.protocol.requests import Committed, Snapshot, Unavailable
-from tests.system.etcd.cluster import call_member, read_snapshot, wait_for
-from tests.system.etcd.member import MAX_WAIT_S, needs_etcd, one_member, wait_for_answer
+from tests.support.etcd.cluster import call_member, read_snapshot, wait_for
+from tests.support.etcd.member import MAX_WAIT_S, needs_etcd, one_member, wait_for_answer
 
 pytestmark = needs_etcd
 
@@ -37,10 +37,14 @@ class SmallEtcd:
 
     def read_levels(self, subject: str) -> list[str]:
         """Return the levels of the doctor's findings about a subject."""
-        return [it["level"] for it in json.loads(self.run_hacore("doctor", "--json")) if it["subject"] == subject]
+        return [
+            finding["level"]
+            for finding in json.loads(self.run_hacore("doctor", "--json"))
+            if finding["subject"] == subject
+        ]
 
     def read_metric(self, name: str) -> float:
-        (line,) = (it for it in self.run_hacore("metrics").splitlines() if it.startswith(f"hacore_etcd_{name}"))
+        (line,) = (row for row in self.run_hacore("metrics").splitlines() if row.startswith(f"hacore_etcd_{name}"))
         return float(line.split()[-1])
 
     def write(self, count: int) -> None:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from hacore.drivers.stores.etcd import EtcdStore
 from hacore.protocol.requests import Committed, Unavailable
-from tests.system.etcd.member import MAX_WAIT_S, needs_etcd, one_member, wait_for_answer
+from tests.support.etcd.member import MAX_WAIT_S, needs_etcd, one_member, wait_for_answer
 
 
 @needs_etcd

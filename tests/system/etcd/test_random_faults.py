@@ -15,9 +15,9 @@ import pytest
 from hacore.drivers.stores import etcd
 from hacore.drivers.stores.etcd_gateway import Gateway
 from hacore.protocol.requests import Committed, Conflict, Unavailable
-from tests.system.etcd.cluster import EtcdCluster, read_snapshot
-from tests.system.etcd.member import needs_etcd
-from tests.system.etcd.network import needs_namespaces
+from tests.support.etcd.cluster import EtcdCluster, read_snapshot
+from tests.support.etcd.member import needs_etcd
+from tests.support.etcd.network import needs_namespaces
 
 pytestmark = [needs_etcd, needs_namespaces, pytest.mark.slow]
 

@@ -15,9 +15,9 @@ from urllib.parse import urlsplit
 
 from hacore.protocol.locks import Lock, agent_lock_key
 from hacore.protocol.requests import Committed, Conflict, Unavailable
-from tests.system.etcd.cluster import EtcdCluster, call_member, read_snapshot, wait_for
-from tests.system.etcd.member import needs_etcd
-from tests.system.etcd.network import needs_namespaces
+from tests.support.etcd.cluster import EtcdCluster, call_member, read_snapshot, wait_for
+from tests.support.etcd.member import needs_etcd
+from tests.support.etcd.network import needs_namespaces
 
 pytestmark = [needs_etcd, needs_namespaces]
 

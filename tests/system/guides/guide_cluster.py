@@ -21,10 +21,10 @@ from hacore.drivers.services.control_group import remove_empty_groups
 from hacore.linux import procfs
 from hacore.linux.clock import now_s
 from hacore.protocol.requests import Snapshot
+from tests.support.clusters.namespace_cluster import NamespaceCluster
+from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT
+from tests.support.doc_commands import read_sections
 from tests.support.needs import SEARCH_PATH
-from tests.system.cluster.namespace_cluster import NamespaceCluster
-from tests.system.deploy.doc_commands import read_sections
-from tests.system.runtime.process_cluster import MAX_WAIT_S, ROOT
 
 DISK_BYTES = 512 * 2**20
 EXT4_IOC_SHUTDOWN, WITHOUT_FLUSH = 0x8004587D, 2

@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 
 from benchmarks.postgresql import FAULTS, GROUP, PSQL, Workload
+from tests.support.clusters.fake_clocks import needs_compiler
+from tests.support.clusters.process_cluster import run_hacore
+from tests.support.etcd.member import needs_etcd
+from tests.support.etcd.network import needs_namespaces
 from tests.support.needs import needs, needs_control_groups
-from tests.system.cluster.fake_clocks import needs_compiler
-from tests.system.etcd.member import needs_etcd
-from tests.system.etcd.network import needs_namespaces
 from tests.system.guides.guide_cluster import GuideCluster
-from tests.system.runtime.process_cluster import run_hacore
 
 pytestmark = [
     *(needs_etcd, needs_namespaces, needs_compiler, needs_control_groups, pytest.mark.slow, pytest.mark.timeout(600)),

@@ -10,7 +10,7 @@ import pytest
 
 from hacore.cli.demo import TIMING
 from hacore.config.directory import store_path
-from tests.system.runtime.process_cluster import ROOT, ProcessCluster, hacore_command, kill_processes, run_hacore
+from tests.support.clusters.process_cluster import ROOT, ProcessCluster, hacore_command, kill_processes, run_hacore
 
 
 @pytest.fixture

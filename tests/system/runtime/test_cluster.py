@@ -14,8 +14,8 @@ from hacore.documents.schema import lrm_of, resources_of
 from hacore.drivers.stores.sqlite import SqliteStore
 from hacore.linux.clock import now_s
 from hacore.local.demo import SERVICES
+from tests.support.clusters.process_cluster import MAX_WAIT_S, Event, ProcessCluster, run_hacore
 from tests.support.needs import needs
-from tests.system.runtime.process_cluster import MAX_WAIT_S, Event, ProcessCluster, run_hacore
 
 WEB = "proc:web"
 DUMMY, AGENT = "ocf:dummy", Path("/usr/lib/ocf/resource.d/heartbeat/Dummy")
@@ -155,7 +155,7 @@ def test_start_order_and_failed_member_are_explained(cluster: ProcessCluster, tm
     def explain() -> str:
         return cluster.run_hacore("why", "waiting", "group:g").stdout
 
-    settings = [f"--set={it}.command=echo I am {it}; echo $$ > {tmp_path / it}; exec sleep 600" for it in "abc"]
+    settings = [f"--set={name}.command=echo I am {name}; echo $$ > {tmp_path / name}; exec sleep 600" for name in "abc"]
     cluster.run_ok("rules", "add", "late", "group:g", "--after", "proc:absent")
     cluster.run_ok("add", "group:g", "--node", "node1", "--members", "proc:a,proc:b,proc:c", *settings)
     cluster.wait_for("the rule in the first line", lambda: "after proc:absent" in explain().partition("\n")[0])
@@ -168,7 +168,7 @@ def test_start_order_and_failed_member_are_explained(cluster: ProcessCluster, tm
     assert "member failed: proc:b on node1" in explain()
     assert "member of group:g" in cluster.run_hacore("why", "moved", "proc:b").stderr
     output = cluster.run_hacore("logs", "group:g").stdout
-    assert [output.count(f"I am {it}") for it in "abc"] == [1, 2, 2]
+    assert [output.count(f"I am {name}") for name in "abc"] == [1, 2, 2]
     cluster.run_ok("remove", "group:g", "--stop")
 
 
@@ -336,7 +336,7 @@ def test_service_that_cannot_start_is_retried_until_it_can(cluster: ProcessClust
     words = (f"{sid} could not be started on any node", "/does/not/exist")
     cluster.wait_for(
         "the reason, once the next node has tried",
-        lambda: all(it in cluster.run_hacore("status").stdout for it in words),
+        lambda: all(word in cluster.run_hacore("status").stdout for word in words),
     )
     fixed = cluster.make_service(sid, cluster.status().services[sid].node)
     cluster.configure({sid: fixed})

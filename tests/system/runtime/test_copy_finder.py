@@ -7,7 +7,7 @@ import pytest
 from hacore.drivers.services import resource_for
 from hacore.protocol.requests import FindCopies, Job, StopCopy
 from hacore.runtime.copy_finder import CopyFinder
-from tests.system.drivers.watchdog_machine import wait_until
+from tests.support.watchdog_machine import wait_until
 from tests.system.runtime.test_groups import CONFIG, NAMES, SID, Node, make_group, node
 
 __all__ = ["node"]

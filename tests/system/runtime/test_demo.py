@@ -17,7 +17,7 @@ from hacore.trace.explain.decisions import explain_fencing, explain_move
 from hacore.trace.history import History
 from hacore.trace.merge import merge_traces
 from hacore.trace.reader import read_traces
-from tests.system.runtime.process_cluster import MAX_WAIT_S, ROOT, Event, kill_processes
+from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT, Event, kill_processes
 
 TLC_MISSING_EXIT_CODE = 3
 ACTORS = {

@@ -8,7 +8,7 @@ import pytest
 from hacore.api.store_access import update
 from hacore.cli.demo import TIMING
 from hacore.documents.schema import RESOURCES, Resource
-from tests.system.runtime.process_cluster import SECRET, ProcessCluster
+from tests.support.clusters.process_cluster import SECRET, ProcessCluster
 
 AGENT = """#!/bin/sh
 active="$OCF_ROOT/$OCF_RESKEY_vgname.$OCF_RESOURCE_INSTANCE.$OCF_RESKEY_CRM_meta_on_node"

@@ -18,8 +18,8 @@ from hacore.protocol.requests import CollectPowerOutcomes, Document, PowerOff, S
 from hacore.protocol.timing import Timing
 from hacore.runtime import fencing
 from tests.support.bmc import PASSWORD, attach_bmcs, needs_ipmi
+from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.fence_agent import write_fence_agent
-from tests.system.runtime.process_cluster import ProcessCluster
 
 LONG_WATCHDOG_TIMING: dict[str, Any] = {**TIMING, "watchdog_s": 30.0}
 """Long enough that fencing devices are always faster than the watchdog, even on a busy machine."""
@@ -70,7 +70,7 @@ def test_ipmi_fencing_recovers_services_before_the_lock_expires(tmp_path: Path) 
         print(f"recovered after {took_s:.1f} s; a lock expires after {Timing(**LONG_WATCHDOG_TIMING).lock_ttl_s:.1f} s")
         assert "crm.master.take_powered_off_lock" in master_rows(cluster)
         assert cluster.hardware_events("watchdog_reset") == []
-        assert {name: it.commands for name, it in switches.items() if it.commands} == {node: ["off"]}
+        assert {name: switch.commands for name, switch in switches.items() if switch.commands} == {node: ["off"]}
         assert cluster.host_status()[node]["power"] == "off"
         traces = b"".join(path.read_bytes() for path in cluster.directory.glob("nodes/*/trace/crm.jsonl"))
         assert b'"PowerOff"' in traces

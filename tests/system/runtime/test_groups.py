@@ -16,7 +16,7 @@ from hacore.runtime import workers
 from hacore.runtime.presence_probe import ServiceFinder
 from hacore.runtime.service_killer import ServiceKiller
 from hacore.runtime.trace import Trace
-from tests.system.drivers.watchdog_machine import wait_until
+from tests.support.watchdog_machine import wait_until
 
 SID, NAMES, SECRET = "group:shop", ("ip", "disk", "db"), "5ecret"
 AGENT = """#!/bin/sh

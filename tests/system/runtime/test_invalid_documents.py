@@ -12,7 +12,7 @@ import pytest
 from hacore.config.directory import store_path
 from hacore.documents.schema import RESOURCES, SETTINGS, STATUS
 from hacore.protocol.locks import MANAGER_LOCK_KEY
-from tests.system.runtime.process_cluster import ProcessCluster
+from tests.support.clusters.process_cluster import ProcessCluster
 
 NOT_UTF8 = r'"M\udcfcller"'
 """How earlier versions stored text that is not UTF-8. It ended each daemon that wrote it to its trace."""

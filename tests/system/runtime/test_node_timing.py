@@ -7,7 +7,7 @@ import pytest
 
 from hacore.config.machine import CONFIG_NAME
 from hacore.documents.schema import SETTINGS, dump, settings_of
-from tests.system.runtime.process_cluster import ProcessCluster
+from tests.support.clusters.process_cluster import ProcessCluster
 
 
 def test_timing_changes_while_services_run(tmp_path: Path) -> None:
@@ -19,11 +19,18 @@ def test_timing_changes_while_services_run(tmp_path: Path) -> None:
         assert cluster.running_services() == before, cluster.format_timeline()
         assert cluster.hardware_events("watchdog_reset") == []
         assert not [
-            it for node in cluster.nodes for it in cluster.trace(node, "crm") if it.get("event") == "fence_started"
+            line
+            for node in cluster.nodes
+            for line in cluster.trace(node, "crm")
+            if line.get("event") == "fence_started"
         ]
         for daemon in ("watchdog", "crm", "lrm"):
             timings = [line["begin"]["timing"] for line in cluster.trace("node1", daemon) if "begin" in line]
-            assert [(it["round_s"], it["hardware_s"]) for it in timings] == [(0.5, 0.75), (0.5, 2), (1.5, 2)]
+            assert [(timing["round_s"], timing["hardware_s"]) for timing in timings] == [
+                (0.5, 0.75),
+                (0.5, 2),
+                (1.5, 2),
+            ]
 
 
 @pytest.mark.slow

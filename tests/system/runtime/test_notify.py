@@ -10,7 +10,7 @@ from hacore.config.machine import CONFIG_NAME
 from hacore.protocol.requests import EmitEvent
 from hacore.runtime import notify
 from hacore.runtime.notify import Notifier
-from tests.system.runtime.process_cluster import MAX_WAIT_S, ProcessCluster
+from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster
 
 
 def wait_for_lines(path: Path, count: int) -> list[str]:

@@ -12,9 +12,9 @@ from hacore.config.machine import CONFIG_NAME, Config, ConfigError, load_config
 from hacore.linux.process_lock import ProcessLock
 from hacore.linux.unix_socket import listen
 from hacore.runtime.trace import Trace
+from tests.support.clusters.process_cluster import SECRET, ProcessCluster
 from tests.support.needs import needs
 from tests.support.other_user import NOBODY_UID, needs_root, open_path, run_as_nobody
-from tests.system.runtime.process_cluster import SECRET, ProcessCluster
 
 __all__ = ["open_path"]
 
@@ -91,13 +91,13 @@ def link_elsewhere(path: Path) -> None:
 
 EXPOSED: dict[str, tuple[Callable[[Path], object], str]] = {
     "directory of another user": (give_away, "chown root"),
-    "writable directory": (lambda it: it.chmod(0o777), "chmod go-w"),
-    "sticky directory": (lambda it: it.chmod(0o1777), "hacore -C /root/c"),
-    "writable file": (lambda it: (it / CONFIG_NAME).chmod(0o666), "chmod go-w"),
-    "file of another user": (lambda it: give_away(it / CONFIG_NAME), "chown root"),
+    "writable directory": (lambda path: path.chmod(0o777), "chmod go-w"),
+    "sticky directory": (lambda path: path.chmod(0o1777), "hacore -C /root/c"),
+    "writable file": (lambda path: (path / CONFIG_NAME).chmod(0o666), "chmod go-w"),
+    "file of another user": (lambda path: give_away(path / CONFIG_NAME), "chown root"),
     "store of another user": (add_store_of_another_user, "chown root"),
-    "parent of another user": (lambda it: give_away(it.parent), "hacore -C /root/c"),
-    "writable parent": (lambda it: it.parent.chmod(0o777), "hacore -C /root/c"),
+    "parent of another user": (lambda path: give_away(path.parent), "hacore -C /root/c"),
+    "writable parent": (lambda path: path.parent.chmod(0o777), "hacore -C /root/c"),
     "link of another user": (link_elsewhere, "chown root"),
 }
 

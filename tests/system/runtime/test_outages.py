@@ -16,9 +16,9 @@ from hacore.config.machine import CONFIG_NAME
 from hacore.linux.procfs import children
 from hacore.protocol.requests import Committed
 from hacore.runtime.standby_mux import is_waiting_spare
+from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster
 from tests.support.needs import needs_fuse
-from tests.system.drivers.pmxcfs_cluster import NODES, pmxcfs_cluster
-from tests.system.runtime.process_cluster import MAX_WAIT_S, ProcessCluster
+from tests.support.pmxcfs.pmxcfs_cluster import NODES, pmxcfs_cluster
 
 WEB = "proc:web"
 PATIENT_TIMING = {**TIMING, "watchdog_s": 7.0, "offline_s": 5.0}
@@ -97,7 +97,7 @@ def test_services_are_killed_without_the_store_and_a_peer(cluster: ProcessCluste
     with block_writes(cluster):
         os.kill(crm, signal.SIGSTOP)
         cluster.wait_for(
-            "closed watchdogs", lambda: all(it["watchdog_s"] is None for it in cluster.host_status().values())
+            "closed watchdogs", lambda: all(host["watchdog_s"] is None for host in cluster.host_status().values())
         )
         assert cluster.running_services() == {}
         cluster.resume(crm)

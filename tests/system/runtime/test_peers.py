@@ -24,7 +24,7 @@ from hacore.protocol.requests import AskPeers, CollectAgreements, CollectLeaseRe
 from hacore.runtime.peer_directory import COPY_NAME, LOOPBACK, SECRET_KEY, PeerDirectory, listener_key
 from hacore.runtime.peers import LeaseClient, LeaseServer, ping_peers
 from hacore.runtime.registration import NodeStore
-from tests.system.runtime.process_cluster import MAX_WAIT_S, ProcessCluster, run_hacore
+from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster, run_hacore
 
 ASK = PeerMessage("ask", "beta", "alpha", "nonce", 7, 1)
 
@@ -171,7 +171,7 @@ def test_crm_restarts_during_an_outage_and_operators_see_the_extensions(tmp_path
             os.kill(cluster.daemon_pid("node2", "crm"), signal.SIGKILL)
             cluster.wait_for("extensions by the new CRM", is_extended)
             warnings = json.loads(cluster.run_hacore("status", "--json").stdout)["warnings"]
-            assert any("node1 cannot renew its lock; node1, node2, node3 extend its lease" in it for it in warnings)
+            assert any("node1 cannot renew its lock; node1, node2, node3 extend its lease" in text for text in warnings)
         cluster.settle()
         assert cluster.running_services() == running
         assert not cluster.hardware_events("watchdog_reset")

@@ -11,9 +11,7 @@ from hacore.config.directory import read_settings, timing_of
 from hacore.config.machine import CONFIG_NAME
 from hacore.local.emulated_host import NODE_VARIABLE
 from hacore.trace.check.runner import check
-from tests.support.needs import needs_fuse
-from tests.system.drivers.pmxcfs_cluster import pmxcfs_cluster
-from tests.system.runtime.process_cluster import (
+from tests.support.clusters.process_cluster import (
     MAX_WAIT_S,
     ROOT,
     ProcessCluster,
@@ -22,6 +20,8 @@ from tests.system.runtime.process_cluster import (
     kill_processes,
     run_hacore,
 )
+from tests.support.needs import needs_fuse
+from tests.support.pmxcfs.pmxcfs_cluster import pmxcfs_cluster
 
 
 @pytest.mark.slow

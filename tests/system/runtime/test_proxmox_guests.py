@@ -9,9 +9,9 @@ import pytest
 
 from hacore.api.store_access import update
 from hacore.documents.schema import RESOURCES, Resource
+from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.own_namespaces import in_own_namespaces, run_shell
 from tests.system.drivers.test_proxmox_resource import FakeProxmox
-from tests.system.runtime.process_cluster import ProcessCluster
 
 pytestmark = pytest.mark.slow
 

@@ -15,7 +15,7 @@ import pytest
 
 from hacore.linux.process_tree import descendants
 from hacore.local.demo import SERVICES
-from tests.system.runtime.process_cluster import ProcessCluster
+from tests.support.clusters.process_cluster import ProcessCluster
 
 VICTIM_KINDS = ("init", "watchdog", "crm", "lrm", "service", "any")
 UNREACHABLE_LIMIT = 100

@@ -15,11 +15,11 @@ import pytest
 from hacore.drivers.services import ResourceError, storage_flush
 from hacore.linux.clock import now_s
 from hacore.protocol.requests import CollectOutcomes, FindResetReasons, Job, Spawn
+from tests.support.clusters.process_cluster import ProcessCluster, run_hacore
+from tests.support.file_server import mount_file_server
 from tests.support.needs import needs, needs_fuse
 from tests.support.own_namespaces import in_own_namespaces, run_shell
-from tests.system.drivers.file_server import mount_file_server
-from tests.system.drivers.watchdog_machine import ROOT, wait_until
-from tests.system.runtime.process_cluster import ProcessCluster, run_hacore
+from tests.support.watchdog_machine import ROOT, wait_until
 from tests.system.runtime.test_outages import PATIENT_TIMING, count_events
 from tests.system.runtime.test_service_killer import Node
 

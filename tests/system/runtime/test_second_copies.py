@@ -8,7 +8,7 @@ import pytest
 
 from hacore.api.store_access import update
 from hacore.documents.schema import RESOURCES, Resource
-from tests.system.runtime.process_cluster import ProcessCluster
+from tests.support.clusters.process_cluster import ProcessCluster
 
 AGENT = """#!/bin/sh
 cd "$OCF_ROOT"

@@ -15,8 +15,8 @@ from hacore.protocol.requests import CollectOutcomes, EndOrphans, Job, KillServi
 from hacore.runtime.service_killer import ServiceKiller
 from hacore.runtime.trace import Trace
 from hacore.runtime.workers import Workers
-from tests.system.drivers.store_locations import becomes_true
-from tests.system.drivers.watchdog_machine import ROOT, wait_until
+from tests.support.store_locations import becomes_true
+from tests.support.watchdog_machine import ROOT, wait_until
 
 SID = "ocf:it"
 CONFIG: Config = {"agent": "test:it", "parameters": {"ip": "old"}}
@@ -87,7 +87,7 @@ def test_services_are_killed_as_they_were_started(node: Node) -> None:
     assert not resource_for("proc:it", node.home, "node1").probe("proc:it", {})
     assert node.workers.collect_outcomes(CollectOutcomes()) == ()
     node.start()
-    assert [it.code for it in node.workers.collect_outcomes(CollectOutcomes())] == ["success"]
+    assert [outcome.code for outcome in node.workers.collect_outcomes(CollectOutcomes())] == ["success"]
 
 
 @pytest.mark.parametrize("action", ["monitor", "start"])

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.needs import needs
 from tests.support.read_only_directory import make_read_only
-from tests.system.runtime.process_cluster import ProcessCluster
 
 pytestmark = [needs("mkfs.ext4", "fsfreeze", "/dev/loop-control", namespaces=True), pytest.mark.slow]
 

@@ -21,7 +21,7 @@ from hacore.runtime import trace
 from hacore.runtime.trace import Trace
 from hacore.trace.check.runner import check
 from hacore.trace.reader import read_traces
-from tests.system.runtime.process_cluster import Event, ProcessCluster
+from tests.support.clusters.process_cluster import Event, ProcessCluster
 
 DAEMONS = ("watchdog", "crm", "lrm")
 
@@ -132,10 +132,10 @@ def read_lines(path: Path) -> list[Event]:
 def test_trace_keeps_two_files_of_limited_size(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(trace, "MAX_FILE_BYTES", 4000)
     path = tmp_path / "there" / "crm.jsonl"
-    it = Trace(path, "node1", "crm")
+    writer = Trace(path, "node1", "crm")
     for number in range(200):
-        write_note(it, number=number)
-    it.close()
+        write_note(writer, number=number)
+    writer.close()
     assert sorted(file.name for file in path.parent.iterdir()) == ["crm.jsonl", "crm.jsonl.1"]
     assert max(file.stat().st_size for file in path.parent.iterdir()) <= 4000
     numbers = [line["about"]["number"] for line in read_rotated_lines(path)]
@@ -145,11 +145,11 @@ def test_trace_keeps_two_files_of_limited_size(tmp_path: Path, monkeypatch: pyte
 
 def test_each_file_says_at_its_head_whose_it_is(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(trace, "MAX_FILE_BYTES", 4000)
-    it = Trace(tmp_path / "crm.jsonl", "node1", "crm")
-    it.write_start(Timing())
+    writer = Trace(tmp_path / "crm.jsonl", "node1", "crm")
+    writer.write_start(Timing())
     for number in range(200):
-        write_note(it, number=number)
-    it.close()
+        write_note(writer, number=number)
+    writer.close()
     for file in tmp_path.iterdir():
         head = json.loads(file.read_text().splitlines()[0])
         assert (head["again"], head["begin"]["timing"]["round_s"]) == (True, Timing().round_s)
@@ -158,17 +158,17 @@ def test_each_file_says_at_its_head_whose_it_is(tmp_path: Path, monkeypatch: pyt
 def test_trace_goes_on_after_a_restart(tmp_path: Path) -> None:
     path = tmp_path / "crm.jsonl"
     for number in range(3):
-        it = Trace(path, "node1", "crm")
-        write_note(it, number=number)
-        it.close()
+        writer = Trace(path, "node1", "crm")
+        write_note(writer, number=number)
+        writer.close()
     assert [json.loads(line)["about"]["number"] for line in path.read_text().splitlines()] == [0, 1, 2]
 
 
 def test_hidden_fields_are_not_written(tmp_path: Path) -> None:
-    it = Trace(tmp_path / "crm.jsonl", "node1", "crm")
+    writer = Trace(tmp_path / "crm.jsonl", "node1", "crm")
     request = PowerOff("node2", 7, 12.5, [[{"agent": "fence_dummy", "parameters": {"password": "s3cret"}}]])
-    it.write_request(request, None)
-    it.close()
+    writer.write_request(request, None)
+    writer.close()
     (line,) = read_lines(tmp_path / "crm.jsonl")
     about = {"t": line["t"], "node": "node1", "daemon": "crm", "answer": None}
     assert line == {**about, "request": "PowerOff", "target": "node2", "revision": 7, "until_s": 12.5}
@@ -179,17 +179,17 @@ def test_lost_lines_are_recorded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     """The disk does not answer: the daemon continues, and its trace begins anew after the gap."""
     monkeypatch.setattr(trace, "MAX_UNSENT_BYTES", 4000)
     path = tmp_path / "trace" / "crm.jsonl"
-    it = Trace(path, "node1", "crm")
-    it.write_start(Timing())
+    tracer = Trace(path, "node1", "crm")
+    tracer.write_start(Timing())
     (writer,) = [pid for pid in descendants(os.getpid()) if str(path) in Path(f"/proc/{pid}/cmdline").read_text()]
     os.kill(writer, signal.SIGSTOP)
     for number in range(5000):
-        write_note(it, number=number)
+        write_note(tracer, number=number)
     os.kill(writer, signal.SIGCONT)
     while not path.exists() or '"lost":' not in path.read_text():
         time.sleep(0.01)
-        write_note(it, number=-1)
-    it.close()
+        write_note(tracer, number=-1)
+    tracer.close()
     lines = read_lines(path)
     written = {line["about"]["number"] for line in lines if "event" in line} - {-1}
     assert sum(line.get("lost", 0) for line in lines) >= 5000 - len(written) > 0
@@ -204,20 +204,20 @@ def test_threads_may_write_to_one_trace(
 ) -> None:
     """A worker is a thread of its LRM. Nothing is lost, also when the file is full."""
     monkeypatch.setattr(trace, "MAX_FILE_BYTES", 150_000)  # more than half of what is written
-    it = Trace(tmp_path / "lrm.jsonl", "node1", "lrm")
+    writer = Trace(tmp_path / "lrm.jsonl", "node1", "lrm")
     go = threading.Barrier(4)
 
     def work(name: int) -> None:
         go.wait()
         for number in range(500):
-            write_note(it, thread=name, number=number)
+            write_note(writer, thread=name, number=number)
 
     threads = [threading.Thread(target=work, args=(name,)) for name in range(4)]
     for thread in threads:
         thread.start()
     for thread in threads:
         thread.join()
-    it.close()
+    writer.close()
     lines = read_rotated_lines(tmp_path / "lrm.jsonl")
     for name in range(4):
         assert [line["about"]["number"] for line in lines if line["about"]["thread"] == name] == list(range(500))
@@ -228,14 +228,14 @@ def test_only_the_incomplete_line_is_lost(tmp_path: Path) -> None:
     """The writer was killed while it wrote the line."""
     path = tmp_path / "crm.jsonl"
     for number in range(2):
-        it = Trace(path, "node1", "crm")
-        write_note(it, number=number)
-        it.close()
+        writer = Trace(path, "node1", "crm")
+        write_note(writer, number=number)
+        writer.close()
         with path.open("a") as file:
             file.write('{"t": 1.0, "node": "no')
-    it = Trace(path, "node1", "crm")
-    write_note(it, number=2)
-    it.close()
+    writer = Trace(path, "node1", "crm")
+    write_note(writer, number=2)
+    writer.close()
     whole, _, *rest = path.read_text().splitlines()
     assert [json.loads(line)["about"]["number"] for line in (whole, rest[0], rest[-1])] == [0, 1, 2]
     events: list[Event] = []

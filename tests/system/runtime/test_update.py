@@ -16,7 +16,7 @@ from hacore.config.machine import CONFIG_NAME
 from hacore.documents.schema import UPDATE, Update, update_of
 from hacore.linux.process_lock import lock_holder_pid
 from hacore.linux.self_exec import own_command
-from tests.system.runtime.process_cluster import MAX_WAIT_S, ROOT, ProcessCluster, hacore_command
+from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT, ProcessCluster, hacore_command
 
 REFUSED, INCOMPLETE = 1, 3
 
@@ -132,7 +132,7 @@ def test_lrm_restarts_after_a_killed_update(cluster: ProcessCluster, tmp_path: P
         second = cluster.run_hacore("update", "node2", "--", "true")
         assert second.returncode == REFUSED
         assert "node1 is being updated" in second.stderr
-        (child,) = (int(it) for it in Path(f"/proc/{updating.pid}/task/{updating.pid}/children").read_text().split())
+        (child,) = (int(pid) for pid in Path(f"/proc/{updating.pid}/task/{updating.pid}/children").read_text().split())
     finally:
         updating.kill()
         updating.wait(MAX_WAIT_S)

@@ -26,7 +26,7 @@ from hacore.linux.handover import SurvivingRecord
 from hacore.linux.sd_notify import SystemdNotifier
 from hacore.protocol.requests import NO_ANSWER, NO_DEADLINE, Accepted, Refused
 from tests.support.needs import needs_fuse
-from tests.system.drivers.watchdog_machine import ROOT, WatchdogMachine, wait_until, watchdog_machine
+from tests.support.watchdog_machine import ROOT, WatchdogMachine, wait_until, watchdog_machine
 
 HARDWARE_S = 2.0
 LONG_HARDWARE_S = 12.0

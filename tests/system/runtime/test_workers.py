@@ -13,7 +13,7 @@ from hacore.protocol.requests import CollectOutcomes, EmitEvent, Job, Outcome, S
 from hacore.runtime import started_configs, workers
 from hacore.runtime.trace import Trace
 from hacore.runtime.workers import Workers
-from tests.system.drivers.store_locations import becomes_true
+from tests.support.store_locations import becomes_true
 
 SID, ADDRESS = "ocf:it", "ocf:address"
 CONFIG = {"agent": "test:it"}

@@ -46,7 +46,9 @@ def fetch_kernel() -> tuple[Path, Path]:
     """Return Debian's newest kernel for real hardware, and the directory that contains its lib/modules/RELEASE."""
     if not list(CACHE.glob("kernel/boot/vmlinuz-*")):
         names = _run("apt-cache", "search", "--names-only", r"^linux-image-6\.1\.0-[0-9]+-amd64$").split("\n")
-        name = max((line.split()[0] for line in names if line), key=lambda it: int(re.findall(r"-(\d+)-", it)[0]))
+        name = max(
+            (line.split()[0] for line in names if line), key=lambda package: int(re.findall(r"-(\d+)-", package)[0])
+        )
         with tempfile.TemporaryDirectory() as scratch:
             _run("apt-get", "download", name, cwd=scratch)
             (package,) = Path(scratch).glob("*.deb")

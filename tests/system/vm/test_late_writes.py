@@ -22,10 +22,10 @@ from hacore.config.machine import open_store
 from hacore.documents.schema import RESOURCES, STATUS, Status, lrm_key, lrm_of, status_of
 from hacore.linux.clock import now_s
 from hacore.protocol.requests import Committed
+from tests.support.etcd.member import EtcdMember
+from tests.support.etcd.network import Network, needs_namespaces
+from tests.support.etcd.releases import ETCD
 from tests.support.needs import needs
-from tests.system.etcd.member import EtcdMember
-from tests.system.etcd.network import Network, needs_namespaces
-from tests.system.etcd.releases import ETCD
 from tests.system.vm.image import ROOT, fetch_kernel, needs_qemu, write_initramfs
 from tests.system.vm.virtual_machine import MAX_WAIT_S, new_disk, run_machine
 
@@ -95,7 +95,7 @@ class GuestCluster:
         commands = {"beta": [sys.executable, "-m", "hacore", "-C", str(self.directory), "node", "beta"]}
         plan = self.directory / "plan.json"
         plan.write_text(json.dumps({"directory": str(self.directory), "boot_s": 1, "commands": commands}))
-        self._run_outside(sys.executable, "-m", "tests.system.cluster.local_cluster", str(plan))
+        self._run_outside(sys.executable, "-m", "tests.support.clusters.local_cluster", str(plan))
 
     def start_alpha(self, *, nfs: bool) -> None:
         address = self.network.address(ALPHA)

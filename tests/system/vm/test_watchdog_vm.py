@@ -43,20 +43,20 @@ class SavedMachines:
         if "booted" not in self.saved_runs:
             write_initramfs(self._image)
             new_disk(self._directory / "booted")
-            with run_machine(fetch_kernel()[0], self._image, self._directory / "booted") as it:
-                print(f"\nbooted after {it.wait_for('booted').at_s} s")
-                it.save()
-            self.saved_runs["booted"] = it
+            with run_machine(fetch_kernel()[0], self._image, self._directory / "booted") as vm:
+                print(f"\nbooted after {vm.wait_for('booted').at_s} s")
+                vm.save()
+            self.saved_runs["booted"] = vm
         return self.saved_runs["booted"]
 
     def ensure_serving(self, driver: str) -> VirtualMachine:
         """Save a machine whose service runs and whose watchdog is fed, unless that was done, and return its events."""
         if driver not in self.saved_runs:
-            with self.resume("booted", f"load-driver {driver}", "hacore watchdog status", "start-node") as it:
-                assert it.wait_for("ready").detail == "active", it.format_events()
-                it.save()
+            with self.resume("booted", f"load-driver {driver}", "hacore watchdog status", "start-node") as vm:
+                assert vm.wait_for("ready").detail == "active", vm.format_events()
+                vm.save()
                 shutil.copy(self._directory / "running", self._directory / driver)
-            self.saved_runs[driver] = it
+            self.saved_runs[driver] = vm
         return self.saved_runs[driver]
 
     @contextmanager
@@ -65,10 +65,10 @@ class SavedMachines:
         _ = self.ensure_booted() if name == "booted" else self.ensure_serving(name)
         disk = self._directory / "running"
         shutil.copy(self._directory / name, disk)
-        with run_machine(fetch_kernel()[0], self._image, disk, from_snapshot=True, reboots=reboots, tco=tco) as it:
+        with run_machine(fetch_kernel()[0], self._image, disk, from_snapshot=True, reboots=reboots, tco=tco) as vm:
             for action in actions:
-                it.send_line(action)
-            yield it
+                vm.send_line(action)
+            yield vm
 
 
 @pytest.fixture(scope="session")
@@ -87,7 +87,7 @@ def reset_after_s(vm: VirtualMachine, event: str) -> float:
 def waited_s(vm: VirtualMachine) -> float:
     """Return how long the machine has waited until it was reset, as it reported last."""
     assert json.loads(vm.wait_for("SHUTDOWN").detail)["reason"] == "guest-reset", vm.format_events()
-    return float([it.detail for it in vm.events if it.name == "waited"][-1])
+    return float([event.detail for event in vm.events if event.name == "waited"][-1])
 
 
 # -------------------------------------------------------------------------------------------------- drivers as such
@@ -96,11 +96,11 @@ def waited_s(vm: VirtualMachine) -> float:
 @pytest.mark.parametrize("driver", MODULES)
 def test_driver_behaves_as_its_table_says(machines: SavedMachines, driver: str) -> None:
     expected, timeout_s = DRIVERS[IDENTITIES[driver]], 10
-    with machines.resume("booted", f"load-driver {driver}", f"open-only {timeout_s}") as it:
+    with machines.resume("booted", f"load-driver {driver}", f"open-only {timeout_s}") as vm:
         if not expected.is_armed_by_opening:
-            it.wait_for("survived")
+            vm.wait_for("survived")
             return
-        after_s = waited_s(it)
+        after_s = waited_s(vm)
         print(f"{driver}: reset {after_s} s after its timeout was set to {timeout_s} s")
         shortest_s = (expected.timeouts_to_reset - 1) * timeout_s
         assert shortest_s < after_s < expected.timeouts_to_reset * timeout_s * MAX_LATENESS
@@ -114,11 +114,11 @@ def test_driver_behaves_as_its_table_says(machines: SavedMachines, driver: str) 
 def test_every_driver_resets_within_the_bound(machines: SavedMachines, driver: str, fault: str) -> None:
     """After a pause between reading the clock and feeding, the bound is ``reset_s`` after the deadline."""
     trust = f"log-passed-test {IDENTITIES[driver]}"
-    with machines.resume("booted", trust, f"load-driver {driver}", f"run-multiplexer {fault}") as it:
-        assert it.wait_for("opened").detail == "Accepted(deadline_s=0.0)", it.format_events()
+    with machines.resume("booted", trust, f"load-driver {driver}", f"run-multiplexer {fault}") as vm:
+        assert vm.wait_for("opened").detail == "Accepted(deadline_s=0.0)", vm.format_events()
         if refusal := {"kill": "left it armed", "stop": "another hacore process has it open"}.get(fault):
-            assert refusal in it.wait_for("test").detail, "it must not be disarmed under another name"
-        after_s = waited_s(it)
+            assert refusal in vm.wait_for("test").detail, "it must not be disarmed under another name"
+        after_s = waited_s(vm)
         if fault.startswith("pause"):  # the shortest timeout follows a late feeding
             least_s, bound_s = 0.0, T.reset_s
         else:
@@ -140,30 +140,30 @@ def test_every_driver_resets_within_the_bound(machines: SavedMachines, driver: s
 def test_unreliable_watchdog_is_refused(machines: SavedMachines, driver: str, options: str, says: str) -> None:
     """Neither the multiplexer nor a test, under any name, arms a watchdog that could then not be disarmed."""
     status, test = "hacore watchdog status", "hacore watchdog test /dev/watchdog"
-    with machines.resume("booted", f"load-driver {driver} {options}", status, test, "survive") as it:
-        assert says in it.wait_for("output").detail
-        it.wait_for("survived")
+    with machines.resume("booted", f"load-driver {driver} {options}", status, test, "survive") as vm:
+        assert says in vm.wait_for("output").detail
+        vm.wait_for("survived")
 
 
 def test_watchdog_that_never_resets_is_found_by_its_test(machines: SavedMachines) -> None:
     """iTCO_wdt on QEMU 7.2: `auto` takes softdog instead."""
     drivers, test = ("load-driver iTCO_wdt", "load-driver softdog"), "hacore watchdog test /dev/watchdog0 --reset --yes"
     actions = (*drivers, test, "hacore watchdog status", "run-multiplexer kill")
-    with machines.resume("booted", *actions, tco=False) as it:
-        assert "it has not reset this machine" in it.wait_for("output").detail
-        status = it.wait_for("output").detail
+    with machines.resume("booted", *actions, tco=False) as vm:
+        assert "it has not reset this machine" in vm.wait_for("output").detail
+        status = vm.wait_for("output").detail
         assert re.search(r"iTCO_wdt .* no reset within \d+ s on \d{4}-", status)
         assert "softdog, because there is no other that can be trusted" in status
-        assert waited_s(it) < T.hardware_s * MAX_LATENESS
+        assert waited_s(vm) < T.hardware_s * MAX_LATENESS
 
 
 def test_reset_is_on_record_after_the_next_boot(machines: SavedMachines) -> None:
     drivers, test = ("load-driver softdog", "load-driver iTCO_wdt"), "hacore watchdog test /dev/watchdog1 --reset --yes"
-    with machines.resume("booted", *drivers, test, reboots=True) as it:
-        it.wait_for("booted")
+    with machines.resume("booted", *drivers, test, reboots=True) as vm:
+        vm.wait_for("booted")
         for action in (*drivers, "hacore watchdog status"):
-            it.send_line(action)
-        status = it.wait_for("output").detail
+            vm.send_line(action)
+        status = vm.wait_for("output").detail
         print(status)
         assert re.search(r"iTCO_wdt .* reset after [56]\.\d s on \d{4}-", status)
         assert "hacore uses /dev/watchdog1: the first that was seen to reset this machine" in status
@@ -175,46 +175,46 @@ def test_reset_is_on_record_after_the_next_boot(machines: SavedMachines) -> None
 @pytest.mark.parametrize("driver", NODE_DRIVERS)
 @pytest.mark.parametrize(("fault", "event"), [("kill-node", "killed"), ("stop-multiplexer", "stopped")])
 def test_reset_without_a_running_multiplexer(machines: SavedMachines, driver: str, fault: str, event: str) -> None:
-    with machines.resume(driver, fault) as it:
-        after_s = reset_after_s(it, event)
+    with machines.resume(driver, fault) as vm:
+        after_s = reset_after_s(vm, event)
         assert T.hardware_s - T.feed_s - SLACK_S < after_s < T.hardware_s + SLACK_S
-        assert it.has_event("WATCHDOG") == (driver == "i6300esb")
+        assert vm.has_event("WATCHDOG") == (driver == "i6300esb")
 
 
 @pytest.mark.parametrize("driver", NODE_DRIVERS)
 def test_killed_multiplexer_is_replaced_on_a_real_driver(machines: SavedMachines, driver: str) -> None:
     """The service keeps running, and the new multiplexer can disarm the watchdog."""
-    with machines.resume(driver, "kill-multiplexer", "end-in-order") as it:
-        assert it.wait_for("replaced").detail == "active, started 1 times"
-        assert it.wait_for("ended").detail == "0", it.format_events()
-        assert it.wait_for("after").detail == "inactive"
-        assert it.wait_for("survived").detail == "inactive"
+    with machines.resume(driver, "kill-multiplexer", "end-in-order") as vm:
+        assert vm.wait_for("replaced").detail == "active, started 1 times"
+        assert vm.wait_for("ended").detail == "0", vm.format_events()
+        assert vm.wait_for("after").detail == "inactive"
+        assert vm.wait_for("survived").detail == "inactive"
 
 
 @pytest.mark.parametrize("driver", NODE_DRIVERS)
 def test_reset_after_an_expired_deadline(machines: SavedMachines, driver: str) -> None:
-    with machines.resume(driver, "stop-lrm") as it:
-        after_s = reset_after_s(it, "stopped")
+    with machines.resume(driver, "stop-lrm") as vm:
+        after_s = reset_after_s(vm, "stopped")
         least_s = T.watchdog_s - guarded_round_s(T) + T.hardware_s - T.feed_s
         assert least_s - SLACK_S < after_s < T.watchdog_s + T.reset_s + SLACK_S
 
 
 @pytest.mark.parametrize("driver", NODE_DRIVERS)
 def test_orderly_shutdown_does_not_reset(machines: SavedMachines, driver: str) -> None:
-    with machines.resume(driver, "end-in-order") as it:
-        assert it.wait_for("ended").detail == "0"
-        assert it.wait_for("after").detail == "inactive"
-        tested = json.loads(it.wait_for("test").detail.replace(" | ", ""))
+    with machines.resume(driver, "end-in-order") as vm:
+        assert vm.wait_for("ended").detail == "0"
+        assert vm.wait_for("after").detail == "inactive"
+        tested = json.loads(vm.wait_for("test").detail.replace(" | ", ""))
         print(tested)
         assert (tested["timeout_s"], tested["disarmed"]) == (T.hardware_s, True)
-        assert it.wait_for("survived").detail == "inactive"
-        assert json.loads(it.wait_for("SHUTDOWN").detail)["reason"] == "guest-shutdown"
+        assert vm.wait_for("survived").detail == "inactive"
+        assert json.loads(vm.wait_for("SHUTDOWN").detail)["reason"] == "guest-shutdown"
 
 
 def test_setting_the_clock_changes_nothing(machines: SavedMachines) -> None:
-    with machines.resume("softdog", "set-clock") as it:
-        assert [it.wait_for("set").detail for _ in range(2)] == ["active, started 1 times"] * 2
-        assert json.loads(it.wait_for("SHUTDOWN").detail)["reason"] == "guest-shutdown"
+    with machines.resume("softdog", "set-clock") as vm:
+        assert [vm.wait_for("set").detail for _ in range(2)] == ["active, started 1 times"] * 2
+        assert json.loads(vm.wait_for("SHUTDOWN").detail)["reason"] == "guest-shutdown"
 
 
 @pytest.mark.parametrize("driver", NODE_DRIVERS)
@@ -225,20 +225,20 @@ def test_watchdog_status(machines: SavedMachines, driver: str) -> None:
 
 
 def test_machine_without_a_watchdog_names_the_modules(machines: SavedMachines) -> None:
-    (booted,) = [it.detail for it in machines.ensure_booted().events if it.name == "booted"]
+    (booted,) = [event.detail for event in machines.ensure_booted().events if event.name == "booted"]
     assert "modprobe i6300esb or iTCO_wdt or ipmi_watchdog or softdog" in booted
 
 
 def test_hardware_watchdog_resets_after_a_kernel_panic(machines: SavedMachines) -> None:
-    with machines.resume("i6300esb", "panic") as it:
-        it.wait_for("panicking")
-        assert json.loads(it.wait_for("SHUTDOWN").detail)["reason"] == "guest-reset"
-        assert it.has_event("WATCHDOG")
+    with machines.resume("i6300esb", "panic") as vm:
+        vm.wait_for("panicking")
+        assert json.loads(vm.wait_for("SHUTDOWN").detail)["reason"] == "guest-reset"
+        assert vm.has_event("WATCHDOG")
 
 
 def test_softdog_does_not_reset_after_a_kernel_panic(machines: SavedMachines) -> None:
     """A second watchdog, with twice the timeout, resets the machine."""
-    with machines.resume("softdog", "panic") as it:
-        it.wait_for("panicking")
-        it.wait_for("SHUTDOWN")
-        assert it.has_event("WATCHDOG"), it.format_events()
+    with machines.resume("softdog", "panic") as vm:
+        vm.wait_for("panicking")
+        vm.wait_for("SHUTDOWN")
+        assert vm.has_event("WATCHDOG"), vm.format_events()

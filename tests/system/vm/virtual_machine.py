@@ -99,10 +99,10 @@ class VirtualMachine:
         return MachineEvent(self._now_s, "console", line)
 
     def has_event(self, name: str) -> bool:
-        return any(it.name == name for it in self.events)
+        return any(event.name == name for event in self.events)
 
     def format_events(self) -> str:
-        return "\n".join(f"{it.at_s:10.2f} {it.name} {it.detail}" for it in self.events)
+        return "\n".join(f"{event.at_s:10.2f} {event.name} {event.detail}" for event in self.events)
 
 
 def new_disk(path: Path) -> None:
@@ -150,12 +150,12 @@ def run_machine(
         assert process.stdin
         assert process.stdout
         with _connect(monitor) as events:
-            it = VirtualMachine(process.stdin, events)
+            machine = VirtualMachine(process.stdin, events)
             for lines in (process.stdout, events):
-                threading.Thread(target=it.listen, args=(lines,), daemon=True).start()
+                threading.Thread(target=machine.listen, args=(lines,), daemon=True).start()
             try:
-                it.run_qmp("qmp_capabilities")  # required before QEMU sends events
-                yield it
+                machine.run_qmp("qmp_capabilities")  # required before QEMU sends events
+                yield machine
             finally:
                 process.kill()  # before closing the files, which the listening threads use
                 process.wait()

@@ -28,7 +28,9 @@ def request(url: str, method: str = "GET", source: str = "127.0.0.1", ca: Path |
     if ca:
         connection = HTTPSConnection(parts.netloc, context=ssl.create_default_context(cafile=ca))
     with closing(connection):
-        connection.request(method, parts.path, headers={name.replace("_", "-"): it for name, it in headers.items()})
+        connection.request(
+            method, parts.path, headers={name.replace("_", "-"): value for name, value in headers.items()}
+        )
         response = connection.getresponse()
         assert response.headers["Content-Security-Policy"].startswith("default-src 'none'")
         return response.status
@@ -37,12 +39,12 @@ def request(url: str, method: str = "GET", source: str = "127.0.0.1", ca: Path |
 def test_requests_of_other_sites_and_writes_are_refused(tmp_path: Path) -> None:
     with serve(tmp_path) as url:
         assert url.startswith("http://127.0.0.1:")
-        assert [request(url, host=it) for it in ("localhost:1", "[::1]:9652")] == [200, 200]
-        assert {request(url, host=it) for it in ("example.org", "127.0.0.1.example.org", "")} <= {400, 421}
+        assert [request(url, host=host) for host in ("localhost:1", "[::1]:9652")] == [200, 200]
+        assert {request(url, host=host) for host in ("example.org", "127.0.0.1.example.org", "")} <= {400, 421}
         assert request(url, sec_fetch_site="cross-site") == 200
         assert request(f"{url}api/status", sec_fetch_site="cross-site") == 403
         assert request(f"{url}api/status", "POST") == 405
-        assert {request(url + it) for it in ("../server.py", "api/diagram/x", "api/why/x", "api/waiting/")} == {404}
+        assert {request(url + path) for path in ("../server.py", "api/diagram/x", "api/why/x", "api/waiting/")} == {404}
 
 
 def test_only_the_proxy_is_answered(tmp_path: Path) -> None:
@@ -54,14 +56,14 @@ def test_only_the_proxy_is_answered(tmp_path: Path) -> None:
 
 @needs("openssl")
 def test_tls_with_a_password(tmp_path: Path) -> None:
-    cert, key, password = (tmp_path / it for it in ("web.crt", "web.key", "password"))
+    cert, key, password = (tmp_path / name for name in ("web.crt", "web.key", "password"))
     make = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=alpha"
     subprocess.run([*make.split(), "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", key, "-out", cert], check=True)
     password.write_text(f"{PASSWORD}\n")
-    right, wrong = (f"Basic {b64encode(f'me:{it}'.encode()).decode()}" for it in (PASSWORD, PASSWORD[:-1]))
+    right, wrong = (f"Basic {b64encode(f'me:{text}'.encode()).decode()}" for text in (PASSWORD, PASSWORD[:-1]))
     with serve(tmp_path, "--cert", cert, "--key", key, "--password-file", password) as url:
         for path in ("", "page.js", "api/status"):
-            assert {request(url + path, ca=cert, authorization=it) for it in ("", wrong, "Basic ä")} == {401}
+            assert {request(url + path, ca=cert, authorization=header) for header in ("", wrong, "Basic ä")} == {401}
             assert request(url + path, ca=cert, authorization=right, host="alpha") == 200
     result = CliRunner().invoke(main, ["web", "--listen", "0.0.0.0:0", "--cert", str(cert), "--key", str(key)])
     assert "other machines can reach" in result.output
@@ -100,5 +102,5 @@ def test_installed_package_needs_no_checkout_and_no_graphviz(tmp_path: Path, tra
     subprocess.run([*install, ".[web]"], cwd=checkout, check=True)
     shutil.rmtree(checkout)
     with serve(tmp_path, "--trace", traces / "nodes/n1", program=("env", "-i", "PATH=", hacore)) as url:
-        paths = ["", "page.js", "api/status", "api/waiting/", *(f"api/diagram/{it}" for it in TABLES)]
-        assert {request(url + it) for it in paths} == {200}
+        paths = ["", "page.js", "api/status", "api/waiting/", *(f"api/diagram/{table}" for table in TABLES)]
+        assert {request(url + path) for path in paths} == {200}

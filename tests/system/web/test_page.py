@@ -15,8 +15,8 @@ from model_check.checks.runner import TableSource
 from model_check.checks.safety import explore_config
 from model_check.models.configs import QUICK_CONFIGS
 from model_check.report.formats import as_json
+from tests.support.etcd.member import needs_etcd, one_member
 from tests.support.needs import needs
-from tests.system.etcd.member import needs_etcd, one_member
 from tests.system.web.serving import HACORE, open_browser, serve
 from tests.unit.cli.fake_cluster import SETTINGS, FakeCluster
 
@@ -40,8 +40,8 @@ def page(browser: Browser) -> Iterator[Page]:
     page.on("request", lambda request: urls.append(request.url))
     yield page
     page.close()
-    assert [it for it in errors if "net::ERR_" not in it] == []
-    assert all(it.startswith("http://127.0.0.1:") for it in urls)
+    assert [error for error in errors if "net::ERR_" not in error] == []
+    assert all(url.startswith("http://127.0.0.1:") for url in urls)
 
 
 @pytest.fixture(scope="module")
@@ -49,7 +49,7 @@ def url(traces: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]
     """A page without a cluster, with simulated traces and a counterexample."""
     check = tmp_path_factory.mktemp("check") / "check.json"
     tables = TableSource(Path(__file__).parents[3] / "docs/examples/no_fencing.py")()
-    config = next(it for it in QUICK_CONFIGS if it.name == "failover")
+    config = next(config for config in QUICK_CONFIGS if config.name == "failover")
     check.write_text(json.dumps(as_json([explore_config(config, tables)])))
     with serve(check.parent, "--trace", traces, "--check", check) as url:
         yield url
@@ -162,7 +162,7 @@ def test_counterexample_is_played_in_the_same_player(page: Page, url: str) -> No
 
 def test_bar_of_the_lock_ends_after_the_reset(page: Page, url: str) -> None:
     page.goto(f"{url}#timing")
-    reset, lock = (page.locator(".bar", has_text=it).bounding_box() for it in ("reset", "lifetime"))
+    reset, lock = (page.locator(".bar", has_text=label).bounding_box() for label in ("reset", "lifetime"))
     assert reset
     assert lock
     assert lock["x"] < reset["x"] < reset["x"] + reset["width"] < lock["x"] + lock["width"]

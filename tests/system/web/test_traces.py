@@ -14,14 +14,14 @@ from hacore.web.trace_index import Event, TraceIndex, TraceSummary
 
 
 def find_marks(summary: TraceSummary) -> list[Event]:
-    return [it for it in reversed(summary.events) if it.name == "node_state" and it.about["to"] == "fence"]
+    return [event for event in reversed(summary.events) if event.name == "node_state" and event.about["to"] == "fence"]
 
 
 def test_each_fencing_and_move_has_its_own_explanation(traces: Path) -> None:
     summary = TraceIndex([traces]).refresh()
-    moves = [it for it in reversed(summary.events) if it.name == "service_recovered"]
+    moves = [event for event in reversed(summary.events) if event.name == "service_recovered"]
     for events, command in ((find_marks(summary), "hacore why fenced n2"), (moves, "hacore why moved vm:2")):
-        first, second = (explain_event(summary, it) for it in events)
+        first, second = (explain_event(summary, event) for event in events)
         assert first["command"] == second["command"] == command
         assert "lost its power" in first["short"]
         assert "the store" in second["short"]
@@ -29,13 +29,13 @@ def test_each_fencing_and_move_has_its_own_explanation(traces: Path) -> None:
 
 def test_killed_services_are_explained_by_the_outage(traces: Path) -> None:
     summary = TraceIndex([traces]).refresh()
-    answer = explain_event(summary, next(it for it in summary.events if it.name == "services_killed"))
+    answer = explain_event(summary, next(event for event in summary.events if event.name == "services_killed"))
     assert answer["command"] == "hacore why outage n2"
 
 
 def test_other_events_are_explained_by_what_was_pending(traces: Path) -> None:
     summary = TraceIndex([traces]).refresh()
-    start = next(it for it in summary.events if it.name == "service_starting" and it.about["sid"] == "vm:1")
+    start = next(event for event in summary.events if event.name == "service_starting" and event.about["sid"] == "vm:1")
     assert explain_event(summary, start)["short"].startswith("At that moment, vm:1 waits:")
     assert explain_present(summary, "vm:1")["short"].startswith("vm:1 waits for nothing")
 
@@ -44,17 +44,19 @@ def test_part_of_the_traces_gives_the_same_evidence(traces: Path) -> None:
     whole = read_traces([traces])
     histories = History.of(whole, merge_traces(whole)), TraceIndex([traces]).refresh().load_history(30.0, 100.0)
     assert len(histories[1].moments) < len(histories[0].moments)
-    expected, found = ({it.lines[0] for it in explain_fencing(history, "n2").then} for history in histories)
+    expected, found = ({step.lines[0] for step in explain_fencing(history, "n2").then} for history in histories)
     assert found == expected
 
 
 def test_failover_is_played_from_the_failure_to_the_start(traces: Path) -> None:
     summary = TraceIndex([traces]).refresh()
     frames = play_failover(summary, find_marks(summary)[0]).frames
-    service = [(it.state, it.node == "n2") for frame in frames for it in frame.changed if it.name == "vm:2"]
+    service = [
+        (change.state, change.node == "n2") for frame in frames for change in frame.changed if change.name == "vm:2"
+    ]
     assert service == [("started", True), ("fence", True), ("recovery", True), ("started", False)]
-    assert any("lost its power" in it.text for it in frames)
-    rows = [row for it in frames for row in it.rows]
+    assert any("lost its power" in frame.text for frame in frames)
+    rows = [row for frame in frames for row in frame.rows]
     assert rows[:3] == ["node.online.lost", "service.started.lost", "node.unknown.fence"]
     assert frames[-2].rows == ["worker.starting.up"]
     assert frames[-1].text == "the failover is complete"
@@ -67,7 +69,7 @@ def test_node_with_only_its_own_traces_shows_what_it_has_read(traces: Path) -> N
     mark = find_marks(summary)[0]
     with pytest.raises(NotInTraceError, match=f"the master on {master} made this change"):
         explain_event(summary, mark)
-    texts = [it.text for it in play_failover(summary, mark).frames]
+    texts = [frame.text for frame in play_failover(summary, mark).frames]
     assert f"{other} read that vm:2 changed from started to fence" in texts
 
 
@@ -90,4 +92,4 @@ def test_index_follows_incomplete_lines_and_rotation(traces: Path, tmp_path: Pat
 @pytest.mark.parametrize("place", [".", "nodes/n1", "nodes/n2", "nodes/n3"])
 def test_every_event_has_an_explanation(traces: Path, place: str) -> None:
     summary = TraceIndex([traces / place]).refresh()
-    assert all(explain_event(summary, it)["short"] for it in summary.events if not it.decided_by)
+    assert all(explain_event(summary, event)["short"] for event in summary.events if not event.decided_by)

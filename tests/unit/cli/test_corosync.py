@@ -13,9 +13,9 @@ from hacore.config.directory import read_members, read_settings
 from hacore.config.machine import CONFIG_NAME
 from hacore.runtime.node import NodeSupervisor
 from tests.support.needs import SEARCH_PATH, needs, needs_fuse
-from tests.system.deploy.corosync_config import format_corosync_config
-from tests.system.drivers.pmxcfs_cluster import PmxcfsCluster, pmxcfs_cluster
-from tests.system.drivers.watchdog_machine import wait_until
+from tests.support.pmxcfs.corosync_config import format_corosync_config
+from tests.support.pmxcfs.pmxcfs_cluster import PmxcfsCluster, pmxcfs_cluster
+from tests.support.watchdog_machine import wait_until
 from tests.unit.cli.test_create import run_hacore
 
 pytestmark = [needs("corosync", "ip"), needs_fuse]

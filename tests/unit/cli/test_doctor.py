@@ -17,8 +17,8 @@ from hacore.documents.schema import MEMBERS, RESOURCES, SETTINGS
 from hacore.drivers.services import control_group
 from hacore.drivers.stores import etcd
 from hacore.drivers.stores.etcd import EtcdStore
+from tests.support.etcd.member import MAX_WAIT_S, needs_etcd, one_member, wait_for_answer
 from tests.support.fence_agent import write_fence_agent
-from tests.system.etcd.member import MAX_WAIT_S, needs_etcd, one_member, wait_for_answer
 from tests.unit.cli.fake_cluster import FakeCluster
 
 SYSTEMCTL = """#!/bin/sh

@@ -24,8 +24,8 @@ from hacore.documents.schema import STATUS, ServiceRecord
 from hacore.drivers.stores import Store, StoreError
 from hacore.linux.process_lock import ProcessLock
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
+from tests.support.clusters.process_cluster import ROOT, hacore_command
 from tests.support.needs import needs
-from tests.system.runtime.process_cluster import ROOT, hacore_command
 from tests.unit.cli.fake_cluster import FakeCluster
 from tests.unit.manager.cluster_state import ClusterState
 

@@ -11,8 +11,8 @@ import pytest
 from hacore.cli.metrics import METRICS
 from hacore.documents.schema import STATUS
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
+from tests.support.clusters.process_cluster import ROOT
 from tests.support.needs import needs
-from tests.system.runtime.process_cluster import ROOT
 from tests.unit.cli.fake_cluster import FakeCluster
 
 ALERTS = ROOT / "packaging/monitoring/alerts.yml"

@@ -15,7 +15,7 @@ from click.testing import CliRunner, Result
 
 from hacore.cli import main
 from hacore.cli.notify import URLS_FILE
-from tests.system.etcd.member import free_port
+from tests.support.etcd.member import free_port
 
 EVENTS = [
     ("service_state", {"sid": "proc:web", "from": "started", "to": "fence"}),

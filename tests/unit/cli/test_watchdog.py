@@ -21,7 +21,7 @@ from hacore.drivers.watchdogs import sysfs
 from hacore.drivers.watchdogs.reset_log import LOG_PATH
 from hacore.linux.clock import boot_id, now_s
 from tests.support.needs import needs_fuse
-from tests.system.drivers.watchdog_machine import ROOT, WatchdogMachine, wait_until, watchdog_machine
+from tests.support.watchdog_machine import ROOT, WatchdogMachine, wait_until, watchdog_machine
 from tests.unit.cli.fake_cluster import FakeCluster
 
 

@@ -1,6 +1,6 @@
 """A file system with one file, ``file``. Each request of the kernel is logged to standard error.
 
-python -m tests.system.drivers.fuse_file MOUNTPOINT [OPTION=VALUE ...]
+python -m tests.support.fuse_file MOUNTPOINT [OPTION=VALUE ...]
 
 With STATFS_ERRNO in the environment, statfs fails with that error.
 """

@@ -19,7 +19,7 @@ MAX_WAIT_S = 20.0
 
 
 class PmxcfsCluster:
-    """Three processes of :mod:`tests.system.drivers.fuse_pmxcfs`, with fakes for corosync's libraries and for
+    """Three processes of :mod:`tests.support.pmxcfs.fuse_pmxcfs`, with fakes for corosync's libraries and for
     systemctl."""
 
     def __init__(self, directory: Path, messages: str) -> None:
@@ -54,7 +54,7 @@ class PmxcfsCluster:
         return is_up
 
     def _try_start(self, node: str) -> bool:
-        words = [sys.executable, "-m", "tests.system.drivers.fuse_pmxcfs", str(self.directory), node]
+        words = [sys.executable, "-m", "tests.support.pmxcfs.fuse_pmxcfs", str(self.directory), node]
         pipe = subprocess.PIPE
         self.servers[node] = subprocess.Popen(words, cwd=ROOT, stdin=pipe, stdout=pipe, text=True)
         try:
@@ -96,7 +96,7 @@ class PmxcfsCluster:
             self._ask(node, "clock", self._clock_offset_s)
 
     def control(self, *, wait_s: float = 0.0, call: str = "rename", **commands: str) -> None:
-        """Send commands of :mod:`tests.system.drivers.fuse_pmxcfs` to nodes. After cut and heal, writes wait
+        """Send commands of :mod:`tests.support.pmxcfs.fuse_pmxcfs` to nodes. After cut and heal, writes wait
         ``wait_s``."""
         arguments: dict[str, list[object]] = {"hold": [call], "cut_at_rename": [wait_s]}
         for command, node in commands.items():

@@ -12,8 +12,8 @@ from typing import Any
 
 from hacore.drivers.stores.etcd import EtcdStore
 from hacore.protocol.requests import Snapshot
-from tests.system.etcd.member import MAX_WAIT_S, EtcdMember, wait_for_answer
-from tests.system.etcd.network import Network
+from tests.support.etcd.member import MAX_WAIT_S, EtcdMember, wait_for_answer
+from tests.support.etcd.network import Network
 
 
 class EtcdCluster:

@@ -11,11 +11,11 @@ from pathlib import Path
 
 SERIES = ("3.5", "3.6", "3.7")
 BUILD_DIR = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "hacore" / "etcd"
-PROGRAMS = {"system": shutil.which("etcd") or "etcd"} | {it: str(BUILD_DIR / it / "etcd") for it in SERIES}
+PROGRAMS = {"system": shutil.which("etcd") or "etcd"} | {series: str(BUILD_DIR / series / "etcd") for series in SERIES}
 
 
 def _select_program() -> str:
-    installed = (it for it in reversed(SERIES) if shutil.which(PROGRAMS[it]))
+    installed = (series for series in reversed(SERIES) if shutil.which(PROGRAMS[series]))
     name = os.environ.get("HACORE_TEST_ETCD") or next(installed, "system")
     if name not in PROGRAMS:
         raise ValueError(f"HACORE_TEST_ETCD is '{name}'; choose one of {', '.join(PROGRAMS)}")

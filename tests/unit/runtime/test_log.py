@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from hacore.runtime.log import ERROR, INFO, NOTICE, WARNING, format_event, severity
-from tests.system.runtime.process_cluster import ROOT
+from tests.support.clusters.process_cluster import ROOT
 
 LOG_EVENT_SOURCE = """
 from hacore.protocol.requests import EmitEvent

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-ROOT = Path(__file__).parents[3]
+ROOT = Path(__file__).parents[2]
 MAX_WAIT_S = 20.0
 
 
@@ -38,12 +38,12 @@ class WatchdogMachine:
 
 @contextmanager
 def watchdog_machine(root: Path, **settings: Any) -> Iterator[WatchdogMachine]:
-    """A machine below ``root``; ``settings`` are those of ``tests.system.drivers.fuse_watchdog``."""
+    """A machine below ``root``; ``settings`` are those of ``tests.support.fuse_watchdog``."""
     mount = root / "fuse"
     places = [root / "dev", root / "sys"]
     for path in (mount, *places):
         path.mkdir(parents=True)
-    command = [sys.executable, "-m", "tests.system.drivers.fuse_watchdog", str(mount), json.dumps(settings)]
+    command = [sys.executable, "-m", "tests.support.fuse_watchdog", str(mount), json.dumps(settings)]
     with subprocess.Popen(command, cwd=ROOT) as driver:
         try:
             wait_until(lambda: driver.poll() is None and (mount / "expired").exists())

@@ -17,7 +17,7 @@ from hacore.documents.schema import Settings
 from hacore.drivers.stores import StoreError
 from hacore.drivers.watchdogs import sysfs
 from hacore.protocol.timing import Timing, guarded_round_s, min_offline_s
-from tests.system.etcd.member import MAX_WAIT_S, needs_etcd, one_member
+from tests.support.etcd.member import MAX_WAIT_S, needs_etcd, one_member
 
 
 def test_without_a_file_it_is_a_local_cluster(tmp_path: Path) -> None:

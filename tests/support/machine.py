@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.system.drivers.systemd_machine import SYSTEMD, UNITS, SystemdMachine
-from tests.system.drivers.watchdog_machine import wait_until, watchdog_machine
+from tests.support.systemd_machine import SYSTEMD, UNITS, SystemdMachine
+from tests.support.watchdog_machine import wait_until, watchdog_machine
 
 MAX_WAIT_S = 600.0
 
@@ -70,7 +70,9 @@ class Machine:
         self.watchdog = self._cleanup.enter_context(watchdog_machine(path / "hardware"))
         variables |= {"name": name, "disk": disk}
         variables |= {"watchdog": self.watchdog.device, "watchdog_sysfs": self.watchdog.root / "sys/class/watchdog"}
-        self._boot_script = "".join(f"{key}={shlex.quote(str(it))}\n" for key, it in variables.items()) + boot_script
+        self._boot_script = (
+            "".join(f"{key}={shlex.quote(str(value))}\n" for key, value in variables.items()) + boot_script
+        )
         self._systemd = self._start()
 
     def boot(self) -> None:

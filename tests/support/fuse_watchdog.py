@@ -8,7 +8,7 @@ and with nowayout not even that. When it expires, it kills the process group who
 a machine's reset would, and the file ``expired`` contains the time (CLOCK_BOOTTIME). ``state`` shows whether it is
 armed. A write to the file ``nowayout`` sets that option, as root may do at any time on a real machine.
 
-    python -m tests.system.drivers.fuse_watchdog MOUNTPOINT '{"identity": "iTCO_wdt", "step_s": 2}'
+    python -m tests.support.fuse_watchdog MOUNTPOINT '{"identity": "iTCO_wdt", "step_s": 2}'
 """
 
 from __future__ import annotations
@@ -99,19 +99,19 @@ class FakeWatchdog(mfusepy.Operations):  # type: ignore[misc]
 
     def file_texts(self) -> dict[str, str]:
         """Return the content of every file but the device."""
-        it = self.settings
+        settings = self.settings
         state = "inactive" if self.expires_s is None else "active"
         shown = {
-            "identity": it.identity,
+            "identity": settings.identity,
             "state": state,
-            "nowayout": str(int(it.nowayout)),
+            "nowayout": str(int(settings.nowayout)),
             "timeout": str(self.timeout_s),
-            "min_timeout": str(it.min_timeout_s),
-            "max_timeout": str(it.max_timeout_s),
+            "min_timeout": str(settings.min_timeout_s),
+            "max_timeout": str(settings.max_timeout_s),
         }
         directory = SYSFS
-        if it.ipmi:
-            directory, shown = IPMI_PARAMETERS, {"nowayout": "NY"[it.nowayout], "action": "reset"}
+        if settings.ipmi:
+            directory, shown = IPMI_PARAMETERS, {"nowayout": "NY"[settings.nowayout], "action": "reset"}
         files = {f"{directory}/{name}": text for name, text in shown.items()}
         files |= {"/nowayout": "", "/victim": str(self.victim), "/expired": str(self.expired_s or ""), "/state": state}
         return {path: f"{text}\n" for path, text in files.items()}
@@ -190,10 +190,10 @@ class FakeWatchdog(mfusepy.Operations):  # type: ignore[misc]
         return 0
 
     def set_timeout(self, seconds: int) -> None:
-        it = self.settings
-        if not it.min_timeout_s <= seconds <= it.max_timeout_s:
+        settings = self.settings
+        if not settings.min_timeout_s <= seconds <= settings.max_timeout_s:
             raise mfusepy.FuseOSError(errno.EINVAL)
-        self.timeout_s = -(-seconds // it.step_s) * it.step_s
+        self.timeout_s = -(-seconds // settings.step_s) * settings.step_s
         if self.expires_s is not None:
             self.ping()
 

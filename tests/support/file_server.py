@@ -4,14 +4,14 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.system.drivers.watchdog_machine import ROOT, wait_until
+from tests.support.watchdog_machine import ROOT, wait_until
 
 
 def mount_file_server(point: Path) -> subprocess.Popen[bytes]:
     """Mount it, and return its server. Call this only in a test's own namespaces, with which both end."""
     point.mkdir()
     server = subprocess.Popen(
-        [sys.executable, "-m", "tests.system.drivers.fuse_file", point, "subtype=server"],
+        [sys.executable, "-m", "tests.support.fuse_file", point, "subtype=server"],
         cwd=ROOT,
         stderr=subprocess.DEVNULL,
     )

@@ -11,7 +11,7 @@ import pytest
 from hacore.drivers.watchdogs.reset_log import LOG_PATH, read_reset_tests
 from hacore.drivers.watchdogs.selection import choose_default, distrust_reason, open_trusted
 from hacore.drivers.watchdogs.sysfs import describe, find_watchdogs
-from tests.system.drivers.machine_files import sysfs_files, write_machine_files
+from tests.support.machine_files import sysfs_files, write_machine_files
 
 ITCO, I6300ESB, SOFTDOG = "iTCO_wdt", "i6300ESB timer", "Software Watchdog"
 VIRTUAL = {"proc__cpuinfo": "flags\t\t: fpu hypervisor lahf_lm\n"}
@@ -21,11 +21,11 @@ def log_test(root: Path, identity: str, *waited_s: float, timeout_s: float = 10,
     """Append a test of an earlier boot to the log."""
     begin: dict[str, Any] = {"identity": identity, "boot_id": "an earlier one", "date": "2026-12-18"}
     begin |= {"timeout_s": timeout_s, "driver_timeout_s": timeout_s}
-    entries = [begin, *({"waited_s": it} for it in waited_s), *([last] if last else [])]
+    entries = [begin, *({"waited_s": seconds} for seconds in waited_s), *([last] if last else [])]
     path = root / LOG_PATH
     path.parent.mkdir(parents=True, exist_ok=True)
     with path.open("a") as log:
-        log.write("\n" + "".join(f"{json.dumps(it)}\n" for it in entries))
+        log.write("\n" + "".join(f"{json.dumps(entry)}\n" for entry in entries))
 
 
 def machine_with(root: Path, *identities: str, **files: str) -> Path:
@@ -86,7 +86,10 @@ def test_damaged_log_lines_are_skipped(tmp_path: Path, damage: bytes) -> None:
     with (tmp_path / LOG_PATH).open("ab") as log:
         log.write(damage)
     log_test(tmp_path, ITCO, 9.6)
-    assert {identity: it.waited_s for identity, it in read_reset_tests(tmp_path).items()} == {I6300ESB: 10.1, ITCO: 9.6}
+    assert {identity: test.waited_s for identity, test in read_reset_tests(tmp_path).items()} == {
+        I6300ESB: 10.1,
+        ITCO: 9.6,
+    }
 
 
 def test_itco_of_a_virtual_machine_must_be_tested(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""The emulated hardware of a NamespaceCluster: ``python -m tests.system.cluster.local_cluster PLAN``, with a JSON
+"""The emulated hardware of a NamespaceCluster: ``python -m tests.support.clusters.local_cluster PLAN``, with a JSON
 file."""
 
 import json

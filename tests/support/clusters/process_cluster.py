@@ -267,7 +267,9 @@ class ProcessCluster:
         """Return the latest events as text."""
         moments: list[Event] = []
         Timeline(self.directory, self.detector_dir, moments.append).show()
-        lines = [f"{it['t']:9.3f} {it['actor']} {it['event']} {it['about']}" for it in moments[-MAX_TIMELINE_EVENTS:]]
+        lines = [
+            f"{row['t']:9.3f} {row['actor']} {row['event']} {row['about']}" for row in moments[-MAX_TIMELINE_EVENTS:]
+        ]
         stderr = self.stderr_path.read_text() if self.stderr_path.exists() else ""
         return "\n".join(["", *lines, str(self.status()), str(self.running_services()), stderr])
 

@@ -16,8 +16,8 @@ from hacore.linux.clock import now_s
 from hacore.linux.pidfd import open_pidfd, signal_pidfd
 from hacore.linux.procfs import read_process
 from hacore.protocol.requests import Committed
-from tests.system.cluster.namespace_cluster import NamespaceCluster
-from tests.system.etcd.cluster import call_member
+from tests.support.clusters.namespace_cluster import NamespaceCluster
+from tests.support.etcd.cluster import call_member
 
 LOAD_INTERVAL_S = 0.01
 

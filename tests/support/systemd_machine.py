@@ -20,7 +20,7 @@ from typing import Any
 from hacore.drivers.services import Config, ResourceError
 from tests.support.needs import can_make_namespaces
 
-ROOT = Path(__file__).parents[3]
+ROOT = Path(__file__).parents[2]
 SYSTEMD = "/lib/systemd/systemd"
 UNITS = "/run/units"
 MAX_WAIT_S = 20.0
@@ -89,7 +89,7 @@ class SystemdMachine:
         assert groups
         self._cgroup = groups / f"hacore-test-{os.getpid()}-{time.monotonic_ns()}"
         self._cgroup.mkdir()
-        spaces = [it for it in NAMESPACES if not command_prefix or it != "--net"]
+        spaces = [option for option in NAMESPACES if not command_prefix or option != "--net"]
         unshare = ("unshare", *spaces, "--fork", "--kill-child", "--mount-proc", "--propagation", "private")
         # It enters its control group before it has namespaces: that group is the root of what it sees.
         enter = ("sh", "-c", ENTER_GROUP, "sh", str(self._cgroup))

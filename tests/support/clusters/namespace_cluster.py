@@ -24,11 +24,11 @@ from hacore.linux.clock import now_s
 from hacore.linux.process_tree import descendants
 from hacore.linux.procfs import read_process
 from hacore.protocol.timing import Timing
-from tests.system.cluster.fake_clocks import NodeClocks
-from tests.system.etcd.cluster import call_member
-from tests.system.etcd.network import Network
-from tests.system.etcd.releases import ETCD
-from tests.system.runtime.process_cluster import ROOT, ProcessCluster
+from tests.support.clusters.fake_clocks import NodeClocks
+from tests.support.clusters.process_cluster import ROOT, ProcessCluster
+from tests.support.etcd.cluster import call_member
+from tests.support.etcd.network import Network
+from tests.support.etcd.releases import ETCD
 
 PEER_PORT, CLIENT_PORT = 2380, 2379
 BOOT_S = 14.0
@@ -93,7 +93,7 @@ class NamespaceCluster(ProcessCluster):
         commands = {node: self._host_command(number, node) for number, node in enumerate(self.nodes)}
         plan.write_text(json.dumps({"directory": str(self.directory), "boot_s": self.boot_s, "commands": commands}))
         with self.stderr_path.open("ab") as errors:
-            command = [sys.executable, "-m", "tests.system.cluster.local_cluster", str(plan)]
+            command = [sys.executable, "-m", "tests.support.clusters.local_cluster", str(plan)]
             self.up_processes.append(subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=errors, cwd=ROOT))
         self.wait_for("the emulated hardware to start", self.is_up)
 

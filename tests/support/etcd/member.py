@@ -14,8 +14,8 @@ from pathlib import Path
 from hacore.drivers.stores import Store
 from hacore.linux.process_tree import die_with_parent
 from hacore.protocol.requests import Snapshot
+from tests.support.etcd.releases import ETCD
 from tests.support.needs import needs
-from tests.system.etcd.releases import ETCD
 
 MAX_WAIT_S = 30.0
 """Longer than any step takes that succeeds at all, even on a slow and busy machine."""

@@ -2,7 +2,7 @@
 
 Each node has its own process and database. A write is a message, appended to a file that stands for corosync's order.
 It returns when this node has applied it; the other nodes apply it up to ``LAG_S`` later. Quorum does not depend on
-the other processes. :mod:`tests.system.drivers.pmxcfs_cluster` synchronizes the databases when the members change.
+the other processes. :mod:`tests.support.pmxcfs.pmxcfs_cluster` synchronizes the databases when the members change.
 
 - The kernel caches names and attributes for 1 s. A guest's id can have only one configuration: EEXIST.
 - ``mkdir`` of an existing directory fails with EEXIST. Directories below ``priv/lock`` are locks. The node that made
@@ -37,7 +37,7 @@ through a file, and tests observe a hanging node from another one. Nothing hangs
 this process exits, as it does at the end of its standard input, and the kernel returns an error to all waiting
 processes.
 
-    python -m tests.system.drivers.fuse_pmxcfs CLUSTER_DIRECTORY NODE
+    python -m tests.support.pmxcfs.fuse_pmxcfs CLUSTER_DIRECTORY NODE
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ from typing import Any, NoReturn
 
 import mfusepy
 
-from tests.system.drivers.pmxcfs_database import Database, Entry
+from tests.support.pmxcfs.pmxcfs_database import Database, Entry
 
 LOCKS_PATH = "/priv/lock/"
 LOCK_LIFETIME_S = 120
