@@ -580,7 +580,7 @@ def _check_watchdog(directory: Path) -> Iterator[Finding]:
 def _check_control_groups(directory: Path, node: str) -> Finding:
     """Check whether the node, or this process if the node is not running, can put services into control groups."""
     from hacore.config.machine import state_path
-    from hacore.drivers.services.control_group import find_group, unavailable_reason
+    from hacore.linux.control_group import find_group, unavailable_reason
     from hacore.linux.process_lock import lock_holder_pid
 
     pid = lock_holder_pid(state_path(directory, node) / "node.lock") or "self"
@@ -628,14 +628,14 @@ def _check_unit(directory: Path, node: str) -> Iterator[Finding]:
 def _check_starters(directory: Path, node: str, snapshot: Snapshot) -> Iterator[Finding]:
     """Search for anything else that would start a service here, so that it could run twice."""
     from hacore.config.machine import state_path
-    from hacore.drivers.services import ResourceError, resource_for
-    from hacore.drivers.services.starters import check_machine
+    from hacore.drivers.services import ServiceError, create_driver
+    from hacore.drivers.services.effects.starters import check_machine
 
     refusals: list[str] = []
     for sid, resource in resources_of(snapshot).items():
         try:
-            search = resource_for(sid, state_path(directory, node), node).check_starters(sid, resource.config)
-        except ResourceError as problem:
+            search = create_driver(sid, state_path(directory, node), node).check_starters(sid, resource.config)
+        except ServiceError as problem:
             yield fail("service", str(problem), f"fix that on this node, or run `hacore set {sid}`")
             continue
         if search.found:

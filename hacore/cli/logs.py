@@ -41,7 +41,7 @@ Examples:
 @click.pass_obj
 def logs(directory: Path, sid: str, follow: bool, lines: int) -> None:
     from hacore.config.machine import load_config, state_path
-    from hacore.drivers.services import list_members, resource_for
+    from hacore.drivers.services import create_driver, list_members
 
     resource, own_node = _read_resource(directory, sid), load_config(directory).node
     if own_node and resource and resource.node != own_node:
@@ -51,7 +51,7 @@ def logs(directory: Path, sid: str, follow: bool, lines: int) -> None:
     journal = ["journalctl", "--no-pager", f"--lines={lines}", *["--follow"] * follow]
     configs = dict(list_members(sid, resource.config)) if resource else {check_sid(sid): {}}
     outputs = {
-        member: [resource_for(member, home, own_node).find_output(member, config) for home in homes or [directory]]
+        member: [create_driver(member, home, own_node).find_output(member, config) for home in homes or [directory]]
         for member, config in configs.items()
     }
     units = [output for output, *_ in outputs.values() if isinstance(output, str)]

@@ -192,11 +192,11 @@ def add(directory: Path, /, sid: str, node: str, wait_s: float, **options: Any) 
 def _refuse_starters(directory: Path, sid: str, resource: Resource) -> None:
     """Raise ClickException if this machine is a node that would refuse the service because of another starter."""
     from hacore.config.machine import load_config, state_path
-    from hacore.drivers.services import ResourceError, resource_for
+    from hacore.drivers.services import ServiceError, create_driver
 
     if node := load_config(directory).node:
-        with suppress(ResourceError):  # the service may not be installed here, and each start checks again
-            search = resource_for(sid, state_path(directory, node), node).check_starters(sid, resource.config)
+        with suppress(ServiceError):  # the service may not be installed here, and each start checks again
+            search = create_driver(sid, state_path(directory, node), node).check_starters(sid, resource.config)
             if search.found:
                 raise click.ClickException(search.explain(sid))
 
@@ -204,12 +204,12 @@ def _refuse_starters(directory: Path, sid: str, resource: Resource) -> None:
 def _describe_old_instance(directory: Path, sid: str, resource: Resource) -> Iterator[str]:
     """Yield a warning if the service was left running with other settings. Only its own node has that record."""
     from hacore.config.machine import load_config, state_path
-    from hacore.drivers.services import ResourceError
-    from hacore.runtime.started_configs import StartedConfigs
+    from hacore.drivers.services import ServiceError
+    from hacore.drivers.services.started_configs import StartedConfigs
 
     if load_config(directory).node not in {"", resource.node}:
         return
-    with suppress(ResourceError):
+    with suppress(ServiceError):
         started = StartedConfigs(state_path(directory, resource.node)).read(sid)
         if started and (changed := changed_start_settings(Resource(resource.node, config=dict(started)), resource)):
             yield (

@@ -31,9 +31,9 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any, TypeAlias
 
-from hacore.drivers.services.control_group import remove_empty_groups
 from hacore.drivers.watchdogs.emulated import EmulatedWatchdog
 from hacore.linux.clock import now_s
+from hacore.linux.control_group import remove_empty_groups
 from hacore.linux.file_access import make_private_directory, open_private
 from hacore.linux.process_tree import TreeKill, become_subreaper, kill_descendants, kill_marked, reap
 from hacore.linux.realtime import set_realtime_priority

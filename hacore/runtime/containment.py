@@ -12,14 +12,14 @@ from pathlib import Path
 from hacore.daemons.assignments import NodeDuties
 from hacore.documents.reset_forecast import ContainmentReport, ServiceFinding, containment_key
 from hacore.documents.schema import dump
-from hacore.drivers.services import NotInstalledError, ResourceError, resource_for
+from hacore.drivers.services import NotInstalledError, ServiceError, create_driver
+from hacore.drivers.services.started_configs import StartedConfigs, possible_configs
 from hacore.drivers.stores import Store, StoreError
 from hacore.linux import procfs
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.file_access import replace_private
 from hacore.linux.shared_storage import SharedStorage
 from hacore.protocol.requests import Committed, Job
-from hacore.runtime.started_configs import StartedConfigs, possible_configs
 
 MIN_INTERVAL_S, MAX_INTERVAL_S = 2.0, 300.0
 """A service is examined less and less often after its start, because most services delegate their work early."""
@@ -43,13 +43,13 @@ class Examiner:
         """Return why a part of the service may survive a kill unnoticed; "" if it is contained."""
         recorded = None
         try:
-            recorded, driver = StartedConfigs(self._home).read(job.sid), resource_for(job.sid, self._home, self._node)
+            recorded, driver = StartedConfigs(self._home).read(job.sid), create_driver(job.sid, self._home, self._node)
             for config in possible_configs(job.config, recorded):
                 if not (containment := driver.check_containment(job.sid, config)).is_contained:
                     return containment.reason or "its driver gives no reason"
         except Exception as problem:
             if recorded is not None or not isinstance(problem, NotInstalledError):  # otherwise it cannot run here
-                return f"its check failed: {problem if isinstance(problem, ResourceError) else repr(problem)}"
+                return f"its check failed: {problem if isinstance(problem, ServiceError) else repr(problem)}"
         return ""
 
 

@@ -14,12 +14,13 @@ from contextlib import suppress
 from functools import partial
 
 from hacore.daemons.assignments import MAX_WORKERS
-from hacore.drivers.services import ResourceDriver, ResourceError, helper_process, list_members, resource_for
-from hacore.drivers.services.group import Member
-from hacore.drivers.services.operation import OperationThread, raise_if_cancelled
-from hacore.drivers.services.storage_flush import flush_shared_file_systems
+from hacore.drivers.services import ServiceDriver, ServiceError, create_driver, list_members
+from hacore.drivers.services.effects.storage_flush import flush_shared_file_systems
+from hacore.drivers.services.execution import helper_process
+from hacore.drivers.services.execution.operation import OperationThread, raise_if_cancelled
+from hacore.drivers.services.started_configs import possible_configs
+from hacore.drivers.services.types.group import Member
 from hacore.protocol.requests import FindCopies, Job, Outcome, StopCopy
-from hacore.runtime.started_configs import possible_configs
 from hacore.runtime.workers import Workers, make_problem
 
 CANCEL_POLL_S = 0.1
@@ -89,7 +90,7 @@ class CopyFinder:
             self._driver(member).stop(*member, None)
             self._found[job.sid][member.sid] = False
             if self._is_copy(job, member, own):
-                raise ResourceError(f"{member.sid}: it still runs after its stop")
+                raise ServiceError(f"{member.sid}: it still runs after its stop")
         if job.shared_storage:
             flush_shared_file_systems(job.sid)
         return "success"
@@ -100,7 +101,7 @@ class CopyFinder:
     def _is_copy(self, job: Job, member: Member, own: Sequence[Job]) -> bool:
         """The end of a copy needs the evidence of a full probe."""
         found = self._found[job.sid]
-        with suppress(ResourceError):  # an error shows neither a copy nor the end of one
+        with suppress(ServiceError):  # an error shows neither a copy nor the end of one
             driver = self._driver(member)
             runs = bool(self._list_revived(job, member)) or driver.probe_copy(*member)
             runs = runs or (found.get(member.sid, False) and driver.probe(*member))
@@ -114,7 +115,7 @@ class CopyFinder:
 
         A probe misses the container of an inactive unit. The record of the last start outlasts the reboot as a file.
         """
-        with suppress(ResourceError):
+        with suppress(ServiceError):
             if not self.shares_machine and self.workers.started.path(job.sid).exists():
                 return self._driver(member).check_starters(*member).stop_commands
         return ()
@@ -123,13 +124,13 @@ class CopyFinder:
         """Whether any node on this machine would find the same instance, as with a unit or an address."""
         if not self.shares_machine:
             return False
-        stranger = resource_for(member.sid, self.workers.home / NO_NODE, NO_NODE)
+        stranger = create_driver(member.sid, self.workers.home / NO_NODE, NO_NODE)
         return stranger.probe_copy(*member) or not self._driver(member).probe_copy(*member)  # it may just have ended
 
     def _is_part_of(self, member: Member, service: Job) -> bool:
         """Whether a service of this node manages the same thing, perhaps with the configuration of its last start."""
         parts: set[str] = set()
-        with suppress(ResourceError):  # an invalid configuration starts nothing
+        with suppress(ServiceError):  # an invalid configuration starts nothing
             for config in possible_configs(service.config, self.workers.started.read(service.sid)):
                 parts.update(*map(self._identify, list_members(service.sid, config)))
         return not parts.isdisjoint(self._identify(member))
@@ -137,5 +138,5 @@ class CopyFinder:
     def _identify(self, member: Member) -> set[str]:
         return set(self._driver(member).list_probed_names(*member))
 
-    def _driver(self, member: Member) -> ResourceDriver:
-        return resource_for(member.sid, self.workers.home, self.workers.node)
+    def _driver(self, member: Member) -> ServiceDriver:
+        return create_driver(member.sid, self.workers.home, self.workers.node)

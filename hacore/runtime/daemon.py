@@ -23,6 +23,7 @@ from hacore.documents.service_facts import collect_facts
 from hacore.drivers.services import describe_service
 from hacore.drivers.stores import StoreError
 from hacore.drivers.watchdogs.client import WatchdogClient
+from hacore.drivers.watchdogs.multiplexer_record import MultiplexerRecord
 from hacore.linux.background_writer import BackgroundWriter
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.file_access import make_private_directory
@@ -66,7 +67,6 @@ from hacore.runtime.containment import ContainmentReporter
 from hacore.runtime.copy_finder import CopyFinder
 from hacore.runtime.fencing import FencingWorkers
 from hacore.runtime.log import Log
-from hacore.runtime.multiplexer_record import MultiplexerRecord
 from hacore.runtime.node_timing import TimingWatch
 from hacore.runtime.notify import Notifier
 from hacore.runtime.peers import LeaseClient, LeaseServer
@@ -74,9 +74,9 @@ from hacore.runtime.presence_probe import ServiceFinder
 from hacore.runtime.registration import NodeStore, identify_machine
 from hacore.runtime.request_loop import Handlers, run_requests
 from hacore.runtime.service_killer import ServiceKiller
-from hacore.runtime.trace import Trace
 from hacore.runtime.watchdog_mux import run_watchdog_mux
 from hacore.runtime.workers import Workers
+from hacore.trace.recorder import Trace
 
 SIGNALS = {signal.SIGHUP: "restart", signal.SIGTERM: "shutdown", signal.SIGUSR1: "reboot"}
 FLUSH_TIMEOUT_S = 1.0

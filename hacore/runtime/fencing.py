@@ -76,7 +76,7 @@ class FencingWorkers:
 
     def _get_monitor(self, target: str, device: FenceDevice) -> DeviceMonitor:
         """Return the device's monitor; a new one if a parameter has changed, because it may name another machine."""
-        known = (it for it in self._monitors if (it.target, it.device) == (target, device))
+        known = (monitor for monitor in self._monitors if (monitor.target, monitor.device) == (target, device))
         return next(known, DeviceMonitor(target, device))
 
     def power_off(self, request: PowerOff) -> None:
@@ -92,7 +92,11 @@ class FencingWorkers:
 
     def _run_power_off(self, request: PowerOff) -> None:
         reason = ""
-        recently_on = [it.device for it in self._monitors if it.target == request.target and it.is_recently_on()]
+        recently_on = [
+            monitor.device
+            for monitor in self._monitors
+            if monitor.target == request.target and monitor.is_recently_on()
+        ]
         try:
             power_off(request.levels, request.until_s, recently_on)
         except Exception as problem:  # after any error the node does not count as off

@@ -28,7 +28,7 @@ from typing import NoReturn
 
 from hacore import __version__
 from hacore.config.machine import ConfigError, state_path
-from hacore.drivers.services.service_logs import cap_logs
+from hacore.drivers.services.execution.service_logs import cap_logs
 from hacore.drivers.stores import StoreError
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory

@@ -72,7 +72,7 @@ class PeerDirectory(msgspec.Struct, frozen=True):
     @property
     def is_local(self) -> bool:
         """Whether all nodes are on one machine."""
-        return all(it.addresses == [LOOPBACK] for it in self.listeners.values())
+        return all(listener.addresses == [LOOPBACK] for listener in self.listeners.values())
 
     def save(self, home: Path) -> None:
         """Replace the copy. Raises OSError."""

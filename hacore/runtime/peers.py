@@ -143,7 +143,7 @@ class LeaseServer:
     def collect(self, _: CollectLeaseRequests) -> tuple[LeaseMessage, ...]:
         with self._lock:
             self._collected, self._arrived = self._arrived, {}
-        return tuple(LeaseMessage(node, it.message.number) for node, it in self._collected.items())
+        return tuple(LeaseMessage(node, request.message.number) for node, request in self._collected.items())
 
     def agree(self, request: SendAgreement) -> None:
         asked, sources = self._collected[request.peer]
@@ -178,7 +178,9 @@ class PeerReport(NamedTuple):
 def ping_peers(directory: PeerDirectory, config: Config) -> dict[str, PeerReport]:
     """Ping every address of every CRM, and wait up to :data:`PING_TIMEOUT_S` for the answers."""
     reports = {node: PeerReport([], set()) for node in sorted(directory.listeners)}
-    waiting = dict(enumerate((node, it) for node in reports for it in directory.find_endpoints(node, config.node)))
+    waiting = dict(
+        enumerate((node, endpoint) for node in reports for endpoint in directory.find_endpoints(node, config.node))
+    )
     nonce, until_s = secrets.token_hex(16), now_s() + PING_TIMEOUT_S
     with closing(PeerSocket(lambda: directory.secret, is_local=config.is_local)) as socket:
         for number, (node, endpoint) in waiting.items():

@@ -14,12 +14,12 @@ from dataclasses import replace
 from hacore.drivers.services import (
     MemberFailedError,
     NotInstalledError,
-    ResourceError,
+    ServiceError,
+    create_driver,
     list_exclusive_uses,
-    resource_for,
 )
+from hacore.drivers.services.started_configs import possible_configs
 from hacore.protocol.requests import FindServices, Job, Outcome
-from hacore.runtime.started_configs import possible_configs
 from hacore.runtime.workers import Workers, make_problem
 
 
@@ -68,7 +68,7 @@ class ServiceFinder:
             return True
         others = []
         for sid in started.list_sids() if uses != {job.sid} else ():
-            with suppress(ResourceError):  # one damaged record must not prevent all new services
+            with suppress(ServiceError):  # one damaged record must not prevent all new services
                 if sid != job.sid and (config := started.read(sid)) is not None:
                     others.append(replace(job, sid=sid, config=config))
         return any(map(self._runs, filter(overlaps, others)))
@@ -76,7 +76,7 @@ class ServiceFinder:
     def _runs(self, job: Job) -> bool:
         recorded, resource = (
             self.workers.started.read(job.sid),
-            resource_for(job.sid, self.workers.home, self.workers.node),
+            create_driver(job.sid, self.workers.home, self.workers.node),
         )
         try:
             return any(resource.probe(job.sid, config) for config in possible_configs(job.config, recorded))

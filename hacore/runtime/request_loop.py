@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any, TypeVar
 
 from hacore.protocol.requests import Request, RequestGenerator
-from hacore.runtime.trace import Trace
+from hacore.trace.recorder import Trace
 
 A = TypeVar("A")
 

@@ -12,14 +12,14 @@ from contextlib import suppress
 from functools import partial
 
 from hacore.documents.reset_forecast import explain_reset
-from hacore.drivers.services import Config, NotInstalledError, ResourceError, resource_for
-from hacore.drivers.services.operation import OperationThread
-from hacore.drivers.services.orphans import Orphans, find_commands
+from hacore.drivers.services import Config, NotInstalledError, ServiceError, create_driver
+from hacore.drivers.services.execution.operation import OperationThread
+from hacore.drivers.services.execution.orphans import Orphans, find_commands
+from hacore.drivers.services.started_configs import possible_configs, with_timeouts_of
 from hacore.linux.clock import now_s
 from hacore.linux.orphaned_connections import abort_orphaned_connections
 from hacore.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Migrate, Start
 from hacore.runtime.containment import Examiner, ResetRecord
-from hacore.runtime.started_configs import possible_configs, with_timeouts_of
 from hacore.runtime.workers import Workers
 
 WORKER_WAIT_S = 0.2
@@ -108,7 +108,7 @@ class ServiceKiller:
             try:
                 abort_orphaned_connections()
             except OSError as error:
-                self._workers.report_problem(writer, ResourceError(f"{writer}: cannot discard unsent data: {error}"))
+                self._workers.report_problem(writer, ServiceError(f"{writer}: cannot discard unsent data: {error}"))
                 return
         with suppress(OSError):
             if killed == configs.keys() and not unfinished and not find_commands(home):
@@ -119,22 +119,22 @@ class ServiceKiller:
         for worker in workers:
             worker.join(WORKER_WAIT_S)
             if worker.is_alive():
-                with suppress(ResourceError):
+                with suppress(ServiceError):
                     self._kill_service(sid, config)
                 worker.join()
         self._kill_service(sid, config)
-        request, driver = self._workers.unfinished.get(sid), resource_for(sid, self._workers.home, self._workers.node)
+        request, driver = self._workers.unfinished.get(sid), create_driver(sid, self._workers.home, self._workers.node)
         if request and driver.can_continue_elsewhere(sid, request.config):
             operation = "migration" if isinstance(request, Migrate) else "start"
-            raise ResourceError(f"{sid}: cannot verify that its interrupted {operation} has ended")
+            raise ServiceError(f"{sid}: cannot verify that its interrupted {operation} has ended")
         self._workers.unfinished.pop(sid, None)
         self._workers.started.remove(sid)
 
     def _kill_service(self, sid: str, config: Config) -> None:
-        resource = resource_for(sid, self._workers.home, self._workers.node)
+        resource = create_driver(sid, self._workers.home, self._workers.node)
         try:
             recorded = self._workers.started.read(sid)
-        except ResourceError:  # it may run with any configuration
+        except ServiceError:  # it may run with any configuration
             resource.kill(sid, config)
             raise
         try:

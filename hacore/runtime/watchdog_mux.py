@@ -1,7 +1,7 @@
 """The watchdog multiplexer's process on a real node.
 
 If it stops feeding the watchdog, the machine is reset. So its loop waits only for clients and the hardware: not for a
-CPU or memory (:mod:`hacore.linux.realtime`), not for the disk of its trace (:mod:`hacore.runtime.trace`), and not for
+CPU or memory (:mod:`hacore.linux.realtime`), not for the disk of its trace (:mod:`hacore.trace.recorder`), and not for
 the reader of its output (:mod:`hacore.linux.background_writer`). Only this loop feeds systemd's own watchdog.
 """
 
@@ -15,6 +15,7 @@ from typing import Any
 
 from hacore.daemons.watchdog_mux import WatchdogMux
 from hacore.drivers.watchdogs import HardwareWatchdog
+from hacore.drivers.watchdogs.multiplexer_record import MultiplexerRecord
 from hacore.drivers.watchdogs.server import WatchdogServer
 from hacore.linux.background_writer import BackgroundWriter
 from hacore.linux.clock import now_s
@@ -35,10 +36,9 @@ from hacore.protocol.requests import (
 )
 from hacore.protocol.timing import Timing
 from hacore.runtime.log import ERROR, INFO, WARNING, Log
-from hacore.runtime.multiplexer_record import MultiplexerRecord
 from hacore.runtime.request_loop import Handlers, run_requests
-from hacore.runtime.trace import Trace
 from hacore.trace.format import is_routine
+from hacore.trace.recorder import Trace
 
 FLUSH_TIMEOUT_S = 1.0
 """How long an orderly exit waits for output that is not written yet."""

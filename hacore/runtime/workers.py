@@ -18,16 +18,17 @@ from hacore.drivers.services import (
     Config,
     MemberFailedError,
     NotInstalledError,
-    ResourceDriver,
-    ResourceError,
     ServiceBrokenError,
+    ServiceDriver,
+    ServiceError,
     StartRefusedError,
+    create_driver,
     describe_service,
-    resource_for,
     split_config,
 )
-from hacore.drivers.services.operation import OperationThread, pause, raise_if_cancelled
-from hacore.drivers.services.storage_flush import flush_shared_file_systems
+from hacore.drivers.services.effects.storage_flush import flush_shared_file_systems
+from hacore.drivers.services.execution.operation import OperationThread, pause, raise_if_cancelled
+from hacore.drivers.services.started_configs import StartedConfigs, possible_configs, with_timeouts_of
 from hacore.linux.clock import time_of_day_s
 from hacore.protocol.requests import (
     CanMigrate,
@@ -47,8 +48,7 @@ from hacore.protocol.requests import (
     Stop,
 )
 from hacore.runtime.request_loop import Handlers, run_requests
-from hacore.runtime.started_configs import StartedConfigs, possible_configs, with_timeouts_of
-from hacore.runtime.trace import Trace
+from hacore.trace.recorder import Trace
 
 PROBE_TRIES = 3
 PROBE_RETRY_DELAY_S = 1.0
@@ -84,11 +84,13 @@ class Workers:
     def spawn(self, request: Spawn) -> None:
         thread = OperationThread(self.home, request.job.sid, partial(self._run_job, request.job, self._outcomes))
         thread.start()
-        self._threads = {it: job for it, job in self._threads.items() if it.is_alive()} | {thread: request.job}
+        self._threads = {worker: job for worker, job in self._threads.items() if worker.is_alive()} | {
+            thread: request.job
+        }
 
     def list_starting(self) -> list[Job]:
         """Return the jobs whose workers may still start their service, or a member of it."""
-        return [job for it, job in self._threads.items() if it.is_alive() and job.state in {"started", "watch"}]
+        return [job for worker, job in self._threads.items() if worker.is_alive() and job.state in {"started", "watch"}]
 
     def cancel(self) -> list[OperationThread]:
         """Cancel all workers, discard their outcomes, and return their threads, which may not have ended yet."""
@@ -179,7 +181,7 @@ class Workers:
         for _ in range(PROBE_TRIES - 1):
             try:
                 return self._observe(job, config)
-            except ResourceError as problem:
+            except ServiceError as problem:
                 self.report_problem(job.sid, problem)
                 pause(PROBE_RETRY_DELAY_S)
         with self._naming_outdated_record(job.sid, config, job.config):
@@ -200,7 +202,7 @@ class Workers:
     def _adopt(self, sid: str, config: Config) -> None:
         """Record a service that was found here as started, unless the disk has that record."""
         settings = split_config(config)[0]
-        with suppress(ResourceError):
+        with suppress(ServiceError):
             if self.started.read(sid) == settings and sid not in self.started.unsaved:
                 return
         try:
@@ -217,7 +219,7 @@ class Workers:
             return
         try:
             self._driver(sid).start(sid, config)
-        except ResourceError as problem:
+        except ServiceError as problem:
             self.report_problem(sid, problem)
             if isinstance(problem, NotInstalledError | StartRefusedError):
                 self.started.remove(sid)
@@ -243,8 +245,8 @@ class Workers:
             self.started.remove(request.sid)
         return has_moved
 
-    def _driver(self, sid: str) -> ResourceDriver:
-        return resource_for(sid, self.home, self.node, self._report)
+    def _driver(self, sid: str) -> ServiceDriver:
+        return create_driver(sid, self.home, self.node, self._report)
 
     def _started_config(self, request: Stop | Migrate) -> Config:
         return with_timeouts_of(request.config, self._read_record(request))
@@ -253,7 +255,7 @@ class Workers:
         """Return the recorded configuration. An unreadable record counts as a start with the current one."""
         try:
             return self.started.read(request.sid)
-        except ResourceError as problem:
+        except ServiceError as problem:
             self.report_problem(request.sid, problem)
             return split_config(request.config)[0]
 
@@ -262,10 +264,10 @@ class Workers:
         """Add the way out to errors that no change of the current configuration can fix."""
         try:
             yield
-        except ResourceError as problem:
+        except ServiceError as problem:
             if split_config(used)[0] == split_config(current)[0]:
                 raise
-            raise ResourceError(
+            raise ServiceError(
                 f"{problem}; this is the configuration it was started with. If it does not run any more, "
                 f"delete {self.started.path(sid)}"
             ) from problem
@@ -274,13 +276,13 @@ class Workers:
         """Run an operation, report its failure, and return whether it succeeded."""
         try:
             operation()
-        except ResourceError as problem:
+        except ServiceError as problem:
             self.report_problem(sid, problem)
             return False
         return True
 
     def report_problem(self, sid: str, problem: Exception) -> None:
-        text = str(problem) if isinstance(problem, ResourceError) else repr(problem)
+        text = str(problem) if isinstance(problem, ServiceError) else repr(problem)
         self._problems[sid] = make_problem(problem)
         self._report(EmitEvent("operation_failed", {"sid": sid, "problem": text}))
 
@@ -291,7 +293,7 @@ class Workers:
 
 def make_problem(error: Exception) -> Problem:
     """Return an error that has just occurred, as it is published."""
-    return Problem(_shorten(str(error) if isinstance(error, ResourceError) else repr(error)), time_of_day_s())
+    return Problem(_shorten(str(error) if isinstance(error, ServiceError) else repr(error)), time_of_day_s())
 
 
 def _shorten(text: str) -> str:

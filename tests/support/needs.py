@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services.control_group import unavailable_reason
+from hacore.linux.control_group import unavailable_reason
 
 SEARCH_PATH = f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin"
 

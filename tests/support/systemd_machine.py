@@ -17,7 +17,7 @@ from pathlib import Path
 from shutil import which
 from typing import Any
 
-from hacore.drivers.services import Config, ResourceError
+from hacore.drivers.services import Config, ServiceError
 from tests.support.needs import can_make_namespaces
 
 ROOT = Path(__file__).parents[2]
@@ -49,13 +49,13 @@ NAMESPACES = ("--mount", "--uts", "--ipc", "--pid", "--net", "--cgroup")
 DRIVER = """
 import json, sys
 from pathlib import Path
-from hacore.drivers.services import ResourceError, resource_for
+from hacore.drivers.services import ServiceError, create_driver
 for line in sys.stdin:
     do, sid, *arguments = json.loads(line)
     try:
-        answer = getattr(resource_for(sid, Path("/run/hacore"), "node1"), do)(sid, *arguments)
+        answer = getattr(create_driver(sid, Path("/run/hacore"), "node1"), do)(sid, *arguments)
         print(json.dumps([answer, ""], default=vars), flush=True)
-    except ResourceError as problem:
+    except ServiceError as problem:
         print(json.dumps([None, str(problem)]), flush=True)
 """
 
@@ -151,7 +151,7 @@ class SystemdMachine:
         self._driver.stdin.flush()
         answer, problem = json.loads(self._driver.stdout.readline())
         if problem:
-            raise ResourceError(problem)
+            raise ServiceError(problem)
         return answer
 
     def _init_pids(self) -> list[str]:

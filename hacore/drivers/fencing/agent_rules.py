@@ -161,7 +161,9 @@ def find_parameter_errors(metadata: AgentMetadata, values: Mapping[str, str | No
             yield f"'{name}' {problem}"
         elif parameter.name == "plug" and "port_as_ip" in metadata.parameters and (value or "").isdecimal():
             yield f"'{name}' is not the network port of the device; that is 'ipport'"
-    for parameter in {it.name: it for it in metadata.parameters.values() if it.is_required and not it.default}.values():
+    for parameter in {
+        known.name: known for known in metadata.parameters.values() if known.is_required and not known.default
+    }.values():
         if parameter.name not in given.keys() | CHECKED_BY_AGENT:
             yield f"'{parameter.name}' is missing"
 

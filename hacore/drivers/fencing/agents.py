@@ -142,7 +142,7 @@ def validate_device(device: FenceDevice, until_s: float) -> AgentMetadata:
     """
     agent = device["agent"]
     metadata = read_metadata(agent, until_s)
-    values = {name: it if isinstance(it, str) else None for name, it in device.get("parameters", {}).items()}
+    values = {name: value if isinstance(value, str) else None for name, value in device.get("parameters", {}).items()}
     _require_valid_parameters(agent, metadata, values)
     if "validate-all" in metadata.actions:
         parameters = {name: "secret" if value is None else value for name, value in values.items()}

@@ -12,51 +12,51 @@ from pathlib import Path
 from hacore.drivers.services.base import (
     Config,
     NotInstalledError,
-    ResourceDriver,
-    ResourceError,
     ServiceBrokenError,
+    ServiceDriver,
+    ServiceError,
     StartRefusedError,
     join_config,
     split_config,
 )
-from hacore.drivers.services.drivers import MEMBER_TYPES, find_driver
-from hacore.drivers.services.group import GroupResource, MemberFailedError, list_members
+from hacore.drivers.services.registry import MEMBER_TYPES, find_driver
+from hacore.drivers.services.types.group import GroupDriver, MemberFailedError, list_members
 from hacore.protocol.requests import EmitEvent, ServiceDescription
 
 __all__ = [
     "Config",
-    "GroupResource",
+    "GroupDriver",
     "MemberFailedError",
     "NotInstalledError",
-    "ResourceDriver",
-    "ResourceError",
     "ServiceBrokenError",
+    "ServiceDriver",
+    "ServiceError",
     "StartRefusedError",
+    "create_driver",
     "describe_service",
     "join_config",
     "list_exclusive_uses",
     "list_members",
-    "resource_for",
     "split_config",
     "stop_timeout_s",
     "validate",
 ]
 
-_TYPES: dict[str, type[ResourceDriver]] = {**MEMBER_TYPES, "group": GroupResource}
+_TYPES: dict[str, type[ServiceDriver]] = {**MEMBER_TYPES, "group": GroupDriver}
 
 
-def resource_for(sid: str, home: Path, node: str, emit: Callable[[EmitEvent], None] = lambda _: None) -> ResourceDriver:
+def create_driver(sid: str, home: Path, node: str, emit: Callable[[EmitEvent], None] = lambda _: None) -> ServiceDriver:
     """Return the resource that manages ``sid`` on ``node``, whose files are below ``home``. ``emit`` receives the
     events of a group's members.
 
-    Raises :class:`ResourceError` for a malformed id or an unknown type.
+    Raises :class:`ServiceError` for a malformed id or an unknown type.
     """
     driver = find_driver(sid, _TYPES)
-    return GroupResource(home, node, emit) if driver is GroupResource else driver(home, node)
+    return GroupDriver(home, node, emit) if driver is GroupDriver else driver(home, node)
 
 
 def validate(sid: str, config: Config) -> None:
-    """Raise :class:`ResourceError`, with a one-line message, if ``sid`` with ``config`` could never be started."""
+    """Raise :class:`ServiceError`, with a one-line message, if ``sid`` with ``config`` could never be started."""
     find_driver(sid, _TYPES).validate(sid, config)
 
 
@@ -64,7 +64,7 @@ def list_exclusive_uses(sid: str, config: Config) -> list[str]:
     """Return the id of the service and what it uses exclusively; only the id if its configuration is invalid."""
     try:
         return [sid, *find_driver(sid, _TYPES).list_exclusive_uses(sid, config)]
-    except ResourceError:
+    except ServiceError:
         return [sid]
 
 
@@ -73,7 +73,7 @@ def describe_service(sid: str, config: Config) -> ServiceDescription:
     try:
         driver = find_driver(sid, _TYPES)
         instances = tuple(_name_instance(*member) for member in list_members(sid, config))
-    except ResourceError:  # it cannot be started, and its repair must be admitted like any change
+    except ServiceError:  # it cannot be started, and its repair must be admitted like any change
         return ServiceDescription(can_migrate=False, is_identified_by_config=True, uses=(sid,), instances=())
     uses = tuple(list_exclusive_uses(sid, config))
     return ServiceDescription(driver.can_migrate, driver.is_identified_by_config, uses, instances)

@@ -28,34 +28,37 @@ def split_config(config: Config) -> tuple[dict[str, JSON], dict[str, JSON]]:
 
 def join_config(at_start: Config, at_once: Config) -> dict[str, JSON]:
     """Return the configuration that :func:`split_config` splits into these parts."""
-    sections = {key: it for key, it in at_start.items() if isinstance(it, Mapping)}
-    return {**at_start, **{key: {**sections[key], **it} if key in sections else it for key, it in at_once.items()}}
+    sections = {key: value for key, value in at_start.items() if isinstance(value, Mapping)}
+    return {
+        **at_start,
+        **{key: {**sections[key], **value} if key in sections else value for key, value in at_once.items()},
+    }
 
 
-class ResourceError(HacoreError):
+class ServiceError(HacoreError):
     """An operation on a service failed, or its state could not be determined. The message is one line, for
     operators."""
 
 
-class NotInstalledError(ResourceError):
+class NotInstalledError(ServiceError):
     """The software that manages the service is not installed on this node."""
 
 
-class StartRefusedError(ResourceError):
+class StartRefusedError(ServiceError):
     """A check before the start has failed, so no part of the service was started."""
 
 
-class ServiceBrokenError(ResourceError):
+class ServiceBrokenError(ServiceError):
     """The service has failed, and whether any part of it still runs can be determined only after stopping it."""
 
 
 @contextmanager
-def as_resource_error(sid: str) -> Iterator[None]:
-    """Turn an OSError into a :class:`ResourceError` about ``sid``."""
+def as_service_error(sid: str) -> Iterator[None]:
+    """Turn an OSError into a :class:`ServiceError` about ``sid``."""
     try:
         yield
     except OSError as error:
-        raise ResourceError(f"{sid}: {error}") from error
+        raise ServiceError(f"{sid}: {error}") from error
 
 
 @dataclass(frozen=True)
@@ -92,7 +95,7 @@ class Starters:
         return f"{sid}: only hacore may start it, but {'; '.join(self.found)}" if self.found else ""
 
 
-class ResourceDriver(ABC):
+class ServiceDriver(ABC):
     """Manages the services of one type on one node. Several threads and processes may call it at the same time.
 
     No answer on which safety depends has a default, so a driver that omits one cannot be created.
@@ -108,21 +111,21 @@ class ResourceDriver(ABC):
 
     def __init__(self, home: Path, node: str) -> None:
         """Manage the services of ``node``, whose files are below ``home``."""
-        if missing := [name for name in ResourceDriver.__annotations__ if not hasattr(self, name)]:
+        if missing := [name for name in ServiceDriver.__annotations__ if not hasattr(self, name)]:
             raise TypeError(f"{type(self).__name__} does not define {', '.join(missing)}")
         self.home, self.node = home.resolve(), node
 
     @staticmethod
     @abstractmethod
     def validate(sid: str, config: Config) -> None:
-        """Raise :class:`ResourceError`, with a one-line message, if the service could never be started."""
+        """Raise :class:`ServiceError`, with a one-line message, if the service could never be started."""
 
     @staticmethod
     @abstractmethod
     def list_exclusive_uses(sid: str, config: Config) -> list[str]:
         """Return what no other service may manage, such as ``nginx.service``, an address or a disk.
 
-        Does no input or output, so all nodes get the same answer. Raises :class:`ResourceError` for an invalid
+        Does no input or output, so all nodes get the same answer. Raises :class:`ServiceError` for an invalid
         configuration.
         """
 
@@ -135,36 +138,36 @@ class ResourceDriver(ABC):
     def check_containment(self, sid: str, config: Config) -> Containment:
         """Return whether :meth:`kill` can show the end of the service. Otherwise only a reset of the node can.
 
-        Changes nothing, and works whether or not the service runs. Raises :class:`ResourceError`, which counts as not
+        Changes nothing, and works whether or not the service runs. Raises :class:`ServiceError`, which counts as not
         contained.
         """
 
     @abstractmethod
     def check_starters(self, sid: str, config: Config) -> Starters:
-        """Search for anything else that would start the service here. Raises :class:`ResourceError`."""
+        """Search for anything else that would start the service here. Raises :class:`ServiceError`."""
 
     @contextmanager
     def refusing_starters(self, sid: str, config: Config) -> Iterator[None]:
         """Guard a start: raise :class:`StartRefusedError` before it if the service has another starter.
 
         A starter may show only afterwards, such as the restart policy of a container that a program has created. The
-        service is then stopped again, and :class:`ResourceError` is raised.
+        service is then stopped again, and :class:`ServiceError` is raised.
         """
         try:
             refusal = self.check_starters(sid, config).explain(sid)
-        except ResourceError as problem:
+        except ServiceError as problem:
             refusal = str(problem)
         if refusal:
             raise StartRefusedError(refusal)
         yield
-        with suppress(ResourceError):  # the start has succeeded, even if the second search fails
+        with suppress(ServiceError):  # the start has succeeded, even if the second search fails
             refusal = self.check_starters(sid, config).explain(sid)
         if refusal:
             try:
                 self.stop(sid, config, None)
-            except ResourceError as problem:
+            except ServiceError as problem:
                 refusal += f"; {problem}"
-            raise ResourceError(refusal)
+            raise ServiceError(refusal)
 
     def find_output(self, sid: str, config: Config) -> Path | str | None:
         """Return the service's log file, or the systemd unit whose journal has its output; None if it has neither."""
@@ -174,7 +177,7 @@ class ResourceDriver(ABC):
     def probe(self, sid: str, config: Config) -> bool:
         """Whether any part of the service runs on this node, or may still come up because a start is in progress.
 
-        Raises :class:`ResourceError` if that cannot be determined, :class:`ServiceBrokenError` if it can be after a
+        Raises :class:`ServiceError` if that cannot be determined, :class:`ServiceBrokenError` if it can be after a
         stop.
         """
 
@@ -189,26 +192,26 @@ class ResourceDriver(ABC):
     def find_holder(self, sid: str, config: Config, released_by: Collection[str]) -> str:
         """Return the other node with which the service is registered outside hacore, and on which it may run; else "".
 
-        ``released_by``: the nodes on which hacore has ended it. Changes nothing. Raises :class:`ResourceError`.
+        ``released_by``: the nodes on which hacore has ended it. Changes nothing. Raises :class:`ServiceError`.
         """
         return ""
 
     def take_over(self, sid: str, config: Config, released_by: Collection[str]) -> None:
-        """Register the service with this node, before its start. Raises :class:`ResourceError` if it has a holder."""
+        """Register the service with this node, before its start. Raises :class:`ServiceError` if it has a holder."""
         return
 
     @abstractmethod
     def start(self, sid: str, config: Config) -> None:
         """Start the service unless it is running; return as soon as the start is in progress.
 
-        Raises :class:`ResourceError` if it could not be started.
+        Raises :class:`ServiceError` if it could not be started.
         """
 
     @abstractmethod
     def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
         """Stop the service, by force after ``timeout_s`` seconds (None: the timeout in the service's configuration).
 
-        When this returns, no part of the service runs on this node. Raises :class:`ResourceError` if that could not be
+        When this returns, no part of the service runs on this node. Raises :class:`ServiceError` if that could not be
         achieved or verified.
         """
 
@@ -232,8 +235,8 @@ class ResourceDriver(ABC):
         return True
 
     def adopt(self, sid: str, config: Config) -> None:  # noqa: B027 - most drivers record nothing
-        """Record what :meth:`start` records, for a service that was found running. Raises :class:`ResourceError`."""
+        """Record what :meth:`start` records, for a service that was found running. Raises :class:`ServiceError`."""
 
     def restart_members(self, sid: str, config: Config, member: str) -> None:
-        """Restart the member that :meth:`probe` has found failed, and those after it. Raises :class:`ResourceError`."""
-        raise ResourceError(f"{sid}: it has no member {member}")
+        """Restart the member that :meth:`probe` has found failed, and those after it. Raises :class:`ServiceError`."""
+        raise ServiceError(f"{sid}: it has no member {member}")

@@ -20,7 +20,9 @@ class UnstorableValueError(ArgumentError):
     """A value that cannot be stored; the message shows where it is and why."""
 
     def __init__(self, place: Iterable[object], reason: str, text: str = "") -> None:
-        super().__init__(f"{' '.join(ascii(it)[1:-1] if isinstance(it, str) else str(it) for it in place)}: {reason}")
+        super().__init__(
+            f"{' '.join(ascii(step)[1:-1] if isinstance(step, str) else str(step) for step in place)}: {reason}"
+        )
         self.text = text
         """The text that cannot be stored, if it is one."""
 
@@ -54,9 +56,9 @@ def _map_texts(value: JSON, place: tuple[object, ...], change: Callable[[str, tu
     if isinstance(value, str):
         return change(value, place)
     if isinstance(value, dict):
-        return {change(name, place): _map_texts(it, (*place, name), change) for name, it in value.items()}
+        return {change(name, place): _map_texts(item, (*place, name), change) for name, item in value.items()}
     if isinstance(value, list):
-        return [_map_texts(it, (*place, index), change) for index, it in enumerate(value)]
+        return [_map_texts(item, (*place, index), change) for index, item in enumerate(value)]
     return value
 
 
@@ -80,8 +82,8 @@ def _escape_unusable_text(text: str, _: tuple[object, ...]) -> str:
 def _is_too_deep(value: JSON) -> bool:
     level = [value]
     for _ in range(MAX_DEPTH):
-        inner = [it.values() if isinstance(it, dict) else it for it in level if isinstance(it, dict | list)]
-        level = [it for parts in inner for it in parts if isinstance(it, dict | list)]
+        inner = [part.values() if isinstance(part, dict) else part for part in level if isinstance(part, dict | list)]
+        level = [part for parts in inner for part in parts if isinstance(part, dict | list)]
         if not level:
             return False
     return True

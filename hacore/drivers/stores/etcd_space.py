@@ -98,4 +98,4 @@ def _read_alarm(gateway: Gateway) -> bool | None:
         answer = gateway.call("/v3/maintenance/alarm", {"action": "GET"}, idempotent=True)
     except (NoAnswerError, StoreError):
         return None
-    return any(it.get("alarm") == "NOSPACE" for it in answer.get("alarms", ()))
+    return any(alarm.get("alarm") == "NOSPACE" for alarm in answer.get("alarms", ()))

@@ -53,7 +53,11 @@ class Content:
         since = revision_of(base)
         if any(revision > since for revision in self.removed.values()):
             return None
-        changed = {key: [it.value, it.revision] for key, it in self.documents.items() if it.revision > since}
+        changed = {
+            key: [document.value, document.revision]
+            for key, document in self.documents.items()
+            if document.revision > since
+        }
         deflate = zlib.compressobj(zlib.Z_BEST_COMPRESSION, wbits=RAW_DEFLATE, zdict=base_text.encode())
         patch = deflate.compress(json.dumps(changed, separators=(",", ":")).encode()) + deflate.flush()
         head = f"{name}.{urlsafe_b64encode(patch).decode()}.{base}"
@@ -62,7 +66,9 @@ class Content:
     def has_changed(self, since: int, prefixes: tuple[str, ...]) -> bool:
         """See :meth:`hacore.drivers.stores.Store.has_changed`."""
         revisions = {**self.removed, **{key: document.revision for key, document in self.documents.items()}}
-        return since < self.forgotten or any(it > since and key.startswith(prefixes) for key, it in revisions.items())
+        return since < self.forgotten or any(
+            revision > since and key.startswith(prefixes) for key, revision in revisions.items()
+        )
 
     def can_follow(self, earlier: Content, revision: int) -> bool:
         """Whether all differences from ``earlier``, the content at ``revision``, were written after that revision."""

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services import service_processes
-from hacore.drivers.services.process import ProcessResource
+from hacore.drivers.services.execution import service_processes
+from hacore.drivers.services.types.process import ProcessDriver
 from hacore.drivers.stores import Store
 from hacore.drivers.stores.etcd import EtcdStore
 from hacore.drivers.stores.sqlite import SqliteStore
@@ -68,8 +68,8 @@ def store(location: StoreLocation) -> Iterator[Store]:
 
 
 @pytest.fixture
-def resource(tmp_path: Path) -> Iterator[ProcessResource]:
-    yield (made := ProcessResource(tmp_path / "node1", "node1"))
+def resource(tmp_path: Path) -> Iterator[ProcessDriver]:
+    yield (made := ProcessDriver(tmp_path / "node1", "node1"))
     made.stop(SID, {}, 0)
 
 

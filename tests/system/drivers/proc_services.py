@@ -9,7 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from hacore.drivers.services.process import ProcessResource
+from hacore.drivers.services.types.process import ProcessDriver
 
 SID = "proc:web"
 TOKEN = f"300.{os.getpid():09d}"  # seconds, unique to this process, to identify its sleep processes
@@ -40,11 +40,11 @@ def find_pids(text: str, proc_file: str) -> set[int]:
     return pids - {os.getpid()}
 
 
-def service_pids(resource: ProcessResource) -> set[int]:
+def service_pids(resource: ProcessDriver) -> set[int]:
     return find_pids(f"HACORE_SERVICE={resource.home}/{SID}/", "environ")
 
 
-def read_log(resource: ProcessResource) -> str:
+def read_log(resource: ProcessDriver) -> str:
     return (resource.home / "services" / "proc%3Aweb.log").read_text()
 
 

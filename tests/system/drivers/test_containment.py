@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services import Config, ResourceError, resource_for, validate
+from hacore.drivers.services import Config, ServiceError, create_driver, validate
 from tests.support.needs import needs
 from tests.support.systemd_machine import ROOT, UNITS, SystemdMachine, unavailable_reason
 
@@ -39,9 +39,9 @@ ENTER_DAEMON_GROUP = "cd /sys/fs/cgroup; mkdir daemon; pgrep -f '[r]esource_for'
 """The process with the drivers comes from outside the machine's control groups, where it can create none."""
 START_TOGETHER = """
 import pathlib, sys, threading
-from hacore.drivers.services import resource_for
+from hacore.drivers.services import create_driver
 for sid in sys.argv[1:]:
-    threading.Thread(target=resource_for(sid, pathlib.Path("/run/hacore"), "node1").start, args=(sid, {})).start()
+    threading.Thread(target=create_driver(sid, pathlib.Path("/run/hacore"), "node1").start, args=(sid, {})).start()
 """
 SEARCH_SHARE = """
 import pathlib, threading
@@ -79,7 +79,7 @@ def find_escape(machine: SystemdMachine, sid: str, config: Config) -> str:
 
 def assert_stop_fails(machine: SystemdMachine, sid: str, config: Config, message: str, timeout_s: float = 0) -> None:
     for action, *arguments in (("stop", timeout_s), ("probe",), ("kill",), ("stop", 0)):
-        with pytest.raises(ResourceError, match=message):
+        with pytest.raises(ServiceError, match=message):
             machine.call_resource(action, sid, config, *arguments)
     assert find_escape(machine, sid, config)
 
@@ -314,25 +314,25 @@ def test_container_of_an_agent_stays_in_its_scope_and_is_checked_there(machine: 
     machine.call_resource("start", "ocf:it", config)
     assert "box.scope" in machine.run("sh", "-c", "grep ^0: /proc/$(pgrep -x sleep)/cgroup").stdout
     for action, *arguments in (("probe",), ("stop", None)):
-        with pytest.raises(ResourceError, match=r"box\.scope"):
+        with pytest.raises(ServiceError, match=r"box\.scope"):
             machine.call_resource(action, "ocf:it", config, *arguments)
 
 
 @pytest.mark.parametrize("agent", ["heartbeat:docker", "heartbeat:LVM-activate", "own:agent"])
 def test_agent_without_a_kernel_check_is_not_contained(tmp_path: Path, agent: str) -> None:
-    assert not resource_for("ocf:it", tmp_path, "node1").check_containment("ocf:it", {"agent": agent}).is_contained
+    assert not create_driver("ocf:it", tmp_path, "node1").check_containment("ocf:it", {"agent": agent}).is_contained
 
 
 @pytest.mark.parametrize("sid", ["unit:srv-disk.mount", "unit:backup.timer", "unit:shop.target"])
 def test_other_kinds_of_units_are_refused(sid: str) -> None:
-    with pytest.raises(ResourceError, match="must be the name of a systemd service, not a"):
+    with pytest.raises(ServiceError, match="must be the name of a systemd service, not a"):
         validate(sid, {})
 
 
 @needs(f"{AGENTS}/heartbeat/pgsql")
 def test_agents_that_need_promotion_are_refused() -> None:
     for name in ("conntrackd", "galera"):
-        with pytest.raises(ResourceError, match="works only as a promotable clone"):
+        with pytest.raises(ServiceError, match="works only as a promotable clone"):
             validate("ocf:it", {"agent": f"heartbeat:{name}"})
     for name in ("pgsql", "mysql"):
         validate("ocf:it", {"agent": f"heartbeat:{name}"})

@@ -8,10 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services import control_group, service_processes
-from hacore.drivers.services.control_group import ControlGroup
-from hacore.drivers.services.process import ProcessResource
-from hacore.drivers.services.service_processes import ServiceProcesses
+from hacore.drivers.services.execution import service_processes
+from hacore.drivers.services.execution.service_processes import ServiceProcesses
+from hacore.drivers.services.types.process import ProcessDriver
+from hacore.linux import control_group
+from hacore.linux.control_group import ControlGroup
 from tests.support.needs import needs_control_groups
 from tests.support.other_user import needs_root
 from tests.system.drivers.proc_services import (
@@ -45,7 +46,7 @@ def sleepers() -> set[int]:
     return find_pids(f"sleep\0{TOKEN}", "cmdline")
 
 
-def test_process_without_any_other_mark_is_found_and_stopped(resource: ProcessResource) -> None:
+def test_process_without_any_other_mark_is_found_and_stopped(resource: ProcessDriver) -> None:
     resource.start(SID, DROPS_ALL_MARKS)
     wait_until(sleepers)
     group = ServiceProcesses(resource.home, SID).group
@@ -59,8 +60,8 @@ def test_process_without_any_other_mark_is_found_and_stopped(resource: ProcessRe
     assert not group.path.is_symlink()
 
 
-def test_nodes_on_one_machine_have_groups_of_their_own(resource: ProcessResource, tmp_path: Path) -> None:
-    other = ProcessResource(tmp_path / "node2", "node2")
+def test_nodes_on_one_machine_have_groups_of_their_own(resource: ProcessDriver, tmp_path: Path) -> None:
+    other = ProcessDriver(tmp_path / "node2", "node2")
     resource.start(SID, DROPS_ALL_MARKS)
     wait_until(sleepers)
     assert not other.probe(SID, {})
@@ -68,9 +69,7 @@ def test_nodes_on_one_machine_have_groups_of_their_own(resource: ProcessResource
     assert resource.probe(SID, {})
 
 
-def test_group_is_found_by_a_daemon_in_another_group(
-    resource: ProcessResource, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_group_is_found_by_a_daemon_in_another_group(resource: ProcessDriver, monkeypatch: pytest.MonkeyPatch) -> None:
     """As after an upgrade that moves the daemons."""
     resource.start(SID, DROPS_ALL_MARKS)
     wait_until(sleepers)
@@ -81,7 +80,7 @@ def test_group_is_found_by_a_daemon_in_another_group(
 
 
 @needs_root
-def test_daemon_that_was_moved_to_another_group_is_found_and_stopped(resource: ProcessResource) -> None:
+def test_daemon_that_was_moved_to_another_group_is_found_and_stopped(resource: ProcessDriver) -> None:
     """As by ``systemd-run --scope``."""
     daemon = f"echo 0 > {control_group.find_group('self')}/cgroup.procs; exec sleep {TOKEN}"
     resource.start(SID, {"command": f"setsid -f sh -c '{daemon}'; exec sleep 3{TOKEN}"})
@@ -94,7 +93,7 @@ def test_daemon_that_was_moved_to_another_group_is_found_and_stopped(resource: P
     assert not sleepers()
 
 
-def test_service_is_found_though_its_files_were_deleted(resource: ProcessResource) -> None:
+def test_service_is_found_though_its_files_were_deleted(resource: ProcessDriver) -> None:
     """As when an operator cleans up the directory of its log."""
     resource.start(SID, DROPS_ALL_MARKS)
     wait_until(sleepers)
@@ -107,7 +106,7 @@ def test_service_is_found_though_its_files_were_deleted(resource: ProcessResourc
     assert not sleepers()
 
 
-def test_main_process_that_was_moved_to_another_group_is_found_and_stopped(resource: ProcessResource) -> None:
+def test_main_process_that_was_moved_to_another_group_is_found_and_stopped(resource: ProcessDriver) -> None:
     """As ``su -`` does under systemd: PAM moves its process to a session."""
     leave = f"echo 0 > {control_group.find_group('self')}/cgroup.procs; exec env -i sleep {TOKEN}"
     resource.start(SID, {"command": leave})
@@ -119,7 +118,7 @@ def test_main_process_that_was_moved_to_another_group_is_found_and_stopped(resou
 
 
 def test_service_that_cannot_enter_its_group_is_found_by_its_environment(
-    resource: ProcessResource, monkeypatch: pytest.MonkeyPatch
+    resource: ProcessDriver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The kernel refuses to let processes enter a group below a threaded one."""
     parent = control_group.find_group("self")

@@ -1,4 +1,4 @@
-"""The contract of :class:`ResourceDriver`, checked for every type of service.
+"""The contract of :class:`ServiceDriver`, checked for every type of service.
 
 Units and agents run under a real systemd; Proxmox's tools are stand-ins. Whether a service runs is observed without its
 driver.
@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from hacore.drivers.services import _TYPES, Config, ResourceDriver, ResourceError
+from hacore.drivers.services import _TYPES, Config, ServiceDriver, ServiceError
 from tests.support.systemd_machine import SystemdMachine, unavailable_reason
 from tests.system.drivers.test_proxmox_resource import proxmox_cluster
 
@@ -94,9 +94,9 @@ def inspect(service: Service) -> None:
     before = service.observe()
     assert service.call("check_containment")["reason"]
     assert not service.call("check_starters")["found"]
-    with suppress(ResourceError):  # it is broken
+    with suppress(ServiceError):  # it is broken
         assert service.call("probe") or not before
-    with suppress(ResourceError):
+    with suppress(ServiceError):
         assert before or not service.call("probe_copy")
     assert service.observe() == before
 
@@ -143,4 +143,4 @@ def test_statements_about_a_configuration_need_no_programs(type_name: str, monke
 def test_driver_that_omits_a_statement_cannot_be_created(statement: str, tmp_path: Path) -> None:
     others = {name: value for name, value in vars(_TYPES["proc"]).items() if name != statement and name[0] != "_"}
     with pytest.raises(TypeError, match=statement):
-        type("Incomplete", (ResourceDriver,), others)(tmp_path, "node1")
+        type("Incomplete", (ServiceDriver,), others)(tmp_path, "node1")

@@ -11,10 +11,11 @@ from typing import Any
 
 import pytest
 
-from hacore.drivers.services import ResourceError, ServiceBrokenError, ocf
-from hacore.drivers.services.held_resources import MountCheck
-from hacore.drivers.services.ocf import OcfResource
-from hacore.drivers.services.service_processes import ServiceProcesses
+from hacore.drivers.services import ServiceBrokenError, ServiceError
+from hacore.drivers.services.effects.held_resources import MountCheck
+from hacore.drivers.services.execution.service_processes import ServiceProcesses
+from hacore.drivers.services.types import ocf
+from hacore.drivers.services.types.ocf import OcfDriver
 from tests.support.needs import needs
 from tests.support.own_namespaces import in_own_namespaces, run_shell
 from tests.support.systemd_machine import DRIVER
@@ -24,8 +25,8 @@ SID = "ocf:it"
 
 
 @pytest.fixture
-def resource(tmp_path: Path) -> Iterator[OcfResource]:
-    yield OcfResource(tmp_path, "node1")
+def resource(tmp_path: Path) -> Iterator[OcfDriver]:
+    yield OcfDriver(tmp_path, "node1")
     ServiceProcesses(tmp_path, SID).group.remove()
 
 
@@ -71,7 +72,7 @@ needs_address_agent = needs(str(AGENTS / "IPaddr2"), "ip", namespaces=True)
 
 
 @needs_address_agent
-def test_address_on_another_interface_counts_as_running_and_is_removed(resource: OcfResource, network: Network) -> None:
+def test_address_on_another_interface_counts_as_running_and_is_removed(resource: OcfDriver, network: Network) -> None:
     assert not resource.probe(SID, network.config)
     resource.start(SID, network.config)
     assert network.interfaces_with_address() == ["eth0"]
@@ -85,14 +86,14 @@ def test_address_on_another_interface_counts_as_running_and_is_removed(resource:
 
 
 @needs_address_agent
-def test_arp_sender_of_a_removed_address_does_not_count_as_running(resource: OcfResource, network: Network) -> None:
+def test_arp_sender_of_a_removed_address_does_not_count_as_running(resource: OcfDriver, network: Network) -> None:
     resource.start(SID, network.config)
     network.ip("address delete 192.0.2.7/24 dev eth0")
     assert not resource.probe(SID, network.config)
 
 
 @needs_address_agent
-def test_stopped_address_may_stay_on_the_loopback_interface_for_lvs(resource: OcfResource, network: Network) -> None:
+def test_stopped_address_may_stay_on_the_loopback_interface_for_lvs(resource: OcfDriver, network: Network) -> None:
     network.config["parameters"]["lvs_support"] = "true"
     network.ip("address add 192.0.2.7/32 dev lo")
     assert not resource.probe(SID, network.config)
@@ -122,14 +123,14 @@ class MountMachine:
         assert self.call("probe", {"agent": "heartbeat:Dummy"}) is False
 
     def call(self, action: str, config: dict[str, Any], *more: Any) -> Any:
-        """``probe``, ``start`` or ``stop`` there; raises ResourceError."""
+        """``probe``, ``start`` or ``stop`` there; raises ServiceError."""
         assert self.process.stdin
         assert self.process.stdout
         self.process.stdin.write(json.dumps([action, SID, config, *more]) + "\n")
         self.process.stdin.flush()
         answer, problem = json.loads(self.process.stdout.readline())
         if problem:
-            raise ResourceError(problem)
+            raise ServiceError(problem)
         return answer
 
     def enter(self, *command: str) -> list[str]:
@@ -188,9 +189,9 @@ def check_holder_is_named(machine: MountMachine, config: dict[str, Any], holder:
     try:
         machine.run("umount", "--lazy", "/run/mnt")
         expected = holder.format(pid=process.pid)
-        with pytest.raises(ResourceError, match=f"reports that it is not running, but {expected}"):
+        with pytest.raises(ServiceError, match=f"reports that it is not running, but {expected}"):
             machine.call("probe", config)
-        with pytest.raises(ResourceError, match=f"reports that it is stopped, but {expected}"):
+        with pytest.raises(ServiceError, match=f"reports that it is stopped, but {expected}"):
             machine.call("stop", config, None)
     finally:
         process.kill()

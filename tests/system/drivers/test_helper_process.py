@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services import ResourceError, helper_process
-from hacore.drivers.services.helper_process import ProcessResult
+from hacore.drivers.services import ServiceError
+from hacore.drivers.services.execution import helper_process
+from hacore.drivers.services.execution.helper_process import ProcessResult
 from tests.system.drivers.zombies import find_zombies
 
 SID = "ocf:it"
@@ -76,7 +77,7 @@ def test_process_group_is_killed_at_the_deadline(tmp_path: Path, monkeypatch: py
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(helper_process, "GRACE_S", 0.2)
     began_s = time.monotonic()
-    with pytest.raises(ResourceError, match=r"^ocf:it: 'sh -c .*' timed out after 0.5 s$"):
+    with pytest.raises(ServiceError, match=r"^ocf:it: 'sh -c .*' timed out after 0.5 s$"):
         sh(script, 0.5)
     assert 0.5 <= time.monotonic() - began_s < 0.5 + 0.2 + helper_process.KILL_WAIT_S + 5
     pids = [int(word) for word in (tmp_path / "pids").read_text().split()]
@@ -87,7 +88,7 @@ def test_process_group_is_killed_at_the_deadline(tmp_path: Path, monkeypatch: py
 
 
 def test_helper_can_clean_up_at_the_deadline(tmp_path: Path) -> None:
-    with pytest.raises(ResourceError, match="timed out after"):
+    with pytest.raises(ServiceError, match="timed out after"):
         sh(f"trap 'touch {tmp_path}/tidy; exit' TERM; sleep 1000 & wait", 0.3)
     assert (tmp_path / "tidy").exists()
 
@@ -95,14 +96,14 @@ def test_helper_can_clean_up_at_the_deadline(tmp_path: Path) -> None:
 def test_no_zombie_is_left() -> None:
     before = find_zombies()
     sh("true")
-    with pytest.raises(ResourceError):
+    with pytest.raises(ServiceError):
         sh("sleep 1000", 0.1)
     assert find_zombies() <= before
 
 
 @pytest.mark.parametrize("program", ["/etc/passwd", "no-such-program", "/"])
 def test_program_that_cannot_be_run_is_reported(program: str) -> None:
-    with pytest.raises(ResourceError, match=f"^ocf:it: cannot run {program}: [NP]"):
+    with pytest.raises(ServiceError, match=f"^ocf:it: cannot run {program}: [NP]"):
         helper_process.run(SID, (program,), 5)
 
 

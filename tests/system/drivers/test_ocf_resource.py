@@ -12,18 +12,13 @@ from typing import Any
 
 import pytest
 
-from hacore.drivers.services import (
-    Config,
-    ResourceError,
-    ServiceBrokenError,
-    helper_process,
-    ocf,
-    process_search,
-    validate,
-)
-from hacore.drivers.services.control_group import find_group
-from hacore.drivers.services.ocf import OcfResource
-from hacore.drivers.services.service_processes import ServiceProcesses
+from hacore.drivers.services import Config, ServiceBrokenError, ServiceError, validate
+from hacore.drivers.services.execution import helper_process
+from hacore.drivers.services.execution.service_processes import ServiceProcesses
+from hacore.drivers.services.types import ocf
+from hacore.drivers.services.types.ocf import OcfDriver
+from hacore.linux import process_search
+from hacore.linux.control_group import find_group
 from tests.support.needs import needs, needs_control_groups
 from tests.support.other_user import NOBODY_UID, needs_root
 
@@ -35,8 +30,8 @@ SID = "ocf:it"
 
 
 @pytest.fixture
-def resource(tmp_path: Path) -> Iterator[OcfResource]:
-    yield OcfResource(tmp_path, "node1")
+def resource(tmp_path: Path) -> Iterator[OcfDriver]:
+    yield OcfDriver(tmp_path, "node1")
     ServiceProcesses(tmp_path, SID).group.remove()
 
 
@@ -44,7 +39,7 @@ def resource(tmp_path: Path) -> Iterator[OcfResource]:
 
 
 @needs_dummy_agent
-def test_dummy(resource: OcfResource, tmp_path: Path) -> None:
+def test_dummy(resource: OcfDriver, tmp_path: Path) -> None:
     config = {"agent": "heartbeat:Dummy", "parameters": {"state": f"{tmp_path}/state"}}
     validate(SID, config)
     assert not resource.probe(SID, config)
@@ -58,7 +53,7 @@ def test_dummy(resource: OcfResource, tmp_path: Path) -> None:
     assert not resource.migrate(SID, config, "node2")
 
 
-def broken_reason(resource: OcfResource, config: Config) -> str:
+def broken_reason(resource: OcfDriver, config: Config) -> str:
     try:
         resource.probe(SID, config)
     except ServiceBrokenError as problem:
@@ -67,7 +62,7 @@ def broken_reason(resource: OcfResource, config: Config) -> str:
 
 
 @needs_dummy_agent
-def test_killed_service_is_broken_until_stopped(resource: OcfResource, tmp_path: Path) -> None:
+def test_killed_service_is_broken_until_stopped(resource: OcfDriver, tmp_path: Path) -> None:
     parameters = {"binfile": "/bin/sleep", "cmdline_options": 1000, "pidfile": f"{tmp_path}/pid"}
     config = {"agent": "ocf:heartbeat:anything", "parameters": parameters}
     validate(SID, config)
@@ -88,7 +83,7 @@ def test_killed_service_is_broken_until_stopped(resource: OcfResource, tmp_path:
 
 
 @needs_dummy_agent
-def test_agent_that_has_lost_sight_of_its_process_is_not_believed(resource: OcfResource, tmp_path: Path) -> None:
+def test_agent_that_has_lost_sight_of_its_process_is_not_believed(resource: OcfDriver, tmp_path: Path) -> None:
     parameters = {"binfile": "/bin/sleep", "cmdline_options": 1000, "pidfile": f"{tmp_path}/pid"}
     config = {"agent": "heartbeat:anything", "parameters": parameters}
     resource.start(SID, config)
@@ -124,7 +119,7 @@ def namespace() -> Iterator[str]:
 
 @needs_dummy_agent
 @needs_namespace
-def test_ip_address(resource: OcfResource, agent: "FakeAgent", namespace: str) -> None:
+def test_ip_address(resource: OcfDriver, agent: "FakeAgent", namespace: str) -> None:
     """Run IPaddr2 in a network namespace, through an agent that only enters it."""
     (agent.root / "lib").symlink_to(f"{ocf.DEFAULT_OCF_ROOT}/lib")
     agent.write(f'exec ip netns exec {namespace} {AGENTS}/IPaddr2 "$@"')
@@ -144,7 +139,7 @@ def test_ip_address(resource: OcfResource, agent: "FakeAgent", namespace: str) -
     resource.start(SID, config)
     resource.stop(SID, config, None)
     assert "192.0.2.7" not in addresses()
-    with pytest.raises(ResourceError, match=r"failed to start it: .*\(exit code \d\)"):
+    with pytest.raises(ServiceError, match=r"failed to start it: .*\(exit code \d\)"):
         resource.start(SID, agent.config | {"parameters": {"ip": "203.0.113.9"}})
 
 
@@ -163,7 +158,7 @@ def test_ip_address(resource: OcfResource, agent: "FakeAgent", namespace: str) -
     ],
 )
 def test_parameters_are_checked_with_the_agents_meta_data(config: dict[str, Any], message: str) -> None:
-    with pytest.raises(ResourceError) as error:
+    with pytest.raises(ServiceError) as error:
         validate(SID, config)
     assert str(error.value) == f"{SID}: {message}"
 
@@ -184,13 +179,13 @@ def test_parameters_are_checked_with_the_agents_meta_data(config: dict[str, Any]
     ],
 )
 def test_invalid_configuration_is_reported_in_one_line(config: dict[str, Any], message: str) -> None:
-    with pytest.raises(ResourceError) as error:
+    with pytest.raises(ServiceError) as error:
         validate(SID, config)
     assert message in str(error.value)
     assert "\n" not in str(error.value)
 
 
-def test_configuration_is_valid_without_the_agent(resource: OcfResource) -> None:
+def test_configuration_is_valid_without_the_agent(resource: OcfDriver) -> None:
     config = {"agent": "test:NoSuch", "parameters": {"any": 1}}
     validate(SID, config)
     asked: tuple[Callable[[], object], ...] = (
@@ -199,7 +194,7 @@ def test_configuration_is_valid_without_the_agent(resource: OcfResource) -> None
         lambda: resource.stop(SID, config, None),
     )
     for ask in asked:
-        with pytest.raises(ResourceError, match=r"^ocf:it: cannot run /.*/test/NoSuch: No such file"):
+        with pytest.raises(ServiceError, match=r"^ocf:it: cannot run /.*/test/NoSuch: No such file"):
             ask()
 
 
@@ -226,7 +221,7 @@ def agent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeAgent:
     return FakeAgent(tmp_path / "ocf")
 
 
-def test_only_exit_code_7_means_not_running(resource: OcfResource, agent: FakeAgent) -> None:
+def test_only_exit_code_7_means_not_running(resource: OcfDriver, agent: FakeAgent) -> None:
     agent.write("exit $OCF_RESKEY_code")
     codes_by_answer: dict[object, list[int]] = {}
     for code in (*range(12), 77, 126, 127, 137, *range(189, 193), 255):
@@ -234,7 +229,7 @@ def test_only_exit_code_7_means_not_running(resource: OcfResource, agent: FakeAg
             answer: object = resource.probe(SID, {**agent.config, "parameters": {"code": code}})
         except ServiceBrokenError:
             answer = "broken"
-        except ResourceError:
+        except ServiceError:
             answer = "unclear"
         codes_by_answer.setdefault(answer, []).append(code)
     unclear = [2, 3, 4, 5, 6, 10, 11, 77, 126, 127, 137, 189, 192, 255]
@@ -251,12 +246,12 @@ def test_only_exit_code_7_means_not_running(resource: OcfResource, agent: FakeAg
     ],
 )
 def test_unclear_state_is_an_error(
-    resource: OcfResource, agent: FakeAgent, monkeypatch: pytest.MonkeyPatch, script: str, message: str
+    resource: OcfDriver, agent: FakeAgent, monkeypatch: pytest.MonkeyPatch, script: str, message: str
 ) -> None:
     monkeypatch.setattr(helper_process, "GRACE_S", 0.1)
     agent.write(script)
     config = {**agent.config, "monitor_timeout_s": 0.3}
-    with pytest.raises(ResourceError, match=f"^ocf:it: .*{message}"):
+    with pytest.raises(ServiceError, match=f"^ocf:it: .*{message}"):
         resource.probe(SID, config)
 
 
@@ -265,21 +260,21 @@ def test_unclear_state_is_an_error(
     [("echo no >&2; exit 1", 60, r"no \(exit code 1\)"), ("sleep 1000", 0.3, "0.3 s")],
 )
 def test_failed_actions_are_reported(
-    resource: OcfResource, agent: FakeAgent, monkeypatch: pytest.MonkeyPatch, failure: tuple[str, float, str]
+    resource: OcfDriver, agent: FakeAgent, monkeypatch: pytest.MonkeyPatch, failure: tuple[str, float, str]
 ) -> None:
     script, timeout_s, message = failure
     monkeypatch.setattr(helper_process, "GRACE_S", 0.1)
     agent.write(f"[ $1 = monitor ] && exit 7; {script}")
     config = {**agent.config, "start_timeout_s": timeout_s, "stop_timeout_s": timeout_s}
-    with pytest.raises(ResourceError, match=f"^ocf:it: .*{message}"):
+    with pytest.raises(ServiceError, match=f"^ocf:it: .*{message}"):
         resource.start(SID, config)
-    with pytest.raises(ResourceError, match=f"^ocf:it: .*{message}"):
+    with pytest.raises(ServiceError, match=f"^ocf:it: .*{message}"):
         resource.stop(SID, config, None)
 
 
 @needs_control_groups
 def test_daemon_that_was_moved_to_another_group_is_moved_back(
-    resource: OcfResource, agent: FakeAgent, tmp_path: Path
+    resource: OcfDriver, agent: FakeAgent, tmp_path: Path
 ) -> None:
     """As ``su -`` does under systemd: PAM moves the daemon to a session, and its environment is cleared."""
     leave = f"echo 0 > {find_group('self')}/cgroup.procs; echo $$ > {tmp_path}/pid; exec env -i sleep 1000"
@@ -290,7 +285,7 @@ start) setsid sh -c '{leave}' > /dev/null 2>&1 &
 monitor) exit 7;;
 esac"""
     )
-    with pytest.raises(ResourceError, match=r"failed to start it: not implemented: exit code 3$"):
+    with pytest.raises(ServiceError, match=r"failed to start it: not implemented: exit code 3$"):
         resource.start(SID, agent.config)
     pid = int((tmp_path / "pid").read_text())
     assert broken_reason(resource, agent.config).endswith(f"its processes run: {pid} (sleep)")
@@ -298,13 +293,13 @@ esac"""
     assert process_search.find_process(pid) is None
 
 
-def test_agent_has_a_minimum_time_to_stop(resource: OcfResource, agent: FakeAgent, tmp_path: Path) -> None:
+def test_agent_has_a_minimum_time_to_stop(resource: OcfDriver, agent: FakeAgent, tmp_path: Path) -> None:
     agent.write(f"sleep 0.3; echo $OCF_RESKEY_CRM_meta_timeout > {tmp_path}/stopped")
     resource.stop(SID, agent.config, 0)
     assert (tmp_path / "stopped").read_text() == "20000\n"
 
 
-def test_environment_of_the_agent(resource: OcfResource, agent: FakeAgent, tmp_path: Path) -> None:
+def test_environment_of_the_agent(resource: OcfDriver, agent: FakeAgent, tmp_path: Path) -> None:
     agent.write(f"env > {tmp_path}/environment; [ $1 = monitor ]; exit 0")
     (tmp_path / "password").write_text("s3cret\n")
     parameters = {"a": "b c", "n": 3, "yes": True, "password": {"file": f"{tmp_path}/password"}}
@@ -329,12 +324,12 @@ def test_environment_of_the_agent(resource: OcfResource, agent: FakeAgent, tmp_p
     }
 
 
-def test_start_by_an_earlier_process_counts_as_running(resource: OcfResource, agent: FakeAgent, tmp_path: Path) -> None:
+def test_start_by_an_earlier_process_counts_as_running(resource: OcfDriver, agent: FakeAgent, tmp_path: Path) -> None:
     agent.write(f"[ $1 = start ] && touch {tmp_path}/began && sleep 1000; exit 7")
     starter = f"""
 from pathlib import Path
-from hacore.drivers.services.ocf import OcfResource
-OcfResource(Path("{resource.home}"), "node1").start("{SID}", {dict(agent.config)!r})
+from hacore.drivers.services.types.ocf import OcfDriver
+OcfDriver(Path("{resource.home}"), "node1").start("{SID}", {dict(agent.config)!r})
 """
     environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[3])}
     child = subprocess.Popen([sys.executable, "-c", starter], env=environment)
@@ -347,7 +342,7 @@ OcfResource(Path("{resource.home}"), "node1").start("{SID}", {dict(agent.config)
     try:
         assert resource.probe(SID, agent.config)
         assert not resource.probe("ocf:another", agent.config)
-        assert not OcfResource(tmp_path / "node2", "node2").probe(SID, agent.config)
+        assert not OcfDriver(tmp_path / "node2", "node2").probe(SID, agent.config)
     finally:
         found = subprocess.run(
             ["pgrep", "--oldest", "-f", f"{agent.path} start"], check=True, capture_output=True, text=True
@@ -359,7 +354,7 @@ OcfResource(Path("{resource.home}"), "node1").start("{SID}", {dict(agent.config)
 
 @needs_root
 @needs_control_groups
-def test_process_of_another_user_does_not_pass_for_a_start(resource: OcfResource, agent: FakeAgent) -> None:
+def test_process_of_another_user_does_not_pass_for_a_start(resource: OcfDriver, agent: FakeAgent) -> None:
     """Not even with the environment of the service, which a service may disclose."""
     agent.write("[ $1 = monitor ] && exit 7; exit 0")
     resource.start(SID, agent.config)
@@ -376,5 +371,5 @@ def test_process_of_another_user_does_not_pass_for_a_start(resource: OcfResource
 @pytest.mark.parametrize("meta_data", ["", "<resource-agent", "exit 1"])
 def test_invalid_meta_data_is_reported(agent: FakeAgent, meta_data: str) -> None:
     agent.write(f"printf '{meta_data}'")
-    with pytest.raises(ResourceError, match=r"^ocf:it: cannot parse the meta-data of test:it"):
+    with pytest.raises(ServiceError, match=r"^ocf:it: cannot parse the meta-data of test:it"):
         validate(SID, agent.config)

@@ -8,11 +8,12 @@ from typing import Any
 
 import pytest
 
-from hacore.drivers.services import ResourceError, process_search, service_logs, service_processes
-from hacore.drivers.services.control_group import ControlGroup
-from hacore.drivers.services.process import ProcessResource
-from hacore.drivers.services.service_logs import cap_logs
-from hacore.linux import procfs
+from hacore.drivers.services import ServiceError
+from hacore.drivers.services.execution import service_logs, service_processes
+from hacore.drivers.services.execution.service_logs import cap_logs
+from hacore.drivers.services.types.process import ProcessDriver
+from hacore.linux import process_search, procfs
+from hacore.linux.control_group import ControlGroup
 from tests.support.needs import needs
 from tests.support.read_only_directory import make_read_only
 from tests.system.drivers.proc_services import (
@@ -31,7 +32,7 @@ from tests.system.drivers.zombies import find_zombies
 # ------------------------------------------------------------------------------------------------- start, probe, stop
 
 
-def test_start_probe_stop(resource: ProcessResource) -> None:
+def test_start_probe_stop(resource: ProcessDriver) -> None:
     config = {"command": "echo hello; echo trouble >&2; sleep 300"}
     assert not resource.probe(SID, config)
     resource.start(SID, config)
@@ -43,16 +44,16 @@ def test_start_probe_stop(resource: ProcessResource) -> None:
 
 
 @needs(namespaces=True)
-def test_service_on_a_read_only_disk_can_be_stopped_but_not_started(resource: ProcessResource) -> None:
+def test_service_on_a_read_only_disk_can_be_stopped_but_not_started(resource: ProcessDriver) -> None:
     resource.start(SID, CONFIG)
     with make_read_only(resource.home):
         resource.stop(SID, CONFIG, 5)
         assert not resource.probe(SID, CONFIG)
-        with pytest.raises(ResourceError, match="Read-only file system"):
+        with pytest.raises(ServiceError, match="Read-only file system"):
             resource.start(SID, CONFIG)
 
 
-def test_running_service_is_not_started_again(resource: ProcessResource) -> None:
+def test_running_service_is_not_started_again(resource: ProcessDriver) -> None:
     config = {"command": f"echo up; exec sleep {TOKEN}"}
     resource.start(SID, config)
     wait_until(lambda: find_pids(f"sleep\0{TOKEN}", "cmdline"))
@@ -61,35 +62,35 @@ def test_running_service_is_not_started_again(resource: ProcessResource) -> None
     assert (service_pids(resource), read_log(resource)) == (before, "up\n")
 
 
-def test_exited_service_is_not_running_and_leaves_no_zombie(resource: ProcessResource) -> None:
+def test_exited_service_is_not_running_and_leaves_no_zombie(resource: ProcessDriver) -> None:
     before = find_zombies()
-    with pytest.raises(ResourceError, match=r"proc:web: exited right after its start; see .*web\.log"):
+    with pytest.raises(ServiceError, match=r"proc:web: exited right after its start; see .*web\.log"):
         resource.start(SID, {"command": ["true"]})
     assert not resource.probe(SID, {})
     assert find_zombies() <= before
 
 
-def test_error_contains_the_last_log_line(resource: ProcessResource) -> None:
+def test_error_contains_the_last_log_line(resource: ProcessDriver) -> None:
     for word in ("old", "no such database"):
-        with pytest.raises(ResourceError, match=f"exited right after its start: '{word}'; see"):
+        with pytest.raises(ServiceError, match=f"exited right after its start: '{word}'; see"):
             resource.start(SID, {"command": f"echo {word}; echo; exit 3"})
-    with pytest.raises(ResourceError, match="exited right after its start; see"):  # no output this time
+    with pytest.raises(ServiceError, match="exited right after its start; see"):  # no output this time
         resource.start(SID, {"command": "exit 3"})
 
 
-def test_services_do_not_see_each_other(resource: ProcessResource) -> None:
+def test_services_do_not_see_each_other(resource: ProcessDriver) -> None:
     resource.start(SID, CONFIG)
     assert not resource.probe("proc:we", {}) | resource.probe("proc:web2", {})
-    assert not ProcessResource(resource.home.with_name("node2"), "node2").probe(SID, {})
+    assert not ProcessDriver(resource.home.with_name("node2"), "node2").probe(SID, {})
 
 
-def test_stop_of_an_unknown_service_succeeds_and_migration_does_not(resource: ProcessResource) -> None:
+def test_stop_of_an_unknown_service_succeeds_and_migration_does_not(resource: ProcessDriver) -> None:
     resource.stop(SID, {}, None)
     assert resource.migrate(SID, {}, "node2") is False
 
 
 def test_log_is_capped_while_the_service_has_it_open(
-    resource: ProcessResource, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    resource: ProcessDriver, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setattr(service_logs, "LOG_CAP_BYTES", 6)
     wait = f"until [ -e {tmp_path}/capped ]; do sleep 0.02; done"
@@ -103,7 +104,7 @@ def test_log_is_capped_while_the_service_has_it_open(
     assert (resource.home / "services" / "proc%3Aweb.log.1").read_text() == "econd\n"
 
 
-def test_service_cannot_fill_the_disk_beyond_the_end_of_its_log(resource: ProcessResource) -> None:
+def test_service_cannot_fill_the_disk_beyond_the_end_of_its_log(resource: ProcessDriver) -> None:
     keep_size, length = 1, service_logs.SPACE_CAP_BYTES + 1  # FALLOC_FL_KEEP_SIZE
     call = f"fallocate(1, {keep_size}, ctypes.c_long(0), ctypes.c_long({length}))"
     resource.start(
@@ -120,18 +121,18 @@ def test_service_cannot_fill_the_disk_beyond_the_end_of_its_log(resource: Proces
 # ------------------------------------------------------------------------------------------------- what a service gets
 
 
-def test_missing_secret_is_named(resource: ProcessResource, tmp_path: Path) -> None:
+def test_missing_secret_is_named(resource: ProcessDriver, tmp_path: Path) -> None:
     """It prevents the start, but neither a check nor a stop."""
     config = {**CONFIG, "environment": {"PASSWORD": {"file": f"{tmp_path}/none"}}}
-    ProcessResource.validate(SID, config)
-    with pytest.raises(ResourceError, match=f"cannot read the secret in {tmp_path}/none: No such file"):
+    ProcessDriver.validate(SID, config)
+    with pytest.raises(ServiceError, match=f"cannot read the secret in {tmp_path}/none: No such file"):
         resource.start(SID, config)
     assert not resource.probe(SID, config)
     resource.stop(SID, config, None)
 
 
 def test_service_has_a_clean_environment(
-    resource: ProcessResource, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    resource: ProcessDriver, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """It inherits no blocked or ignored signals, descriptors or systemd variables from this process."""
     monkeypatch.setenv("HACORE_NODE", "the-node's-marker")
@@ -216,7 +217,7 @@ HARD_TO_STOP = [STUBBORN, DAEMON, CLOSES_ALL, DROPS_EVERYTHING, FIRST_THREAD_END
 
 @pytest.mark.usefixtures("search")
 @pytest.mark.parametrize("config", HARD_TO_STOP)
-def test_service_is_found_and_stopped(resource: ProcessResource, config: dict[str, Any]) -> None:
+def test_service_is_found_and_stopped(resource: ProcessDriver, config: dict[str, Any]) -> None:
     resource.start(SID, config)
     wait_until(lambda: "ready" in read_log(resource))
     time.sleep(0.05)
@@ -226,14 +227,14 @@ def test_service_is_found_and_stopped(resource: ProcessResource, config: dict[st
     assert not resource.probe(SID, config)
 
 
-def test_sigkill_is_sent_only_after_the_timeout(resource: ProcessResource) -> None:
+def test_sigkill_is_sent_only_after_the_timeout(resource: ProcessDriver) -> None:
     resource.start(SID, {"command": "trap 'sleep 0.3; echo bye; exit' TERM; echo ready; while :; do sleep 0.01; done"})
     wait_until(lambda: read_log(resource))
     resource.stop(SID, {"stop_timeout_s": 5}, None)
     assert read_log(resource).endswith("bye\n")
 
 
-def test_frozen_service_can_stop_in_order(resource: ProcessResource) -> None:
+def test_frozen_service_can_stop_in_order(resource: ProcessDriver) -> None:
     resource.start(
         SID, python_service("import os, signal; print('ready', flush=True); os.kill(os.getpid(), signal.SIGSTOP)")
     )
@@ -259,7 +260,7 @@ while True:
 
 @pytest.mark.usefixtures("search")
 def test_service_that_changes_its_pid_is_found_and_stopped(
-    resource: ProcessResource, monkeypatch: pytest.MonkeyPatch
+    resource: ProcessDriver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
         service_processes, "KILL_WAIT_S", 60.0
@@ -272,7 +273,7 @@ def test_service_that_changes_its_pid_is_found_and_stopped(
 
 
 def test_service_with_surviving_processes_is_not_reported_as_stopped(
-    resource: ProcessResource, monkeypatch: pytest.MonkeyPatch
+    resource: ProcessDriver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As if its processes were in an uninterruptible sleep, or invisible to this user."""
     resource.start(SID, CONFIG)
@@ -280,19 +281,19 @@ def test_service_with_surviving_processes_is_not_reported_as_stopped(
         patch.setattr(service_processes, "KILL_WAIT_S", 0.1)
         patch.setattr(procfs, "send_signal", lambda *_: None)
         patch.setattr(ControlGroup, "kill", lambda _: None)
-        with pytest.raises(ResourceError, match=r"processes survived SIGKILL: \d+ \(sleep\)"):
+        with pytest.raises(ServiceError, match=r"processes survived SIGKILL: \d+ \(sleep\)"):
             resource.stop(SID, {}, 0)
         patch.setattr(process_search, "running_processes", dict)
-        with pytest.raises(ResourceError, match="not visible to this user"):
+        with pytest.raises(ServiceError, match="not visible to this user"):
             resource.stop(SID, {}, 0)
     assert resource.probe(SID, {})
 
 
-def test_unreadable_processes_are_an_error(resource: ProcessResource, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unreadable_processes_are_an_error(resource: ProcessDriver, monkeypatch: pytest.MonkeyPatch) -> None:
     def full(*_: object) -> None:
         raise OSError(24, "Too many open files")
 
     with monkeypatch.context() as patch:
         patch.setattr(process_search, "running_processes", full)
-        with pytest.raises(ResourceError, match=r"^proc:web: .*Too many open files"):
+        with pytest.raises(ServiceError, match=r"^proc:web: .*Too many open files"):
             resource.probe(SID, {})

@@ -8,8 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services import ResourceError, process, process_search
-from hacore.drivers.services.process import ProcessResource
+from hacore.drivers.services import ServiceError
+from hacore.drivers.services.types import process
+from hacore.drivers.services.types.process import ProcessDriver
+from hacore.linux import process_search
 from tests.system.drivers.proc_services import (
     CONFIG,
     DAEMON,
@@ -24,7 +26,7 @@ from tests.system.drivers.proc_services import (
 )
 
 
-def test_service_survives_its_starter_and_is_stopped_by_another(resource: ProcessResource) -> None:
+def test_service_survives_its_starter_and_is_stopped_by_another(resource: ProcessDriver) -> None:
     assert wait_for_exit(run_in_child(lambda: resource.start(SID, DAEMON))) == 0
     wait_until(lambda: "ready" in read_log(resource))
     (daemon,) = service_pids(resource)
@@ -34,7 +36,7 @@ def test_service_survives_its_starter_and_is_stopped_by_another(resource: Proces
     assert not resource.probe(SID, {})
 
 
-def test_only_one_of_many_starters_starts_the_service(resource: ProcessResource) -> None:
+def test_only_one_of_many_starters_starts_the_service(resource: ProcessDriver) -> None:
     config = {"command": "echo up; sleep 300"}
     starters = [run_in_child(lambda: resource.start(SID, config)) for _ in range(6)]
     assert [wait_for_exit(starter) for starter in starters] == [0] * 6
@@ -43,7 +45,7 @@ def test_only_one_of_many_starters_starts_the_service(resource: ProcessResource)
     assert read_log(resource) == "up\n"
 
 
-def test_state_is_clear_after_a_starter_was_killed(resource: ProcessResource) -> None:
+def test_state_is_clear_after_a_starter_was_killed(resource: ProcessDriver) -> None:
     """Kill a starter at a random moment: if the service is then reported as down, it is down and stays down."""
     seed = random.randrange(10**6)
     moments = random.Random(seed)
@@ -72,7 +74,7 @@ def test_state_is_clear_after_a_starter_was_killed(resource: ProcessResource) ->
             assert not find_pids(TOKEN, "cmdline")
 
 
-def test_starter_killed_between_fork_and_exec(resource: ProcessResource, tmp_path: Path) -> None:
+def test_starter_killed_between_fork_and_exec(resource: ProcessDriver, tmp_path: Path) -> None:
     """The child has no marker yet, and hangs while it opens a FIFO in place of /dev/null."""
     fifo = tmp_path / "fifo"
     os.mkfifo(fifo)
@@ -94,7 +96,7 @@ def test_starter_killed_between_fork_and_exec(resource: ProcessResource, tmp_pat
     assert not resource.probe(SID, {})
 
 
-def test_starter_frozen_before_the_spawn_counts_as_running(resource: ProcessResource) -> None:
+def test_starter_frozen_before_the_spawn_counts_as_running(resource: ProcessDriver) -> None:
     """It may continue at any time, and must not be killed instead of the service."""
 
     def freeze(*_: object, **__: object) -> int:
@@ -109,7 +111,7 @@ def test_starter_frozen_before_the_spawn_counts_as_running(resource: ProcessReso
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(process, "START_STOP_WAIT_S", 0.1)
         patch.setattr(process, "KILL_WAIT_S", 0.0)
-        with pytest.raises(ResourceError, match="another start or stop is still in progress"):
+        with pytest.raises(ServiceError, match="another start or stop is still in progress"):
             resource.stop(SID, {}, 0)
     assert process_search.find_process(starter)
     os.kill(starter, signal.SIGCONT)

@@ -12,8 +12,11 @@ from typing import Any
 
 import pytest
 
-from hacore.drivers.services import ResourceError, helper_process, process_search, proxmox, resource_for, validate
-from hacore.drivers.services.base import ResourceDriver
+from hacore.drivers.services import ServiceError, create_driver, validate
+from hacore.drivers.services.base import ServiceDriver
+from hacore.drivers.services.execution import helper_process
+from hacore.drivers.services.types import proxmox
+from hacore.linux import process_search
 from hacore.linux.procfs import Process
 from tests.support.other_user import NOBODY_UID, needs_root, open_path
 
@@ -86,8 +89,8 @@ class FakeProxmox:
         content = {"nodename": self.local_node, "cluster": {"name": "c", "quorate": quorate}, "nodelist": nodes}
         self.write("pve/.members", json.dumps(content))
 
-    def resource(self, sid: str) -> ResourceDriver:
-        return resource_for(sid, self.directory, self.local_node)
+    def resource(self, sid: str) -> ServiceDriver:
+        return create_driver(sid, self.directory, self.local_node)
 
     def state(self, sid: str) -> str:
         return (self.directory / f"state.{sid[3:]}").read_text().strip()
@@ -213,7 +216,7 @@ def test_guest_that_survives_its_stop_is_reported(
 ) -> None:
     monkeypatch.setattr(proxmox, "KILL_WAIT_S", 0.5)
     proxmox_cluster.cgroups.add("/qemu.slice/100.scope")
-    with pytest.raises(ResourceError, match="qm has stopped it, but some of its processes still run on pve1"):
+    with pytest.raises(ServiceError, match="qm has stopped it, but some of its processes still run on pve1"):
         proxmox_cluster.resource("vm:100").stop("vm:100", {}, 0)
 
 
@@ -228,7 +231,7 @@ def quick_proxmox(proxmox_cluster: FakeProxmox, monkeypatch: pytest.MonkeyPatch)
 def test_hanging_start_times_out(quick_proxmox: FakeProxmox, hangs: str) -> None:
     quick_proxmox.write(f"{hangs}.does", "exec sleep 1000")
     began_s = time.monotonic()
-    with pytest.raises(ResourceError, match=f"^vm:100: 'qm {hangs} 100' timed out after 1 s$"):
+    with pytest.raises(ServiceError, match=f"^vm:100: 'qm {hangs} 100' timed out after 1 s$"):
         quick_proxmox.resource("vm:100").start("vm:100", {"start_timeout_s": 1})
     assert time.monotonic() - began_s < 10
 
@@ -237,7 +240,7 @@ def test_hanging_stop_times_out(quick_proxmox: FakeProxmox) -> None:
     resource = quick_proxmox.resource("vm:100")
     resource.start("vm:100", {})
     quick_proxmox.write("stop.does", "exec sleep 1000")
-    with pytest.raises(ResourceError, match=r"^vm:100: 'qm stop 100 --skiplock 1' timed out after 1 s$"):
+    with pytest.raises(ServiceError, match=r"^vm:100: 'qm stop 100 --skiplock 1' timed out after 1 s$"):
         resource.stop("vm:100", {}, 0)
 
 
@@ -289,7 +292,7 @@ def test_unclear_state_is_an_error(
         lambda: resource.start("vm:100", {}),
         lambda: resource.stop("vm:100", {}, 0),
     ):
-        with pytest.raises(ResourceError, match=f"^vm:100: {why}"):
+        with pytest.raises(ServiceError, match=f"^vm:100: {why}"):
             unclear()
     assert not (proxmox_cluster.directory / "calls").exists() or proxmox_cluster.calls() == []
 
@@ -327,7 +330,7 @@ def test_guest_that_runs_elsewhere_is_not_moved(proxmox_cluster: FakeProxmox, si
     proxmox_cluster.set_local_node("pve2")
     resource = proxmox_cluster.resource(sid)
     assert not resource.probe(sid, {})
-    with pytest.raises(ResourceError, match="pve1 has its configuration, and it may run there"):
+    with pytest.raises(ServiceError, match="pve1 has its configuration, and it may run there"):
         resource.take_over(sid, {}, ["pve1"])
     assert proxmox_cluster.nodes_with(sid) == ["pve1"]
 
@@ -335,10 +338,10 @@ def test_guest_that_runs_elsewhere_is_not_moved(proxmox_cluster: FakeProxmox, si
 def test_no_configuration_is_moved_without_quorum(proxmox_cluster: FakeProxmox) -> None:
     proxmox_cluster.set_local_node("pve2")
     proxmox_cluster.write_members(quorate=0, offline="pve1")
-    with pytest.raises(ResourceError, match="has no quorum"):
+    with pytest.raises(ServiceError, match="has no quorum"):
         proxmox_cluster.resource("vm:100").take_over("vm:100", {}, ["pve1"])
     proxmox_cluster.write("pve/.members", "{")
-    with pytest.raises(ResourceError, match="did not print a JSON object"):
+    with pytest.raises(ServiceError, match="did not print a JSON object"):
         proxmox_cluster.resource("vm:100").take_over("vm:100", {}, ["pve1"])
     assert proxmox_cluster.nodes_with("vm:100") == ["pve1"]
 
@@ -346,7 +349,7 @@ def test_no_configuration_is_moved_without_quorum(proxmox_cluster: FakeProxmox) 
 def test_unknown_guest_is_reported(proxmox_cluster: FakeProxmox) -> None:
     resource = proxmox_cluster.resource("vm:999")
     assert not resource.probe("vm:999", {})
-    with pytest.raises(ResourceError, match="no node has a guest with this id"):
+    with pytest.raises(ServiceError, match="no node has a guest with this id"):
         resource.take_over("vm:999", {}, ["pve1"])
 
 
@@ -358,9 +361,9 @@ def test_configuration_stays_on_a_node_that_has_not_released_it(
     proxmox_cluster.set_local_node("pve2")
     proxmox_cluster.write_members(offline=offline)
     resource = proxmox_cluster.resource(sid)
-    with pytest.raises(ResourceError):
+    with pytest.raises(ServiceError):
         resource.start(sid, config)
-    with pytest.raises(ResourceError, match="pve1 has its configuration"):
+    with pytest.raises(ServiceError, match="pve1 has its configuration"):
         resource.take_over(sid, config, ["pve3"])
     assert [resource.find_holder(sid, config, [node]) for node in ("pve3", "pve1")] == ["pve1", ""]
     assert proxmox_cluster.nodes_with("vm:100") == ["pve1"]
@@ -403,7 +406,7 @@ def test_failed_migration(proxmox_cluster: FakeProxmox, does: str, outcome: Any)
     if outcome is False:
         assert resource.migrate("vm:100", {}, "pve3") is False
     else:
-        with pytest.raises(ResourceError, match=f"^vm:100: .*{outcome}"):
+        with pytest.raises(ServiceError, match=f"^vm:100: .*{outcome}"):
             resource.migrate("vm:100", {"migrate_timeout_s": 0.5}, "pve3")
     assert resource.probe("vm:100", {})
 
@@ -424,7 +427,7 @@ def test_guest_with_onboot_is_refused(proxmox_cluster: FakeProxmox, sid: str) ->
     config.write_text("cores: 2\nonboot: 1\n")
     resource = proxmox_cluster.resource(sid)
     with pytest.raises(
-        ResourceError, match=f"Proxmox starts it when its node boots.* {TOOLS[sid]} set {sid[3:]} --onboot 0"
+        ServiceError, match=f"Proxmox starts it when its node boots.* {TOOLS[sid]} set {sid[3:]} --onboot 0"
     ):
         resource.start(sid, {})
     assert not resource.probe(sid, {})
@@ -432,14 +435,14 @@ def test_guest_with_onboot_is_refused(proxmox_cluster: FakeProxmox, sid: str) ->
 
 @pytest.mark.parametrize("sid", ["vm:web", "vm:99", "vm:0100", "ct:1e3", "ct:-1", "vm:٣٣٣"])
 def test_guest_ids_are_numbers(sid: str) -> None:
-    with pytest.raises(ResourceError, match=r"such as vm:100|bad service id"):
+    with pytest.raises(ServiceError, match=r"such as vm:100|bad service id"):
         validate(sid, {})
 
 
 def test_unknown_settings_are_refused() -> None:
-    with pytest.raises(ResourceError, match=r"unknown key 'memory' \(known: start_timeout_s, stop_timeout_s, migrate"):
+    with pytest.raises(ServiceError, match=r"unknown key 'memory' \(known: start_timeout_s, stop_timeout_s, migrate"):
         validate("vm:100", {"memory": 1})
-    with pytest.raises(ResourceError, match="'migrate_timeout_s' must be a number of seconds"):
+    with pytest.raises(ServiceError, match="'migrate_timeout_s' must be a number of seconds"):
         validate("vm:100", {"migrate_timeout_s": "long"})
 
 
@@ -448,7 +451,7 @@ def test_kill_powers_a_guest_off_but_is_not_verified_during_a_migration(proxmox_
     resource.start("vm:100", {})
     with (
         subprocess.Popen(["task UPID:pve1:1:2:3:qmigrate:100:root:"], executable="cat", stdin=subprocess.PIPE),
-        pytest.raises(ResourceError, match="its migration is still in progress"),
+        pytest.raises(ServiceError, match="its migration is still in progress"),
     ):
         resource.kill("vm:100", {})
     resource.kill("vm:100", {})

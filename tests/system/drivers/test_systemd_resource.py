@@ -8,7 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services import ResourceError, helper_process, resource_for, systemctl, systemd
+from hacore.drivers.services import ServiceError, create_driver
+from hacore.drivers.services.execution import helper_process, systemctl
+from hacore.drivers.services.types import systemd
 from hacore.linux import procfs
 from hacore.linux.procfs import read_file
 from tests.support.systemd_machine import ROOT, UNITS, SystemdMachine, unavailable_reason
@@ -17,8 +19,8 @@ needs_systemd = pytest.mark.skipif(unavailable_reason() != "", reason=f"a machin
 
 START_SERVICE = """
 from pathlib import Path
-from hacore.drivers.services import resource_for
-resource_for("proc:web", Path("/run/hacore"), "node1").start("proc:web", {"command": ["sleep", "1000"]})
+from hacore.drivers.services import create_driver
+create_driver("proc:web", Path("/run/hacore"), "node1").start("proc:web", {"command": ["sleep", "1000"]})
 """
 LEAVE_BEHIND = "Type=forking\nKillMode=process\nExecStart=/bin/sh -c 'sleep 1000 & sleep 1000 &'"
 
@@ -112,7 +114,7 @@ def test_killed_unit_is_down_and_failed_start_is_explained(machine: SystemdMachi
     machine.write_unit("it.service", "ExecStart=/bin/false")
     for _ in range(6):  # systemd's own limit is five starts in ten seconds
         with pytest.raises(
-            ResourceError, match=r"^unit:it: it.service exited right after its start \(exit-code\); see journalctl"
+            ServiceError, match=r"^unit:it: it.service exited right after its start \(exit-code\); see journalctl"
         ):
             machine.call_resource("start", "unit:it", {})
         assert not is_running(machine)
@@ -149,7 +151,7 @@ def test_unit_that_systemd_stops_or_restarts_has_failed(
     for verb in begin.split():
         machine.run("systemctl", verb, "--no-block", "it.service")
         time.sleep(0.1)
-    with pytest.raises(ResourceError, match=f"it.service has ended, and is {state}"):
+    with pytest.raises(ServiceError, match=f"it.service has ended, and is {state}"):
         is_running(machine)
     machine.call_resource("stop", "unit:it", {}, 0.2)
     assert not is_running(machine)
@@ -214,7 +216,7 @@ def test_restart_by_systemd_between_two_probes_is_a_failure(machine: SystemdMach
     machine.run("systemctl", "kill", "it.service")
     restarted = "systemctl show it | grep -qx NRestarts=1 && systemctl is-active it"
     machine.run("sh", "-c", f"until {restarted}; do sleep 0.1; done")
-    with pytest.raises(ResourceError, match="has ended, and systemd restarted it"):
+    with pytest.raises(ServiceError, match="has ended, and systemd restarted it"):
         is_running(machine)
     machine.call_resource("stop", "unit:it", {}, 0.2)
     assert not is_running(machine)
@@ -241,7 +243,7 @@ def test_services_run_below_the_unit_of_the_daemon(machine: SystemdMachine) -> N
 @needs_systemd
 def test_unit_that_systemd_starts_automatically_is_refused(machine: SystemdMachine) -> None:
     def refusal(sid: str = "unit:it") -> str:
-        with pytest.raises(ResourceError) as error:
+        with pytest.raises(ServiceError) as error:
             machine.call_resource("start", sid, {})
         assert not is_running(machine, sid)
         return str(error.value)
@@ -299,33 +301,33 @@ def test_unclear_state_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     install_systemctl(tmp_path, monkeypatch, script)
     monkeypatch.setattr(systemctl, "CALL_TIMEOUT_S", 0.5)
     monkeypatch.setattr(helper_process, "GRACE_S", 0.1)
-    resource = resource_for("unit:it", tmp_path, "node1")
+    resource = create_driver("unit:it", tmp_path, "node1")
     for unclear in (
         lambda: resource.probe("unit:it", {}),
         lambda: resource.start("unit:it", {}),
         lambda: resource.stop("unit:it", {}, 0),
     ):
-        with pytest.raises(ResourceError, match=f"^unit:it: .*({message})"):
+        with pytest.raises(ServiceError, match=f"^unit:it: .*({message})"):
             unclear()
 
 
 @pytest.mark.parametrize("state", ["refreshing", "maintenance", "somewhat-active"])
 def test_unknown_unit_state_is_not_down(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, state: str) -> None:
     install_systemctl(tmp_path, monkeypatch, f"printf '{INACTIVE_UNIT.replace('inactive', state)}'")
-    assert resource_for("unit:it", tmp_path, "node1").probe("unit:it", {})
+    assert create_driver("unit:it", tmp_path, "node1").probe("unit:it", {})
 
 
 def test_unreadable_control_groups_are_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """For example because /proc is mounted with hidepid."""
     install_systemctl(tmp_path, monkeypatch, f"printf '{INACTIVE_UNIT}'")
-    resource = resource_for("unit:it", tmp_path, "node1")
+    resource = create_driver("unit:it", tmp_path, "node1")
     assert not resource.probe("unit:it", {})
     monkeypatch.setattr(procfs, "read_file", lambda path: None if path == "/proc/1/cgroup" else read_file(path))
-    with pytest.raises(ResourceError, match=r"^unit:it: cannot read the control groups of processes"):
+    with pytest.raises(ServiceError, match=r"^unit:it: cannot read the control groups of processes"):
         resource.probe("unit:it", {})
 
 
 def test_missing_systemctl_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
-    with pytest.raises(ResourceError, match=r"^unit:it: cannot run systemctl: No such file"):
-        resource_for("unit:it", tmp_path, "node1").probe("unit:it", {})
+    with pytest.raises(ServiceError, match=r"^unit:it: cannot run systemctl: No such file"):
+        create_driver("unit:it", tmp_path, "node1").probe("unit:it", {})

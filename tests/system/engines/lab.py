@@ -93,13 +93,13 @@ class EngineMachine(Machine):
         return self.has(f"pgrep -f '^/bin/sh /bin/work {name}( |$)|^[^ ]*qemu.* guest={name},'")
 
     def call_driver(self, method: str, sid: str, *arguments: object) -> str:
-        """Call the driver of ``sid``; return the ``repr`` of its result or of its :class:`ResourceError`."""
+        """Call the driver of ``sid``; return the ``repr`` of its result or of its :class:`ServiceError`."""
         return self.run_ok(f"""python3 -P - <<'END_OF_FILE'
 from pathlib import Path
-from hacore.drivers.services import ResourceError, resource_for
+from hacore.drivers.services import ServiceError, create_driver
 try:
-    print(repr(resource_for({sid!r}, Path("/run/driver"), {self.name!r}).{method}({sid!r}, *{arguments!r})))
-except ResourceError as problem:
+    print(repr(create_driver({sid!r}, Path("/run/driver"), {self.name!r}).{method}({sid!r}, *{arguments!r})))
+except ServiceError as problem:
     print(repr(problem))
 END_OF_FILE""").strip()
 

@@ -9,13 +9,13 @@ from typing import Any
 import pytest
 
 from hacore.drivers.services import Config, join_config, split_config
-from hacore.drivers.services.control_group import remove_empty_groups
 from hacore.linux.clock import now_s
+from hacore.linux.control_group import remove_empty_groups
 from hacore.protocol.requests import CollectOutcomes, FindServices, Job, KillServices, Outcome, Spawn
 from hacore.runtime import workers
 from hacore.runtime.presence_probe import ServiceFinder
 from hacore.runtime.service_killer import ServiceKiller
-from hacore.runtime.trace import Trace
+from hacore.trace.recorder import Trace
 from tests.support.watchdog_machine import wait_until
 
 SID, NAMES, SECRET = "group:shop", ("ip", "disk", "db"), "5ecret"

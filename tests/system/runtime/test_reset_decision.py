@@ -12,7 +12,8 @@ from unittest.mock import patch
 
 import pytest
 
-from hacore.drivers.services import ResourceError, storage_flush
+from hacore.drivers.services import ServiceError
+from hacore.drivers.services.effects import storage_flush
 from hacore.linux.clock import now_s
 from hacore.protocol.requests import CollectOutcomes, FindResetReasons, Job, Spawn
 from tests.support.clusters.process_cluster import ProcessCluster, run_hacore
@@ -143,5 +144,5 @@ def test_timeout_of_a_soft_mount_is_no_answer(tmp_path: Path) -> None:
     storage_flush.flush_shared_file_systems("proc:writer")
     with patch.dict(os.environ, STATFS_ERRNO=str(errno.EIO)):
         mount_file_server(tmp_path / "soft")
-    with pytest.raises(ResourceError, match="soft, which does not answer"):
+    with pytest.raises(ServiceError, match="soft, which does not answer"):
         storage_flush.flush_shared_file_systems("proc:writer")

@@ -17,10 +17,10 @@ from hacore.protocol.requests import EmitEvent, PowerOff
 from hacore.protocol.table import Table
 from hacore.protocol.tables import TABLES
 from hacore.protocol.timing import Timing
-from hacore.runtime import trace
-from hacore.runtime.trace import Trace
+from hacore.trace import recorder
 from hacore.trace.check.runner import check
 from hacore.trace.reader import read_traces
+from hacore.trace.recorder import Trace
 from tests.support.clusters.process_cluster import Event, ProcessCluster
 
 DAEMONS = ("watchdog", "crm", "lrm")
@@ -130,7 +130,7 @@ def read_lines(path: Path) -> list[Event]:
 
 
 def test_trace_keeps_two_files_of_limited_size(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(trace, "MAX_FILE_BYTES", 4000)
+    monkeypatch.setattr(recorder, "MAX_FILE_BYTES", 4000)
     path = tmp_path / "there" / "crm.jsonl"
     writer = Trace(path, "node1", "crm")
     for number in range(200):
@@ -144,7 +144,7 @@ def test_trace_keeps_two_files_of_limited_size(tmp_path: Path, monkeypatch: pyte
 
 
 def test_each_file_says_at_its_head_whose_it_is(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(trace, "MAX_FILE_BYTES", 4000)
+    monkeypatch.setattr(recorder, "MAX_FILE_BYTES", 4000)
     writer = Trace(tmp_path / "crm.jsonl", "node1", "crm")
     writer.write_start(Timing())
     for number in range(200):
@@ -177,7 +177,7 @@ def test_hidden_fields_are_not_written(tmp_path: Path) -> None:
 
 def test_lost_lines_are_recorded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The disk does not answer: the daemon continues, and its trace begins anew after the gap."""
-    monkeypatch.setattr(trace, "MAX_UNSENT_BYTES", 4000)
+    monkeypatch.setattr(recorder, "MAX_UNSENT_BYTES", 4000)
     path = tmp_path / "trace" / "crm.jsonl"
     tracer = Trace(path, "node1", "crm")
     tracer.write_start(Timing())
@@ -203,7 +203,7 @@ def test_threads_may_write_to_one_trace(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
     """A worker is a thread of its LRM. Nothing is lost, also when the file is full."""
-    monkeypatch.setattr(trace, "MAX_FILE_BYTES", 150_000)  # more than half of what is written
+    monkeypatch.setattr(recorder, "MAX_FILE_BYTES", 150_000)  # more than half of what is written
     writer = Trace(tmp_path / "lrm.jsonl", "node1", "lrm")
     go = threading.Barrier(4)
 

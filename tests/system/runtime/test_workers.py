@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 from hacore.daemons.assignments import MAX_WORKERS
-from hacore.drivers.services import split_config
+from hacore.drivers.services import split_config, started_configs
 from hacore.protocol.requests import CollectOutcomes, EmitEvent, Job, Outcome, Spawn, Stop
-from hacore.runtime import started_configs, workers
-from hacore.runtime.trace import Trace
+from hacore.runtime import workers
 from hacore.runtime.workers import Workers
+from hacore.trace.recorder import Trace
 from tests.support.store_locations import becomes_true
 
 SID, ADDRESS = "ocf:it", "ocf:address"

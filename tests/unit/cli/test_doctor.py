@@ -14,9 +14,9 @@ from hacore.cli import doctor, main, watchdog
 from hacore.config.certificates import CertificateAuthority
 from hacore.config.machine import CONFIG_NAME
 from hacore.documents.schema import MEMBERS, RESOURCES, SETTINGS
-from hacore.drivers.services import control_group
 from hacore.drivers.stores import etcd
 from hacore.drivers.stores.etcd import EtcdStore
+from hacore.linux import control_group
 from tests.support.etcd.member import MAX_WAIT_S, needs_etcd, one_member, wait_for_answer
 from tests.support.fence_agent import write_fence_agent
 from tests.unit.cli.fake_cluster import FakeCluster

@@ -1,7 +1,7 @@
 """``hacore logs``."""
 
 from hacore.config.machine import CONFIG_NAME
-from hacore.drivers.services.service_processes import service_file
+from hacore.drivers.services.execution.service_processes import service_file
 from tests.support.needs import needs
 from tests.unit.cli.fake_cluster import FakeCluster
 from tests.unit.cli.test_command_line import start_hacore, wait_for_exit

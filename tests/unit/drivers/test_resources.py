@@ -9,17 +9,18 @@ from typing import Any
 
 import pytest
 
-from hacore.drivers.services import ResourceError, ofd_locks, resource_for, validate
-from hacore.drivers.services.process import START_STOP_BYTE, ProcessResource
-from hacore.drivers.services.service_processes import LAUNCH_BYTE
+from hacore.drivers.services import ServiceError, create_driver, validate
+from hacore.drivers.services.execution.service_processes import LAUNCH_BYTE
+from hacore.drivers.services.types.process import START_STOP_BYTE, ProcessDriver
+from hacore.linux import ofd_locks
 
 SID = "proc:web"
 
 
 def test_resource_class_is_chosen_by_type(tmp_path: Path) -> None:
-    assert isinstance(resource_for(SID, tmp_path, "node1"), ProcessResource)
-    with pytest.raises(ResourceError, match=r"db:1: unknown type 'db' \(known: ct, group, ocf, proc, unit, vm\)"):
-        resource_for("db:1", tmp_path, "node1")
+    assert isinstance(create_driver(SID, tmp_path, "node1"), ProcessDriver)
+    with pytest.raises(ServiceError, match=r"db:1: unknown type 'db' \(known: ct, group, ocf, proc, unit, vm\)"):
+        create_driver("db:1", tmp_path, "node1")
 
 
 # ------------------------------------------------------------------------------------------------- the lock
@@ -75,7 +76,7 @@ def test_lock_is_held_by_processes_that_inherited_it(tmp_path: Path) -> None:
     ],
 )
 def test_invalid_configuration_is_reported_in_one_line(config: dict[str, Any], message: str) -> None:
-    with pytest.raises(ResourceError) as error:
+    with pytest.raises(ServiceError) as error:
         validate(SID, config)
     assert message in str(error.value)
     assert "\n" not in str(error.value)
@@ -83,7 +84,7 @@ def test_invalid_configuration_is_reported_in_one_line(config: dict[str, Any], m
 
 @pytest.mark.parametrize("sid", ["web", "proc:", "proc:a b", "proc:../x", ":web", "proc:" + "x" * 101])
 def test_invalid_id_is_reported(sid: str) -> None:
-    with pytest.raises(ResourceError, match="bad service id"):
+    with pytest.raises(ServiceError, match="bad service id"):
         validate(sid, {"command": "x"})
 
 
@@ -103,8 +104,8 @@ def test_good_configuration_passes() -> None:
     ],
 )
 def test_command_that_cannot_be_executed_is_reported(tmp_path: Path, config: dict[str, Any], message: str) -> None:
-    resource = resource_for(SID, tmp_path, "node1")
-    with pytest.raises(ResourceError, match=r"^proc:web: ") as error:
+    resource = create_driver(SID, tmp_path, "node1")
+    with pytest.raises(ServiceError, match=r"^proc:web: ") as error:
         resource.start(SID, config)
     assert message in str(error.value)
     assert "\n" not in str(error.value)

@@ -16,8 +16,8 @@ from hacore.manager.registration import Machine, MachineRefusedError, Registrati
 from hacore.protocol.requests import Committed, Conflict, Read, Snapshot, Transact, Unavailable
 from hacore.protocol.timing import Timing
 from hacore.runtime.registration import NodeStore, identify_machine, try_to_register
-from hacore.runtime.trace import Trace
 from hacore.trace.check.runner import check
+from hacore.trace.recorder import Trace
 
 ORIGINAL = Machine("first boot", "alpha", "uuid", ["a", "b"], "/etc/hacore")
 REBOOTED = replace(ORIGINAL, instance="second boot")

@@ -2,7 +2,7 @@
 
 These are mounts, addresses, and *workloads*: control groups in which another daemon runs something, such as a
 container, a guest or a unit. Everything counts unless it is known to be harmless, so no engine must be known by name.
-:mod:`hacore.drivers.services.footprint` decides to which service a side effect belongs.
+:mod:`hacore.drivers.services.effects.footprint` decides to which service a side effect belongs.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Literal, NamedTuple
 
-from hacore.drivers.services import held_resources, process_search
-from hacore.drivers.services.control_group import ControlGroup, find_group, find_root
-from hacore.linux import netlink, procfs
+from hacore.drivers.services.effects import held_resources
+from hacore.linux import netlink, process_search, procfs
+from hacore.linux.control_group import ControlGroup, find_group, find_root
 from hacore.linux.netlink import Server
 
 TICK_S = 1 / os.sysconf("SC_CLK_TCK")

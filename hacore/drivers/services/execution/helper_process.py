@@ -18,9 +18,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
 
-from hacore.drivers.services.base import ResourceError
-from hacore.drivers.services.operation import CancelledError, current_operation, raise_if_cancelled
-from hacore.drivers.services.orphans import kill_command, mark_command
+from hacore.drivers.services.base import ServiceError
+from hacore.drivers.services.execution.operation import CancelledError, current_operation, raise_if_cancelled
+from hacore.drivers.services.execution.orphans import kill_command, mark_command
 from hacore.linux import cgroup_exec
 from hacore.linux.clock import now_s
 from hacore.linux.pidfd import open_pidfd
@@ -78,7 +78,7 @@ def run(
     """Run a helper until it exits, with ``variables`` added to the environment, in the control group whose file
     cgroup.procs is ``group``. Daemons that the helper leaves are kept in the group if ``leaves_daemons`` is set.
 
-    Raises :class:`ResourceError`, about ``sid``, if it cannot be run or has not exited within ``timeout_s``. Its task
+    Raises :class:`ServiceError`, about ``sid``, if it cannot be run or has not exited within ``timeout_s``. Its task
     may have been done all the same. No process of its group is left, unless the kernel cannot kill it.
     """
     raise_if_cancelled()
@@ -94,7 +94,7 @@ def run(
             start_new_session=True,
         )
     except OSError as error:
-        raise ResourceError(f"{sid}: cannot run {command[0]}: {error.strerror}") from error
+        raise ServiceError(f"{sid}: cannot run {command[0]}: {error.strerror}") from error
     assert child.stdout
     assert child.stderr
     received = {child.stdout: b"", child.stderr: b""}
@@ -102,7 +102,7 @@ def run(
     try:
         if not _read_until_exit(pidfd, received, timeout_s):
             _terminate(child.pid, pidfd, received)
-            raise ResourceError(f"{sid}: '{' '.join(command)}' timed out after {timeout_s:g} s")
+            raise ServiceError(f"{sid}: '{' '.join(command)}' timed out after {timeout_s:g} s")
         child.wait()
     except CancelledError:
         kill_command(child.pid)

@@ -11,11 +11,11 @@ because systemd forgets the group of an inactive unit, though processes that ``K
 run in it.
 
 A unit that is down has stopped only if its stop commands have succeeded, and its side effects have ended
-(:mod:`hacore.drivers.services.footprint`).
+(:mod:`hacore.drivers.services.effects.footprint`).
 
 Only hacore may start the unit. If systemd starts it too (because it is enabled, another unit wants it, or a socket or
 timer triggers it), it would come up when its node boots, even if the service runs on another node by then. So
-:meth:`SystemdResource.start` refuses such a unit, and names what would start it.
+:meth:`SystemdDriver.start` refuses such a unit, and names what would start it.
 """
 
 from __future__ import annotations
@@ -27,24 +27,25 @@ import time
 from pathlib import Path
 from typing import ClassVar
 
-from hacore.drivers.services import process_search, starters, systemctl
 from hacore.drivers.services.base import (
     Config,
     Containment,
-    ResourceDriver,
-    ResourceError,
     ServiceBrokenError,
+    ServiceDriver,
+    ServiceError,
     Starters,
-    as_resource_error,
+    as_service_error,
 )
-from hacore.drivers.services.control_group import ControlGroup, find_root
-from hacore.drivers.services.footprint import Footprint
-from hacore.drivers.services.operation import pause
-from hacore.drivers.services.proc_config import get_duration_s, validate_durations, validate_keys
-from hacore.drivers.services.side_effects import TICK_S
-from hacore.drivers.services.systemctl import STARTER_PROPERTIES, UnitProperties
-from hacore.linux import procfs
+from hacore.drivers.services.effects import starters
+from hacore.drivers.services.effects.footprint import Footprint
+from hacore.drivers.services.effects.side_effects import TICK_S
+from hacore.drivers.services.execution import systemctl
+from hacore.drivers.services.execution.operation import pause
+from hacore.drivers.services.execution.systemctl import STARTER_PROPERTIES, UnitProperties
+from hacore.drivers.services.settings import get_duration_s, validate_durations, validate_keys
+from hacore.linux import process_search, procfs
 from hacore.linux.clock import now_s
+from hacore.linux.control_group import ControlGroup, find_root
 from hacore.linux.procfs import Process
 
 START_WAIT_S = 10.0
@@ -95,7 +96,7 @@ _PROPERTIES = (
 )
 
 
-class SystemdResource(ResourceDriver):
+class SystemdDriver(ServiceDriver):
     """Manages the ``unit`` services of one node."""
 
     can_migrate = False
@@ -104,12 +105,12 @@ class SystemdResource(ResourceDriver):
 
     @staticmethod
     def validate(sid: str, config: Config) -> None:
-        """Raise :class:`ResourceError` for an invalid unit name, an unknown key or an invalid timeout."""
+        """Raise :class:`ServiceError` for an invalid unit name, an unknown key or an invalid timeout."""
         validate_keys(sid, config, "unit", "stop_timeout_s")
         validate_durations(sid, config, "stop_timeout_s")
         if other := _OTHER_UNIT.match(str(config.get("unit", sid))):
             advice = "use an ocf service with heartbeat:Filesystem" if "mount" in other[1] else "add a .service unit"
-            raise ResourceError(f"{sid}: 'unit' must be the name of a systemd service, not a .{other[1]}; {advice}")
+            raise ServiceError(f"{sid}: 'unit' must be the name of a systemd service, not a .{other[1]}; {advice}")
         unit_name(sid, config)
 
     @staticmethod
@@ -123,8 +124,8 @@ class SystemdResource(ResourceDriver):
         return False
 
     def check_containment(self, sid: str, config: Config) -> Containment:
-        """See :meth:`ResourceDriver.check_containment`."""
-        with as_resource_error(sid):
+        """See :meth:`ServiceDriver.check_containment`."""
+        with as_service_error(sid):
             properties = _read_properties(sid, unit_name(sid, config))
             footprint = self._footprint(sid, properties)
             if _outlives_processes(properties):
@@ -137,7 +138,7 @@ class SystemdResource(ResourceDriver):
 
     def check_starters(self, sid: str, config: Config) -> Starters:
         """Search systemd, the containers and guests that the unit's commands name, and those that it has started."""
-        with as_resource_error(sid):
+        with as_service_error(sid):
             properties = _read_properties(sid, unit_name(sid, config))
             _require_loaded(sid, properties)
             named = starters.check_commands(*_describe_start(properties))
@@ -145,9 +146,9 @@ class SystemdResource(ResourceDriver):
         return Starters.join([_check_systemd_starters(properties), named, started])
 
     def probe(self, sid: str, config: Config) -> bool:
-        """See :meth:`ResourceDriver.probe`. Also true while systemd starts the unit, or has a job queued to do so."""
+        """See :meth:`ServiceDriver.probe`. Also true while systemd starts the unit, or has a job queued to do so."""
         unit = unit_name(sid, config)
-        with as_resource_error(sid):
+        with as_service_error(sid):
             properties = _read_properties(sid, unit)
             if properties["ActiveState"] == "deactivating" or properties["SubState"].startswith("auto-restart"):
                 raise ServiceBrokenError(f"{sid}: {unit} has ended, and is {properties['SubState']}")
@@ -164,7 +165,7 @@ class SystemdResource(ResourceDriver):
     def start(self, sid: str, config: Config) -> None:
         """Start the unit; returns once it has been up for MIN_UPTIME_S, or after START_WAIT_S."""
         unit = unit_name(sid, config)
-        with as_resource_error(sid):
+        with as_service_error(sid):
             properties = _read_properties(sid, unit)
             if not _is_down(properties):
                 return
@@ -174,7 +175,7 @@ class SystemdResource(ResourceDriver):
                 self._start_unit(sid, properties)
             properties = _read_properties(sid, unit)
             if _is_down(properties):
-                raise ResourceError(
+                raise ServiceError(
                     f"{sid}: {unit} exited right after its start ({properties['Result']}); see journalctl -u {unit}"
                 )
 
@@ -195,7 +196,7 @@ class SystemdResource(ResourceDriver):
     def wait_for_start(self, sid: str, config: Config, within_s: float) -> bool:
         """Wait until systemd has finished starting the unit, successfully or not; False after ``within_s``."""
         give_up_s = now_s() + within_s
-        with as_resource_error(sid):
+        with as_service_error(sid):
             while _has_pending_job(_read_properties(sid, unit_name(sid, config))):
                 if now_s() >= give_up_s:
                     return False
@@ -207,7 +208,7 @@ class SystemdResource(ResourceDriver):
         unit = unit_name(sid, config)
         if timeout_s is None:
             timeout_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s)
-        with as_resource_error(sid):
+        with as_service_error(sid):
             properties = _read_properties(sid, unit)
             footprint = self._begin_stop(sid, properties)
             if not _is_down(properties):
@@ -216,7 +217,7 @@ class SystemdResource(ResourceDriver):
             while not _is_down(properties := _read_properties(sid, unit)):
                 if now_s() >= kill_s + KILL_WAIT_S:
                     pids = ", ".join(str(process.pid) for process in _remaining_processes(properties)) or "none"
-                    raise ResourceError(
+                    raise ServiceError(
                         f"{sid}: {unit} is still {properties['ActiveState']} after SIGKILL; remaining processes: {pids}"
                     )
                 # Once the unit has stopped, systemd no longer kills processes that survived it.
@@ -232,7 +233,7 @@ class SystemdResource(ResourceDriver):
         outside the control group, such as an address.
         """
         unit, give_up_s = unit_name(sid, config), now_s() + self.stop_timeout_s
-        with as_resource_error(sid):
+        with as_service_error(sid):
             properties = _read_properties(sid, unit)
             remaining = _remaining_processes(properties)
             footprint = self._begin_stop(sid, properties)
@@ -240,7 +241,7 @@ class SystemdResource(ResourceDriver):
                 systemctl.call(sid, "stop", "--no-block", unit)
             while not _is_down(properties := _read_properties(sid, unit)):
                 if now_s() >= give_up_s:
-                    raise ResourceError(f"{sid}: {unit} is still {properties['SubState']}; see journalctl -u {unit}")
+                    raise ServiceError(f"{sid}: {unit} is still {properties['SubState']}; see journalctl -u {unit}")
                 if properties["SubState"].endswith("-sigterm") or properties["ActiveState"] in _STOPPED_STATES:
                     for process in remaining:  # found before that state was read, so none is a later stop command
                         procfs.send_signal(process, signal.SIGKILL)
@@ -269,17 +270,17 @@ class SystemdResource(ResourceDriver):
 
 
 def unit_name(sid: str, config: Config) -> str:
-    """Return the unit's name. Raises :class:`ResourceError` if it is not the name of a service unit."""
+    """Return the unit's name. Raises :class:`ServiceError` if it is not the name of a service unit."""
     unit = config.get("unit", f"{sid.partition(':')[2].removesuffix('.service')}.service")
     if not isinstance(unit, str) or not _UNIT.match(unit):
-        raise ResourceError(f"{sid}: 'unit' must be the name of a systemd service, such as nginx.service")
+        raise ServiceError(f"{sid}: 'unit' must be the name of a systemd service, such as nginx.service")
     return unit
 
 
 def _read_properties(sid: str, unit: str) -> UnitProperties:
     (properties,) = systemctl.show(sid, [unit], _PROPERTIES)
     if not properties["Id"] or not properties["ActiveState"]:
-        raise ResourceError(f"{sid}: systemctl does not report whether {unit} is active")
+        raise ServiceError(f"{sid}: systemctl does not report whether {unit} is active")
     return properties
 
 
@@ -331,10 +332,10 @@ def _find_failed_stop(properties: UnitProperties, footprint: Footprint) -> str:
 
 
 def _finish_stop(sid: str, properties: UnitProperties, footprint: Footprint, until_s: float) -> None:
-    """Raise :class:`ResourceError` unless the stop of a unit that is down has succeeded."""
+    """Raise :class:`ServiceError` unless the stop of a unit that is down has succeeded."""
     if failure := _find_failed_stop(properties, footprint):
         footprint.record_stop_failure(failure)  # systemd may drop the status of commands when it reloads
-        raise ResourceError(f"{sid}: {failure}")
+        raise ServiceError(f"{sid}: {failure}")
     footprint.finish_stop(until_s, was_orderly=now_s() < until_s and properties["Result"] != "timeout")
 
 
@@ -401,7 +402,7 @@ def _cgroup_paths(properties: UnitProperties) -> tuple[str, str]:
 
 def _require_loaded(sid: str, properties: UnitProperties) -> None:
     if (state := properties["LoadState"]) != "loaded":
-        raise ResourceError(f"{sid}: {properties['Id']} cannot be started: it is {state or 'unknown to systemd'}")
+        raise ServiceError(f"{sid}: {properties['Id']} cannot be started: it is {state or 'unknown to systemd'}")
 
 
 def _join_start_commands(properties: UnitProperties) -> str:

@@ -18,10 +18,9 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Protocol
 
-from hacore.drivers.services import process_search
-from hacore.drivers.services.base import ResourceError
-from hacore.drivers.services.helper_process import run
-from hacore.linux import procfs
+from hacore.drivers.services.base import ServiceError
+from hacore.drivers.services.execution.helper_process import run
+from hacore.linux import process_search, procfs
 from hacore.linux.procfs import Mount
 
 CALL_TIMEOUT_S = 10.0
@@ -45,7 +44,7 @@ class HeldResourceCheck(Protocol):
         """Return the address or mount point, as the kernel writes it."""
 
     def find_holder(self, sid: str, parameters: Parameters) -> str:
-        """Return how the resource is held, for operators; "" if it is not. Raises :class:`ResourceError`."""
+        """Return how the resource is held, for operators; "" if it is not. Raises :class:`ServiceError`."""
 
     def release(self, sid: str, parameters: Parameters) -> None:
         """Release the resource by force, if that is possible without harm."""
@@ -124,9 +123,11 @@ CHECKS: Mapping[str, HeldResourceCheck] = {
 
 
 def has_link(sid: str, parameters: Parameters, interface: str) -> bool:
-    """Whether the network interface exists, is up and has a carrier. Raises :class:`ResourceError`."""
+    """Whether the network interface exists, is up and has a carrier. Raises :class:`ServiceError`."""
     links = json.loads(_run_ip(sid, parameters, "-json", "link", "show"))
-    return any(interface in {it["ifname"], *it.get("altnames", ())} and "LOWER_UP" in it["flags"] for it in links)
+    return any(
+        interface in {link["ifname"], *link.get("altnames", ())} and "LOWER_UP" in link["flags"] for link in links
+    )
 
 
 def _run_ip(sid: str, parameters: Parameters, *arguments: str) -> str:
@@ -134,7 +135,7 @@ def _run_ip(sid: str, parameters: Parameters, *arguments: str) -> str:
     command = ("ip", *(("-netns", namespace) if namespace else ()), *arguments)
     result = run(sid, command, CALL_TIMEOUT_S)
     if result.code != 0:
-        raise ResourceError(f"{sid}: {' '.join(command)}: {result.reason}")
+        raise ServiceError(f"{sid}: {' '.join(command)}: {result.reason}")
     return result.output
 
 
@@ -206,7 +207,9 @@ def _find_mount(source: str, directory: str) -> str:
 def locate(path: str, mounts: list[Mount]) -> tuple[str, str]:
     """Return the file system of ``path``, and its path there."""
     above = [mount for mount in mounts if Path(path).is_relative_to(mount.point)]
-    mount = max(reversed(above), key=lambda it: len(it.point))  # of mounts on the same point, the last one is visible
+    mount = max(
+        reversed(above), key=lambda candidate: len(candidate.point)
+    )  # of mounts on the same point, the last one is visible
     return mount.device, str(Path(mount.root) / Path(path).relative_to(mount.point))
 
 

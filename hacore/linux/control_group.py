@@ -113,7 +113,10 @@ def find_group(pid: int | str) -> Path | None:
     mounts = [mount for mount in procfs.read_mounts("self") if mount.filesystem == "cgroup2"]
     if group is None or ".." in group.parts:
         return None
-    return next((Path(it.point) / group.relative_to(it.root) for it in mounts if group.is_relative_to(it.root)), None)
+    return next(
+        (Path(mount.point) / group.relative_to(mount.root) for mount in mounts if group.is_relative_to(mount.root)),
+        None,
+    )
 
 
 def find_root() -> Path | None:

@@ -2,7 +2,7 @@
 
 Theory of operation. Whether a service runs is not recorded in any state file, because a starter may be killed between
 starting the service and writing the record. Instead, its processes are found as
-:mod:`hacore.drivers.services.service_processes` describes.
+:mod:`hacore.drivers.services.execution.service_processes` describes.
 
 A service counts as running from the moment when it can no longer be kept from starting: while the *launch* lock is
 taken. The starter takes it and then spawns the launcher, which inherits the open file description. If the starter is
@@ -28,20 +28,22 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import ClassVar
 
-from hacore.drivers.services import launch, ofd_locks, starters
 from hacore.drivers.services.base import (
     Config,
     Containment,
-    ResourceDriver,
-    ResourceError,
+    ServiceDriver,
+    ServiceError,
     Starters,
-    as_resource_error,
+    as_service_error,
 )
-from hacore.drivers.services.footprint import MAX_SETTLE_S, Footprint
-from hacore.drivers.services.helper_process import clean_environment
-from hacore.drivers.services.operation import pause, raise_if_cancelled
-from hacore.drivers.services.proc_config import ProcConfig, get_duration_s, read_text
-from hacore.drivers.services.service_processes import KILL_WAIT_S, LAUNCH_BYTE, ServiceProcesses
+from hacore.drivers.services.effects import starters
+from hacore.drivers.services.effects.footprint import MAX_SETTLE_S, Footprint
+from hacore.drivers.services.execution import launch
+from hacore.drivers.services.execution.helper_process import clean_environment
+from hacore.drivers.services.execution.operation import pause, raise_if_cancelled
+from hacore.drivers.services.execution.service_processes import KILL_WAIT_S, LAUNCH_BYTE, ServiceProcesses
+from hacore.drivers.services.settings import ProcConfig, get_duration_s, read_text
+from hacore.linux import ofd_locks
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory, open_lock_file
 
@@ -62,7 +64,7 @@ _FIRST_FD = 3
 _children: set[int] = set()
 
 
-class ProcessResource(ResourceDriver):
+class ProcessDriver(ServiceDriver):
     """Manages the ``proc`` services of a node. ``home`` is the node's directory; ``services`` below it has locks and
     logs.
 
@@ -75,7 +77,7 @@ class ProcessResource(ResourceDriver):
 
     @staticmethod
     def validate(sid: str, config: Config) -> None:
-        """Raise :class:`ResourceError` if no service could be started from this configuration."""
+        """Raise :class:`ServiceError` if no service could be started from this configuration."""
         ProcConfig.from_config(sid, config)
 
     @staticmethod
@@ -89,23 +91,23 @@ class ProcessResource(ResourceDriver):
         return False
 
     def check_containment(self, sid: str, config: Config) -> Containment:
-        """See :meth:`ResourceDriver.check_containment`."""
-        with as_resource_error(sid):
+        """See :meth:`ServiceDriver.check_containment`."""
+        with as_service_error(sid):
             return self._footprint(sid, config).check_containment(ServiceProcesses(self.home, sid).find_pids())
 
     def check_starters(self, sid: str, config: Config) -> Starters:
         """Search the containers and guests that the command names, and those that it has started."""
         settings = ProcConfig.from_config(sid, config)
-        with as_resource_error(sid):
+        with as_service_error(sid):
             named = starters.check_commands(*_describe_start(settings))
             return Starters.join([named, starters.check_workloads(self._footprint(sid, config).list_own_workloads())])
 
     def probe(self, sid: str, config: Config) -> bool:
-        """See :meth:`ResourceDriver.probe`. Also true while a start is in progress: the service may run before the
+        """See :meth:`ServiceDriver.probe`. Also true while a start is in progress: the service may run before the
         caller acts."""
         if self._has_processes(sid):
             return True
-        with as_resource_error(sid):
+        with as_service_error(sid):
             self._footprint(sid, config).require_no_remains()
         return False
 
@@ -115,7 +117,7 @@ class ProcessResource(ResourceDriver):
 
     def _has_processes(self, sid: str) -> bool:
         _reap()
-        with as_resource_error(sid):
+        with as_service_error(sid):
             if ofd_locks.is_locked(self._file(sid, ".lock"), LAUNCH_BYTE):
                 return True
             processes = ServiceProcesses(self.home, sid)
@@ -126,7 +128,7 @@ class ProcessResource(ResourceDriver):
         """Start the service unless it is running; returns once it has run for MIN_UPTIME_S, and has settled."""
         settings, log = ProcConfig.from_config(sid, config), self._file(sid, ".log")
         log_start = log.stat().st_size if log.exists() else 0
-        with as_resource_error(sid), self.refusing_starters(sid, config), self._start_stop_lock(sid, START_STOP_WAIT_S):
+        with as_service_error(sid), self.refusing_starters(sid, config), self._start_stop_lock(sid, START_STOP_WAIT_S):
             if self._has_processes(sid):
                 return
             ServiceProcesses(self.home, sid).forget()
@@ -140,12 +142,12 @@ class ProcessResource(ResourceDriver):
                 processes = ServiceProcesses(self.home, sid)
                 footprint.settle(lambda: processes.group.pids() or processes.find_pids(), MIN_UPTIME_S)
             if not self._has_processes(sid):
-                raise ResourceError(f"{sid}: exited right after its start{_last_log_line(log, log_start)}; see {log}")
+                raise ServiceError(f"{sid}: exited right after its start{_last_log_line(log, log_start)}; see {log}")
 
     def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
         """Send SIGTERM to all processes of the service, and SIGKILL after the timeout; then await its side effects."""
         timeout_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s) if timeout_s is None else timeout_s
-        with as_resource_error(sid), self._start_stop_lock(sid, timeout_s + KILL_WAIT_S + START_STOP_WAIT_S):
+        with as_service_error(sid), self._start_stop_lock(sid, timeout_s + KILL_WAIT_S + START_STOP_WAIT_S):
             processes = ServiceProcesses(self.home, sid)
             processes.restore_mark()
             footprint, until_s = self._footprint(sid, config), now_s() + timeout_s
@@ -155,8 +157,8 @@ class ProcessResource(ResourceDriver):
             footprint.finish_stop(until_s, was_orderly=was_orderly)
 
     def kill(self, sid: str, config: Config) -> None:
-        """See :meth:`ResourceDriver.kill`. Does not wait for other starters and stoppers."""
-        with as_resource_error(sid):
+        """See :meth:`ServiceDriver.kill`. Does not wait for other starters and stoppers."""
+        with as_service_error(sid):
             processes = ServiceProcesses(self.home, sid)
             processes.restore_mark()
             processes.kill()
@@ -188,7 +190,7 @@ class ProcessResource(ResourceDriver):
         with _move_fd(open_lock_file(path)) as lock_fd:
             while not ofd_locks.try_lock(lock_fd, START_STOP_BYTE):
                 if now_s() >= give_up_s:
-                    raise ResourceError(f"{sid}: another start or stop is still in progress after {wait_s:g} s")
+                    raise ServiceError(f"{sid}: another start or stop is still in progress after {wait_s:g} s")
                 pause(0.01)
             try:
                 yield
@@ -219,9 +221,9 @@ class ProcessResource(ResourceDriver):
                 check=False,
             )
         except subprocess.TimeoutExpired as error:
-            raise ResourceError(f"{sid}: looking up its command timed out after {EXEC_WAIT_S:g} s") from error
+            raise ServiceError(f"{sid}: looking up its command timed out after {EXEC_WAIT_S:g} s") from error
         if result.returncode != 0:
-            raise ResourceError(f"{sid}: cannot run {settings.shell_word!r}: command not found")
+            raise ServiceError(f"{sid}: cannot run {settings.shell_word!r}: command not found")
 
     def _launch(self, sid: str, settings: ProcConfig, launch_fd: int) -> None:
         log = self._file(sid, ".log")
@@ -241,7 +243,7 @@ class ProcessResource(ResourceDriver):
         # Only children of other threads that have not reached exec yet can still hold the lock: do not wait for them.
         ofd_locks.unlock(launch_fd, LAUNCH_BYTE)
         ServiceProcesses(self.home, sid).forget()
-        raise ResourceError(f"{sid}: {_failure_reason(settings, report)}; see {log}")
+        raise ServiceError(f"{sid}: {_failure_reason(settings, report)}; see {log}")
 
     def _spawn(self, sid: str, settings: ProcConfig, launch_fd: int, output: int, report: int) -> int:
         """Spawn the launcher in a new session, and return its pid. From here on the service may run, even if this
@@ -313,7 +315,7 @@ def _read_report(sid: str, pipe: int) -> bytes:
         if not (data := os.read(pipe, 4096)):
             return report
         report += data
-    raise ResourceError(f"{sid}: its command was not executed within {EXEC_WAIT_S:g} s; it may still start")
+    raise ServiceError(f"{sid}: its command was not executed within {EXEC_WAIT_S:g} s; it may still start")
 
 
 def _failure_reason(settings: ProcConfig, report: bytes) -> str:

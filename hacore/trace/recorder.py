@@ -1,7 +1,7 @@
 """The trace of a daemon: one JSON line for each request with its answer, and for each row that fired.
 
 The format is described in :mod:`hacore.trace.format`. Daemons never wait for the disk: a process of its own writes the
-lines, :mod:`hacore.runtime.trace_file`. If it is killed with the daemon, the last line may be truncated, so readers
+lines, :mod:`hacore.trace.trace_file`. If it is killed with the daemon, the last line may be truncated, so readers
 skip invalid JSON.
 """
 
@@ -23,7 +23,7 @@ from hacore.documents.redaction import SnapshotHider, hide_request
 from hacore.linux.clock import boot_id, now_s
 from hacore.protocol.requests import EmitEvent, Job, Request, Snapshot
 from hacore.protocol.timing import Timing
-from hacore.runtime import trace_file
+from hacore.trace import trace_file
 from hacore.trace.format import process_start, request_line
 
 MAX_FILE_BYTES = 16 * 1024 * 1024

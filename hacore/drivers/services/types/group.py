@@ -22,16 +22,16 @@ from hacore.drivers.services.base import (
     Config,
     Containment,
     NotInstalledError,
-    ResourceDriver,
-    ResourceError,
     ServiceBrokenError,
+    ServiceDriver,
+    ServiceError,
     Starters,
     StartRefusedError,
-    as_resource_error,
+    as_service_error,
 )
-from hacore.drivers.services.drivers import MEMBER_TYPES, find_driver
-from hacore.drivers.services.proc_config import get_duration_s
-from hacore.drivers.services.service_processes import service_file
+from hacore.drivers.services.execution.service_processes import service_file
+from hacore.drivers.services.registry import MEMBER_TYPES, find_driver
+from hacore.drivers.services.settings import get_duration_s
 from hacore.linux.clock import boot_id
 from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.protocol.requests import EmitEvent
@@ -60,19 +60,19 @@ class MemberFailedError(ServiceBrokenError):
 
 
 def list_members(sid: str, config: Config) -> list[Member]:
-    """Return the members of a group in start order, or else the service itself. Raises :class:`ResourceError`."""
+    """Return the members of a group in start order, or else the service itself. Raises :class:`ServiceError`."""
     if not sid.startswith("group:"):
         return [Member(sid, config)]
     ids = config.get("members")
-    if not isinstance(ids, list) or not ids or not all(isinstance(it, str) for it in ids):
-        raise ResourceError(f"{sid}: a group needs a list of members, such as --members ocf:disk,unit:db")
-    members = [Member(it, config.get(_name(it), {})) for it in ids]
+    if not isinstance(ids, list) or not ids or not all(isinstance(member_id, str) for member_id in ids):
+        raise ServiceError(f"{sid}: a group needs a list of members, such as --members ocf:disk,unit:db")
+    members = [Member(member_id, config.get(_name(member_id), {})) for member_id in ids]
     for member in members:
         find_driver(member.sid, MEMBER_TYPES)
         if "." in member.sid or _name(member.sid) == "members":
-            raise ResourceError(f"{sid}: rename {member.sid}; a member's name cannot contain a dot or be 'members'")
+            raise ServiceError(f"{sid}: rename {member.sid}; a member's name cannot contain a dot or be 'members'")
         if not isinstance(member.config, Mapping):
-            raise ResourceError(f"{sid}: write the settings of {member.sid} as --set {_name(member.sid)}.KEY=VALUE")
+            raise ServiceError(f"{sid}: write the settings of {member.sid} as --set {_name(member.sid)}.KEY=VALUE")
     return members
 
 
@@ -80,7 +80,7 @@ def _name(sid: str) -> str:
     return sid.partition(":")[2]
 
 
-class GroupResource(ResourceDriver):
+class GroupDriver(ServiceDriver):
     """Manages the groups of one node. ``emit`` receives an event for each start and stop of a member."""
 
     can_migrate = False
@@ -94,21 +94,21 @@ class GroupResource(ResourceDriver):
 
     @staticmethod
     def validate(sid: str, config: Config) -> None:
-        """Raise :class:`ResourceError` if a member is invalid, or a setting belongs to no member."""
+        """Raise :class:`ServiceError` if a member is invalid, or a setting belongs to no member."""
         members = list_members(sid, config)
         names = [_name(member.sid) for member in members]
         if len(set(names)) < len(names):
-            raise ResourceError(f"{sid}: its members need different names after the colon")
+            raise ServiceError(f"{sid}: its members need different names after the colon")
         if unknown := sorted(config.keys() - {"members", *names}):
-            raise ResourceError(
+            raise ServiceError(
                 f"{sid}: {unknown[0]!r} is not a member ({', '.join(names)}); write --set MEMBER.KEY=VALUE, or "
                 f"remove the settings of a former member with --set {unknown[0]}="
             )
         for member in members:
             try:
                 find_driver(member.sid, MEMBER_TYPES).validate(*member)
-            except ResourceError as problem:
-                raise ResourceError(
+            except ServiceError as problem:
+                raise ServiceError(
                     f"{problem}; a group defines its own members, with --set {_name(member.sid)}.KEY=VALUE"
                 ) from problem
 
@@ -118,7 +118,7 @@ class GroupResource(ResourceDriver):
         uses = []
         for member in list_members(sid, config):
             uses.append(member.sid)
-            with suppress(ResourceError):  # the members before an invalid one are started all the same
+            with suppress(ServiceError):  # the members before an invalid one are started all the same
                 uses += find_driver(member.sid, MEMBER_TYPES).list_exclusive_uses(*member)
         return uses
 
@@ -152,11 +152,11 @@ class GroupResource(ResourceDriver):
         if all(state is True for state in states):
             return True
         if True not in states:
-            if problem := next((state for state in states if isinstance(state, ResourceError)), None):
+            if problem := next((state for state in states if isinstance(state, ServiceError)), None):
                 raise problem
             return False
         position, state = next((number, state) for number, state in enumerate(states) if state is not True)
-        if isinstance(state, ResourceError) and not isinstance(state, ServiceBrokenError):
+        if isinstance(state, ServiceError) and not isinstance(state, ServiceBrokenError):
             raise state
         failed = members[position].sid
         raise MemberFailedError(str(state or f"{failed}: it is not running"), failed, position)
@@ -177,13 +177,13 @@ class GroupResource(ResourceDriver):
         for position, member in enumerate(members):
             try:
                 self._start_member(sid, member)
-            except ResourceError as problem:
+            except ServiceError as problem:
                 # An agent that rejects its configuration also fails to stop, which would keep the others running.
                 affected = members[:position] if isinstance(problem, StartRefusedError) else members
-                with suppress(ResourceError):  # the worker's cleanup tries again
+                with suppress(ServiceError):  # the worker's cleanup tries again
                     for unstopped in self._find_unstopped(affected):
                         self._stop_member(sid, unstopped, None)
-                raise ResourceError(str(problem)) from problem  # never a refusal: earlier members were started
+                raise ServiceError(str(problem)) from problem  # never a refusal: earlier members were started
 
     def adopt(self, sid: str, config: Config) -> None:
         """Treat the members that run already as started, so that errors of their agents count from now on."""
@@ -193,7 +193,7 @@ class GroupResource(ResourceDriver):
                 self._record_start(member)
 
     def restart_members(self, sid: str, config: Config, member: str) -> None:
-        """See :meth:`ResourceDriver.restart_members`."""
+        """See :meth:`ServiceDriver.restart_members`."""
         members = list_members(sid, config)
         affected = members[config["members"].index(member) :]
         for unstopped in self._find_unstopped(members):
@@ -219,7 +219,7 @@ class GroupResource(ResourceDriver):
             try:
                 self._driver(member).kill(*member)
             except NotInstalledError as problem:  # which callers would take for "no member can run here"
-                raise ResourceError(str(problem)) from problem
+                raise ServiceError(str(problem)) from problem
             self._forget_start(member)
 
     def migrate(self, sid: str, config: Config, target: str) -> bool:
@@ -228,7 +228,7 @@ class GroupResource(ResourceDriver):
 
     # ----------------------------------------------------------------------------------------------------- members
 
-    def _driver(self, member: Member) -> ResourceDriver:
+    def _driver(self, member: Member) -> ServiceDriver:
         return find_driver(member.sid, MEMBER_TYPES)(self.home, self.node)
 
     def _start_member(self, sid: str, member: Member) -> None:
@@ -239,24 +239,24 @@ class GroupResource(ResourceDriver):
             driver.start(*member)
         except NotInstalledError as problem:
             self._forget_start(member)
-            raise ResourceError(str(problem)) from problem
+            raise ServiceError(str(problem)) from problem
         except StartRefusedError:
             self._forget_start(member)
             raise
         if not driver.wait_for_start(*member, MAX_START_S):
-            raise ResourceError(f"{member.sid}: it is still starting after {MAX_START_S:g} s")
+            raise ServiceError(f"{member.sid}: it is still starting after {MAX_START_S:g} s")
         if not self._probe_member(member):
-            raise ResourceError(f"{member.sid}: it is not running after its start")
+            raise ServiceError(f"{member.sid}: it is not running after its start")
         self.emit(EmitEvent("member_started", {"sid": sid, "member": member.sid}))
 
     def _stop_member(self, sid: str, member: Member, timeout_s: float | None) -> None:
         self.emit(EmitEvent("member_stopping", {"sid": sid, "member": member.sid}))
-        with suppress(ResourceError):  # so that a failed stop is retried; a full disk must not prevent the stop
+        with suppress(ServiceError):  # so that a failed stop is retried; a full disk must not prevent the stop
             if not self._was_started(member):
                 self._record_start(member)
         self._driver(member).stop(*member, timeout_s)
         if self._probe_member(member):
-            raise ResourceError(f"{member.sid}: it still runs after its stop")
+            raise ServiceError(f"{member.sid}: it still runs after its stop")
         self._forget_start(member)
         self.emit(EmitEvent("member_stopped", {"sid": sid, "member": member.sid}))
 
@@ -267,13 +267,13 @@ class GroupResource(ResourceDriver):
         states = zip(members, self._probe_all(members), strict=True)
         return [member for member, state in states if state or self._was_started(member)][::-1]
 
-    def _probe_all(self, members: Sequence[Member]) -> list[bool | ResourceError]:
+    def _probe_all(self, members: Sequence[Member]) -> list[bool | ServiceError]:
         """Return for each member whether it runs, or the error of its probe."""
-        states: list[bool | ResourceError] = []
+        states: list[bool | ServiceError] = []
         for member in members:
             try:
                 states.append(self._probe_member(member, follows_stopped=False in states))
-            except ResourceError as problem:
+            except ServiceError as problem:
                 states.append(problem)
         return states
 
@@ -285,7 +285,7 @@ class GroupResource(ResourceDriver):
             return driver.probe(*member)
         except NotInstalledError as problem:
             if was_started:
-                raise ResourceError(str(problem)) from problem
+                raise ServiceError(str(problem)) from problem
         return False
 
     def _start_file(self, member: Member) -> Path:
@@ -299,7 +299,7 @@ class GroupResource(ResourceDriver):
             return not isinstance(error, FileNotFoundError)
 
     def _record_start(self, member: Member) -> None:
-        with as_resource_error(member.sid):
+        with as_service_error(member.sid):
             make_private_directory(self._start_file(member).parent)
             replace_private(self._start_file(member), boot_id().encode())
 

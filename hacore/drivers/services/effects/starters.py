@@ -17,9 +17,9 @@ from itertools import pairwise
 from pathlib import Path
 from string import Template
 
-from hacore.drivers.services import process_search
-from hacore.drivers.services.base import ResourceError, Starters
-from hacore.drivers.services.helper_process import run
+from hacore.drivers.services.base import ServiceError, Starters
+from hacore.drivers.services.execution.helper_process import run
+from hacore.linux import process_search
 
 ENGINES = ("docker", "podman")
 LIBVIRT_DIR = Path("/etc/libvirt")
@@ -224,6 +224,6 @@ def _ask_engine(engine: str, *arguments: str) -> str:
 
 def _read_output(command: Sequence[str], variables: Mapping[str, str]) -> str:
     """Return what the command prints, even if it fails, as ``inspect`` does if one of the containers is missing."""
-    with suppress(ResourceError):
+    with suppress(ServiceError):
         return run(command[0], command, CALL_TIMEOUT_S, variables).output
     return ""

@@ -1,6 +1,6 @@
 """Launches a ``proc`` service: runs between the starter's spawn and the exec of the service's command.
 
-Run as a plain file by :mod:`hacore.drivers.services.process`, so it imports the standard library only:
+Run as a plain file by :mod:`hacore.drivers.services.types.process`, so it imports the standard library only:
 
     python -I -S launch.py LOCK REPORT GROUP DIRECTORY COMMAND [ARGUMENT ...]
 
@@ -47,7 +47,7 @@ def enter_group(group: str) -> None:
             pass
 
 
-def drop_privileges() -> None:
+def reset_process_settings() -> None:
     """Reset scheduling, umask and OOM score: daemons may run in real time and exempt from the OOM killer, services
     not."""
     if os.sched_getscheduler(0) & ~os.SCHED_RESET_ON_FORK in (os.SCHED_FIFO, os.SCHED_RR):
@@ -69,7 +69,7 @@ def main(lock: int, report: int, group: str, directory: str, command: list[str])
         os.set_inheritable(report, False)
         os.set_inheritable(lock, False)
         enter_group(group)
-        drop_privileges()
+        reset_process_settings()
         write_pid_record(lock)
         # From /proc, not from os.environ: Python adds LC_CTYPE to its own environment in the C locale (PEP 538).
         with open("/proc/self/environ", "rb") as file:

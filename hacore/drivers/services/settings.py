@@ -16,7 +16,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import TypeAlias, TypeGuard
 
-from hacore.drivers.services.base import Config, ResourceError
+from hacore.drivers.services.base import Config, ServiceError
 from hacore.linux.secret_file import SecretFileError, is_secret_file, read_secret
 
 ConfiguredText: TypeAlias = str | Mapping[str, str]
@@ -35,7 +35,7 @@ class ProcConfig:
 
     @classmethod
     def from_config(cls, sid: str, config: Config) -> ProcConfig:
-        """Validate ``config``. Raises :class:`ResourceError` with the first error, in one line."""
+        """Validate ``config``. Raises :class:`ServiceError` with the first error, in one line."""
         validate_keys(sid, config, "command", "stop_timeout_s", "directory", "environment")
         _require("command" in config, f"{sid}: 'command' is missing")
         command, word = _parse_command(sid, config["command"])
@@ -47,7 +47,7 @@ class ProcConfig:
 
 def _require(condition: bool, message: str) -> None:
     if not condition:
-        raise ResourceError(message)
+        raise ServiceError(message)
 
 
 def _is_text(value: object) -> bool:
@@ -55,13 +55,13 @@ def _is_text(value: object) -> bool:
 
 
 def validate_keys(sid: str, config: Config, *known: str) -> None:
-    """Raise :class:`ResourceError` if the configuration has any key that is not in ``known``."""
+    """Raise :class:`ServiceError` if the configuration has any key that is not in ``known``."""
     for key in config:
         _require(key in known, f"{sid}: unknown key {key!r} (known: {', '.join(known)})")
 
 
 def validate_durations(sid: str, config: Config, *keys: str) -> None:
-    """Raise :class:`ResourceError` if one of these keys is set to anything but a number of seconds."""
+    """Raise :class:`ServiceError` if one of these keys is set to anything but a number of seconds."""
     for key in keys:
         _require(_is_seconds(config.get(key, 0)), f"{sid}: {key!r} must be a number of seconds, 0 or more")
 
@@ -90,11 +90,11 @@ def _parse_command(sid: str, value: object) -> tuple[tuple[str, ...], str]:
 
 
 def read_text(sid: str, value: ConfiguredText) -> str:
-    """Return a configured text. Raises :class:`ResourceError` if it is in a file that cannot be read."""
+    """Return a configured text. Raises :class:`ServiceError` if it is in a file that cannot be read."""
     try:
         return value if isinstance(value, str) else read_secret(value["file"])
     except SecretFileError as problem:
-        raise ResourceError(f"{sid}: cannot read the secret in {problem}") from None
+        raise ServiceError(f"{sid}: cannot read the secret in {problem}") from None
 
 
 def _parse_environment(sid: str, value: object) -> Mapping[str, ConfiguredText]:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import errno
 import os
 
-from hacore.drivers.services.base import ResourceError, as_resource_error
-from hacore.drivers.services.helper_process import run
+from hacore.drivers.services.base import ServiceError, as_service_error
+from hacore.drivers.services.execution.helper_process import run
 from hacore.linux import procfs
 from hacore.linux.shared_storage import is_shared
 
@@ -23,14 +23,14 @@ _ANSWERS = tuple(
 
 
 def flush_shared_file_systems(sid: str) -> None:
-    """Write back their caches. Raises :class:`ResourceError` if a server does not answer."""
-    with as_resource_error(sid):
+    """Write back their caches. Raises :class:`ServiceError` if a server does not answer."""
+    with as_service_error(sid):
         mounts = [mount for mount in procfs.read_mounts("self") if is_shared(mount) and mount.filesystem != PMXCFS_TYPE]
     for point in {mount.device: mount.point for mount in mounts}.values():
         try:
             _flush(sid, point)
-        except ResourceError as problem:
-            raise ResourceError(
+        except ServiceError as problem:
+            raise ServiceError(
                 f"{sid}: it may have pending writes to {point}, which does not answer; reconnect the storage, or "
                 "reset this node with `hacore fencing off NODE`"
             ) from problem
@@ -39,4 +39,4 @@ def flush_shared_file_systems(sid: str) -> None:
 def _flush(sid: str, point: str) -> None:
     result = run(sid, (*_FLUSH, point), FLUSH_TIMEOUT_S, {"LC_ALL": "C"})
     if result.code != 0 and not result.errors.strip().endswith(_ANSWERS):
-        raise ResourceError(result.reason)
+        raise ServiceError(result.reason)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import TypeAlias
 
-from hacore.drivers.services.base import ResourceError
-from hacore.drivers.services.helper_process import run
+from hacore.drivers.services.base import ServiceError
+from hacore.drivers.services.execution.helper_process import run
 
 CALL_TIMEOUT_S = 10.0
 """How long systemd may take to answer."""
@@ -18,15 +18,15 @@ UnitProperties: TypeAlias = dict[str, str]
 
 
 def call(sid: str, *arguments: str) -> str:
-    """Return the output of systemctl. Raises :class:`ResourceError`."""
+    """Return the output of systemctl. Raises :class:`ServiceError`."""
     result = run(sid, ("systemctl", "--no-ask-password", *arguments), CALL_TIMEOUT_S, {"LC_ALL": "C.UTF-8"})
     if result.code != 0:
-        raise ResourceError(f"{sid}: systemctl {arguments[0]}: {result.reason}")
+        raise ServiceError(f"{sid}: systemctl {arguments[0]}: {result.reason}")
     return result.output
 
 
 def show(sid: str, units: Collection[str], names: Collection[str]) -> list[UnitProperties]:
-    """Return the properties ``names`` of each unit. Raises :class:`ResourceError`."""
+    """Return the properties ``names`` of each unit. Raises :class:`ServiceError`."""
     if not units:
         return []
     output = call(sid, "show", "--property", ",".join(names), "--", *units)

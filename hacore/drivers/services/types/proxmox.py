@@ -25,19 +25,19 @@ from contextlib import suppress
 from pathlib import Path
 from typing import ClassVar
 
-from hacore.drivers.services import process_search
 from hacore.drivers.services.base import (
     Config,
     Containment,
-    ResourceDriver,
-    ResourceError,
+    ServiceDriver,
+    ServiceError,
     Starters,
-    as_resource_error,
+    as_service_error,
 )
-from hacore.drivers.services.helper_process import ProcessResult, run
-from hacore.drivers.services.operation import pause
-from hacore.drivers.services.orphans import MUST_FINISH_VARIABLE
-from hacore.drivers.services.proc_config import get_duration_s, validate_durations, validate_keys
+from hacore.drivers.services.execution.helper_process import ProcessResult, run
+from hacore.drivers.services.execution.operation import pause
+from hacore.drivers.services.execution.orphans import MUST_FINISH_VARIABLE
+from hacore.drivers.services.settings import get_duration_s, validate_durations, validate_keys
+from hacore.linux import process_search
 from hacore.linux.clock import now_s
 from hacore.linux.procfs import Process, send_signal
 
@@ -52,7 +52,7 @@ POLL_INTERVAL_S = 0.5
 MIN_GUEST_ID = 100
 
 
-class _Guest(ResourceDriver):
+class _Guest(ServiceDriver):
     """Base class of virtual machines and containers."""
 
     is_identified_by_config = False
@@ -69,7 +69,7 @@ class _Guest(ResourceDriver):
 
     @staticmethod
     def validate(sid: str, config: Config) -> None:
-        """Raise :class:`ResourceError` for an invalid guest id, an unknown key or an invalid timeout."""
+        """Raise :class:`ServiceError` for an invalid guest id, an unknown key or an invalid timeout."""
         timeouts = ("start_timeout_s", "stop_timeout_s", "migrate_timeout_s")
         validate_keys(sid, config, *timeouts)
         validate_durations(sid, config, *timeouts)
@@ -99,10 +99,10 @@ class _Guest(ResourceDriver):
         return Starters(("its setting onboot",), (starter,) if ["onboot:", "1"] in settings else ())
 
     def probe(self, sid: str, config: Config) -> bool:
-        """See :meth:`ResourceDriver.probe`. True in any state but ``stopped``, and during a start or an incoming
+        """See :meth:`ServiceDriver.probe`. True in any state but ``stopped``, and during a start or an incoming
         migration."""
         number = _guest_id(sid)
-        with as_resource_error(sid):
+        with as_service_error(sid):
             processes = process_search.running_processes().values()
             if any(self._is_starter(number, process) for process in processes):
                 return True
@@ -128,7 +128,7 @@ class _Guest(ResourceDriver):
         if not self.probe(sid, config):
             return
         if timeout_s > 0:
-            with suppress(ResourceError):  # if it fails, the guest is stopped by force below
+            with suppress(ServiceError):  # if it fails, the guest is stopped by force below
                 run(
                     sid,
                     self._command(sid, "shutdown", "--timeout", f"{math.ceil(timeout_s)}"),
@@ -139,7 +139,7 @@ class _Guest(ResourceDriver):
         give_up_s = now_s() + KILL_WAIT_S
         while self.probe(sid, config):
             if now_s() >= give_up_s:
-                raise ResourceError(
+                raise ServiceError(
                     f"{sid}: {self.tool} has stopped it, but some of its processes still run on {self.node}"
                 )
             pause(POLL_INTERVAL_S)
@@ -147,14 +147,14 @@ class _Guest(ResourceDriver):
     def kill(self, sid: str, config: Config) -> None:
         """Kill the processes in the guest's control group, then power it off. Raises while Proxmox migrates it."""
         number = _guest_id(sid)
-        with as_resource_error(sid):
+        with as_service_error(sid):
             processes = process_search.running_processes()
             for pid in process_search.in_cgroup(processes.values(), self.cgroup.format(number)):
                 send_signal(processes[pid], signal.SIGKILL)
             for process in processes.values():
                 is_task = f"migrate:{number}:" in process_search.command_line(process)[0]  # qmigrate or vzmigrate
                 if is_task and process_search.is_from_trusted_user(process):
-                    raise ResourceError(f"{sid}: its migration is still in progress (process {process.pid})")
+                    raise ServiceError(f"{sid}: its migration is still in progress (process {process.pid})")
         self.stop(sid, config, 0)
 
     def migrate(self, sid: str, config: Config, target: str) -> bool:
@@ -190,7 +190,7 @@ class _Guest(ResourceDriver):
     def _status(self, sid: str) -> str:
         fields = self._run_tool(sid, CALL_TIMEOUT_S, "status").output.split()
         if len(fields) != 2 or fields[0] != "status:":  # noqa: PLR2004 - a name and a value
-            raise ResourceError(f"{sid}: {self.tool} status printed {' '.join(fields)!r}")
+            raise ServiceError(f"{sid}: {self.tool} status printed {' '.join(fields)!r}")
         return fields[1]
 
     def _find_node(self, sid: str) -> str:
@@ -200,7 +200,7 @@ class _Guest(ResourceDriver):
         find = ("find", nodes_dir, "-mindepth", "3", "-maxdepth", "3", "-path", f"*/{self.config_dir}/{name}")
         nodes = [Path(line).parts[-3] for line in _run_checked(sid, CALL_TIMEOUT_S, *find).output.splitlines()]
         if len(nodes) > 1:
-            raise ResourceError(f"{sid}: its configuration exists on several nodes: {', '.join(nodes)}")
+            raise ServiceError(f"{sid}: its configuration exists on several nodes: {', '.join(nodes)}")
         return nodes[0] if nodes else ""
 
     def find_holder(self, sid: str, config: Config, released_by: Collection[str]) -> str:
@@ -218,22 +218,22 @@ class _Guest(ResourceDriver):
         if owner == self.node:
             return
         if not owner:
-            raise ResourceError(f"{sid}: no node has a guest with this id")
+            raise ServiceError(f"{sid}: no node has a guest with this id")
         if not self._can_take_from(sid, owner, released_by):
-            raise ResourceError(f"{sid}: {owner} has its configuration, and it may run there; see hacore status")
+            raise ServiceError(f"{sid}: {owner} has its configuration, and it may run there; see hacore status")
         source, target = (
             PVE_ROOT / "nodes" / node / self.config_dir / f"{_guest_id(sid)}.conf" for node in (owner, self.node)
         )
         _run_checked(sid, CALL_TIMEOUT_S, "mv", "--no-clobber", "--no-target-directory", str(source), str(target))
         if self._find_node(sid) != self.node:
-            raise ResourceError(f"{sid}: could not move its configuration from {owner} to {self.node}")
+            raise ServiceError(f"{sid}: could not move its configuration from {owner} to {self.node}")
 
     def _status_on(self, sid: str, node: str) -> str:
         api_path = f"/nodes/{node}/{self.api_type}/{_guest_id(sid)}/status/current"
         return str(_run_json(sid, "pvesh", "get", api_path, "--output-format", "json").get("status"))
 
 
-class VmResource(_Guest):
+class VmDriver(_Guest):
     """Manages the ``vm`` services of one node."""
 
     can_migrate = True
@@ -244,7 +244,7 @@ class VmResource(_Guest):
         return ("--online", "1")
 
 
-class ContainerResource(_Guest):
+class ContainerDriver(_Guest):
     """Manages the ``ct`` services of one node."""
 
     can_migrate = False
@@ -260,7 +260,7 @@ class ContainerResource(_Guest):
 def _guest_id(sid: str) -> str:
     number = sid.partition(":")[2]
     if not number.isdecimal() or str(int(number)) != number or int(number) < MIN_GUEST_ID:
-        raise ResourceError(f"{sid}: the id of a Proxmox guest is a number from {MIN_GUEST_ID}, such as vm:100")
+        raise ServiceError(f"{sid}: the id of a Proxmox guest is a number from {MIN_GUEST_ID}, such as vm:100")
     return number
 
 
@@ -268,7 +268,7 @@ def _run_checked(sid: str, timeout_s: float, *command: str) -> ProcessResult:
     starts_task = command[1] in {"start", "migrate"}
     result = run(sid, command, timeout_s, {"LC_ALL": "C.UTF-8", MUST_FINISH_VARIABLE: f"{starts_task:d}"})
     if result.code != 0:
-        raise ResourceError(f"{sid}: {' '.join(command[:2])}: {result.reason}")
+        raise ServiceError(f"{sid}: {' '.join(command[:2])}: {result.reason}")
     return result
 
 
@@ -279,14 +279,14 @@ def _run_json(sid: str, *command: str) -> dict[str, object]:
     except json.JSONDecodeError:
         answer = None
     if not isinstance(answer, dict):
-        raise ResourceError(f"{sid}: {' '.join(command)} did not print a JSON object")
+        raise ServiceError(f"{sid}: {' '.join(command)} did not print a JSON object")
     return answer
 
 
 def _is_online(sid: str, node: str) -> bool:
-    """Whether the node is online in the quorate part of the cluster. Raises :class:`ResourceError` without quorum."""
+    """Whether the node is online in the quorate part of the cluster. Raises :class:`ServiceError` without quorum."""
     members = _run_json(sid, "cat", os.fspath(PVE_ROOT / ".members"))
     cluster, nodes = members.get("cluster"), members.get("nodelist")
     if not isinstance(cluster, dict) or cluster.get("quorate") != 1 or not isinstance(nodes, dict):
-        raise ResourceError(f"{sid}: this node has no quorum in the Proxmox cluster; see pvecm status")
+        raise ServiceError(f"{sid}: this node has no quorum in the Proxmox cluster; see pvecm status")
     return node in nodes and nodes[node].get("online") == 1

@@ -1,6 +1,6 @@
 """The processes of one service on this node: find all of them, and end them.
 
-The processes in the service's *control group* belong to it, see :mod:`hacore.drivers.services.control_group`. So do
+The processes in the service's *control group* belong to it, see :mod:`hacore.linux.control_group`. So do
 processes that have the service's *mark*: the environment variable ``HACORE_SERVICE``, which ends with a random word.
 Both are set before a process becomes the service, and the kernel passes them on in the fork itself. The mark finds
 processes of root that have moved to another group. Where control groups are unavailable, it is all there is, and counts
@@ -24,12 +24,11 @@ from pathlib import Path
 from secrets import token_hex
 from urllib.parse import quote
 
-from hacore.drivers.services import ofd_locks, process_search
-from hacore.drivers.services.base import ResourceError
-from hacore.drivers.services.control_group import create_group, find_linked_group
-from hacore.drivers.services.operation import pause
-from hacore.linux import procfs
+from hacore.drivers.services.base import ServiceError
+from hacore.drivers.services.execution.operation import pause
+from hacore.linux import ofd_locks, process_search, procfs
 from hacore.linux.clock import now_s
+from hacore.linux.control_group import create_group, find_linked_group
 from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.linux.procfs import Process
 
@@ -106,7 +105,11 @@ class ServiceProcesses:
         marked = self.find_by_environment(processes)
         if not self.group.entrance:
             return marked
-        escaped = {it.pid for it in processes if it.pid in marked and process_search.is_from_trusted_user(it)}
+        escaped = {
+            process.pid
+            for process in processes
+            if process.pid in marked and process_search.is_from_trusted_user(process)
+        }
         return escaped | (self.group.pids() & {process.pid for process in processes})
 
     def find_by_environment(self, processes: Collection[Process]) -> set[int]:
@@ -161,7 +164,7 @@ class ServiceProcesses:
     def terminate(self, timeout_s: float) -> bool:
         """Send SIGTERM to all processes, and SIGKILL after the timeout; return when all are gone.
 
-        Returns whether SIGTERM was enough. Raises :class:`ResourceError` if some survive.
+        Returns whether SIGTERM was enough. Raises :class:`ServiceError` if some survive.
         """
         for process in self.find_remaining() or ():
             procfs.send_signal(process, signal.SIGTERM)
@@ -197,7 +200,7 @@ class ServiceProcesses:
         give_up_s = now_s() + KILL_WAIT_S
         while (remaining := self.find_remaining()) is not None:
             if now_s() >= give_up_s:
-                raise ResourceError(f"{self.sid}: processes survived SIGKILL: {describe(remaining)}")
+                raise ServiceError(f"{self.sid}: processes survived SIGKILL: {describe(remaining)}")
             self.group.kill()
             frozen = self._freeze(remaining)
             for process in frozen:

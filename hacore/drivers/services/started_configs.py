@@ -17,8 +17,8 @@ from urllib.parse import unquote
 
 import msgspec
 
-from hacore.drivers.services import Config, ResourceError, join_config, split_config
-from hacore.drivers.services.service_processes import service_file
+from hacore.drivers.services import Config, ServiceError, join_config, split_config
+from hacore.drivers.services.execution.service_processes import service_file
 from hacore.linux.clock import boot_id
 from hacore.linux.file_access import make_private_directory, replace_private
 
@@ -45,7 +45,7 @@ class StartedConfigs:
         return [*self.unsaved, *(unquote(path.stem) for path in self.path("").parent.glob("*.started"))]
 
     def read(self, sid: str) -> Config | None:
-        """Return the recorded configuration; None if there is none of this boot. Raises :class:`ResourceError`."""
+        """Return the recorded configuration; None if there is none of this boot. Raises :class:`ServiceError`."""
         with suppress(KeyError):
             return self.unsaved[sid]
         try:
@@ -53,18 +53,18 @@ class StartedConfigs:
         except (FileNotFoundError, NotADirectoryError):
             return None
         except (OSError, ValueError, msgspec.DecodeError) as problem:
-            raise ResourceError(f"{sid}: cannot read {self.path(sid)}: {problem}") from problem
+            raise ServiceError(f"{sid}: cannot read {self.path(sid)}: {problem}") from problem
         return record.config if record.boot == boot_id() else None
 
     def write(self, sid: str, config: Config) -> None:
-        """Replace the record. Raises :class:`ResourceError`."""
+        """Replace the record. Raises :class:`ServiceError`."""
         path = self.path(sid)
         try:
             make_private_directory(path.parent)
             replace_private(path, msgspec.json.encode(_Record(boot_id(), dict(config))))
         except OSError as problem:
             self.unsaved[sid] = config
-            raise ResourceError(f"{sid}: cannot write {path}: {problem}") from problem
+            raise ServiceError(f"{sid}: cannot write {path}: {problem}") from problem
         self.unsaved.pop(sid, None)
 
     def remove(self, sid: str) -> None:

@@ -16,8 +16,7 @@ from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 
-from hacore.drivers.services import process_search
-from hacore.linux import procfs
+from hacore.linux import process_search, procfs
 from hacore.linux.clock import now_s
 from hacore.linux.process_tree import TreeKill
 from hacore.linux.procfs import Process

@@ -16,7 +16,7 @@ Many agents report "not running" or "stopped" also when they cannot find out: th
 can be started. So the kernel has the last word. Agents run in the service's control group, and "not running" counts
 only if no process is left there, and if the kernel has released the service's disk or address. Otherwise the service
 has failed: it is stopped by its agent, then by force, and counts as stopped once nothing is left. That includes the
-containers and guests that appeared with its start (:mod:`hacore.drivers.services.footprint`).
+containers and guests that appeared with its start (:mod:`hacore.drivers.services.effects.footprint`).
 """
 
 from __future__ import annotations
@@ -30,23 +30,25 @@ from pathlib import Path
 from typing import ClassVar
 from xml.etree import ElementTree
 
-from hacore.drivers.services import held_resources, process_search, service_processes, side_effects, starters
 from hacore.drivers.services.base import (
     Config,
     Containment,
     NotInstalledError,
-    ResourceDriver,
-    ResourceError,
     ServiceBrokenError,
+    ServiceDriver,
+    ServiceError,
     Starters,
     StartRefusedError,
-    as_resource_error,
+    as_service_error,
 )
-from hacore.drivers.services.exclusive_use import list_agent_uses
-from hacore.drivers.services.footprint import Footprint
-from hacore.drivers.services.helper_process import ProcessResult, run
-from hacore.drivers.services.proc_config import get_duration_s, read_text, validate_durations, validate_keys
-from hacore.drivers.services.service_processes import ServiceProcesses
+from hacore.drivers.services.effects import held_resources, side_effects, starters
+from hacore.drivers.services.effects.exclusive_use import list_agent_uses
+from hacore.drivers.services.effects.footprint import Footprint
+from hacore.drivers.services.execution import service_processes
+from hacore.drivers.services.execution.helper_process import ProcessResult, run
+from hacore.drivers.services.execution.service_processes import ServiceProcesses
+from hacore.drivers.services.settings import get_duration_s, read_text, validate_durations, validate_keys
+from hacore.linux import process_search
 from hacore.linux.clock import now_s
 from hacore.linux.secret_file import is_secret_file
 
@@ -92,7 +94,7 @@ _AGENT = re.compile(r"(?:ocf:)?(\w[\w.-]*):(\w[\w.-]*)\Z")
 _PARAMETER = re.compile(r"\w[\w-]*\Z")
 
 
-class OcfResource(ResourceDriver):
+class OcfDriver(ServiceDriver):
     """Manages the ``ocf`` services of one node. Agents identify a service by its name, without ``ocf:``, and
     parameters."""
 
@@ -102,17 +104,17 @@ class OcfResource(ResourceDriver):
 
     @staticmethod
     def validate(sid: str, config: Config) -> None:
-        """Raise :class:`ResourceError` for a malformed configuration; if the agent is installed, also for wrong
+        """Raise :class:`ServiceError` for a malformed configuration; if the agent is installed, also for wrong
         parameters."""
         timeouts = ("start_timeout_s", "stop_timeout_s", "monitor_timeout_s")
         validate_keys(sid, config, "agent", "parameters", *timeouts, "check_level", "require_link", "validate")
         validate_durations(sid, config, *timeouts)
         if str(config.get("check_level", 0)) not in map(str, CHECK_LEVELS):
-            raise ResourceError(f"{sid}: 'check_level' must be one of {CHECK_LEVELS}")
+            raise ServiceError(f"{sid}: 'check_level' must be one of {CHECK_LEVELS}")
         if not isinstance(config.get("require_link", ""), str):
-            raise ResourceError(f"{sid}: 'require_link' must be the name of a network interface, such as eth0")
+            raise ServiceError(f"{sid}: 'require_link' must be the name of a network interface, such as eth0")
         if not isinstance(config.get("validate", True), bool):
-            raise ResourceError(f"{sid}: 'validate' must be true or false")
+            raise ServiceError(f"{sid}: 'validate' must be true or false")
         parameters = _check_parameters(sid, config)
         if _agent_path(sid, config).exists():
             _validate_with_meta_data(sid, config, parameters)
@@ -132,13 +134,13 @@ class OcfResource(ResourceDriver):
         return agent_id(sid, config) not in {*held_resources.CHECKS, *PROCESS_AGENTS}
 
     def check_containment(self, sid: str, config: Config) -> Containment:
-        """See :meth:`ResourceDriver.check_containment`."""
+        """See :meth:`ServiceDriver.check_containment`."""
         agent = agent_id(sid, config)
         if agent in held_resources.CHECKS:
             return Containment(True, f"the kernel shows whether the resource of {agent} is released")
         if agent not in PROCESS_AGENTS:
             return Containment(False, f"hacore has no kernel check for what {agent} starts")
-        with as_resource_error(sid):
+        with as_service_error(sid):
             return self._footprint(sid, config).check_containment(ServiceProcesses(self.home, sid).find_pids())
 
     def check_starters(self, sid: str, config: Config) -> Starters:
@@ -146,7 +148,7 @@ class OcfResource(ResourceDriver):
         plain = {
             name: str(value) for name, value in _check_parameters(sid, config).items() if not is_secret_file(value)
         }
-        with as_resource_error(sid):
+        with as_service_error(sid):
             named = starters.check_agent(agent_id(sid, config), _instance_name(sid), plain)
             return Starters.join([named, starters.check_workloads(self._footprint(sid, config).list_own_workloads())])
 
@@ -162,9 +164,9 @@ class OcfResource(ResourceDriver):
         if result.code in BROKEN_CODES and not expects_errors:
             raise ServiceBrokenError(f"{sid}: the service has failed: {result.reason}")
         if result.code != NOT_RUNNING and not expects_errors:
-            error = NotInstalledError if result.code == NOT_INSTALLED else ResourceError
+            error = NotInstalledError if result.code == NOT_INSTALLED else ServiceError
             raise error(f"{sid}: {_agent_name(config)} cannot determine whether it runs: {_failure_reason(result)}")
-        with as_resource_error(sid):
+        with as_service_error(sid):
             if remains := self._find_remains(sid, config):
                 raise ServiceBrokenError(f"{sid}: {_agent_name(config)} reports that it is not running, but {remains}")
             _require_engine(sid, config)
@@ -179,7 +181,7 @@ class OcfResource(ResourceDriver):
         """Ask only the agent. The kernel's checks never show that the service runs, and they scan all processes."""
         result = self._monitor(sid, config)
         if result.code not in {*RUNNING_CODES, NOT_RUNNING}:
-            raise ResourceError(f"{sid}: the monitor of {_agent_name(config)} failed: {_failure_reason(result)}")
+            raise ServiceError(f"{sid}: the monitor of {_agent_name(config)} failed: {_failure_reason(result)}")
         return result.code != NOT_RUNNING
 
     def list_probed_names(self, sid: str, config: Config) -> list[str]:
@@ -202,7 +204,7 @@ class OcfResource(ResourceDriver):
             if result.code in INVALID_CODES:
                 error = NotInstalledError if result.code == NOT_INSTALLED else StartRefusedError
                 raise error(f"{sid}: validate-all of {_agent_name(config)} failed: {_failure_reason(result)}")
-        with as_resource_error(sid), self.refusing_starters(sid, config), self._watch_start(sid, config):
+        with as_service_error(sid), self.refusing_starters(sid, config), self._watch_start(sid, config):
             self._run_action(sid, config, "start", timeout_s)
 
     def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
@@ -211,7 +213,7 @@ class OcfResource(ResourceDriver):
         stop_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s)
         stop_s = stop_s if timeout_s is None else max(timeout_s, MIN_STOP_TIMEOUT_S)
         processes, footprint = ServiceProcesses(self.home, sid), self._footprint(sid, config)
-        with as_resource_error(sid):
+        with as_service_error(sid):
             footprint.begin_stop(processes.group.pids())
             until_s = now_s() + stop_s
             failure = self._try_to_stop(sid, config, stop_s)
@@ -223,17 +225,17 @@ class OcfResource(ResourceDriver):
             if check := held_resources.CHECKS.get(agent_id(sid, config)):
                 check.release(sid, _parameters(sid, config))
             if remains := self._find_remains(sid, config):
-                raise ResourceError(f"{sid}: {_agent_name(config)} reports that it is stopped, but {remains}")
+                raise ServiceError(f"{sid}: {_agent_name(config)} reports that it is stopped, but {remains}")
             _require_engine(sid, config)
             footprint.finish_stop(until_s, was_orderly=True)
 
     def kill(self, sid: str, config: Config) -> None:
         """Kill the service's processes, then run the agent's ``stop`` for addresses, mounts and the like."""
-        with as_resource_error(sid):
+        with as_service_error(sid):
             ServiceProcesses(self.home, sid).kill()
         self.stop(sid, config, None)
         if self.probe(sid, config):
-            raise ResourceError(f"{sid}: {_agent_name(config)} reports that it still runs after its stop")
+            raise ServiceError(f"{sid}: {_agent_name(config)} reports that it still runs after its stop")
 
     def migrate(self, sid: str, config: Config, target: str) -> bool:
         """Return False: the migration actions that some agents have are not used."""
@@ -256,7 +258,7 @@ class OcfResource(ResourceDriver):
                 footprint.settle(ServiceProcesses(self.home, sid).group.pids, 0)
 
     def _is_being_started(self, sid: str, config: Config) -> bool:
-        with as_resource_error(sid):
+        with as_service_error(sid):
             command = [str(_agent_path(sid, config)), "start"]
             starters = [
                 process
@@ -279,18 +281,18 @@ class OcfResource(ResourceDriver):
         check = held_resources.CHECKS.get(agent_id(sid, config))
         return check.find_holder(sid, _parameters(sid, config)) if check else ""
 
-    def _try_to_stop(self, sid: str, config: Config, timeout_s: float) -> ResourceError | None:
+    def _try_to_stop(self, sid: str, config: Config, timeout_s: float) -> ServiceError | None:
         """Run the agent's action ``stop``; return why it failed, or None."""
         try:
             self._run_action(sid, config, "stop", timeout_s)
-        except ResourceError as problem:
+        except ServiceError as problem:
             return problem
         return None
 
     def _run_action(self, sid: str, config: Config, action: str, timeout_s: float) -> None:
         result = self._run_agent(sid, config, action, timeout_s)
         if result.code != SUCCESS:
-            error = NotInstalledError if result.code == NOT_INSTALLED else ResourceError
+            error = NotInstalledError if result.code == NOT_INSTALLED else ServiceError
             raise error(f"{sid}: {_agent_name(config)} failed to {action} it: {_failure_reason(result)}")
 
     def _run_agent(self, sid: str, config: Config, action: str, timeout_s: float) -> ProcessResult:
@@ -303,20 +305,20 @@ class OcfResource(ResourceDriver):
             variables["OCF_RESKEY_CRM_meta_interval"] = "10000"
             if "check_level" in config:
                 variables["OCF_CHECK_LEVEL"] = str(config["check_level"])
-        with as_resource_error(sid):
+        with as_service_error(sid):
             variables |= processes.create_mark() if action == "start" else processes.read_mark()
             group = processes.create_group() if action == "start" else processes.group.entrance
         return run(sid, (str(agent), action), timeout_s, variables, group, leaves_daemons=action == "start")
 
 
 def _require_engine(sid: str, config: Config) -> None:
-    """Raise :class:`ResourceError` if containers run while Docker is down. An adopted one is in no footprint."""
+    """Raise :class:`ServiceError` if containers run while Docker is down. An adopted one is in no footprint."""
     if agent_id(sid, config) not in DOCKER_AGENTS:
         return
     if any(re.match(r"(?!.*/user@).*/docker[-/]", found.name) for found in side_effects.list_workloads()):
         result = run(sid, ("docker", "version"), MONITOR_TIMEOUT_S)
         if result.code != 0:
-            raise ResourceError(f"{sid}: containers run, but Docker does not answer: {result.reason}; start Docker")
+            raise ServiceError(f"{sid}: containers run, but Docker does not answer: {result.reason}; start Docker")
 
 
 def _require_link(sid: str, config: Config) -> None:
@@ -354,20 +356,20 @@ def _agent_path(sid: str, config: Config) -> Path:
     agent = config.get("agent")
     match = _AGENT.match(agent) if isinstance(agent, str) else None
     if not match:
-        raise ResourceError(f"{sid}: 'agent' must be PROVIDER:AGENT, such as heartbeat:IPaddr2")
+        raise ServiceError(f"{sid}: 'agent' must be PROVIDER:AGENT, such as heartbeat:IPaddr2")
     return Path(_root(), "resource.d", *match.groups())
 
 
 def _check_parameters(sid: str, config: Config) -> Mapping[str, object]:
-    """Return the parameters as they are configured. Raises :class:`ResourceError` if they are malformed."""
+    """Return the parameters as they are configured. Raises :class:`ServiceError` if they are malformed."""
     parameters = config.get("parameters", {})
     if not isinstance(parameters, Mapping):
-        raise ResourceError(f"{sid}: 'parameters' must map names to values")
+        raise ServiceError(f"{sid}: 'parameters' must map names to values")
     for name, value in parameters.items():
         if not isinstance(name, str) or not _PARAMETER.match(name):
-            raise ResourceError(f"{sid}: 'parameters': bad name {name!r}")
+            raise ServiceError(f"{sid}: 'parameters': bad name {name!r}")
         if not (is_secret_file(value) or isinstance(value, (str, int, float))) or "\0" in str(value):
-            raise ResourceError(f"{sid}: 'parameters': {name} must be a string or a number")
+            raise ServiceError(f"{sid}: 'parameters': {name} must be a string or a number")
     return parameters
 
 
@@ -397,16 +399,16 @@ def _agent_environment(sid: str, agent: Path, parameters: Mapping[str, str], nod
 
 
 def _validate_with_meta_data(sid: str, config: Config, parameters: Collection[str]) -> None:
-    """Raise :class:`ResourceError` for an agent that needs promotion, and for unknown or missing parameters."""
+    """Raise :class:`ServiceError` for an agent that needs promotion, and for unknown or missing parameters."""
     agent = _agent_path(sid, config)
     result = run(sid, (str(agent), "meta-data"), META_DATA_TIMEOUT_S, _agent_environment(sid, agent, {}, ""))
     try:
         meta_data = ElementTree.fromstring(result.output)  # noqa: S314 - printed by a program that root runs
     except ElementTree.ParseError as error:
-        raise ResourceError(f"{sid}: cannot parse the meta-data of {_agent_name(config)}: {error}") from error
+        raise ServiceError(f"{sid}: cannot parse the meta-data of {_agent_name(config)}: {error}") from error
     roles = [action.get("role", "Started") for action in meta_data.iterfind("actions/action[@name='monitor']")]
     if (roles and "Started" not in roles) or agent_id(sid, config) in PROMOTABLE_AGENTS:
-        raise ResourceError(
+        raise ServiceError(
             f"{sid}: {_agent_name(config)} works only as a promotable clone, but hacore runs one instance and never "
             "promotes it; use shared storage and an agent for a single instance"
         )
@@ -414,9 +416,9 @@ def _validate_with_meta_data(sid: str, config: Config, parameters: Collection[st
     known = {element.get("name", ""): element.get("required") == "1" for element in described}
     for name in parameters:
         if name not in known:
-            raise ResourceError(
+            raise ServiceError(
                 f"{sid}: {_agent_name(config)} has no parameter {name!r} (known: {', '.join(sorted(known))})"
             )
     missing = [name for name, required in known.items() if required and name not in parameters]
     if missing:
-        raise ResourceError(f"{sid}: {_agent_name(config)} requires the parameter {missing[0]!r}")
+        raise ServiceError(f"{sid}: {_agent_name(config)} requires the parameter {missing[0]!r}")

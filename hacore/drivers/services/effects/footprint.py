@@ -25,11 +25,12 @@ from pathlib import Path
 
 import msgspec
 
-from hacore.drivers.services import side_effects, systemctl
-from hacore.drivers.services.base import Containment, ResourceError, ServiceBrokenError
-from hacore.drivers.services.operation import pause
-from hacore.drivers.services.service_processes import service_file
-from hacore.drivers.services.side_effects import SideEffect
+from hacore.drivers.services.base import Containment, ServiceBrokenError, ServiceError
+from hacore.drivers.services.effects import side_effects
+from hacore.drivers.services.effects.side_effects import SideEffect
+from hacore.drivers.services.execution import systemctl
+from hacore.drivers.services.execution.operation import pause
+from hacore.drivers.services.execution.service_processes import service_file
 from hacore.linux import procfs
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.file_access import make_private_directory, replace_private
@@ -73,7 +74,7 @@ class _Record(msgspec.Struct):
 class Footprint:
     """The side effects of the service ``sid``, whose commands or parameters are ``commands``.
 
-    An instance serves one operation. All methods raise OSError and :class:`ResourceError`.
+    An instance serves one operation. All methods raise OSError and :class:`ServiceError`.
     """
 
     def __init__(self, home: Path, sid: str, commands: str) -> None:
@@ -190,7 +191,7 @@ class Footprint:
             self._suspects_at_stop = set()
         while remains := self._find_remains():
             if now_s() >= until_s:
-                raise ResourceError(self._explain(remains))
+                raise ServiceError(self._explain(remains))
             pause(POLL_INTERVAL_S)
         self.forget()
 
@@ -298,7 +299,7 @@ class Footprint:
     def _read_others(self) -> dict[Path, _Record]:
         others = {}
         for path in self.path.parent.glob("*.footprint"):
-            with suppress(ResourceError):  # an unreadable record clears no suspect
+            with suppress(ServiceError):  # an unreadable record clears no suspect
                 if path != self.path and (record := _read(path)):
                     others[path] = record
         return others
@@ -330,7 +331,7 @@ def _read(path: Path) -> _Record | None:
     except (FileNotFoundError, NotADirectoryError):
         return None
     except (OSError, ValueError, msgspec.DecodeError) as problem:
-        raise ResourceError(f"cannot read {path}: {problem}; delete it if its service has left nothing") from problem
+        raise ServiceError(f"cannot read {path}: {problem}; delete it if its service has left nothing") from problem
     return record if record.boot == boot_id() else None
 
 

@@ -1,0 +1,1 @@
+"""What a service has besides its processes: containers, mounts, addresses, pending writes and other starters."""

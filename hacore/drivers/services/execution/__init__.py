@@ -1,0 +1,1 @@
+"""How drivers run commands and services, and end their processes."""

@@ -1,0 +1,1 @@
+"""The built-in service types. ``pyproject.toml`` registers them as plug-ins."""
