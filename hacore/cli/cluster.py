@@ -195,7 +195,8 @@ def settings(ctx: click.Context, as_json: bool) -> None:
 @wait.wait_option
 @click.pass_obj
 def set_settings(directory: Path, changes: tuple[str, ...], wait_s: float | None) -> None:
-    from hacore.cli.doctor import check_corosync, enforce
+    from hacore.api.doctor.stores import check_corosync
+    from hacore.cli.doctor import enforce
 
     wanted = dict(_parse_setting(text) for text in changes)
     timing = {name.removeprefix("timing."): value for name, value in wanted.items() if name.startswith("timing.")}

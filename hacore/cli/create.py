@@ -29,7 +29,8 @@ Examples:
 @timing_option
 @click.pass_obj
 def create(directory: Path, nodes: tuple[str, ...], timing: dict[str, Any]) -> None:
-    from hacore.cli.doctor import check_encryption, enforce
+    from hacore.api.doctor.stores import check_encryption
+    from hacore.cli.doctor import enforce
     from hacore.config.directory import create, read_members
 
     if repeated := sorted({node for node in nodes if nodes.count(node) > 1}):
@@ -44,7 +45,8 @@ def create(directory: Path, nodes: tuple[str, ...], timing: dict[str, Any]) -> N
 
 def _fit_to_corosync(directory: Path, timing: dict[str, Any]) -> dict[str, Any]:
     """Return the timing, on pmxcfs with the election_s that corosync needs. Raises ClickException or TimingError."""
-    from hacore.cli.doctor import check_corosync, enforce
+    from hacore.api.doctor.stores import check_corosync
+    from hacore.cli.doctor import enforce
     from hacore.config.corosync import CorosyncError, read_timeouts
     from hacore.config.directory import timing_of
     from hacore.config.machine import load_config

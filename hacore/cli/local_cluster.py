@@ -87,7 +87,7 @@ def power(directory: Path, name: str, to: str) -> None:
     Example:
       hacore local power node1 off
     """
-    from hacore.local.cluster import call_cluster
+    from hacore.api.local_control import call_cluster
 
     call_cluster(directory, {"do": "power", "node": name, "to": to})
     click.echo(f"{name} is {to}; see `hacore status --watch`")
@@ -102,7 +102,7 @@ def restart_lrm(directory: Path, name: str) -> None:
     The master freezes the node's services, which keep running; the LRM releases its watchdog and its lock, and exits.
     After the restart it takes both again, and the services are no longer frozen.
     """
-    from hacore.local.cluster import call_cluster
+    from hacore.api.local_control import call_cluster
 
     nodes = call_cluster(directory, {"do": "status"})["nodes"]
     if name not in nodes:

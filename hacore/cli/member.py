@@ -39,7 +39,8 @@ def add(directory: Path, node: str) -> None:
     On pmxcfs, join the Proxmox VE cluster first. corosync's timeouts grow with each node, and this command refuses a
     timing that has become too short for them.
     """
-    from hacore.cli.doctor import check_corosync, enforce
+    from hacore.api.doctor.stores import check_corosync
+    from hacore.cli.doctor import enforce
 
     check_node(node)
     enforce(check_corosync(directory))

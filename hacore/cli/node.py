@@ -20,7 +20,8 @@ def node(directory: Path, name: str | None, check: bool, lock: int | None) -> No
     SIGTERM shuts the node down according to the shutdown policy, SIGUSR1 does so for a reboot. SIGHUP restarts the LRM,
     SIGUSR2 restarts all daemons with the installed version; services keep running.
     """
-    from hacore.cli.doctor import check_corosync, enforce
+    from hacore.api.doctor.stores import check_corosync
+    from hacore.cli.doctor import enforce
     from hacore.config.directory import read_members
     from hacore.config.machine import CONFIG_NAME, load_config
     from hacore.runtime.node import NodeSupervisor

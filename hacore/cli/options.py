@@ -50,6 +50,16 @@ trace_option = click.option(
 )
 
 
+places_option = click.option(
+    "--trace",
+    "places",
+    multiple=True,
+    type=click.Path(exists=True, path_type=Path),
+    metavar="DIR",
+    help="A directory or file with traces; may be repeated. Default: the traces of -C DIR on this machine.",
+)
+
+
 def open_listener(listen: str) -> socket.socket:
     """Return a listening socket for the value of --listen; on loopback if the value is only a port."""
     address, _, port = listen.rpartition(":")

@@ -2,26 +2,15 @@
 
 from __future__ import annotations
 
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from pathlib import Path
-from typing import Any
 
 import click
 
-from hacore.api.store_access import has_cluster, read_unchecked
-from hacore.cli.master_watch import MasterWatch
-from hacore.cli.metrics import connect_read_only
-from hacore.cli.options import open_listener
-from hacore.cli.peers import OUTAGE_WARNING, report_peers
-from hacore.cli.status import read_report
-from hacore.cli.timing import timing_report
-from hacore.documents.schema import settings_of
-from hacore.documents.validation import DocumentFilter
-from hacore.drivers.stores import Store, StoreError
-from hacore.linux.clock import now_s
+from hacore.cli.extras import needs_extra
+from hacore.cli.options import open_listener, places_option
 from hacore.linux.secret_file import read_secret
-from hacore.protocol.timing import Timing, TimingError
 
 HELP = """Serve a read-only status page, until Ctrl-C. Needs `pip install hacore[web]`.
 
@@ -42,9 +31,6 @@ Examples:
 
 MIN_PASSWORD_LENGTH = 16
 """Wrong guesses are not limited, because a limit would let any client lock operators out."""
-MAX_CONNECTIONS = 200
-MAX_WATCH_GAP_S = 3.0
-"""After a longer time without requests, a changed manager lock does not show that the master is still active."""
 FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 
 
@@ -62,14 +48,7 @@ FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
     help="Answer only this proxy, which provides TLS and authentication; may be repeated.",
 )
 @click.option("--host", "hosts", multiple=True, metavar="NAME", help="Also accept this host name; may be repeated.")
-@click.option(
-    "--trace",
-    "places",
-    multiple=True,
-    type=click.Path(exists=True, path_type=Path),
-    metavar="DIR",
-    help="A directory with traces; may be repeated. Default: the traces of -C DIR on this machine.",
-)
+@places_option
 @click.option("--check", type=FILE, help="Play the counterexamples in this output of `hacore protocol check --json`.")
 @click.pass_obj
 def web(
@@ -84,41 +63,23 @@ def web(
     places: tuple[Path, ...],
     check: Path | None,
 ) -> None:
-    from hacore.config.machine import load_config
+    from hacore.api.monitor import Monitor
     from hacore.web.access import Access
     from hacore.web.playback import read_counterexamples
 
-    try:
-        import uvicorn
-
-        from hacore.web.server import Api, create_app
-    except ModuleNotFoundError as missing:
-        raise click.ClickException(f"{missing.name} is not installed: pip install hacore[web]") from None
+    with needs_extra("web"):
+        from hacore.web.server import PageData, create_server
     if key and not cert:
         raise click.UsageError("--key needs --cert")
     access = Access(_read_password(password_file) if password_file else "", bool(cert), proxies, hosts)
-    config, examples = load_config(directory), read_counterexamples(check) if check else []
-    api = Api(StatusReader(directory, config.node).read, places or [Path(config.state or directory)], examples)
-    settings = uvicorn.Config(
-        create_app(api, access),
-        ssl_certfile=cert,
-        ssl_keyfile=key,
-        proxy_headers=False,  # --proxy is compared with the address of the connection
-        limit_concurrency=MAX_CONNECTIONS,
-        timeout_graceful_shutdown=1,
-        ws="none",
-        log_level="warning",
-    )
-    try:
-        settings.load()
-    except OSError as problem:
-        raise click.ClickException(f"cannot use {cert} for TLS: {problem}; check --cert and --key") from None
+    data = PageData(Monitor(directory), places, read_counterexamples(check) if check else [])
+    server = create_server(data, access, cert, key)
     with open_listener(listen) as listener, suppress(KeyboardInterrupt):
         host, port, *_ = listener.getsockname()
         if not ip_address(host).is_loopback and not access.can_leave_loopback:
             raise click.UsageError(f"other machines can reach {listen}; add --cert and --password-file, or --proxy")
         click.echo(f"serving {'https' if cert else 'http'}://{f'[{host}]' if ':' in host else host}:{port}/")
-        uvicorn.Server(settings).run([listener])
+        server.run([listener])
 
 
 def _read_password(path: Path) -> str:
@@ -129,52 +90,3 @@ def _read_password(path: Path) -> str:
             f"run `openssl rand -base64 18 > {path}`"
         )
     return password
-
-
-class StatusReader:
-    """Reads the reports of ``hacore status`` and ``hacore timing``, and keeps its connection to the store."""
-
-    def __init__(self, directory: Path, node: str) -> None:
-        self._directory, self._node = directory, node
-        self._connection = ExitStack()
-        self._open: tuple[Store, MasterWatch] | None = None
-        self._read_s = 0.0
-
-    def read(self) -> dict[str, Any]:
-        """Return ``report`` and ``timing``; or the ``problem``, with the answers of the ``peers``."""
-        from hacore.config.machine import ConfigError
-
-        try:
-            return {"node": self._node, **self._read_cluster()}
-        except ConfigError as problem:
-            return {"node": self._node, "problem": str(problem)}
-        finally:
-            self._read_s = now_s()
-
-    def _read_cluster(self) -> dict[str, Any]:
-        try:
-            if self._open is None:
-                store = self._connection.enter_context(connect_read_only(self._directory))
-                self._open = store, MasterWatch(store)
-            elif now_s() - self._read_s > MAX_WATCH_GAP_S:
-                self._open = self._open[0], MasterWatch(self._open[0])
-            store, master_watch = self._open
-            return {"report": read_report(master_watch, store, self._directory), "timing": _read_timing(store)}
-        except StoreError as problem:
-            self._open = None
-            self._connection.close()
-            if not has_cluster(self._directory):
-                return {"problem": str(problem), "has_no_cluster": True, "timing": timing_report(Timing(), {})}
-            peers = report_peers(self._directory, None)
-            return {"problem": str(problem), "peers": peers, "advice": OUTAGE_WARNING if peers else ""}
-
-
-def _read_timing(store: Store) -> dict[str, Any] | None:
-    """Return the report of the timing; None if the timing is invalid, of which the status warns."""
-    from hacore.config.directory import timing_of
-
-    settings = settings_of(DocumentFilter().apply(read_unchecked(store)))
-    try:
-        return timing_report(timing_of(settings), settings.timing)
-    except TimingError:
-        return None

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import click
 
 from hacore.cli.completion import complete_node, complete_service
+from hacore.cli.options import json_option, places_option
 from hacore.cli.output import print_json
 
 if TYPE_CHECKING:
@@ -45,77 +46,62 @@ def why() -> None:
 
 
 def _load_history(ctx: click.Context, places: tuple[Path, ...]) -> History:
-    from hacore.config.machine import load_config
-    from hacore.trace.history import History
-    from hacore.trace.merge import merge_traces
-    from hacore.trace.reader import TraceError, read_traces
+    from hacore.api.traces import read_history
+    from hacore.trace.reader import TraceError
 
-    directory = Path(load_config(ctx.obj).state or ctx.obj)  # all nodes of a local cluster, or this machine
     try:
-        traces = read_traces(places or (directory,))
+        return read_history(ctx.obj, places)
     except TraceError as problem:
         click.echo(f"hacore: {problem}", err=True)
         ctx.exit(2)
-    return History.of(traces, merge_traces(traces))
 
 
-def _add_options(command: click.Command) -> click.Command:
-    for option in (
-        click.Option(
-            ["--trace", "places"],
-            multiple=True,
-            type=click.Path(exists=True, path_type=Path),
-            metavar="DIR",
-            help="A directory or file with traces; may be repeated. Default: the traces of -C DIR on this machine.",
-        ),
-        click.Option(["--json", "as_json"], is_flag=True, help="Answer in JSON."),
-    ):
-        command.params.append(option)
-    return command
-
-
-@_add_options
 @why.command(short_help="Explain why a node was fenced.")
 @click.argument("node", shell_complete=complete_node)
+@places_option
+@json_option
 @click.pass_context
 def fenced(ctx: click.Context, node: str, places: tuple[Path, ...], as_json: bool) -> None:
     """Explain why NODE was fenced last: what failed first, and what followed."""
-    from hacore.trace.explain.decisions import explain_fencing as answer
+    from hacore.trace.explain.decisions import explain_fencing
 
-    _print_answer(answer(_load_history(ctx, places), node), as_json)
+    _print_answer(explain_fencing(_load_history(ctx, places), node), as_json)
 
 
-@_add_options
 @why.command(short_help="Explain why a node kept or killed its services.")
 @click.argument("node", shell_complete=complete_node)
+@places_option
+@json_option
 @click.pass_context
 def outage(ctx: click.Context, node: str, places: tuple[Path, ...], as_json: bool) -> None:
     """Explain the last time that the LRM of NODE had its lease extended, killed its services, or resumed."""
-    from hacore.trace.explain.last_outage import explain_outage as answer
+    from hacore.trace.explain.last_outage import explain_outage
 
-    _print_answer(answer(_load_history(ctx, places), node), as_json)
+    _print_answer(explain_outage(_load_history(ctx, places), node), as_json)
 
 
-@_add_options
 @why.command(short_help="Explain why a service moved.")
 @click.argument("sid", metavar="SERVICE", shell_complete=complete_service)
+@places_option
+@json_option
 @click.pass_context
 def moved(ctx: click.Context, sid: str, places: tuple[Path, ...], as_json: bool) -> None:
     """Explain why SERVICE moved to another node last."""
-    from hacore.trace.explain.decisions import explain_move as answer
+    from hacore.trace.explain.decisions import explain_move
 
-    _print_answer(answer(_load_history(ctx, places), sid), as_json)
+    _print_answer(explain_move(_load_history(ctx, places), sid), as_json)
 
 
-@_add_options
 @why.command(short_help="Explain what a service or the cluster waits for.")
 @click.argument("sid", metavar="[SERVICE]", default="", shell_complete=complete_service)
+@places_option
+@json_option
 @click.pass_context
 def waiting(ctx: click.Context, sid: str, places: tuple[Path, ...], as_json: bool) -> None:
     """Explain what SERVICE, or the whole cluster, waits for at the end of the traces."""
-    from hacore.trace.explain.pending import explain_pending as answer
+    from hacore.trace.explain.pending import explain_pending
 
-    _print_answer(answer(_load_history(ctx, places), sid), as_json)
+    _print_answer(explain_pending(_load_history(ctx, places), sid), as_json)
 
 
 def _print_answer(answer: Answer, as_json: bool) -> None:

@@ -31,13 +31,14 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any, TypeAlias
 
+from hacore.api.local_control import LocalClusterError
 from hacore.drivers.watchdogs.emulated import EmulatedWatchdog
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import remove_empty_groups
 from hacore.linux.file_access import make_private_directory, open_private
 from hacore.linux.process_tree import TreeKill, become_subreaper, kill_descendants, kill_marked, reap
 from hacore.linux.realtime import set_realtime_priority
-from hacore.linux.unix_socket import Connection, Message, Server, SocketClient, connect, serve
+from hacore.linux.unix_socket import Connection, Message, Server, serve
 from hacore.local.emulated_host import CLUSTER_SIGNALS, NODE_VARIABLE, EmulatedHost
 
 Event: TypeAlias = dict[str, Any]
@@ -45,40 +46,8 @@ Event: TypeAlias = dict[str, Any]
 KILL_POLL_S = 0.002
 
 
-class LocalClusterError(Exception):
-    """A request to the local cluster failed. The message gives the reason, for operators."""
-
-
 class ClusterRunningError(LocalClusterError):
     """Another local cluster runs in this directory."""
-
-
-class ClusterNotRunningError(LocalClusterError):
-    """No local cluster runs in this directory."""
-
-
-def call_cluster(directory: Path, request: Message, timeout_s: float = 10.0) -> Message:
-    """Send a request, see :meth:`LocalCluster.control`, to the local cluster in ``directory``, and return its answer.
-
-    Raises ClusterNotRunningError if none runs there, LocalClusterError if it refuses or does not answer within
-    ``timeout_s``.
-    """
-    try:
-        client = SocketClient(connect(directory / "cluster.sock", timeout_s))
-    except OSError:
-        raise ClusterNotRunningError(
-            f"no local cluster runs in {directory}; start it with `hacore -C {directory} local up`"
-        ) from None
-    try:
-        client.send(request, timeout_s)
-        answer = client.receive(now_s() + timeout_s)
-    except OSError as problem:
-        raise LocalClusterError(f"the local cluster in {directory} does not answer: {problem}") from None
-    finally:
-        client.close()
-    if "error" in answer:
-        raise LocalClusterError(answer["error"])
-    return answer
 
 
 class LocalCluster:

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from hacore.api.local_control import LocalClusterError, call_cluster
 from hacore.config.directory import create, read_settings, store_path, timing_of
 from hacore.documents.schema import RESOURCES, Resource, dump, lrm_of, status_of
 from hacore.drivers.stores.sqlite import SqliteStore
@@ -22,11 +23,10 @@ from hacore.linux.clock import now_s
 from hacore.linux.process_tree import descendants
 from hacore.linux.self_exec import own_command
 from hacore.local import overlap_detector
-from hacore.local.cluster import LocalClusterError, call_cluster
 from hacore.local.timeline import Timeline
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.protocol.requests import Snapshot, Unavailable
-from hacore.runtime.standby_mux import is_waiting_spare
+from hacore.runtime.standby_mux import is_daemon
 from hacore.trace.check.runner import check
 
 NODES = ("node1", "node2", "node3")
@@ -253,11 +253,3 @@ def _exit_on_signals() -> Iterator[None]:
     finally:
         for number, handler in before.items():
             signal.signal(number, handler)
-
-
-def is_daemon(pid: int, kind: str) -> bool:
-    try:
-        arguments = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
-    except OSError:
-        return False
-    return b"daemon" in arguments and kind.encode() in arguments and not is_waiting_spare(pid)

@@ -54,3 +54,9 @@ def wait_until_needed() -> bool:
 def is_waiting_spare(pid: int) -> bool:
     """Whether this daemon is a spare that was not activated. Its command line stays the same afterwards."""
     return procfs.read_link(f"/proc/{pid}/fd/0").startswith("pipe:")
+
+
+def is_daemon(pid: int, kind: str) -> bool:
+    """Whether the process is a daemon of this kind, other than a waiting spare."""
+    arguments = (procfs.read_file(f"/proc/{pid}/cmdline") or b"").split(b"\0")
+    return b"daemon" in arguments and kind.encode() in arguments and not is_waiting_spare(pid)

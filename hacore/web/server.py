@@ -11,9 +11,9 @@ from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from http import HTTPStatus
 from pathlib import Path
-from typing import Any, Generic, TypeVar
 
 import msgspec
+import uvicorn
 from starlette.applications import Starlette
 from starlette.exceptions import HTTPException
 from starlette.middleware import Middleware
@@ -23,10 +23,20 @@ from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 
-from hacore.linux.clock import now_s
+from hacore.api.monitor import Monitor
+from hacore.api.peers import OUTAGE_WARNING, ask_peers
+from hacore.api.store_access import has_cluster
+from hacore.api.traces import find_traces
+from hacore.cli.timing import timing_report
+from hacore.config.directory import timing_of
+from hacore.config.machine import ConfigError, load_config
+from hacore.drivers.stores import StoreError
+from hacore.errors import HacoreError
+from hacore.protocol.timing import Timing, TimingError
 from hacore.trace.explain.decisions import NotInTraceError
 from hacore.trace.reader import TraceError
 from hacore.web.access import Access
+from hacore.web.cache import Cached
 from hacore.web.explanations import explain_event, explain_present
 from hacore.web.playback import Playback, play_failover
 from hacore.web.state_machines import report_diagram
@@ -42,31 +52,16 @@ HEADERS = {
     "X-Content-Type-Options": "nosniff",
 }
 
-A = TypeVar("A")
+MAX_CONNECTIONS = 200
 
 
-class _Cached(Generic[A]):
-    """Calls a blocking function in a thread of its own, and keeps the result for CACHE_S."""
-
-    def __init__(self, read: Callable[[], A]) -> None:
-        self._read, self._thread, self._expires_s = read, ThreadPoolExecutor(1), 0.0
-        self._value: A
-
-    async def get(self) -> A:
-        return await asyncio.wrap_future(self._thread.submit(self._current))
-
-    def _current(self) -> A:
-        if now_s() >= self._expires_s:
-            self._value = self._read()
-            self._expires_s = now_s() + CACHE_S
-        return self._value
-
-
-class Api:
+class PageData:
     """The data of the page. Each public method answers one route, and gets the parameters in its path."""
 
-    def __init__(self, read_status: Callable[[], Any], places: Sequence[Path], examples: Sequence[Playback]) -> None:
-        self._status, self._traces = _Cached(read_status), _Cached(TraceIndex(places).refresh)
+    def __init__(self, monitor: Monitor, places: Sequence[Path], examples: Sequence[Playback]) -> None:
+        node = load_config(monitor.directory).node
+        self._status = Cached(lambda: {"node": node, **_read_status(monitor)}, CACHE_S)
+        self._traces = Cached(TraceIndex(places or [find_traces(monitor.directory)]).refresh, CACHE_S)
         self._examples, self._explainer = examples, ThreadPoolExecutor(1)
 
     async def status(self) -> object:
@@ -96,6 +91,29 @@ class Api:
         return await asyncio.wrap_future(self._explainer.submit(explain, await self._traces.get()))
 
 
+def _read_status(monitor: Monitor) -> dict[str, object]:
+    """Return ``report`` and ``timing``; or the ``problem``, with the answers of the ``peers``."""
+    try:
+        try:
+            return {"report": monitor.status().to_json(), "timing": _read_timing(monitor)}
+        except StoreError as problem:
+            if not has_cluster(monitor.directory):
+                return {"problem": str(problem), "has_no_cluster": True, "timing": timing_report(Timing(), {})}
+            peers = ask_peers(monitor.directory)
+            return {"problem": str(problem), "peers": peers, "advice": OUTAGE_WARNING if peers else ""}
+    except ConfigError as problem:
+        return {"problem": str(problem)}
+
+
+def _read_timing(monitor: Monitor) -> object:
+    """Return the report of the timing; None if the timing is invalid, of which the status warns."""
+    settings = monitor.settings()
+    try:
+        return timing_report(timing_of(settings), settings.timing)
+    except TimingError:
+        return None
+
+
 def _find_event(summary: TraceSummary, event_id: str) -> Event:
     for event in summary.events:
         if event.id == event_id:
@@ -115,7 +133,7 @@ def _json_route(path: str, answer: Callable[..., Awaitable[object]]) -> Route:
     return Route(path, respond)
 
 
-def create_app(api: Api, access: Access) -> Starlette:
+def _create_app(data: PageData, access: Access) -> Starlette:
     """Return the ASGI application."""
 
     async def guard(request: Request, respond: RequestResponseEndpoint) -> Response:
@@ -129,13 +147,32 @@ def create_app(api: Api, access: Access) -> Starlette:
         return response
 
     routes = [
-        _json_route("/api/status", api.status),
-        _json_route("/api/traces", api.traces),
-        _json_route("/api/why/{event}", api.why),
-        _json_route("/api/waiting/{sid:path}", api.waiting),
-        _json_route("/api/failover/{event}", api.failover),
-        _json_route("/api/counterexamples", api.counterexamples),
-        _json_route("/api/diagram/{name}", api.diagram),
+        _json_route("/api/status", data.status),
+        _json_route("/api/traces", data.traces),
+        _json_route("/api/why/{event}", data.why),
+        _json_route("/api/waiting/{sid:path}", data.waiting),
+        _json_route("/api/failover/{event}", data.failover),
+        _json_route("/api/counterexamples", data.counterexamples),
+        _json_route("/api/diagram/{name}", data.diagram),
         Mount("/", StaticFiles(directory=Path(__file__).parent / "static", html=True)),
     ]
     return Starlette(routes=routes, middleware=[Middleware(BaseHTTPMiddleware, dispatch=guard)])
+
+
+def create_server(data: PageData, access: Access, cert: Path | None, key: Path | None) -> uvicorn.Server:
+    """Return the server, with TLS if there is a certificate. Raises HacoreError if the certificate cannot be used."""
+    settings = uvicorn.Config(
+        _create_app(data, access),
+        ssl_certfile=cert,
+        ssl_keyfile=key,
+        proxy_headers=False,  # --proxy is compared with the address of the connection
+        limit_concurrency=MAX_CONNECTIONS,
+        timeout_graceful_shutdown=1,
+        ws="none",
+        log_level="warning",
+    )
+    try:
+        settings.load()
+    except OSError as problem:
+        raise HacoreError(f"cannot use {cert} for TLS: {problem}; check --cert and --key") from None
+    return uvicorn.Server(settings)

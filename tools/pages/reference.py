@@ -13,8 +13,8 @@ from typing import Any
 import click
 import msgspec
 
+from hacore.api.metrics import METRICS
 from hacore.cli import main
-from hacore.cli.metrics import METRICS
 from hacore.cli.output import field_docs
 from hacore.config.machine import CONFIG_NAME, Config, PeerSettings, WatchdogDevice
 from hacore.config.store_backends import EtcdBackend, PmxcfsBackend, SqliteBackend

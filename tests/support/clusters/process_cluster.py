@@ -14,6 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from hacore.api.local_control import LocalClusterError, call_cluster
 from hacore.api.store_access import update
 from hacore.cli.demo import TIMING
 from hacore.config.directory import create
@@ -22,12 +23,12 @@ from hacore.documents.schema import RESOURCES, Resource, Status, lrm_of, resourc
 from hacore.drivers.stores import Store
 from hacore.linux.process_tree import descendants
 from hacore.local import overlap_detector
-from hacore.local.cluster import LocalClusterError, call_cluster
-from hacore.local.demo import SERVICES, is_daemon
+from hacore.local.demo import SERVICES
 from hacore.local.emulated_host import NODE_VARIABLE
 from hacore.local.timeline import Timeline
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.protocol.requests import Committed, Snapshot
+from hacore.runtime.standby_mux import is_daemon
 from hacore.trace.check.runner import check
 
 ROOT = Path(__file__).parents[3]

@@ -64,7 +64,8 @@ class DeployedCluster:
     def __init__(self, path: Path, cleanup: ExitStack) -> None:
         self.checkout, self.wheels = path / "checkout", path / "wheels"
         shutil.copytree(ROOT, self.checkout, ignore=shutil.ignore_patterns(".*", "__pycache__"))
-        make = "python3 -m venv ../venv && ../venv/bin/pip wheel -c constraints.txt -qw ../wheels .[tls,web] hatchling"
+        packages = ".[metrics,tls,web] hatchling"
+        make = f"python3 -m venv ../venv && ../venv/bin/pip wheel -c constraints.txt -qw ../wheels {packages}"
         subprocess.run(["sh", "-c", make], cwd=self.checkout, env={"PATH": "/usr/bin:/bin"}, check=True)
         self.net = cleanup.enter_context(closing(Network(len(MACHINE_NAMES))))
         self.machines: dict[str, DeployMachine] = {}
@@ -137,7 +138,7 @@ class DeployedCluster:
             socket.create_connection((self.net.address(number), 9650), MAX_WAIT_S)
         fetch = "import urllib.request as it; print(it.urlopen('http://127.0.0.1:9650/metrics').read().decode())"
         answer = self.machines[MACHINE_NAMES[number]].run(f'/opt/hacore/bin/python -c "{fetch}"')
-        return "hacore_node_up 1" in answer.stdout.splitlines()
+        return "hacore_node_up 1.0" in answer.stdout.splitlines()
 
     def reset_machines(self) -> set[str]:
         return {name for name, machine in self.machines.items() if machine.watchdog.expired_s()}

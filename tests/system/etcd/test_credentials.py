@@ -119,7 +119,7 @@ def test_users_of_the_guide(node: Node, member: EtcdMember) -> None:
     metrics = CliRunner().invoke(main, ["-C", str(node.directory), "metrics"])
     assert "hacore_store_up 1" in metrics.stdout
     assert "hacore_etcd_space_alarm 0" in metrics.stdout
-    assert f'hacore_etcd_quota_bytes{{endpoint="{member.url}"}} {2**31}' in metrics.stdout
+    assert f'hacore_etcd_quota_bytes{{endpoint="{member.url}"}} 2.147483648e+09' in metrics.stdout
     reader = backend.for_metrics().open(node.directory, TIMEOUT_S)
     with closing(reader), pytest.raises(StoreError, match="permission denied"):
         reader.transact({}, {MEMBERS: []})

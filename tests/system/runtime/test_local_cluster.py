@@ -13,14 +13,15 @@ from typing import Any
 
 import pytest
 
-from hacore.local.cluster import ClusterNotRunningError, LocalClusterError, call_cluster
+from hacore.api.local_control import ClusterNotRunningError, LocalClusterError, call_cluster
 
 ROOT = Path(__file__).parents[3]
 
 CLUSTER_SOURCE = """
 import sys
 from pathlib import Path
-from hacore.local.cluster import LocalCluster, LocalClusterError
+from hacore.local.cluster import LocalCluster
+from hacore.api.local_control import LocalClusterError
 
 directory, init, *nodes = sys.argv[1:]
 

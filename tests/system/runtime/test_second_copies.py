@@ -58,7 +58,7 @@ def test_member_that_starts_at_boot_is_stopped_and_reported(cluster: ProcessClus
     wait_for_report("stuck")
     assert "group:shop runs on node3 and CANNOT BE STOPPED: ocf:disk" in cluster.run_hacore("status").stdout
     metrics = cluster.run_hacore("metrics").stdout
-    assert 'hacore_second_copy_running{service="group:shop",node="node3"} 1' in metrics
+    assert 'hacore_second_copy_running{node="node3",service="group:shop"} 1' in metrics
     assert 'hacore_second_copies_total{service="group:shop"} 1' in metrics
 
     (tmp_path / "stop-disk.node3").unlink()

@@ -1,11 +1,13 @@
 """Fixtures for tests of operators' commands."""
 
 from collections.abc import Iterator
+from itertools import count
 from pathlib import Path
 
 import pytest
 
 from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster, resource
+from tests.unit.cli.healthy_host import HealthyHost
 
 
 @pytest.fixture
@@ -22,3 +24,17 @@ def populated_cluster(cluster: FakeCluster) -> FakeCluster:
     states = {"proc:web": "started", "proc:db": "stopped", "proc:old": "disabled", "proc:own": "ignored"}
     cluster.put(RESOURCES, {sid: resource(f"node{i % 3 + 1}", state) for i, (sid, state) in enumerate(states.items())})
     return cluster
+
+
+@pytest.fixture
+def fast_master_watch(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let two seconds pass per read of the status, so that the wait for a dead master ends soon."""
+    monkeypatch.setattr("hacore.api.status_reader.now_s", count(step=2.0).__next__)
+    monkeypatch.setattr("hacore.api.status_reader.POLL_INTERVAL_S", 0.0)
+
+
+@pytest.fixture
+def host(
+    cluster: FakeCluster, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+) -> HealthyHost:
+    return HealthyHost(cluster, tmp_path_factory.mktemp("machine"), monkeypatch)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from hacore.cli import doctor
+from hacore.api.doctor.cluster import _check_documents
 from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster
 
 SERVICES = {"unit:web": {"node": "node1"}, "unit:db": {"node": "node2"}}
@@ -56,7 +56,7 @@ def test_conflict_is_explained_and_blocks_only_the_newcomer(cluster: FakeCluster
     settle(cluster)
     problem = "group:a is held back: unit:web manages web.service already"
     assert problem in cluster.run("status").stdout
-    assert problem in str(list(doctor._check_documents(cluster.directory, cluster.snapshot(), 0.0)))
+    assert problem in str(list(_check_documents(cluster.directory, cluster.snapshot(), 0.0)))
     cluster.run_ok("set", "unit:web", "--stop-timeout", "5")
     cluster.run_ok("set", "group:a", "--set", "a.unit=free.service")
     settle(cluster)

@@ -131,7 +131,7 @@ def test_internal_errors_are_raised(cluster: FakeCluster, monkeypatch: pytest.Mo
     def broken(_: object) -> None:
         raise ZeroDivisionError
 
-    monkeypatch.setattr("hacore.cli.status.read_unchecked", broken)
+    monkeypatch.setattr("hacore.api.status_reader.read_unchecked", broken)
     assert isinstance(cluster.run("status").exception, ZeroDivisionError)
 
 
@@ -139,7 +139,7 @@ def test_system_errors_that_name_a_file_are_one_line(cluster: FakeCluster, monke
     def broken(_: object) -> None:
         raise PermissionError(13, "Permission denied", "/some/file")
 
-    monkeypatch.setattr("hacore.cli.status.read_unchecked", broken)
+    monkeypatch.setattr("hacore.api.status_reader.read_unchecked", broken)
     assert cluster.run_refused("status") == "/some/file: Permission denied"
 
 

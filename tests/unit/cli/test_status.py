@@ -1,15 +1,22 @@
 """hacore status."""
 
+import re
 import signal
 import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from enum import StrEnum
+from pathlib import Path
 from typing import Any
 
 import pytest
 
-from hacore.cli.status import format_age
+from hacore.api import status_reader
+from hacore.api.cluster import Cluster
+from hacore.api.doctor.findings import FindingCode
+from hacore.api.status import WarningCode
+from hacore.api.status_warnings import format_age
 from hacore.documents.schema import RULES, SETTINGS, LrmStatus, dump, lrm_key
 from hacore.linux.clock import time_of_day_s
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key, heartbeat_key
@@ -56,9 +63,24 @@ def busy_cluster(cluster: FakeCluster) -> FakeCluster:
 @pytest.fixture
 def active_cluster(busy_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeCluster]:
     """The same, with an active master."""
-    monkeypatch.setattr("hacore.local.cluster.call_cluster", lambda *_, **__: {"nodes": {}})
+    monkeypatch.setattr("hacore.api.local_control.call_cluster", lambda *_, **__: {"nodes": {}})
     with busy_cluster.renew_manager_lock():
         yield busy_cluster
+
+
+def read_warnings(cluster: FakeCluster) -> list[tuple[str, str]]:
+    """Return the code and the subject of each warning."""
+    with Cluster.open(cluster.directory) as connection:
+        return [
+            (warning.code, warning.subject)
+            for warning in status_reader.StatusReader(cluster.directory, connection.store).read().warnings
+        ]
+
+
+@pytest.mark.parametrize(("section", "codes"), [(1, WarningCode), (2, FindingCode)])
+def test_codes_are_the_documented_ones(section: int, codes: type[StrEnum]) -> None:
+    page = (Path(__file__).parents[3] / "docs/codes.md").read_text()
+    assert re.findall(r"^\| `(\w+)` ", page.split("\n## ")[section], re.MULTILINE) == list(codes)
 
 
 def test_fresh_cluster(cluster: FakeCluster) -> None:
@@ -203,24 +225,26 @@ def test_pending_restarts(cluster: FakeCluster, versions: dict[str, int], restar
 
 
 def test_warnings(active_cluster: FakeCluster) -> None:
-    assert active_cluster.run_json("status")["warnings"] == [
-        "node1 is in maintenance until `hacore node-maintenance disable node1`",
-        "node3 is being fenced: its services are recovered when its lock has expired",
-        "node4 is not online; if it is powered on, run `hacore doctor` there",
-        "the maintenance of node1 waits for proc:a to leave; see `hacore why waiting proc:a`",
-        "the maintenance of node1 waits for proc:b to leave; see `hacore why waiting proc:b`",
-        "proc:c is in error and not managed; fix the cause (`hacore why waiting proc:c`), "
-        "then run `hacore set proc:c --state disabled`",
-        "proc:d cannot be recovered: no allowed node is online; see `hacore why waiting proc:d`",
-        "proc:e waits for node3 to be fenced",
-        "proc:f is frozen until the LRM of node2 is active again",
-        "proc:g could not be started on node1; see `hacore logs proc:g` and `hacore why waiting proc:g`",
-        "proc:h is in error and could not be stopped; fix the cause (`hacore why waiting proc:h`), "
-        "then run `hacore set proc:h --state stopped`",
-        "proc:new has not been processed by a master yet",
+    report = active_cluster.run_json("status")
+    assert [(warning["code"], warning["subject"]) for warning in report["warning_details"]] == [
+        ("node_maintenance", "node1"),
+        ("node_fencing", "node3"),
+        ("node_offline", "node4"),
+        ("blocks_maintenance", "proc:a"),
+        ("blocks_maintenance", "proc:b"),
+        ("service_error", "proc:c"),
+        ("no_recovery_node", "proc:d"),
+        ("waits_for_fencing", "proc:e"),
+        ("service_frozen", "proc:f"),
+        ("service_problem", "proc:g"),
+        ("stop_failed", "proc:h"),
+        ("service_unprocessed", "proc:new"),
     ]
-    lines = active_cluster.run_ok("status").splitlines()
-    assert [line for line in lines if line.startswith("warning")] == lines[-12:]
+    texts = {warning["subject"]: warning["text"] for warning in report["warning_details"]}
+    assert "`hacore set proc:c --state disabled`" in texts["proc:c"]
+    assert "`hacore set proc:h --state stopped`" in texts["proc:h"]
+    assert report["warnings"] == list(texts.values())
+    assert active_cluster.run_ok("status").splitlines()[-12:] == [f"warning  {text}" for text in texts.values()]
 
 
 def test_active_master(active_cluster: FakeCluster) -> None:
@@ -229,8 +253,9 @@ def test_active_master(active_cluster: FakeCluster) -> None:
     assert report["outdated"] == []
 
 
+@pytest.mark.usefixtures("fast_master_watch")
 def test_dead_master_is_not_shown_as_active(busy_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hacore.local.cluster.call_cluster", lambda *_, **__: {"nodes": {}})
+    monkeypatch.setattr("hacore.api.local_control.call_cluster", lambda *_, **__: {"nodes": {}})
     busy_cluster.put(heartbeat_key("node2"), {"by": "crm", "at_s": time.time() - 3 * 3600})
     assert not busy_cluster.run_json("status")["master"]["active"]
     lines = [" ".join(line.split()) for line in busy_cluster.run_ok("status").splitlines()]
@@ -240,12 +265,20 @@ def test_dead_master_is_not_shown_as_active(busy_cluster: FakeCluster, monkeypat
     assert sum("no master" in line for line in lines) == 1
 
 
+@pytest.mark.usefixtures("fast_master_watch")
+def test_old_renewal_does_not_show_an_active_master(busy_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    reader = status_reader.StatusReader(busy_cluster.directory, busy_cluster.store)
+    assert not reader.read(with_power=False).master.active
+    busy_cluster.put(MANAGER_LOCK_KEY, Lock("node2", 7, 31, 7.51).to_document())
+    assert reader.read(with_power=False).master.active
+    busy_cluster.put(MANAGER_LOCK_KEY, Lock("node2", 7, 32, 7.51).to_document())
+    monkeypatch.setattr(status_reader, "MAX_WATCH_GAP_S", 1.0)
+    assert not reader.read(with_power=False).master.active
+
+
 def test_service_that_was_stopped_for_a_reboot(active_cluster: FakeCluster) -> None:
     active_cluster.put("lrm/node2", {"mode": "restart", "generation": 2, "results": {"6": "success"}})
-    assert (
-        "proc:f was stopped for a reboot of node2, and starts elsewhere if node2 does not return in time"
-        in active_cluster.run_json("status")["warnings"]
-    )
+    assert ("stopped_for_reboot", "proc:f") in read_warnings(active_cluster)
 
 
 @pytest.mark.parametrize(("age_s", "text"), [(0.4, "0 s"), (119, "119 s"), (7100, "118 min"), (1e6, "12 days")])
@@ -263,17 +296,18 @@ def test_disarmed_cluster(busy_cluster: FakeCluster) -> None:
     busy_cluster.put(STATUS, {**status, "disarm": {"mode": "ignore", "state": "disarming"}})
     report = busy_cluster.run_json("status")
     assert report["disarm"] == {"mode": "ignore", "state": "disarming"}
-    assert any(text.startswith("the cluster is disarming: no service is") for text in report["warnings"])
-    assert not any("frozen" in text for text in report["warnings"])
+    assert ("disarmed", "") in read_warnings(busy_cluster)
+    assert ("service_frozen", "proc:f") not in read_warnings(busy_cluster)
     assert "disarm  disarming, mode ignore" in busy_cluster.run_ok("status").splitlines()
 
 
+@pytest.mark.usefixtures("fast_master_watch")
 def test_local_cluster_power_states(busy_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     machines = {"node1": {"power": "on"}, "node2": {"power": "off"}, "node3": {"power": "off"}}
-    monkeypatch.setattr("hacore.local.cluster.call_cluster", lambda *_, **__: {"nodes": machines})
+    monkeypatch.setattr("hacore.api.local_control.call_cluster", lambda *_, **__: {"nodes": machines})
     report = busy_cluster.run_json("status")
     assert report["local_cluster"] == {"power": {"node1": "on", "node2": "off", "node3": "off"}}
-    assert not any("local cluster" in text for text in report["warnings"])
+    assert ("local_cluster_stopped", "") not in read_warnings(busy_cluster)
     assert "local   running, off: node2, node3" in busy_cluster.run_ok("status").splitlines()
 
 
@@ -318,27 +352,27 @@ def test_status_explains_rules_that_are_not_followed_and_delayed_returns(cluster
     cluster.put(RULES, {"home": home, "alone": alone})
     record = {"state": "started", "node": "node2", "request_id": "1", "running": True}
     status = {"nodes": dict.fromkeys(NODES, "online"), "services": {"proc:a": record}}
-    later = "proc:a returns to node1 when node1 has been online for a while, because it has failed recently"
+    later = ("return_delayed", "proc:a")
     cluster.put(STATUS, {**status, "failures": {"node1": {"": 1}}})
-    warnings = cluster.run_json("status")["warnings"]
+    warnings = read_warnings(cluster)
     assert later in warnings
-    assert "rule alone is not followed: it names one resource only; see `hacore rules check`" in warnings
+    assert ("rule_infeasible", "alone") in warnings
     cluster.put(STATUS, {**status, "failures": {"node3": {"": 1}}})
-    assert later not in cluster.run_json("status")["warnings"]
+    assert later not in read_warnings(cluster)
 
 
 def test_new_service_on_an_offline_node_is_explained(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {"proc:a": resource("node2")})
     record = {"state": "new", "node": "node2", "request_id": "1"}
     cluster.put(STATUS, {"nodes": {"node2": "unknown"}, "services": {"proc:a": record}})
-    assert any(line.startswith("proc:a waits for node2") for line in cluster.run_json("status")["warnings"])
+    assert ("waits_for_node", "proc:a") in read_warnings(cluster)
 
 
 def test_service_on_a_node_that_does_not_exist(cluster: FakeCluster) -> None:
     """As after a typing error in a document that was written by another tool."""
     cluster.put(STATUS, {"services": {"proc:a": {"state": "new", "node": "typo", "request_id": "1"}}})
     cluster.put(RESOURCES, {"proc:a": resource("typo")})
-    assert "proc:a is not started, because typo is not a node of this cluster" in cluster.run_ok("status")
+    assert ("no_such_node", "proc:a") in read_warnings(cluster)
 
 
 def test_timing_with_which_no_node_can_start(cluster: FakeCluster) -> None:

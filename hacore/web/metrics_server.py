@@ -10,12 +10,12 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from http import HTTPStatus
 
-import click
+from prometheus_client import generate_latest
+from prometheus_client.registry import Collector
 
-from hacore.linux.clock import now_s
+from hacore.web.cache import Cached
 
 ACCEPT_RETRY_S = 1.0
 CACHE_S = 5.0
@@ -26,13 +26,11 @@ REQUEST_TIMEOUT_S = 10.0
 
 
 class MetricsServer:
-    """Serves the text that ``read_metrics`` returns at ``/metrics``."""
+    """Serves the metrics at ``/metrics``. ``report`` gets the reason if they cannot be read."""
 
-    def __init__(self, read_metrics: Callable[[], str]) -> None:
-        self._read_metrics = read_metrics
-        self._reader = ThreadPoolExecutor(1)
-        self._text: str | None = None
-        self._expires_s = 0.0
+    def __init__(self, collector: Collector, report: Callable[[str], None]) -> None:
+        self._collector, self._report = collector, report
+        self._response = Cached(self._read_response, CACHE_S)
         self._connections: dict[asyncio.Task[None], None] = {}
         """The tasks that serve the open connections, the oldest first."""
 
@@ -65,26 +63,18 @@ class MetricsServer:
 
     async def _answer(self, request: bytes) -> bytes:
         if request.split(b" ")[:2] != [b"GET", b"/metrics"]:
-            return _format_response(HTTPStatus.NOT_FOUND, "see /metrics\n")
-        text = await asyncio.get_running_loop().run_in_executor(self._reader, self._current_metrics)
-        if text is None:
-            return _format_response(HTTPStatus.INTERNAL_SERVER_ERROR, "cannot read the metrics; see the log\n")
-        return _format_response(HTTPStatus.OK, text)
+            return _format_response(HTTPStatus.NOT_FOUND, b"see /metrics\n")
+        return await self._response.get()
 
-    def _current_metrics(self) -> str | None:
-        """Return the metrics; None if they cannot be read. A failure is kept as long as metrics are."""
-        if now_s() >= self._expires_s:
-            try:
-                self._text = self._read_metrics()
-            except Exception as problem:  # such as an invalid hacore.toml, which the operator may be editing
-                click.echo(f"hacore: {problem}", err=True)
-                self._text = None
-            self._expires_s = now_s() + CACHE_S
-        return self._text
+    def _read_response(self) -> bytes:
+        try:
+            return _format_response(HTTPStatus.OK, generate_latest(self._collector))
+        except Exception as problem:  # such as an invalid hacore.toml, which the operator may be editing
+            self._report(str(problem))
+            return _format_response(HTTPStatus.INTERNAL_SERVER_ERROR, b"cannot read the metrics; see the log\n")
 
 
-def _format_response(status: HTTPStatus, text: str) -> bytes:
-    body = text.encode()
+def _format_response(status: HTTPStatus, body: bytes) -> bytes:
     head = (
         f"HTTP/1.1 {status.value} {status.phrase}",
         "Content-Type: text/plain; version=0.0.4; charset=utf-8",

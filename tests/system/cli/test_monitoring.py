@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.cli.metrics import METRICS
+from hacore.api.metrics import METRICS
 from hacore.documents.schema import STATUS
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
 from tests.support.clusters.process_cluster import ROOT

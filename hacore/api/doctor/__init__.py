@@ -1,0 +1,1 @@
+"""The checks of ``hacore doctor``, by subject."""

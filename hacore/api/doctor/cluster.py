@@ -1,0 +1,244 @@
+"""Checks the cluster as this machine sees it: store, documents, other nodes, services and fence devices."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+from hacore.api.doctor.findings import Finding, fail, ok, warn
+from hacore.api.doctor.findings import FindingCode as Code
+from hacore.api.doctor.machine import (
+    check_clock_rate,
+    check_free_space,
+)
+from hacore.api.doctor.stores import (
+    check_corosync,
+    check_endpoints,
+    check_pmxcfs_group,
+)
+from hacore.api.local_control import LocalClusterError, read_power
+from hacore.api.peers import ask_peers
+from hacore.api.status import ClusterStatus
+from hacore.api.status_reader import StatusReader, timing_or_default
+from hacore.api.store_access import connect_store, describe_service, read_unchecked
+from hacore.cli.document import repair_command
+from hacore.cli.fencing import query_devices
+from hacore.config.directory import timing_of
+from hacore.config.machine import state_path
+from hacore.documents.reset_forecast import containment_of, describe_reset, explain_reset, forecast_reset
+from hacore.documents.schema import Settings, members_of, resources_of, settings_of
+from hacore.documents.validation import DocumentFilter
+from hacore.drivers.services import ServiceError, create_driver
+from hacore.drivers.services.effects.starters import check_machine
+from hacore.drivers.stores import Store, StoreError
+from hacore.linux.clock import now_s
+from hacore.manager.change_rules import explain_admissions
+from hacore.manager.registration import Registration, advise_refused_machine
+from hacore.protocol.requests import Snapshot, Unavailable
+from hacore.protocol.timing import Timing, TimingError
+from hacore.runtime.registration import identify_machine
+
+WRITE_PROBES = 5
+LATENCY_HEADROOM = 3.0
+"""An idle store that takes a third of call_timeout_s may exceed it under load."""
+FENCE_STATUS_TIMEOUT_S = 10.0
+
+
+def check_store(directory: Path, node: str) -> Iterator[Finding]:
+    try:
+        with connect_store(directory) as store:
+            unchecked = read_unchecked(store)
+            took_s = max(_measure_write_s(store, node) for _ in range(WRITE_PROBES))
+    except StoreError as problem:
+        fix = (
+            "make sure that a majority of its members is running; docs/etcd.md and docs/proxmox.md explain the message"
+        )
+        yield fail(Code.STORE_UNAVAILABLE, str(problem), fix)
+        yield from _check_peers(directory, None)
+        return
+    yield from check_endpoints(directory)
+    seen = DocumentFilter().apply(unchecked)
+    if not seen["members"].value:
+        yield fail(
+            Code.STORE_NO_CLUSTER,
+            "the store answers, but has no cluster",
+            "run once, on one node: hacore create --node ...",
+        )
+        return
+    if node in seen["members"].value:
+        yield ok("store", f"the store answers, and {node} is a node of its cluster")
+    else:
+        yield fail(
+            Code.STORE_NOT_MEMBER, f"{node} is not a node of the cluster in the store", "correct `node` in hacore.toml"
+        )
+    yield from _check_machine(directory, node, seen)
+    yield from _check_documents(directory, unchecked, took_s)
+    yield from _check_isolation(seen, node)
+    yield from _check_peers(directory, seen)
+    yield from _check_starters(directory, node, seen)
+    yield from _check_fencing(directory, settings_of(seen))
+
+
+def check_local_cluster(directory: Path) -> Iterator[Finding]:
+    yield ok("config", f"{directory} is a local cluster, with emulated watchdogs")
+    try:
+        with connect_store(directory) as store:
+            status, unchecked = StatusReader(directory, store).read(with_power=False), read_unchecked(store)
+            took_s = max(_measure_write_s(store, "local") for _ in range(WRITE_PROBES))
+    except StoreError as problem:
+        yield fail(Code.STORE_UNAVAILABLE, str(problem), f"check the disk and the permissions of {directory}")
+        return
+    yield ok("store", "the store answers")
+    yield from _check_documents(directory, unchecked, took_s)
+    seen = DocumentFilter().apply(unchecked)
+    offline_s = timing_or_default(seen).offline_s
+    yield from _check_local_nodes(directory, status, offline_s)
+    for node in members_of(seen):
+        yield from _check_isolation(seen, node)
+
+
+def _check_local_nodes(directory: Path, status: ClusterStatus, offline_s: float) -> Iterator[Finding]:
+    """Check the nodes and the master."""
+    try:
+        machines = read_power(directory)
+    except LocalClusterError:
+        yield fail(
+            Code.CLUSTER_STOPPED,
+            "the local cluster is not running, or does not answer",
+            f"hacore -C {directory} local up",
+        )
+        return
+    for node, power in machines.items():
+        age_s = status.nodes[node].last_seen_s if node in status.nodes else None
+        if power == "off":
+            yield warn(Code.NODE_OFF, f"{node} is off", f"hacore local power {node} on")
+        elif age_s is None or age_s > offline_s:
+            fix = (
+                f"unless it is booting: tail {state_path(directory, node)}/console.log; hacore local power {node} reset"
+            )
+            yield fail(Code.NODE_SILENT, f"{node} is on, but writes no heartbeat", fix)
+        else:
+            yield ok("node", f"{node} is on, and writes its heartbeat")
+        yield from check_free_space(directory, node)
+    if status.outdated:
+        yield fail(
+            Code.MASTER_INACTIVE, "no master is active", "wait for the election, or find the cause: hacore why waiting"
+        )
+    else:
+        yield ok("master", f"{status.master.node} is master" if status.master.active else "none is needed")
+
+
+def _check_machine(directory: Path, node: str, snapshot: Snapshot) -> Iterator[Finding]:
+    if reason := Registration(node, identify_machine(directory, node)).explain_refusal(snapshot):
+        yield fail(Code.MACHINE_REFUSED, reason, advise_refused_machine(node))
+
+
+def _check_documents(directory: Path, unchecked: Snapshot, took_s: float) -> Iterator[Finding]:
+    """Check the documents, and the timing in them. ``took_s``: the latency of a write."""
+    documents = DocumentFilter()
+    valid = documents.apply(unchecked)
+    for part in documents.invalid_parts:
+        yield fail(Code.DOCUMENT_INVALID, str(part), repair_command(unchecked, part))
+    for sid, problem in sorted(explain_admissions(valid, describe_service).items()):
+        yield fail(Code.CONFLICT_NOT_ADMITTED, problem, f"check its configuration: hacore config {sid}")
+    try:
+        timing = timing_of(settings_of(valid))
+    except TimingError as problem:
+        yield fail(Code.TIMING_INVALID, str(problem), "restore the default: hacore settings set timing.NAME=")
+    else:
+        yield ok("timing", f"safe; a failover takes at most {timing.failover_with_master_s:.1f} s")
+        yield _check_latency(took_s, timing)
+        yield from check_corosync(directory)
+        yield from check_pmxcfs_group(directory)
+        yield from check_clock_rate(timing)
+
+
+def _measure_write_s(store: Store, node: str) -> float:
+    """Measure the latency of a write, such as the renewal of a lock. Raises StoreError."""
+    key, begin_s = f"doctor/{node}", now_s()
+    for value in ("latency probe", None):
+        if isinstance(answer := store.transact({}, {key: value}), Unavailable):
+            raise StoreError(f"the store refused a write: {answer.reason}")
+    return (now_s() - begin_s) / 2
+
+
+def _check_latency(took_s: float, timing: Timing) -> Finding:
+    text = (
+        f"the slowest of {WRITE_PROBES} writes took {took_s * 1000:.0f} ms; call_timeout_s is {timing.call_timeout_s:g}"
+    )
+    if took_s >= timing.call_timeout_s:
+        fix = "use a faster network or disk, or raise the limit: hacore settings set timing.call_timeout_s=..."
+        return fail(Code.LATENCY_TOO_HIGH, text, fix)
+    if took_s * LATENCY_HEADROOM >= timing.call_timeout_s:
+        return warn(
+            Code.LATENCY_LITTLE_HEADROOM,
+            text,
+            "too little headroom under load; see hacore timing --set call_timeout_s=...",
+        )
+    return ok("latency", text)
+
+
+def _check_isolation(snapshot: Snapshot, node: str) -> Iterator[Finding]:
+    """Report whether the node is reset if it is isolated, as its LRM has found."""
+    forecast, report = forecast_reset(snapshot, node), containment_of(snapshot, node)
+    if report and report.storage:
+        yield ok("isolation", f"{node} has storage that is not known to be local: {', '.join(report.storage)}")
+    for sid, reason in forecast.reasons.items():
+        fix = 'nothing, if that is acceptable; see "When a node is reset" in docs/outages.md'
+        if report and reason == explain_reset(sid, "", report.storage):
+            fix = f"nothing, unless it uses no shared storage: hacore set {sid} --no-shared-storage"
+        yield warn(Code.ISOLATION_RESETS, f"{node} {describe_reset(reason)}", fix)
+    if not forecast.reasons:
+        yield ok("isolation", f"{node} {forecast.describe()[0]}")
+
+
+def _check_peers(directory: Path, snapshot: Snapshot | None) -> Iterator[Finding]:
+    """Check that this machine reaches every CRM: without one that is online, its lease cannot be extended."""
+    peers = ask_peers(directory, snapshot)
+    effect = "while it is online, an outage of the store stops the services here"
+    for node, peer in peers.items():
+        if peer.addresses:
+            yield ok("peers", f"{node} answers on UDP port {peer.port} of {', '.join(peer.addresses)}")
+        else:
+            fix = f"on {node}: systemctl status hacore; allow UDP port {peer.port} and its replies between all nodes"
+            yield warn(Code.PEERS_UNREACHABLE, f"{node} does not answer on UDP port {peer.port}; {effect}", fix)
+    for node in members_of(snapshot) if snapshot and peers else ():
+        if node not in peers:
+            yield warn(
+                Code.PEERS_NO_ADDRESS,
+                f"{node} has published no address; {effect}",
+                f"start or upgrade hacore on {node}",
+            )
+
+
+def _check_starters(directory: Path, node: str, snapshot: Snapshot) -> Iterator[Finding]:
+    """Search for anything else that would start a service here, so that it could run twice."""
+    refusals: list[str] = []
+    for sid, resource in resources_of(snapshot).items():
+        try:
+            search = create_driver(sid, state_path(directory, node), node).check_starters(sid, resource.config)
+        except ServiceError as problem:
+            yield fail(Code.SERVICE_UNCHECKED, str(problem), f"fix that on this node, or run `hacore set {sid}`")
+            continue
+        if search.found:
+            refusals += search.found
+            yield fail(Code.SERVICE_OTHER_STARTER, search.explain(sid), "do that on every node")
+        elif search.checked:
+            yield ok("service", f"{sid}: no other starter in {', '.join(search.checked)}; nothing else was checked")
+    for starter in check_machine().found:
+        if not any(starter in refusal for refusal in refusals):
+            yield warn(
+                Code.AUTOSTART_FOUND, starter, "do that if it belongs to a service of hacore, which could run twice"
+            )
+
+
+def _check_fencing(directory: Path, settings: Settings) -> Iterator[Finding]:
+    """Check all fence devices: each node can become master, and must then reach them."""
+    for node in sorted(settings.fencing):
+        with connect_store(directory) as store:
+            seen = query_devices(store, node, FENCE_STATUS_TIMEOUT_S)
+        for device in seen:
+            if device["problem"]:
+                yield fail(Code.FENCING_DEVICE_FAILED, f"{node}: {device['problem']}", f"hacore fencing test {node}")
+            else:
+                yield ok("fencing", f"{node}: {device['agent']} reports {device['state']}")

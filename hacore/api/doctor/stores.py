@@ -1,0 +1,162 @@
+"""Checks what is particular to etcd and to pmxcfs. For other stores, each check yields nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from hacore.api.doctor.findings import Finding, fail, ok, unless_accepted, warn
+from hacore.api.doctor.findings import FindingCode as Code
+from hacore.api.store_access import connect_store
+from hacore.config.corosync import NETWORK_OUTAGE_S, CorosyncError, read_timeouts
+from hacore.config.directory import OPERATOR_TIMEOUT_S, read_settings, timing_of
+from hacore.config.machine import load_config
+from hacore.config.store_backends import MAKE_TIMEOUT_S, EtcdBackend, PmxcfsBackend
+from hacore.documents.schema import Settings
+from hacore.drivers.stores import StoreError
+from hacore.drivers.stores.etcd import EtcdStore, find_version_risk
+from hacore.drivers.stores.etcd_space import MemberSpace
+from hacore.drivers.stores.pmxcfs import PmxcfsStore
+from hacore.drivers.stores.tls_files import read_expiry_s
+from hacore.linux.clock import time_of_day_s
+from hacore.protocol.requests import Unavailable
+from hacore.protocol.timing import TimingError
+
+EXPIRY_WARNING_DAYS = 60
+MAKE_ROOM_ADVICE = 'compact and defragment etcd, or raise its quota: see "Quota and compaction" in docs/etcd.md'
+
+
+def check_encryption(directory: Path) -> Iterator[Finding]:
+    """Check how hacore connects to etcd, where every writer is root on all nodes."""
+    config = load_config(directory)
+    store = config.store
+    if not isinstance(store, EtcdBackend):
+        return
+    advice = "docs/deploy.md shows how; or accept the risk at the top of hacore.toml: accepted_risks"
+    if not store.ca:
+        text = "etcd is used without TLS, so passwords and commands cross the network in plain text"
+        found = fail(Code.ETCD_PLAIN_HTTP, text, f'set up TLS: {advice} = ["plain-http"]')
+        yield unless_accepted("plain-http", config, found)
+    if not store.user:
+        text = "etcd is used without a user, so every program that reaches it can run commands as root on all nodes"
+        found = fail(Code.ETCD_NO_AUTHENTICATION, text, f'set up users: {advice} = ["no-authentication"]')
+        yield unless_accepted("no-authentication", config, found)
+    if store.cert:
+        renew = "on the machine that made it: hacore init --tls --rotate certificates"
+        try:
+            expiry_s = read_expiry_s(*(directory / name for name in (store.ca, store.cert, store.key)))
+        except StoreError as problem:
+            yield fail(Code.CERTIFICATE_INVALID, str(problem), f"renew it, {renew}")
+            return
+        left_days = (expiry_s - time_of_day_s()) / 86400
+        text = f"{directory / store.cert} expires in {left_days:.0f} days"
+        few = left_days < EXPIRY_WARNING_DAYS
+        yield warn(Code.CERTIFICATE_EXPIRING, text, f"renew it, {renew}") if few else ok("certificate", text)
+
+
+def check_endpoints(directory: Path) -> Iterator[Finding]:
+    """Check each etcd member separately: the store answers as long as a majority does."""
+    engine = load_config(directory).store
+    for url in engine.endpoints if isinstance(engine, EtcdBackend) else ():
+        with closing(replace(engine, endpoints=(url,)).open(directory, OPERATOR_TIMEOUT_S)) as store:
+            if isinstance(answer := store.read(("members",)), Unavailable):
+                fix = "fix this etcd member: losing one more may cost you the quorum (systemctl status etcd)"
+                yield warn(Code.ETCD_MEMBER_DOWN, answer.reason, fix)
+            elif isinstance(store, EtcdStore) and (risk := find_version_risk(store.version())):
+                yield fail(
+                    Code.ETCD_UNSAFE_VERSION, f"{url}: {risk}", "upgrade this member: docs/etcd.md has the versions"
+                )
+
+
+def check_etcd_space(directory: Path) -> Iterator[Finding]:
+    """Check etcd's quota and compaction, also if the store has failed its check: the quota may be the reason."""
+    try:
+        with connect_store(directory) as store:
+            if not isinstance(store, EtcdStore):
+                return
+            space = store.read_space()
+    except StoreError:  # reported by the check of the store
+        return
+    if space.has_alarm:
+        text = "etcd has raised the alarm NOSPACE, and rejects writes"
+        yield fail(Code.QUOTA_EXCEEDED, text, f"{MAKE_ROOM_ADVICE}; then run: etcdctl --user root alarm disarm")
+    for problem in space.problems.values():
+        yield warn(
+            Code.QUOTA_UNCHECKED, f"not checked: {problem}", "compare size and quota yourself: etcdctl endpoint status"
+        )
+    for url, member in space.members.items():
+        quota = f"its quota of {member.quota_bytes / 2**20:.0f} MiB" if member.quota_bytes else "unlimited space"
+        text = f"{url} uses {member.size_bytes / 2**20:.1f} MiB of {quota}"
+        yield warn(Code.QUOTA_NEAR, text, MAKE_ROOM_ADVICE) if member.is_near_quota() else ok("quota", text)
+    if space.members:
+        yield _check_compaction(max(space.members.values(), key=lambda member: member.history_revisions))
+
+
+def _check_compaction(member: MemberSpace) -> Finding:
+    text = f"etcd keeps {member.history_revisions} revisions"
+    if member.is_compaction_overdue():
+        fix = "set ETCD_AUTO_COMPACTION_MODE=periodic and ETCD_AUTO_COMPACTION_RETENTION=10m on all members"
+        return warn(
+            Code.COMPACTION_OFF, f"{text}, so compaction seems to be off", f"{fix}; restart one member at a time"
+        )
+    return ok("compaction", text if member.compacted_revision else f"{text}, too few to show whether compaction is on")
+
+
+def check_corosync(directory: Path, planned: Settings | None = None, *, is_new: bool = False) -> Iterator[Finding]:
+    """On pmxcfs, check the timing against corosync's timeouts: that in the store, or that of ``planned`` settings."""
+    if not isinstance(load_config(directory).store, PmxcfsBackend):
+        return
+    try:
+        timeouts, settings = read_timeouts(), planned or read_settings(directory)
+        timing = timing_of(settings)
+    except (CorosyncError, StoreError, TimingError) as problem:
+        yield warn(
+            Code.COROSYNC_UNCHECKED, f"the timing is unchecked: {problem}", "run `pvecm status`, then `hacore doctor`"
+        )
+        return
+    overrides = [name for name in ("watchdog_s", "lock_ttl_s") if settings.timing.get(name)]
+    if is_new:
+        fix = f"run `hacore create` without setting {' or '.join(['election_s', *overrides])}"
+    else:
+        defaults = "".join(f" timing.{name}=" for name in overrides)
+        fix = f"run `hacore settings set timing.election_s={timeouts.election_s(timing.round_s):g}{defaults}`"
+    text = f"with corosync's timeouts (token {timeouts.token_s:g} s, consensus {timeouts.consensus_s:g} s)"
+    outage_s = round(timeouts.tolerated_outage_s(timing), 1)  # watchdog_s is rounded, too
+    if outage_s < 0:
+        yield fail(Code.COROSYNC_TOO_SLOW, f"{text}, the loss of one node may kill the services of all others", fix)
+    elif outage_s < NETWORK_OUTAGE_S:
+        yield warn(
+            Code.COROSYNC_LITTLE_HEADROOM, f"{text}, services survive a network outage of only {int(outage_s)} s", fix
+        )
+    else:
+        yield ok("corosync", f"{text}, services survive a network outage of {int(outage_s)} s")
+
+
+def check_pmxcfs_group(directory: Path) -> Iterator[Finding]:
+    """On pmxcfs, check that the store keeps its majority if any one node is lost."""
+    backend = load_config(directory).store
+    if not isinstance(backend, PmxcfsBackend):
+        return
+    try:
+        group = PmxcfsStore.read_group(Path(backend.path), MAKE_TIMEOUT_S)
+    except StoreError as problem:
+        yield fail(Code.PMXCFS_UNCHECKED, str(problem), "run `hacore doctor` again")
+        return
+    text = f"pmxcfs runs on {len(group.pids)} of {len(group.votes)} nodes"
+    if needed := [node for node in group.pids if not group.is_majority(group.pids.keys() - {node})]:
+        text += f"; the loss of {' or '.join(needed)} would stop the store and all services"
+    if group.absent:
+        yield warn(
+            Code.PMXCFS_MEMBER_DOWN, text, f"run `systemctl status pve-cluster corosync` on {', '.join(group.absent)}"
+        )
+    elif needed:
+        yield warn(
+            Code.PMXCFS_NO_REDUNDANCY,
+            text,
+            "add a node with `pvecm add`, or use etcd; a QDevice and two_node do not count",
+        )
+    else:
+        yield ok("pmxcfs", f"{text}, and keeps its majority without any one of them")

@@ -1,0 +1,67 @@
+"""Read-only access for programs that observe a cluster for a long time."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
+
+from hacore.api.status import ClusterStatus
+from hacore.api.status_reader import StatusReader
+from hacore.api.store_access import connect_store, read_unchecked
+from hacore.config.directory import OPERATOR_TIMEOUT_S
+from hacore.config.machine import load_config
+from hacore.config.store_backends import EtcdBackend
+from hacore.documents.schema import Settings, settings_of
+from hacore.documents.validation import DocumentFilter
+from hacore.drivers.stores import Store, StoreError
+from hacore.drivers.stores.etcd import EtcdStore
+from hacore.drivers.stores.etcd_space import SpaceReport
+
+
+class Monitor:
+    """Reads a cluster as etcd's user for metrics, if there is one. Use it from one thread.
+
+    The connection is opened on first use and kept, because a new one costs etcd a login. Reads raise ConfigError and
+    StoreError; the next read then loads hacore.toml again, which may have been corrected.
+    """
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self._exits = ExitStack()
+        self._connection: tuple[Store, StatusReader] | None = None
+
+    def status(self, *, with_power: bool = True) -> ClusterStatus:
+        """Return the same as ``Cluster.status``. Without ``with_power``, a local cluster is treated like a real one."""
+        with self._connect() as (_, reader):
+            return reader.read(with_power=with_power)
+
+    def settings(self) -> Settings:
+        """Return the cluster's settings, without their invalid parts."""
+        with self._connect() as (store, _):
+            return settings_of(DocumentFilter().apply(read_unchecked(store)))
+
+    def etcd_space(self) -> SpaceReport | None:
+        """Return the size and quota of etcd's members; None for other stores."""
+        with self._connect() as (store, _):
+            return store.read_space() if isinstance(store, EtcdStore) else None
+
+    def close(self) -> None:
+        self._connection = None
+        self._exits.close()
+
+    @contextmanager
+    def _connect(self) -> Iterator[tuple[Store, StatusReader]]:
+        if self._connection is None:
+            backend = load_config(self.directory).store
+            store = self._exits.enter_context(
+                closing(backend.for_metrics().open(self.directory, OPERATOR_TIMEOUT_S))
+                if isinstance(backend, EtcdBackend)
+                else connect_store(self.directory)
+            )
+            self._connection = store, StatusReader(self.directory, store)
+        try:
+            yield self._connection
+        except StoreError:
+            self.close()
+            raise

@@ -1,0 +1,243 @@
+"""Builds the status from the documents in the store."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Literal
+
+from hacore.api.local_control import ClusterNotRunningError, LocalClusterError, read_power
+from hacore.api.peers import ask_peers
+from hacore.api.status import (
+    ClusterStatus,
+    InvalidDocument,
+    LocalPower,
+    LrmMode,
+    MasterStatus,
+    MemberStatus,
+    NodeLock,
+    NodeStatus,
+    SecondCopy,
+    ServiceStatus,
+    StatusWarning,
+    WarningCode,
+)
+from hacore.api.status_warnings import find_lease_warnings, find_warnings
+from hacore.api.store_access import describe_service, read_unchecked
+from hacore.cli.document import repair_command
+from hacore.config.directory import timing_of
+from hacore.config.machine import load_config
+from hacore.config.store_backends import SqliteBackend
+from hacore.documents.presence_reports import describe_failed_check, reports_on_new_service
+from hacore.documents.rules import compile_rules, rules_of
+from hacore.documents.schema import (
+    SETTINGS,
+    Resource,
+    ServiceRecord,
+    Status,
+    commands_of,
+    copies_of,
+    lrm_key,
+    lrm_of,
+    member_key,
+    members_of,
+    resources_of,
+    settings_of,
+    started_version,
+    status_of,
+)
+from hacore.documents.service_problems import describe_problem, find_last_reason, find_problem
+from hacore.documents.validation import DocumentFilter
+from hacore.drivers.stores import Store
+from hacore.linux.clock import now_s, time_of_day_s
+from hacore.manager.change_rules import explain_admissions
+from hacore.manager.dry_run import find_delayed_returns
+from hacore.manager.registration import find_refused_machines
+from hacore.manager.start_order import describe_waits
+from hacore.manager.timing_change import TimingChange
+from hacore.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock, agent_lock_key, heartbeat_key
+from hacore.protocol.requests import Snapshot
+from hacore.protocol.timing import Timing, TimingError
+
+POLL_INTERVAL_S = 0.1
+MAX_WATCH_GAP_S = 3.0
+"""After a longer time without reads, a changed manager lock does not show that the master is still active."""
+
+
+class StatusReader:
+    """Reads the status. The owner of the manager lock may be dead, so the reader observes the lock's renewals."""
+
+    def __init__(self, directory: Path, store: Store) -> None:
+        self._directory, self._store = directory, store
+        self._tracker, self._documents = ChangeTracker(), DocumentFilter()
+        self._read_s = 0.0
+
+    def read(self, *, with_power: bool = True) -> ClusterStatus:
+        """Return the status. Without ``with_power``, a local cluster is treated like a real one. Raises StoreError."""
+        local = self._read_power() if with_power else LocalPower({})
+        snapshot, has_master = self._watch_master() if local else (read_unchecked(self._store), False)
+        status = build_status(snapshot, local, has_master=has_master)
+        # Pings may take time, so they are sent only if a node may hold its lock without renewing it.
+        holders = [name for name, node in status.nodes.items() if node.lock.owner == name]
+        silent = [name for name in holders if not has_master or status.nodes[name].state == "unknown"]
+        if local and silent:
+            status.warnings.extend(find_lease_warnings(ask_peers(self._directory, snapshot), silent))
+        return status
+
+    def _read_power(self) -> LocalPower | None:
+        try:
+            return LocalPower(read_power(self._directory, timeout_s=1.0))
+        except ClusterNotRunningError:
+            return None if isinstance(load_config(self._directory).store, SqliteBackend) else LocalPower({})
+        except LocalClusterError:
+            return LocalPower({})
+
+    def _watch_master(self) -> tuple[Snapshot, bool]:
+        """Return all documents, and whether a master is active. Waits for a renewal, at most for ``offline_s``."""
+        if now_s() - self._read_s > MAX_WATCH_GAP_S:
+            self._tracker = ChangeTracker()
+        while True:
+            snapshot, self._read_s = read_unchecked(self._store), now_s()
+            self._tracker.observe(snapshot, (MANAGER_LOCK_KEY,), self._read_s)
+            limit_s = timing_or_default(self._documents.apply(snapshot)).offline_s
+            if not Lock.from_document(snapshot[MANAGER_LOCK_KEY]).owner:
+                return snapshot, False
+            if self._tracker.has_changed_within(MANAGER_LOCK_KEY, limit_s, self._read_s):
+                return snapshot, True
+            if self._tracker.unchanged_s(MANAGER_LOCK_KEY, self._read_s) >= limit_s:
+                return snapshot, False
+            time.sleep(POLL_INTERVAL_S)
+
+
+def timing_or_default(snapshot: Snapshot) -> Timing:
+    """Return the cluster's timing, or the default if it is invalid: its state must be shown all the same."""
+    try:
+        return timing_of(settings_of(snapshot))
+    except TimingError:
+        return Timing()
+
+
+def build_status(unchecked: Snapshot, local: LocalPower | None, *, has_master: bool) -> ClusterStatus:
+    """Return the status for documents that may have invalid parts."""
+    documents = DocumentFilter()
+    snapshot = documents.apply(unchecked)
+    manager, lock = status_of(snapshot), Lock.from_document(snapshot[MANAGER_LOCK_KEY])
+    members, master_age_s = members_of(snapshot), _heartbeat_age_s(snapshot, lock.owner or manager.master)
+    invalid = [
+        InvalidDocument(part.key, part.path, part.reason, part.blocks, repair_command(unchecked, part))
+        for part in documents.invalid_parts
+    ]
+    status = ClusterStatus(
+        revision=snapshot.revision,
+        local_cluster=local,
+        master=MasterStatus(lock.owner or None, has_master, lock.token, lock.renewals, master_age_s),
+        nodes={node: _build_node(snapshot, manager, node) for node in sorted({*members, *manager.nodes})},
+        services=_build_services(snapshot, manager),
+        second_copies=[
+            SecondCopy(sid, node, copy.may_run, copy.problem, copy.state, copy.at_s, copy.count)
+            for node in sorted(members)
+            for sid, copy in copies_of(snapshot, node).items()
+        ],
+        commands=commands_of(snapshot).queue,
+        refusals=manager.refusals,
+        disarm=manager.disarm,
+        infeasible_rules=dict(compile_rules(rules_of(snapshot), members).infeasible),
+        invalid=[*invalid, *_find_invalid_timing(snapshot)],
+    )
+    status.warnings.extend(find_warnings(status))
+    with suppress(TimingError):  # reported as an invalid document
+        if text := TimingChange(snapshot).describe():
+            status.warnings.append(StatusWarning(WarningCode.TIMING_CHANGE, "", text))
+    return status
+
+
+def _find_invalid_timing(snapshot: Snapshot) -> Iterator[InvalidDocument]:
+    """Yield why the timing cannot be used, if so. Daemons read it when they start."""
+    try:
+        timing_of(settings_of(snapshot))
+    except TimingError as problem:
+        reason = f"{problem}; no node can start"
+        yield InvalidDocument(SETTINGS, ("timing",), reason, blocks=False, repair="hacore settings set timing.NAME=")
+
+
+def _heartbeat_age_s(snapshot: Snapshot, node: str) -> float | None:
+    """Return how long ago the node wrote its heartbeat, by its own time of day; None if that is unknown."""
+    heartbeat = snapshot[heartbeat_key(node)].value
+    at_s = heartbeat.get("at_s") if isinstance(heartbeat, dict) else None
+    return round(max(0.0, time_of_day_s() - at_s), 1) if isinstance(at_s, int | float) else None
+
+
+def _build_node(snapshot: Snapshot, manager: Status, node: str) -> NodeStatus:
+    lrm, lock = lrm_of(snapshot, node), Lock.from_document(snapshot[agent_lock_key(node)])
+    return NodeStatus(
+        state=manager.nodes.get(node),
+        member=node in members_of(snapshot),
+        maintenance_requested=node in manager.maintenance,
+        lrm=LrmMode(lrm.mode or None, lrm.generation) if snapshot[lrm_key(node)].revision else None,
+        lock=NodeLock(lock.owner or None, lock.token),
+        heartbeat=snapshot[heartbeat_key(node)].revision,
+        last_seen_s=_heartbeat_age_s(snapshot, node),
+        refused_machines=find_refused_machines(snapshot, node, time_of_day_s()),
+    )
+
+
+def _build_services(snapshot: Snapshot, manager: Status) -> dict[str, ServiceStatus]:
+    """Combine the configuration of each service with the master's record of it; either may be missing."""
+    resources, returns, waits = resources_of(snapshot), find_delayed_returns(snapshot), describe_waits(snapshot)
+    conflicts, timing = explain_admissions(snapshot, describe_service), timing_or_default(snapshot)
+    exits = sum((Counter(lrm_of(snapshot, node).exits) for node in manager.nodes), Counter[str]())
+    services = {}
+    for sid in sorted({*resources, *manager.services}):
+        resource = resources.get(sid)
+        record = manager.services.get(sid) or ServiceRecord(state="", node=resources[sid].node, request_id="")
+        members = resource.member_ids() if resource else ()
+        services[sid] = ServiceStatus(
+            state=record.state or None,
+            node=record.node,
+            target=record.target or None,
+            requested=resource.state if resource else None,
+            running=record.running,
+            followed=record.followed,
+            restart=_pending_restart(snapshot, sid, resource, record),
+            failed_nodes=record.failed_nodes,
+            failed_cycles=record.failed_cycles,
+            problem=_describe_problem(snapshot, manager, sid, record, timing),
+            last_failure=find_last_reason(snapshot, sid, record.node) or None,
+            exits=exits[sid],
+            members=[MemberStatus(member, exits[member_key(sid, member)]) for member in members],
+            maintenance_node=record.maintenance_node or None,
+            request_id=record.request_id or None,
+            outcome=lrm_of(snapshot, record.node).results.get(record.request_id),
+            comment=resource.comment if resource else "",
+            returns_to=returns.get(sid),
+            start_order=waits.get(sid),
+            conflict=conflicts.get(sid),
+            found=reports_on_new_service(snapshot, manager, sid),
+        )
+    return services
+
+
+def _describe_problem(
+    snapshot: Snapshot, manager: Status, sid: str, record: ServiceRecord, timing: Timing
+) -> str | None:
+    if record.state == "new":
+        return describe_failed_check(snapshot, manager, sid, record) or None
+    problem = find_problem(snapshot, manager, record, sid, timing)
+    if problem:
+        return describe_problem(sid, problem, record, time_of_day_s())
+    return f"{sid} could not be started on {', '.join(record.failed_nodes)}" if record.failed_nodes else None
+
+
+def _pending_restart(
+    snapshot: Snapshot, sid: str, resource: Resource | None, record: ServiceRecord
+) -> Literal["needed", "requested"] | None:
+    """Return "requested" or "needed" if the service runs with an older version of its configuration."""
+    if resource is None or not record.running:
+        return None
+    started = started_version(snapshot, sid, record.node)
+    if started < resource.restart_version:
+        return "requested"
+    return "needed" if started < resource.version else None

@@ -1,0 +1,190 @@
+"""Finds the conditions in a status that may need an operator's attention."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from typing import TypeAlias
+
+from hacore.api.peers import PeerStatus
+from hacore.api.status import ClusterStatus, NodeStatus, SecondCopy, ServiceStatus, StatusWarning
+from hacore.api.status import WarningCode as Code
+from hacore.documents.presence_reports import describe_obstacle
+from hacore.documents.schema import UNREADABLE
+from hacore.linux.clock import time_of_day_s
+from hacore.manager.registration import advise_refused_machine
+
+COPY_WARNING_S = 86400.0
+"""For how long a second copy that has ended is still a warning: its starter remains, and it may have done damage."""
+OFFLINE_STATES = frozenset({"unknown", "gone"})
+
+Conditions: TypeAlias = Iterator[tuple[Code, str]]
+"""The codes and texts of the warnings about one subject."""
+
+
+def find_warnings(status: ClusterStatus) -> Iterator[StatusWarning]:
+    """Yield the warnings, beginning with the reason why the status is outdated."""
+    needs_master = bool(status.services or status.commands or status.disarm)
+    yield from _about("", _outdated_warnings(status, needs_master=needs_master))
+    for copy in status.second_copies:
+        yield from _about(copy.service, _copy_warnings(copy))
+    for part in status.invalid:
+        place = " ".join(map(str, (part.document, *part.path)))
+        effect = "; until it is repaired, nothing is started, stopped or recovered" if part.blocks else ""
+        text = f"invalid: {place}: {part.reason}{effect}; run `{part.repair}`"
+        yield StatusWarning(Code.INVALID_DOCUMENT, part.document, text)
+    if status.master.node is None and not needs_master:
+        yield StatusWarning(Code.NO_MASTER_NEEDED, "", "no master is elected; none is needed without services")
+    if status.disarm:
+        text = f"the cluster is {status.disarm.state}: no service is started, stopped or recovered until `hacore arm`"
+        yield StatusWarning(Code.DISARMED, "", text)
+    for name, node in status.nodes.items():
+        yield from _about(name, _node_warnings(name, node))
+    for rule, reasons in status.infeasible_rules.items():
+        text = f"rule {rule} is not followed: {reasons[0]}; see `hacore rules check`"
+        yield StatusWarning(Code.RULE_INFEASIBLE, rule, text)
+    for sid, service in status.services.items():
+        yield from _about(sid, _service_warnings(sid, service, status))
+        yield from _about(sid, _departure_warnings(sid, service, status))
+
+
+def find_lease_warnings(peers: Mapping[str, PeerStatus], silent_nodes: Collection[str]) -> Iterator[StatusWarning]:
+    """Yield a warning per node that depends on its peers, or should: ``silent_nodes`` may not renew their locks."""
+    if not any(peer.extended_by for peer in peers.values()):
+        return
+    for node, peer in peers.items():
+        if peer.extended_by:
+            text = f"{node} cannot renew its lock; {', '.join(peer.extended_by)} extend its lease"
+            yield StatusWarning(Code.LEASE_EXTENDED, node, text)
+        elif node in silent_nodes:
+            text = f"the lease of {node} is not extended, so its services may be down; see `hacore why outage {node}`"
+            yield StatusWarning(Code.LEASE_NOT_EXTENDED, node, text)
+    text = "an extended lease needs every node that was online, so do not stop any; check the store: `hacore doctor`"
+    yield StatusWarning(Code.ALL_NODES_NEEDED, "", text)
+
+
+def format_age(age_s: float) -> str:
+    """Return a duration in its largest unit: "90 s", "5 min", "3 h" or "4 days"."""
+    for unit, unit_s in {"days": 86400, "h": 3600, "min": 60}.items():
+        if age_s >= 2 * unit_s:
+            return f"{age_s / unit_s:.0f} {unit}"
+    return f"{age_s:.0f} s"
+
+
+def _about(subject: str, conditions: Conditions) -> Iterator[StatusWarning]:
+    return (StatusWarning(code, subject, text) for code, text in conditions)
+
+
+def _outdated_warnings(status: ClusterStatus, *, needs_master: bool) -> Conditions:
+    if status.local_cluster is None:
+        text = "the local cluster is not running, so this is the last known state; run `hacore local up`"
+        yield Code.LOCAL_CLUSTER_STOPPED, text
+    elif needs_master and not status.master.active:
+        age = "" if status.master.last_seen_s is None else f", {format_age(status.master.last_seen_s)} old"
+        effect = "no services are recovered and no commands processed; run `hacore doctor` on the nodes"
+        yield Code.NO_ACTIVE_MASTER, f"no master is active: this is the last known state{age}; {effect}"
+
+
+def _node_warnings(name: str, node: NodeStatus) -> Conditions:
+    for machine in node.refused_machines:
+        text = f"another machine has tried to run as {name}, and was refused: {machine}"
+        yield Code.MACHINE_REFUSED, f"{text}; {advise_refused_machine(name)}"
+    if node.state == "fence":
+        yield Code.NODE_FENCING, f"{name} is being fenced: its services are recovered when its lock has expired"
+    elif node.state in OFFLINE_STATES:
+        yield Code.NODE_OFFLINE, f"{name} is not online; if it is powered on, run `hacore doctor` there"
+    elif node.state == "maintenance" or node.maintenance_requested:
+        yield Code.NODE_MAINTENANCE, f"{name} is in maintenance until `hacore node-maintenance disable {name}`"
+
+
+def _copy_warnings(copy: SecondCopy) -> Conditions:
+    node, age_s = copy.node, max(0.0, time_of_day_s() - copy.at_s)
+    subject = f"a second copy of {copy.service}"
+    if copy.state == "stuck":
+        reason = copy.problem or "the stop was interrupted"
+        text = f"{subject} runs on {node} and CANNOT BE STOPPED: {reason}; stop it there now, or power {node} off"
+        yield Code.SECOND_COPY_STUCK, text
+    elif copy.may_run:
+        yield Code.SECOND_COPY_RUNNING, f"{subject} runs on {node}, and is being stopped"
+    elif age_s < COPY_WARNING_S:
+        end = f"was stopped on {node}" if copy.state == "stopped" else f"ran on {node} until"
+        text = f"{subject} {end} {format_age(age_s)} ago; check its data, and run `hacore doctor` there for its starter"
+        yield Code.SECOND_COPY_ENDED, text
+
+
+def _service_warnings(sid: str, service: ServiceStatus, status: ClusterStatus) -> Conditions:
+    node, state = service.node, service.state
+    is_away = node not in status.nodes or status.nodes[node].state in OFFLINE_STATES
+    if service.conflict:
+        yield Code.SERVICE_CONFLICT, service.conflict
+    if state == "error":
+        yield from _error_warnings(sid, service)
+    elif state == UNREADABLE:
+        yield Code.SERVICE_UNREADABLE, f"{sid} is left alone, because its configuration or record is invalid"
+    elif state == "fence":
+        yield Code.WAITS_FOR_FENCING, f"{sid} waits for {node} to be fenced"
+    elif state == "recovery":
+        text = f"{sid} cannot be recovered: no allowed node is online; see `hacore why waiting {sid}`"
+        yield Code.NO_RECOVERY_NODE, text
+    elif state == "freeze" and service.outcome == "success":
+        text = f"{sid} was stopped for a reboot of {node}, and starts elsewhere if {node} does not return in time"
+        yield Code.STOPPED_FOR_REBOOT, text
+    elif state == "freeze" and status.disarm is None:
+        unless = f"; if {node} is powered off, run `hacore fencing confirm {node}`" if is_away else ""
+        yield Code.SERVICE_FROZEN, f"{sid} is frozen until the LRM of {node} is active again{unless}"
+    elif state is None and service.requested != "ignored" and not service.conflict:
+        yield Code.SERVICE_UNPROCESSED, f"{sid} has not been processed by a master yet"
+    elif state == "new" and node not in status.nodes:
+        text = (
+            f"{sid} is not started, because {node or 'its node'} is not a node of this cluster; run `hacore remove "
+            f"{sid} --leave-running` and add it on another node"
+        )
+        yield Code.NO_SUCH_NODE, text
+    elif state == "new" and is_away:
+        add_again = f"`hacore remove {sid} --leave-running` and add it on another node"
+        advice = f"`hacore fencing confirm {node}`" if service.followed else add_again
+        yield Code.WAITS_FOR_NODE, f"{sid} waits for {node}, where it may already run; if {node} is off, run {advice}"
+    else:
+        yield from _start_warnings(sid, service)
+
+
+def _start_warnings(sid: str, service: ServiceStatus) -> Conditions:
+    if obstacle := describe_obstacle(sid, service.node, service.found):
+        yield Code.MAY_RUN_ELSEWHERE, obstacle
+        if service.problem:
+            yield Code.SERVICE_PROBLEM, service.problem
+    elif service.problem:
+        yield Code.SERVICE_PROBLEM, f"{service.problem}; see `hacore logs {sid}` and `hacore why waiting {sid}`"
+    elif service.start_order:
+        yield Code.WAITS_FOR_START_ORDER, service.start_order
+    elif later := service.returns_to:
+        text = f"{sid} returns to {later} when {later} has been online for a while, because it has failed recently"
+        yield Code.RETURN_DELAYED, text
+    if service.restart == "needed" and not service.conflict:
+        yield Code.RESTART_NEEDED, f"{sid} still runs with its old configuration; run `hacore restart {sid}`"
+
+
+def _error_warnings(sid: str, service: ServiceStatus) -> Conditions:
+    advice = f"fix the cause (`hacore why waiting {sid}`), then run"
+    if service.requested == "disabled":
+        text = f"{sid} is in error and could not be stopped; {advice} `hacore set {sid} --state stopped`"
+        yield Code.STOP_FAILED, text
+    else:
+        yield Code.SERVICE_ERROR, f"{sid} is in error and not managed; {advice} `hacore set {sid} --state disabled`"
+    if target := service.target:
+        text = (
+            f"{sid} may run on {service.node} or {target}, because its node was changed during a live move; "
+            "both nodes guard it until it leaves the state error"
+        )
+        yield Code.LOCATION_UNCERTAIN, text
+
+
+def _departure_warnings(sid: str, service: ServiceStatus, status: ClusterStatus) -> Conditions:
+    """Yield the maintenance that waits for the service, and why its stop or move has failed."""
+    node, state = service.node, service.state
+    if state not in {"started", "error", "migrate", "relocate"}:
+        return
+    if node in status.nodes and status.nodes[node].state == "maintenance":
+        text = f"the maintenance of {node} waits for {sid} to leave; see `hacore why waiting {sid}`"
+        yield Code.BLOCKS_MAINTENANCE, text
+    if state != "started" and service.last_failure and not service.problem:
+        yield Code.LAST_FAILURE, f"last failure of {sid} on {node}: {service.last_failure}"

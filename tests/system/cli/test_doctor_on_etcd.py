@@ -1,0 +1,41 @@
+"""``hacore doctor`` with a real etcd."""
+
+import json
+from contextlib import closing
+
+import pytest
+
+from hacore.drivers.stores import etcd
+from hacore.drivers.stores.etcd import EtcdStore
+from tests.support.etcd.member import MAX_WAIT_S, needs_etcd, one_member, wait_for_answer
+from tests.unit.cli.healthy_host import HealthyHost, findings_at
+
+TRIAL = 'accepted_risks = ["plain-http", "no-authentication"]\n'
+
+
+@needs_etcd
+def test_unreachable_etcd_member_is_a_warning(host: HealthyHost, tmp_path_factory: pytest.TempPathFactory) -> None:
+    with one_member(tmp_path_factory.mktemp("etcd")) as member:
+        urls = json.dumps([member.url, "http://127.0.0.1:9"])
+        host.write(f'node = "node1"\n{TRIAL}[store]\nengine = "etcd"\nendpoints = {urls}\n')
+        with closing(EtcdStore((member.url,), MAX_WAIT_S)) as store:
+            wait_for_answer(store)
+        host.cluster.run_ok("create", "--node", "node1", "--set", "call_timeout_s=2")
+        result = host.run_doctor("--json")
+    assert findings_at(result, "warn") - {"latency_little_headroom"} == {"node_stopped", "etcd_member_down"}
+    assert "http://127.0.0.1:9" in result.stdout
+
+
+@needs_etcd
+def test_etcd_that_can_become_inconsistent_is_refused(
+    host: HealthyHost, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with one_member(tmp_path_factory.mktemp("etcd")) as member:
+        host.write(f'node = "node1"\n{TRIAL}[store]\nengine = "etcd"\nendpoints = ["{member.url}"]\n')
+        with closing(EtcdStore((member.url,), MAX_WAIT_S)) as store:
+            wait_for_answer(store)
+            major, minor, release = map(int, store.version().split("."))
+        host.cluster.run_ok("create", "--node", "node1", "--set", "call_timeout_s=2")
+        assert "can disagree" not in host.run_doctor().stdout
+        monkeypatch.setitem(etcd.FIRST_CONSISTENT, (major, minor), release + 1)
+        assert f"members of etcd {major}.{minor}.{release} can disagree about the data" in host.run_doctor().stdout

@@ -1,0 +1,69 @@
+"""A machine for tests of ``hacore doctor``."""
+
+import json
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner, Result
+
+from hacore.api.doctor import machine
+from hacore.api.watchdog import WatchdogStatus
+from hacore.cli import main
+from hacore.config.machine import CONFIG_NAME
+from hacore.documents.schema import RESOURCES, SETTINGS
+from tests.support.fence_agent import write_fence_agent
+from tests.unit.cli.fake_cluster import FakeCluster
+
+SYSTEMCTL = """#!/bin/sh
+case "$*" in *StatusText*) cat {state}/hacore; exit;; esac
+printf 'Id=web.service\\nLoadState=loaded\\nActiveState=inactive\\nUnitFileState=%s\\n' "$(cat {state}/web)"
+"""
+FENCE_AGENT = 'echo "Status: $(cat {state}/power)"; test "$(cat {state}/power)" = ON'
+
+
+class HealthyHost:
+    """A machine that passes all checks as node1."""
+
+    def __init__(self, cluster: FakeCluster, path: Path, patch: pytest.MonkeyPatch) -> None:
+        self.cluster, self.path, self.patch = cluster, path, patch
+        self.directory = cluster.directory
+        self.program_outputs: dict[str, str] = {"hacore": "UnitFileState=enabled", "web": "disabled", "power": "ON"}
+        tested = "reset after 10.1 s on 2026-12-18"
+        self.watchdog = WatchdogStatus([], {}, ["i6300esb"], "auto", "/dev/watchdog0", tested, "the first", None, "")
+        self.write(f'node = "node1"\nstate = "{path / "state"}"\n')
+        (path / "state").mkdir(mode=0o700)
+        (path / "clock").write_text("tsc\n")
+        (path / "systemctl").write_text(SYSTEMCTL.format(state=path))
+        (path / "systemctl").chmod(0o755)
+        write_fence_agent(path / "fence_stand_in", FENCE_AGENT.format(state=path))
+        patch.setenv("PATH", f"{path}:/usr/bin:/bin")
+        patch.setattr(machine, "CLOCKSOURCE_FILE", path / "clock")
+        patch.setattr(machine, "SYSTEMD_DIR", path)
+        patch.setattr(machine, "CHRONY_FILES", (path / "chrony.conf",))
+        patch.setattr(machine, "NEEDRESTART_DIR", path / "needrestart")
+        patch.setattr(machine, "read_watchdog_status", lambda _: self.watchdog)
+        patch.setattr(machine, "unavailable_reason", lambda _: "")
+        cluster.put(SETTINGS, {"fencing": {"node2": [[{"agent": "fence_stand_in", "parameters": {}}]]}})
+        cluster.put(RESOURCES, {"unit:web": {"node": "node2"}})
+
+    def write(self, config: str) -> None:
+        (self.directory / CONFIG_NAME).write_text(config)
+
+    def run_doctor(self, *words: str) -> Result:
+        for name, text in self.program_outputs.items():
+            (self.path / name).write_text(text + "\n")
+        return CliRunner().invoke(main, ["-C", str(self.directory), "doctor", *words])
+
+    def change_watchdog(self, **changes: Any) -> None:
+        self.watchdog = replace(self.watchdog, **changes)
+
+    def set_write_latency(self, latency_s: float) -> None:
+        self.patch.setattr("hacore.api.doctor.cluster._measure_write_s", lambda *_: latency_s)
+
+
+def findings_at(result: Result, level: str) -> set[str]:
+    """Return the codes of the findings; for the level ok, the subjects."""
+    key = "subject" if level == "ok" else "code"
+    return {finding[key] for finding in json.loads(result.stdout) if finding["level"] == level}
