@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ctypes
 import gc
+import signal
 import subprocess
 from collections import Counter
 from collections.abc import Collection, Iterator
@@ -25,7 +26,7 @@ from hacore.sim.trace_writer import record_in_memory
 from hacore.trace.check.runner import check_merged
 from hacore.trace.merge import merge_traces
 from hacore.trace.reader import Traces
-from tests.support.needs import can_make_namespaces
+from tests.support.needs import can_make_namespaces, check_needs
 
 settings.register_profile("new", deadline=None)
 settings.register_profile("same", deadline=None, derandomize=True)
@@ -73,6 +74,16 @@ def pytest_sessionstart() -> None:
     """Hide the mounts of parallel tests from each other: a mount that appears during a start belongs to the service."""
     if can_make_namespaces() and ctypes.CDLL(None).unshare(CLONE_NEWNS) == 0:
         subprocess.run(["mount", "--make-rprivate", "/"], check=True)
+
+
+def pytest_configure() -> None:
+    """Handle SIGINT: a shell's background job ignores it, which the processes of tests would inherit."""
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    check_needs(*item.iter_markers("needs"))
 
 
 def pytest_collection_finish() -> None:

@@ -8,8 +8,7 @@ import pytest
 
 from tests.support.needs import needs
 from tests.support.systemd_machine import UNITS as UNITS_IN_MACHINE
-from tests.support.systemd_machine import SystemdMachine
-from tests.system.drivers.test_systemd_resource import needs_systemd
+from tests.support.systemd_machine import SystemdMachine, needs_systemd
 
 UNITS = Path(__file__).parents[2] / "packaging" / "systemd"
 UNIT = UNITS / "hacore.service"

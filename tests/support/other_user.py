@@ -11,9 +11,11 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.needs import require
+
 NOBODY_UID = 65534
 
-needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")
+needs_root = require("root's right to become another user", is_met=os.geteuid() == 0)
 
 
 @pytest.fixture

@@ -10,11 +10,9 @@ from functools import wraps
 from importlib import import_module
 from pathlib import Path
 
-import pytest
-
 from hacore.linux.procfs import read_mounts
 from hacore.linux.shared_storage import SharedStorage, is_shared
-from tests.support.needs import needs
+from tests.support.needs import needs, report_missing
 
 UNSHARE = ("unshare", "--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc")
 SKIPPED = 77
@@ -28,7 +26,7 @@ def in_own_namespaces(test: Callable[..., None]) -> Callable[..., None]:
         command = [*UNSHARE, sys.executable, "-m", __name__, test.__module__, test.__name__]
         code = subprocess.run(command, input=pickle.dumps(arguments), cwd=Path(__file__).parents[2], check=False)
         if code.returncode == SKIPPED:
-            pytest.skip("this machine has disks that are not known to be local")
+            report_missing("a machine whose disks are all known to be local")
         assert code.returncode == 0, "see the captured output"
 
     marked: Callable[..., None] = needs("ip", namespaces=True)(run)

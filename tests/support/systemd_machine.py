@@ -14,17 +14,18 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from shutil import which
 from typing import Any
 
 from hacore.drivers.services import Config, ServiceError
-from tests.support.needs import can_make_namespaces
+from tests.support.needs import check_needs, needs, report_missing
 
 ROOT = Path(__file__).parents[2]
 SYSTEMD = "/lib/systemd/systemd"
 UNITS = "/run/units"
 MAX_WAIT_S = 20.0
 MAX_BOOT_S = 120.0
+
+needs_systemd = needs("unshare", "nsenter", "systemctl", SYSTEMD, namespaces=True)
 
 BOOT_SCRIPT = f"""
 set -e
@@ -66,14 +67,6 @@ def _cgroup_root() -> Path | None:
     return next((Path(mount[1]) for mount in mounts if mount[2] == "cgroup2"), None)
 
 
-def unavailable_reason() -> str:
-    """Return why such a machine cannot run here; "" if it can."""
-    if not can_make_namespaces():
-        return "needs root, and its right to make namespaces and mounts"
-    missing = [name for name in ("unshare", "nsenter", "systemctl", SYSTEMD) if not which(name)]
-    return f"needs {', '.join(missing)}" if missing else "" if _cgroup_root() else "needs cgroup v2"
-
-
 class SystemdMachine:
     """The machine, and a process in it that manages its services on request.
 
@@ -84,9 +77,9 @@ class SystemdMachine:
     def __init__(
         self, boot: str = BOOT_SCRIPT, target: str = "test.target", command_prefix: Sequence[str] = ()
     ) -> None:
+        check_needs(needs_systemd.mark)
         self.target = target
-        groups = _cgroup_root()
-        assert groups
+        groups = _cgroup_root() or report_missing("control groups v2")
         self._cgroup = groups / f"hacore-test-{os.getpid()}-{time.monotonic_ns()}"
         self._cgroup.mkdir()
         spaces = [option for option in NAMESPACES if not command_prefix or option != "--net"]

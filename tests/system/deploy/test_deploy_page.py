@@ -17,8 +17,8 @@ from tests.support.doc_commands import read_sections
 from tests.support.etcd.cluster import wait_for
 from tests.support.etcd.network import Network, needs_namespaces
 from tests.support.machine import DeployMachine
-from tests.support.needs import needs, needs_fuse
-from tests.support.systemd_machine import ROOT, unavailable_reason
+from tests.support.needs import needs, needs_fuse, require
+from tests.support.systemd_machine import ROOT, needs_systemd
 
 VENV_CHECK = "import ensurepip, sys; sys.exit(sys.version_info < (3, 11))"
 """The modules that the page needs in the system's own Python."""
@@ -31,10 +31,10 @@ def _has_python() -> bool:
 
 
 pytestmark = [
-    pytest.mark.skipif(not _has_python(), reason="needs Debian's python3-venv, 3.11 or later"),
+    require("Debian's python3-venv, 3.11 or later", is_met=_has_python()),
     *(needs("etcd"), needs_namespaces, needs_fuse, pytest.mark.slow, pytest.mark.timeout(1800)),
     needs("/sys/class/watchdog"),
-    pytest.mark.skipif(unavailable_reason() != "", reason=f"a machine with systemd {unavailable_reason()}"),
+    needs_systemd,
 ]
 
 PAGE = ROOT / "docs" / "deploy.md"

@@ -16,12 +16,12 @@ from tests.support.machine import DeployMachine
 from tests.support.needs import needs, needs_fuse
 from tests.support.pmxcfs.corosync_config import format_corosync_config
 from tests.support.pmxcfs.pmxcfs_cluster import pmxcfs_cluster
-from tests.support.systemd_machine import ROOT, unavailable_reason
+from tests.support.systemd_machine import ROOT, needs_systemd
 
 pytestmark = [
     *(needs("corosync", "/sys/class/watchdog"), needs_namespaces, needs_fuse),
     *(pytest.mark.slow, pytest.mark.timeout(1800)),
-    pytest.mark.skipif(unavailable_reason() != "", reason=f"a machine with systemd {unavailable_reason()}"),
+    needs_systemd,
 ]
 
 NODES = ("pve1", "pve2", "pve3")

@@ -2,9 +2,7 @@
 
 from contextlib import closing
 
-import pytest
-
-from tests.support.systemd_machine import ROOT, UNITS, SystemdMachine, unavailable_reason
+from tests.support.systemd_machine import ROOT, UNITS, SystemdMachine, needs_systemd
 from tests.support.watchdog_machine import wait_until
 
 SERVICES = ("corosync", "pve-cluster", "pve-guests", "pvedaemon", "pveproxy", "qmeventd", "lxc", "ssh")
@@ -12,7 +10,7 @@ NEEDED_UNITS = ("pve-storage.target", *SERVICES)
 ENDLESS_STOP = "[Service]\nType=simple\nExecStart=\nExecStart=sleep infinity\nExecStop=sleep infinity\n"
 
 
-@pytest.mark.skipif(unavailable_reason() != "", reason=f"a machine with systemd {unavailable_reason()}")
+@needs_systemd
 def test_units_of_proxmox_wait_until_hacore_has_stopped() -> None:
     with closing(SystemdMachine()) as machine:
 

@@ -9,7 +9,7 @@ import pytest
 
 from hacore.drivers.services import Config, ServiceError, create_driver, validate
 from tests.support.needs import needs
-from tests.support.systemd_machine import ROOT, UNITS, SystemdMachine, unavailable_reason
+from tests.support.systemd_machine import ROOT, UNITS, SystemdMachine
 
 AGENTS = "/usr/lib/ocf/resource.d"
 PLAIN: Config = {"command": "exec sleep 1000"}
@@ -61,8 +61,6 @@ USER_MANAGER = "user.slice/user-7.slice/user@7.service"
 
 @pytest.fixture
 def machine() -> Iterator[SystemdMachine]:
-    if reason := unavailable_reason():
-        pytest.skip(f"a machine with systemd {reason}")
     machine = SystemdMachine()
     try:
         machine.wait_until_up()

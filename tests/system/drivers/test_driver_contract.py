@@ -13,7 +13,8 @@ from typing import Any
 import pytest
 
 from hacore.drivers.services import _TYPES, Config, ServiceDriver, ServiceError
-from tests.support.systemd_machine import SystemdMachine, unavailable_reason
+from tests.support.needs import check_needs, needs
+from tests.support.systemd_machine import SystemdMachine
 from tests.system.drivers.test_proxmox_resource import proxmox_cluster
 
 __all__ = ["proxmox_cluster"]
@@ -55,8 +56,7 @@ class Service:
 
 @pytest.fixture(scope="module")
 def machine() -> Iterator[SystemdMachine]:
-    if reason := unavailable_reason() or ("" if AGENT.exists() else f"needs {AGENT}"):
-        pytest.skip(f"a machine with systemd {reason}")
+    check_needs(needs(str(AGENT)).mark)
     with closing(SystemdMachine()) as machine:
         machine.wait_until_up()
         machine.write_unit("it.service", "ExecStart=/bin/sleep 1000")

@@ -13,9 +13,7 @@ from hacore.drivers.services.execution import helper_process, systemctl
 from hacore.drivers.services.types import systemd
 from hacore.linux import procfs
 from hacore.linux.procfs import read_file
-from tests.support.systemd_machine import ROOT, UNITS, SystemdMachine, unavailable_reason
-
-needs_systemd = pytest.mark.skipif(unavailable_reason() != "", reason=f"a machine with systemd {unavailable_reason()}")
+from tests.support.systemd_machine import ROOT, UNITS, SystemdMachine, needs_systemd
 
 START_SERVICE = """
 from pathlib import Path

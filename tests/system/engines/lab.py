@@ -19,8 +19,8 @@ from tests.support.etcd.member import EtcdMember, needs_etcd
 from tests.support.etcd.network import Network, needs_namespaces
 from tests.support.etcd.releases import BUILD_DIR
 from tests.support.machine import Machine
-from tests.support.needs import needs, needs_fuse
-from tests.support.systemd_machine import ROOT, unavailable_reason
+from tests.support.needs import needs, needs_fuse, require
+from tests.support.systemd_machine import ROOT, needs_systemd
 
 ENGINE_ROOT = BUILD_DIR.with_name("engines")
 BUILD = Path(os.environ.get("HACORE_TEST_BUILD", ROOT))
@@ -31,8 +31,8 @@ WATCHDOG_S = 16
 LAB_MARKS = [
     *(pytest.mark.slow, pytest.mark.timeout(900)),
     *(needs_etcd, needs_namespaces, needs_fuse, needs("/sys/class/watchdog")),
-    pytest.mark.skipif(not ENGINE_ROOT.exists(), reason="missing: engines; run tools/test-packages.sh engines"),
-    pytest.mark.skipif(unavailable_reason() != "", reason=f"a machine with systemd {unavailable_reason()}"),
+    require("the root file system with the engines", is_met=ENGINE_ROOT.exists()),
+    needs_systemd,
 ]
 
 IMAGE = "localhost/work:latest"

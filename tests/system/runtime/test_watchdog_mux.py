@@ -26,6 +26,7 @@ from hacore.linux.handover import SurvivingRecord
 from hacore.linux.sd_notify import SystemdNotifier
 from hacore.protocol.requests import NO_ANSWER, NO_DEADLINE, Accepted, Refused
 from tests.support.needs import needs_fuse
+from tests.support.other_user import needs_root
 from tests.support.watchdog_machine import ROOT, WatchdogMachine, wait_until, watchdog_machine
 
 HARDWARE_S = 2.0
@@ -271,7 +272,7 @@ print("\\n".join(protect_process()))
 """
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to change the user")
+@needs_root
 def test_missing_permissions_are_reported() -> None:
     warnings = subprocess.run(
         [sys.executable, "-c", UNPRIVILEGED], capture_output=True, text=True, check=True, cwd=ROOT

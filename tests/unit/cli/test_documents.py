@@ -15,6 +15,7 @@ from hacore.api.store_access import MAX_ATTEMPTS, read, update
 from hacore.cli import main
 from hacore.drivers.stores import StoreError
 from hacore.protocol.requests import JSON, Committed, Conflict, Document, Snapshot, Unavailable
+from tests.support.other_user import needs_root
 from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster, resource
 
 COMMANDS = (
@@ -97,7 +98,7 @@ def read_only_directory() -> Iterator[Path]:
         shutil.rmtree(directory)
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")
+@needs_root
 @EACH_COMMAND
 def test_store_of_another_user(read_only_directory: Path, words: tuple[str, ...]) -> None:
     os.seteuid(65534)
@@ -108,7 +109,7 @@ def test_store_of_another_user(read_only_directory: Path, words: tuple[str, ...]
     assert "this user cannot read and write the store" in error
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")
+@needs_root
 def test_directory_without_permission(cluster: FakeCluster) -> None:
     cluster.directory.chmod(0o700)
     os.seteuid(65534)
