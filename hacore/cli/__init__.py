@@ -11,6 +11,7 @@ from typing import Any
 
 import click
 
+from hacore import __version__
 from hacore.cli.suggestions import find_equivalent, suggest_command, suggest_usage
 from hacore.errors import ArgumentError
 
@@ -160,14 +161,6 @@ def _error_message(problem: Exception) -> str:
     return str(problem)
 
 
-def _print_version(ctx: click.Context, _: click.Parameter, asked: bool) -> None:
-    if asked and not ctx.resilient_parsing:
-        from hacore import __version__
-
-        click.echo(f"hacore {__version__}")
-        ctx.exit()
-
-
 @click.group(
     cls=LazyGroup,
     help=HELP,
@@ -185,9 +178,7 @@ def _print_version(ctx: click.Context, _: click.Parameter, asked: bool) -> None:
     metavar="DIR",
     help="The cluster's directory.",
 )
-@click.option(
-    "--version", is_flag=True, is_eager=True, expose_value=False, callback=_print_version, help="Show the version."
-)
+@click.version_option(__version__, message="hacore %(version)s", help="Show the version.")
 @click.pass_context
 def main(ctx: click.Context, directory: Path) -> None:
     ctx.obj = directory

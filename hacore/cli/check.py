@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-import sys
 import time
-from collections.abc import Callable, Mapping
 from contextlib import closing
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
-from typing import Any
 
 import click
 
-from hacore.cli.output import print_json
-from hacore.protocol.table import Table
+from hacore.cli.extras import needs_extra
+from hacore.cli.options import json_option, tables_option
+from hacore.cli.output import print_above_bar, print_json, progress_bar
 
 HELP = """Check the protocol, that is, the tables that the daemons run, with several independent tools.
 
@@ -57,23 +56,13 @@ must be possible never happens; 3 a check could not be run; 2 usage error.
 @click.command(help=HELP, short_help="Check the protocol: explore, prove, TLC.")
 @click.option("--quick", "level", flag_value="quick", help="Run the checks that take about a minute.")
 @click.option("--long", "level", flag_value="long", help="Run all checks.")
-@click.option(
-    "--tables",
-    "path",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="Check the tables in FILE instead of hacore's.",
-    metavar="FILE",
-)
-@click.option(
-    "--upgrade",
-    "before",
-    metavar="OLD",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="Check a cluster that runs the tables in OLD and the current ones.",
+@tables_option("--tables", "path", metavar="FILE", help="Check the tables in FILE instead of hacore's.")
+@tables_option(
+    "--upgrade", "before", metavar="OLD", help="Check a cluster that runs the tables in OLD and the current ones."
 )
 @click.option("--keep-going", is_flag=True, help="Run the remaining checks after a counterexample.")
 @click.option("--all-steps", is_flag=True, help="Print every step and field of a counterexample.")
-@click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
+@json_option
 @click.option("--junit", type=click.Path(dir_okay=False, path_type=Path), help="Also write JUnit XML.")
 @click.option("--html", type=click.Path(dir_okay=False, path_type=Path), help="Also write an HTML report.")
 @click.option("--github", is_flag=True, help="Also print workflow annotations for GitHub.")
@@ -89,27 +78,21 @@ def check(
     html: Path | None,
     github: bool,
 ) -> None:
-    try:
+    with needs_extra("check"):
         from model_check.checks.runner import Level, TableSource, run_checks, run_upgrade_checks
         from model_check.report import formats
+        from model_check.report.html_page import as_html
+        from model_check.report.narration import abridge
         from model_check.report.outcome import Verdict, worst_verdict
-    except ModuleNotFoundError as missing:
-        raise click.ClickException(f"{missing.name} is not installed: pip install hacore[check]") from None
     tables, old, chosen = TableSource(path), TableSource(before), Level(level or "default")
-    _validate_tables(tables)
-    _validate_tables(old)
-    begin, done, steps_shown = time.monotonic(), [], dict[str, str]()
-    results = (
-        run_upgrade_checks(chosen, old, tables, _progress_printer())
-        if before
-        else run_checks(chosen, tables, _progress_printer())
-    )
-    ending = ""
-    with closing(results):
+    run = partial(run_upgrade_checks, chosen, old) if before else partial(run_checks, chosen)
+    begin, done, steps_shown, ending = time.monotonic(), [], dict[str, str](), ""
+    with progress_bar() as advance, closing(run(tables, advance)) as results:
         for result in results:
             done.append(result)
             if not as_json:
-                _print_result(result, steps_shown, all_steps=all_steps)
+                shown = result if all_steps else replace(result, violations=tuple(map(abridge, result.violations)))
+                print_above_bar(f"{formats.format_check(result)}\n{formats.format_problem(shown, steps_shown)}".strip())
             if not keep_going and (result.verdict is Verdict.SAFETY or (result.verdict and result.violations)):
                 ending = "; stopped at the first counterexample (for more: --all-steps, --keep-going)"
                 break
@@ -124,65 +107,10 @@ def check(
     if junit:
         junit.write_text(formats.as_junit(done))
     if html:
-        from model_check.report.html_page import as_html
+        from hacore.sim.coverage import seed_runs, simulated_coverage
 
-        html.write_text(
-            as_html(done, about, _draw_tables(tables()), tables(), None if path or before else _count_fired_rows())
-        )
+        simulated = None if path or before else simulated_coverage(seed_runs(range(3))).rows
+        html.write_text(as_html(done, about, tables(), simulated), encoding="utf8")
     if github:
         click.echo("\n".join(formats.as_github(done)))
     raise SystemExit(int(worst_verdict(done)))
-
-
-def _count_fired_rows() -> dict[str, int]:
-    """Count how often each row fires in a few seconds of simulation."""
-    from hacore.sim.coverage import seed_runs, simulated_coverage
-
-    return dict(simulated_coverage(seed_runs(range(3))).rows)
-
-
-def _draw_tables(tables: Mapping[str, Table]) -> dict[str, list[str]]:
-    """Draw the diagrams of each table as SVG. Returns none if Graphviz is not installed."""
-    try:
-        from hacore.diagrams import dot, render
-
-        return {
-            name: [render.render_svg(text) for text in dot.dot_sources(table).values()]
-            for name, table in tables.items()
-        }
-    except (ModuleNotFoundError, RuntimeError):
-        return {}
-
-
-def _validate_tables(load: Callable[[], object]) -> None:
-    """Raises ClickException if the tables cannot be loaded."""
-    try:
-        load()
-    except Exception as problem:
-        raise click.ClickException(str(problem) or repr(problem)) from None
-
-
-def _print_result(result: Any, steps_shown: dict[str, str], *, all_steps: bool) -> None:
-    from model_check.report import formats
-    from model_check.report.narration import abridge
-
-    _clear_progress()
-    click.echo(formats.format_check(result))
-    if result.verdict:
-        shown = result if all_steps else replace(result, violations=tuple(map(abridge, result.violations)))
-        click.echo(formats.format_problem(shown, steps_shown))
-
-
-def _progress_printer() -> Callable[[str], None]:
-    """Return a function that shows progress in one line of the terminal, if stderr is one."""
-
-    def print_progress(text: str) -> None:
-        if sys.stderr.isatty():
-            click.echo(f"\r\033[K{text}", err=True, nl=False)
-
-    return print_progress
-
-
-def _clear_progress() -> None:
-    if sys.stderr.isatty():
-        click.echo("\r\033[K", err=True, nl=False)

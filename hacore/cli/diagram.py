@@ -7,6 +7,8 @@ from pathlib import Path
 
 import click
 
+from hacore.cli.extras import needs_extra
+from hacore.cli.options import json_option
 from hacore.protocol.tables import TABLES
 
 HELP = """Draw the tables that the daemons run.
@@ -39,12 +41,10 @@ UP_TO_DATE = "all files are up to date"
     metavar="DIR",
     help="The directory of the files.",
 )
-@click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
+@json_option
 def diagram(check: bool, output: Path, as_json: bool) -> None:
-    try:
+    with needs_extra("diagrams"):
         from hacore.diagrams.render import NoRendererError, generate, stale_files
-    except ModuleNotFoundError as missing:
-        raise click.ClickException(f"{missing.name} is not installed: pip install hacore[diagrams]") from None
     if check:
         stale = stale_files(TABLES.values(), output)
         _print_answer(

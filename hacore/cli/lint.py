@@ -7,6 +7,8 @@ from dataclasses import asdict
 
 import click
 
+from hacore.cli.extras import needs_extra
+from hacore.cli.options import json_option
 from hacore.protocol.tables import TABLES, declared_names
 
 HELP = """Find rows, facts and states that are useless or contradictory.
@@ -31,12 +33,10 @@ Exit codes: 0 no findings; 1 findings, one per line; 2 usage error.
 
 
 @click.command(help=HELP, short_help="Find mistakes in the tables.")
-@click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
+@json_option
 def lint(as_json: bool) -> None:
-    try:
+    with needs_extra("check"):
         from model_check.proof.lint import lint as findings_of
-    except ModuleNotFoundError as missing:
-        raise click.ClickException(f"{missing.name} is not installed: pip install hacore[check]") from None
     findings = findings_of(TABLES.values(), declared_names())
     if as_json:
         click.echo(json.dumps([asdict(finding) for finding in findings]))

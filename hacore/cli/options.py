@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import socket
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -58,6 +59,23 @@ places_option = click.option(
     metavar="DIR",
     help="A directory or file with traces; may be repeated. Default: the traces of -C DIR on this machine.",
 )
+
+
+def _require_tables(_: click.Context, __: click.Parameter, path: Path | None) -> Path | None:
+    if path:
+        from model_check.checks.table_loader import load_tables
+
+        try:
+            load_tables(path)
+        except Exception as problem:  # a module of the user may raise anything
+            raise click.ClickException(str(problem) or repr(problem)) from None
+    return path
+
+
+tables_option = partial(
+    click.option, type=click.Path(exists=True, dir_okay=False, path_type=Path), callback=_require_tables
+)
+"""Declares an option whose value is a file with valid tables."""
 
 
 def open_listener(listen: str) -> socket.socket:

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import sys
-from collections.abc import Callable, Iterator
 from functools import partial
 from time import perf_counter
-from typing import Any
 
 import click
 
-from hacore.cli.output import format_columns, print_json
+from hacore.cli.extras import needs_extra
+from hacore.cli.options import json_option
+from hacore.cli.output import print_above_bar, print_json, progress_bar
 
 HELP = """Prove that the protocol is safe, for any number of nodes, services and masters and for dense time.
 
@@ -33,8 +32,6 @@ Examples:
 \b
 Exit codes: 0 proved; 12 refuted; 3 undecided, or a weakened protocol has an unexpected result; 2 usage error.
 """
-EXIT_PROVED, EXIT_REFUTED, EXIT_UNKNOWN = 0, 12, 3
-"""Exit codes: those of model_check.report.outcome."""
 
 
 @click.command(help=HELP, short_help="Prove the protocol safe, and show why weaker ones are not.")
@@ -45,92 +42,38 @@ EXIT_PROVED, EXIT_REFUTED, EXIT_UNKNOWN = 0, 12, 3
     "--timeout", "timeout_s", type=click.FloatRange(1), default=60.0, show_default=True, help="Seconds per obligation."
 )
 @click.option("--quiet", "-q", is_flag=True, help="Show only what is not proved, and the summary.")
-@click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
+@json_option
+@needs_extra("check")
 def prove(
     rows: tuple[str, ...], *, why: str | None, workers: int, timeout_s: float, quiet: bool, as_json: bool
 ) -> None:
-    try:
-        import z3  # noqa: F401 - check that it is installed
-    except ModuleNotFoundError as missing:
-        raise click.ClickException(f"{missing.name} is not installed: pip install hacore[check]") from None
     if why is not None:
         raise SystemExit(_explain(why, as_json))
     raise SystemExit(_prove(rows, workers, timeout_s, quiet, as_json))
 
 
-# ------------------------------------------------------------------------------------------------------------- proof
-
-
 def _prove(rows: tuple[str, ...], workers: int, timeout_s: float, quiet: bool, as_json: bool) -> int:
+    from model_check.proof.induction import prove_all
+    from model_check.proof.summary import ProofSummary
     from model_check.proof.theorem import make_prover
 
     started_s, make = perf_counter(), partial(make_prover, rows, timeout_s)
-    first = make()
-    if len(first.steps) == 1:
+    prover, found = make(), []
+    if len(prover.steps) == 1:
         raise click.ClickException(f"no action's name begins with {' or '.join(rows)}: see hacore tables")
-    due = sum(1 for number in range(len(first.steps)) for _ in first.affected_invariants(number))
-    found: list[Any] = []
-    for obligation in _prove_obligations(first, make, workers):
-        found.append(obligation)
-        if not as_json and (obligation.verdict != "proved" or not quiet):
-            click.echo(f"{len(found) / due:4.0%}  {obligation}")
-        elif sys.stderr.isatty():
-            click.echo(f"\r{len(found)} of {due}", err=True, nl=len(found) == due)
-    counts = {verdict: sum(it.verdict == verdict for it in found) for verdict in ("proved", "refuted", "unknown")}
-    seconds = perf_counter() - started_s
+    due = sum(1 for number in range(len(prover.steps)) for _ in prover.affected_invariants(number))
+    with progress_bar(due) as advance:
+        for obligation in prover.prove() if workers == 1 else prove_all(make, workers):
+            found.append(obligation)
+            if not as_json and (obligation.verdict != "proved" or not quiet):
+                print_above_bar(f"{len(found) / due:4.0%}  {obligation}")
+            advance(f"{len(found)} of {due}")
+    summary = ProofSummary(rows, found, perf_counter() - started_s)
     if as_json:
-        print_json(_json_report(rows, found, counts, seconds))
+        print_json(summary.as_json())
     else:
-        click.echo("\n".join(_summary(rows, counts, seconds)))
-    return EXIT_REFUTED if counts["refuted"] else EXIT_UNKNOWN if counts["unknown"] else EXIT_PROVED
-
-
-def _prove_obligations(first: Any, make: Callable[[], Any], workers: int) -> Iterator[Any]:
-    """Yield each obligation as soon as it is decided, by the given prover or by several processes."""
-    from model_check.proof.induction import prove_all
-
-    yield from first.prove() if workers == 1 else prove_all(make, workers)
-
-
-def _summary(rows: tuple[str, ...], counts: dict[str, int], seconds: float) -> list[str]:
-    from model_check.models.properties import SAFETY_PROPERTIES
-    from model_check.proof.theorem import ASSUMPTIONS
-
-    total = sum(counts.values())
-    line = f"{total} obligations in {seconds:.1f} s: {', '.join(f'{number} {it}' for it, number in counts.items())}"
-    if rows or counts["proved"] < total:
-        return [line]
-    return [
-        *("", line, "", "So the following always holds, with any number of nodes, services and masters:"),
-        *format_columns(("", it.name, it.sentence) for it in SAFETY_PROPERTIES),
-        *("", "The proof assumes:"),
-        *format_columns(("", it.name, it.sentence) for it in ASSUMPTIONS),
-    ]
-
-
-def _json_report(rows: tuple[str, ...], found: list[Any], counts: dict[str, int], seconds: float) -> dict[str, Any]:
-    from model_check.models.properties import SAFETY_PROPERTIES
-    from model_check.proof.counterexample import render
-    from model_check.proof.theorem import ASSUMPTIONS
-
-    return {
-        "rows": list(rows),
-        "seconds": round(seconds, 3),
-        **counts,
-        "safety": {it.name: it.sentence for it in SAFETY_PROPERTIES},
-        "assumptions": {it.name: it.sentence for it in ASSUMPTIONS},
-        "obligations": [
-            {
-                **{"action": it.action or "start", "row": it.row, "invariant": it.invariant, "verdict": it.verdict},
-                **{"seconds": round(it.seconds, 4), "used": list(it.used), "reason": it.reason},
-                "counterexample": render(it.counterexample) if it.counterexample else "",
-            }
-            for it in found
-        ],
-    }
-
-
-# ------------------------------------------------------------------------------------------------------------- --why
+        click.echo(summary)
+    return int(summary.verdict)
 
 
 def _explain(name: str, as_json: bool) -> int:
@@ -138,13 +81,16 @@ def _explain(name: str, as_json: bool) -> int:
     from model_check.models.weakened_protocols import IMPOSSIBLE_RUNS, WEAKENED_PROTOCOLS
     from model_check.proof.timing_conditions import as_json as explanation_to_json
     from model_check.proof.timing_conditions import explain, render
+    from model_check.report.outcome import Verdict
 
     protocols = (*WEAKENED_PROTOCOLS, *IMPOSSIBLE_RUNS)
-    chosen = [it for it in protocols if not name or it.name == name or it.name.startswith(f"{name}.")]
+    chosen = [
+        protocol for protocol in protocols if not name or protocol.name == name or protocol.name.startswith(f"{name}.")
+    ]
     if not chosen and name in SUBSTITUTIONS_BY_NAME:
         return _explain_deviation(name, as_json)
     if not chosen:
-        names = ", ".join(it.name for it in protocols)
+        names = ", ".join(protocol.name for protocol in protocols)
         raise click.BadParameter(f"no weakened protocol is called '{name}', only {names}", param_hint="--why")
     found = []
     for protocol in chosen:
@@ -157,7 +103,7 @@ def _explain(name: str, as_json: bool) -> int:
         click.echo(
             "Add a name to --why for an example run. hacore's own protocol has no such run: hacore protocol prove."
         )
-    return EXIT_PROVED if all(explanation.is_expected for explanation in found) else EXIT_UNKNOWN
+    return int(Verdict.PASSED if all(explanation.is_expected for explanation in found) else Verdict.BROKEN)
 
 
 def _explain_deviation(name: str, as_json: bool) -> int:

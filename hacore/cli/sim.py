@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import sys
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
-from hacore.cli.options import trace_option
+from hacore.cli.options import json_option, trace_option
 from hacore.cli.output import print_json
 from hacore.cli.sim_faults import EXIT_NOT_CONVERGED, EXIT_UNSAFE, faults
 
@@ -91,19 +92,9 @@ sim.add_command(faults)
 @click.option("--check", is_flag=True, help="With --profile pve: compare with the events that FILE expects.")
 @click.option("--events", "out", type=click.Path(path_type=Path), metavar="OUT", help="Write events as JSON lines.")
 @trace_option
-@click.option("--json", "as_json", is_flag=True, help="Print only the result, as JSON.")
-@click.pass_context
+@json_option
 def run(
-    ctx: click.Context,
-    /,
-    file: Path,
-    *,
-    profile: str,
-    seed: int,
-    check: bool,
-    out: Path | None,
-    trace: Path | None,
-    as_json: bool,
+    file: Path, *, profile: str, seed: int, check: bool, out: Path | None, trace: Path | None, as_json: bool
 ) -> None:
     from hacore.sim.events import format_event
     from hacore.sim.scenario import ScenarioError
@@ -115,7 +106,7 @@ def run(
         events = _run_pve(scenario, result, check) if profile == "pve" else _run_hacore(scenario, result, trace)
     except ScenarioError as problem:
         click.echo(f"hacore: {' '.join(str(problem).split())}", err=True)
-        ctx.exit(2)
+        sys.exit(2)
     result.events = len(events.entries)
     if out:
         events.write(out)
@@ -125,7 +116,7 @@ def run(
         for event in events.entries:
             click.echo(format_event(event))
         _print_result(result)
-    ctx.exit(result.exit_code)
+    sys.exit(result.exit_code)
 
 
 def _print_result(result: RunResult) -> None:

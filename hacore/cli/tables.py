@@ -9,11 +9,12 @@ from textwrap import shorten
 
 import click
 
+from hacore.cli.options import json_option
 from hacore.cli.output import format_columns, print_json
-from hacore.cli.symbol_lookup import find_places, has_model
 from hacore.protocol.export import export
 from hacore.protocol.table import Row, Table
 from hacore.protocol.tables import TABLES, declared_names
+from model_check.symbol_lookup import find_places
 
 HELP = """Show the protocol that the daemons run: all tables, or only the table NAME.
 
@@ -34,7 +35,7 @@ Examples:
 @click.option(
     "--where", "fact_or_action", metavar="FACT", help="Show where a fact or action is declared, computed and modelled."
 )
-@click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
+@json_option
 def tables(name: str | None, fact_or_action: str | None, as_json: bool) -> None:
     if fact_or_action is not None:
         if name is not None:
@@ -64,8 +65,6 @@ def _print_places(name: str, as_json: bool) -> None:
         click.echo(f"{name}: {names[name].sentence}")
         rows = ((f"{place.path}:{place.line}", place.role, shorten(place.text, 100)) for place in places)
         click.echo("\n".join(format_columns(rows)))
-    if not has_model():
-        click.echo("The model is not shown: model_check is not installed.", err=True)
 
 
 def format_table(table: Table) -> Iterator[str]:

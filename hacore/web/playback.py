@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from pathlib import Path
 
 import msgspec
@@ -16,40 +16,12 @@ from hacore.trace.history import History, StateChange
 from hacore.trace.merge import TimedLine
 from hacore.trace.reader import NODE_DOWN_EVENTS
 from hacore.web.explanations import covers, load_around
-from hacore.web.state_machines import Machine, StatusTracker, load_diagrams, machine_after
+from hacore.web.state_machines import StatusTracker, load_diagrams, machine_after
 from hacore.web.trace_index import Event, TraceSummary
-from model_check.report.diagrams import step_highlights
-from model_check.report.formats import step_title, summarise_violation
 from model_check.report.outcome import Violation
+from model_check.report.playback import Frame, Machine, Playback, play_violations
 
 ACTORS = {"crm": "the CRM of", "lrm": "the LRM of", "watchdog": "the multiplexer of", "worker": "the worker for"}
-
-
-@dataclass(frozen=True, slots=True)
-class Frame:
-    """One step in the player."""
-
-    label: str
-    text: str
-    details: Sequence[str]
-    changed: Sequence[Machine]
-    """The machines that have changed since the previous frame; in the first frame, all machines."""
-    diagram: str
-    rows: Sequence[str]
-    entered: Sequence[str]
-    """The states to highlight, as ``TABLE/STATE``."""
-    is_routine: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class Playback:
-    """A failover or a counterexample."""
-
-    title: str
-    summary: str
-    frames: Sequence[Frame]
-    notes: Sequence[str] = ()
-    legend: dict[str, str] = field(default_factory=dict)
 
 
 # ------------------------------------------------------------------------------------------------------ failovers
@@ -59,9 +31,11 @@ def play_failover(summary: TraceSummary, event: Event) -> Playback:
     """Return the failover in which the event marks a node for fencing, until the node's services have recovered."""
     node = event.about.get("node", event.node)
     history, at = load_around(summary, event)
-    answer = next((it for it in explain_all_fencings(history, node) if covers(it, at)), None)
+    answer = next((fencing for fencing in explain_all_fencings(history, node) if covers(fencing, at)), None)
     evidence = answer.then if answer else ()
-    begin = min([at - summary.timing.round_s, *(it.at for it in evidence)])  # the LRM may have read the mark first
+    begin = min(
+        [at - summary.timing.round_s, *(cause.at for cause in evidence)]
+    )  # the LRM may have read the mark first
     frames = _FailoverRecorder(node, begin).record(history, evidence, at)
     return Playback(f"Failover of {node}", answer.short if answer else f"As {event.node} read it in the store.", frames)
 
@@ -82,9 +56,9 @@ class _FailoverRecorder:
         decisions: dict[str, list[StateChange]] = {}
         for change in history.changes:
             decisions.setdefault(change.moment.line.place, []).append(change)
-        causes = [it for it in evidence if decisions.keys().isdisjoint(it.lines)]
+        causes = [cause for cause in evidence if decisions.keys().isdisjoint(cause.lines)]
         streams: list[Sequence[TimedLine | Evidence]] = [history.moments, causes]
-        for item in heapq.merge(*streams, key=lambda it: it.at):
+        for item in heapq.merge(*streams, key=lambda entry: entry.at):
             if isinstance(item, Evidence):
                 self._add_frame(item.at, item.text, self._machines.get(("node", self._node)))
                 continue
@@ -100,17 +74,21 @@ class _FailoverRecorder:
 
     def _has_recovered(self) -> bool:
         status = self._status.status
-        records = [it for sid, it in status.get("services", {}).items() if sid in self._services]
+        records = [record for sid, record in status.get("services", {}).items() if sid in self._services]
         is_fenced = status.get("nodes", {}).get(self._node) != "fence"
         return is_fenced and all(
-            it["state"] == "stopped" or (it["state"] == "started" and it.get("running")) for it in records
+            record["state"] == "stopped" or (record["state"] == "started" and record.get("running"))
+            for record in records
         )
 
     def _add_decisions(self, changes: Sequence[StateChange]) -> None:
         """Add the rows of one transaction, in the order in which they fired."""
-        order = {(it["subject"], it["row"]): at for at, it in enumerate(changes[0].decision_line.fields["decided"])}
+        order = {
+            (decision["subject"], decision["row"]): at
+            for at, decision in enumerate(changes[0].decision_line.fields["decided"])
+        }
         rows = [(change, row, facts) for change in changes for row, facts in change.rows]
-        for change, row, facts in sorted(rows, key=lambda it: order[it[0].subject, it[1].id]):
+        for change, row, facts in sorted(rows, key=lambda entry: order[entry[0].subject, entry[1].id]):
             table = row.id.partition(".")[0]
             record = change.before if row.target in {"fence", "recovery"} else change.after
             machine = Machine(table, change.subject or "the cluster", row.target, record.get("node", change.subject))
@@ -128,8 +106,10 @@ class _FailoverRecorder:
         line = moment.line
         if line.daemon == "hardware":
             if line.fields["event"] in NODE_DOWN_EVENTS:
-                for it in [it for it in self._machines.values() if it.node == line.node and it.table in ACTORS]:
-                    self._move(replace(it, state="off"))
+                for daemon in [
+                    daemon for daemon in self._machines.values() if daemon.node == line.node and daemon.table in ACTORS
+                ]:
+                    self._move(replace(daemon, state="off"))
         elif machine := machine_after(line.fields):
             row = TABLES[machine.table].by_id.get(line.row)
             if not line.worker:
@@ -155,11 +135,11 @@ class _FailoverRecorder:
             return
         if not self._frames:
             self._first_at = at
-        changed = [it for key, it in self._machines.items() if self._shown.get(key) != it]
+        changed = [current for key, current in self._machines.items() if self._shown.get(key) != current]
         self._shown = dict(self._machines)
         diagram = machine.table if machine else "node"
         if diagram in {"service", "worker"} and row:  # their overviews are too large to follow a row in them
-            diagram, _ = load_diagrams().diagram_of_row(row)
+            diagram = load_diagrams().diagram_of_row(row)
         entered = [f"{machine.table}/{machine.state}"] if machine else []
         label = f"+{max(0.0, at - self._first_at):.2f} s"
         self._frames.append(Frame(label, text, details, changed, diagram, [row] if row else [], entered))
@@ -188,28 +168,11 @@ def read_counterexamples(path: Path) -> list[Playback]:
         checks = msgspec.json.decode(path.read_bytes(), type=_CheckReport).checks
     except msgspec.DecodeError as problem:
         raise CheckReportError(f"{path}: {problem}; run `hacore protocol check --json > {path}`") from None
-    found = [_play_violation(check, it) for check in checks for it in check.violations if it.steps or it.cycle]
+    found = [
+        playback
+        for check in checks
+        for playback in play_violations(f"{check.group} {check.name}", check.violations, load_diagrams())
+    ]
     if not found:
         raise CheckReportError(f"{path} contains no counterexample with steps; run `hacore web` without --check")
     return found
-
-
-def _play_violation(check: _Check, violation: Violation) -> Playback:
-    frames, shown = list[Frame](), dict[str, str]()
-    for step, it in zip((*violation.steps, *violation.cycle), step_highlights(violation, load_diagrams()), strict=True):
-        states = {name: state.partition("/") for name, state in it.states.items() if shown.get(name) != state}
-        changed = [Machine(table, name, state) for name, (table, _, state) in states.items()]
-        text = step.sentence or step_title(step)
-        details = [step_title(step), *(f"{name}: {old} → {new}" for name, (old, new) in step.changes.items())]
-        label = f"{len(frames) + 1}{' ↻' if len(frames) >= len(violation.steps) else ''}"
-        frames.append(Frame(label, text, details, changed, it.diagram, it.rows, it.entered, step.is_routine))
-        shown = it.states
-    notes = ["The steps marked ↻ repeat for ever."] if violation.cycle else []
-    notes += [f"Consequence: {violation.consequence}"] if violation.consequence else []
-    return Playback(
-        f"Counterexample: {check.group} {check.name}",
-        summarise_violation(violation),
-        frames,
-        notes,
-        violation.legend,
-    )

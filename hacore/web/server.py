@@ -38,9 +38,10 @@ from hacore.trace.reader import TraceError
 from hacore.web.access import Access
 from hacore.web.cache import Cached
 from hacore.web.explanations import explain_event, explain_present
-from hacore.web.playback import Playback, play_failover
+from hacore.web.playback import play_failover
 from hacore.web.state_machines import report_diagram
 from hacore.web.trace_index import Event, TraceIndex, TraceSummary
+from model_check.report.playback import Playback
 
 CACHE_S = 0.9
 HEADERS = {

@@ -3,33 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 from functools import cache
-from importlib import metadata
-from pathlib import Path
 from typing import Any
-from xml.etree.ElementTree import tostring
 
 from hacore.documents.schema import STATUS
 from hacore.documents.validation import valid_value
 from hacore.protocol.copy import COPY
 from hacore.protocol.tables import TABLES
 from model_check.report.diagrams import Diagrams
-
-
-@dataclass(frozen=True, slots=True)
-class Machine:
-    """One instance of a table, in one state."""
-
-    table: str
-    name: str
-    """Unique within the table: a node, a service, or a field of the model."""
-    state: str
-    node: str = ""
-
-    @property
-    def key(self) -> tuple[str, str]:
-        return self.table, self.name
+from model_check.report.playback import Machine
+from model_check.shared_data import find_shared
 
 
 def machine_after(line: Mapping[str, Any]) -> Machine | None:
@@ -78,15 +61,10 @@ class StatusTracker:
 @cache
 def load_diagrams() -> Diagrams:
     """Return the drawings in ``diagrams/`` of a checkout, or their installed copies; so nodes need no Graphviz."""
-    paths = list(Path(__file__).parents[2].glob("diagrams/*.svg"))
-    paths = paths or [Path(file.locate()) for file in metadata.files("hacore") or () if file.match("diagrams/*.svg")]
-    sources = {name: [path.read_text("utf-8") for path in paths if path.name.startswith(f"{name}.")] for name in TABLES}
-    return Diagrams(TABLES, sources)
+    return Diagrams(TABLES, {path.stem: path.read_text("utf-8") for path in find_shared("diagrams").glob("*.svg")})
 
 
 def report_diagram(name: str) -> dict[str, Any] | None:
     """Return a diagram with marked states and rows; None if there is no such diagram."""
     diagrams = load_diagrams()
-    if name not in diagrams:
-        return None
-    return {"svg": tostring(diagrams.included[diagrams.include(name)], "unicode")}
+    return {"svg": diagrams.annotate(name)} if name in diagrams.drawings else None

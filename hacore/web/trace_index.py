@@ -21,7 +21,8 @@ from hacore.trace.format import recorded_timing
 from hacore.trace.history import History
 from hacore.trace.merge import merge_traces
 from hacore.trace.reader import HARDWARE_EVENTS_FILE, decode_line, decode_lines, find_files, line_problem, read_traces
-from hacore.web.state_machines import Machine, StatusTracker, list_copy_machines, machine_after
+from hacore.web.state_machines import StatusTracker, list_copy_machines, machine_after
+from model_check.report.playback import Machine
 
 MAX_EVENTS = 500
 SEVERITY_NAMES = {log.ERROR: "error", log.WARNING: "warning", log.NOTICE: "notice", log.INFO: "info"}

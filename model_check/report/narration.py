@@ -131,7 +131,7 @@ def abridge(violation: Violation) -> Violation:
         return violation
 
     def shorten(step: Step) -> Step:
-        changes = {place: it for place, it in step.changes.items() if _field_name(place) in EFFECTS}
+        changes = {place: change for place, change in step.changes.items() if _field_name(place) in EFFECTS}
         return replace(step, changes=changes or dict(list(step.changes.items())[:1]))
 
     steps = tuple(shorten(step) for step in violation.steps if not step.is_routine or step is violation.steps[-1])
@@ -150,7 +150,7 @@ def _changed_fields(steps: Iterable[Step]) -> list[str]:
 
 
 def _legend_key(field: Field) -> str:
-    return f"{field.name}[{','.join(it.name.lower() for it in field.domains)}]" if field.domains else field.name
+    return f"{field.name}[{','.join(domain.name.lower() for domain in field.domains)}]" if field.domains else field.name
 
 
 def _describe_step(step: Step, instance: Instance, tables: Mapping[str, Table], state: Mapping[str, str]) -> Step:
@@ -160,14 +160,14 @@ def _describe_step(step: Step, instance: Instance, tables: Mapping[str, Table], 
     if step.row not in rows:
         return replace(step, sentence=f"{_describe_event(action.name, binding)}.")
     row, effects = rows[step.row], list(_describe_effects(step, state))
-    fired = [row, *(rows[it] for it in sorted(action.tags) if it in rows)]
+    fired = [row, *(rows[tag] for tag in sorted(action.tags) if tag in rows)]
     notes = [sentence for mark, sentence in CALL_FAULTS.items() if mark in action.name]
     _, planned = step.changes.get(f"plan[{binding.get('m')}]", ("", ""))
     if planned.startswith(PLANNED_TABLES):
         fired.append(rows[planned])
         effects.append(_describe_decision(rows[planned], binding))
         notes += _describe_false_suspicion(rows[planned], binding, state)
-    notes += (sentence for it in fired for sentence in _describe_edits(it))
+    notes += (sentence for fired_row in fired for sentence in _describe_edits(fired_row))
     actor = ACTORS[row.id.partition(".")[0]].format_map(binding)
     sentence = f"{actor} {' and '.join(effects) or _describe_row(row)}."
     return replace(step, sentence=" ".join((sentence, *notes)), is_routine=not effects and not notes)

@@ -9,8 +9,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
 
 from hacore.protocol.tables import TABLES
+from hacore.trace.check.refinement import find_services, to_spec_trace
+from hacore.trace.merge import merge_traces
+from hacore.trace.reader import read_traces
 from model_check.tla.spec import run_spec
 
 STEPS_MODULE = "TraceSteps"
@@ -40,6 +45,42 @@ Value = str | bool | tuple[str, ...]
 Event = Mapping[str, Value]
 ServiceTrace = tuple[str, Sequence[Event]]
 """The initial node of a service, and the events that concern it."""
+
+
+@dataclass(frozen=True)
+class SpecResult:
+    """How many steps of a service's trace TLC could follow."""
+
+    sid: str
+    steps: int
+    of: int
+    until: str
+    """What comes next and is not covered by the specification; "" at the end of the trace."""
+    refused: str
+    """The first line that TLC could not follow; "" if there is none."""
+
+    @property
+    def ok(self) -> bool:
+        return self.steps == self.of
+
+    def summary(self) -> str:
+        if self.ok:
+            until = f"something that it does not cover: {self.until}" if self.until else "the end of the trace"
+            return f"TLC: {self.sid}: all {self.of} steps follow the specification, until {until}"
+        return f"TLC: {self.sid}: step {self.steps + 1} of {self.of} violates the specification ({self.refused})"
+
+
+def validate_traces(files: Sequence[Path]) -> list[SpecResult]:
+    """Follow each service in the traces of one cluster through the specification. Raises TraceError or TlcError."""
+    traces = read_traces(files)
+    order = merge_traces(traces)
+    services = [to_spec_trace(traces, order, sid) for sid in find_services(order)]
+    events = [(service.home, [step.fields() for step in service.steps]) for service in services]
+    results = []
+    for service, matched in zip(services, count_matched_events(traces.nodes, events), strict=True):
+        refused = service.steps[matched].line.place if matched < len(service.steps) else ""
+        results.append(SpecResult(service.sid, matched, len(service.steps), service.end, refused))
+    return results
 
 
 def count_matched_events(nodes: Sequence[str], traces: Sequence[ServiceTrace]) -> list[int]:

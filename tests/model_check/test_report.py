@@ -12,11 +12,8 @@ from xml.etree.ElementTree import fromstring
 
 import pytest
 
-from hacore.diagrams.dot import dot_sources
-from hacore.diagrams.render import render_svg
 from hacore.protocol.table import ALWAYS, Row, State, Table
 from hacore.protocol.tables import TABLES
-from model_check.report.diagrams import SvgSources
 from model_check.report.formats import (
     as_github,
     as_json,
@@ -77,16 +74,8 @@ ALL = (GOOD, BAD, LASSO, BROKEN, NAMED)
 
 
 @pytest.fixture(scope="module")
-def drawings() -> SvgSources:
-    return {
-        name: [render_svg(source) for source in dot_sources(TABLES[name]).values()]
-        for name in ("lrm", "crm", "service")
-    }
-
-
-@pytest.fixture(scope="module")
-def page(drawings: SvgSources) -> Page:
-    return Page(as_html(ALL, {"this run": {"level": "quick", "lock_ttl_s": 120}}, drawings))
+def page() -> Page:
+    return Page(as_html(ALL, {"this run": {"level": "quick", "lock_ttl_s": 120}}))
 
 
 class Page(HTMLParser):
@@ -107,7 +96,11 @@ class Page(HTMLParser):
         return [attrs[attribute] for _, attrs in self.elements if attribute in attrs]
 
     def steps(self) -> list[dict[str, Any]]:
-        return [json.loads(text) for text in self.having("data-step")]
+        return [frame for text in self.having("data-playback") for frame in json.loads(text)["frames"]]
+
+    def drawings(self) -> dict[str, Page]:
+        (text,) = re.findall(r"const drawings = (.*);", self.source)
+        return {name: Page(svg) for name, svg in json.loads(text).items()}
 
 
 # ------------------------------------------------------------------------------------------------------------ text
@@ -310,93 +303,68 @@ def test_every_check_step_and_change_is_on_the_page(page: Page) -> None:
     for check in ALL:
         assert check.name in page.text
         assert check.sentence in page.text
-        assert check.problem.replace("\x1b", "\ufffd") in page.text
+        assert format_problem(check).replace("\x1b", "\ufffd") in page.text
         for step in (step for violation in check.violations for step in (*violation.steps, *violation.cycle)):
             assert step.name in page.text
             for field, (old, new) in step.changes.items():
-                assert f"{field}: {old} → {new}" in page.text
+                assert f"{field}: {old} -> {new}" in page.text
     assert "then these steps repeat for ever:" in page.text
     assert "A <node> fails." not in page.source, "must be escaped"
-    assert "→ <b>&lt;restart&gt;" in page.source
+    assert "<restart>" not in page.source
 
 
 def test_summary_counts_failed_checks(page: Page) -> None:
     assert "4 of 5 checks failed: safety" in page.text
     assert "level quick, lock_ttl_s 120" in page.text
     assert "all of 1 checks passed" in as_html([GOOD])
-    assert "<h2>Problems</h2>" not in as_html([GOOD])
+    assert not Page(as_html([GOOD])).having("id")
 
 
-def test_diagrams_contain_all_states_and_rows_of_steps(page: Page) -> None:
-    ids = set(page.having("id"))
-    for state in ("lrm.active/active.closing_to_exit", "lrm.wait_for_agent_lock/wait_for_agent_lock", "lrm/exited"):
-        assert state in ids
-    assert {"crm.master/master.write_answered", "service.fence/fence"} <= ids
-    states = set(page.having("data-state"))
-    for highlight in page.steps():
-        assert {*highlight["states"].values(), *highlight["entered"]} <= states
-        assert highlight["diagram"] in ids
-        assert not highlight["link"] or highlight["link"] in ids
-    rows = [row for text in page.having("data-rows") for row in text.split()]
-    for row in (row for highlight in page.steps() for row in highlight["rows"] if not row.startswith("world.")):
-        assert rows.count(row) >= 2, "as an edge and as a label"
+def test_page_has_exactly_the_diagrams_of_its_steps(page: Page) -> None:
+    drawings = page.drawings()
+    assert drawings.keys() == {frame["diagram"] for frame in page.steps()}
+    _, _, *by_rows = page.steps()[: len(STEPS)]
+    for frame in by_rows:
+        drawing = drawings[frame["diagram"]]
+        assert set(frame["entered"]) & set(drawing.having("data-state"))
+        assert " ".join(drawing.having("data-rows")).split().count(frame["rows"][0]) >= 2, "as an edge and as a label"
 
 
-def test_each_step_shows_the_state_of_each_machine(page: Page) -> None:
-    asked, crash, write, leave, quit_, *_ = page.steps()
+def test_each_step_shows_the_machines_that_changed(page: Page) -> None:
+    asked, crash, write, leave, *_ = page.steps()
     assert asked["diagram"] == crash["diagram"] == "lrm.wait_for_agent_lock"
-    assert asked["states"] == {
-        "crm[0]": "crm/master.writing",
-        "lrm[0]": "lrm/active.working",
-        "lrm[1]": "lrm/active",
-        "state[0]": "service/started",
+    assert {machine["name"]: (machine["table"], machine["state"]) for machine in asked["changed"]} == {
+        "crm[0]": ("crm", "master.writing"),
+        "lrm[0]": ("lrm", "active.working"),
+        "lrm[1]": ("lrm", "active"),
+        "state[0]": ("service", "started"),
     }
-    assert (asked["moved"], asked["link"]) == ([], "")
-    assert (crash["moved"], crash["link"]) == (["lrm[1]"], "lrm.wait_for_agent_lock/wait_for_agent_lock")
+    assert [(machine["name"], machine["state"]) for machine in crash["changed"]] == [("lrm[1]", "wait_for_agent_lock")]
     assert write["rows"] == ["crm.master.write", "service.started.lost"]
-    assert write["link"] == "crm.master/master.writing/master.write_answered"
     assert sorted(write["entered"]) == ["crm/master.write_answered", "service/fence"]
-    assert leave["link"] == "lrm.active/active.working/active.closing_to_exit"
-    assert quit_["states"]["lrm[1]"] == "lrm/exited"
+    assert (write["diagram"], leave["diagram"]) == ("crm.master", "lrm.active")
 
 
 def test_row_without_change_of_state_highlights_its_state(page: Page) -> None:
-    (stay,) = (highlight for highlight in page.steps() if highlight["rows"] == ["service.fence.wait"])
-    assert (stay["diagram"], stay["entered"], stay["moved"]) == ("service.fence", ["service/fence"], [])
-
-
-def test_each_row_of_a_master_links_to_its_own_edge(page: Page) -> None:
-    links = page.having("href")
-    assert "#crm.master/master.writing/master.write_answered" in links
-    assert "#service.started/started/fence" in links
-
-
-def test_diagrams_without_steps_are_left_out(page: Page) -> None:
-    shown = {attrs["id"] for tag, attrs in page.elements if tag == "figure"}
-    assert "lrm.active" in shown
-    assert not {"lrm.maintenance", "crm", "service"} & shown
+    (stay,) = (frame for frame in page.steps() if frame["rows"] == ["service.fence.wait"])
+    assert (stay["diagram"], stay["entered"], stay["changed"]) == ("service.fence", ["service/fence"], [])
+    assert stay["label"] == "2 ↻"
 
 
 def test_coverage_is_summed_over_all_checks(page: Page) -> None:
     assert f"2 of {len(TABLES['lrm'].rows)} rows fired" in page.text
-    cells = r"<td><code>[^<]*</code></td>"
-    assert re.search(rf'<code>lrm\.wait\.take_lock</code></td>{cells * 2}<td class="number">7</td>', page.source)
-    assert re.search(rf'<code>lrm\.wait\.quit</code></td>{cells * 2}<td class="number">1,200</td>', page.source)
-    never = [part for part in page.text.split("Never fired: ")[1:] if "lrm.active.begin_round," in part.splitlines()[0]]
-    assert len(never) == 1
-    assert "lrm.wait.take_lock," not in never[0].splitlines()[0]
+    assert re.search(r"lrm\.wait\.take_lock \S+ \S+\s+7 2", page.text)
+    assert re.search(r"lrm\.wait\.quit \S+ \S+\s+1,200 1", page.text)
+    never = " ".join(re.findall("Never fired: (.*)", page.text)).split()
+    assert set(never) == {row for table in TABLES.values() for row in table.by_id} - GOOD.fired.keys()
     assert "Counted, but in none of these tables: lrm.wait.forgotten" in page.text
-    assert page.text.count("None of these rows fired in any check.") == len(TABLES) - 2
     assert "<h2>Rows</h2>" not in as_html([BROKEN])
 
 
-def test_counterexamples_are_shown_without_diagrams() -> None:
-    page = Page(as_html(ALL))
-    assert "lrm.active.exit_frozen(n=0)" in page.text
-    assert not page.having("data-state")
-    assert "<h2>Diagrams</h2>" not in page.source
-    ids = set(page.having("id"))
-    assert {link.removeprefix("#") for link in page.having("href")} <= ids
+def test_counterexamples_are_shown_without_graphviz(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("shutil.which", lambda *_, **__: None)
+    page = Page(as_html([BAD]))
+    assert (len(page.steps()), page.drawings()) == (len(STEPS), {})
 
 
 def test_custom_tables_are_shown() -> None:
@@ -408,19 +376,6 @@ def test_custom_tables_are_shown() -> None:
     )
     steps = (Step(1, "room.shut.go(n=0)", "room.shut.go", {"room[0]": ("shut", "gone")}),)
     check = replace(BAD, violations=(Violation("Stays", "", steps),), fired={})
-    drawn = {"room": [render_svg(source) for source in dot_sources(room).values()]}
-    page = Page(as_html([check], None, drawn, {"room": room}))
-    assert {"room/shut", "room/gone", "room/shut/gone"} <= set(page.having("id"))
-    assert "shut: It is <shut>." in page.text
-
-
-def test_script_and_page_use_the_same_names(page: Page) -> None:
-    script = (ROOT / "model_check/report/report.js").read_text()
-    classes = {name for text in page.having("class") for name in text.split()}
-    wanted = set(re.findall(r'(?:"|"\.pane )\.([a-z]+)"', script))
-    assert {"violation", "step", "run", "caption", "machines", "scroll"} <= wanted
-    assert wanted - {"fired", "now", "here"} <= classes
-    for name in re.findall(r"dataset\.(\w+)", script):
-        assert page.having(f"data-{name}"), name
-    for name in re.findall(r"highlight\.(\w+)", script):
-        assert name in page.steps()[0]
+    drawing = Page(as_html([check], None, {"room": room})).drawings()["room"]
+    assert set(drawing.having("data-state")) == {"room/shut", "room/gone"}
+    assert "shut: It is <shut>." in drawing.text

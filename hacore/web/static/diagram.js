@@ -1,14 +1,18 @@
 // Shows a state diagram, with highlighted states and rows. model_check/report/diagrams.py marks its elements.
 
 import { centre, h, note } from "./dom.js";
-import { get } from "./live.js";
+
+export const TABLES = { node: "Node", service: "Service", crm: "CRM", lrm: "LRM", watchdog: "Watchdog", worker: "Worker", disarm: "Disarm", copy: "Second copy" };
 
 export class Diagram {
   element = h("div.card.diagram", { tabindex: 0, role: "group", "aria-label": "State diagram" });
   #name = "";
   #wanted = "";
+  #load;
 
-  constructor() {
+  /** `load` returns a promise of {svg} for the name of a diagram. */
+  constructor(load) {
+    this.#load = load;
     new ResizeObserver(() => this.#centre()).observe(this.element);
   }
 
@@ -18,7 +22,7 @@ export class Diagram {
     if (wanted === this.#wanted) return;
     this.#wanted = wanted;
     if (name !== this.#name) {
-      const answer = await get("diagram", name).catch((error) => ({ error }));
+      const answer = await this.#load(name).catch((error) => ({ error }));
       if (wanted !== this.#wanted) return;
       if (answer.error) {
         this.#name = this.#wanted = "";

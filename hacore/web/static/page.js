@@ -5,7 +5,7 @@ import { clusterView } from "./cluster.js";
 import { formatAge, h, prose, update } from "./dom.js";
 import { eventsView } from "./events.js";
 import { isCurrent, known, start, status, traces } from "./live.js";
-import { replayView } from "./player.js";
+import { replayView } from "./replay.js";
 import { statesView } from "./states.js";
 import { timingView } from "./timing.js";
 

@@ -1,64 +1,18 @@
-// Plays a failover or a counterexample step by step. hacore/web/playback.py defines the frames.
+// Plays a failover or a counterexample step by step. model_check/report/playback.py defines the frames.
+// The HTML report of `hacore protocol check` includes this module and its imports, so they must not need the server.
 
-import { Diagram } from "./diagram.js";
-import { badge, centre, formatTime, h, link, note, prose, update } from "./dom.js";
-import { get, traceNote, traces } from "./live.js";
-import { TABLES } from "./states.js";
+import { Diagram, TABLES } from "./diagram.js";
+import { badge, centre, h, note, prose, update } from "./dom.js";
 
 const STEP_MS = 1800;
 
-export function replayView(element) {
-  const [notes, menu, stage] = [h("div"), h("div.stack"), h("div")];
-  element.append(notes, menu, stage);
-  let [selected, examples] = [{}, []];
-  const loaded = get("counterexamples").then((it) => (examples = it), () => []);
-
-  async function open(choice) {
-    stage.replaceChildren(...(choice.kind ? [note("Loading …")] : []));
-    if (!choice.kind) return;
-    try {
-      const playback = choice.kind === "failover" ? await get("failover", choice.id) : (await loaded)[choice.id];
-      if (!playback?.frames.length) throw new Error("There are no steps to play.");
-      if (choice === selected) play(stage, playback);
-    } catch (error) {
-      if (choice === selected) stage.replaceChildren(note(error.message, "warning"));
-    }
-  }
-
-  return (kind = "", id = "") => {
-    if (kind !== selected.kind || id !== selected.id) open((selected = { kind, id }));
-    update(notes, kind !== "counterexample" && traceNote());
-    update(menu, !kind && menuSections(examples));
-  };
-}
-
-function menuSections(examples) {
-  const item = (href, title, text) =>
-    h("li", h("a", { href }, h("span.grow", h("b", title), h("small", text)), h("span.action", "Play")));
-  const section = (title, items, hint) => h("section", h("h2", title), items.length ? h("ul.card.flush.list", items) : note(hint));
-  const marks = (traces.value?.events ?? []).filter((it) => it.name === "node_state" && it.about.to === "fence");
-  return [
-    h("h1", "Replay"),
-    section(
-      "Failovers",
-      marks.map((it) => item(link("replay", "failover", it.id), `Failover of ${it.about.node}`, formatTime(it.at_s))),
-      "The recent events contain no failover. To record some, run `hacore local demo --keep d`, then `hacore web --trace d`.",
-    ),
-    section(
-      "Counterexamples",
-      examples.map((it, index) => item(link("replay", "counterexample", index), it.title, it.summary)),
-      "Run `hacore protocol check --quick --tables FILE --json > check.json`, then `hacore web --check check.json`.",
-    ),
-  ];
-}
-
-function play(stage, { title, summary, notes, legend, frames }) {
+export function play(stage, { title, summary, notes, legend, frames }, loadDiagram) {
   const [back, toggle, next] = [h("button", "← Back"), h("button.primary", "Play"), h("button", "Next →")];
   const slider = h("input.grow", { type: "range", min: 1, max: frames.length, "aria-label": "Step" });
   const [counter, caption, board] = [h("span.soft.counter"), h("div.caption", { "aria-live": "polite" }), h("div.grid.board")];
   const steps = frames.map((it) => h("button", { tabindex: -1 }, h("time", it.label), h(it.is_routine ? "span.grow.soft" : "span.grow", it.text)));
   const list = h("ol.card.flush.list.steps", { tabindex: 0, "aria-label": "Steps" }, steps.map((it) => h("li", it)));
-  const diagram = new Diagram();
+  const diagram = new Diagram(loadDiagram);
   const skip = h("input", { type: "checkbox", checked: true });
   const options = frames.some((it) => it.is_routine) && h("label", skip, " Skip routine steps");
   const terms = Object.entries(legend).map(([name, meaning]) => [h("dt", h("code", name)), h("dd", meaning)]);
@@ -91,7 +45,7 @@ function play(stage, { title, summary, notes, legend, frames }) {
     update(board, machineCards(frames.slice(0, index + 1)));
     steps.forEach((it, number) => (it.ariaCurrent = number === index ? "step" : null));
     centre(list, steps[index]);
-    diagram.show(frame.diagram || "node", frame.entered, frame.rows);
+    diagram.show(frame.diagram, frame.entered, frame.rows);
   }
 
   back.onclick = () => go(neighbour(-1));

@@ -1,10 +1,8 @@
 // The diagram of each state machine, with the current state of one of its instances.
 
-import { Diagram } from "./diagram.js";
+import { Diagram, TABLES } from "./diagram.js";
 import { badge, h, link, note, update } from "./dom.js";
-import { isCurrent, known, traceNote, traces } from "./live.js";
-
-export const TABLES = { node: "Node", service: "Service", crm: "CRM", lrm: "LRM", watchdog: "Watchdog", worker: "Worker", disarm: "Disarm", copy: "Second copy" };
+import { get, isCurrent, known, traceNote, traces } from "./live.js";
 
 /** The machines whose states are in the store; those of the others are in the traces. */
 const IN_STORE = {
@@ -23,7 +21,8 @@ function findMachines(table) {
 }
 
 export function statesView(element) {
-  const [tabs, notes, list, diagram] = [h("nav.tabs", { "aria-label": "State machines" }), h("div"), h("div"), new Diagram()];
+  const [tabs, notes, list] = [h("nav.tabs", { "aria-label": "State machines" }), h("div"), h("div")];
+  const diagram = new Diagram((name) => get("diagram", name));
   element.append(h("div.row", h("h1", "State machines"), tabs), notes, h("div.split", list, diagram.element));
   return (wanted, name) => {
     const table = Object.hasOwn(TABLES, wanted) ? wanted : "node";

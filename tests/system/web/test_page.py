@@ -15,6 +15,8 @@ from model_check.checks.runner import TableSource
 from model_check.checks.safety import explore_config
 from model_check.models.configs import QUICK_CONFIGS
 from model_check.report.formats import as_json
+from model_check.report.html_page import as_html
+from model_check.report.outcome import Check
 from tests.support.etcd.member import needs_etcd, one_member
 from tests.support.needs import needs
 from tests.system.web.serving import HACORE, open_browser, serve
@@ -45,12 +47,16 @@ def page(browser: Browser) -> Iterator[Page]:
 
 
 @pytest.fixture(scope="module")
-def url(traces: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+def failed_check() -> Check:
+    tables = TableSource(Path(__file__).parents[3] / "docs/examples/no_fencing.py")()
+    return explore_config(next(config for config in QUICK_CONFIGS if config.name == "failover"), tables)
+
+
+@pytest.fixture(scope="module")
+def url(traces: Path, failed_check: Check, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """A page without a cluster, with simulated traces and a counterexample."""
     check = tmp_path_factory.mktemp("check") / "check.json"
-    tables = TableSource(Path(__file__).parents[3] / "docs/examples/no_fencing.py")()
-    config = next(config for config in QUICK_CONFIGS if config.name == "failover")
-    check.write_text(json.dumps(as_json([explore_config(config, tables)])))
+    check.write_text(json.dumps(as_json([failed_check])))
     with serve(check.parent, "--trace", traces, "--check", check) as url:
         yield url
 
@@ -153,6 +159,15 @@ def test_failover_is_played_with_the_keyboard(page: Page, url: str) -> None:
 def test_counterexample_is_played_in_the_same_player(page: Page, url: str) -> None:
     page.goto(f"{url}#replay")
     follow(page, "FenceBeforeRecover")
+    expect_counterexample(page)
+
+
+def test_html_report_has_the_player_without_a_server(page: Page, failed_check: Check) -> None:
+    page.set_content(as_html([failed_check]))
+    expect_counterexample(page)
+
+
+def expect_counterexample(page: Page) -> None:
     expect(page.locator(".player")).to_contain_text("so it runs twice")
     expect(page.locator(".player dl")).to_contain_text("The owner of the node's lock.")
     page.get_by_role("button", name="CHANGED").first.click()

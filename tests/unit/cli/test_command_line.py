@@ -87,7 +87,7 @@ def test_unknown_command_is_a_usage_error() -> None:
 
 
 def test_modules_are_imported_on_demand() -> None:
-    code = "import sys, hacore.cli; print(*(it for it in ('msgspec', 'sqlite3', 'transitions') if it in sys.modules))"
+    code = "import sys, hacore.cli; print(*({'msgspec', 'sqlite3', 'transitions'} & sys.modules.keys()))"
     listing = code.replace(
         "hacore.cli;",
         "hacore.cli; from click.testing import CliRunner; CliRunner().invoke(hacore.cli.main, ['--help']);",

@@ -25,7 +25,7 @@ def test_counts_all_mutants() -> None:
 
 def test_mutants_of_a_row() -> None:
     code, output = run("--row", "crm.wait.quit", "--json")
-    results = {it["name"]: it["status"] for it in json.loads(output)}
+    results = {result["name"]: result["status"] for result in json.loads(output)}
     assert code == 0
     assert results["crm.wait.quit: left out"] == "equivalent", "the model omits that a CRM quits"
     assert results["crm.wait.quit: without RESTART_REQUESTED | SHUTDOWN_REQUESTED"] == "liveness", "it always quits"

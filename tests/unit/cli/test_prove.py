@@ -48,11 +48,13 @@ def test_json_from_several_processes_lists_all_obligations() -> None:
     assert answer["rows"] == ["world.lrm_starts"]
     assert (answer["refuted"], answer["unknown"]) == (0, 0)
     assert answer["proved"] == len(answer["obligations"])
-    assert {it["action"] for it in answer["obligations"]} == {"start", "world.lrm_starts"}
-    assert answer["safety"] == {it.name: it.sentence for it in SAFETY_PROPERTIES}
-    assert answer["assumptions"] == {it.name: it.sentence for it in theorem.ASSUMPTIONS}
+    assert {obligation["action"] for obligation in answer["obligations"]} == {"start", "world.lrm_starts"}
+    assert answer["safety"] == {prop.name: prop.sentence for prop in SAFETY_PROPERTIES}
+    assert answer["assumptions"] == {assumption.name: assumption.sentence for assumption in theorem.ASSUMPTIONS}
     (shield,) = (
-        it for it in answer["obligations"] if (it["action"], it["invariant"]) == ("world.lrm_starts", "Shield")
+        obligation
+        for obligation in answer["obligations"]
+        if (obligation["action"], obligation["invariant"]) == ("world.lrm_starts", "Shield")
     )
     assert (shield["verdict"], shield["counterexample"]) == ("proved", "")
 
@@ -93,7 +95,7 @@ def test_refuted_obligation_is_shown_with_its_counterexample(monkeypatch: pytest
     assert "So the following always holds" not in result.stdout
     answer = json.loads(run("--workers", "1", "--json").stdout)
     assert "on: False -> True" in next(
-        it["counterexample"] for it in answer["obligations"] if it["verdict"] == "refuted"
+        obligation["counterexample"] for obligation in answer["obligations"] if obligation["verdict"] == "refuted"
     )
 
 
@@ -115,8 +117,8 @@ def test_summary_of_a_whole_proof_lists_properties_and_assumptions(monkeypatch: 
     use_model(monkeypatch, off)
     text = run_ok("--workers", "1")
     assert "2 proved, 0 refuted, 0 unknown" in text
-    assert [it.sentence for it in SAFETY_PROPERTIES if it.sentence not in text] == []
-    assert [it for it in theorem.ASSUMPTIONS if it.sentence not in text] == []
+    assert [prop.sentence for prop in SAFETY_PROPERTIES if prop.sentence not in text] == []
+    assert [assumption for assumption in theorem.ASSUMPTIONS if assumption.sentence not in text] == []
 
 
 @pytest.mark.slow
@@ -151,7 +153,7 @@ def test_weakened_protocol_is_explained_with_an_example_run() -> None:
     assert "if lock_ttl_s >= watchdog_s + reset_s: impossible\n" in text
     assert "example with watchdog_s = 5.6, reset_s = 3.5, lock_ttl_s = 9.09:\n" in text
     lines = [line for line in text.splitlines() if line.startswith("    t=")]
-    assert len(lines) == len(next(it.script for it in WEAKENED_PROTOCOLS if it.name == "short_lock"))
+    assert len(lines) == len(next(protocol.script for protocol in WEAKENED_PROTOCOLS if protocol.name == "short_lock"))
     assert lines[-1].split() == ["t=", "9.10", "worker.begin.start", "n=1", "s=0", "runs[1,0]:", "False", "->", "True"]
 
 
@@ -164,7 +166,7 @@ def test_json_contains_the_example_run() -> None:
         "always",
     )
     assert answer["tables"] == ["crm", "lrm", "service"]
-    assert [it["action"] for it in answer["steps"]] == answer["script"]
+    assert [step["action"] for step in answer["steps"]] == answer["script"]
     assert answer["steps"][-1]["changes"]["runs[1,0]"] == ["False", "True"]
     assert answer["durations"] == {"watchdog_s": 5.6, "reset_s": 3.5, "lock_ttl_s": 9.11}
 

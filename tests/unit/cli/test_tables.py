@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from hacore.cli.symbol_lookup import find_places
 from hacore.protocol.export import export, guard_to_dict
 from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Table
 from hacore.protocol.tables import TABLES
+from model_check.symbol_lookup import find_places
 from tests.unit.cli.fake_cluster import FakeCluster
 
 ROOT = Path(__file__).parents[3]
@@ -57,18 +57,18 @@ def test_export_is_complete(table: Table) -> None:
     assert json.loads(json.dumps(data)) == data
     assert [row["id"] for row in data["rows"]] == [row.id for row in table.rows]
     assert [state["name"] for state in data["states"]] == [state.name for state in table.states]
-    facts, actions = ({it["name"] for it in data[key]} for key in ("facts", "actions"))
-    for row, it in zip(table.rows, data["rows"], strict=True):
-        assert (it["state"], it["target"], it["ends_round"]) == (
+    facts, actions = ({entry["name"] for entry in data[key]} for key in ("facts", "actions"))
+    for row, exported in zip(table.rows, data["rows"], strict=True):
+        assert (exported["state"], exported["target"], exported["ends_round"]) == (
             row.state,
             row.target,
             row.ends_round,
         )
-        assert it["guard"] == {"text": str(row.guard), "tree": guard_to_dict(row.guard)}
-        assert set(it["do"]) <= actions
-        assert {*it["given"], *(fact.name for fact in row.guard.facts())} <= facts
-    assert all(it["source"] and it["sentence"] for it in data["facts"])
-    assert all(it["scope"] and it["sentence"] for it in data["actions"])
+        assert exported["guard"] == {"text": str(row.guard), "tree": guard_to_dict(row.guard)}
+        assert set(exported["do"]) <= actions
+        assert {*exported["given"], *(fact.name for fact in row.guard.facts())} <= facts
+    assert all(entry["source"] and entry["sentence"] for entry in data["facts"])
+    assert all(entry["scope"] and entry["sentence"] for entry in data["actions"])
 
 
 def test_tables_as_json(cluster: FakeCluster) -> None:

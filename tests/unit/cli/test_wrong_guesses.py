@@ -100,7 +100,7 @@ def test_suggested_commands_options_and_pages_exist() -> None:
             assert command is not None
             ctx = click.Context(command)
             if word.startswith("-"):
-                assert any(word in (*it.opts, *it.secondary_opts) for it in command.get_params(ctx)), line
+                assert any(word in (*option.opts, *option.secondary_opts) for option in command.get_params(ctx)), line
             elif isinstance(command, click.Group):
                 command = command.get_command(ctx, word)
                 assert command is not None, line

@@ -10,7 +10,6 @@ import ast
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cache
-from importlib.util import find_spec
 from pathlib import Path
 
 from hacore.protocol.table import Action, Fact
@@ -42,25 +41,16 @@ def find_places(name: Fact | Action) -> list[Place]:
     return [Place(path, line, role, text) for role, index in searches for path, line, text in index.get(name.name, ())]
 
 
-def has_model() -> bool:
-    """Whether the model checker is installed."""
-    return find_spec(MODEL_PACKAGE.partition(".")[0]) is not None
-
-
 @cache
 def _index(
     package: str, find: Callable[[ast.Module], Iterator[tuple[str, int, str]]]
 ) -> Mapping[str, list[tuple[str, int, str]]]:
-    """What ``find`` yields in a package's modules: path, line and text by name. Empty if it is not installed."""
+    """What ``find`` yields in a package's modules: path, line and text by name."""
     found: dict[str, list[tuple[str, int, str]]] = {}
-    top, *below = package.split(".")
-    spec = find_spec(top)
-    if spec is None or not spec.submodule_search_locations:
-        return found
-    root = Path(next(iter(spec.submodule_search_locations)))
-    for file in sorted(root.joinpath(*below).rglob("*.py")):
+    root = Path(__file__).parents[1]
+    for file in sorted(root.joinpath(*package.split(".")).rglob("*.py")):
         for name, line, text in sorted(find(ast.parse(file.read_text(encoding="utf8")))):
-            found.setdefault(name, []).append((str(file.relative_to(root.parent)), line, text))
+            found.setdefault(name, []).append((str(file.relative_to(root)), line, text))
     return found
 
 

@@ -1,0 +1,67 @@
+"""The result of a whole proof, as text and JSON."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from model_check.models.properties import SAFETY_PROPERTIES
+from model_check.proof.counterexample import render
+from model_check.proof.induction import Obligation
+from model_check.proof.theorem import ASSUMPTIONS
+from model_check.report.outcome import Verdict
+
+CLAIMED = {prop.name: prop.sentence for prop in SAFETY_PROPERTIES}
+ASSUMED = {assumption.name: assumption.sentence for assumption in ASSUMPTIONS}
+
+
+@dataclass(frozen=True)
+class ProofSummary:
+    """The obligations of the actions whose names begin with one of ``rows``; without any, of all actions."""
+
+    rows: Sequence[str]
+    obligations: Sequence[Obligation]
+    seconds: float
+
+    @property
+    def counts(self) -> dict[str, int]:
+        verdicts = [obligation.verdict.value for obligation in self.obligations]
+        return {verdict: verdicts.count(verdict) for verdict in ("proved", "refuted", "unknown")}
+
+    @property
+    def verdict(self) -> Verdict:
+        if self.counts["refuted"]:
+            return Verdict.SAFETY
+        return Verdict.BROKEN if self.counts["unknown"] else Verdict.PASSED
+
+    def __str__(self) -> str:
+        counts = ", ".join(f"{number} {verdict}" for verdict, number in self.counts.items())
+        line = f"{len(self.obligations)} obligations in {self.seconds:.1f} s: {counts}"
+        if self.rows or self.verdict is not Verdict.PASSED:
+            return line
+        return (
+            f"\n{line}\n\nSo the following always holds, with any number of nodes, services and masters:\n"
+            f"{_format_list(CLAIMED)}\n\nThe proof assumes:\n{_format_list(ASSUMED)}"
+        )
+
+    def as_json(self) -> dict[str, object]:
+        return {
+            "rows": list(self.rows),
+            "seconds": round(self.seconds, 3),
+            **self.counts,
+            "safety": CLAIMED,
+            "assumptions": ASSUMED,
+            "obligations": list(map(_obligation_as_json, self.obligations)),
+        }
+
+
+def _format_list(sentences: Mapping[str, str]) -> str:
+    width = max(map(len, sentences))
+    return "\n".join(f"  {name:<{width}}  {sentence}" for name, sentence in sentences.items())
+
+
+def _obligation_as_json(obligation: Obligation) -> dict[str, object]:
+    return {
+        "action": obligation.action or "start",
+        **{name: getattr(obligation, name) for name in ("row", "invariant", "verdict", "used", "reason")},
+        "seconds": round(obligation.seconds, 4),
+        "counterexample": render(obligation.counterexample) if obligation.counterexample else "",
+    }
