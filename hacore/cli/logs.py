@@ -44,4 +44,4 @@ def logs(directory: Path, sid: str, follow: bool, lines: int) -> None:
         if not follow:
             process.wait()
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # Python ignores it, which the program would inherit
-    os.execvp(last[0], last)
+    os.execvp(last[0], last)  # replaces this process
