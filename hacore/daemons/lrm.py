@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import traceback
 from collections.abc import Mapping
 from math import inf
@@ -463,7 +462,7 @@ class Lrm(Daemon):
 
     def _hold_lock(self, lock: Lock, more: Mapping[str, JSON] = {}) -> RequestGenerator[None]:
         self.extension.include(self.peers)
-        yield from self._write_lock(dataclasses.replace(lock, peers=self.peers), more)
+        yield from self._write_lock(lock._replace(peers=self.peers), more)
 
     def _write_lock(self, lock: Lock, more: Mapping[str, JSON] = {}) -> RequestGenerator[None]:
         self.lock_sent_s = yield from ask(Clock())

@@ -18,6 +18,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
+from functools import lru_cache
 from typing import Any, NamedTuple
 
 import msgspec
@@ -154,6 +155,7 @@ _COPIES = DocumentType(dict[str, CopyReport], _EACH_ENTRY)
 _EXPIRY = DocumentType(dict[str, int], _EACH_ENTRY)
 
 
+@lru_cache(maxsize=4096)  # called for each key of each read
 def type_of(key: str) -> DocumentType | None:
     """Return the type of the document with this key; None if its content is not checked, or the key is unknown."""
     if key.startswith(presence_key("")):

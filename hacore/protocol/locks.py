@@ -21,8 +21,8 @@ applies as for a renewal.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass, replace
 from math import inf
+from typing import NamedTuple
 
 from hacore.protocol.requests import JSON, Document, Snapshot
 from hacore.protocol.timing import MAX_VALUE
@@ -51,8 +51,7 @@ def expiry_key(node: str) -> str:
     return f"expiry/{node}"
 
 
-@dataclass(frozen=True, slots=True)
-class Lock:
+class Lock(NamedTuple):
     """A lock document. ``owner`` is "" when it is free."""
 
     owner: str = ""
@@ -100,7 +99,7 @@ class Lock:
         return Lock(self.owner, self.token, self.renewals + 1, self.lifetime_s, self.peers)
 
     def release(self) -> Lock:
-        return replace(self, owner="", peers=())
+        return self._replace(owner="", peers=())
 
     def to_document(self) -> JSON:
         fields = {"owner": self.owner, "token": self.token, "renewals": self.renewals, "lifetime_s": self.lifetime_s}

@@ -10,7 +10,7 @@ from typing import Any, TypeAlias, TypeVar
 
 from hacore.daemons.base import StateMachine
 from hacore.daemons.stepper import TableStepper
-from hacore.protocol.requests import Message, Outcome, PowerOutcome, RequestGenerator, Sleep, Unavailable
+from hacore.protocol.requests import Message, Outcome, PowerOutcome, Request, RequestGenerator, Sleep, Unavailable
 
 BOOT_S = 2.0
 """The duration of a boot, unless a run sets another one. It is short, to save simulated time."""
@@ -38,6 +38,8 @@ class Process:
     machine: Any
     parent: Process | None = None
     generator: RequestGenerator[Any] | None = None
+    request: Request[Any] | None = None
+    """The request whose answer the process awaits."""
     alive: bool = True
     paused: bool = False
     next_step: Callable[[], None] | None = None

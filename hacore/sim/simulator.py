@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from functools import cache, partial
-from typing import Any
+from typing import Any, Protocol
 
 from hacore.daemons.crm import Crm
 from hacore.daemons.lrm import Lrm
@@ -47,6 +47,16 @@ SHUTDOWN_TIMEOUT_S = 60.0
 @cache
 def _matches_any(keys: tuple[str, ...], wake_on: tuple[str, ...]) -> bool:
     return any(key.startswith(wake_on) for key in keys)
+
+
+class ProcessObserver(Protocol):
+    """Is called with everything that a trace records."""
+
+    def on_daemon_started(self, process: Process) -> None: ...
+
+    def on_answer(self, process: Process, request: Request[Any], answer: Any) -> None: ...
+
+    def on_node_off(self, node: Node, reason: str) -> None: ...
 
 
 class Simulator(SimulatorCore):
@@ -83,6 +93,7 @@ class Simulator(SimulatorCore):
         """Called before each request of a process; may pause or kill it."""
         self.on_node_off: Callable[[Node, str], None] = lambda _, __: None
         """Called with a node that loses its power, and the reason."""
+        self.observers: list[ProcessObserver] = []
         self.max_off_time_s = 0.0
         """The maximum time after which a node that was shut down or fenced is powered on again; 0: it stays off."""
         self.stops_cold_moves, self.expires_locks = stops_cold_moves, expires_locks
@@ -120,6 +131,8 @@ class Simulator(SimulatorCore):
     def start(self, node: Node, kind: str) -> None:
         process = Process(self.next_number(), kind, node, use_table_stepper(self.daemon_factories[kind](node.name)))
         node.daemons[kind] = process
+        for observer in self.observers:
+            observer.on_daemon_started(process)
         if kind == "mux":
             self.handler.hand_over_clients(process)
         self.log_event(process.actor, "daemon_state", {"from": "startup", "to": process.machine.public_state})
@@ -132,6 +145,8 @@ class Simulator(SimulatorCore):
             return
         self.log(name, f"off: {reason}")
         self.on_node_off(node, reason)
+        for observer in self.observers:
+            observer.on_node_off(node, reason)
         node.powered = node.armed = False
         node.opened_by = None
         node.saved_deadlines.clear()
@@ -303,9 +318,13 @@ class Simulator(SimulatorCore):
         assert process.generator is not None
         send, handle, root = process.generator.send, self.handler.handle, process.root
         while True:
+            if process.request is not None:
+                for observer in self.observers:
+                    observer.on_answer(process, process.request, answer)
             try:
-                request = send(answer)
+                request = process.request = send(answer)
             except StopIteration as end:
+                process.request = None
                 self.finish(process, end.value)
                 return
             self.before_request(process, request)

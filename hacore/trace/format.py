@@ -75,25 +75,30 @@ def recorded_timing(begin: dict[str, Any]) -> Timing:
     return Timing(**begin["timing"])
 
 
+def as_recorded(value: object) -> Any:
+    """Return a value as a reader of the trace gets it: with lists and dictionaries in place of other containers."""
+    return msgspec.json.decode(msgspec.json.encode(value))
+
+
 def request_line(request: Request[Any], answer: object) -> dict[str, Any]:
     """Return the fields of a request's line, with the answer if the request has one."""
     recorded = request_fields(request)
-    if "request" not in recorded:
-        return recorded
-    kind = type(answer).__name__
-    return {**recorded, "answer": answer if kind in UNNAMED_KINDS else {kind: answer}}
+    if "request" in recorded:
+        kind = type(answer).__name__
+        recorded["answer"] = answer if kind in UNNAMED_KINDS else {kind: answer}
+    return recorded
 
 
 ROUTINE_ROWS = frozenset({"watchdog.armed.feed", "watchdog.armed.wait", "watchdog.closed.wait"})
 """Rows that fire in every round of an idle multiplexer."""
+_RECORDED_BY_MUX = (EmitEvent, Reply, OpenHardware, ShortenTimeout, CloseHardware)
 
 
 def is_routine(request: Request[Any], answer: object) -> bool:
     """Return whether a multiplexer omits the request from its trace, because it must not wait for a disk that often."""
     if isinstance(request, RowFired):
         return request.row in ROUTINE_ROWS
-    is_recorded = isinstance(request, EmitEvent | Reply | OpenHardware | ShortenTimeout | CloseHardware)
-    return not is_recorded and not isinstance(answer, Message)
+    return not isinstance(request, _RECORDED_BY_MUX) and not isinstance(answer, Message)
 
 
 def request_fields(request: Request[Any]) -> dict[str, Any]:

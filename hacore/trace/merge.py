@@ -21,6 +21,8 @@ from dataclasses import dataclass
 from itertools import groupby, pairwise
 from math import inf
 
+import msgspec
+
 from hacore.protocol.properties import STORE_ORDER
 from hacore.trace.problem import Problem
 from hacore.trace.reader import Line, Traces
@@ -28,8 +30,7 @@ from hacore.trace.reader import Line, Traces
 RevisionKey = tuple[int, int]
 
 
-@dataclass(frozen=True, slots=True)
-class TimedLine:
+class TimedLine(msgspec.Struct, frozen=True, gc=False):
     """A line with its time on a common clock, that of the first boot."""
 
     at: float
@@ -90,13 +91,9 @@ def _interleave(lines: list[Line], events: deque[Line]) -> Iterator[Line]:
 
 def revision_key(line: Line) -> RevisionKey | None:
     """Return the line's position by revision, a transaction before the reads that show it; None if it has none."""
-    return (
-        (line.commit_revision, 0)
-        if line.commit_revision
-        else (line.read_revision, 1)
-        if line.read_revision >= 0
-        else None
-    )
+    if line.commit_revision:
+        return line.commit_revision, 0
+    return (line.read_revision, 1) if line.read_revision >= 0 else None
 
 
 def _order_problems(streams: Iterable[list[Line]]) -> Iterator[Problem]:
@@ -226,12 +223,9 @@ def _ordered_lines(
     for number in range(len(queues)):
         enqueue(number)
     while ready or waiting:
-        turns = [entry for entry in waiting if entry[0] == outstanding[0]] if outstanding else []
-        first = min(turns, key=lambda entry: entry[1:], default=None)
-        if first and (not ready or first[1:] <= ready[0]):
-            waiting.remove(first)
+        if waiting and waiting[0][0] == outstanding[0] and (not ready or waiting[0][1:] <= ready[0]):
             outstanding.popleft()
-            at, number = first[1:]
+            _, at, number = waiting.pop(0)
         else:
             at, number = heapq.heappop(ready)
         yield TimedLine(at, queues[number].popleft())

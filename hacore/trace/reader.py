@@ -7,11 +7,12 @@ truncated. Any other malformed line is a problem.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from hacore.protocol.timing import Timing, TimingError
 from hacore.trace.format import recorded_timing
@@ -28,8 +29,7 @@ class TraceError(ValueError):
     """There are no traces, or they cannot be read."""
 
 
-@dataclass(frozen=True, slots=True)
-class Line:
+class Line(msgspec.Struct, frozen=True, gc=False):
     """A trace line with its place. Fields that are used often are extracted once."""
 
     place: str
@@ -37,29 +37,37 @@ class Line:
     t: float
     node: str
     daemon: str
-    fields: Mapping[str, Any] = field(repr=False)
-    boot: str = ""
+    fields: Mapping[str, Any]
+    boot: str
     """The boot whose clock ``t`` refers to."""
-    request: str = field(init=False)
+    request: str
     """The kind of request; "" if the line records none."""
-    row: str = field(init=False)
-    worker: tuple[str, str] | None = field(init=False)
+    row: str
+    worker: tuple[str, str] | None
     """The worker's service and request id; None if the line is not from a worker."""
-    commit_revision: int = field(init=False)
+    commit_revision: int
     """The revision of a committed transaction; 0 if the line records none."""
-    read_revision: int = field(init=False)
+    read_revision: int
     """The revision that a successful read showed; -1 if the line records none."""
 
-    def __post_init__(self) -> None:
-        fields, put = self.fields, object.__setattr__
+    @classmethod
+    def of(cls, place: str, daemon: str, fields: Mapping[str, Any], boot: str) -> Line:
         request = fields.get("request", "")
-        committed = self.answer("Committed") if request == "Transact" else None
-        snapshot = self.answer("Snapshot") if request == "Read" else None
-        put(self, "request", request)
-        put(self, "row", fields.get("row", ""))
-        put(self, "worker", (fields["worker"], fields["request_id"]) if "worker" in fields else None)
-        put(self, "commit_revision", int(committed["revision"]) if committed else 0)
-        put(self, "read_revision", int(snapshot["revision"]) if snapshot else -1)
+        committed = request == "Transact" and _get_answer(fields, "Committed")
+        snapshot = request == "Read" and _get_answer(fields, "Snapshot")
+        return cls(
+            place,
+            fields["t"],
+            fields["node"],
+            daemon,
+            fields,
+            boot,
+            request,
+            fields.get("row", ""),
+            worker=(fields["worker"], fields["request_id"]) if "worker" in fields else None,
+            commit_revision=int(committed["revision"]) if committed else 0,
+            read_revision=int(snapshot["revision"]) if snapshot else -1,
+        )
 
     @property
     def is_verified_kill(self) -> bool:
@@ -77,8 +85,12 @@ class Line:
 
     def answer(self, kind: str) -> Any:
         """Return the content of the answer if it is of this kind, otherwise None."""
-        answer = self.fields.get("answer")
-        return answer.get(kind) if isinstance(answer, dict) else None
+        return _get_answer(self.fields, kind)
+
+
+def _get_answer(fields: Mapping[str, Any], kind: str) -> Any:
+    answer = fields.get("answer")
+    return answer.get(kind) if isinstance(answer, dict) else None
 
 
 @dataclass(eq=False, slots=True)
@@ -118,23 +130,20 @@ class Traces:
     def nodes(self) -> list[str]:
         return sorted({node for node, _ in self.by_daemon})
 
-    def add_line(self, path: Path, number: int, fields: dict[str, Any]) -> None:
-        """Add a line of the hardware log, or of a daemon; a ``begin`` line starts a new process run.
+    def add_line(self, place: str, fields: dict[str, Any]) -> None:
+        """Add a line of a daemon; a ``begin`` line starts a new process run.
 
         So does one after lost lines: what follows them cannot be compared with what came before.
         """
-        if path.name == HARDWARE_EVENTS_FILE:
-            self.hardware.append(_event_line(path, number, fields))
-            return
         runs = self.by_daemon.setdefault((fields["node"], fields["daemon"]), [])
         if "begin" in fields and (not runs or not fields.get("again") or fields.get("lost")):
             run, problem = _start_run(fields)
             runs.append(run)
-            self.malformed += [(f"{path}:{number}", problem)] if problem else []
+            self.malformed += [(place, problem)] if problem else []
         elif not runs:
             runs.append(ProcessRun(fields["node"], fields["daemon"], "", None, ""))
         run = runs[-1]
-        run.lines.append(Line(f"{path}:{number}", fields["t"], run.node, run.daemon, fields, run.boot))
+        run.lines.append(Line.of(place, run.daemon, fields, run.boot))
 
 
 def decode_line(text: bytes) -> dict[str, Any] | None:
@@ -187,11 +196,7 @@ def find_files(path: Path) -> Sequence[Path]:
 def _read_events(path: Path, lines: NumberedLines) -> Iterator[Line]:
     for number, fields in lines:
         if fields and "event" in fields and "node" in fields:
-            yield _event_line(path, number, fields)
-
-
-def _event_line(path: Path, number: int, fields: dict[str, Any]) -> Line:
-    return Line(f"{path}:{number}", fields["t"], fields["node"], "hardware", fields, fields.get("boot", ""))
+            yield Line.of(f"{path}:{number}", "hardware", fields, fields.get("boot", ""))
 
 
 def _with_boot(traces: Traces, line: Line) -> Line:
@@ -217,7 +222,7 @@ def _read_file(path: Path, lines: NumberedLines, traces: Traces) -> None:
         if truncated and not begins:
             traces.malformed.append((truncated, "malformed, although its process continued"))
         truncated = ""
-        traces.add_line(path, number, fields)
+        traces.add_line(place, fields)
 
 
 def _start_run(fields: dict[str, Any]) -> tuple[ProcessRun, str]:
@@ -230,6 +235,8 @@ def _start_run(fields: dict[str, Any]) -> tuple[ProcessRun, str]:
         return run, f"an invalid `begin`: {problem}"
 
 
+COMMON_KEYS: dict[str, tuple[type, ...]] = {"t": (float, int), "node": (str,), "daemon": (str,)}
+"""The keys of every line, with their types."""
 REQUIRED_KEYS: dict[str, tuple[str, ...]] = {
     "row": ("from", "to", "facts"),
     "event": ("about",),
@@ -252,14 +259,9 @@ DAEMONS = frozenset({"crm", "lrm", "watchdog"})
 
 def line_problem(fields: dict[str, Any]) -> str:
     """Return what is wrong with a line's fields; "" if nothing."""
-    types = {"t": int | float, "node": str, "daemon": str}
-    missing = [name for name, kind in types.items() if not isinstance(fields.get(name), kind)]
-    missing += [
-        key
-        for name in (*fields, fields.get("request"))
-        for key in REQUIRED_KEYS.get(str(name), ())
-        if key not in fields
-    ]
+    missing = [name for name, kind in COMMON_KEYS.items() if not isinstance(fields.get(name), kind)]
+    names = (*fields, str(fields.get("request")))
+    missing += [key for name in names if name in REQUIRED_KEYS for key in REQUIRED_KEYS[name] if key not in fields]
     if missing:
         return f"a line without {', '.join(missing)}"
     if fields["daemon"] not in DAEMONS:

@@ -199,8 +199,6 @@ class TableChecker:
         due, self.pending_row = self.pending_row, None
         action = due.effect if due else None
         if action is None or REQUEST_OF_ACTION.get(action.name) != line.request:
-            if line.request == "FeedHardware":
-                return
             yield Problem.at(TABLE_CONFORMANCE, f"{line.request} is not the effect of a row", line, self.last_row_line)
         elif action.name in ALLOWED_WRITES:
             if heartbeat_key(line.node) in line.fields["writes"]:
@@ -252,21 +250,19 @@ class DecisionChecker:
     def __init__(self) -> None:
         self.states: dict[tuple[str, str], str] = {}
         """By table and subject: the state after the decisions so far."""
-        self.status_read: Mapping[str, Any] = {}
+        self.status_read: Any = None
         self.decision_line: Line | None = None
 
     def check_line(self, line: Line) -> Iterator[Problem]:
         seen = line.answer("Snapshot") if line.request == "Read" and line.daemon == "crm" else None
         if seen is not None:
-            self.status_read = valid_value(STATUS_KEY, seen["documents"].get(STATUS_KEY, {}).get("value"))
+            self.status_read = seen["documents"].get(STATUS_KEY, {}).get("value")
         elif line.row and line.fields.get("decided"):
             self.states, self.decision_line = _machine_states(self.status_read), line
             for decided in line.fields["decided"]:
                 yield from self._check_decision(decided, line)
         elif line.request == "Transact" and STATUS_KEY in line.fields["writes"] and self.decision_line:
-            yield from self._check_written(
-                _machine_states(valid_value(STATUS_KEY, line.fields["writes"][STATUS_KEY])), line
-            )
+            yield from self._check_written(_machine_states(line.fields["writes"][STATUS_KEY]), line)
             self.decision_line = None
 
     def _check_decision(self, decision: Mapping[str, Any], line: Line) -> Iterator[Problem]:
@@ -347,7 +343,8 @@ def _format_facts(facts: Iterable[str]) -> str:
     return ", ".join(sorted(facts)) or "no fact"
 
 
-def _machine_states(status: Mapping[str, Any]) -> dict[tuple[str, str], str]:
+def _machine_states(value: Any) -> dict[tuple[str, str], str]:
+    status = valid_value(STATUS_KEY, value)
     states = {("service", sid): str(record["state"]) for sid, record in status.get("services", {}).items()}
     states |= {("node", node): str(state) for node, state in status.get("nodes", {}).items()}
     states["disarm", ""] = status["disarm"]["state"] if status.get("disarm") else "armed"

@@ -22,7 +22,7 @@ from hacore.daemons.stepper import TableStepper
 from hacore.daemons.worker import Worker
 from hacore.protocol.properties import REPLAY
 from hacore.protocol.requests import Job, Outcome, Request
-from hacore.trace.format import decode_answer, request_fields
+from hacore.trace.format import as_recorded, decode_answer, request_fields
 from hacore.trace.problem import Problem
 from hacore.trace.reader import Line, ProcessRun
 
@@ -150,7 +150,7 @@ class _ReplayedProcess:
         """Compare the line with the next request, and continue with the recorded answer."""
         if self.next_request is None:
             return Problem.at(REPLAY, "a line after the end of the replayed process", line)
-        expected = msgspec.json.decode(msgspec.json.encode(request_fields(self.next_request)))
+        expected = as_recorded(request_fields(self.next_request))
         recorded = {key: value for key, value in line.fields.items() if key not in ENVELOPE_KEYS}
         if expected != recorded:
             return Problem.at(

@@ -74,4 +74,5 @@ def _find_problems(traces: Traces, order: MergedTrace) -> Iterator[Problem]:
     yield from order.problems
     if not order.problems:  # otherwise the order of the lines is not known
         yield from SafetyChecker(traces, order).find_violations()
-        yield from needless_resets(History.of(traces, order))
+        if traces.hardware:  # only that log shows resets
+            yield from needless_resets(History.of(traces, order))

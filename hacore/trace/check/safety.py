@@ -42,17 +42,19 @@ class _Process:
     """The state of one process at the current line."""
 
     process_run: ProcessRun
-    status: Mapping[str, Any] = field(default_factory=dict)
-    """The manager status that the process read last."""
+    documents: Mapping[str, Any] = field(default_factory=dict)
+    """The documents that the process read last."""
     workers: dict[tuple[str, str], Line] = field(default_factory=dict)
     """The running workers, and the lines that started them."""
     outcomes: dict[str, str] = field(default_factory=dict)
-    results: Mapping[str, str] = field(default_factory=dict)
-    """The node's outcomes that the process read last."""
     deadline: tuple[float, Line] | None = None
     failed_kill: Line | None = None
     """The last attempt to kill the services, unless it was verified."""
     has_ended_orphans: bool = False
+
+    def get_value(self, key: str) -> Any:
+        """Return the valid parts of a document as the process read it last."""
+        return valid_value(key, self.documents.get(key, {}).get("value"))
 
 
 class SafetyChecker:
@@ -96,11 +98,8 @@ class SafetyChecker:
         seen = line.answer("Snapshot")
         if seen is None:
             return
-        documents = seen["documents"]
-        process.status = valid_value(STATUS_KEY, documents.get(STATUS_KEY, {}).get("value"))
-        lrm = lrm_key(line.node)
-        process.results = valid_value(lrm, documents.get(lrm, {}).get("value")).get("results", {})
-        for key, document in documents.items():
+        process.documents = seen["documents"]
+        for key, document in process.documents.items():
             revision, value = document["revision"], document["value"]
             before = self.documents.get(key, (0, None, line))
             if revision > before[0]:
@@ -276,7 +275,7 @@ class SafetyChecker:
     def _check_spawn(self, process: _Process, line: Line) -> Iterator[Problem]:
         job = line.fields["job"]
         record, stopping = (
-            process.status.get("services", {}).get(job["sid"], {}),
+            process.get_value(STATUS_KEY).get("services", {}).get(job["sid"], {}),
             job["request_id"].startswith("shutdown "),
         )
         broken = UNTOUCHED_STATES.get(record.get("state", ""))
@@ -288,7 +287,8 @@ class SafetyChecker:
             yield Problem.at(
                 properties.ACTIVE_ONLY_ARMED, f"a worker is started for {job['sid']}, but no watchdog is armed", line
             )
-        outcome = process.outcomes.get(job["request_id"]) or process.results.get(job["request_id"], "retry")
+        results = process.get_value(lrm_key(line.node)).get("results", {})
+        outcome = process.outcomes.get(job["request_id"]) or results.get(job["request_id"], "retry")
         if not is_retried(job["state"], outcome) and not stopping and job["state"] not in {"watch", "stopped"}:
             text = f"request {job['request_id']} of {job['sid']} is executed again, although its outcome was {outcome}"
             yield Problem.at(properties.ACK_ONCE, text, line)
@@ -325,7 +325,8 @@ class SafetyChecker:
     def _check_resume(self, process: _Process, line: Line) -> Iterator[Problem]:
         if (accepted := line.answer("Accepted")) is not None:
             process.deadline = accepted["deadline_s"], line
-            process.status = process.status or self._status()
+            if not process.get_value(STATUS_KEY):
+                process.documents = {**process.documents, STATUS_KEY: {"value": self._status()}}
             if not process.has_ended_orphans and process.process_run.has_start:
                 text = "the watchdog is taken over while commands of a killed LRM may still run"
                 yield Problem.at(properties.SAFE_WATCHDOG_CLOSE, text, line)
@@ -343,7 +344,7 @@ class SafetyChecker:
                 line,
                 since,
             )
-        records = process.status.get("services", {})
+        records = process.get_value(STATUS_KEY).get("services", {})
         for sid, nodes in self.running_on.items():
             state = records.get(sid, {"state": "new"})["state"]
             if line.node in nodes and state not in UNGUARDED_STATES:

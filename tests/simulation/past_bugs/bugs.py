@@ -145,7 +145,7 @@ class OwnLifetimeTracker(ChangeTracker):
     """Judges the expiry of a lock by the reader's own lifetime, not by the one in the lock."""
 
     def remaining_s(self, key: str, lock: Lock, lifetime_s: float, now_s: float) -> float:
-        return super().remaining_s(key, replace(lock, lifetime_s=lifetime_s), lifetime_s, now_s)
+        return super().remaining_s(key, lock._replace(lifetime_s=lifetime_s), lifetime_s, now_s)
 
 
 class OwnLifetimeCrm(reproductions.ReconfiguredCrm):

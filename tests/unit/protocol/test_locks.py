@@ -1,7 +1,5 @@
 """A lock's token never decreases, and only a watcher that has seen the lock unchanged for long enough may take it."""
 
-from dataclasses import replace
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -48,7 +46,7 @@ def test_acquiring_raises_the_token_and_sets_the_owner() -> None:
 
 def test_renewing_changes_the_document_and_keeps_owner_and_token() -> None:
     lock = Lock("n1", 4, 17, 5.0)
-    assert lock.renew() == replace(lock, renewals=18)
+    assert lock.renew() == lock._replace(renewals=18)
 
 
 def test_releasing_keeps_the_token() -> None:
