@@ -50,8 +50,15 @@ MAX_IDLE_S = 7200.0
 """The maximum duration of the idle phase after it."""
 MAX_OFF_TIME_S = 20.0
 """The maximum time after which a node that was shut down or fenced is powered on again."""
-TIMING = Timing(idle_rounds=8, master_idle_rounds=8, failback_delay_s=0.1, reboot_s=12.0, isolation_s=6.0)
-"""Short waits, which also end during faults: for idle daemons, and for preferred, rebooting and isolated nodes."""
+TIMING = Timing(
+    idle_rounds=8,
+    master_idle_rounds=8,
+    failback_delay_s=0.1,
+    reboot_s=12.0,
+    isolation_s=6.0,
+    crash_window_s=FAULT_PHASE_S,
+)
+"""Short waits, most of which also end during faults. Idle time can be skipped only after the longest one."""
 SERVICES = {"ct:1": "n1", "ct:2": "n2", "ct:3": "n1", "group:4": "n3"}
 
 
