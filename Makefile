@@ -30,9 +30,10 @@ faults: setup ## Simulate 500 clusters with random faults, a day each
 
 test: lint types tests ## Run all checks that a change must pass
 
-lint: setup ## Check style and formatting
+lint: setup ## Check style, formatting and imports
 	@$(BIN)/ruff check
 	@$(BIN)/ruff format --check
+	@$(BIN)/lint-imports --no-logo --no-cache
 
 types: setup ## Check types
 	@$(BIN)/mypy

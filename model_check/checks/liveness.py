@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 
 from hacore.protocol.table import Table
 from hacore.protocol.tables import TABLES
-from model_check.checks.safety import build_checked_model, config_figures, counterexamples, format_steps
+from model_check.checks.safety import build_checked_model, config_figures, counterexamples
 from model_check.explore import explore
 from model_check.explore.fair_cycles import Lasso, find_lasso
 from model_check.language.ground import GroundModel
@@ -27,6 +27,7 @@ from model_check.models.properties import NO_NEEDLESS_RESET
 from model_check.models.weakened_protocols import substitute_rows
 from model_check.report.narration import LIVENESS_CONSEQUENCE, narrate
 from model_check.report.outcome import Check, Verdict, Violation
+from model_check.report.steps import format_steps
 
 
 def check_liveness(prop: LivenessProperty, tables: Mapping[str, Table]) -> Check:

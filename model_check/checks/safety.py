@@ -9,8 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 from hacore.protocol.properties import NO_DEADLOCK
 from hacore.protocol.table import Table
 from hacore.protocol.tables import TABLES
-from model_check.explore import Exploration, Progress, explore, shortest_run
-from model_check.explore.result import RunStep
+from model_check.explore import Exploration, Progress, explore
 from model_check.language.ground import GroundModel
 from model_check.language.model import Expr, Model
 from model_check.language.script import Script, run_script
@@ -25,10 +24,11 @@ from model_check.models.multiplexer import (
 )
 from model_check.models.pmxcfs import PMXCFS_PROPERTIES
 from model_check.models.properties import NO_NEEDLESS_RESET, REACHABILITY_PROPERTIES, SAFETY_PROPERTIES, add_safety
-from model_check.models.rolling_upgrade import acting_version, mixed_version_model
+from model_check.models.rolling_upgrade import mixed_version_model
 from model_check.models.second_copy import build_copy_model
 from model_check.report.narration import narrate
-from model_check.report.outcome import Check, Figure, Step, Verdict, Violation
+from model_check.report.outcome import Check, Figure, Verdict, Violation
+from model_check.report.steps import steps_to
 
 PROPERTY_SENTENCES = {
     **{prop.name: prop.sentence for prop in (*SAFETY_PROPERTIES, NO_NEEDLESS_RESET)},
@@ -179,26 +179,3 @@ def counterexamples(ground: GroundModel, exploration: Exploration) -> Iterable[V
         yield Violation(name, PROPERTY_SENTENCES.get(name, name), steps_to(ground, exploration, state))
     elif exploration.deadlocked is not None:
         yield Violation(*NO_DEADLOCK, steps_to(ground, exploration, exploration.deadlocked))
-
-
-def steps_to(ground: GroundModel, exploration: Exploration, state: tuple[int, ...]) -> tuple[Step, ...]:
-    return format_steps(ground, shortest_run(ground, exploration, state))
-
-
-def format_steps(ground: GroundModel, steps: Iterable[RunStep]) -> tuple[Step, ...]:
-    """Convert the explorer's steps for reports."""
-    return tuple(
-        Step(
-            step.number,
-            _step_name(ground, step),
-            step.instance.action.row,
-            {name: (str(old), str(new)) for name, (old, new) in step.changes.items()},
-        )
-        for step in steps
-    )
-
-
-def _step_name(ground: GroundModel, step: RunStep) -> str:
-    """Return a step's name; in a rolling upgrade with the version of the daemon that took it."""
-    version = acting_version(step.instance.action, dict(step.instance.binding), ground.decode(step.before))
-    return f"{step.instance.name}, {version}" if version else step.instance.name

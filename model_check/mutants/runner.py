@@ -14,7 +14,6 @@ from enum import StrEnum
 from typing import NamedTuple, TypeAlias
 
 from hacore.protocol.table import Table
-from model_check.checks.safety import steps_to
 from model_check.explore import Exploration, explore, prepare_engine
 from model_check.explore.result import Engine, State
 from model_check.language.ground import GroundModel
@@ -27,6 +26,7 @@ from model_check.mutants.proofs import MutantProver, fires_same_rows
 from model_check.mutants.schemata import MUTANT_FIELD, ORIGINAL, MutantDelta, MutantModels
 from model_check.proof.invariants import INVARIANTS
 from model_check.report.outcome import Step
+from model_check.report.steps import steps_to
 
 MAX_STATES = 2_500_000
 """Maximum number of states per run."""

@@ -1,9 +1,12 @@
-"""Functions fit on a screen, modules have a docstring, and nothing reads the wall clock."""
+"""Rules for the source that neither ruff nor import-linter checks."""
 
 import ast
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
+from typing import cast
 
+import grimp
 import pytest
 
 MAX_FUNCTION_LINES = 60
@@ -25,9 +28,15 @@ ROOT = Path(__file__).parents[2]
 MODULES = sorted(path for top in ("hacore", "model_check") for path in (ROOT / top).rglob("*.py"))
 
 
+@cache
+def list_nodes(source: str) -> list[ast.AST]:
+    """The syntax tree's nodes, its root first."""
+    return list(ast.walk(ast.parse(source)))
+
+
 def find_wall_clock_uses(source: str) -> Iterator[str]:
     """Every mention of the wall clock in a module."""
-    for node in ast.walk(ast.parse(source)):
+    for node in list_nodes(source):
         if isinstance(node, ast.Attribute):
             name = ".".join(ast.unparse(node).split(".")[-2:])
             if name in WALL_CLOCK:
@@ -42,7 +51,7 @@ def find_wall_clock_uses(source: str) -> Iterator[str]:
 
 def long_functions(source: str) -> Iterator[str]:
     """Every function of a module with more lines than a screen has, its docstring left out."""
-    for node in ast.walk(ast.parse(source)):
+    for node in list_nodes(source):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             docstring = (ast.get_docstring(node, clean=False) or "").count("\n")
             lines = (node.end_lineno or 0) - node.lineno + 1 - docstring
@@ -63,8 +72,17 @@ def test_long_function_is_found() -> None:
 
 def test_modules_have_a_docstring() -> None:
     sources = {path.relative_to(ROOT): path.read_text() for path in MODULES}
-    missing = [str(path) for path, source in sources.items() if source and not ast.get_docstring(ast.parse(source))]
+    modules = {path: cast("ast.Module", list_nodes(source)[0]) for path, source in sources.items() if source}
+    missing = [str(path) for path, module in modules.items() if not ast.get_docstring(module)]
     assert missing == []
+
+
+def test_no_cycle_leads_through_the_init_file_of_a_package() -> None:
+    """The contract of import-linter compares only siblings."""
+    graph = grimp.build_graph("hacore", "model_check", cache_dir=None)
+    packages = {module for module in graph.modules if graph.find_children(module)} - {"hacore"}  # it loads the API late
+    imports = [(package, module) for package in packages for module in graph.find_modules_directly_imported_by(package)]
+    assert [(package, module) for package, module in imports if graph.chain_exists(module, package)] == []
 
 
 def test_nothing_reads_the_wall_clock() -> None:

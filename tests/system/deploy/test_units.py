@@ -10,7 +10,7 @@ from tests.support.needs import needs
 from tests.support.systemd_machine import UNITS as UNITS_IN_MACHINE
 from tests.support.systemd_machine import SystemdMachine, needs_systemd
 
-UNITS = Path(__file__).parents[2] / "packaging" / "systemd"
+UNITS = Path(__file__).parents[3] / "packaging" / "systemd"
 UNIT = UNITS / "hacore.service"
 PROGRAM = "/opt/hacore/bin/hacore"
 
