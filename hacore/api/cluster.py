@@ -1,24 +1,78 @@
-"""A connection to a cluster: the entry point of the Python API."""
+"""A connection to a cluster: the entry point of the Python API.
+
+Most methods are defined in the module of their subject, as functions whose first argument is the cluster.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import cached_property
 from pathlib import Path
-from typing import Self
+from typing import TYPE_CHECKING, Self
 
-from hacore.api.store_access import open_store
-from hacore.drivers.stores import Store
+from hacore.api import maintenance, service_control, services, settings
+from hacore.api.planner import Planner
+from hacore.api.status import ClusterStatus
+from hacore.api.status_reader import StatusReader
+from hacore.api.store_access import Connection, open_store, read
+
+if TYPE_CHECKING:
+    from hacore.api.doctor.findings import Finding
 
 
-class Cluster:
-    """A connection to the store of a cluster. Use :meth:`open` in a ``with`` statement."""
+class Cluster(Connection):
+    """A connection to the store of a cluster, for one thread. Use :meth:`open` in a ``with`` statement.
 
-    def __init__(self, directory: Path, store: Store) -> None:
-        self.directory, self.store = directory, store
+    Every method may raise StoreError, and InvalidInputError or NotFoundError for its arguments.
+    """
 
     @classmethod
-    def open(cls, directory: str | Path) -> Self:
-        """Connect to the cluster whose directory is given, as in ``hacore -C DIR``. Raises StoreError."""
-        return cls(Path(directory), open_store(Path(directory)))
+    def open(cls, directory: str | Path, *, on_progress: Callable[[str], object] = lambda _: None) -> Self:
+        """Connect to the cluster whose directory is given, as in ``hacore -C DIR``. Raises StoreError.
+
+        While a method waits, ``on_progress`` is called with one line of text per step.
+        """
+        return cls(Path(directory), open_store(Path(directory)), on_progress)
+
+    def status(self) -> ClusterStatus:
+        """Return the master, the nodes, the services and warnings.
+
+        To learn whether a master is active, this waits for a renewal of its lock, usually for less than a second.
+        """
+        return self._status_reader.read()
+
+    @cached_property
+    def _status_reader(self) -> StatusReader:
+        return StatusReader(self.directory, self.store)
+
+    def plan(self) -> Planner:
+        """Return a planner for the current documents, as in ``cluster.plan().node_down("node1")``."""
+        return Planner(read(self.store))
+
+    def doctor(self) -> list[Finding]:
+        """Check whether this machine is ready to be a node. Problems are findings, not exceptions."""
+        from hacore.api.doctor.checks import run_checks
+
+        return list(run_checks(self.directory))
+
+    config = services.config
+    add = services.add
+    change = services.change
+    remove = services.remove
+
+    start = service_control.start
+    restart = service_control.restart
+    stop = service_control.stop
+    migrate = service_control.migrate
+    relocate = service_control.relocate
+
+    enable_maintenance = maintenance.enable_maintenance
+    disable_maintenance = maintenance.disable_maintenance
+    disarm = maintenance.disarm
+    arm = maintenance.arm
+
+    change_settings = settings.change_settings
+    settings = settings.settings
 
     def close(self) -> None:
         """Close the connection."""

@@ -49,6 +49,12 @@ class WarningCode(StrEnum):
     RETURN_DELAYED = auto()
     RESTART_NEEDED = auto()
     BLOCKS_MAINTENANCE = auto()
+    NODES_UNCHECKED = auto()
+    RESET_IF_ISOLATED = auto()
+    STOP_QUEUED = auto()
+    WILL_NOT_STAY = auto()
+    RECOVERED_INSTEAD = auto()
+    COROSYNC_TIMING = auto()
 
 
 class StatusWarning(Struct, frozen=True):

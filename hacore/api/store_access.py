@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from contextlib import closing
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
 
@@ -17,6 +18,15 @@ MAX_ATTEMPTS = 100
 """How often a change is tried. A conflict means that another writer succeeded, so few attempts are needed."""
 
 A = TypeVar("A")
+
+
+@dataclass(eq=False)
+class Connection:
+    """The part of ``Cluster`` that its methods use. It is separate, because ``Cluster`` imports their modules."""
+
+    directory: Path
+    store: Store
+    on_progress: Callable[[str], object] = lambda _: None
 
 
 def open_store(directory: Path) -> Store:

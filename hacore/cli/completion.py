@@ -59,6 +59,10 @@ def complete_node(ctx: click.Context, _: click.Parameter, typed: str) -> list[st
     return _complete(ctx, members_of, typed)
 
 
+service_argument = click.argument("sid", metavar="SERVICE", shell_complete=complete_service)
+node_argument = click.argument("node", shell_complete=complete_node)
+
+
 def _complete(ctx: click.Context, list_names: Callable[[Snapshot], Iterable[str]], typed: str) -> list[str]:
     """Return the matching names; none after any error, whose message would garble the line that is being typed."""
     with suppress(Exception), connect_store(ctx.find_root().params["directory"].expanduser()) as store:

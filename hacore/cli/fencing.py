@@ -10,10 +10,12 @@ from typing import TYPE_CHECKING, Any
 import click
 from msgspec.structs import replace
 
+from hacore.api import goals
+from hacore.api.lookup import require_member
+from hacore.api.operation import queue_command
 from hacore.api.store_access import connect_store, read, update
-from hacore.cli import wait
+from hacore.cli.operations import open_cluster, report, wait_option
 from hacore.cli.output import format_columns, print_json
-from hacore.cli.services import queue_command, require_member
 from hacore.documents.redaction import is_secret, mask_secrets
 from hacore.documents.schema import MEMBERS, SETTINGS, FenceDevice, Secret, Settings, dump, settings_of, status_of
 from hacore.drivers.stores import Store
@@ -246,7 +248,7 @@ def _levels_of(settings: Settings, node: str) -> list[list[FenceDevice]]:
 @fencing.command(help=OFF_HELP, short_help="Fence a node now: switch it off, or have its watchdog reset it.")
 @click.argument("node")
 @click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
-@wait.wait_option
+@wait_option
 @click.pass_obj
 def off(directory: Path, node: str, yes: bool, wait_s: float | None) -> None:
     def make_command(snapshot: Snapshot) -> str:
@@ -260,7 +262,7 @@ def off(directory: Path, node: str, yes: bool, wait_s: float | None) -> None:
             records = status_of(snapshot).services
             here = ", ".join(sid for sid, record in sorted(records.items()) if record.node == node)
             click.confirm(f"Everything on {node} will end by force ({here or 'no services'}). Continue?", abort=True)
-        queue_command(store, make_command, wait.fencing_progress(node), wait_s)
+    report(queue_command(open_cluster(), make_command, goals.fencing_progress(node)), wait_s)
 
 
 def _require_armed(snapshot: Snapshot) -> None:
@@ -272,7 +274,7 @@ def _require_armed(snapshot: Snapshot) -> None:
 @fencing.command(help=CONFIRM_HELP, short_help="Tell the cluster that a node is off, after you have checked.")
 @click.argument("node")
 @click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
-@wait.wait_option
+@wait_option
 @click.pass_obj
 def confirm(directory: Path, node: str, yes: bool, wait_s: float | None) -> None:
     def make_command(snapshot: Snapshot) -> str:
@@ -287,7 +289,7 @@ def confirm(directory: Path, node: str, yes: bool, wait_s: float | None) -> None
                 f"If {node} is still running, its services will run twice and may corrupt data. Is {node} powered off?",
                 abort=True,
             )
-        queue_command(store, make_command, wait.recovery_progress(node), wait_s)
+    report(queue_command(open_cluster(), make_command, goals.recovery_progress(node)), wait_s)
 
 
 @fencing.command(short_help="Query the status of all devices of a node from this machine.")

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import click
 
+from hacore.api.lookup import require_member
 from hacore.api.store_access import connect_store, read, update
 from hacore.documents.schema import MEMBERS, RESOURCES, STATUS, members_of
 from hacore.manager.change_rules import check_node_can_leave
@@ -60,7 +61,6 @@ def add(directory: Path, node: str) -> None:
 @click.pass_obj
 def remove(directory: Path, node: str) -> None:
     """Remove NODE from the cluster. This is refused while services may run on it."""
-    from hacore.cli.services import require_member
 
     def change(snapshot: Snapshot) -> list[str]:
         require_member(snapshot, node)
@@ -85,7 +85,6 @@ def replace(directory: Path, node: str, yes: bool) -> None:
     This is refused while the old machine writes heartbeats. If that machine is running but cut off, its services will
     run twice and may corrupt data.
     """
-    from hacore.cli.services import require_member
     from hacore.config.directory import POLL_INTERVAL_S
     from hacore.runtime.registration import identify_machine, try_to_register
 

@@ -3,34 +3,24 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Collection, Iterator, Mapping
-from pathlib import Path
+from collections.abc import Callable, Iterator, Mapping
+from functools import wraps
 from typing import IO, Any
 
 import click
 
-from hacore.api.store_access import connect_store, describe_service, read, read_unchecked
-from hacore.cli.completion import complete_node, complete_service
+from hacore.api.planner import Planner
+from hacore.api.service_config import RequestedState
+from hacore.api.store_access import read_unchecked
+from hacore.cli.completion import node_argument, service_argument
+from hacore.cli.operations import open_cluster
+from hacore.cli.options import json_option
 from hacore.cli.output import format_columns, print_json
 from hacore.documents.redaction import hide_document
-from hacore.documents.rules import parse_rules, rules_of
-from hacore.documents.schema import (
-    COMMANDS,
-    REQUESTED_STATES,
-    RESOURCES,
-    RULES,
-    DocumentError,
-    Resource,
-    commands_of,
-    dump,
-    members_of,
-    resources_of,
-)
-from hacore.documents.validation import leave_out_invalid
-from hacore.manager import commands
-from hacore.manager.dry_run import Plan, plan, with_documents
-from hacore.protocol.names import check_sid
-from hacore.protocol.requests import JSON, Document, Snapshot
+from hacore.documents.rules import parse_rules
+from hacore.documents.schema import REQUESTED_STATES, DocumentError, dump
+from hacore.manager.dry_run import Plan
+from hacore.protocol.requests import JSON
 
 HELP = """Preview the effect of a change or failure (dry run).
 
@@ -52,7 +42,6 @@ Exit codes: 0 possible; 1 a command would be refused, or a service would have no
   2 usage error.
 """
 
-Change = Callable[[Snapshot], Snapshot]
 STATE_PHRASES = {
     "migrate": "migrates from {node} to {target}",
     "relocate": "is relocated from {node} to {target}",
@@ -69,119 +58,94 @@ def group() -> None:
     pass
 
 
-def _plan_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    command = click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")(command)
-    option = click.option(
+def _prints_plan(preview: Callable[..., Plan]) -> Callable[..., None]:
+    """Turn a function that gets a planner and returns a plan into a command with --status and --json."""
+
+    @click.option(
         "--status",
         "source",
         type=click.File(),
         metavar="FILE",
         help="Use the documents in FILE instead of the cluster's.",
     )
-    return option(click.pass_context(command))
+    @json_option
+    @wraps(preview)
+    def command(source: IO[str] | None, as_json: bool, **arguments: Any) -> None:
+        plan = preview(_load_planner(source) if source else open_cluster().plan(), **arguments)
+        if as_json:
+            print_json({**dump(plan), "events": [{"event": event.kind, **event.fields} for event in plan.events]})
+        else:
+            click.echo("\n".join(format_columns(_format_plan(plan))) or "nothing would change")
+        click.get_current_context().exit(0 if plan.is_possible else 1)
+
+    return command
 
 
 @group.command(short_help="Preview the failure of a node.")
-@click.argument("node", shell_complete=complete_node)
-@_plan_options
-def node_down(ctx: click.Context, node: str, **options: Any) -> None:
+@node_argument
+@_prints_plan
+def node_down(planner: Planner, node: str) -> Plan:
     """Preview what happens if NODE fails now and is fenced."""
-    _print_plan(ctx, lambda seen: _require_member(seen, node), down=(node,), **options)
+    return planner.node_down(node)
 
 
 @group.command(short_help="Preview the maintenance of a node.")
-@click.argument("node", shell_complete=complete_node)
-@_plan_options
-def node_maintenance(ctx: click.Context, node: str, **options: Any) -> None:
+@node_argument
+@_prints_plan
+def node_maintenance(planner: Planner, node: str) -> Plan:
     """Preview what happens if NODE is put into maintenance."""
-    _print_plan(
-        ctx, lambda seen: _with_command(_require_member(seen, node), f"enable-node-maintenance {node}"), **options
-    )
+    return planner.maintenance(node)
 
 
 @group.command(short_help="Preview the migration of a service.")
-@click.argument("sid", metavar="SERVICE", shell_complete=complete_service)
-@click.argument("node", shell_complete=complete_node)
-@_plan_options
-def migrate(ctx: click.Context, sid: str, node: str, **options: Any) -> None:
+@service_argument
+@node_argument
+@_prints_plan
+def migrate(planner: Planner, sid: str, node: str) -> Plan:
     """Preview what happens if a service is migrated to NODE."""
-    _print_plan(ctx, lambda seen: _with_command(seen, f"migrate {sid} {node}"), **options)
+    return planner.migrate(sid, node)
 
 
 @group.command(short_help="Preview the relocation of a service.")
-@click.argument("sid", metavar="SERVICE", shell_complete=complete_service)
-@click.argument("node", shell_complete=complete_node)
-@_plan_options
-def relocate(ctx: click.Context, sid: str, node: str, **options: Any) -> None:
+@service_argument
+@node_argument
+@_prints_plan
+def relocate(planner: Planner, sid: str, node: str) -> Plan:
     """Preview what happens if a service is relocated to NODE."""
-    _print_plan(ctx, lambda seen: _with_command(seen, f"relocate {sid} {node}"), **options)
+    return planner.relocate(sid, node)
 
 
 @group.command(short_help="Preview a new requested state of a service.")
-@click.argument("sid", metavar="SERVICE", shell_complete=complete_service)
+@service_argument
 @click.argument("state", type=click.Choice(REQUESTED_STATES))
-@_plan_options
-def service(ctx: click.Context, sid: str, state: str, **options: Any) -> None:
+@_prints_plan
+def service(planner: Planner, sid: str, state: RequestedState) -> Plan:
     """Preview what happens if the requested state of a service becomes STATE."""
-
-    def change(snapshot: Snapshot) -> Snapshot:
-        resources = resources_of(snapshot)
-        if sid not in resources:
-            raise click.ClickException(f"there is no service {sid}")
-        resources[sid].state = state
-        return with_documents(snapshot, {RESOURCES: dump(resources)})
-
-    _print_plan(ctx, change, **options)
+    return planner.state(sid, state)
 
 
 @group.command(short_help="Preview a new service.")
-@click.argument("sid", metavar="SERVICE", shell_complete=complete_service)
-@click.argument("node", shell_complete=complete_node)
-@_plan_options
-def add(ctx: click.Context, sid: str, node: str, **options: Any) -> None:
+@service_argument
+@node_argument
+@_prints_plan
+def add(planner: Planner, sid: str, node: str) -> Plan:
     """Preview what happens if a service is added on NODE with the requested state started."""
-    check_sid(sid)
-
-    def change(snapshot: Snapshot) -> Snapshot:
-        resources = resources_of(_require_member(snapshot, node))
-        if sid in resources:
-            raise click.ClickException(f"{sid} already exists")
-        return with_documents(snapshot, {RESOURCES: dump({**resources, sid: Resource(node)})})
-
-    _print_plan(ctx, change, **options)
+    return planner.add(sid, node)
 
 
 @group.command(short_help="Preview new placement rules.")
 @click.argument("rules", type=click.File(), metavar="FILE")
-@_plan_options
-def rule(ctx: click.Context, rules: IO[str], **options: Any) -> None:
+@_prints_plan
+def rule(planner: Planner, rules: IO[str]) -> Plan:
     """Preview what happens if the rules in FILE are added (JSON: rules by id, or a list of rules with ids)."""
-    added = parse_rules(_parse_json(rules), rules.name)
-    _print_plan(ctx, lambda seen: with_documents(seen, {RULES: dump({**rules_of(seen), **added})}), **options)
+    return planner.rules(parse_rules(_parse_json(rules), rules.name))
 
 
 @group.command(short_help="Print the cluster's documents, for --status.")
-@click.pass_obj
-def documents(directory: Path) -> None:
+def documents() -> None:
     """Print the cluster's documents as JSON, for --status. Values that may be secret are hidden."""
-    with connect_store(directory) as store:
-        seen = read_unchecked(store)
+    seen = read_unchecked(open_cluster().store)
     print_json({key: hide_document(key, document.value) for key, document in sorted(seen.documents.items())})
-
-
-# ------------------------------------------------------------------------------------------------------ the change
-
-
-def _with_command(snapshot: Snapshot, text: str) -> Snapshot:
-    return with_documents(snapshot, {COMMANDS: dump(commands.append(commands_of(snapshot), text))})
-
-
-def _require_member(snapshot: Snapshot, node: str) -> Snapshot:
-    """Return the same documents. Raises ClickException if the node is not a member."""
-    members = members_of(snapshot)
-    if node not in members:
-        raise click.ClickException(f"{node} is not a node of this cluster; its nodes: {', '.join(members)}")
-    return snapshot
 
 
 def _parse_json(source: IO[str]) -> JSON:
@@ -191,31 +155,11 @@ def _parse_json(source: IO[str]) -> JSON:
         raise DocumentError(f"{source.name} is not valid JSON: {problem}") from None
 
 
-def _load_documents(directory: Path, source: IO[str] | None) -> Snapshot:
-    if source is None:
-        with connect_store(directory) as store:
-            return read(store)
+def _load_planner(source: IO[str]) -> Planner:
     values = _parse_json(source)
     if not isinstance(values, dict):
         raise DocumentError(f"{source.name} is not an object of documents by key, as `hacore plan documents` prints it")
-    return leave_out_invalid(Snapshot({key: Document(value, 1) for key, value in values.items()}, 1))
-
-
-# ------------------------------------------------------------------------------------------------------ the answer
-
-
-def _print_plan(
-    ctx: click.Context, change: Change, source: IO[str] | None, as_json: bool, down: Collection[str] = ()
-) -> None:
-    try:
-        found = plan(_load_documents(ctx.obj, source), change, down, describe=describe_service)
-    except commands.CommandError as problem:
-        raise click.ClickException(str(problem)) from None
-    if as_json:
-        print_json({**dump(found), "events": [{"event": it.kind, **it.fields} for it in found.events]})
-    else:
-        click.echo("\n".join(format_columns(_format_plan(found))) or "nothing would change")
-    ctx.exit(1 if found.refused_commands or found.unplaced or found.stranded else 0)
+    return Planner.from_documents(values)
 
 
 def _format_plan(result: Plan) -> Iterator[tuple[str, ...]]:

@@ -9,11 +9,11 @@ from typing import IO, Any
 
 import click
 
+from hacore.api.lookup import refuse_group_member, require_member
 from hacore.api.store_access import connect_store, describe_service, read, update
 from hacore.cli.completion import complete_node, complete_service
 from hacore.cli.output import format_columns, print_json
 from hacore.cli.plan import describe_moves
-from hacore.cli.services import refuse_group_member, require_member
 from hacore.documents.rules import (
     CompiledRules,
     NodeAffinity,

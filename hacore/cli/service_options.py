@@ -2,37 +2,26 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from typing import Any, TypeVar
 
 import click
 import msgspec
 
-from hacore.documents.schema import REQUESTED_STATES, Resource
+from hacore.documents.schema import REQUESTED_STATES
 
 F = TypeVar("F", bound=Callable[..., Any])
 
 
-def _parse_settings(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> list[tuple[str, Any]] | None:
+def _parse_settings(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> dict[str, Any] | None:
     """Split each ``KEY=VALUE``. The value is parsed as JSON if possible, else kept as text; "" becomes None."""
-    settings = []
+    settings: dict[str, Any] = {}
     for text in texts:
         key, equals, value = text.partition("=")
         if not equals or "" in key.split("."):
             raise click.BadParameter(f"'{text}' is not KEY=VALUE, such as agent=heartbeat:IPaddr2")
-        settings.append((key, _parse_value(value) if value else None))
-    return settings or None
-
-
-def _parse_secrets(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> list[tuple[str, Any]] | None:
-    """Split each ``KEY=FILE``; the value becomes ``{"file": FILE}``."""
-    settings = []
-    for text in texts:
-        key, path = text.partition("=")[::2]
-        if not re.fullmatch(r"([^.]+\.)?(environment|parameters)\.[^.]+", key) or not path.startswith("/"):
-            raise click.BadParameter(f"'{text}' is not KEY=/FILE with the key environment.NAME or parameters.NAME")
-        settings.append((key, {"file": path}))
+        settings.pop(key, None)  # settings are applied in order
+        settings[key] = _parse_value(value) if value else None
     return settings or None
 
 
@@ -41,21 +30,6 @@ def _parse_value(value: str) -> Any:
         return msgspec.json.decode(value)
     except (msgspec.DecodeError, UnicodeEncodeError, RecursionError):
         return value
-
-
-def _set_path(config: dict[str, Any], path: list[str], value: Any) -> None:
-    """Set the value at the path, or delete it if the value is None. Dictionaries on the way are copied, not changed."""
-    key, *deeper = path
-    if deeper:
-        inner = config.get(key, {})
-        if not isinstance(inner, dict):
-            raise click.UsageError(f"'{key}' is not a group of settings, but {inner!r}")
-        config[key] = dict(inner)
-        _set_path(config[key], deeper, value)
-    elif value is None:
-        config.pop(key, None)
-    else:
-        config[key] = value
 
 
 _OPTIONS = (
@@ -79,7 +53,7 @@ _OPTIONS = (
         "secrets",
         multiple=True,
         metavar="KEY=FILE",
-        callback=_parse_secrets,
+        callback=lambda _, __, texts: dict(text.partition("=")[::2] for text in texts) or None,
         help="Variable or parameter that each node reads from FILE.",
     ),
     click.option("--state", type=click.Choice(REQUESTED_STATES), help="The requested state."),
@@ -109,6 +83,7 @@ _OPTIONS = (
     click.option("--comment", metavar="TEXT", help="A note, shown by `hacore config`."),
     click.option(
         "--stop-timeout",
+        "stop_timeout_s",
         type=click.FloatRange(0),
         metavar="SECONDS",
         help="Time to stop before the service is killed.",
@@ -123,29 +98,6 @@ def service_options(command: F) -> F:
     return command
 
 
-def changed_start_settings(old: Resource, new: Resource) -> list[str]:
-    """Return the names of the settings that differ and take effect only when the service starts."""
-    from hacore.drivers.services import split_config
-
-    before, after = split_config(old.config)[0], split_config(new.config)[0]
-    return sorted(key for key in {*before, *after} if before.get(key) != after.get(key))
-
-
-def count_change(resource: Resource, *, restart: bool) -> Resource:
-    """Return the resource with a new version, so that a service which was started with an older one can be
-    recognized."""
-    version = resource.version + 1
-    restart_version = version if restart else resource.restart_version
-    return msgspec.structs.replace(resource, version=version, restart_version=restart_version)
-
-
-def apply_options(resource: Resource, options: dict[str, Any]) -> Resource:
-    """Return the resource, changed by the options that were given."""
-    options = {name: value for name, value in options.items() if value is not None}
-    config = dict(resource.config)
-    for key, value in (*options.pop("settings", ()), *options.pop("secrets", ())):
-        _set_path(config, key.split("."), value)
-    for option, key in (("command", "command"), ("members", "members"), ("stop_timeout", "stop_timeout_s")):
-        if option in options:
-            config[key] = options.pop(option)
-    return msgspec.structs.replace(resource, config=config, **options)
+def given(options: dict[str, Any]) -> dict[str, Any]:
+    """Return the options that were given, as keyword arguments for the API."""
+    return {name: value for name, value in options.items() if value is not None}

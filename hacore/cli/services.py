@@ -3,58 +3,17 @@
 
 from __future__ import annotations
 
-import math
-from collections.abc import Callable, Iterator
-from contextlib import nullcontext, suppress
-from pathlib import Path
 from typing import Any
 
 import click
-import msgspec
+from msgspec import to_builtins
 
-from hacore.api.store_access import connect_store, describe_service, read, update
-from hacore.cli import config_proposal, wait
-from hacore.cli.completion import complete_node, complete_service
+from hacore.api.services import CHECK_TIMEOUT_S, REMOVE_MARGIN_S, Change
+from hacore.cli.completion import complete_node, complete_service, node_argument, service_argument
+from hacore.cli.operations import open_cluster, report, wait_option
+from hacore.cli.options import json_option
 from hacore.cli.output import format_columns, format_value, print_json
-from hacore.cli.service_options import apply_options, changed_start_settings, count_change, service_options
-from hacore.documents.presence_reports import describe_obstacle, reports_on_new_service
-from hacore.documents.redaction import mask_secrets
-from hacore.documents.reset_forecast import containment_of, describe_reset, forecast_reset
-from hacore.documents.rules import compile_rules, rules_of
-from hacore.documents.schema import (
-    COMMANDS,
-    MEMBERS,
-    RESOURCES,
-    STATUS,
-    Commands,
-    DocumentError,
-    Resource,
-    commands_of,
-    dump,
-    members_of,
-    resources_of,
-    status_of,
-)
-from hacore.drivers.stores import Store
-from hacore.linux.clock import time_of_day_s
-from hacore.manager import commands
-from hacore.manager.change_rules import (
-    UNSTABLE_STATES,
-    check_absent_elsewhere,
-    check_resources,
-    check_stable,
-    is_search_needed,
-)
-from hacore.manager.dry_run import plan, with_documents
-from hacore.protocol.names import check_node, check_sid
-from hacore.protocol.requests import Snapshot
-
-REMOVE_MARGIN_S = 30.0
-"""How long `hacore remove --stop` waits in addition to the service's stop timeout: master and LRM act in rounds."""
-MAX_EXAMINATION_WAIT_S = 5.0
-"""How long `add` waits for the start of a service, after which its node can examine it."""
-RESTARTABLE_STATES = frozenset({"started", "freeze"})
-"""States in which a service runs, and in which a requested restart is carried out."""
+from hacore.cli.service_options import given, service_options
 
 STATES_HELP = """
 \b
@@ -144,117 +103,20 @@ Examples:
     "--wait",
     "wait_s",
     type=click.FloatRange(0),
-    default=10,
+    default=round(CHECK_TIMEOUT_S),
     show_default=True,
     metavar="SECONDS",
     help="How long to wait until all nodes have checked that the service does not run there already.",
 )
-@click.pass_obj
-def add(directory: Path, /, sid: str, node: str, wait_s: float, **options: Any) -> None:
-    from hacore.drivers.services import validate
-
-    check_sid(sid)
-    resource = apply_options(Resource(check_node(node)), options)
-    validate(sid, resource.config)
-    if resource.state != "ignored":
-        _refuse_starters(directory, sid, resource)
-
-    def change(snapshot: Snapshot) -> dict[str, Resource]:
-        configured = resources_of(snapshot)
-        if sid in configured:
-            raise click.ClickException(f"{sid} already exists; change it with `hacore set {sid}`")
-        require_member(snapshot, node)
-        return check_resources(snapshot, {**configured, sid: resource}, describe_service)
-
-    def mark_outdated(snapshot: Snapshot) -> dict[str, Resource]:
-        configured = resources_of(snapshot)
-        return {**configured, sid: count_change(get_configured(configured, sid), restart=False)}
-
-    with connect_store(directory) as store:
-        update(store, RESOURCES, change, depends_on=(MEMBERS,))
-        if resource.state != "ignored" and wait.follow(store, wait.presence_progress(sid), wait_s).done is not True:
-            _withdraw_if_running(store, sid)
-        if obstacles := list(_describe_old_instance(directory, sid, resource)):
-            update(store, RESOURCES, mark_outdated)  # only now, because the LRM adopts a service at its current version
-        wait.follow(store, wait.examination_progress(sid), min(wait_s, MAX_EXAMINATION_WAIT_S))
-        seen = read(store)
-    obstacles += _find_start_obstacles(seen, sid)
-    click.echo(f"added {sid} on {node}, requested state {resource.state}")
-    for obstacle in obstacles:
-        click.echo(f"warning: {obstacle}", err=True)
-    forecast = forecast_reset(seen, node)
-    if sid in forecast.reasons:
-        click.echo(f"warning: {node} {describe_reset(forecast.reasons[sid])}; see `hacore doctor` there", err=True)
-    elif containment_of(seen, node):
-        click.echo(f"note: {node} {forecast.describe()[0]}", err=True)
-
-
-def _refuse_starters(directory: Path, sid: str, resource: Resource) -> None:
-    """Raise ClickException if this machine is a node that would refuse the service because of another starter."""
-    from hacore.config.machine import load_config, state_path
-    from hacore.drivers.services import ServiceError, create_driver
-
-    if node := load_config(directory).node:
-        with suppress(ServiceError):  # the service may not be installed here, and each start checks again
-            search = create_driver(sid, state_path(directory, node), node).check_starters(sid, resource.config)
-            if search.found:
-                raise click.ClickException(search.explain(sid))
-
-
-def _describe_old_instance(directory: Path, sid: str, resource: Resource) -> Iterator[str]:
-    """Yield a warning if the service was left running with other settings. Only its own node has that record."""
-    from hacore.config.machine import load_config, state_path
-    from hacore.drivers.services import ServiceError
-    from hacore.drivers.services.started_configs import StartedConfigs
-
-    if load_config(directory).node not in {"", resource.node}:
-        return
-    with suppress(ServiceError):
-        started = StartedConfigs(state_path(directory, resource.node)).read(sid)
-        if started and (changed := changed_start_settings(Resource(resource.node, config=dict(started)), resource)):
-            yield (
-                f"{sid} was left running on {resource.node}; for the change of {', '.join(changed)} to take effect, "
-                f"run `hacore restart {sid}`"
-            )
-
-
-def _withdraw_if_running(store: Store, sid: str) -> None:
-    """Remove a service that was just added and runs on another node, and raise ClickException."""
-    running: list[str] = []
-
-    def withdraw(snapshot: Snapshot) -> dict[str, Resource]:
-        reports = reports_on_new_service(snapshot, status_of(snapshot), sid)
-        running[:] = [node for node, report in reports.items() if report == "running"]
-        return {other: it for other, it in resources_of(snapshot).items() if other != sid or not running}
-
-    update(store, RESOURCES, withdraw, depends_on=(STATUS,))
-    if running:
-        raise click.ClickException(
-            f"{sid} already runs on {', '.join(running)}, so it was not added; stop it there, or add it with "
-            f"--node {running[0]} if no other service manages it"
-        )
-
-
-def _find_start_obstacles(snapshot: Snapshot, sid: str) -> Iterator[str]:
-    """Yield why a service that was just added does not start yet, and which nodes could not be checked for it."""
-    status = status_of(snapshot)
-    record = status.services.get(sid)
-    if record is None:
-        return
-    if obstacle := describe_obstacle(sid, record.node, reports_on_new_service(snapshot, status, sid)):
-        yield obstacle
-    yield from _describe_unchecked_nodes(snapshot, sid)
-
-
-def _describe_unchecked_nodes(snapshot: Snapshot, sid: str) -> Iterator[str]:
-    status = status_of(snapshot)
-    away = [node for node in members_of(snapshot) if status.nodes.get(node) not in {"online", "maintenance"}]
-    if away:
-        yield f"not checked: {', '.join(away)}, not online; make sure that {sid} does not run there"
+def add(sid: str, node: str, wait_s: float, **options: Any) -> None:
+    added = open_cluster().add(sid, node, check_timeout_s=wait_s, **given(options))
+    report(added, summary=f"added {sid} on {node}, requested state {added.requested_state}")
+    if added.isolation and sid not in added.isolation.reasons:
+        click.echo(f"note: {node} {added.isolation.describe()[0]}", err=True)
 
 
 @click.command("set", help=SET_HELP, short_help="Change a service's configuration or requested state.")
-@click.argument("sid", metavar="SERVICE", shell_complete=complete_service)
+@service_argument
 @service_options
 @click.option(
     "--restart",
@@ -264,66 +126,29 @@ def _describe_unchecked_nodes(snapshot: Snapshot, sid: str) -> Iterator[str]:
     help="When to restart the service, if a change needs that: now, or at its next start anyway.",
 )
 @click.option("--no-check", is_flag=True, help="Do not check whether the new configuration runs on other nodes.")
-@click.pass_obj
-def change(directory: Path, /, sid: str, restart: str, no_check: bool, **options: Any) -> None:
-    from hacore.drivers.services import validate
-
-    if all(value is None for value in options.values()):
+def change(sid: str, restart: str, no_check: bool, **options: Any) -> None:
+    if not (options := given(options)):
         raise click.UsageError(
             f"nothing to change; give an option, such as --state stopped, or run `hacore restart {sid}`"
         )
-
-    effect = ""
-    warnings: list[str] = []
-
-    def make_change(snapshot: Snapshot) -> Resource:
-        nonlocal effect
-        configured = resources_of(snapshot)
-        old = get_configured(configured, sid)
-        new = apply_options(old, options)
-        validate(sid, new.config)
-        check_resources(snapshot, {**configured, sid: new}, describe_service)
-        changed = changed_start_settings(old, new)
-        if changed:
-            effect = _explain_effect(snapshot, sid, changed, restart)
-        elif any(value is not None for name, value in options.items() if name != "state"):
-            effect = "; the change takes effect at once"
-        return count_change(new, restart=restart == "now") if changed else new
-
-    def change_service(snapshot: Snapshot) -> dict[str, Resource]:
-        new = make_change(snapshot)
-        obstacle = _find_obstacle_to_request(snapshot, sid)
-        warnings[:] = [obstacle] if obstacle and new.state == "started" else []
-        if is_search_needed(snapshot, sid, new, describe_service):
-            new = msgspec.structs.replace(new, searched_version=new.version)
-            if not no_check:
-                check_absent_elsewhere(snapshot, sid, new)
-                warnings.extend(_describe_unchecked_nodes(snapshot, sid))
-        return {**resources_of(snapshot), sid: config_proposal.without_proposal(new)}
-
-    with (
-        connect_store(directory) as store,
-        nullcontext() if no_check else config_proposal.propose(store, sid, make_change),
-    ):
-        resource = update(store, RESOURCES, change_service, depends_on=(STATUS,))[sid]
-    click.echo(f"{sid}: requested state {resource.state}{effect}")
-    for warning in warnings:
-        click.echo(f"warning: {warning}", err=True)
+    changed = open_cluster().change(sid, restart=restart == "now", check=not no_check, **options)
+    effect = "" if options.keys() == {"state"} else f"; {_explain_effect(changed, sid, restart)}"
+    report(changed, summary=f"{sid}: requested state {changed.requested_state}{effect}")
 
 
-def _explain_effect(snapshot: Snapshot, sid: str, changed: list[str], restart: str) -> str:
-    """Return when settings take effect that need a start."""
-    record = status_of(snapshot).services.get(sid)
-    names = ", ".join(changed)
-    if record is None or record.state not in RESTARTABLE_STATES:
-        return f"; the change of {names} takes effect when it starts"
+def _explain_effect(changed: Change, sid: str, restart: str) -> str:
+    names = ", ".join(changed.start_settings)
+    if not names:
+        return "the change takes effect at once"
+    if not changed.was_running:
+        return f"the change of {names} takes effect when it starts"
     if restart == "now":
-        return f"; it is restarted, so that the change of {names} takes effect"
-    return f"; the change of {names} takes effect at its next start; to restart it now, run `hacore restart {sid}`"
+        return f"it is restarted, so that the change of {names} takes effect"
+    return f"the change of {names} takes effect at its next start; to restart it now, run `hacore restart {sid}`"
 
 
 @click.command(short_help="Take a service out of management.")
-@click.argument("sid", metavar="SERVICE", shell_complete=complete_service)
+@service_argument
 @click.option("--stop", "stop_first", is_flag=True, help="Stop the service, wait until it is stopped, then remove it.")
 @click.option("--leave-running", is_flag=True, help="Remove the service without stopping it.")
 @click.option(
@@ -333,8 +158,7 @@ def _explain_effect(snapshot: Snapshot, sid: str, changed: list[str], restart: s
     metavar="SECONDS",
     help=f"How long --stop waits. Default: the service's stop timeout plus {REMOVE_MARGIN_S:g} s.",
 )
-@click.pass_obj
-def remove(directory: Path, sid: str, wait_s: float | None, *, stop_first: bool, leave_running: bool) -> None:
+def remove(sid: str, wait_s: float | None, *, stop_first: bool, leave_running: bool) -> None:
     """Take a service out of management.
 
     A stopped service needs no option. With --leave-running a service keeps running, but is no longer monitored, stopped
@@ -353,70 +177,26 @@ def remove(directory: Path, sid: str, wait_s: float | None, *, stop_first: bool,
         raise click.UsageError("--stop and --leave-running exclude each other")
     if wait_s is not None and not stop_first:
         raise click.UsageError("--wait requires --stop")
-    left: list[str] = []
-
-    def drop_service(snapshot: Snapshot) -> dict[str, Resource]:
-        configured = resources_of(snapshot)
-        resource = get_configured(configured, sid)
-        record = status_of(snapshot).services.get(sid)
-        check_stable(snapshot, sid)
-        if record and record.state != "stopped" and not leave_running:
-            raise click.ClickException(
-                f"{sid} may be running on {record.node} (state {record.state}); run `hacore remove {sid} --stop`, or "
-                f"with --leave-running to leave it as it is"
-            )
-        left[:] = [record.node, record.state] if record else [resource.node, "not managed"]
-        return {other: it for other, it in configured.items() if other != sid}
-
-    with connect_store(directory) as store:
-        if stop_first:
-            _disable_and_wait(store, sid, wait_s)
-        update(store, RESOURCES, drop_service, depends_on=(STATUS,))
-    node, state = left
-    result = f"stopped on {node}" if stop_first else f"left unchanged on {node} ({state})"
-    click.echo(f"{sid} is no longer managed; it was {result}")
-    if state == "started":
-        click.echo(f"if you add it again with other settings, they take effect with `hacore restart {sid}`")
-
-
-def _disable_and_wait(store: Store, sid: str, wait_s: float | None) -> None:
-    """Return when the service is stopped. Raises ClickException."""
-    from hacore.drivers.services import stop_timeout_s
-
-    def disable(snapshot: Snapshot) -> dict[str, Resource]:
-        configured = resources_of(snapshot)
-        resource = get_configured(configured, sid)
-        if resource.state == "ignored":
-            raise click.ClickException(f"{sid} is not managed, so hacore does not stop it; remove it without --stop")
-        check_stable(snapshot, sid, UNSTABLE_STATES - {"request_stop"})
-        return {**configured, sid: msgspec.structs.replace(resource, state="disabled")}
-
-    resource = update(store, RESOURCES, disable, depends_on=(STATUS,))[sid]
-    wait.wait_until_done(
-        store,
-        wait.removal_progress(sid),
-        stop_timeout_s(sid, resource.config) + REMOVE_MARGIN_S if wait_s is None else wait_s,
-        f"it was not removed, and its requested state is disabled; run `hacore remove {sid}` when it is stopped",
+    left = open_cluster().remove(
+        sid, if_running="stop" if stop_first else "leave" if leave_running else "refuse", timeout_s=wait_s
     )
+    result = (
+        f"stopped on {left.node}" if stop_first else f"left unchanged on {left.node} ({left.state or 'not managed'})"
+    )
+    click.echo(f"{sid} is no longer managed; it was {result}")
+    if left.state == "started":
+        click.echo(f"if you add it again with other settings, they take effect with `hacore restart {sid}`")
 
 
 @click.command(short_help="Show the configuration of all services.")
 @click.argument("only", metavar="[SERVICE]", default="", shell_complete=complete_service)
-@click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
-@click.pass_obj
-def config(directory: Path, only: str, as_json: bool) -> None:
+@json_option
+def config(only: str, as_json: bool) -> None:
     """Show the configuration of all services, or of one; `hacore status` shows their current states.
 
     Environment variables and passwords are hidden; `hacore document show resources --secrets` shows them.
     """
-    with connect_store(directory) as store:
-        configured = resources_of(read(store))
-    shown = {only: get_configured(configured, only)} if only else configured
-    resources = {sid: msgspec.structs.asdict(it) for sid, it in sorted(shown.items())}
-    for fields in resources.values():
-        del fields["version"], fields["restart_version"]  # counters, which `hacore status` evaluates
-        del fields["proposed_config"], fields["proposal_id"], fields["searched_version"]
-        fields["config"] = mask_secrets(fields["config"])
+    resources = to_builtins(open_cluster().config(only))
     if as_json:
         print_json(resources)
         return
@@ -429,15 +209,11 @@ def config(directory: Path, only: str, as_json: bool) -> None:
         click.echo("no services are configured; see `hacore add --help`")
 
 
-# -------------------------------------------------------------------------------------------- commands to the master
-
-
 @click.command(short_help="Move a service to another node, live if possible.")
-@click.argument("sid", metavar="SERVICE", shell_complete=complete_service)
-@click.argument("node", shell_complete=complete_node)
-@wait.wait_option
-@click.pass_obj
-def migrate(directory: Path, sid: str, node: str, wait_s: float | None) -> None:
+@service_argument
+@node_argument
+@wait_option
+def migrate(sid: str, node: str, wait_s: float | None) -> None:
     """Move a service to NODE without stopping it, if its type supports live migration.
 
     Services of other types (such as proc) are stopped and then started on NODE, as with `hacore relocate`. If the move
@@ -447,15 +223,14 @@ def migrate(directory: Path, sid: str, node: str, wait_s: float | None) -> None:
     Example:
       hacore migrate proc:web node2 --wait 30
     """
-    _queue_move(directory, "migrate", sid, node, wait_s)
+    report(open_cluster().migrate(sid, node), wait_s)
 
 
 @click.command(short_help="Stop a service and start it on another node.")
-@click.argument("sid", metavar="SERVICE", shell_complete=complete_service)
-@click.argument("node", shell_complete=complete_node)
-@wait.wait_option
-@click.pass_obj
-def relocate(directory: Path, sid: str, node: str, wait_s: float | None) -> None:
+@service_argument
+@node_argument
+@wait_option
+def relocate(sid: str, node: str, wait_s: float | None) -> None:
     """Stop a service and start it on NODE.
 
     A stopped service is assigned to NODE and stays stopped. The command is queued; the master refuses it if NODE is not
@@ -465,86 +240,26 @@ def relocate(directory: Path, sid: str, node: str, wait_s: float | None) -> None
     Example:
       hacore relocate proc:web node2
     """
-    _queue_move(directory, "relocate", sid, node, wait_s)
-
-
-def _queue_move(directory: Path, verb: str, sid: str, node: str, wait_s: float | None) -> None:
-    def make_command(snapshot: Snapshot) -> str:
-        resource = _get_managed(snapshot, sid)
-        require_member(snapshot, node)
-        record = status_of(snapshot).services.get(sid)
-        if node == (record.node if record else resource.node):
-            raise click.ClickException(f"{sid} is already on {node}; to restart it there, run `hacore restart {sid}`")
-        if not compile_rules(rules_of(snapshot), members_of(snapshot)).allows(sid, node):
-            raise click.ClickException(f"a strict rule does not allow {sid} on {node}; see `hacore rules`")
-        return f"{verb} {sid} {node}"
-
-    with connect_store(directory) as store:
-        _warn_of_return(read(store), make_command, sid, node)
-        queue_command(store, make_command, wait.move_progress(sid, node), wait_s)
-
-
-def _warn_of_return(snapshot: Snapshot, make_command: Callable[[Snapshot], str], sid: str, node: str) -> None:
-    """Print a warning if the service would move to the node, but not stay there."""
-    text = make_command(snapshot)
-    found = plan(
-        snapshot,
-        lambda seen: with_documents(seen, {COMMANDS: dump(commands.append(commands_of(seen), text))}),
-        describe=describe_service,
-    )
-    is_moved = any(event.fields.get("sid") == sid and event.fields.get("target") == node for event in found.events)
-    if not is_moved or found.nodes.get(sid) == node:
-        return
-    if any(event.kind == "service_recovered" and event.fields["sid"] == sid for event in found.events):
-        click.echo(
-            f"warning: the node of {sid} is not online, so {sid} is recovered on {found.nodes[sid]} instead", err=True
-        )
-    else:
-        click.echo(
-            f"warning: {sid} will not stay on {node}, but move to {found.nodes[sid]}, which is preferred; to change "
-            f"that, see `hacore rules`, or run `hacore set {sid} --no-failback`",
-            err=True,
-        )
+    report(open_cluster().relocate(sid, node), wait_s)
 
 
 @click.command(short_help="Start a stopped service.")
-@click.argument("sid", metavar="SERVICE", shell_complete=complete_service)
-@wait.wait_option
-@click.pass_context
-def start(ctx: click.Context, sid: str, wait_s: float | None) -> None:
+@service_argument
+@wait_option
+def start(sid: str, wait_s: float | None) -> None:
     """Start a service; its requested state becomes started. An ignored service is managed again.
 
     \b
     Example:
       hacore start proc:web --wait 30
     """
-    with connect_store(ctx.obj) as store:
-        if obstacle := _find_obstacle_to_request(read(store), sid):
-            raise click.ClickException(obstacle)
-        assert change.callback is not None
-        change.callback(sid=sid, restart="later", no_check=False, state="started")
-        if wait_s is not None:
-            advice = f"hacore keeps trying; see `hacore why waiting {sid}`"
-            wait.wait_until_done(store, wait.start_progress(sid), wait_s, advice)
-
-
-def _find_obstacle_to_request(snapshot: Snapshot, sid: str) -> str:
-    """Return why the requested state started would not start the service; "" if it would."""
-    record = status_of(snapshot).services.get(sid)
-    if record and record.state == "error":
-        return (
-            f"{sid} is in error; run `hacore set {sid} --state disabled`, and `hacore start {sid}` when it is stopped"
-        )
-    if any(it.text.split()[:2] == ["stop", sid] for it in commands_of(snapshot).queue):
-        return f"a stop of {sid} is still queued; run `hacore start {sid}` when `hacore status` no longer lists it"
-    return ""
+    report(open_cluster().start(sid), wait_s, f"{sid}: requested state started")
 
 
 @click.command(short_help="Restart a service on its node.")
-@click.argument("sid", metavar="SERVICE", shell_complete=complete_service)
-@wait.wait_option
-@click.pass_obj
-def restart(directory: Path, sid: str, wait_s: float | None) -> None:
+@service_argument
+@wait_option
+def restart(sid: str, wait_s: float | None) -> None:
     """Stop a running service and start it again on its node, with its current configuration.
 
     A frozen service is restarted when it is no longer frozen. If the new start fails, it is retried as always: up to
@@ -555,30 +270,11 @@ def restart(directory: Path, sid: str, wait_s: float | None) -> None:
     Example:
       hacore restart proc:web --wait 30
     """
-
-    def request_restart(snapshot: Snapshot) -> dict[str, Resource]:
-        configured = resources_of(snapshot)
-        resource = _get_managed(snapshot, sid)
-        if resource.state != "started":
-            raise click.ClickException(
-                f"{sid} is not running: its requested state is {resource.state}; start it with `hacore start {sid}`"
-            )
-        record = status_of(snapshot).services.get(sid)
-        if record is None or record.state not in RESTARTABLE_STATES:
-            state = record.state if record else "not managed yet"
-            raise click.ClickException(f"{sid} cannot be restarted now ({state}); see `hacore status`")
-        return {**configured, sid: count_change(resource, restart=True)}
-
-    with connect_store(directory) as store:
-        resource = update(store, RESOURCES, request_restart, depends_on=(STATUS,))[sid]
-        click.echo(f"{sid}: restart requested")
-        if wait_s is not None:
-            goal = wait.restart_progress(sid, resource.restart_version)
-            wait.wait_until_done(store, goal, wait_s, "the restart is still requested")
+    report(open_cluster().restart(sid), wait_s, f"{sid}: restart requested")
 
 
 @click.command(short_help="Stop a service within a given time.")
-@click.argument("sid", metavar="SERVICE", shell_complete=complete_service)
+@service_argument
 @click.option(
     "--timeout",
     "timeout_s",
@@ -586,9 +282,8 @@ def restart(directory: Path, sid: str, wait_s: float | None) -> None:
     metavar="SECONDS",
     help="Time to stop before the service is killed; 0 kills it immediately. Default: its configured stop timeout.",
 )
-@wait.wait_option
-@click.pass_obj
-def stop(directory: Path, sid: str, timeout_s: int | None, wait_s: float | None) -> None:
+@wait_option
+def stop(sid: str, timeout_s: int | None, wait_s: float | None) -> None:
     """Stop a service; its requested state becomes stopped.
 
     If its node fails, the service is assigned to another node, but not started. Start it again with
@@ -599,63 +294,4 @@ def stop(directory: Path, sid: str, timeout_s: int | None, wait_s: float | None)
       hacore stop proc:web
       hacore stop proc:web --timeout 120 --wait 130
     """
-    from hacore.drivers.services import stop_timeout_s
-
-    def make_command(snapshot: Snapshot) -> str:
-        resource = _get_managed(snapshot, sid)
-        if resource.state != "started":
-            raise click.ClickException(f"nothing to stop: the requested state of {sid} is already {resource.state}")
-        configured_s = stop_timeout_s(sid, resource.config)
-        return f"stop {sid} {math.ceil(configured_s) if timeout_s is None else timeout_s}"
-
-    with connect_store(directory) as store:
-        queue_command(store, make_command, wait.stop_progress(sid), wait_s)
-
-
-def queue_command(store: Store, make_command: Callable[[Snapshot], str], goal: wait.Goal, wait_s: float | None) -> None:
-    """Queue the command that ``make_command`` builds from the documents; then wait for it if ``wait_s`` is given."""
-
-    def change(snapshot: Snapshot) -> Commands:
-        return commands.append(commands_of(snapshot), make_command(snapshot), time_of_day_s())
-
-    queued = update(store, COMMANDS, change).queue[-1]
-    click.echo(f"queued as command {queued.id}: {queued.text}")
-    if wait_s is not None:
-        progress = wait.command_progress(queued.id, goal)
-        wait.wait_until_done(store, progress, wait_s, "the command remains in effect; see `hacore status`")
-
-
-def require_member(snapshot: Snapshot, node: str) -> None:
-    """Raise ClickException unless the node belongs to the cluster."""
-    members = members_of(snapshot)
-    if check_node(node) not in members:
-        raise click.ClickException(f"{node} is not a node of this cluster; its nodes: {', '.join(members) or 'none'}")
-
-
-def refuse_group_member(configured: dict[str, Resource], sid: str) -> None:
-    """Raise ClickException if ``sid`` is no service, but the member of a group."""
-    for group, resource in configured.items():
-        if sid not in configured and sid in resource.member_ids():
-            raise click.ClickException(
-                f"{sid} is a member of {group}; name the group instead, or change the member with "
-                f"`hacore set {group} --set {sid.partition(':')[2]}.KEY=VALUE`"
-            )
-
-
-def get_configured(configured: dict[str, Resource], sid: str) -> Resource:
-    """Return the configuration of a service. Raises InvalidNameError and DocumentError."""
-    if meant := [it for it in sorted(configured) if it.partition(":")[2] == sid]:
-        raise DocumentError(f"the id of a service includes its type: write {' or '.join(meant)}")
-    check_sid(sid)
-    if sid not in configured:
-        refuse_group_member(configured, sid)
-        known = ", ".join(sorted(configured)) or "none"
-        raise DocumentError(f"there is no service {sid}; configured services: {known}")
-    return configured[sid]
-
-
-def _get_managed(snapshot: Snapshot, sid: str) -> Resource:
-    resource = get_configured(resources_of(snapshot), sid)
-    if resource.state == "ignored":
-        raise click.ClickException(f"{sid} is not managed: its requested state is ignored; see `hacore start --help`")
-    return resource
+    report(open_cluster().stop(sid, kill_after_s=timeout_s), wait_s)

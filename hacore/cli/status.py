@@ -13,7 +13,6 @@ from msgspec import to_builtins
 from hacore.api.cluster import Cluster
 from hacore.api.peers import OUTAGE_WARNING, PeerStatus, ask_peers
 from hacore.api.status import ClusterStatus, NodeStatus, ServiceStatus
-from hacore.api.status_reader import StatusReader
 from hacore.api.status_warnings import format_age
 from hacore.cli.options import json_option
 from hacore.cli.output import format_columns, print_json
@@ -69,7 +68,7 @@ def status(directory: Path, *, watch: bool, as_json: bool) -> None:
             _watch(cluster)
             return
         try:
-            current = StatusReader(directory, cluster.store).read()
+            current = cluster.status()
         except StoreError:
             peers = ask_peers(directory)
             if peers and as_json:
@@ -84,11 +83,10 @@ def status(directory: Path, *, watch: bool, as_json: bool) -> None:
 
 
 def _watch(cluster: Cluster) -> None:
-    reader = StatusReader(cluster.directory, cluster.store)
     with suppress(KeyboardInterrupt):
         while True:
             try:
-                lines = _format_status(reader.read())
+                lines = _format_status(cluster.status())
             except StoreError as problem:  # the next attempt may succeed
                 lines = [*_format_outage(ask_peers(cluster.directory)), str(problem)]
             click.clear()

@@ -67,6 +67,11 @@ class Plan:
     def refused_commands(self) -> list[Mapping[str, JSON]]:
         return [event.fields for event in self.events if event.kind == "command_refused"]
 
+    @property
+    def is_possible(self) -> bool:
+        """Whether no command would be refused, and no service would be unplaced or stranded."""
+        return not (self.refused_commands or self.unplaced or self.stranded)
+
 
 def with_documents(snapshot: Snapshot, values: Mapping[str, JSON]) -> Snapshot:
     """Return a snapshot in which these documents are replaced."""

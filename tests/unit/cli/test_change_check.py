@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from hacore.cli import wait
+from hacore.api import config_proposal
 from hacore.documents.redaction import hide_document
 from hacore.documents.schema import presence_key
 from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster
@@ -27,7 +27,7 @@ def reports(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> dict[str, 
     cluster.put(RESOURCES, OLD)
     for _ in range(5):
         cluster.run_round({}, frozenset(NODES))
-    monkeypatch.setattr(wait, "follow", report)
+    monkeypatch.setattr(config_proposal, "follow", report)
     return answers
 
 
@@ -65,7 +65,7 @@ def test_offline_node_is_named(cluster: FakeCluster) -> None:
 @pytest.mark.usefixtures("reports")
 def test_proposal_of_another_command_does_not_count(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     other = {SID: {"node": "node1", "proposal_id": "other", "proposed_config": {"unit": "third.service"}}}
-    monkeypatch.setattr(wait, "follow", lambda *_: cluster.put(RESOURCES, other))
+    monkeypatch.setattr(config_proposal, "follow", lambda *_: cluster.put(RESOURCES, other))
     assert "changed by another command" in cluster.run(*SET).stderr
     assert cluster.value(RESOURCES) == other
 

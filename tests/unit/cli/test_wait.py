@@ -2,7 +2,7 @@
 
 import pytest
 
-from hacore.cli.wait import Progress, move_progress, stop_progress
+from hacore.api.goals import Progress, move_progress, stop_progress
 from hacore.documents.schema import Resource, ServiceRecord
 from hacore.protocol.requests import Problem
 from tests.unit.manager.cluster_state import WEB, ClusterState

@@ -1,7 +1,7 @@
-"""The check before ``hacore set`` changes a service: the new configuration must not run on another node already.
+"""The check before a service is changed: the new configuration must not run on another node already.
 
-The command stores the configuration as a proposal next to the current one, and the LRMs search for it as for a new
-service. No service is ever started with a proposal, so a command that is killed changes nothing. The master
+The caller stores the configuration as a proposal next to the current one, and the LRMs search for it as for a new
+service. No service is ever started with a proposal, so a caller that is killed changes nothing. The master
 does the same search for changes that were written in another way.
 """
 
@@ -12,10 +12,10 @@ from contextlib import contextmanager
 
 from msgspec.structs import replace
 
-from hacore.api.store_access import describe_service, read, update
-from hacore.cli import wait
+from hacore.api.goals import Progress
+from hacore.api.operation import follow
+from hacore.api.store_access import Connection, describe_service, read, update
 from hacore.documents.schema import PROPOSAL_PREFIX, RESOURCES, Resource, resources_of
-from hacore.drivers.stores import Store
 from hacore.manager.change_rules import collect_proposal_reports, is_search_needed
 from hacore.protocol.requests import Snapshot
 
@@ -23,7 +23,7 @@ REPORT_TIMEOUT_S = 30.0
 
 
 @contextmanager
-def propose(store: Store, sid: str, make_change: Callable[[Snapshot], Resource]) -> Iterator[None]:
+def propose(cluster: Connection, sid: str, make_change: Callable[[Snapshot], Resource]) -> Iterator[None]:
     """Propose the change if it must be checked, and wait for the reports. The proposal ends with the context."""
     proposal_id = ""
 
@@ -33,26 +33,26 @@ def propose(store: Store, sid: str, make_change: Callable[[Snapshot], Resource])
         proposal_id = f"{PROPOSAL_PREFIX}{snapshot.revision}"
         return {**configured, sid: replace(configured[sid], proposed_config=new.config, proposal_id=proposal_id)}
 
-    def check_progress(snapshot: Snapshot) -> wait.Progress:
+    def check_progress(snapshot: Snapshot) -> Progress:
         resource = resources_of(snapshot).get(sid)
         if resource is None or resource.proposal_id != proposal_id:
-            return wait.Progress("", done=False)
-        return wait.Progress("", done=all(collect_proposal_reports(snapshot, resource).values()) or None)
+            return Progress("", done=False)
+        return Progress("", done=all(collect_proposal_reports(snapshot, resource).values()) or None)
 
     def remove_proposal(snapshot: Snapshot) -> dict[str, Resource]:
         configured = resources_of(snapshot).items()
-        return {other: without_proposal(it) if it.proposal_id == proposal_id else it for other, it in configured}
+        return {name: without_proposal(old) if old.proposal_id == proposal_id else old for name, old in configured}
 
-    seen = read(store)
+    seen = read(cluster.store)
     if not is_search_needed(seen, sid, make_change(seen), describe_service):
         yield
         return
-    update(store, RESOURCES, add_proposal)
+    update(cluster.store, RESOURCES, add_proposal)
     try:
-        wait.follow(store, check_progress, REPORT_TIMEOUT_S)
+        follow(cluster, check_progress, REPORT_TIMEOUT_S)
         yield
     finally:
-        update(store, RESOURCES, remove_proposal)
+        update(cluster.store, RESOURCES, remove_proposal)
 
 
 def without_proposal(resource: Resource) -> Resource:

@@ -1,4 +1,4 @@
-"""``--wait``: wait until the status shows that a queued command is done or has failed.
+"""Reads from the documents whether a request is done, has failed, or is in progress.
 
 The master removes a command from the queue in the same transaction that writes its effect. So a command that is no
 longer queued has either changed the documents or is listed among the refusals.
@@ -6,78 +6,29 @@ longer queued has either changed the documents or is listed among the refusals.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from typing import NamedTuple, TypeAlias
-
-import click
 
 from hacore.daemons.assignments import IDLE_STATES
 from hacore.documents.presence_reports import reports_on_new_service
 from hacore.documents.reset_forecast import containment_of, forecast_reset
-from hacore.documents.schema import commands_of, lrm_of, resources_of, started_version, status_of
+from hacore.documents.schema import ServiceRecord, commands_of, lrm_of, resources_of, started_version, status_of
 from hacore.documents.service_problems import find_last_reason
-from hacore.documents.validation import leave_out_invalid
-from hacore.drivers.stores import Store
-from hacore.linux.clock import now_s
 from hacore.manager.start_order import describe_waits
 from hacore.manager.timing_change import TimingChange
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock, heartbeat_key
-from hacore.protocol.requests import Snapshot, Unavailable
-
-POLL_INTERVAL_S = 0.05
-
-wait_option = click.option(
-    "--wait",
-    "wait_s",
-    type=click.FloatRange(0),
-    metavar="SECONDS",
-    help="Wait up to SECONDS for completion, reporting progress on stderr; exit 1 on timeout.",
-)
+from hacore.protocol.requests import Snapshot
 
 
 class Progress(NamedTuple):
-    """The progress of a command; ``done`` is None while it can still succeed or fail."""
+    """The progress of a request. ``done`` is True after success, False after failure, and None until then."""
 
     text: str
     done: bool | None = None
 
 
 Goal: TypeAlias = Callable[[Snapshot], Progress]
-"""Returns the progress of a command that is no longer queued, given the documents."""
-
-
-def wait_until_done(store: Store, goal: Goal, wait_s: float, on_timeout: str) -> None:
-    """Return when the goal is reached. Raises ClickException if that has failed or takes too long.
-
-    ``on_timeout`` says what happens after that.
-    """
-    progress = follow(store, goal, wait_s)
-    if progress.done is False:
-        raise click.ClickException(f"not done: {progress.text}")
-    if not progress.done:
-        raise click.ClickException(f"not done after {wait_s:g} s: {progress.text}; {on_timeout}")
-
-
-def follow(store: Store, goal: Goal, wait_s: float) -> Progress:
-    """Report the progress on stderr until it can no longer change, for up to ``wait_s``. Returns the last progress."""
-    deadline_s = now_s() + wait_s
-    shown = ""
-    while True:
-        seen = store.read(("",))
-        progress = _no_answer(seen) if isinstance(seen, Unavailable) else goal(leave_out_invalid(seen))
-        if progress.text != shown:
-            click.echo(progress.text, err=True)
-            shown = progress.text
-        if progress.done is not None or now_s() >= deadline_s:
-            return progress
-        since = 0 if isinstance(seen, Unavailable) else seen.revision
-        while now_s() < deadline_s and not store.has_changed(since, ("",)):
-            time.sleep(POLL_INTERVAL_S)
-
-
-def _no_answer(answer: Unavailable) -> Progress:
-    return Progress(f"the store does not answer: {answer.reason}")
+"""Returns the progress of a request, given the documents."""
 
 
 def command_progress(command: int, goal: Goal) -> Goal:
@@ -164,25 +115,37 @@ def timing_progress(snapshot: Snapshot) -> Progress:
         return Progress(text)
     if change.unrecorded:
         return Progress(f"{change.unrecorded[0]} has not recorded its timing; update hacore there", done=False)
-    if frozen := [it.node for it in status_of(snapshot).services.values() if it.state == "freeze"]:
+    if frozen := [record.node for record in status_of(snapshot).services.values() if record.state == "freeze"]:
         return Progress(f"{frozen[0]} has not resumed its services yet")
     return Progress("the timing is in use", done=True)
 
 
-def start_progress(sid: str) -> Goal:
-    """Done when the service runs."""
+def request_progress(sid: str) -> Goal:
+    """Done when the service is in its requested state, after a restart if one is requested."""
 
     def check_progress(snapshot: Snapshot) -> Progress:
-        record = status_of(snapshot).services.get(sid)
+        record, resource = status_of(snapshot).services.get(sid), resources_of(snapshot).get(sid)
+        if resource is None:
+            return Progress(f"{sid} was removed", done=False)
+        if resource.state == "ignored":
+            return Progress(f"{sid} is ignored", done=record is None or None)
         if record is None:
             return Progress(f"{sid} is not managed yet")
-        text = f"{sid}: {record.state} on {record.node}"
-        if record.state == "started" and record.running:
-            return Progress(f"{text}, running", done=True)
-        text += _describe_start_delay(snapshot, sid, record.node)
-        return Progress(text, done=False if record.state == "error" else None)
+        if resource.state != "started":
+            return (stop_progress if resource.state == "stopped" else removal_progress)(sid)(snapshot)
+        return _start_progress(snapshot, sid, record, resource.restart_version)
 
     return check_progress
+
+
+def _start_progress(snapshot: Snapshot, sid: str, record: ServiceRecord, version: int) -> Progress:
+    text = f"{sid}: {record.state} on {record.node}"
+    if record.state != "started" or not record.running:
+        text += _describe_start_delay(snapshot, sid, record.node)
+        return Progress(text, done=False if record.state == "error" else None)
+    if started_version(snapshot, sid, record.node) < version:
+        return Progress(f"{text}, not restarted yet")
+    return Progress(f"{text}, running", done=True)
 
 
 def _describe_start_delay(snapshot: Snapshot, sid: str, node: str) -> str:

@@ -1,0 +1,66 @@
+"""The methods of ``Cluster`` that prepare a node or the whole cluster for maintenance."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from hacore.api import goals
+from hacore.api.lookup import require_member
+from hacore.api.operation import Operation, queue_command
+from hacore.api.store_access import Connection
+from hacore.documents.schema import commands_of, status_of
+from hacore.errors import RefusedError
+from hacore.protocol.requests import Snapshot
+
+
+def enable_maintenance(cluster: Connection, node: str) -> Operation:
+    """Move all services away from a node; done when it can be powered off. Raises RefusedError while disarmed."""
+
+    def make_command(snapshot: Snapshot) -> str:
+        require_member(snapshot, node)
+        current = status_of(snapshot).disarm
+        if current is not None and not _is_queued(snapshot, "arm-ha"):
+            raise RefusedError(f"the cluster is {current.state}, so no service can move; run `hacore arm`")
+        return f"enable-node-maintenance {node}"
+
+    return queue_command(cluster, make_command, goals.evacuation_progress(node))
+
+
+def disable_maintenance(cluster: Connection, node: str) -> Operation:
+    """Return a node to service; done when it is online. The services that were moved away then move back."""
+
+    def make_command(snapshot: Snapshot) -> str:
+        require_member(snapshot, node)
+        return f"disable-node-maintenance {node}"
+
+    return queue_command(cluster, make_command, goals.return_progress(node))
+
+
+def disarm(cluster: Connection, mode: Literal["freeze", "ignore"] = "freeze") -> Operation:
+    """Release all watchdogs; done when work on the network can reset no node. Raises RefusedError if disarmed.
+
+    No service is started, stopped or recovered until ``arm``. In the mode ``ignore``, services may be moved by hand.
+    """
+
+    def make_command(snapshot: Snapshot) -> str:
+        current = status_of(snapshot).disarm
+        if current is not None and not _is_queued(snapshot, "arm-ha"):
+            raise RefusedError(f"the cluster is already {current.state} (mode {current.mode})")
+        return f"disarm-ha {mode}"
+
+    return queue_command(cluster, make_command, goals.disarm_progress)
+
+
+def arm(cluster: Connection) -> Operation:
+    """Manage the services again after ``disarm``. Raises RefusedError if the cluster is not disarmed."""
+
+    def make_command(snapshot: Snapshot) -> str:
+        if status_of(snapshot).disarm is None and not _is_queued(snapshot, "disarm-ha"):
+            raise RefusedError("the cluster is not disarmed")
+        return "arm-ha"
+
+    return queue_command(cluster, make_command, goals.arm_progress)
+
+
+def _is_queued(snapshot: Snapshot, verb: str) -> bool:
+    return any(command.text.split()[:1] == [verb] for command in commands_of(snapshot).queue)

@@ -1,0 +1,77 @@
+"""Requests that the daemons carry out later, and waiting for them."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from hacore.api.goals import Goal, Progress, command_progress
+from hacore.api.status import StatusWarning
+from hacore.api.store_access import Connection, read, update
+from hacore.documents.schema import COMMANDS, Command, Commands, commands_of
+from hacore.documents.validation import leave_out_invalid
+from hacore.errors import OperationFailedError, WaitTimeoutError
+from hacore.linux.clock import now_s, time_of_day_s
+from hacore.manager import commands
+from hacore.protocol.requests import Snapshot, Unavailable
+
+POLL_INTERVAL_S = 0.05
+
+
+@dataclass(frozen=True)
+class Operation:
+    """A request that is in the store. The daemons carry it out, whether or not the caller waits."""
+
+    _cluster: Connection = field(repr=False)
+    _goal: Goal = field(repr=False)
+    _timeout_advice: str = field(repr=False)
+    warnings: tuple[StatusWarning, ...] = ()
+    command: Command | None = None
+    """The entry in the master's queue; None if the request has changed the configuration directly."""
+
+    def progress(self) -> Progress:
+        """Return the current progress, without waiting."""
+        return self._goal(read(self._cluster.store))
+
+    def wait(self, timeout_s: float) -> None:
+        """Return when the request has had its effect, even if the store has failed to answer meanwhile.
+
+        Raises OperationFailedError if the master has refused the request or a node has failed to carry it out, and
+        WaitTimeoutError after ``timeout_s``. A timeout cancels nothing, so the caller may wait again.
+        """
+        progress = follow(self._cluster, self._goal, timeout_s)
+        if progress.done is False:
+            raise OperationFailedError(f"not done: {progress.text}")
+        if not progress.done:
+            raise WaitTimeoutError(f"not done after {timeout_s:g} s: {progress.text}; {self._timeout_advice}")
+
+
+def queue_command(cluster: Connection, make_command: Callable[[Snapshot], str], goal: Goal) -> Operation:
+    """Queue the command that ``make_command`` builds from the documents."""
+
+    def change(snapshot: Snapshot) -> Commands:
+        return commands.append(commands_of(snapshot), make_command(snapshot), time_of_day_s())
+
+    queued = update(cluster.store, COMMANDS, change).queue[-1]
+    advice = "the command remains in effect; see `hacore status`"
+    return Operation(cluster, command_progress(queued.id, goal), advice, command=queued)
+
+
+def follow(cluster: Connection, goal: Goal, timeout_s: float) -> Progress:
+    """Report the progress until it can no longer change, for up to ``timeout_s``. Returns the last progress."""
+    deadline_s = now_s() + timeout_s
+    shown = ""
+    while True:
+        seen = cluster.store.read(("",))
+        if isinstance(seen, Unavailable):
+            progress, since = Progress(f"the store does not answer: {seen.reason}"), 0
+        else:
+            progress, since = goal(leave_out_invalid(seen)), seen.revision
+        if progress.text not in {shown, ""}:
+            cluster.on_progress(progress.text)
+        shown = progress.text
+        if progress.done is not None or now_s() >= deadline_s:
+            return progress
+        while now_s() < deadline_s and not cluster.store.has_changed(since, ("",)):
+            time.sleep(POLL_INTERVAL_S)

@@ -1,0 +1,82 @@
+"""Previews the effect of a change or failure on a copy of the documents."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Self
+
+from hacore.api.lookup import require_member
+from hacore.api.service_config import RequestedState, apply_options
+from hacore.api.store_access import describe_service
+from hacore.documents.rules import Rule, rules_of
+from hacore.documents.schema import COMMANDS, RESOURCES, RULES, Resource, commands_of, dump, resources_of
+from hacore.documents.validation import leave_out_invalid
+from hacore.errors import NotFoundError, RefusedError
+from hacore.manager import commands
+from hacore.manager.dry_run import Plan, plan, with_documents
+from hacore.protocol.names import check_sid
+from hacore.protocol.requests import JSON, Document, Snapshot
+
+
+class Planner:
+    """Simulates the master on one revision of the documents, assuming that every start, stop and move succeeds.
+
+    The cluster is not changed, and each plan begins at the same revision. Unknown nodes raise NotFoundError.
+    """
+
+    def __init__(self, snapshot: Snapshot) -> None:
+        self._snapshot = snapshot
+
+    @classmethod
+    def from_documents(cls, documents: Mapping[str, JSON]) -> Self:
+        """Return a planner for the output of ``hacore plan documents``. No cluster is needed."""
+        return cls(leave_out_invalid(Snapshot({key: Document(value, 1) for key, value in documents.items()}, 1)))
+
+    def node_down(self, node: str) -> Plan:
+        """Preview what happens if the node fails now and is fenced."""
+        require_member(self._snapshot, node)
+        return plan(self._snapshot, lambda seen: seen, (node,), describe=describe_service)
+
+    def maintenance(self, node: str) -> Plan:
+        """Preview what happens if the node is put into maintenance."""
+        require_member(self._snapshot, node)
+        return self.command(f"enable-node-maintenance {node}")
+
+    def migrate(self, sid: str, node: str) -> Plan:
+        """Preview the migration of a service."""
+        return self.command(f"migrate {sid} {node}")
+
+    def relocate(self, sid: str, node: str) -> Plan:
+        """Preview the relocation of a service."""
+        return self.command(f"relocate {sid} {node}")
+
+    def command(self, text: str) -> Plan:
+        """Preview a command in the master's queue, such as ``stop proc:web 10``."""
+        return self._replace(COMMANDS, lambda seen: commands.append(commands_of(seen), text))
+
+    def state(self, sid: str, state: RequestedState) -> Plan:
+        """Preview a new requested state of a service."""
+        if sid not in resources_of(self._snapshot):
+            raise NotFoundError(f"there is no service {sid}")
+        return self._put_service(sid, lambda configured: apply_options(configured[sid], {"state": state}))
+
+    def add(self, sid: str, node: str) -> Plan:
+        """Preview a new service with the requested state started."""
+        check_sid(sid)
+        require_member(self._snapshot, node)
+        if sid in resources_of(self._snapshot):
+            raise RefusedError(f"{sid} already exists")
+        return self._put_service(sid, lambda _: Resource(node))
+
+    def rules(self, added: Mapping[str, Rule]) -> Plan:
+        """Preview additional placement rules, given by id."""
+        return self._replace(RULES, lambda seen: {**rules_of(seen), **added})
+
+    def _put_service(self, sid: str, make: Callable[[dict[str, Resource]], Resource]) -> Plan:
+        return self._replace(RESOURCES, lambda seen: {**resources_of(seen), sid: make(resources_of(seen))})
+
+    def _replace(self, key: str, make: Callable[[Snapshot], object]) -> Plan:
+        """``make`` gets the documents as they are when the work in progress is done."""
+        return plan(
+            self._snapshot, lambda seen: with_documents(seen, {key: dump(make(seen))}), describe=describe_service
+        )

@@ -1,0 +1,103 @@
+"""The configuration of a service, as callers give it and read it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from typing import Literal, TypeAlias, TypedDict
+
+import msgspec
+
+from hacore.documents.schema import Resource, dump
+from hacore.errors import ArgumentError
+from hacore.protocol.requests import JSON
+
+RequestedState: TypeAlias = Literal["started", "stopped", "disabled", "ignored"]
+
+
+class ServiceOptions(TypedDict, total=False):
+    """The keyword arguments of ``add`` and ``change``. They mean the same as the options of ``hacore add``."""
+
+    command: str
+    """The shell command of a ``proc`` service."""
+    members: Sequence[str]
+    """The members of a ``group``, in start order."""
+    settings: Mapping[str, JSON]
+    """Settings of the service's type, such as ``{"parameters.ip": "192.0.2.7"}``. None restores the default."""
+    secrets: Mapping[str, str]
+    """By ``environment.NAME`` or ``parameters.NAME``: the absolute path of a file that each node reads."""
+    state: RequestedState
+    max_restart: int
+    failback: bool
+    fence_if_stuck: bool
+    reset_if_fenced: bool
+    shared_storage: bool
+    comment: str
+    stop_timeout_s: float
+
+
+class ServiceConfig(msgspec.Struct, frozen=True):
+    """The configuration of a service. The fields are the keys of ``hacore config --json``."""
+
+    node: str
+    state: str
+    """The requested state."""
+    max_restart: int
+    max_relocate: int
+    failback: bool
+    fence_if_stuck: bool
+    reset_if_fenced: bool
+    shared_storage: bool
+    comment: str
+    lock: str
+    config: dict[str, JSON]
+    """The settings of the service's type. Environment variables and passwords are hidden."""
+
+
+def apply_options(resource: Resource, options: ServiceOptions) -> Resource:
+    """Return the resource, changed by the options. Raises ArgumentError."""
+    # Other fields of a resource, such as its node and its versions, must change only after their own checks.
+    if unknown := sorted(options.keys() - ServiceOptions.__optional_keys__):
+        raise ArgumentError(f"unknown option '{unknown[0]}'; known: {', '.join(ServiceOptions.__annotations__)}")
+    config = dict(resource.config)
+    for key, value in options.get("settings", {}).items():
+        _set_path(config, key.split("."), value)
+    for key, path in options.get("secrets", {}).items():
+        if not re.fullmatch(r"([^.]+\.)?(environment|parameters)\.[^.]+", key) or not path.startswith("/"):
+            raise ArgumentError(f"'{key}={path}' is not KEY=/FILE with the key environment.NAME or parameters.NAME")
+        _set_path(config, key.split("."), {"file": path})
+    config |= {key: value for key, value in options.items() if key in {"command", "members", "stop_timeout_s"}}
+    try:
+        return msgspec.convert(dump({**dump(resource), **options, "config": config}), Resource)
+    except (msgspec.ValidationError, TypeError, UnicodeEncodeError) as problem:
+        raise ArgumentError(f"invalid option: {problem}") from None
+
+
+def _set_path(config: dict[str, JSON], path: list[str], value: JSON) -> None:
+    """Set the value at the path, or delete it if the value is None. Dictionaries on the way are copied, not changed."""
+    key, *deeper = path
+    if deeper:
+        inner = config.get(key, {})
+        if not isinstance(inner, dict):
+            raise ArgumentError(f"'{key}' is not a group of settings, but {inner!r}")
+        config[key] = dict(inner)
+        _set_path(config[key], deeper, value)
+    elif value is None:
+        config.pop(key, None)
+    else:
+        config[key] = value
+
+
+def changed_start_settings(old: Mapping[str, JSON], new: Mapping[str, JSON]) -> tuple[str, ...]:
+    """Return the names of the settings that differ and take effect only when the service starts."""
+    from hacore.drivers.services import split_config
+
+    before, after = split_config(old)[0], split_config(new)[0]
+    return tuple(sorted(key for key in {*before, *after} if before.get(key) != after.get(key)))
+
+
+def count_change(resource: Resource, *, restart: bool) -> Resource:
+    """Return the resource with a new version, so that a service that runs with an older one is recognized."""
+    version = resource.version + 1
+    restart_version = version if restart else resource.restart_version
+    return msgspec.structs.replace(resource, version=version, restart_version=restart_version)

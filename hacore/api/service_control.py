@@ -1,0 +1,107 @@
+"""The methods of ``Cluster`` that start, stop and move services."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from dataclasses import replace
+
+from hacore.api import goals
+from hacore.api.lookup import get_managed, require_member
+from hacore.api.operation import Operation, queue_command
+from hacore.api.planner import Planner
+from hacore.api.service_config import count_change
+from hacore.api.services import RESTARTABLE_STATES, change, edit_service, find_start_obstacles
+from hacore.api.status import StatusWarning, WarningCode
+from hacore.api.store_access import Connection, read
+from hacore.documents.rules import compile_rules, rules_of
+from hacore.documents.schema import Resource, members_of, status_of
+from hacore.errors import RefusedError
+from hacore.manager.dry_run import Plan
+from hacore.protocol.requests import Snapshot
+
+
+def start(cluster: Connection, sid: str) -> Operation:
+    """Request the state started; done when the service runs. Raises RefusedError if the service is in error."""
+    for obstacle in find_start_obstacles(read(cluster.store), sid):
+        raise RefusedError(obstacle.text)
+    return change(cluster, sid, state="started")
+
+
+def restart(cluster: Connection, sid: str) -> Operation:
+    """Stop a service and start it on its node, with its current configuration. Raises RefusedError unless it runs."""
+
+    def request_restart(snapshot: Snapshot, resource: Resource) -> Resource:
+        if get_managed(snapshot, sid).state != "started":
+            raise RefusedError(
+                f"{sid} is not running: its requested state is {resource.state}; start it with `hacore start {sid}`"
+            )
+        record = status_of(snapshot).services.get(sid)
+        if record is None or record.state not in RESTARTABLE_STATES:
+            state = record.state if record else "not managed yet"
+            raise RefusedError(f"{sid} cannot be restarted now ({state}); see `hacore status`")
+        return count_change(resource, restart=True)
+
+    _, resource = edit_service(cluster, sid, request_restart)
+    return Operation(cluster, goals.restart_progress(sid, resource.restart_version), "the restart is still requested")
+
+
+def stop(cluster: Connection, sid: str, *, kill_after_s: float | None = None) -> Operation:
+    """Request the state stopped. The service is killed after ``kill_after_s``, by default after its stop timeout.
+
+    Raises RefusedError unless the requested state is started.
+    """
+    from hacore.drivers.services import stop_timeout_s
+
+    def make_command(snapshot: Snapshot) -> str:
+        resource = get_managed(snapshot, sid)
+        if resource.state != "started":
+            raise RefusedError(f"nothing to stop: the requested state of {sid} is already {resource.state}")
+        return f"stop {sid} {math.ceil(stop_timeout_s(sid, resource.config) if kill_after_s is None else kill_after_s)}"
+
+    return queue_command(cluster, make_command, goals.stop_progress(sid))
+
+
+def migrate(cluster: Connection, sid: str, node: str) -> Operation:
+    """Move a service to ``node``: live if its type supports that, otherwise like ``relocate``."""
+    return _move(cluster, "migrate", sid, node)
+
+
+def relocate(cluster: Connection, sid: str, node: str) -> Operation:
+    """Stop a service and start it on ``node``. A stopped service is assigned to ``node``, and stays stopped.
+
+    Raises RefusedError if the service is ignored or already there, or if a strict rule forbids the node.
+    """
+    return _move(cluster, "relocate", sid, node)
+
+
+def _move(cluster: Connection, verb: str, sid: str, node: str) -> Operation:
+    def make_command(snapshot: Snapshot) -> str:
+        resource = get_managed(snapshot, sid)
+        require_member(snapshot, node)
+        record = status_of(snapshot).services.get(sid)
+        if node == (record.node if record else resource.node):
+            raise RefusedError(f"{sid} is already on {node}; to restart it there, run `hacore restart {sid}`")
+        if not compile_rules(rules_of(snapshot), members_of(snapshot)).allows(sid, node):
+            raise RefusedError(f"a strict rule does not allow {sid} on {node}; see `hacore rules`")
+        return f"{verb} {sid} {node}"
+
+    seen = read(cluster.store)
+    warnings = tuple(_warn_of_other_node(Planner(seen).command(make_command(seen)), sid, node))
+    return replace(queue_command(cluster, make_command, goals.move_progress(sid, node)), warnings=warnings)
+
+
+def _warn_of_other_node(plan: Plan, sid: str, node: str) -> Iterator[StatusWarning]:
+    """Yield a warning if the service would move to the node, but not stay there."""
+    events = [event for event in plan.events if event.fields.get("sid") == sid]
+    if plan.nodes.get(sid) == node or not any(event.fields.get("target") == node for event in events):
+        return
+    if any(event.kind == "service_recovered" for event in events):
+        text = f"the node of {sid} is not online, so {sid} is recovered on {plan.nodes[sid]} instead"
+        yield StatusWarning(WarningCode.RECOVERED_INSTEAD, sid, text)
+    else:
+        text = (
+            f"{sid} will not stay on {node}, but move to {plan.nodes[sid]}, which is preferred; to change "
+            f"that, see `hacore rules`, or run `hacore set {sid} --no-failback`"
+        )
+        yield StatusWarning(WarningCode.WILL_NOT_STAY, sid, text)

@@ -1,0 +1,318 @@
+"""The methods of ``Cluster`` that add, change, show and remove services."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import nullcontext, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Literal, Unpack
+
+import msgspec
+from msgspec.structs import asdict, replace
+
+from hacore.api import goals
+from hacore.api.config_proposal import propose, without_proposal
+from hacore.api.lookup import get_configured, require_member
+from hacore.api.operation import Operation, follow
+from hacore.api.service_config import ServiceConfig, ServiceOptions, apply_options, changed_start_settings, count_change
+from hacore.api.status import StatusWarning
+from hacore.api.status import WarningCode as Code
+from hacore.api.store_access import Connection, describe_service, read, update
+from hacore.config.machine import load_config, state_path
+from hacore.documents.presence_reports import describe_obstacle, reports_on_new_service
+from hacore.documents.redaction import mask_secrets
+from hacore.documents.reset_forecast import ResetForecast, containment_of, describe_reset, forecast_reset
+from hacore.documents.schema import (
+    MEMBERS,
+    RESOURCES,
+    STATUS,
+    Resource,
+    commands_of,
+    members_of,
+    resources_of,
+    status_of,
+)
+from hacore.errors import RefusedError
+from hacore.manager.change_rules import (
+    UNSTABLE_STATES,
+    check_absent_elsewhere,
+    check_resources,
+    check_stable,
+    is_search_needed,
+)
+from hacore.protocol.names import check_node, check_sid
+from hacore.protocol.requests import Snapshot
+
+CHECK_TIMEOUT_S = 10.0
+"""How long ``add`` waits by default for the reports of the other nodes."""
+MAX_EXAMINATION_WAIT_S = 5.0
+"""How long ``add`` waits for the start of a service, after which its node can examine it."""
+REMOVE_MARGIN_S = 30.0
+"""How long ``remove`` waits in addition to the service's stop timeout: master and LRM act in rounds."""
+RESTARTABLE_STATES = frozenset({"started", "freeze"})
+"""States in which a service runs, and in which a requested restart is carried out."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Addition(Operation):
+    """A new service. ``wait`` returns when the service is in its requested state."""
+
+    requested_state: str
+    isolation: ResetForecast | None
+    """Whether the service's node is reset if it is isolated; None if the node has not reported that."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Change(Operation):
+    """A changed service. ``wait`` returns when the service is in its requested state, after any requested restart."""
+
+    requested_state: str
+    start_settings: tuple[str, ...]
+    """The changed settings that take effect only when the service starts. Other changes take effect at once."""
+    was_running: bool
+
+
+@dataclass(frozen=True)
+class Removal:
+    """Where and in which state a removed service was left; the state is None if no master had a record of it."""
+
+    node: str
+    state: str | None
+
+
+def config(cluster: Connection, sid: str | None = None) -> dict[str, ServiceConfig]:
+    """Return the configuration of all services, or of one, by id. Raises NotFoundError."""
+    configured = resources_of(read(cluster.store))
+    shown = {sid: get_configured(configured, sid)} if sid else dict(sorted(configured.items()))
+    masked = {name: {**asdict(resource), "config": mask_secrets(resource.config)} for name, resource in shown.items()}
+    return msgspec.convert(masked, dict[str, ServiceConfig])
+
+
+def add(
+    cluster: Connection,
+    sid: str,
+    node: str,
+    *,
+    check_timeout_s: float = CHECK_TIMEOUT_S,
+    **options: Unpack[ServiceOptions],
+) -> Addition:
+    """Put a service, such as ``proc:web``, under management. ``node`` is where it runs now, or is started.
+
+    Waits up to ``check_timeout_s`` for the other nodes to report that the service does not run there. Raises
+    RefusedError if the service exists, runs on another node, or would use the same unit, address or disk as another.
+    """
+    from hacore.drivers.services import validate
+
+    check_sid(sid)
+    resource = apply_options(Resource(check_node(node)), options)
+    validate(sid, resource.config)
+    if resource.state != "ignored":
+        _refuse_starters(cluster.directory, sid, resource)
+
+    def insert(snapshot: Snapshot) -> dict[str, Resource]:
+        configured = resources_of(snapshot)
+        if sid in configured:
+            raise RefusedError(f"{sid} already exists; change it with `hacore set {sid}`")
+        require_member(snapshot, node)
+        return check_resources(snapshot, {**configured, sid: resource}, describe_service)
+
+    update(cluster.store, RESOURCES, insert, depends_on=(MEMBERS,))
+    if resource.state != "ignored" and not follow(cluster, goals.presence_progress(sid), check_timeout_s).done:
+        _withdraw_if_running(cluster, sid)
+    if warnings := tuple(_warn_of_old_instance(cluster.directory, sid, resource)):
+        # Only now, because the LRM adopts a service at its current version.
+        edit_service(cluster, sid, lambda _, added: count_change(added, restart=False))
+    follow(cluster, goals.examination_progress(sid), min(check_timeout_s, MAX_EXAMINATION_WAIT_S))
+    seen = read(cluster.store)
+    warnings += tuple(_warn_of_new_service(seen, sid, node))
+    isolation = forecast_reset(seen, node) if containment_of(seen, node) else None
+    goal = goals.request_progress(sid)
+    return Addition(cluster, goal, advise_waiting(sid), warnings, requested_state=resource.state, isolation=isolation)
+
+
+def _refuse_starters(directory: Path, sid: str, resource: Resource) -> None:
+    """Raise RefusedError if this machine is a node that would refuse the service because of another starter."""
+    from hacore.drivers.services import ServiceError, create_driver
+
+    if node := load_config(directory).node:
+        with suppress(ServiceError):  # the service may not be installed here, and each start checks again
+            search = create_driver(sid, state_path(directory, node), node).check_starters(sid, resource.config)
+            if search.found:
+                raise RefusedError(search.explain(sid))
+
+
+def _withdraw_if_running(cluster: Connection, sid: str) -> None:
+    """Remove a service that was just added and runs on another node, and raise RefusedError."""
+    running: list[str] = []
+
+    def withdraw(snapshot: Snapshot) -> dict[str, Resource]:
+        reports = reports_on_new_service(snapshot, status_of(snapshot), sid)
+        running[:] = [node for node, report in reports.items() if report == "running"]
+        return _without(snapshot, sid) if running else resources_of(snapshot)
+
+    update(cluster.store, RESOURCES, withdraw, depends_on=(STATUS,))
+    if running:
+        raise RefusedError(
+            f"{sid} already runs on {', '.join(running)}, so it was not added; stop it there, or add it with "
+            f"--node {running[0]} if no other service manages it"
+        )
+
+
+def _warn_of_old_instance(directory: Path, sid: str, resource: Resource) -> Iterator[StatusWarning]:
+    """Yield a warning if the service was left running with other settings. Only its own node has that record."""
+    from hacore.drivers.services import ServiceError
+    from hacore.drivers.services.started_configs import StartedConfigs
+
+    if load_config(directory).node not in {"", resource.node}:
+        return
+    with suppress(ServiceError):
+        started = StartedConfigs(state_path(directory, resource.node)).read(sid)
+        if started and (changed := changed_start_settings(started, resource.config)):
+            advice = f"for the change of {', '.join(changed)} to take effect, run `hacore restart {sid}`"
+            yield StatusWarning(Code.RESTART_NEEDED, sid, f"{sid} was left running on {resource.node}; {advice}")
+
+
+def _warn_of_new_service(snapshot: Snapshot, sid: str, node: str) -> Iterator[StatusWarning]:
+    status = status_of(snapshot)
+    if record := status.services.get(sid):
+        if obstacle := describe_obstacle(sid, record.node, reports_on_new_service(snapshot, status, sid)):
+            yield StatusWarning(Code.MAY_RUN_ELSEWHERE, sid, obstacle)
+        yield from _warn_of_unchecked_nodes(snapshot, sid)
+    if reason := forecast_reset(snapshot, node).reasons.get(sid):
+        yield StatusWarning(Code.RESET_IF_ISOLATED, sid, f"{node} {describe_reset(reason)}; see `hacore doctor` there")
+
+
+def _warn_of_unchecked_nodes(snapshot: Snapshot, sid: str) -> Iterator[StatusWarning]:
+    states = status_of(snapshot).nodes
+    if away := [node for node in members_of(snapshot) if states.get(node) not in {"online", "maintenance"}]:
+        text = f"not checked: {', '.join(away)}, not online; make sure that {sid} does not run there"
+        yield StatusWarning(Code.NODES_UNCHECKED, sid, text)
+
+
+def change(
+    cluster: Connection, sid: str, *, restart: bool = False, check: bool = True, **options: Unpack[ServiceOptions]
+) -> Change:
+    """Change the configuration of a service, as ``hacore set`` does. Options that are not given keep their values.
+
+    With ``restart``, the service is restarted if a changed setting needs that. Raises RefusedError if another service
+    uses the new unit, address or disk, or, with ``check``, unless the other nodes report that it is absent there.
+    """
+    from hacore.drivers.services import validate
+
+    def make_change(snapshot: Snapshot) -> Resource:
+        configured = resources_of(snapshot)
+        old = get_configured(configured, sid)
+        new = apply_options(old, options)
+        validate(sid, new.config)
+        check_resources(snapshot, {**configured, sid: new}, describe_service)
+        return count_change(new, restart=restart) if changed_start_settings(old.config, new.config) else new
+
+    def commit(snapshot: Snapshot, _: Resource) -> Resource:
+        new = make_change(snapshot)
+        if is_search_needed(snapshot, sid, new, describe_service):
+            new = replace(new, searched_version=new.version)
+            if check:
+                check_absent_elsewhere(snapshot, sid, new)
+        return without_proposal(new)
+
+    with propose(cluster, sid, make_change) if check else nullcontext():
+        before, new = edit_service(cluster, sid, commit)
+    warnings = tuple(find_start_obstacles(before, sid)) if new.state == "started" else ()
+    if check and is_search_needed(before, sid, new, describe_service):
+        warnings += tuple(_warn_of_unchecked_nodes(before, sid))
+    record = status_of(before).services.get(sid)
+    return Change(
+        cluster,
+        goals.request_progress(sid),
+        advise_waiting(sid),
+        warnings,
+        requested_state=new.state,
+        start_settings=changed_start_settings(resources_of(before)[sid].config, new.config),
+        was_running=record is not None and record.state in RESTARTABLE_STATES,
+    )
+
+
+def find_start_obstacles(snapshot: Snapshot, sid: str) -> Iterator[StatusWarning]:
+    """Yield why the requested state started would not start the service."""
+    record = status_of(snapshot).services.get(sid)
+    if record and record.state == "error":
+        advice = f"run `hacore set {sid} --state disabled`, and `hacore start {sid}` when it is stopped"
+        yield StatusWarning(Code.SERVICE_ERROR, sid, f"{sid} is in error; {advice}")
+    elif any(command.text.split()[:2] == ["stop", sid] for command in commands_of(snapshot).queue):
+        advice = f"run `hacore start {sid}` when `hacore status` no longer lists it"
+        yield StatusWarning(Code.STOP_QUEUED, sid, f"a stop of {sid} is still queued; {advice}")
+
+
+def advise_waiting(sid: str) -> str:
+    """Return the advice for a service that has not reached its requested state in time."""
+    return f"hacore keeps trying; see `hacore why waiting {sid}`"
+
+
+def remove(
+    cluster: Connection,
+    sid: str,
+    *,
+    if_running: Literal["refuse", "stop", "leave"] = "refuse",
+    timeout_s: float | None = None,
+) -> Removal:
+    """Take a service out of management. Raises RefusedError while it is being moved or recovered, or is frozen.
+
+    ``if_running="stop"`` disables the service and waits like ``Operation.wait``, by default for its stop timeout plus
+    30 s. ``if_running="leave"`` leaves it running unguarded; if it is then added on another node, it may run twice.
+    """
+    if if_running == "stop":
+        _disable_and_wait(cluster, sid, timeout_s)
+    left: list[Removal] = []
+
+    def drop(snapshot: Snapshot) -> dict[str, Resource]:
+        resource = get_configured(resources_of(snapshot), sid)
+        record = status_of(snapshot).services.get(sid)
+        check_stable(snapshot, sid)
+        if record and record.state != "stopped" and if_running != "leave":
+            raise RefusedError(
+                f"{sid} may be running on {record.node} (state {record.state}); run `hacore remove {sid} --stop`, or "
+                f"with --leave-running to leave it as it is"
+            )
+        left.append(Removal(record.node, record.state) if record else Removal(resource.node, None))
+        return _without(snapshot, sid)
+
+    update(cluster.store, RESOURCES, drop, depends_on=(STATUS,))
+    return left[-1]
+
+
+def _disable_and_wait(cluster: Connection, sid: str, timeout_s: float | None) -> None:
+    from hacore.drivers.services import stop_timeout_s
+
+    def disable(snapshot: Snapshot, resource: Resource) -> Resource:
+        if resource.state == "ignored":
+            raise RefusedError(f"{sid} is not managed, so hacore does not stop it; remove it without --stop")
+        check_stable(snapshot, sid, UNSTABLE_STATES - {"request_stop"})
+        return replace(resource, state="disabled")
+
+    _, resource = edit_service(cluster, sid, disable)
+    advice = f"it was not removed, and its requested state is disabled; run `hacore remove {sid}` when it is stopped"
+    default_s = stop_timeout_s(sid, resource.config) + REMOVE_MARGIN_S
+    Operation(cluster, goals.removal_progress(sid), advice).wait(default_s if timeout_s is None else timeout_s)
+
+
+def edit_service(
+    cluster: Connection, sid: str, edit: Callable[[Snapshot, Resource], Resource]
+) -> tuple[Snapshot, Resource]:
+    """Replace the configuration of a service, unless the master's status has changed since ``edit`` has checked it.
+
+    Returns the documents before the change, and the new configuration.
+    """
+    attempts: list[Snapshot] = []
+
+    def replace_service(snapshot: Snapshot) -> dict[str, Resource]:
+        attempts.append(snapshot)
+        configured = resources_of(snapshot)
+        return {**configured, sid: edit(snapshot, get_configured(configured, sid))}
+
+    new = update(cluster.store, RESOURCES, replace_service, depends_on=(STATUS,))[sid]
+    return attempts[-1], new
+
+
+def _without(snapshot: Snapshot, sid: str) -> dict[str, Resource]:
+    return {other: resource for other, resource in resources_of(snapshot).items() if other != sid}

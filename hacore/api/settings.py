@@ -1,0 +1,77 @@
+"""The methods of ``Cluster`` that read and change its settings."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import msgspec
+
+from hacore.api import goals
+from hacore.api.operation import Operation
+from hacore.api.status import StatusWarning, WarningCode
+from hacore.api.store_access import Connection, read, update
+from hacore.config.directory import TIMING_NAMES, timing_of
+from hacore.documents.schema import SETTINGS, Settings, dump, settings_of
+from hacore.errors import InvalidInputError, RefusedError
+from hacore.protocol.requests import JSON, Snapshot
+
+SETTING_TYPES = {
+    **{field.name: field.type for field in msgspec.structs.fields(Settings) if field.name not in {"timing", "fencing"}},
+    **{f"timing.{name}": float for name in TIMING_NAMES},
+}
+"""The settings that ``change_settings`` accepts, and their types."""
+
+
+def settings(cluster: Connection) -> Settings:
+    """Return the cluster's settings. The field ``fencing`` may contain passwords."""
+    return settings_of(read(cluster.store))
+
+
+def change_settings(cluster: Connection, changes: Mapping[str, JSON]) -> Operation:
+    """Change all of these settings, or none: ``{"scheduler": "static", "timing.round_s": 1}``. None is the default.
+
+    Done when all nodes that are online use the new timing. Raises InvalidInputError for an invalid or unsafe value, and
+    RefusedError for a timing that is too short for corosync's timeouts.
+    """
+    from hacore.api.doctor.stores import check_corosync
+
+    for name, value in changes.items():
+        _check_setting(name, value)
+    timing = {name.removeprefix("timing."): value for name, value in changes.items() if name.startswith("timing.")}
+    plain = {name: value for name, value in changes.items() if not name.startswith("timing.")}
+    warnings: list[StatusWarning] = []
+
+    def change(snapshot: Snapshot) -> Settings:
+        current = settings_of(snapshot)
+        merged = {**dump(current), **plain, "timing": _without_defaults({**current.timing, **timing})}
+        try:
+            new = msgspec.convert(_without_defaults(merged), Settings)
+        except msgspec.ValidationError as problem:
+            raise InvalidInputError(str(problem)) from None
+        if timing:
+            timing_of(new)
+            warnings.clear()
+            for finding in check_corosync(cluster.directory, new):
+                if finding.level == "fail":
+                    raise RefusedError(f"{finding.text}; {finding.fix}")
+                if finding.level == "warn":
+                    warnings.append(StatusWarning(WarningCode.COROSYNC_TIMING, "", f"{finding.text}; {finding.fix}"))
+        return new
+
+    update(cluster.store, SETTINGS, change)
+    goal = goals.timing_progress if timing else lambda _: goals.Progress("", done=True)
+    return Operation(cluster, goal, "the change continues; see `hacore status`", tuple(warnings))
+
+
+def _check_setting(name: str, value: JSON) -> None:
+    if name in TIMING_NAMES:
+        raise InvalidInputError(f"unknown setting '{name}'; write timing.{name}={'' if value is None else value}")
+    if name not in SETTING_TYPES:
+        raise InvalidInputError(f"unknown setting '{name}'; known settings: {', '.join(SETTING_TYPES)}")
+    if isinstance(value, str) and SETTING_TYPES[name] is not str:
+        wanted = "true or false" if SETTING_TYPES[name] is bool else "a number"
+        raise InvalidInputError(f"{name} is '{value}', but must be {wanted}")
+
+
+def _without_defaults(values: dict[str, JSON]) -> dict[str, JSON]:
+    return {name: value for name, value in values.items() if value is not None}

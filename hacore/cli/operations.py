@@ -1,0 +1,36 @@
+"""Connects commands to the API: opens the cluster, prints the warnings of an operation, and implements ``--wait``."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import click
+
+from hacore.api.cluster import Cluster
+from hacore.api.operation import Operation
+
+wait_option = click.option(
+    "--wait",
+    "wait_s",
+    type=click.FloatRange(0),
+    metavar="SECONDS",
+    help="Wait up to SECONDS for completion, reporting progress on stderr; exit 1 on timeout.",
+)
+
+
+def open_cluster() -> Cluster:
+    """Open the cluster of -C until the current command ends. Progress is printed on stderr."""
+    ctx = click.get_current_context()
+    return ctx.with_resource(Cluster.open(ctx.obj, on_progress=partial(click.echo, err=True)))
+
+
+def report(operation: Operation, wait_s: float | None = None, summary: str = "") -> None:
+    """Print the summary or the queued command, and the warnings. Then wait, if ``wait_s`` is given."""
+    if summary:
+        click.echo(summary)
+    for warning in operation.warnings:
+        click.echo(f"warning: {warning.text}", err=True)
+    if operation.command:
+        click.echo(f"queued as command {operation.command.id}: {operation.command.text}")
+    if wait_s is not None:
+        operation.wait(wait_s)
