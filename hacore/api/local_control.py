@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import os
+import signal
 from pathlib import Path
 
+from hacore.errors import HacoreError, NotFoundError, RefusedError
 from hacore.linux.clock import now_s
 from hacore.linux.unix_socket import Message, SocketClient, connect
 
 
-class LocalClusterError(Exception):
+class LocalClusterError(HacoreError):
     """A request to the local cluster failed. The message gives the reason, for operators."""
 
 
@@ -44,3 +47,18 @@ def read_power(directory: Path, timeout_s: float = 10.0) -> dict[str, str]:
     """Return whether each node is "on" or "off". Raises LocalClusterError."""
     machines = call_cluster(directory, {"do": "status"}, timeout_s)["nodes"]
     return {node: machine["power"] for node, machine in machines.items()}
+
+
+def set_power(directory: Path, node: str, to: str) -> None:
+    """Switch a node "off" or "on", or "reset" it. Raises LocalClusterError."""
+    call_cluster(directory, {"do": "power", "node": node, "to": to})
+
+
+def restart_lrm(directory: Path, node: str) -> None:
+    """Restart a node's LRM, as a package update does. Raises NotFoundError, RefusedError, LocalClusterError."""
+    nodes = call_cluster(directory, {"do": "status"})["nodes"]
+    if node not in nodes:
+        raise NotFoundError(f"{node} is not a node of this cluster; its nodes: {', '.join(sorted(nodes))}")
+    if not nodes[node]["pid"]:
+        raise RefusedError(f"{node} is off; run `hacore local power {node} on`")
+    os.kill(nodes[node]["pid"], signal.SIGHUP)

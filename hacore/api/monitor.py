@@ -9,14 +9,16 @@ from pathlib import Path
 from hacore.api.status import ClusterStatus
 from hacore.api.status_reader import StatusReader
 from hacore.api.store_access import connect_store, read_unchecked
+from hacore.api.timing import TimingReport
 from hacore.config.directory import OPERATOR_TIMEOUT_S
 from hacore.config.machine import load_config
 from hacore.config.store_backends import EtcdBackend
-from hacore.documents.schema import Settings, settings_of
+from hacore.documents.schema import settings_of
 from hacore.documents.validation import DocumentFilter
 from hacore.drivers.stores import Store, StoreError
 from hacore.drivers.stores.etcd import EtcdStore
 from hacore.drivers.stores.etcd_space import SpaceReport
+from hacore.protocol.timing import TimingError
 
 
 class Monitor:
@@ -36,10 +38,14 @@ class Monitor:
         with self._connect() as (_, reader):
             return reader.read(with_power=with_power)
 
-    def settings(self) -> Settings:
-        """Return the cluster's settings, without their invalid parts."""
+    def timing(self) -> TimingReport | None:
+        """Return the configured timing; None if it is invalid, of which the status warns."""
         with self._connect() as (store, _):
-            return settings_of(DocumentFilter().apply(read_unchecked(store)))
+            settings = settings_of(DocumentFilter().apply(read_unchecked(store)))
+        try:
+            return TimingReport.of(settings.timing)
+        except TimingError:
+            return None
 
     def etcd_space(self) -> SpaceReport | None:
         """Return the size and quota of etcd's members; None for other stores."""

@@ -9,6 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Literal
 
+from hacore.api.documents import repair_command
 from hacore.api.local_control import ClusterNotRunningError, LocalClusterError, read_power
 from hacore.api.peers import ask_peers
 from hacore.api.status import (
@@ -27,7 +28,6 @@ from hacore.api.status import (
 )
 from hacore.api.status_warnings import find_lease_warnings, find_warnings
 from hacore.api.store_access import describe_service, read_unchecked
-from hacore.cli.document import repair_command
 from hacore.config.directory import timing_of
 from hacore.config.machine import load_config
 from hacore.config.store_backends import SqliteBackend

@@ -1,4 +1,4 @@
-"""Finds and reads the traces from which ``hacore.trace.explain`` explains events."""
+"""Finds and reads traces, and explains events from them."""
 
 from __future__ import annotations
 
@@ -6,6 +6,9 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from hacore.config.machine import load_config
+from hacore.trace.explain.decisions import Answer, explain_fencing, explain_move
+from hacore.trace.explain.last_outage import explain_outage
+from hacore.trace.explain.pending import explain_pending
 from hacore.trace.history import History
 from hacore.trace.merge import merge_traces
 from hacore.trace.reader import read_traces
@@ -16,7 +19,32 @@ def find_traces(directory: Path) -> Path:
     return Path(load_config(directory).state or directory)
 
 
-def read_history(directory: Path, places: Sequence[Path] = ()) -> History:
-    """Merge the traces in ``places``, by default those of :func:`find_traces`. Raises TraceError."""
-    traces = read_traces(places or [find_traces(directory)])
-    return History.of(traces, merge_traces(traces))
+class Explainer:
+    """``Cluster.why``. It needs no store, only traces: those in ``places``, by default those of :func:`find_traces`.
+
+    Each method reads the traces anew. It raises TraceError if there are none or they cannot be read, and NotFoundError
+    if they do not contain such an event.
+    """
+
+    def __init__(self, directory: Path, places: Sequence[Path] = ()) -> None:
+        self._directory, self._places = directory, places
+
+    def fenced(self, node: str) -> Answer:
+        """Explain why the node was fenced last: what failed first, and what followed."""
+        return explain_fencing(self._read_history(), node)
+
+    def outage(self, node: str) -> Answer:
+        """Explain the last time that the node's LRM had its lease extended, killed its services, or resumed."""
+        return explain_outage(self._read_history(), node)
+
+    def moved(self, sid: str) -> Answer:
+        """Explain why the service moved to another node last."""
+        return explain_move(self._read_history(), sid)
+
+    def waiting(self, sid: str = "") -> Answer:
+        """Explain what the service, or else the whole cluster, waits for at the end of the traces."""
+        return explain_pending(self._read_history(), sid)
+
+    def _read_history(self) -> History:
+        traces = read_traces(self._places or [find_traces(self._directory)])
+        return History.of(traces, merge_traces(traces))

@@ -13,21 +13,23 @@ If this process dies at any point, the kernel releases ``lrm.hold``, and the nod
 from __future__ import annotations
 
 import os
+import shlex
 import signal
 import subprocess
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 
-from hacore.config.directory import OPERATOR_TIMEOUT_S, read_settings, timing_of
+from hacore.config.directory import OPERATOR_TIMEOUT_S, read_members, read_settings, timing_of
 from hacore.config.machine import ConfigError, load_config, open_store, state_path
 from hacore.documents.schema import STATUS, UPDATE, Update, dump
 from hacore.documents.validation import leave_out_invalid
-from hacore.drivers.stores import Store, StoreError
+from hacore.drivers.stores import Store
+from hacore.errors import NotFoundError, RefusedError, StoreError, UpdateIncompleteError
 from hacore.linux.clock import now_s
 from hacore.linux.process_lock import AlreadyRunningError, ProcessLock, lock_holder_pid
-from hacore.linux.self_exec import command_of_process
+from hacore.linux.self_exec import command_of_process, own_command
 from hacore.manager.update_checks import first_difference, has_released_lock, refusal_reason
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.protocol.requests import Committed, Snapshot, Unavailable
@@ -39,41 +41,53 @@ RESTART_TIMEOUT_S = 60.0
 """How long daemons may take to stop or start, in addition to the time that the loss of a master can cost."""
 
 
-class UpdateRefusedError(RuntimeError):
-    """The update was not started; the message gives the reason."""
-
-
-class UpdateIncompleteError(RuntimeError):
-    """The update was started, but did not finish cleanly; the message describes the problem."""
-
-
 def update_node(directory: Path, node: str, command: Sequence[str], report: Callable[[str], None]) -> None:
     """Run ``command`` on this machine while the LRM of ``node`` is down. ``report`` is called at each step.
 
-    Raises UpdateRefusedError, UpdateIncompleteError or StoreError.
+    Raises RefusedError, UpdateIncompleteError or StoreError.
     """
     timing = timing_of(read_settings(directory))
-    store = open_store(directory, OPERATOR_TIMEOUT_S)
-    try:
-        _NodeUpdate(directory, node, store, timing, report).run(command)
-    finally:
-        store.close()
+    with closing(open_store(directory, OPERATOR_TIMEOUT_S)) as store:
+        try:
+            _NodeUpdate(directory, node, store, timing, report).run(command)
+        except UpdateIncompleteError as problem:
+            raise UpdateIncompleteError(f"{node}: {problem}") from None
 
 
-def clear_update_marker(directory: Path, node: str) -> bool:
-    """Clear the marker that an interrupted update of ``node`` left behind; False if there is none. Raises
-    StoreError."""
-    store = open_store(directory, OPERATOR_TIMEOUT_S)
-    try:
-        snapshot = _read(store)
-        if snapshot[UPDATE].value != dump(Update(node)):
-            return False
-        answer = store.transact({UPDATE: snapshot[UPDATE].revision}, {UPDATE: None})
-        if isinstance(answer, Unavailable):
-            raise StoreError(f"the store did not answer: {answer.reason}; try again")
-        return isinstance(answer, Committed)
-    finally:
-        store.close()
+def update_all_nodes(directory: Path, command: Sequence[str], via: str | None = None) -> list[str]:
+    """Run ``hacore update`` for one node after the other, and return the nodes. They inherit stdout and stderr.
+
+    ``via`` is the command prefix that reaches a node, such as "ssh {node}"; without it, all nodes run on this machine.
+    Stops at the first problem: with RefusedError if nothing was changed, otherwise with UpdateIncompleteError.
+    """
+    done: list[str] = []
+    for node in read_members(directory):
+        words = ["update", node, "--", *command]
+        if via:
+            remote = shlex.join(["hacore", "-C", str(directory.resolve()), *words])
+            full_command = [*shlex.split(via.replace("{node}", node)), remote]
+        else:
+            full_command = own_command(directory.resolve(), *words)
+        if code := subprocess.run(full_command, check=False).returncode:
+            begun = f"{', '.join(done)} updated" if done else "no node was updated before"
+            error = RefusedError if code == 1 and not done else UpdateIncompleteError
+            raise error(
+                f"stopped at {node} because of the problem above ({begun}; the remaining nodes were not touched)"
+            )
+        done.append(node)
+    return done
+
+
+def clear_update_marker(directory: Path, node: str) -> None:
+    """Clear the marker that an interrupted update of ``node`` left behind. Raises NotFoundError and StoreError."""
+    with closing(open_store(directory, OPERATOR_TIMEOUT_S)) as store:
+        marker = _read(store)[UPDATE]
+        is_marked = marker.value == dump(Update(node))
+        answer = store.transact({UPDATE: marker.revision}, {UPDATE: None}) if is_marked else None
+    if isinstance(answer, Unavailable):
+        raise StoreError(f"the store did not answer: {answer.reason}; try again")
+    if not isinstance(answer, Committed):
+        raise NotFoundError(f"no update of {node} is in progress")
 
 
 def _read(store: Store) -> Snapshot:
@@ -96,7 +110,7 @@ class _NodeUpdate:
     def run(self, command: Sequence[str]) -> None:
         node_pid = lock_holder_pid(self.home / "node.lock")
         if not node_pid:
-            raise UpdateRefusedError(
+            raise RefusedError(
                 f"`hacore node {self.node}` is not running on this machine with its state in {self.home}"
             )
         self._require_live_master()
@@ -155,11 +169,9 @@ class _NodeUpdate:
                 return
             if now_s() >= give_up_s:
                 master = Lock.from_document(snapshot[MANAGER_LOCK_KEY]).owner
-                raise UpdateRefusedError(
-                    f"the master, {master}, has not renewed its lock for {self.timing.lock_ttl_s:g} s"
-                )
+                raise RefusedError(f"the master, {master}, has not renewed its lock for {self.timing.lock_ttl_s:g} s")
             time.sleep(POLL_INTERVAL_S)
-        raise UpdateRefusedError(reason)
+        raise RefusedError(reason)
 
     @contextmanager
     def _hold_update_marker(self) -> Iterator[Snapshot]:
@@ -168,7 +180,7 @@ class _NodeUpdate:
         while True:
             snapshot = _read(self.store)
             if reason := refusal_reason(snapshot, self.node):
-                raise UpdateRefusedError(reason)
+                raise RefusedError(reason)
             answer = self.store.transact(
                 {UPDATE: snapshot[UPDATE].revision, STATUS: snapshot[STATUS].revision},
                 {UPDATE: dump(Update(self.node))},
@@ -194,7 +206,7 @@ class _NodeUpdate:
         try:
             return ProcessLock(self.home / "lrm.hold")
         except AlreadyRunningError as problem:
-            raise UpdateRefusedError(str(problem)) from None
+            raise RefusedError(str(problem)) from None
 
     def _wait_until_down(self) -> None:
         give_up_s = now_s() + self.timeout_s

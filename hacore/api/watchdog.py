@@ -19,7 +19,7 @@ from hacore.drivers.watchdogs.linux import LinuxWatchdog, unusable_reason
 from hacore.drivers.watchdogs.reset_log import create_log, log_reset_test
 from hacore.drivers.watchdogs.selection import choose_default, distrust_reason
 from hacore.drivers.watchdogs.sysfs import SOFTDOG_WARNING, WatchdogInfo, describe, holder_pids
-from hacore.errors import HacoreError
+from hacore.errors import HacoreError, NotFoundError
 from hacore.linux import procfs
 from hacore.runtime.standby_mux import is_daemon
 
@@ -144,6 +144,16 @@ def _describe_process(pid: int) -> str:
     """Return the pid and the name of a process."""
     name = (procfs.read_file(f"/proc/{pid}/comm") or b"?").decode(errors="replace").strip()
     return f"{pid} ({'hacore' if is_daemon(pid, 'watchdog') else name})"
+
+
+def plan_test(directory: Path, device: Path | None, timeout_s: float | None) -> tuple[Path, float]:
+    """Complete the arguments of a test with the device and the timeout that hacore uses. Raises NotFoundError."""
+    if device is None:
+        status = read_watchdog_status(directory)
+        if status.uses is None:
+            raise NotFoundError(status.problem or f"{status.why}: name a device")
+        device = Path(status.uses)
+    return device, timeout_s or choose_timeout_s(directory, describe(device))
 
 
 def run_feed_test(device: Path, timeout_s: float) -> FeedTest:

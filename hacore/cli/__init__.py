@@ -13,7 +13,7 @@ import click
 
 from hacore import __version__
 from hacore.cli.suggestions import find_equivalent, suggest_command, suggest_usage
-from hacore.errors import ArgumentError
+from hacore.errors import ArgumentError, UpdateIncompleteError
 
 SECTIONS = {
     "Services": {
@@ -83,6 +83,12 @@ class CliError(click.ClickException):
         click.echo(f"hacore: {' '.join(self.message.split())}", file=file, err=file is None)
 
 
+class UpdateCliError(CliError):
+    """An update has started, but did not finish cleanly."""
+
+    exit_code = 3
+
+
 class LazyGroup(click.Group):
     """Imports the commands in :data:`COMMANDS` on demand, and shows an error for operators in one line."""
 
@@ -130,8 +136,8 @@ class LazyGroup(click.Group):
             raise click.UsageError(f"{problem.format_message()}\n\n{advice}".strip(), failed) from None
         except ArgumentError as problem:
             raise click.UsageError(str(problem)) from None
-        except CliError:
-            raise  # it may have an exit code of its own
+        except UpdateIncompleteError as problem:
+            raise UpdateCliError(str(problem)) from None
         except Exception as problem:
             if not isinstance(problem, click.ClickException) and not _is_for_operators(problem):
                 raise

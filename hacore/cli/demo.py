@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import sys
-import tempfile
 from pathlib import Path
 from typing import Any
 
@@ -30,24 +29,18 @@ Exit codes: 0 all services were recovered, none ran twice, and none was disturbe
   2 usage error.
 """
 
-TIMING = {"round_s": 0.5, "call_timeout_s": 0.25, "hardware_s": 0.75, "margin_s": 0.25, "monitor_s": 2.0}
-
 
 @click.command(help=HELP, short_help="Show two failovers and an update; check that no service runs twice.")
 @click.option("--keep", type=click.Path(path_type=Path), metavar="DIR", help="Use DIR, and keep traces and logs in it.")
 @click.option("--json", "as_json", is_flag=True, help="Print the timeline and the verdict as JSON lines.")
 @timing_option
 def demo(keep: Path | None, timing: dict[str, Any], as_json: bool) -> None:
-    from hacore.local.demo import Demo
+    from hacore.local.demo import run_demo
 
     def print_event(event: dict[str, Any]) -> None:
         click.echo(json.dumps(event) if as_json else _format_event(event))
 
-    with tempfile.TemporaryDirectory(prefix="hacore-demo-") as scratch:
-        directory = (keep or Path(scratch)).resolve()
-        if keep and any(directory.glob("*")):
-            raise click.ClickException(f"{keep} is not empty; choose a new directory")
-        verdict = Demo(directory, {**TIMING, **timing}, print_event).run()
+    verdict = run_demo(keep, timing, print_event)
     click.echo(json.dumps(verdict) if as_json else _format_verdict(verdict))
     sys.exit(0 if verdict["ok"] else 1)
 

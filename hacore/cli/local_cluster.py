@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import json
-import os
-import signal
 from pathlib import Path
 from typing import Any
 
 import click
 
+from hacore.api import local_control
 from hacore.cli.demo import demo
 from hacore.cli.options import timing_option
 
@@ -29,10 +28,6 @@ Examples:
   hacore -C ~/c status
   hacore -C ~/c local power node1 off
 """
-
-
-STORE_START_TIMEOUT_S = 30.0
-"""How long to wait for a store whose members have just been started."""
 
 
 @click.group(short_help="Run a demo or a whole cluster on this machine.")
@@ -57,21 +52,13 @@ local.add_command(demo)
 @click.option("--json", "as_json", is_flag=True, help="Print events as JSON lines.")
 @click.pass_obj
 def up(directory: Path, nodes: int, boot_s: float, timing: dict[str, Any], as_json: bool) -> None:
-    from hacore.config.directory import create, read_members, read_settings, timing_of
-    from hacore.linux.self_exec import own_command
-    from hacore.local.cluster import LocalCluster
-
-    create(directory, [f"node{i + 1}" for i in range(nodes)], timing, STORE_START_TIMEOUT_S)
-    timing_of(read_settings(directory))
-    members = read_members(directory)
+    from hacore.local.cluster import run_local_cluster
 
     def print_event(event: dict[str, Any]) -> None:
         fields = " ".join(f"{key}={value}" for key, value in event.items() if key not in {"t", "event"})
         click.echo(json.dumps(event) if as_json else f"{event['t']:.2f}  {event['event']}  {fields}")
 
-    LocalCluster(
-        directory, members, lambda node: own_command(directory.resolve(), "node", node), boot_s, print_event
-    ).run()
+    run_local_cluster(directory, nodes, timing, boot_s, print_event)
 
 
 @local.command(short_help="Power a local node off or on, or reset it.")
@@ -87,9 +74,7 @@ def power(directory: Path, name: str, to: str) -> None:
     Example:
       hacore local power node1 off
     """
-    from hacore.api.local_control import call_cluster
-
-    call_cluster(directory, {"do": "power", "node": name, "to": to})
+    local_control.set_power(directory, name, to)
     click.echo(f"{name} is {to}; see `hacore status --watch`")
 
 
@@ -102,11 +87,4 @@ def restart_lrm(directory: Path, name: str) -> None:
     The master freezes the node's services, which keep running; the LRM releases its watchdog and its lock, and exits.
     After the restart it takes both again, and the services are no longer frozen.
     """
-    from hacore.api.local_control import call_cluster
-
-    nodes = call_cluster(directory, {"do": "status"})["nodes"]
-    if name not in nodes:
-        raise click.ClickException(f"{name} is not a node of this cluster; its nodes: {', '.join(sorted(nodes))}")
-    if not nodes[name]["pid"]:
-        raise click.ClickException(f"{name} is off; run `hacore local power {name} on`")
-    os.kill(nodes[name]["pid"], signal.SIGHUP)
+    local_control.restart_lrm(directory, name)

@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-import json
-import logging
-import socket
 import sys
-from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import click
 
-URLS_FILE = "notify.urls"
+from hacore.cli.extras import needs_extra
 
 HELP = """Send notifications about cluster events. To enable them, set `notify` in DIR/hacore.toml:
 
@@ -40,37 +36,10 @@ Examples:
 @click.option("--test", is_flag=True, help="Send a test message instead of events.")
 @click.pass_obj
 def notify(directory: Path, *, everything: bool, test: bool) -> None:
-    lines = ["this is a test"] if test else list(_lines_to_send(sys.stdin, everything))
-    if lines:
-        _send(directory / URLS_FILE, lines)
+    from hacore.api.notifications import URLS_FILE, select_events, send_notification
+
+    if lines := ["this is a test"] if test else list(select_events(sys.stdin, everything=everything)):
+        with needs_extra("notify"):
+            send_notification(directory, lines)
     if test:
         click.echo(f"sent to all recipients in {directory / URLS_FILE}")
-
-
-def _lines_to_send(events: Iterable[str], everything: bool) -> Iterator[str]:
-    """Format the events that must be sent."""
-    from hacore.runtime.log import INFO, format_event, severity
-
-    for event in map(json.loads, events):
-        if everything or severity(event["event"], event["about"]) < INFO:
-            yield f"{event['node']}/{event['daemon']}: {format_event(event['event'], event['about'])}"
-
-
-def _send(urls: Path, lines: list[str]) -> None:
-    """Raises ClickException with the errors if any recipient could not be notified."""
-    try:
-        import apprise
-    except ImportError:
-        raise click.ClickException(f"apprise is missing: {sys.executable} -m pip install apprise") from None
-
-    urls.read_bytes()  # apprise ignores a file that cannot be read
-    config = apprise.AppriseConfig()
-    config.add(f"file://{urls.absolute()}?format=text")
-    recipients = apprise.Apprise()
-    recipients.add(config)
-    if not len(recipients):
-        raise click.ClickException(f"{urls} has no recipients; write one URL per line")
-    more = f" (and {len(lines) - 1} more)" if lines[1:] else ""
-    with apprise.LogCapture(level=logging.WARNING, fmt="%(message)s") as errors:  # type: ignore[no-untyped-call] # theirs
-        if not recipients.notify(title=f"hacore on {socket.gethostname()}: {lines[0]}{more}", body="\n".join(lines)):
-            raise click.ClickException(f"some notifications failed: {errors.getvalue()}")

@@ -37,6 +37,14 @@ def print_json(answer: Any) -> None:
     click.echo(json.dumps(answer, indent=2))
 
 
+def print_answer(answer: Any, lines: Iterable[str], as_json: bool) -> None:
+    """Print the answer as JSON, or else the lines."""
+    if as_json:
+        print_json(answer)
+    else:
+        click.echo("\n".join(lines))
+
+
 @contextmanager
 def progress_bar(steps: int | None = None) -> Iterator[Callable[[str], None]]:
     """Show a bar on stderr, if that is a terminal. ``steps`` is None if their number is unknown.

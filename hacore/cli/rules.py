@@ -12,6 +12,7 @@ import click
 from hacore.api.lookup import refuse_group_member, require_member
 from hacore.api.store_access import connect_store, describe_service, read, update
 from hacore.cli.completion import complete_node, complete_service
+from hacore.cli.options import json_option
 from hacore.cli.output import format_columns, print_json
 from hacore.cli.plan import describe_moves
 from hacore.documents.rules import (
@@ -56,7 +57,7 @@ Examples:
 
 
 @click.group(invoke_without_command=True, short_help="Show or change rules for placement and start order.")
-@click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
+@json_option
 @click.pass_context
 def rules(ctx: click.Context, as_json: bool) -> None:
     """Show the rules; `hacore rules add --help` explains them."""
@@ -210,7 +211,7 @@ def remove(directory: Path, id_: str) -> None:
     metavar="FILE",
     help="Check rules and nodes in a JSON file instead of the cluster's.",
 )
-@click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
+@json_option
 @click.pass_context
 def check(ctx: click.Context, source: IO[str] | None, as_json: bool) -> None:
     """Show which rules cannot be followed, and why. The master ignores them and follows the others.

@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import fields
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from hacore.api.store_access import has_cluster
-from hacore.cli.options import timing_option
+from hacore.cli.extras import needs_extra
+from hacore.cli.options import json_option, timing_option
 from hacore.cli.output import field_docs, format_columns, print_json
-from hacore.documents.schema import Settings
-from hacore.protocol.timing import DERIVABLE_NAMES, SAFETY_INEQUALITY, Timing
+from hacore.protocol.timing import SAFETY_INEQUALITY, Timing
+
+if TYPE_CHECKING:
+    from hacore.api.timing import TimingReport
+    from model_check.proof.synthesise import Synthesis
 
 HELP = """Show all timeouts, whether they are safe together, and how long a failover takes.
 
@@ -39,17 +41,6 @@ Examples:
   hacore settings set timing.missed_rounds=3      change them, also on a running cluster
 """
 
-SETTING_NAMES = tuple(field.name for field in fields(Timing) if field.init)
-DERIVED_NAMES = tuple(field.name for field in fields(Timing) if not field.init)
-
-
-def timing_with(settings: Settings, changes: Mapping[str, Any]) -> Timing:
-    """Return the timing of a cluster with some settings changed. Raises TimingError if one is unknown or unsafe."""
-    from hacore.config.directory import check_timing_names, timing_of
-
-    check_timing_names(changes)
-    return timing_of(Settings(timing={**settings.timing, **changes}))
-
 
 @click.command(help=HELP, short_help="Show timeouts and how long a failover takes.")
 @timing_option
@@ -59,70 +50,45 @@ def timing_with(settings: Settings, changes: Mapping[str, Any]) -> Timing:
 @click.option(
     "--power", "power_s", type=click.FloatRange(0), metavar="SECONDS", help="Assume that power fencing takes SECONDS."
 )
-@click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
+@json_option
 @click.pass_obj
 def timing(directory: Path, timing: dict[str, Any], synthesise: bool, power_s: float | None, as_json: bool) -> None:
-    place = click.format_filename(directory)
-    from hacore.config.directory import read_settings
+    from hacore.api.timing import preview_timing
 
-    settings, source = Settings(), f"the defaults: there is no cluster in {place}"
-    if has_cluster(directory):
-        settings, source = read_settings(directory), f"the cluster in {place}"
-    result = timing_with(settings, timing)
-    given = {**settings.timing, **timing}
-    minimum = _synthesise(result, timing) if synthesise else None
+    report, is_of_cluster = preview_timing(directory, timing), has_cluster(directory)
+    minimum = _synthesise(report.timing, timing) if synthesise else None
+    bound_s = None if power_s is None else report.timing.failover_with_power_fencing_s(power_s)
     if as_json:
-        report = (
-            _minimum_report(result, minimum)
-            if minimum
-            else {**timing_report(result, given), **_power_fencing_bound(result, power_s)}
-        )
-        print_json({"source": "cluster" if has_cluster(directory) else "defaults", "overrides": timing, **report})
+        power = {} if bound_s is None else {"failover_with_power_fencing_s": bound_s}
+        answer = _minimum_report(report.timing, minimum) if minimum else report.to_json() | power
+        print_json({"source": "cluster" if is_of_cluster else "defaults", "overrides": timing, **answer})
         return
-    changed = f", with {', '.join(f'{name}={value:g}' for name, value in timing.items())}" if timing else ""
-    click.echo(f"Settings of {source}{changed}\n")
-    click.echo("\n".join(_format_minimum(result, minimum) if minimum else _format_report(result, given)))
-    for bound_s in _power_fencing_bound(result, power_s).values():
+    source = "the cluster in" if is_of_cluster else "the defaults: there is no cluster in"
+    changes = [f"{name}={value:g}" for name, value in timing.items()]
+    changed = f", with {', '.join(changes)}" if changes else ""
+    click.echo(f"Settings of {source} {click.format_filename(directory)}{changed}\n")
+    click.echo("\n".join(_format_minimum(report.timing, minimum) if minimum else _format_report(report)))
+    if bound_s is not None:
         click.echo(f"At most {bound_s:.2f} s if fence devices report within {power_s:g} s that the node is off.")
-    if result.election_s:
+    if report.timing.election_s:
         click.echo("If the store pauses after the node's failure, as pmxcfs does, these times count from its return.")
-    if timing and has_cluster(directory) and not synthesise and power_s is None:
-        changes = " ".join(f"timing.{name}={value:g}" for name, value in timing.items())
-        click.echo(f"Nothing was changed; to apply this timing, run `hacore settings set {changes}`.")
+    if changes and is_of_cluster and not synthesise and power_s is None:
+        words = " ".join(f"timing.{change}" for change in changes)
+        click.echo(f"Nothing was changed; to apply this timing, run `hacore settings set {words}`.")
 
 
-def _power_fencing_bound(timing: Timing, power_s: float | None) -> dict[str, float]:
-    return {} if power_s is None else {"failover_with_power_fencing_s": timing.failover_with_power_fencing_s(power_s)}
-
-
-def timing_report(timing: Timing, given: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the settings, the values derived from them, and the timeline of a failover."""
-    left = timing.lock_ttl_s * (1 - timing.drift)
-    right = (timing.watchdog_s + timing.reset_s) * (1 + timing.drift)
-    return {
-        "settings": {name: getattr(timing, name) for name in SETTING_NAMES},
-        "derived": [name for name in DERIVABLE_NAMES if not given.get(name)] + list(DERIVED_NAMES),
-        **{name: getattr(timing, name) for name in DERIVED_NAMES},
-        "inequality": {"text": SAFETY_INEQUALITY, "left_s": left, "right_s": right, "holds": left >= right},
-        "timeline": [{"at_s": round(at_s, 6), "what": what} for at_s, what in timing.timeline()],
-        "failover_s": timing.failover_s,
-        "failover_with_master_s": timing.failover_with_master_s,
-    }
-
-
-def _format_report(timing: Timing, given: Mapping[str, Any]) -> list[str]:
-    report = timing_report(timing, given)
-    inequality, derived, sentences = report["inequality"], report["derived"], field_docs(Timing)
+def _format_report(report: TimingReport) -> list[str]:
+    timing, (left_s, right_s), sentences = report.timing, report.inequality_s, field_docs(Timing)
     return [
         *format_columns(
-            ("", name, f"{getattr(timing, name):g}", "derived" if name in derived else "", sentences.get(name, ""))
-            for name in (*SETTING_NAMES, *DERIVED_NAMES)
+            ("", name, f"{value:g}", "derived" if name in report.derived else "", sentences.get(name, ""))
+            for name, value in report.values.items()
         ),
         "",
         f"Safe, because {SAFETY_INEQUALITY}:",
         f"  {timing.lock_ttl_s:g} * {1 - timing.drift:g} >= "
         f"({timing.watchdog_s:g} + {timing.reset_s:g}) * {1 + timing.drift:g}, "
-        f"that is {inequality['left_s']:.4f} >= {inequality['right_s']:.4f}: a lock outlives its owner's services.",
+        f"that is {left_s:.4f} >= {right_s:.4f}: a lock outlives its owner's services.",
         "",
         "A failover in the worst case, in seconds from the node's failure:",
         *(f"  {at_s:7.2f}  {what}" for at_s, what in timing.timeline()),
@@ -135,16 +101,15 @@ def _format_report(timing: Timing, given: Mapping[str, Any]) -> list[str]:
 # ------------------------------------------------------------------------------------------------------ --synthesise
 
 
-def _synthesise(timing: Timing, fixed: Mapping[str, Any]) -> Any:
+@needs_extra("check")
+def _synthesise(timing: Timing, fixed: dict[str, Any]) -> Synthesis:
     """Compute the shortest safe timeouts for the settings of ``timing``; values in ``fixed`` are kept."""
-    try:
-        from model_check.proof.synthesise import INPUT_SETTINGS, synthesise
-    except ModuleNotFoundError as missing:
-        raise click.ClickException(f"{missing.name} is not installed: pip install hacore[check]") from None
+    from model_check.proof.synthesise import INPUT_SETTINGS, synthesise
+
     return synthesise({**{name: getattr(timing, name) for name in INPUT_SETTINGS}, **fixed})
 
 
-def _minimum_report(timing: Timing, synthesis: Any) -> dict[str, Any]:
+def _minimum_report(timing: Timing, synthesis: Synthesis) -> dict[str, Any]:
     """Return the minimum timeouts, also as exact fractions, and the ones that hacore uses."""
     return {
         "given": {name: getattr(timing, name) for name in synthesis.settings},
@@ -160,8 +125,9 @@ def _minimum_report(timing: Timing, synthesis: Any) -> dict[str, Any]:
     }
 
 
-def _format_minimum(timing: Timing, synthesis: Any) -> list[str]:
-    rows = [("", name, f"{float(it):.6g}", f"{getattr(timing, name):.6g}") for name, it in synthesis.minimum.items()]
+def _format_minimum(timing: Timing, synthesis: Synthesis) -> list[str]:
+    minima = synthesis.minimum.items()
+    rows = [("", name, f"{float(value):.6g}", f"{getattr(timing, name):.6g}") for name, value in minima]
     return [
         "The shortest safe timeouts for these settings, as proved by Z3:",
         *format_columns([("", "", "minimum", "used by hacore"), *rows]),

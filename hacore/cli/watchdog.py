@@ -16,14 +16,14 @@ from hacore.api.watchdog import (
     NEVER_TESTED,
     RESET_TEST_COMMAND,
     WatchdogStatus,
-    choose_timeout_s,
+    plan_test,
     read_watchdog_status,
     run_feed_test,
     run_reset_test,
 )
 from hacore.cli.options import json_option
-from hacore.cli.output import format_columns, print_json
-from hacore.drivers.watchdogs.sysfs import WatchdogInfo, describe
+from hacore.cli.output import format_columns, print_answer
+from hacore.drivers.watchdogs.sysfs import WatchdogInfo
 
 HELP = """Show and test this machine's watchdogs, which reset it if hacore fails.
 
@@ -72,10 +72,7 @@ def group() -> None:
 @click.pass_obj
 def status(directory: Path, as_json: bool) -> None:
     report = read_watchdog_status(directory)
-    if as_json:
-        print_json(report.to_json())
-    else:
-        click.echo("\n".join(_format_report(report)))
+    print_answer(report.to_json(), _format_report(report), as_json)
     if report.problem:
         raise click.ClickException(report.problem)
 
@@ -119,22 +116,14 @@ def _format_device(device: WatchdogInfo, held_by: list[str]) -> tuple[str, ...]:
 @json_option
 @click.pass_obj
 def test(directory: Path, *, device: Path | None, timeout_s: int | None, reset: bool, yes: bool, as_json: bool) -> None:
-    if device is None:
-        report = read_watchdog_status(directory)
-        if report.uses is None:
-            raise click.ClickException(report.problem or f"{report.why}: name a device")
-        device = Path(report.uses)
-    seconds = timeout_s or choose_timeout_s(directory, describe(device))
+    device, seconds = plan_test(directory, device, timeout_s)
     if reset and not yes:
         click.confirm(f"Reset {socket.gethostname()} in {seconds:g} s, without stopping anything?", abort=True)
     with _exit_on_signals():
         if reset:
             run_reset_test(device, seconds, lambda text: click.echo(text, err=True))
         seen = asdict(run_feed_test(device, seconds))
-    if as_json:
-        print_json(seen)
-    else:
-        click.echo("\n".join(format_columns((key, _format_value(value)) for key, value in seen.items())))
+    print_answer(seen, format_columns((key, _format_value(value)) for key, value in seen.items()), as_json)
 
 
 def _format_value(value: object) -> str:

@@ -10,7 +10,6 @@ import click
 
 from hacore.cli.extras import needs_extra
 from hacore.cli.options import open_listener, places_option
-from hacore.linux.secret_file import read_secret
 
 HELP = """Serve a read-only status page, until Ctrl-C. Needs `pip install hacore[web]`.
 
@@ -29,8 +28,6 @@ Examples:
   hacore protocol check --quick --tables mine.json --json > check.json; hacore web --check check.json
 """
 
-MIN_PASSWORD_LENGTH = 16
-"""Wrong guesses are not limited, because a limit would let any client lock operators out."""
 FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 
 
@@ -64,14 +61,14 @@ def web(
     check: Path | None,
 ) -> None:
     from hacore.api.monitor import Monitor
-    from hacore.web.access import Access
+    from hacore.web.access import Access, read_password
     from hacore.web.playback import read_counterexamples
 
     with needs_extra("web"):
         from hacore.web.server import PageData, create_server
     if key and not cert:
         raise click.UsageError("--key needs --cert")
-    access = Access(_read_password(password_file) if password_file else "", bool(cert), proxies, hosts)
+    access = Access(read_password(password_file) if password_file else "", bool(cert), proxies, hosts)
     data = PageData(Monitor(directory), places, read_counterexamples(check) if check else [])
     server = create_server(data, access, cert, key)
     with open_listener(listen) as listener, suppress(KeyboardInterrupt):
@@ -80,13 +77,3 @@ def web(
             raise click.UsageError(f"other machines can reach {listen}; add --cert and --password-file, or --proxy")
         click.echo(f"serving {'https' if cert else 'http'}://{f'[{host}]' if ':' in host else host}:{port}/")
         server.run([listener])
-
-
-def _read_password(path: Path) -> str:
-    password = read_secret(str(path))
-    if len(password) < MIN_PASSWORD_LENGTH:
-        raise click.ClickException(
-            f"the password in {path} has fewer than {MIN_PASSWORD_LENGTH} characters; "
-            f"run `openssl rand -base64 18 > {path}`"
-        )
-    return password

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
 from dataclasses import asdict
 from pathlib import Path
 from textwrap import fill
@@ -11,11 +12,11 @@ import click
 
 from hacore.cli.completion import complete_node, complete_service
 from hacore.cli.options import json_option, places_option
-from hacore.cli.output import print_json
+from hacore.cli.output import print_answer
 
 if TYPE_CHECKING:
+    from hacore.api.traces import Explainer
     from hacore.trace.explain.decisions import Answer
-    from hacore.trace.history import History
 
 WIDTH = 110
 INDENT = 13 * " "
@@ -45,80 +46,64 @@ def why() -> None:
     pass
 
 
-def _load_history(ctx: click.Context, places: tuple[Path, ...]) -> History:
-    from hacore.api.traces import read_history
+def _ask(question: Callable[[Explainer], Answer], places: tuple[Path, ...], as_json: bool) -> None:
+    from hacore.api.traces import Explainer
     from hacore.trace.reader import TraceError
 
+    ctx = click.get_current_context()
     try:
-        return read_history(ctx.obj, places)
+        answer = question(Explainer(ctx.obj, places))
     except TraceError as problem:
         click.echo(f"hacore: {problem}", err=True)
         ctx.exit(2)
+    print_answer(asdict(answer), _format_answer(answer), as_json)
 
 
 @why.command(short_help="Explain why a node was fenced.")
 @click.argument("node", shell_complete=complete_node)
 @places_option
 @json_option
-@click.pass_context
-def fenced(ctx: click.Context, node: str, places: tuple[Path, ...], as_json: bool) -> None:
+def fenced(node: str, places: tuple[Path, ...], as_json: bool) -> None:
     """Explain why NODE was fenced last: what failed first, and what followed."""
-    from hacore.trace.explain.decisions import explain_fencing
-
-    _print_answer(explain_fencing(_load_history(ctx, places), node), as_json)
+    _ask(lambda explainer: explainer.fenced(node), places, as_json)
 
 
 @why.command(short_help="Explain why a node kept or killed its services.")
 @click.argument("node", shell_complete=complete_node)
 @places_option
 @json_option
-@click.pass_context
-def outage(ctx: click.Context, node: str, places: tuple[Path, ...], as_json: bool) -> None:
+def outage(node: str, places: tuple[Path, ...], as_json: bool) -> None:
     """Explain the last time that the LRM of NODE had its lease extended, killed its services, or resumed."""
-    from hacore.trace.explain.last_outage import explain_outage
-
-    _print_answer(explain_outage(_load_history(ctx, places), node), as_json)
+    _ask(lambda explainer: explainer.outage(node), places, as_json)
 
 
 @why.command(short_help="Explain why a service moved.")
 @click.argument("sid", metavar="SERVICE", shell_complete=complete_service)
 @places_option
 @json_option
-@click.pass_context
-def moved(ctx: click.Context, sid: str, places: tuple[Path, ...], as_json: bool) -> None:
+def moved(sid: str, places: tuple[Path, ...], as_json: bool) -> None:
     """Explain why SERVICE moved to another node last."""
-    from hacore.trace.explain.decisions import explain_move
-
-    _print_answer(explain_move(_load_history(ctx, places), sid), as_json)
+    _ask(lambda explainer: explainer.moved(sid), places, as_json)
 
 
 @why.command(short_help="Explain what a service or the cluster waits for.")
 @click.argument("sid", metavar="[SERVICE]", default="", shell_complete=complete_service)
 @places_option
 @json_option
-@click.pass_context
-def waiting(ctx: click.Context, sid: str, places: tuple[Path, ...], as_json: bool) -> None:
+def waiting(sid: str, places: tuple[Path, ...], as_json: bool) -> None:
     """Explain what SERVICE, or the whole cluster, waits for at the end of the traces."""
-    from hacore.trace.explain.pending import explain_pending
-
-    _print_answer(explain_pending(_load_history(ctx, places), sid), as_json)
+    _ask(lambda explainer: explainer.waiting(sid), places, as_json)
 
 
-def _print_answer(answer: Answer, as_json: bool) -> None:
+def _format_answer(answer: Answer) -> Iterator[str]:
     from hacore.trace.explain.failure_detection import ASSUMPTIONS
 
-    if as_json:
-        print_json(asdict(answer))
-        return
-    click.echo(click.style(fill(answer.short, WIDTH), bold=True))
+    yield click.style(fill(answer.short, WIDTH), bold=True)
     if answer.first:
-        click.echo(
-            f"What failed first, {_format_offset(answer.first.at - answer.at)}: {ASSUMPTIONS[answer.first.kind]}"
-        )
+        yield f"What failed first, {_format_offset(answer.first.at - answer.at)}: {ASSUMPTIONS[answer.first.kind]}"
     for sentence in answer.then:
-        click.echo(fill(f"{sentence.at - answer.at:+9.2f} s  {sentence.text}", WIDTH, subsequent_indent=INDENT))
-        for place in _group_lines(sentence.lines):
-            click.echo(INDENT + click.style(place, dim=True))
+        yield fill(f"{sentence.at - answer.at:+9.2f} s  {sentence.text}", WIDTH, subsequent_indent=INDENT)
+        yield from (INDENT + click.style(place, dim=True) for place in _group_lines(sentence.lines))
 
 
 def _group_lines(lines: tuple[str, ...]) -> list[str]:

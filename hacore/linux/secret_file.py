@@ -6,8 +6,10 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TypeGuard
 
+from hacore.errors import InvalidInputError
 
-class SecretFileError(ValueError):
+
+class SecretFileError(InvalidInputError):
     """A secret's file cannot be used; the message names it."""
 
 

@@ -32,18 +32,22 @@ from pathlib import Path
 from typing import Any, TypeAlias
 
 from hacore.api.local_control import LocalClusterError
+from hacore.config.directory import create, read_members, read_settings, timing_of
 from hacore.drivers.watchdogs.emulated import EmulatedWatchdog
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import remove_empty_groups
 from hacore.linux.file_access import make_private_directory, open_private
 from hacore.linux.process_tree import TreeKill, become_subreaper, kill_descendants, kill_marked, reap
 from hacore.linux.realtime import set_realtime_priority
+from hacore.linux.self_exec import own_command
 from hacore.linux.unix_socket import Connection, Message, Server, serve
 from hacore.local.emulated_host import CLUSTER_SIGNALS, NODE_VARIABLE, EmulatedHost
 
 Event: TypeAlias = dict[str, Any]
 
 KILL_POLL_S = 0.002
+STORE_START_TIMEOUT_S = 30.0
+"""How long to wait for a store whose members have just been started."""
 
 
 class ClusterRunningError(LocalClusterError):
@@ -318,3 +322,16 @@ def _hold_lock(directory: Path) -> Iterator[None]:
         yield
     finally:
         os.close(lock)
+
+
+def run_local_cluster(
+    directory: Path, node_count: int, timing: dict[str, Any], boot_s: float, report: Callable[[dict[str, Any]], None]
+) -> None:
+    """Run the cluster in ``directory`` until a signal stops it. ``node_count`` and ``timing`` apply to a new one only.
+
+    Raises ClusterRunningError, TimingError and StoreError.
+    """
+    create(directory, [f"node{number + 1}" for number in range(node_count)], timing, STORE_START_TIMEOUT_S)
+    timing_of(read_settings(directory))  # no node could start with an invalid timing
+    nodes = read_members(directory)
+    LocalCluster(directory, nodes, lambda node: own_command(directory.resolve(), "node", node), boot_s, report).run()

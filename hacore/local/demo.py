@@ -8,6 +8,7 @@ import shlex
 import signal
 import subprocess
 import sys
+import tempfile
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -19,6 +20,7 @@ from hacore.api.local_control import LocalClusterError, call_cluster
 from hacore.config.directory import create, read_settings, store_path, timing_of
 from hacore.documents.schema import RESOURCES, Resource, dump, lrm_of, status_of
 from hacore.drivers.stores.sqlite import SqliteStore
+from hacore.errors import OperationFailedError, RefusedError
 from hacore.linux.clock import now_s
 from hacore.linux.process_tree import descendants
 from hacore.linux.self_exec import own_command
@@ -31,12 +33,13 @@ from hacore.trace.check.runner import check
 
 NODES = ("node1", "node2", "node3")
 SERVICES = {"proc:web": "node1", "proc:db": "node1", "proc:mail": "node2", "proc:cache": "node3"}
+TIMING = {"round_s": 0.5, "call_timeout_s": 0.25, "hardware_s": 0.75, "margin_s": 0.25, "monitor_s": 2.0}
 BOOT_DELAY_S = 30.0
 """Long enough for a failover to finish before the failed node is back."""
 WAIT_TIMEOUT_S = 60.0
 
 
-class DemoError(RuntimeError):
+class DemoError(OperationFailedError):
     """The demo could not be completed; the message gives the reason."""
 
 
@@ -48,6 +51,17 @@ class FaultResult:
     expectation: str
     ok: bool
     seconds: float
+
+
+def run_demo(keep: Path | None, timing: dict[str, Any], report: Callable[[dict[str, Any]], None]) -> dict[str, Any]:
+    """Run the demo with changes to its ``timing``, and return the verdict of :meth:`Demo.run`.
+
+    Traces and logs remain in the directory ``keep``, if one is given. Raises RefusedError if that is not empty.
+    """
+    if keep and any(keep.glob("*")):
+        raise RefusedError(f"{keep} is not empty; choose a new directory")
+    with tempfile.TemporaryDirectory(prefix="hacore-demo-") as scratch:
+        return Demo((keep or Path(scratch)).resolve(), {**TIMING, **timing}, report).run()
 
 
 class Demo:

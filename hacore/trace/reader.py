@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from hacore.errors import InvalidInputError
 from hacore.protocol.timing import Timing, TimingError
 from hacore.trace.format import recorded_timing
 
@@ -25,7 +26,7 @@ NODE_DOWN_EVENTS = frozenset({"watchdog_reset", "node_died", "node_off", "power_
 NumberedLines = Iterator[tuple[int, dict[str, Any] | None]]
 
 
-class TraceError(ValueError):
+class TraceError(InvalidInputError):
     """There are no traces, or they cannot be read."""
 
 

@@ -8,7 +8,14 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from ipaddress import IPv4Network, IPv6Network, ip_address
+from pathlib import Path
 from urllib.parse import urlsplit
+
+from hacore.errors import InvalidInputError
+from hacore.linux.secret_file import read_secret
+
+MIN_PASSWORD_LENGTH = 16
+"""Wrong guesses are not limited, because a limit would let any client lock operators out."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,3 +63,14 @@ class Access:
         except ValueError:
             return False
         return scheme.lower() == "basic" and hmac.compare_digest(password, self.password.encode())
+
+
+def read_password(path: Path) -> str:
+    """Return the password in a file. Raises InvalidInputError if the password is short, or cannot be read."""
+    password = read_secret(str(path))
+    if len(password) < MIN_PASSWORD_LENGTH:
+        raise InvalidInputError(
+            f"the password in {path} has fewer than {MIN_PASSWORD_LENGTH} characters; "
+            f"run `openssl rand -base64 18 > {path}`"
+        )
+    return password

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import msgspec
 
+from hacore.errors import InvalidInputError
 from hacore.protocol.tables import TABLES
 from hacore.trace.explain.decisions import explain_all_fencings
 from hacore.trace.explain.wording import Evidence, explain_row
@@ -148,7 +149,7 @@ class _FailoverRecorder:
 # ------------------------------------------------------------------------------------------------ counterexamples
 
 
-class CheckReportError(ValueError):
+class CheckReportError(InvalidInputError):
     """A file is not a report with counterexamples."""
 
 

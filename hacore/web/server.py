@@ -26,13 +26,10 @@ from starlette.staticfiles import StaticFiles
 from hacore.api.monitor import Monitor
 from hacore.api.peers import OUTAGE_WARNING, ask_peers
 from hacore.api.store_access import has_cluster
+from hacore.api.timing import TimingReport
 from hacore.api.traces import find_traces
-from hacore.cli.timing import timing_report
-from hacore.config.directory import timing_of
 from hacore.config.machine import ConfigError, load_config
-from hacore.drivers.stores import StoreError
-from hacore.errors import HacoreError
-from hacore.protocol.timing import Timing, TimingError
+from hacore.errors import HacoreError, StoreError
 from hacore.trace.explain.decisions import NotInTraceError
 from hacore.trace.reader import TraceError
 from hacore.web.access import Access
@@ -96,23 +93,15 @@ def _read_status(monitor: Monitor) -> dict[str, object]:
     """Return ``report`` and ``timing``; or the ``problem``, with the answers of the ``peers``."""
     try:
         try:
-            return {"report": monitor.status().to_json(), "timing": _read_timing(monitor)}
+            status, timing = monitor.status(), monitor.timing()
+            return {"report": status.to_json(), "timing": timing and timing.to_json()}
         except StoreError as problem:
             if not has_cluster(monitor.directory):
-                return {"problem": str(problem), "has_no_cluster": True, "timing": timing_report(Timing(), {})}
+                return {"problem": str(problem), "has_no_cluster": True, "timing": TimingReport.of({}).to_json()}
             peers = ask_peers(monitor.directory)
             return {"problem": str(problem), "peers": peers, "advice": OUTAGE_WARNING if peers else ""}
     except ConfigError as problem:
         return {"problem": str(problem)}
-
-
-def _read_timing(monitor: Monitor) -> object:
-    """Return the report of the timing; None if the timing is invalid, of which the status warns."""
-    settings = monitor.settings()
-    try:
-        return timing_report(timing_of(settings), settings.timing)
-    except TimingError:
-        return None
 
 
 def _find_event(summary: TraceSummary, event_id: str) -> Event:

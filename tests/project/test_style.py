@@ -20,7 +20,7 @@ WALL_CLOCK = {
 
 WALL_CLOCK_ALLOWED = {
     *("hacore/drivers/watchdogs/reset_log.py", "hacore/linux/clock.py"),
-    "hacore/cli/credentials.py",  # certificates expire by the wall clock
+    "hacore/config/credentials.py",  # certificates expire by the wall clock
 }
 """Files that read dates for operators. No daemon decides anything by them."""
 

@@ -7,8 +7,7 @@ from itertools import chain
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from hacore.cli.demo import TIMING
-from hacore.local.demo import Demo
+from hacore.local.demo import TIMING, Demo
 from hacore.protocol.tables import TABLES
 from hacore.sim.coverage import seed_runs, simulated_coverage
 from hacore.sim.faults.fault_injection import FaultRun, assign_round_robin

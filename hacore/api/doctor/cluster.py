@@ -16,12 +16,12 @@ from hacore.api.doctor.stores import (
     check_endpoints,
     check_pmxcfs_group,
 )
+from hacore.api.documents import repair_command
 from hacore.api.local_control import LocalClusterError, read_power
 from hacore.api.peers import ask_peers
 from hacore.api.status import ClusterStatus
 from hacore.api.status_reader import StatusReader, timing_or_default
 from hacore.api.store_access import connect_store, describe_service, read_unchecked
-from hacore.cli.document import repair_command
 from hacore.cli.fencing import query_devices
 from hacore.config.directory import timing_of
 from hacore.config.machine import state_path

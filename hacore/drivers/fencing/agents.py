@@ -40,6 +40,7 @@ from hacore.drivers.fencing.agent_rules import (
     find_parameter_errors,
     parse_metadata,
 )
+from hacore.errors import HacoreError
 from hacore.linux.clock import now_s
 from hacore.linux.secret_file import SecretFileError, read_secret
 
@@ -64,7 +65,7 @@ T = TypeVar("T")
 U = TypeVar("U")
 
 
-class PowerError(Exception):
+class PowerError(HacoreError):
     """The power could not be verified to be off. The message is one line, for operators."""
 
 

@@ -8,6 +8,7 @@ from math import inf
 
 from hacore.documents.rules import StartOrder, describe_rule, rules_of
 from hacore.documents.schema import RULES
+from hacore.errors import NotFoundError
 from hacore.protocol.locks import agent_lock_key, heartbeat_key
 from hacore.protocol.properties import NO_NEEDLESS_RESET
 from hacore.protocol.requests import Document, Snapshot
@@ -35,7 +36,7 @@ MOVING_STATES = frozenset({"migrate", "relocate", "request_start_balance", "fenc
 """States in which a service is about to get another node."""
 
 
-class NotInTraceError(LookupError):
+class NotInTraceError(NotFoundError):
     """The trace does not contain what was asked for."""
 
 

@@ -16,14 +16,13 @@ from typing import Any
 
 from hacore.api.local_control import LocalClusterError, call_cluster
 from hacore.api.store_access import update
-from hacore.cli.demo import TIMING
 from hacore.config.directory import create
 from hacore.config.machine import open_store
 from hacore.documents.schema import RESOURCES, Resource, Status, lrm_of, resources_of, status_of
 from hacore.drivers.stores import Store
 from hacore.linux.process_tree import descendants
 from hacore.local import overlap_detector
-from hacore.local.demo import SERVICES
+from hacore.local.demo import SERVICES, TIMING
 from hacore.local.emulated_host import NODE_VARIABLE
 from hacore.local.timeline import Timeline
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock

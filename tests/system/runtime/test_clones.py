@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.cli.demo import TIMING
 from hacore.config.directory import store_path
+from hacore.local.demo import TIMING
 from tests.support.clusters.process_cluster import ROOT, ProcessCluster, hacore_command, kill_processes, run_hacore
 
 

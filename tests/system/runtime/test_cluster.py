@@ -8,12 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from hacore.cli.demo import TIMING
 from hacore.config.directory import create, read_members, read_settings, store_path
 from hacore.documents.schema import lrm_of, resources_of
 from hacore.drivers.stores.sqlite import SqliteStore
 from hacore.linux.clock import now_s
-from hacore.local.demo import SERVICES
+from hacore.local.demo import SERVICES, TIMING
 from tests.support.clusters.process_cluster import MAX_WAIT_S, Event, ProcessCluster, run_hacore
 from tests.support.needs import needs
 

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from hacore.api.store_access import update
-from hacore.cli.demo import TIMING
 from hacore.documents.schema import RESOURCES, Resource
+from hacore.local.demo import TIMING
 from tests.support.clusters.process_cluster import SECRET, ProcessCluster
 
 AGENT = """#!/bin/sh

@@ -3,7 +3,7 @@
 import pytest
 
 from hacore.cli.output import field_docs
-from hacore.cli.timing import SETTING_NAMES as NAMES
+from hacore.config.directory import TIMING_NAMES
 from hacore.protocol.timing import Timing
 from tests.unit.cli.fake_cluster import SETTINGS, FakeCluster
 
@@ -13,7 +13,7 @@ def test_reports_the_timing_of_the_cluster(cluster: FakeCluster) -> None:
     report = cluster.run_json("timing")
     timing = Timing(hardware_s=10, round_s=2)
     assert report["source"] == "cluster"
-    assert report["settings"] == {name: getattr(timing, name) for name in NAMES}
+    assert report["settings"] == {name: getattr(timing, name) for name in TIMING_NAMES}
     assert report["reset_s"] == timing.reset_s
     assert report["failover_s"] == timing.failover_s
     assert report["failover_with_master_s"] == timing.failover_with_master_s

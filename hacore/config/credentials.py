@@ -1,4 +1,4 @@
-"""``hacore init --tls``: certificates and passwords for etcd and hacore, as one archive per node."""
+"""Certificates and passwords for etcd and hacore, as one archive per node."""
 
 from __future__ import annotations
 
@@ -8,18 +8,15 @@ import tarfile
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import Literal, NamedTuple, TypeAlias
 
-import click
-
-from hacore.cli.output import format_columns
+from hacore.config.certificates import CertificateAuthority, read_names
+from hacore.errors import InvalidInputError, NotFoundError, RefusedError
 from hacore.linux.file_access import make_private_directory, replace_private
 
-if TYPE_CHECKING:
-    from hacore.config.certificates import CertificateAuthority
+Rotation: TypeAlias = Literal["certificates", "new-authority", "drop-old-authority"]
 
 ETCD_DIRECTORY = Path("/etc/etcd")
-ROTATIONS = ("certificates", "new-authority", "drop-old-authority")
 PASSWORDS = ("password", "metrics-password")
 """The files with the passwords of etcd's users hacore and hacore-metrics; each node has them."""
 
@@ -32,45 +29,62 @@ class ArchivedFile(NamedTuple):
     owner: str = "root"
 
 
-def create_credentials(directory: Path, nodes: Mapping[str, Sequence[str]], rotation: str | None) -> None:
-    """Write the archives of ``nodes`` (their addresses by name), or those of all known nodes for a rotation."""
+class Credentials(NamedTuple):
+    """The archives that were written: NODE.tar in the directory ``home``, which also holds the authority's key."""
+
+    home: Path
+    names: Mapping[str, Sequence[str]]
+    """By node: the names and addresses for which its certificate is valid."""
+    authority_expiry: datetime
+    certificate_expiry: datetime
+
+
+def create_credentials(directory: Path, addresses: Mapping[str, Sequence[str]]) -> Credentials:
+    """Write the archives of the nodes whose addresses are given. An existing authority and passwords are kept.
+
+    Raises InvalidInputError if the authority's file is damaged.
+    """
+    names = {node: [node, *addresses[node]] for node in addresses}
+    return _write_archives(directory.absolute() / "authority", names, None)
+
+
+def rotate_credentials(directory: Path, rotation: Rotation) -> Credentials:
+    """Renew the certificates in all archives. Raises NotFoundError, RefusedError and InvalidInputError."""
     home = directory.absolute() / "authority"
-    archives = {path.stem: _names_in_archive(path) for path in sorted(home.glob("*.tar"))}
-    if rotation and not archives:
-        raise click.ClickException(f"no certificates were made in {home}; run `hacore init --tls --node NAME=ADDRESS`")
+    names = {path.stem: _names_in_archive(path) for path in sorted(home.glob("*.tar"))}
+    if not names:
+        raise NotFoundError(f"no certificates were made in {home}; run `hacore init --tls --node NAME=ADDRESS`")
+    return _write_archives(home, names, rotation)
+
+
+def _write_archives(home: Path, names: Mapping[str, Sequence[str]], rotation: Rotation | None) -> Credentials:
     make_private_directory(home)
     now = datetime.now(UTC)
     authority = _rotate(_load_authority(home / "authority.pem", now), rotation, now)
     replace_private(home / "authority.pem", authority.to_pem())
-    passwords = [] if rotation else list(_make_passwords(directory.absolute(), home))
-    targets = archives if rotation else {node: [node, *addresses] for node, addresses in nodes.items()}
-    for node, names in targets.items():
-        files = [*_certificate_files(directory.absolute(), authority, names, now), *passwords]
+    passwords = [] if rotation else list(_make_passwords(home.parent, home))
+    for node in names:
+        files = [*_certificate_files(home.parent, authority, names[node], now), *passwords]
         replace_private(home / f"{node}.tar", _pack(files, now))
-    _print_validity(home, authority, now)
-    _print_installation(home, targets, rotation)
+    return Credentials(home, names, authority.certificate.not_valid_after_utc, authority.expiry(now))
 
 
 def _load_authority(path: Path, now: datetime) -> CertificateAuthority:
-    from hacore.config.certificates import CertificateAuthority
-
     if not path.exists():
         return CertificateAuthority.create(now)
     try:
         return CertificateAuthority.from_pem(path.read_bytes())
     except (ValueError, TypeError) as problem:
-        raise click.ClickException(
-            f"{path} has no certificate authority ({problem}); restore it from a backup"
-        ) from None
+        raise InvalidInputError(f"{path} has no certificate authority ({problem}); restore it from a backup") from None
 
 
-def _rotate(authority: CertificateAuthority, rotation: str | None, now: datetime) -> CertificateAuthority:
+def _rotate(authority: CertificateAuthority, rotation: Rotation | None, now: datetime) -> CertificateAuthority:
     if rotation == "drop-old-authority":
         return authority.without_old()
     if rotation != "new-authority":
         return authority
     if authority.old:
-        raise click.ClickException(
+        raise RefusedError(
             "the authority is already being replaced; first run `hacore init --tls --rotate drop-old-authority`"
         )
     return authority.replace(now)
@@ -112,29 +126,7 @@ def _pack(files: Sequence[ArchivedFile], now: datetime) -> bytes:
 
 def _names_in_archive(path: Path) -> list[str]:
     """Return the names and addresses for which the certificate in a node's archive was issued."""
-    from hacore.config.certificates import read_names
-
     with tarfile.open(path) as archive:
         file = archive.extractfile(str((ETCD_DIRECTORY / "member.pem").relative_to("/")))
         assert file
         return read_names(file.read())
-
-
-def _print_validity(home: Path, authority: CertificateAuthority, now: datetime) -> None:
-    click.echo(f"authority: {home}, valid until {authority.certificate.not_valid_after_utc:%Y-%m-%d}")
-    click.echo("  Keep this directory secret, and back it up.")
-    click.echo(f"certificates: valid until {authority.expiry(now):%Y-%m-%d}")
-
-
-def _print_installation(home: Path, nodes: Mapping[str, Sequence[str]], rotation: str | None) -> None:
-    for line in format_columns([(f"{node}.tar", ", ".join(names)) for node, names in nodes.items()]):
-        click.echo(f"  {line}")
-    click.echo("install each archive on its node, as root:")
-    for node in nodes:
-        click.echo(f"  ssh root@{node} tar -xC / < {home / node}.tar")
-    if rotation in {"new-authority", "drop-old-authority"}:
-        click.echo("then restart etcd, on one node after the other, because it reads ca.pem only when it starts:")
-        for node in nodes:
-            click.echo(f"  ssh root@{node} 'systemctl restart etcd && hacore -C {home.parent} doctor'")
-    elif not rotation:
-        click.echo("then set up etcd: docs/deploy.md")

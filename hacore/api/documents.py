@@ -1,0 +1,141 @@
+"""Reads the documents in the store as they are, and repairs their invalid parts."""
+
+from __future__ import annotations
+
+import re
+import shlex
+
+from hacore.api.store_access import describe_service, read_unchecked
+from hacore.documents.redaction import mask_document
+from hacore.documents.schema import MEMBERS, RESOURCES, STATUS
+from hacore.documents.validation import DocumentFilter, InvalidPart, find_invalid_parts, type_of
+from hacore.drivers.stores import Store
+from hacore.errors import InvalidInputError, NotFoundError, RefusedError, StoreUnavailableError
+from hacore.manager.change_rules import check_change
+from hacore.manager.dry_run import with_documents
+from hacore.protocol.requests import JSON, Committed, Document, Snapshot, Unavailable
+
+REMOVED = object()
+"""Stands for a value that is to be deleted."""
+
+NEVER_DELETED = frozenset({RESOURCES, STATUS, MEMBERS})
+"""Documents that contain what only an operator can know. Without them, services and nodes would be forgotten."""
+
+
+class Documents:
+    """``Cluster.documents``. A ``key`` names a document; a ``path`` has the names or indexes that lead to a part of it.
+
+    Methods raise NotFoundError if there is no such document or part. Changes raise InvalidInputError if another part
+    would become invalid, and RefusedError if the other methods of the API would refuse the change, too.
+    """
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+
+    def list_keys(self) -> list[str]:
+        """Return the keys of all documents, sorted."""
+        return sorted(read_unchecked(self._store).documents)
+
+    def read(self, key: str, path: tuple[str, ...] = (), *, secrets: bool = False) -> JSON:
+        """Return a document or a part of it. Without ``secrets``, passwords and environment variables are masked."""
+        document = _get_document(read_unchecked(self._store), key)
+        return _get_part(document if secrets else mask_document(key, document), path)
+
+    def delete(self, key: str, path: tuple[str, ...] = ()) -> None:
+        """Delete a document or a part of it."""
+        if key in NEVER_DELETED and not path:
+            raise RefusedError(f"{key} cannot be deleted as a whole; replace it: `{_set_command(key, ())}`")
+        self.replace(key, path, REMOVED)
+
+    def replace(self, key: str, path: tuple[str, ...], value: JSON) -> None:
+        """Replace a document or a part of it."""
+        is_of_daemon = key.startswith(("lock/", "heartbeat/", "machine/"))
+        if type_of(key) is None and (path or value is not REMOVED or is_of_daemon):
+            raise RefusedError(f"{key} cannot be changed: it is no document of hacore, or only its daemons write it")
+        seen = read_unchecked(self._store)
+        new = _replace(_get_document(seen, key), path, value)
+        invalid_before = _invalid_parts(key, seen[key].value)
+        if found := [part for part in _invalid_parts(key, new) if part not in invalid_before]:
+            raise InvalidInputError(f"nothing was changed, because the result is invalid: {found[0]}")
+        if all(part.path for part in invalid_before):  # otherwise the change repairs a whole document
+            before, after = (DocumentFilter().apply(each) for each in (seen, with_documents(seen, {key: new})))
+            check_change(before, after, describe_service)
+        answer = self._store.transact({key: seen[key].revision}, {key: new})
+        if isinstance(answer, Unavailable):
+            raise StoreUnavailableError(
+                f"the store did not answer: {answer.reason}; see `hacore document show {key}`, then try again"
+            )
+        if not isinstance(answer, Committed):
+            raise StoreUnavailableError(f"'{key}' was changed meanwhile; nothing was changed, try again")
+
+
+def repair_command(snapshot: Snapshot, part: InvalidPart) -> str:
+    """Return the command that repairs an invalid part.
+
+    It deletes the part if the document is valid without it. It never deletes what only an operator can know: members,
+    the requested state of a service, and services.
+    """
+    document, path = snapshot[part.key].value, tuple(map(str, part.path))
+    if missing := re.search("missing required field `(.+?)`", part.reason):
+        return _set_command(part.key, (*path, missing[1]))
+    if isinstance(entry := _get_part(document, path), dict):  # its fields may be valid one by one
+        fields = ((*path, name) for name in entry)
+        path = next((field for field in fields if _can_delete(part.key, document, field)), path)
+        is_service = (part.key, path[:-1]) in {(RESOURCES, ()), (STATUS, ("services",))}
+    else:
+        is_service = False
+    only_operators_know = is_service or path[-1:] == ("state",) or (not path and part.key in NEVER_DELETED)
+    if only_operators_know or not _can_delete(part.key, document, path):
+        return _set_command(part.key, path)
+    return f"hacore document delete {shlex.join((part.key, *path))}"
+
+
+def _set_command(key: str, path: tuple[str, ...]) -> str:
+    return f"hacore document set {shlex.join((key, *path))} VALUE"
+
+
+def _can_delete(key: str, document: JSON, path: tuple[str, ...]) -> bool:
+    """Whether the part at ``path`` would no longer be invalid, and nothing else would be."""
+    before, after = (_invalid_parts(key, value) for value in (document, _replace(document, path, REMOVED)))
+    return len(after) < len(before)
+
+
+def _get_part(value: JSON, path: tuple[str, ...]) -> JSON:
+    for name in path:
+        value = value[_index_of(value, name)]
+    return value
+
+
+def _get_document(snapshot: Snapshot, key: str) -> JSON:
+    if snapshot[key].revision == 0:
+        raise NotFoundError(f"there is no document {key}; run `hacore document show` for a list")
+    return snapshot[key].value
+
+
+def _index_of(value: JSON, name: str) -> str | int:
+    """Return the key or index that is written as ``name``."""
+    if isinstance(value, dict) and name in value:
+        return name
+    if isinstance(value, list) and name.isdecimal() and int(name) < len(value):
+        return int(name)
+    names = value if isinstance(value, dict) else range(len(value)) if isinstance(value, list) else ()
+    raise NotFoundError(f"there is no {name}" + f", only {', '.join(map(str, names))}" * bool(names))
+
+
+def _replace(value: JSON, path: tuple[str, ...], new: object) -> JSON:
+    """Return the value with the part at ``path`` replaced or removed."""
+    if not path:
+        return None if new is REMOVED else new
+    name, *deeper = path
+    if isinstance(value, dict) and not deeper and new is not REMOVED:
+        return {**value, name: new}
+    index = _index_of(value, name)
+    part = _replace(value[index], tuple(deeper), new)
+    changed = {**(value if isinstance(value, dict) else dict(enumerate(value))), index: part}
+    if new is REMOVED and not deeper:
+        del changed[index]
+    return changed if isinstance(value, dict) else [*changed.values()]
+
+
+def _invalid_parts(key: str, value: JSON) -> tuple[InvalidPart, ...]:
+    return find_invalid_parts(Snapshot({key: Document(value, 1)}, 1))
