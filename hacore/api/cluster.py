@@ -10,7 +10,8 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
-from hacore.api import maintenance, service_control, services, settings
+from hacore.api import fencing, maintenance, members, rules, service_control, services, settings
+from hacore.api.documents import Documents
 from hacore.api.planner import Planner
 from hacore.api.status import ClusterStatus
 from hacore.api.status_reader import StatusReader
@@ -18,6 +19,7 @@ from hacore.api.store_access import Connection, open_store, read
 
 if TYPE_CHECKING:
     from hacore.api.doctor.findings import Finding
+    from hacore.api.traces import Explainer
 
 
 class Cluster(Connection):
@@ -55,6 +57,16 @@ class Cluster(Connection):
 
         return list(run_checks(self.directory))
 
+    def why(self, *places: Path) -> Explainer:
+        """Return an explainer, as in ``cluster.why().fenced("node1")``, for this machine's traces or for ``places``."""
+        from hacore.api.traces import Explainer
+
+        return Explainer(self.directory, places)
+
+    def documents(self) -> Documents:
+        """Return direct access to the documents in the store, for repairs."""
+        return Documents(self.store)
+
     config = services.config
     add = services.add
     change = services.change
@@ -70,6 +82,23 @@ class Cluster(Connection):
     disable_maintenance = maintenance.disable_maintenance
     disarm = maintenance.disarm
     arm = maintenance.arm
+
+    add_rule = rules.add_rule
+    remove_rule = rules.remove_rule
+    rules = rules.rules
+
+    add_fence_device = fencing.add_fence_device
+    remove_fence_devices = fencing.remove_fence_devices
+    query_fence_devices = fencing.query_fence_devices
+    check_fencing = fencing.check_fencing
+    fence = fencing.fence
+    confirm_off = fencing.confirm_off
+
+    add_member = members.add_member
+    remove_member = members.remove_member
+    check_member = members.check_member
+    replace_member = members.replace_member
+    members = members.members
 
     change_settings = settings.change_settings
     settings = settings.settings

@@ -23,7 +23,7 @@ NEVER_DELETED = frozenset({RESOURCES, STATUS, MEMBERS})
 
 
 class Documents:
-    """``Cluster.documents``. A ``key`` names a document; a ``path`` has the names or indexes that lead to a part of it.
+    """The result of ``Cluster.documents``. A ``key`` names a document, a ``path`` of names and indexes a part of it.
 
     Methods raise NotFoundError if there is no such document or part. Changes raise InvalidInputError if another part
     would become invalid, and RefusedError if the other methods of the API would refuse the change, too.

@@ -7,12 +7,13 @@ from collections.abc import Mapping
 import msgspec
 
 from hacore.api import goals
+from hacore.api.doctor.findings import refuse_failures
 from hacore.api.operation import Operation
 from hacore.api.status import StatusWarning, WarningCode
 from hacore.api.store_access import Connection, read, update
 from hacore.config.directory import TIMING_NAMES, timing_of
 from hacore.documents.schema import SETTINGS, Settings, dump, settings_of
-from hacore.errors import InvalidInputError, RefusedError
+from hacore.errors import InvalidInputError
 from hacore.protocol.requests import JSON, Snapshot
 
 SETTING_TYPES = {
@@ -50,12 +51,10 @@ def change_settings(cluster: Connection, changes: Mapping[str, JSON]) -> Operati
             raise InvalidInputError(str(problem)) from None
         if timing:
             timing_of(new)
-            warnings.clear()
-            for finding in check_corosync(cluster.directory, new):
-                if finding.level == "fail":
-                    raise RefusedError(f"{finding.text}; {finding.fix}")
-                if finding.level == "warn":
-                    warnings.append(StatusWarning(WarningCode.COROSYNC_TIMING, "", f"{finding.text}; {finding.fix}"))
+            warnings[:] = [
+                StatusWarning(WarningCode.COROSYNC_TIMING, "", f"{finding.text}; {finding.fix}")
+                for finding in refuse_failures(check_corosync(cluster.directory, new))
+            ]
         return new
 
     update(cluster.store, SETTINGS, change)

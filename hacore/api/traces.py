@@ -20,7 +20,7 @@ def find_traces(directory: Path) -> Path:
 
 
 class Explainer:
-    """``Cluster.why``. It needs no store, only traces: those in ``places``, by default those of :func:`find_traces`.
+    """The result of ``Cluster.why``. It needs no store, only the traces in ``places``, or of :func:`find_traces`.
 
     Each method reads the traces anew. It raises TraceError if there are none or they cannot be read, and NotFoundError
     if they do not contain such an event.

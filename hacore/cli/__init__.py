@@ -135,7 +135,7 @@ class LazyGroup(click.Group):
             advice = suggest_usage(problem, failed, ctx.meta["words"])
             raise click.UsageError(f"{problem.format_message()}\n\n{advice}".strip(), failed) from None
         except ArgumentError as problem:
-            raise click.UsageError(str(problem)) from None
+            raise _to_usage_error(problem, ctx.meta.get("command")) from None
         except UpdateIncompleteError as problem:
             raise UpdateCliError(str(problem)) from None
         except Exception as problem:
@@ -143,6 +143,17 @@ class LazyGroup(click.Group):
                 raise
             advice = find_equivalent(ctx.meta["words"])
             raise CliError(_error_message(problem) + (f". Hint: {advice}" if advice else "")) from problem
+
+
+def _to_usage_error(problem: ArgumentError, ctx: click.Context | None) -> click.UsageError:
+    """Name the option or argument of the command, if the problem is a text that cannot be stored."""
+    from hacore.drivers.stores.encoding import UnstorableValueError
+
+    if ctx and isinstance(problem, UnstorableValueError) and problem.text:
+        for parameter in ctx.command.params:
+            if ascii(problem.text)[1:-1] in ascii(ctx.params.get(parameter.name or "")):
+                return click.BadParameter(str(problem), ctx, parameter)
+    return click.UsageError(str(problem), ctx)
 
 
 def _is_for_operators(problem: Exception) -> bool:

@@ -29,11 +29,9 @@ Exit codes: 0 no check failed (there may be warnings); 1 at least one failed; 2 
 """
 
 
-def enforce(findings: Iterable[Finding], *, may_fail: bool = True) -> None:
-    """Print warnings, and raise ClickException at the first failure. Without ``may_fail``, failures are warnings."""
+def print_warnings(findings: Iterable[Finding]) -> None:
+    """Print each finding that is a warning or a failure as a warning."""
     for finding in findings:
-        if finding.level == "fail" and may_fail:
-            raise click.ClickException(f"{finding.text}; {finding.fix}")
         if finding.level != "ok":
             click.echo(f"warning: {finding.text}; {finding.fix}", err=True)
 

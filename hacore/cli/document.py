@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import click
 
-from hacore.api.cluster import Cluster
+from hacore.cli.operations import open_cluster
 from hacore.cli.output import print_json
 from hacore.drivers.stores.encoding import parse_json
 
@@ -37,22 +35,20 @@ def document() -> None:
 @click.argument("key", required=False)
 @_path_argument
 @click.option("--secrets", is_flag=True, help="Show environment variables and passwords, too.")
-@click.pass_obj
-def show(directory: Path, key: str | None, path: tuple[str, ...], secrets: bool) -> None:
+def show(key: str | None, path: tuple[str, ...], secrets: bool) -> None:
     """Show the document KEY, or its part at PATH, as JSON. Without KEY, list all documents."""
-    with Cluster.open(directory) as cluster:
-        if key is None:
-            click.echo("\n".join(cluster.documents.list_keys()))
-        else:
-            print_json(cluster.documents.read(key, path, secrets=secrets))
+    documents = open_cluster().documents()
+    if key is None:
+        click.echo("\n".join(documents.list_keys()))
+    else:
+        print_json(documents.read(key, path, secrets=secrets))
 
 
 @document.command("set", short_help="Replace a part of a document.")
 @click.argument("key")
 @_path_argument
 @click.argument("value")
-@click.pass_obj
-def set_part(directory: Path, key: str, path: tuple[str, ...], value: str) -> None:
+def set_part(key: str, path: tuple[str, ...], value: str) -> None:
     """Replace the part of the document KEY at PATH by VALUE: JSON, or text.
 
     Refused if the document has other invalid parts afterwards than before. Also refused if two services would manage
@@ -62,16 +58,14 @@ def set_part(directory: Path, key: str, path: tuple[str, ...], value: str) -> No
         parsed = parse_json(value)
     except (ValueError, RecursionError):
         parsed = value
-    with Cluster.open(directory) as cluster:
-        cluster.documents.replace(key, path, parsed)
+    open_cluster().documents().replace(key, path, parsed)
     click.echo(f"{' '.join((key, *path))}: replaced")
 
 
 @document.command(short_help="Delete a part of a document.")
 @click.argument("key")
 @_path_argument
-@click.pass_obj
-def delete(directory: Path, key: str, path: tuple[str, ...]) -> None:
+def delete(key: str, path: tuple[str, ...]) -> None:
     """Delete the part of the document KEY at PATH, or the whole document. A deleted setting has its default.
 
     The documents resources, members and manager/status can only be replaced, because hacore would forget all services
@@ -80,6 +74,5 @@ def delete(directory: Path, key: str, path: tuple[str, ...]) -> None:
     If the record of a service is deleted from manager/status, the service is managed like a new one, on its configured
     node. Make sure that it runs on no other node.
     """
-    with Cluster.open(directory) as cluster:
-        cluster.documents.delete(key, path)
+    open_cluster().documents().delete(key, path)
     click.echo(f"{' '.join((key, *path))}: deleted")

@@ -21,7 +21,7 @@ def node(directory: Path, name: str | None, check: bool, lock: int | None) -> No
     SIGUSR2 restarts all daemons with the installed version; services keep running.
     """
     from hacore.api.doctor.stores import check_corosync
-    from hacore.cli.doctor import enforce
+    from hacore.cli.doctor import print_warnings
     from hacore.config.directory import read_members
     from hacore.config.machine import CONFIG_NAME, load_config
     from hacore.runtime.node import NodeSupervisor
@@ -37,7 +37,7 @@ def node(directory: Path, name: str | None, check: bool, lock: int | None) -> No
         raise click.ClickException(f"{name} is not a node of this cluster; its nodes: {', '.join(members)}")
     if lock is None:
         # A timing that is too short may interrupt services; a node that refuses to start would run none at all.
-        enforce(check_corosync(directory), may_fail=False)
+        print_warnings(check_corosync(directory))
     NodeSupervisor(directory, name).run(lock)
 
 

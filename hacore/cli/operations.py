@@ -21,6 +21,7 @@ wait_option = click.option(
 def open_cluster() -> Cluster:
     """Open the cluster of -C until the current command ends. Progress is printed on stderr."""
     ctx = click.get_current_context()
+    ctx.meta["command"] = ctx  # for usage errors that the API finds
     return ctx.with_resource(Cluster.open(ctx.obj, on_progress=partial(click.echo, err=True)))
 
 

@@ -11,6 +11,7 @@ from typing import Any
 import click
 
 json_option = click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
+yes_option = click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
 
 
 def _parse_settings(_: click.Context, __: click.Parameter, values: tuple[str, ...]) -> dict[str, Any]:

@@ -2,35 +2,19 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
-from pathlib import Path
 from typing import IO, Any
 
 import click
 
-from hacore.api.lookup import refuse_group_member, require_member
-from hacore.api.store_access import connect_store, describe_service, read, update
+from hacore.api.rules import check_rules_file
 from hacore.cli.completion import complete_node, complete_service
+from hacore.cli.operations import open_cluster
 from hacore.cli.options import json_option
-from hacore.cli.output import format_columns, print_json
+from hacore.cli.output import format_columns, print_answer
 from hacore.cli.plan import describe_moves
-from hacore.documents.rules import (
-    CompiledRules,
-    NodeAffinity,
-    ResourceAffinity,
-    Rule,
-    Rules,
-    StartOrder,
-    compile_rules,
-    describe_rule,
-    find_cycles,
-    parse_rules,
-    rules_of,
-)
-from hacore.documents.schema import MEMBERS, RULES, DocumentError, dump, members_of, resources_of
-from hacore.manager.dry_run import plan, with_documents
-from hacore.protocol.requests import Snapshot
+from hacore.documents.rules import NodeAffinity, ResourceAffinity, Rule, StartOrder, describe_rule
+from hacore.documents.schema import dump
 
 ADD_HELP = """Add the rule ID for one or more services.
 
@@ -61,24 +45,10 @@ Examples:
 @click.pass_context
 def rules(ctx: click.Context, as_json: bool) -> None:
     """Show the rules; `hacore rules add --help` explains them."""
-    if ctx.invoked_subcommand is not None:
-        return
-    with connect_store(ctx.obj) as store:
-        seen = read(store)
-    current = rules_of(seen)
-    if as_json:
-        print_json(dump(current))
-        return
-    compiled = compile_rules(current, members_of(seen))
-    rows = [
-        (id_, _rule_status(id_, rule, compiled), describe_rule(rule), rule.comment)
-        for id_, rule in sorted(current.items())
-    ]
-    click.echo("\n".join(format_columns(rows)) or "no rules")
-
-
-def _rule_status(id_: str, rule: Rule, compiled: CompiledRules) -> str:
-    return "disabled" if rule.disable else "infeasible" if id_ in compiled.infeasible else "followed"
+    if ctx.invoked_subcommand is None:
+        report = open_cluster().rules()
+        rows = [(id_, report.status_of(id_), describe_rule(rule), rule.comment) for id_, rule in report.rules.items()]
+        print_answer(dump(report.rules), format_columns(sorted(rows)) or ["no rules"], as_json)
 
 
 def _parse_nodes(_: click.Context, __: click.Parameter, values: tuple[str, ...]) -> dict[str, int]:
@@ -125,81 +95,38 @@ def _parse_nodes(_: click.Context, __: click.Parameter, values: tuple[str, ...])
 @click.option("--disable", is_flag=True, help="Add the rule without applying it.")
 @click.option("--dry-run", is_flag=True, help="Only show which services would be moved.")
 @click.option("--comment", default="", metavar="TEXT", help="A note, shown by `hacore rules`.")
-@click.pass_obj
-def add(
-    directory: Path,
-    /,
-    id_: str,
-    sids: tuple[str, ...],
-    affinity: Any,
-    nodes: dict[str, int],
-    *,
-    dry_run: bool,
-    **options: Any,
-) -> None:
+def add(id_: str, sids: tuple[str, ...], dry_run: bool, **options: Any) -> None:
     if ":" in id_ and id_ not in sids:
         raise click.UsageError(f"the rule's ID comes before the services: `hacore rules add ID {id_} {' '.join(sids)}`")
-    if sum(map(bool, (nodes, affinity, options["after"]))) != 1:
-        raise click.UsageError("give one of --on NODE, --together, --apart and --after SERVICE")
-    if options["strict"] and affinity:
-        raise click.UsageError("--strict requires --on or --after")
-    if options["timeout_s"] is not None and (options["strict"] or not options["after"]):
-        raise click.UsageError("--timeout requires --after, and excludes --strict")
-    rule = _make_rule(list(sids), affinity, nodes, **options)
-
-    def change(snapshot: Snapshot) -> dict[str, Rule]:
-        current = rules_of(snapshot)
-        if id_ in current:
-            raise click.ClickException(f"rule {id_} already exists; remove it with `hacore rules remove {id_}`")
-        for node in nodes:
-            require_member(snapshot, node)
-        for sid in (*sids, *options["after"]):
-            refuse_group_member(resources_of(snapshot), sid)
-        if cycle := dict(find_cycles({**current, id_: rule})).get(id_):
-            raise click.ClickException(f"rule {id_} was not added, because {cycle}; see `hacore rules`")
-        return {**current, id_: rule}
-
-    with connect_store(directory) as store:
-        expected = plan(
-            read(store), lambda seen: with_documents(seen, {RULES: dump(change(seen))}), describe=describe_service
-        )
-        if not dry_run:
-            update(store, RULES, change, depends_on=(MEMBERS,))
+    rule = _make_rule(list(sids), **options)
+    expected = open_cluster().add_rule(id_, rule, dry_run=dry_run)
     click.echo(f"{'would add' if dry_run else 'added'} {id_}: {describe_rule(rule)}")
-    for line in (*describe_moves(expected), *(f"not followed: {it}" for it in _format_infeasible(expected.infeasible))):
+    for line in describe_moves(expected):
         click.echo(line)
+    for line in _format_infeasible(expected.infeasible):
+        click.echo(f"not followed: {line}")
 
 
-def _make_rule(sids: list[str], affinity: Any, nodes: dict[str, int], *, strict: bool, **options: Any) -> Rule:
-    after, timeout_s = list(options.pop("after")), options.pop("timeout_s")
+def _make_rule(sids: list[str], *, strict: bool, timeout_s: float | None, **options: Any) -> Rule:
+    nodes, affinity, after = (options.pop(name) for name in ("nodes", "affinity", "after"))
+    if sum(map(bool, (nodes, affinity, after))) != 1:
+        raise click.UsageError("give one of --on NODE, --together, --apart and --after SERVICE")
+    if strict and affinity:
+        raise click.UsageError("--strict requires --on or --after")
     if timeout_s is not None:
+        if strict or not after:
+            raise click.UsageError("--timeout requires --after, and excludes --strict")
         options["timeout_s"] = timeout_s
-    try:
-        if after:
-            return StartOrder(sids, after, strict=strict, **options)
-        if affinity:
-            return ResourceAffinity(sids, affinity, **options)
-        return NodeAffinity(sids, nodes, strict, **options)
-    except ValueError as problem:
-        raise click.ClickException(str(problem)) from None
+    if after:
+        return StartOrder(sids, list(after), strict=strict, **options)
+    return ResourceAffinity(sids, affinity, **options) if affinity else NodeAffinity(sids, nodes, strict, **options)
 
 
 @rules.command(short_help="Remove a rule.")
 @click.argument("id_", metavar="ID")
-@click.pass_obj
-def remove(directory: Path, id_: str) -> None:
+def remove(id_: str) -> None:
     """Remove the rule ID."""
-
-    def change(snapshot: Snapshot) -> dict[str, Rule]:
-        current = rules_of(snapshot)
-        if id_ not in current:
-            raise click.ClickException(
-                f"there is no rule {id_}; existing rules: {', '.join(sorted(current)) or 'none'}"
-            )
-        return {name: rule for name, rule in current.items() if name != id_}
-
-    with connect_store(directory) as store:
-        update(store, RULES, change)
+    open_cluster().remove_rule(id_)
     click.echo(f"removed {id_}")
 
 
@@ -222,29 +149,10 @@ def check(ctx: click.Context, source: IO[str] | None, as_json: bool) -> None:
     \b
     Exit codes: 0 all rules can be followed; 1 some cannot; 2 usage error.
     """
-    if source is None:
-        with connect_store(ctx.obj) as store:
-            seen = read(store)
-        current: Rules = rules_of(seen)
-        members = members_of(seen)
-    else:
-        current, members = _read_file(source)
-    compiled = compile_rules(current, members)
-    if as_json:
-        print_json({"rules": len(current), "infeasible": compiled.infeasible})
-    else:
-        click.echo("\n".join(_format_infeasible(compiled.infeasible)) or f"all {len(current)} rules can be followed")
-    ctx.exit(1 if compiled.infeasible else 0)
-
-
-def _read_file(source: IO[str]) -> tuple[Rules, list[str]]:
-    try:
-        value = json.load(source)
-    except (ValueError, RecursionError) as problem:
-        raise DocumentError(f"{source.name}: this is not JSON: {problem}") from None
-    if not isinstance(value, dict) or not isinstance(value.get("nodes"), dict | list):
-        raise DocumentError(f'{source.name}: write {{"nodes": [...], "rules": [...]}}')
-    return parse_rules(value.get("rules"), f"{source.name}: rules"), [str(node) for node in value["nodes"]]
+    report = check_rules_file(source) if source else open_cluster().rules()
+    lines = _format_infeasible(report.infeasible) or [f"all {len(report.rules)} rules can be followed"]
+    print_answer({"rules": len(report.rules), "infeasible": report.infeasible}, lines, as_json)
+    ctx.exit(1 if report.infeasible else 0)
 
 
 def _format_infeasible(infeasible: Mapping[str, list[str]]) -> list[str]:

@@ -28,6 +28,7 @@ from typing import Any, Literal, TypeAlias
 import msgspec
 
 from hacore.documents.schema import RULES, DocumentError, parse
+from hacore.errors import InvalidInputError
 from hacore.protocol.names import check_node, check_sid
 from hacore.protocol.requests import JSON, Document, Snapshot
 
@@ -46,11 +47,11 @@ class NodeAffinity(msgspec.Struct, tag="node-affinity", tag_field="type", omit_d
     def __post_init__(self) -> None:
         _check_resources(self.resources)
         if not self.nodes:
-            raise ValueError("a node-affinity rule needs nodes")
+            raise InvalidInputError("a node-affinity rule needs nodes")
         for node, priority in self.nodes.items():
             check_node(node)
             if priority < 0:
-                raise ValueError(f"the priority of {node} must be at least 0")
+                raise InvalidInputError(f"the priority of {node} must be at least 0")
 
 
 class ResourceAffinity(msgspec.Struct, tag="resource-affinity", tag_field="type", omit_defaults=True):
@@ -81,7 +82,7 @@ class StartOrder(msgspec.Struct, tag="start-order", tag_field="type", omit_defau
         _check_resources(self.resources)
         _check_resources(self.after)
         if not 0 <= self.timeout_s < inf:
-            raise ValueError("the timeout must be a number of seconds, 0 or more")
+            raise InvalidInputError("the timeout must be a number of seconds, 0 or more")
 
 
 Rule: TypeAlias = NodeAffinity | ResourceAffinity | StartOrder
@@ -135,11 +136,11 @@ def describe_rule(rule: Rule) -> str:
 
 def _check_resources(sids: list[str]) -> None:
     if not sids:
-        raise ValueError("a rule needs resources")
+        raise InvalidInputError("a rule needs resources")
     for sid, count in Counter(sids).items():
         check_sid(sid)
         if count > 1:
-            raise ValueError(f"{sid} is named twice")
+            raise InvalidInputError(f"{sid} is named twice")
 
 
 @dataclass(frozen=True, slots=True)

@@ -254,12 +254,12 @@ class FenceDevice(msgspec.Struct, forbid_unknown_fields=True):
 
     def __post_init__(self) -> None:
         if not _AGENT_PATTERN.match(self.agent):
-            raise ValueError(f"agent '{self.agent}' is not a fence agent: the name must begin with fence_")
+            raise InvalidInputError(f"agent '{self.agent}' is not a fence agent: the name must begin with fence_")
         for name, value in self.parameters.items():
             if not _PARAMETER_PATTERN.match(name) or name == "action":
-                raise ValueError(f"'{name}' cannot be set as a parameter of a fence agent")
+                raise InvalidInputError(f"'{name}' cannot be set as a parameter of a fence agent")
             if isinstance(value, str) and "\n" in value:
-                raise ValueError(f"parameter {name} has more than one line")
+                raise InvalidInputError(f"parameter {name} has more than one line")
 
 
 _AGENT_PATTERN = re.compile(r"fence_[a-z0-9_]+\Z")

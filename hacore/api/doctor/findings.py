@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import StrEnum, auto
 from typing import Literal
 
 from hacore.config.machine import Config, Risk
+from hacore.errors import RefusedError
 
 
 class FindingCode(StrEnum):
@@ -94,6 +96,15 @@ def warn(code: FindingCode, text: str, fix: str) -> Finding:
 
 def fail(code: FindingCode, text: str, fix: str) -> Finding:
     return Finding("fail", code.partition("_")[0], text, fix, code)
+
+
+def refuse_failures(findings: Iterable[Finding]) -> list[Finding]:
+    """Return the warnings. Raises RefusedError for the first failure."""
+    problems = [finding for finding in findings if finding.level != "ok"]
+    for finding in problems:
+        if finding.level == "fail":
+            raise RefusedError(f"{finding.text}; {finding.fix}")
+    return problems
 
 
 def unless_accepted(risk: Risk, config: Config, failure: Finding) -> Finding:

@@ -1,0 +1,104 @@
+"""Creates a cluster, and the methods of ``Cluster`` that add, remove and replace its nodes."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from hacore.api.doctor.findings import Finding, refuse_failures
+from hacore.api.lookup import require_member
+from hacore.api.store_access import Connection, read, update
+from hacore.config.corosync import CorosyncError, read_timeouts
+from hacore.config.directory import POLL_INTERVAL_S, create, read_members, timing_of
+from hacore.config.machine import load_config
+from hacore.config.store_backends import PmxcfsBackend
+from hacore.documents.schema import MEMBERS, RESOURCES, STATUS, Settings, members_of
+from hacore.errors import InvalidInputError, RefusedError
+from hacore.manager.change_rules import check_node_can_leave
+from hacore.manager.registration import Machine, Registration
+from hacore.protocol.locks import agent_lock_key
+from hacore.protocol.names import check_node
+from hacore.protocol.requests import Snapshot
+from hacore.runtime.registration import identify_machine, try_to_register
+
+
+class Membership(NamedTuple):
+    """The nodes of a cluster after a change, and warnings with the codes of ``hacore doctor``."""
+
+    nodes: list[str]
+    warnings: Sequence[Finding] = ()
+
+
+def create_cluster(directory: Path, nodes: Sequence[str], timing: Mapping[str, float]) -> Membership:
+    """Create a cluster in the store that the directory's hacore.toml names. ``timing`` has changes to the defaults.
+
+    Raises InvalidInputError and StoreError. Raises RefusedError if the store has a cluster, if etcd is unprotected, or
+    if the timing is too short for corosync's timeouts.
+    """
+    from hacore.api.doctor.stores import check_corosync, check_encryption
+
+    if repeated := sorted({node for node in nodes if nodes.count(node) > 1}):
+        raise InvalidInputError(f"nodes given twice: {', '.join(repeated)}")
+    warnings = refuse_failures(check_encryption(directory))
+    backend = load_config(directory).store
+    if isinstance(backend, PmxcfsBackend):
+        round_s = timing_of(Settings(timing={**backend.timing, **timing})).round_s
+        with suppress(CorosyncError):  # the check reports it
+            timing = {"election_s": read_timeouts().election_s(round_s), **timing}
+        planned = Settings(timing={**backend.timing, **timing})
+        warnings += refuse_failures(check_corosync(directory, planned, is_new=True))
+    if not create(directory, nodes, timing):
+        raise RefusedError(f"the store already has a cluster, with the nodes {', '.join(read_members(directory))}")
+    return Membership(list(nodes), warnings)
+
+
+def members(cluster: Connection) -> list[str]:
+    """Return the names of the nodes."""
+    return members_of(read(cluster.store))
+
+
+def add_member(cluster: Connection, node: str) -> Membership:
+    """Add a node. Raises RefusedError if it is a member, or if the timing is too short for corosync's timeouts."""
+    from hacore.api.doctor.stores import check_corosync
+
+    check_node(node)
+    warnings = refuse_failures(check_corosync(cluster.directory))
+
+    def change(snapshot: Snapshot) -> list[str]:
+        if node in members_of(snapshot):
+            raise RefusedError(f"{node} is already a node of this cluster")
+        return [*members_of(snapshot), node]
+
+    return Membership(update(cluster.store, MEMBERS, change), warnings)
+
+
+def remove_member(cluster: Connection, node: str) -> Membership:
+    """Remove a node. Raises RefusedError while services may run on it."""
+
+    def change(snapshot: Snapshot) -> list[str]:
+        require_member(snapshot, node)
+        check_node_can_leave(snapshot, node)
+        return [member for member in members_of(snapshot) if member != node]
+
+    return Membership(update(cluster.store, MEMBERS, change, depends_on=(RESOURCES, STATUS, agent_lock_key(node))))
+
+
+def check_member(cluster: Connection, node: str) -> None:
+    """Raise NotFoundError unless the node belongs to the cluster."""
+    require_member(read(cluster.store), node)
+
+
+def replace_member(cluster: Connection, node: str) -> Machine:
+    """Make this machine the node, and confirm that the machine that was the node is powered off. Needs root.
+
+    Waits to see whether the old machine writes heartbeats, and raises RefusedError if it does. If that machine is
+    running but cut off, its services will run twice and may corrupt data.
+    """
+    check_member(cluster, node)
+    registration = Registration(node, identify_machine(cluster.directory, node), is_confirmed=True)
+    while not try_to_register(cluster.directory, registration):
+        time.sleep(POLL_INTERVAL_S)
+    return registration.machine
