@@ -28,9 +28,10 @@ from hacore.config.directory import timing_of
 from hacore.config.store_backends import EtcdBackend
 from hacore.documents.schema import RULES, Settings
 from hacore.protocol import properties
-from hacore.protocol.pve.tables import pve_timing
 from hacore.protocol.timing import Timing
-from hacore.sim.faults.fault_injection import PROFILES, assign_round_robin
+from hacore.pve.daemons import SIMULATOR_OPTIONS
+from hacore.pve.tables import pve_timing
+from hacore.sim.faults.fault_injection import assign_round_robin
 from hacore.sim.operators import Operator
 from hacore.sim.processes import Node
 from hacore.sim.simulator import Simulator
@@ -237,7 +238,7 @@ class DowntimeMeter:
 
 def start_healthy_cluster(seed: int, profile: str) -> Simulator:
     """Return a cluster whose services all run, at a random moment of a round."""
-    sim = Simulator(seed, nodes=NODES, timing=TIMINGS[profile], **PROFILES[profile])
+    sim = Simulator(seed, nodes=NODES, timing=TIMINGS[profile], **(SIMULATOR_OPTIONS if profile == "pve" else {}))
     sim.boot_s = BOOT_S
     if profile == "pve":
         sim.checker.disabled_properties = PVE_VIOLATIONS

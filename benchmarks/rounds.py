@@ -41,10 +41,9 @@ from hacore.manager.decision_cache import DecisionCache
 from hacore.manager.dry_run import simulate_round
 from hacore.manager.round_state import NodeObservations
 from hacore.protocol.locks import Lock, agent_lock_key
-from hacore.protocol.pve.tables import PVE_TABLES, pve_timing
 from hacore.protocol.requests import Document, Snapshot
+from hacore.pve.lockstep.simulator import LockstepSimulator
 from hacore.sim.events import first_difference
-from hacore.sim.lockstep.simulator import LockstepSimulator
 from hacore.sim.scenario_reader import read_scenario
 
 SIZES = ((3, 1000), (20, 5000), (50, 20000))
@@ -148,8 +147,7 @@ def run_scenarios(directory: Path) -> tuple[int, int, float]:
     begin = time.process_time()
     for path in paths:
         scenario = read_scenario(path)
-        loop_s = max(20, 2 * len(scenario.nodes))
-        events = LockstepSimulator(scenario, PVE_TABLES, pve_timing(loop_s), loop_s).run().entries
+        events = LockstepSimulator(scenario).run().entries
         followed += not first_difference(scenario.expect, events)
     return len(paths), followed, time.process_time() - begin
 

@@ -77,7 +77,7 @@ def _prove(rows: tuple[str, ...], workers: int, timeout_s: float, quiet: bool, a
 
 
 def _explain(name: str, as_json: bool) -> int:
-    from hacore.protocol.pve.tables import SUBSTITUTIONS_BY_NAME
+    from hacore.pve.tables import SUBSTITUTIONS_BY_NAME
     from model_check.models.weakened_protocols import IMPOSSIBLE_RUNS, WEAKENED_PROTOCOLS
     from model_check.proof.timing_conditions import as_json as explanation_to_json
     from model_check.proof.timing_conditions import explain, render
@@ -108,7 +108,7 @@ def _explain(name: str, as_json: bool) -> int:
 
 def _explain_deviation(name: str, as_json: bool) -> int:
     """Show what would follow if hacore did one thing like Proxmox VE HA."""
-    from model_check.checks.pve_deviations import check_deviation
+    from model_check.pve.checks import check_deviation
     from model_check.report.formats import as_json as checks_to_json
     from model_check.report.formats import format_check, format_problem, format_violations
 

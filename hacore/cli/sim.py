@@ -145,12 +145,10 @@ def _run_hacore(scenario: Scenario, result: RunResult, trace: Path | None) -> Ev
 
 
 def _run_pve(scenario: Scenario, result: RunResult, check: bool) -> EventLog:
-    from hacore.protocol.pve.tables import PVE_TABLES, pve_timing
+    from hacore.pve.lockstep.simulator import LockstepSimulator
     from hacore.sim.events import first_difference
-    from hacore.sim.lockstep.simulator import LockstepSimulator, loop_duration_s
 
-    loop_s = loop_duration_s(scenario)
-    simulator = LockstepSimulator(scenario, PVE_TABLES, pve_timing(loop_s), loop_s)
+    simulator = LockstepSimulator(scenario)
     events = simulator.run()
     result.ended_s, result.pve_violations = simulator.now_s, simulator.violation_log.violations
     result.difference = first_difference(scenario.expect, events.entries) if check else ""

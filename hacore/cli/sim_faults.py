@@ -119,6 +119,6 @@ def faults(
 
 
 def _load_profile(name: str) -> Mapping[str, Any]:
-    from hacore.sim.faults.fault_injection import PROFILES
+    from hacore.pve.daemons import SIMULATOR_OPTIONS
 
-    return PROFILES[name]
+    return SIMULATOR_OPTIONS if name == "pve" else {}

@@ -80,10 +80,6 @@ class NodeDuties:
     def has_active_services(self) -> bool:
         return any(record.state not in IDLE_STATES for _, record in self.records())
 
-    def is_busy(self) -> bool:
-        """Like :meth:`has_active_services`, but services in error do not count."""
-        return any(record.state not in IDLE_STATES | {"error"} for _, record in self.records())
-
     def has_frozen_services(self) -> bool:
         return any(record.state == "freeze" for _, record in self.records())
 

@@ -25,7 +25,6 @@ from hacore.protocol.locks import (
     expiry_key,
     heartbeat_key,
 )
-from hacore.protocol.pve import names as pve
 from hacore.protocol.requests import (
     JSON,
     Clock,
@@ -111,8 +110,6 @@ class Crm(Daemon):
         """The beginning of the round in which it last became master."""
         self.observed_round_s = -1.0
         """The beginning of the round in which it last observed the nodes as master."""
-        self.written_round_s = -1.0
-        """The beginning of the round in which it last wrote changes."""
         self.deferred_events: list[Event] = []
         """Events to emit at the end of the round."""
         self.lease_requests: list[LeaseMessage] = []
@@ -121,8 +118,6 @@ class Crm(Daemon):
         """The beginning of the round in which it last collected such requests."""
         self.outage_since_s: float | None = None
         """If the last heartbeat was not written: when its round began."""
-        self.discounts_outages = pve.RESTART_OFFLINE_TIMERS not in self.active_table.actions
-        """With the timers of Proxmox VE HA, an outage of the store counts as an absence of the other nodes."""
         self.last_outage_s = -inf
         """The beginning of the last round whose heartbeat was not written."""
 
@@ -160,7 +155,7 @@ class Crm(Daemon):
         if protocol.LEASE_REQUESTED in facts:
             yield from self._collect_lease_requests()
             return
-        if self.outage_since_s is not None and self.discounts_outages:
+        if self.outage_since_s is not None:
             self.tracker.record_outage(self.outage_since_s, self.round_start_s)
             self.last_outage_s, self.outage_since_s = self.outage_since_s, None
         if self.pending_power_offs:
@@ -226,13 +221,16 @@ class Crm(Daemon):
             self.can_be_master = protocol.ELIGIBLE in facts and can_be_master(
                 self.node, snapshot, self.observations, self.cache
             )
-            self.decision = (yield from self._decide(snapshot)) if is_master else NO_DECISION
+            self.decision = self._decide(snapshot, (yield from self._describe(snapshot))) if is_master else NO_DECISION
             self._decision_basis = basis
 
-    def _decide(self, snapshot: Snapshot) -> RequestGenerator[Decision]:
+    def _describe(self, snapshot: Snapshot) -> RequestGenerator[Mapping[str, ServiceFacts]]:
         if (basis := get_facts_basis(snapshot)) != self._facts_basis:
             self.service_facts, self._facts_basis = (yield from ask(DescribeServices(snapshot))), basis
-        return decide(self.node, snapshot, self.observations, self.tables, self.cache, facts=self.service_facts)
+        return self.service_facts
+
+    def _decide(self, snapshot: Snapshot, facts: Mapping[str, ServiceFacts]) -> Decision:
+        return decide(self.node, snapshot, self.observations, self.tables, self.cache, facts=facts)
 
     def _observe_nodes(self, snapshot: Snapshot, nodes: Iterable[str]) -> NodeObservations:
         timing, now = self.timing, self.now_s
@@ -425,17 +423,11 @@ class Crm(Daemon):
             }
         )
         if self.granted:
-            self.written_round_s = self.round_start_s
             for node in self.chosen_decision.confirmed_off:  # as after a power-off, its lock need not expire
                 self._forget_power_offs([node])
                 self.power_off_revisions[node] = self.chosen_decision.basis[agent_lock_key(node)]
                 self.powered_off.add(node)
             yield from self._emit(self.chosen_decision.events)
-
-    @performs(pve.EMIT_EVENTS)
-    def _emit_events(self) -> RequestGenerator[None]:
-        if self.written_round_s < self.round_start_s:
-            yield from self._emit(self.decision.events)
 
     def _emit(self, events: Iterable[Event]) -> RequestGenerator[None]:
         for event in events:
@@ -443,11 +435,6 @@ class Crm(Daemon):
                 self.deferred_events.append(event)
             else:
                 yield from ask(EmitEvent(event.kind, event.fields))
-
-    @performs(pve.RESTART_OFFLINE_TIMERS)
-    def _restart_offline_timers(self) -> None:
-        nodes = set(members_of(self.snapshot)) | set(status_summary_of(self.snapshot).nodes)
-        self.tracker.restart_stale(map(heartbeat_key, nodes), self.timing.offline_s, self.now_s)
 
     @performs(protocol.CHOOSE_NODE_TO_FENCE, protocol.CHOOSE_NODE_POWERED_OFF)
     def _choose_node(self, _: Action) -> None:

@@ -45,10 +45,10 @@ class JobQueue:
         """By request id: the holder to publish with its outcome."""
         self._started_versions: dict[str, int] = {}
         """By service: the version of the configuration with which it was started, if not yet published."""
+        self.waiting: list[Job] = []
+        """The jobs for which a worker is free, first the one that has waited longest."""
         self.ready_job: Job | None = None
-        """The job that has waited longest, unless it is too early for it."""
-        self.any_ready_job: Job | None = None
-        """The same, including jobs for which it is too early."""
+        """The first of them for which it is not too early."""
         self._early_services: set[str] = set()
         """Services whose start must still pause or wait, or whose live move must still wait for the target's LRM."""
         self.stop_job: Job | None = None
@@ -62,11 +62,9 @@ class JobQueue:
         self.chosen_job: Job | None = None
         self.starting: Job | None = None
         """The job whose worker is being started."""
-        self.stop_untried = False
-        """Whether ``stop_job`` is the first attempt to stop that service."""
         self._stopped_services: set[str] = set()
         """Services stopped for the shutdown."""
-        self._stop_attempted: set[str] = set()
+        self.stop_attempted: set[str] = set()
         """Services for which a stop for the shutdown was attempted."""
         self._failed_starts_s: dict[str, list[float]] = {}
         """By request id: when starts have failed here since the last outcome for the master."""
@@ -176,18 +174,15 @@ class JobQueue:
         checks = sum(map(is_check, self.running.values()))
         can_spawn, can_check = len(self.running) - checks < MAX_WORKERS, checks < MAX_CHECKS
         waiting = self._waiting_jobs(duties, now_s, round_start_s)
-        waiting = [job for job in waiting if (can_check if is_check(job) else can_spawn)]
-        on_time = (job for job in waiting if job.sid not in self._early_services)
-        self.any_ready_job = waiting[0] if waiting else None
-        self.ready_job = next(on_time, None)
+        self.waiting = [job for job in waiting if (can_check if is_check(job) else can_spawn)]
+        self.ready_job = next((job for job in self.waiting if job.sid not in self._early_services), None)
         stops = [
             job
             for job in duties.shutdown_jobs()
             if job.sid not in self._stopped_services and not self._is_busy(job.sid)
         ]
-        stops.sort(key=lambda job: job.sid in self._stop_attempted)
+        stops.sort(key=lambda job: job.sid in self.stop_attempted)
         self.stop_job = stops[0] if stops and can_spawn else None
-        self.stop_untried = self.stop_job is not None and self.stop_job.sid not in self._stop_attempted
 
     def _is_busy(self, sid: str) -> bool:
         return sid in self.running or sid in self.blocked
@@ -296,7 +291,7 @@ class JobQueue:
         if job.state in {"started", "watch"}:
             self._kept_services.add(job.sid)
         if job.request_id.startswith("shutdown "):
-            self._stop_attempted.add(job.sid)
+            self.stop_attempted.add(job.sid)
         return job
 
     def forget_unstarted(self) -> None:

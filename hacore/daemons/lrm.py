@@ -41,7 +41,6 @@ from hacore.manager.start_order import find_ordered_starts, start_orders_of
 from hacore.protocol import lrm as protocol
 from hacore.protocol.copy import COPY
 from hacore.protocol.locks import Lock, agent_lock_key, heartbeat_key
-from hacore.protocol.pve import names as pve
 from hacore.protocol.requests import (
     JSON,
     NO_DEADLINE,
@@ -90,8 +89,6 @@ _MODE_BY_FACT = {
     protocol.MODE_MAINTENANCE: "maintenance",
     protocol.MODE_DISARM: "disarm",
 }
-_JOB_FACTS = frozenset({protocol.JOB_READY, protocol.STOP_READY, pve.ANY_JOB_READY, pve.STOP_UNTRIED})
-"""Jobs are selected only in states whose rows use one of these facts."""
 _OUTAGE_FACTS = frozenset({protocol.PEERS_AGREED, protocol.KILL_DUE, protocol.UPKEEP_READY})
 """States whose rows use one of these facts do not wait for the store."""
 
@@ -102,6 +99,8 @@ class Lrm(Daemon):
     table = protocol.LRM
     name = "lrm"
     wake_on: ClassVar[tuple[str, ...]] = ("manager/", "settings")
+    job_facts = frozenset({protocol.JOB_READY, protocol.STOP_READY})
+    """Jobs are selected only in states whose rows use one of these facts."""
 
     def __init__(self, node: str, timing: Timing, tables: Mapping[str, Table] | None = None) -> None:
         super().__init__(node, timing, tables)
@@ -173,7 +172,7 @@ class Lrm(Daemon):
             self.snapshot, self.snapshot_s, self.status_to_publish = valid, self.now_s, self.duties.lrm_status
             self.lock = valid[agent_lock_key(self.node)] if not self._holds_lock() else self.lock
         self._record_outcomes()
-        if not _JOB_FACTS.isdisjoint(facts):
+        if not self.job_facts.isdisjoint(facts):
             self.jobs.select_jobs(self.duties, self.now_s, self.round_start_s)
         if self.jobs.running or self.duties.records():
             self.last_busy_s = self.now_s
@@ -313,25 +312,9 @@ class Lrm(Daemon):
     def _job_ready(self) -> bool:
         return self.jobs.ready_job is not None
 
-    @evaluates(pve.ANY_JOB_READY)
-    def _any_job_ready(self) -> bool:
-        return self.jobs.any_ready_job is not None
-
     @evaluates(protocol.STOP_READY)
     def _stop_ready(self) -> bool:
         return self.jobs.stop_job is not None
-
-    @evaluates(pve.STOP_UNTRIED)
-    def _stop_untried(self) -> bool:
-        return self.jobs.stop_untried
-
-    @evaluates(pve.BUSY)
-    def _busy(self) -> bool:
-        return self.duties.is_busy()
-
-    @evaluates(pve.DISARM_WANTED)
-    def _disarm_wanted(self) -> bool:
-        return self.duties.status.disarm is not None
 
     @evaluates(protocol.ALL_STOPPED)
     def _all_stopped(self) -> bool:
@@ -569,10 +552,6 @@ class Lrm(Daemon):
     @performs(protocol.CHOOSE_JOB)
     def _choose_job(self) -> None:
         self.jobs.chosen_job = self.jobs.ready_job
-
-    @performs(pve.CHOOSE_ANY_JOB)
-    def _choose_any_job(self) -> None:
-        self.jobs.chosen_job = self.jobs.any_ready_job
 
     @performs(protocol.CHOOSE_STOP)
     def _choose_stop(self) -> None:

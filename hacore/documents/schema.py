@@ -65,7 +65,7 @@ class Resource(msgspec.Struct, omit_defaults=True):
     state: str = "started"
     max_restart: int = 1
     max_relocate: int = 1
-    """On how many other nodes a failed start is retried; used only by tables that give up after that."""
+    """Accepted because stored documents may have it. It has no effect on a node: failed starts are never given up."""
     failback: bool = True
     fence_if_stuck: bool = False
     """Whether its node is fenced if the service cannot be stopped there."""
@@ -138,8 +138,6 @@ class ServiceRecord(msgspec.Struct, omit_defaults=True):
     """In new: a live move has brought the service to its node, so it runs on no other one."""
     stop_tried: bool = False
     """In error: the service was disabled, and could not be stopped."""
-    command: str = ""
-    """A command that waits in the record; used only by tables that keep commands there."""
     released_by: list[str] = []
     """The nodes that have released the service since it last ran, or were fenced while they had it."""
     followed: bool = False

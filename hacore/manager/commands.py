@@ -74,9 +74,6 @@ def append(queue: Commands, text: str, queued_at_s: float | None = None) -> Comm
 
 def drain(round_state: RoundState) -> None:
     """Empty the queue: each command is executed, becomes pending for this round, or is refused."""
-    for sid, record in round_state.status.services.items():
-        if record.command:
-            round_state.pending[sid] = Command(0, record.command)
     for command in round_state.commands.queue:
         try:
             _handle(round_state, command)

@@ -57,8 +57,6 @@ class NodeCondition:
     """Its lock is held for fencing."""
     powered_off: bool
     """Verified to be off, and its lock has not been written since."""
-    just_fenced: bool
-    """Its mark was removed in this decision, because it is fenced."""
     lrm: LrmStatus
 
     @property

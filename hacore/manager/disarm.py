@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import cache
 
 from msgspec.structs import replace
 
 from hacore.documents.schema import Disarm
 from hacore.manager.round_state import Event, RoundState
 from hacore.protocol import disarm as table
-from hacore.protocol.compiled_table import CompiledTable
 from hacore.protocol.locks import Lock, agent_lock_key
-from hacore.protocol.pve import names as pve
-from hacore.protocol.table import Action, Fact, Table
+from hacore.protocol.table import Action, Fact
 
 _UNSETTLED_STATES = frozenset({"fence", "recovery", "migrate", "relocate"})
 
@@ -39,10 +36,6 @@ FACTS: dict[Fact, Callable[[RoundState], bool]] = {
         bool(round_state.observations.online)
         and all(_has_released(round_state, node) for node in round_state.observations.online)
     ),
-    pve.ALL_IN_MODE_DISARM: lambda round_state: all(
-        round_state.lrm(node).mode == "disarm" for node in round_state.online()
-    ),
-    pve.NODES_ALREADY_STEPPED: lambda round_state: round_state.observations.repeated,
     table.SERVICES_MAY_HAVE_MOVED: lambda round_state: (
         round_state.status.disarm is not None and round_state.status.disarm.mode == "ignore"
     ),
@@ -74,21 +67,17 @@ ACTIONS: dict[Action, Callable[[RoundState], None]] = {
 }
 
 
-@cache
-def _compiled_table(table: Table) -> CompiledTable[RoundState]:
-    return CompiledTable(table, FACTS)
-
-
 def step(round_state: RoundState) -> None:
     """Take steps through the disarm table until the state no longer changes."""
+    compiled = round_state.tables["disarm"]
     while True:
         old = round_state.status.disarm.state if round_state.status.disarm else "armed"
-        match = _compiled_table(round_state.tables["disarm"]).find(old, round_state)
+        match = compiled.find(old, round_state)
         row = match.row
         if row.target != old:
             round_state.add_decision(match, "")
         for action in row.do:
-            ACTIONS[action](round_state)
+            compiled.actions[action](round_state)
         if round_state.status.disarm:
             round_state.status.disarm.state = row.target
         if row.target == old:

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator
-from functools import cache
 from typing import NamedTuple
 
 from hacore.manager.round_state import RoundState
 from hacore.protocol import node as table
-from hacore.protocol.compiled_table import CompiledTable
-from hacore.protocol.pve import names as pve
 from hacore.protocol.shared_names import FENCED, MAINTENANCE_REQUESTED
-from hacore.protocol.table import Action, Fact, Table
+from hacore.protocol.table import Action, Fact
 
 
 class NodeStep(NamedTuple):
@@ -29,12 +26,11 @@ FACTS: dict[Fact, Callable[[NodeStep], bool]] = {
     table.LRM_MAINTENANCE: lambda case: case.round_state.lrm(case.node).mode == "maintenance",
     MAINTENANCE_REQUESTED: lambda case: case.node in case.round_state.status.maintenance,
     table.SERVICES_IN_FENCE: lambda case: case.node in case.nodes_to_fence,
-    pve.NODES_ALREADY_STEPPED: lambda case: case.round_state.observations.repeated,
     FENCED: lambda case: case.node in case.round_state.fenced,
 }
 
-ACTIONS: dict[Action, Callable[[RoundState, str], None]] = {
-    table.FREE_LOCK: lambda round_state, node: round_state.released_nodes.append(node),
+ACTIONS: dict[Action, Callable[[NodeStep], None]] = {
+    table.FREE_LOCK: lambda case: case.round_state.released_nodes.append(case.node),
 }
 
 
@@ -114,20 +110,16 @@ def _unfenced_nodes(round_state: RoundState, nodes_to_fence: Iterable[str]) -> I
             yield node
 
 
-@cache
-def _compiled_table(table: Table) -> CompiledTable[NodeStep]:
-    return CompiledTable(table, FACTS)
-
-
 def _step(case: NodeStep) -> None:
     round_state, node, _ = case
     old = round_state.node_state(node)
-    match = _compiled_table(round_state.tables["node"]).find(old, case)
+    compiled = round_state.tables["node"]
+    match = compiled.find(old, case)
     row = match.row
     if row.target != old or row.do:
         round_state.add_decision(match, node)
     for action in row.do:
-        ACTIONS[action](round_state, node)
+        compiled.actions[action](case)
     if row.target != round_state.status.nodes.get(node):
         round_state.invalidate_nodes()
     round_state.status.nodes[node] = row.target
@@ -146,10 +138,8 @@ def _count_failure(round_state: RoundState, node: str, old: str, new: str) -> No
 def _report_change(round_state: RoundState, node: str, old: str, new: str) -> None:
     round_state.add_event("node_state", node=node, **{"from": old, "to": new})
     if new == "fence":
-        round_state.just_fenced.discard(node)
         round_state.add_event("fence_started", node=node)
     elif old == "fence":
-        round_state.just_fenced.add(node)
         round_state.add_event("fence_done", node=node)
     elif new == "removed":
         del round_state.status.nodes[node]

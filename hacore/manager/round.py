@@ -6,20 +6,20 @@ that every document to write is still as it was read.
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Mapping
 from dataclasses import dataclass
+from typing import Any
 
 from msgspec.structs import replace
 
 from hacore.documents.schema import (
     ADMITTED,
     COMMANDS,
-    RELEASE_MODES,
     RESOURCES,
     STATUS,
     UNREADABLE,
     Command,
-    ServiceRecord,
     admitted_of,
     dump,
     status_summary_of,
@@ -30,11 +30,14 @@ from hacore.manager.admission import admit
 from hacore.manager.decision_cache import DecisionCache
 from hacore.manager.placement.rebalance import rebalance
 from hacore.manager.round_state import Event, NodeObservations, RoundState
+from hacore.protocol.compiled_table import CompiledTable
 from hacore.protocol.locks import Lock, agent_lock_key
 from hacore.protocol.requests import JSON, RowDecision, ServiceFacts, Snapshot
-from hacore.protocol.service import RUNS_NOWHERE_ELSE
 from hacore.protocol.table import Table
 from hacore.protocol.tables import TABLES
+
+_BINDINGS = {"service": services, "node": nodes, "disarm": disarm}
+"""By table: the module with its facts and actions."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,10 +107,22 @@ def decide(
     ``facts`` must be those of this snapshot: see :mod:`hacore.documents.service_facts`.
     A ``cache`` that is kept from round to round makes this faster; the decision is the same.
     """
-    round_state = RoundState.from_snapshot(own_node, snapshot, observations, tables, cache)
-    round_state.facts, round_state.status.master = facts, own_node
+    round_state = RoundState.from_snapshot(own_node, snapshot, observations, cache)
+    round_state.facts, round_state.tables = facts, {name: _compile(tables[name]) for name in _BINDINGS}
+    return run_round(round_state)
+
+
+@functools.cache
+def _compile(table: Table) -> CompiledTable[Any]:
+    module = _BINDINGS[table.name]
+    return CompiledTable(table, module.FACTS, module.ACTIONS)
+
+
+def run_round(round_state: RoundState) -> Decision:
+    """Run the round on a new state that has its ``facts`` and ``tables``. Raises DocumentError."""
+    observations, round_state.status.master = round_state.observations, round_state.own_node
     nodes.step_all(round_state)
-    if own_node not in observations.online:
+    if round_state.own_node not in observations.online:
         return NO_DECISION
     if not observations.repeated:
         round_state.forget_failures()
@@ -129,9 +144,9 @@ def _update_records(round_state: RoundState) -> None:
     if round_state.is_disarming() or round_state.observations.repeated:
         admit(round_state, ())
         return
-    records, table = round_state.status.services, round_state.tables["service"]
+    records, table = round_state.status.services, round_state.tables["service"].table
     managed = {sid for sid, resource in round_state.resources.items() if resource.state != "ignored"}
-    removed = sorted(sid for sid in records.keys() - managed if not _must_keep(round_state, records[sid]))
+    removed = sorted(sid for sid in records.keys() - managed if not round_state.must_keep(records[sid]))
     for sid in removed:
         del records[sid]
     for sid in admit(round_state, managed - records.keys()):
@@ -142,23 +157,6 @@ def _update_records(round_state: RoundState) -> None:
         round_state.add_event(
             "service_removed", sid=sid, reason="ignored" if sid in round_state.resources else "unconfigured"
         )
-
-
-def _must_keep(round_state: RoundState, record: ServiceRecord) -> bool:
-    """Whether a service that is no longer managed keeps its record for now.
-
-    If the service is added again, the nodes search for it. That search would miss a service in the middle of a live
-    move, and a frozen one on a lost node, because the lock of that node is free.
-    """
-    lrm = round_state.lrm(record.node)
-    if record.state == UNREADABLE:
-        return True
-    if record.request_id in lrm.results or RUNS_NOWHERE_ELSE not in round_state.tables["service"].facts:
-        return False
-    if record.state == "freeze":
-        is_released = lrm.mode in RELEASE_MODES and lrm.generation == record.generation
-        return is_released and record.node not in round_state.powered_off
-    return record.state == "migrate" and record.node not in round_state.find_ended_nodes()
 
 
 def _rebalance(round_state: RoundState) -> None:

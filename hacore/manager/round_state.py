@@ -4,13 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from typing import Any, Self
 
 from msgspec.structs import replace
 
 from hacore.documents.rules import CompiledRules
 from hacore.documents.schema import (
     ADMITTED,
+    RELEASE_MODES,
     SETTINGS,
+    UNREADABLE,
     Admitted,
     Command,
     Commands,
@@ -29,11 +32,9 @@ from hacore.documents.schema import (
 )
 from hacore.manager.decision_cache import DecisionCache, NodeCondition, SkippedStep, VersionFunction
 from hacore.manager.placement.selection import Placement
-from hacore.protocol.compiled_table import Match
+from hacore.protocol.compiled_table import CompiledTable, Match
 from hacore.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.protocol.requests import JSON, RowDecision, ServiceFacts, Snapshot
-from hacore.protocol.table import Table
-from hacore.protocol.tables import TABLES
 
 MAX_REFUSALS = 10
 NO_LRM = LrmStatus()
@@ -84,7 +85,6 @@ class RoundState:
     own_node: str
     snapshot: Snapshot
     observations: NodeObservations
-    tables: Mapping[str, Table]
     status: Status
     """Its records are replaced by :meth:`set_record`, never changed in place."""
     rules: CompiledRules
@@ -100,6 +100,8 @@ class RoundState:
     lrms: dict[str, LrmStatus]
     fenced: frozenset[str]
     """Nodes whose lock is held for fencing."""
+    tables: Mapping[str, CompiledTable[Any]] = field(default_factory=dict)
+    """By name; only decisions need them."""
     facts: Mapping[str, ServiceFacts] = field(default_factory=dict)
     """By service; only decisions need them."""
     pending: dict[str, Command] = field(default_factory=dict)
@@ -117,8 +119,6 @@ class RoundState:
     events: list[Event] = field(default_factory=list)
     row_decisions: list[RowDecision] = field(default_factory=list)
     """The rows that have changed something in this round so far."""
-    just_fenced: set[str] = field(default_factory=set)
-    """Nodes whose mark was removed in this decision, because they are fenced."""
     _placement: Placement | None = None
     _conditions: dict[str, NodeCondition] = field(default_factory=dict)
 
@@ -128,9 +128,8 @@ class RoundState:
         own_node: str,
         snapshot: Snapshot,
         observations: NodeObservations,
-        tables: Mapping[str, Table] = TABLES,
         cache: DecisionCache | None = None,
-    ) -> RoundState:
+    ) -> Self:
         """Begin a round on a snapshot. Raises DocumentError if a document is malformed."""
         cache = cache or DecisionCache()
         status = cache.status(snapshot)
@@ -141,7 +140,6 @@ class RoundState:
             own_node=own_node,
             snapshot=snapshot,
             observations=observations,
-            tables=tables,
             status=working_copy(status),
             rules=cache.rules(snapshot, members),
             cache=cache,
@@ -189,7 +187,6 @@ class RoundState:
                 overdue=node in self.observations.overdue,
                 fenced=node in self.fenced,
                 powered_off=node in self.powered_off,
-                just_fenced=node in self.just_fenced,
                 lrm=self.lrm(node),
             )
             self._conditions[node] = self.cache.intern_condition(node, condition)
@@ -262,6 +259,22 @@ class RoundState:
     def is_managed(self, sid: str) -> bool:
         return sid in self.resources and self.resources[sid].state != "ignored"
 
+    def must_keep(self, record: ServiceRecord) -> bool:
+        """Whether a service that is no longer managed keeps its record for now.
+
+        If the service is added again, the nodes search for it. That search would miss a service in the middle of a live
+        move, and a frozen one on a lost node, because the lock of that node is free.
+        """
+        lrm = self.lrm(record.node)
+        if record.state == UNREADABLE:
+            return True
+        if record.request_id in lrm.results:
+            return False
+        if record.state == "freeze":
+            is_released = lrm.mode in RELEASE_MODES and lrm.generation == record.generation
+            return is_released and record.node not in self.powered_off
+        return record.state == "migrate" and record.node not in self.find_ended_nodes()
+
     def collect_reports(self, request_id: str, home: str) -> dict[str, str]:
         """The answers of all nodes but ``home`` to a search; "" if there is none yet. Raises DocumentError."""
         nodes = (self.members | self.status.nodes.keys()) - self.find_ended_nodes() - {home}
@@ -290,15 +303,9 @@ class RoundState:
         self.status.last_request_id += 1
         return str(self.status.last_request_id)
 
-    def is_disarming(self, mode: str = "") -> bool:
-        """Whether services are being frozen, or have been frozen, for a disarm (in this mode, if given)."""
-        disarm = self.status.disarm
-        return disarm is not None and disarm.state in {"disarming", "disarmed"} and mode in {"", disarm.mode}
-
-    def take_command_text(self, sid: str) -> str:
-        """Remove the service's pending command, and return its text; "" if there is none."""
-        command = self.pending.pop(sid, None)
-        return command.text if command else ""
+    def is_disarming(self) -> bool:
+        """Whether services are being frozen, or have been frozen, for a disarm."""
+        return self.status.disarm is not None and self.status.disarm.state in {"disarming", "disarmed"}
 
     def refuse(self, command: Command, reason: str) -> None:
         """Refuse a command, and publish the reason for the operator."""

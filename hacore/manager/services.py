@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import cache
 from typing import TypeAlias
 
 from msgspec.structs import replace
@@ -15,13 +14,11 @@ from hacore.documents.schema import (
 )
 from hacore.manager.decision_cache import VersionFunction
 from hacore.manager.placement.selection import Placement, Strategy, choose_node
-from hacore.manager.pve_placement import choose_pve_node
 from hacore.manager.round_state import RoundState
 from hacore.protocol import service as table
 from hacore.protocol.compiled_table import CompiledTable
-from hacore.protocol.pve import names as pve
 from hacore.protocol.shared_names import FENCED
-from hacore.protocol.table import Action, Fact, Row, Table
+from hacore.protocol.table import Action, Fact, Row
 
 NodeChooser: TypeAlias = Callable[..., str]
 """A function with the arguments of :func:`choose_node`."""
@@ -41,7 +38,6 @@ class ServiceStep:
         "chosen_node",
         "command",
         "condition",
-        "is_quiet",
         "new",
         "old",
         "resource",
@@ -63,8 +59,6 @@ class ServiceStep:
         """The node that placement has chosen, if that was needed."""
         self.version_of: VersionFunction | None = None
         """How far the result depends on the placement of other services."""
-        self.is_quiet = False
-        """Whether the change of state is not reported as an event."""
         self._reports: dict[str, str] | None = None
 
     def is_commanded_to(self, verb: str) -> bool:
@@ -165,7 +159,6 @@ FACTS: dict[Fact, Callable[[ServiceStep], bool]] = {
     table.REBALANCE: lambda case: case.round_state.settings.rebalance_on_start,
     table.BETTER_NODE_FOUND: ServiceStep.should_move,
     table.LIVE_MIGRATABLE: lambda case: case.round_state.facts[case.sid].can_migrate,
-    pve.RELOCATIONS_EXHAUSTED: lambda case: len(case.old.failed_nodes) + 1 > case.resource.max_relocate,
     table.STOP_REQUESTED: lambda case: case.verb == "stop",
     table.MIGRATE_REQUESTED: lambda case: case.is_allowed_to("migrate"),
     table.RELOCATE_REQUESTED: lambda case: case.is_allowed_to("relocate"),
@@ -175,13 +168,6 @@ FACTS: dict[Fact, Callable[[ServiceStep], bool]] = {
     table.NODE_FOUND: lambda case: case.find_node() != "",
     table.BLOCKED_REPORTED: lambda case: case.old.blocked_reported,
     table.STOP_TRIED: lambda case: case.old.stop_tried,
-    pve.MIGRATE_ANYWHERE_REQUESTED: lambda case: case.is_commanded_to("migrate"),
-    pve.RELOCATE_ANYWHERE_REQUESTED: lambda case: case.is_commanded_to("relocate"),
-    pve.BETTER_PREFERRED_NODE_FOUND: lambda case: case.should_move(choose_pve_node),
-    pve.PREFERRED_NODE_FOUND: lambda case: case.find_node(choose_pve_node) != "",
-    pve.JUST_FENCED: lambda case: case.condition.just_fenced,
-    pve.DEFERRED: lambda case: case.round_state.status.disarm is not None and not case.round_state.is_disarming(),
-    pve.IGNORING: lambda case: case.round_state.is_disarming("ignore"),
 }
 
 STALE_LOCKS = frozenset(
@@ -253,17 +239,6 @@ def _assign_found_node(case: ServiceStep) -> None:
         case.round_state.configure(case.sid, lock="")
 
 
-def _drop_command(case: ServiceStep) -> None:
-    if refused := case.round_state.pending.pop(case.sid, None):
-        case.round_state.refuse(refused, f"{case.sid} cannot do that now")
-
-
-def _emit_chosen_node(case: ServiceStep) -> None:
-    node = case.find_node()
-    which = "current" if node in {"", case.old.node} else "new"
-    case.round_state.add_event("start_node_selected", sid=case.sid, which=which, node=node or case.old.node)
-
-
 ACTIONS: dict[Action, Callable[[ServiceStep], None]] = {
     table.SET_TARGET: _set_target,
     table.TAKE_COMMAND: _take_command,
@@ -288,46 +263,36 @@ ACTIONS: dict[Action, Callable[[ServiceStep], None]] = {
     table.RECORD_STOP_TRIED: lambda case: setattr(case.new, "stop_tried", True),
     table.CLEAR_STOP_TRIED: lambda case: setattr(case.new, "stop_tried", False),
     table.RECORD_HOME_NODE: lambda case: setattr(case.new, "maintenance_node", case.old.node),
-    pve.KEEP_COMMAND: lambda case: setattr(case.new, "command", case.round_state.take_command_text(case.sid)),
-    pve.DROP_COMMAND: _drop_command,
-    pve.WITHOUT_EVENT: lambda case: setattr(case, "is_quiet", True),
-    pve.RENEW_REQUEST_ID: lambda case: setattr(case.new, "request_id", case.round_state.new_request_id()),
-    pve.EMIT_CHOSEN_NODE: _emit_chosen_node,
 }
-
-
-@cache
-def _compiled_table(table: Table) -> CompiledTable[ServiceStep]:
-    return CompiledTable(table, FACTS)
 
 
 def step(round_state: RoundState, sid: str) -> Row:
     """Take one step with one record, and continue through phases. Returns the last row that fired."""
-    table = round_state.tables["service"]
+    compiled = round_state.tables["service"]
     while True:
-        row = _fire(round_state, table, sid)
-        if not table.states_by_name[row.target].parent:
+        row = _fire(round_state, compiled, sid)
+        if not compiled.table.states_by_name[row.target].parent:
             return row
 
 
-def _fire(round_state: RoundState, table: Table, sid: str) -> Row:
+def _fire(round_state: RoundState, compiled: CompiledTable[ServiceStep], sid: str) -> Row:
     case = ServiceStep(round_state, sid)
     old = case.old
-    match = _compiled_table(table).find(old.state, case)
+    match = compiled.find(old.state, case)
     row = match.row
-    if row.target == old.state and not row.do and not old.command:
+    if row.target == old.state and not row.do:
         if not case.verb and not case.depends_on_reports:
             round_state.add_skipped_step(sid, case.version_of)
         return row
     round_state.add_decision(match, sid)
-    before, after = (table.states_by_name[state].public_name for state in (row.state, row.target))
+    before, after = (compiled.table.states_by_name[state].public_name for state in (row.state, row.target))
     case.new = _next_record(round_state, old, row, changed=before != after)
     for action in row.do:
-        ACTIONS[action](case)
+        compiled.actions[action](case)
     if case.new.node == case.new.maintenance_node and case.new.state.partition(".")[0] not in _LEAVING_STATES:
         case.new.maintenance_node = ""  # it has returned, or could not leave
     round_state.set_record(sid, case.new)
-    if before != after and not case.is_quiet:
+    if before != after:
         timeout = {} if case.new.timeout_s is None else {"timeout": case.new.timeout_s}
         target = {"target": case.new.target} if case.new.target else {}
         round_state.add_event(
@@ -349,4 +314,4 @@ def _next_record(round_state: RoundState, old: ServiceRecord, row: Row, *, chang
             maintenance_node=old.maintenance_node,
             released_by=old.released_by,
         )
-    return replace(old, state=row.target, failed_nodes=failed_nodes, command="")
+    return replace(old, state=row.target, failed_nodes=failed_nodes)

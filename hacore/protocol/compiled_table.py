@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Generic, NamedTuple, TypeAlias, TypeVar
 
-from hacore.protocol.table import And, Fact, Guard, Not, Or, Row, Table, TableError
+from hacore.protocol.table import Action, And, Fact, Guard, Not, Or, Row, Table, TableError
 
 T = TypeVar("T")
 
@@ -39,10 +39,15 @@ class Match(NamedTuple):
 
 
 class CompiledTable(Generic[T]):
-    """A table whose facts are evaluated on a subject, such as one service in one round."""
+    """A table whose facts and actions are functions of a subject, such as one service in one round."""
 
-    def __init__(self, table: Table, evaluators: Mapping[Fact, Callable[[T], bool]]) -> None:
-        self.table = table
+    def __init__(
+        self,
+        table: Table,
+        evaluators: Mapping[Fact, Callable[[T], bool]],
+        actions: Mapping[Action, Callable[[T], None]] = {},
+    ) -> None:
+        self.table, self.actions = table, actions
         self._evaluators = evaluators
         self._functions: dict[str, Callable[[T], Match | None]] = {}
         """By state, compiled when a subject is first in it."""

@@ -132,17 +132,6 @@ class ChangeTracker:
                 self._last_changes[key] = (revision, now_s)
                 self._outages_s.pop(key, None)
 
-    def restart_stale(self, keys: Iterable[str], within_s: float, now_s: float) -> None:
-        """Restart the count of documents that have not changed within ``within_s``, as if they had changed just now.
-
-        They still do not count as changed until a real change is seen.
-        """
-        for key in keys:
-            if not self.has_changed_within(key, within_s, now_s):
-                self._changed_keys.discard(key)
-                self._outages_s.pop(key, None)
-                self._last_changes[key] = (self._last_changes.get(key, (0, now_s))[0], now_s)
-
     def record_outage(self, begin_s: float, end_s: float) -> None:
         """Record a time in which the watcher could not write, so that other nodes probably could not either."""
         for key, (_, changed_s) in self._last_changes.items():

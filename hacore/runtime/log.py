@@ -83,7 +83,6 @@ EVENTS = {
     ),
     "service_removed": EventType("A service is no longer managed.", "sid reason"),
     "service_state": EventType("The master changed the state of a service.", "sid node from to target timeout"),
-    "start_node_selected": EventType("The master chose the node on which a service starts.", "sid which node"),
     "service_recovered": EventType("A service moves from its fenced node to another.", "sid node target", NOTICE),
     "service_followed": EventType(
         "A guest was moved without hacore, and is assigned to the node that has it.", "sid node target", WARNING

@@ -10,6 +10,8 @@ from typing import Any
 import msgspec
 
 GIB = 1 << 30
+COMMAND_INTERVAL_LOOPS = 5
+"""The number of loops between two lists of commands."""
 
 
 class ScenarioError(ValueError):
@@ -57,3 +59,8 @@ class Scenario(msgspec.Struct, forbid_unknown_fields=True):
     static_stats: dict[str, ServiceLoad] | None = None
     dynamic_stats: dict[str, ServiceLoad] | None = None
     expect: list[dict[str, Any]] = []
+
+    @property
+    def loop_s(self) -> int:
+        """The duration of a loop, the unit in which commands are scheduled and rounds are skipped."""
+        return max(20, 2 * len(self.nodes))

@@ -14,10 +14,9 @@ from hacore.documents.schema import DYNAMIC_STATS, RESOURCES, STATIC_STATS, dump
 from hacore.protocol.table import Table
 from hacore.sim.convergence import ConvergenceCheck
 from hacore.sim.load_stats import LoadStats
-from hacore.sim.lockstep.simulator import COMMAND_INTERVAL_LOOPS, loop_duration_s
 from hacore.sim.operators import Operator
 from hacore.sim.safety_checker import ConvergenceError, ViolationError
-from hacore.sim.scenario import Scenario
+from hacore.sim.scenario import COMMAND_INTERVAL_LOOPS, Scenario
 from hacore.sim.scenario_documents import initial_documents
 from hacore.sim.simulator import Simulator
 
@@ -32,7 +31,7 @@ class ScenarioRun:
     def __init__(
         self, scenario: Scenario, seed: int = 0, tables: Mapping[str, Table] | None = None, **options: Any
     ) -> None:
-        self.scenario, self.loop_s = scenario, loop_duration_s(scenario)
+        self.scenario, self.loop_s = scenario, scenario.loop_s
         self.sim = Simulator(seed, nodes=sorted(scenario.nodes), tables=tables, **options)
         self.sim.needs_majority = True
         self.sim.stats = LoadStats.from_scenario(scenario)

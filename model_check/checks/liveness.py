@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
 from hacore.protocol.table import Table
@@ -73,9 +73,11 @@ class SearchResult:
     groups: int
 
 
-def find_stalled_run(prop: LivenessProperty, tables: Mapping[str, Table]) -> SearchResult:
+def find_stalled_run(
+    prop: LivenessProperty, tables: Mapping[str, Table], build_model: Callable[..., Model] = build_cluster_model
+) -> SearchResult:
     """Search for a fair run that violates the property."""
-    model, dims = build_cluster_model(prop.config, tables), Dimensions.of(prop.config)
+    model, dims = build_model(prop.config, tables), Dimensions.of(prop.config)
     ground = GroundModel(model)
     given, goal = (ground.encode_expr(formula(model.state(), dims)) for formula in (prop.given, prop.goal))
     explored = explore(ground, invariants=(), sometimes={"triggered": ground.encode_expr(_trigger(prop, model, dims))})

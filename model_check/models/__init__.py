@@ -33,16 +33,19 @@ def build_cluster_model(
     tables: Mapping[str, Table] = TABLES,
     versions: Sequence[Mapping[str, Table]] = (),
     model_type: Callable[[str, list[Field]], Model] = Model,
+    *,
+    semantics_types: tuple[type[LrmSemantics], type[MasterPlans]] = (LrmSemantics, MasterPlans),
 ) -> Model:
     """Build the model of one configuration from the given tables.
 
     With ``versions``, the types of its fields cover the states of all these versions of the tables. ``model_type``
-    creates the model, without actions, from its name and fields.
+    creates the model, without actions, from its name and fields. ``semantics_types`` give the facts and actions of
+    the tables their meaning.
     """
     if config.policy != ANY_POLICY:
-        return _build_cluster_model(config, tables, versions, model_type)
+        return _build_cluster_model(config, tables, versions, model_type, semantics_types)
     combined, *others = (
-        _build_cluster_model(replace(config, policy=policy), tables, versions, model_type)
+        _build_cluster_model(replace(config, policy=policy), tables, versions, model_type, semantics_types)
         for policy in SHUTDOWN_POLICIES
     )
     known = {action.identity for action in combined.actions}
@@ -59,17 +62,18 @@ def _build_cluster_model(
     tables: Mapping[str, Table],
     versions: Sequence[Mapping[str, Table]],
     model_type: Callable[[str, list[Field]], Model],
+    semantics_types: tuple[type[LrmSemantics], type[MasterPlans]],
 ) -> Model:
-    dims = Dimensions.of(config)
+    dims, (lrm_type, plans_type) = Dimensions.of(config), semantics_types
     episodes = FaultEpisodes(dims, config, frozenset(row.id for row in tables["service"].rows if row.target == "fence"))
     fields = build_fields(dims, config, *(versions or (tables,)))
     model = model_type(config.name, [*fields, *Leases(dims, config).fields(), *episodes.fields()])
     model.premises += [
         Premise((timing.lock,), (timing.watchdog, timing.reset)) for timing in (dims, dims.other) if timing
     ]
-    plans = MasterPlans(dims, config, episodes, tables)
+    plans = plans_type(dims, config, episodes, tables)
     for semantics in (
-        LrmSemantics(dims, config, episodes).build(),
+        lrm_type(dims, config, episodes).build(),
         worker.build_semantics(dims, config),
         CrmSemantics(dims, config, episodes, plans).build(),
     ):

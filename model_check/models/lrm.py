@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from functools import partial
 
 from hacore.protocol import lrm as protocol
-from hacore.protocol.pve import names as pve
 from hacore.protocol.shared_names import GRANTED, MAINTENANCE_REQUESTED, RESTART_REQUESTED, SHUTDOWN_REQUESTED
 from hacore.protocol.table import Action, Fact
 from model_check.language.model import (
@@ -190,12 +188,6 @@ class LrmSemantics:
             protocol.ALL_STOPPED: lambda c, n: every(
                 service, lambda s: ~(c.node_of[s] == n) | c.stopped_for_shutdown[n, s]
             ),
-            pve.BUSY: lambda c, n: some(
-                service, lambda s: involves_node(c, n, s) & ~c.state[s].isin(*INACTIVE_STATES, "error")
-            ),
-            pve.DISARM_WANTED: lambda c, n: c.disarm != "armed",
-            pve.ANY_JOB_READY: lambda c, n: unknown_if(some(service, lambda s: self.job_ready(c, n, s, early=True))),
-            pve.STOP_UNTRIED: lambda c, n: unknown_if(some(service, lambda s: self.stop_ready(c, n, s))),
             GRANTED: lambda c, n: c.store_answer[n] == "granted",
             MAINTENANCE_REQUESTED: lambda c, n: c.maintenance_requested[n],
             RESTART_REQUESTED: lambda c, n: c.requested_exit[n] == "restart",
@@ -224,11 +216,11 @@ class LrmSemantics:
 
     # ------------------------------------------------------------------------------------------------------- jobs
 
-    def job_ready(self, c: Context, n: Expr, s: Expr, *, early: bool = False) -> Expr:
-        """Whether a record of this node needs a worker. ``early``: also for a live move to an unguarded node."""
-        return any_of(self._requests_job(c, n, s, kind, early) for kind in JOB_KINDS)
+    def job_ready(self, c: Context, n: Expr, s: Expr) -> Expr:
+        """Whether a record of this node needs a worker."""
+        return any_of(self._requests_job(c, n, s, kind) for kind in JOB_KINDS)
 
-    def _requests_job(self, c: Context, n: Expr, s: Expr, kind: str, early: bool) -> Expr:
+    def _requests_job(self, c: Context, n: Expr, s: Expr, kind: str) -> Expr:
         here = (c.node_of[s] == n) & (c.worker[n, s] == "none") & (c.outcome[n, s] == "none")
         if kind == "watch" and not self.config.has("service_dies"):
             return FALSE
@@ -237,13 +229,12 @@ class LrmSemantics:
         states = [state for state, needed in JOB_KIND_BY_STATE.items() if needed == kind]
         guarded = TRUE
         if kind == "migrate":
-            guarded = some(self.dims.node, lambda m: (c.target[s] == m) & (TRUE if early else self.guards(c, m)))
+            guarded = some(self.dims.node, lambda m: (c.target[s] == m) & self.guards(c, m))
         return (
             here & c.state[s].isin(*states) & guarded & ((c.published_outcome[s] == "none") | (c.state[s] == "stopped"))
         )
 
-    @staticmethod
-    def guards(c: Context, m: Expr) -> Expr:
+    def guards(self, c: Context, m: Expr) -> Expr:
         """Whether the node's LRM guards arriving services, as far as others can see: by its lock and published mode."""
         return (c.lock[m] == "lrm") & c.mode[m].isin("active", "maintenance", "restart", "disarm")
 
@@ -251,11 +242,11 @@ class LrmSemantics:
         return (c.node_of[s] == n) & ~c.stopped_for_shutdown[n, s] & (c.worker[n, s] == "none")
 
     def _choices(self) -> dict[Action, Choice]:
-        def jobs(_: Context, early: bool = False) -> Iterator[tuple[str, Mapping[str, Domain], Effect]]:
+        def jobs(_: Context) -> Iterator[tuple[str, Mapping[str, Domain], Effect]]:
             for kind in JOB_KINDS:
 
                 def choose(c: Context, n: Expr, s: Expr, kind: str = kind) -> None:
-                    c.when(self._requests_job(c, n, s, kind, early))
+                    c.when(self._requests_job(c, n, s, kind))
                     self._choose_job(c, n, s, kind)
 
                 yield kind, {"s": self.dims.service}, choose
@@ -278,7 +269,6 @@ class LrmSemantics:
             protocol.CHOOSE_UPKEEP: Choice(upkeep),
             protocol.CHOOSE_JOB: Choice(jobs),
             protocol.CHOOSE_STOP: Choice(halts),
-            pve.CHOOSE_ANY_JOB: Choice(partial(jobs, early=True)),
         }
 
     def _choose_job(self, c: Context, n: Expr, s: Expr, kind: str, *, requested: bool = True) -> None:

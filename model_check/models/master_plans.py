@@ -12,19 +12,16 @@ from collections.abc import Callable, Iterator, Mapping
 from itertools import filterfalse
 
 from hacore.protocol import disarm, node, service
-from hacore.protocol.pve import names as pve
 from hacore.protocol.shared_names import FENCED, MAINTENANCE_REQUESTED
 from hacore.protocol.table import Action, Fact, Row, Table
 from model_check.language.model import FALSE, TRUE, Context, Domain, Expr, every, ite, some
 from model_check.models.configs import ModelConfig
 from model_check.models.fault_episodes import FaultEpisodes
 from model_check.models.fields import OUTCOMES, RELEASE_MODES, Dimensions, service_in_fence
-from model_check.models.rows import UNKNOWN, Effect, TableSemantics, Truth, row_conditions, state_expr, unknown_if
+from model_check.models.rows import UNKNOWN, Effect, TableSemantics, Truth, row_conditions, state_expr
 
 PLACEMENT_ACTIONS = (service.SET_TARGET, service.TAKE_COMMAND, service.ASSIGN_FOUND_NODE, service.ADOPT_CONFIGURED_NODE)
 """Actions that need a node chosen by placement or by a command to move."""
-NEW_REQUEST_ID_ACTIONS = frozenset({service.NEW_REQUEST_ID, pve.RENEW_REQUEST_ID})
-"""Actions that give a record a new request id without changing its state."""
 MOVED_WITHOUT_HACORE = frozenset({service.HELD_ELSEWHERE, service.FOLLOWED})
 """Facts that never hold, because the model assumes that only hacore moves services."""
 
@@ -96,7 +93,6 @@ class MasterPlans:
             service.REBALANCE: self._if_allowed("move"),
             service.BETTER_NODE_FOUND: self._if_allowed("move"),
             service.LIVE_MIGRATABLE: lambda c, s: TRUE if self.config.has("live_migration") else FALSE,
-            pve.RELOCATIONS_EXHAUSTED: lambda c, s: UNKNOWN,
             service.STOP_REQUESTED: self._if_allowed("stop"),
             service.MIGRATE_REQUESTED: self._if_allowed("move"),
             service.RELOCATE_REQUESTED: self._if_allowed("move"),
@@ -106,15 +102,6 @@ class MasterPlans:
             service.NODE_FOUND: lambda c, s: UNKNOWN,
             service.BLOCKED_REPORTED: lambda c, s: UNKNOWN,
             service.STOP_TRIED: lambda c, s: UNKNOWN,
-            pve.MIGRATE_ANYWHERE_REQUESTED: self._if_allowed("move"),
-            pve.RELOCATE_ANYWHERE_REQUESTED: self._if_allowed("move"),
-            pve.BETTER_PREFERRED_NODE_FOUND: self._if_allowed("move"),
-            pve.PREFERRED_NODE_FOUND: lambda c, s: UNKNOWN,
-            pve.JUST_FENCED: lambda c, s: unknown_if(c.lock[c.node_of[s]] == "fencing"),
-            pve.DEFERRED: lambda c, s: c.disarm == "deferred",
-            pve.IGNORING: lambda c, s: c.disarm.isin(
-                "disarming", "disarmed"
-            ),  # the model knows only disarms of mode ignore
         }
 
     def _node_facts(self) -> dict[Fact, Callable[..., Truth]]:
@@ -126,7 +113,6 @@ class MasterPlans:
             MAINTENANCE_REQUESTED: lambda c, n: c.maintenance_requested[n],
             node.SERVICES_IN_FENCE: lambda c, n: service_in_fence(c, self.dims, n),
             FENCED: lambda c, n: c.lock[n] == "fencing",
-            pve.NODES_ALREADY_STEPPED: lambda c, n: UNKNOWN,
         }
 
     def _disarm_facts(self) -> dict[Fact, Callable[..., Truth]]:
@@ -141,8 +127,6 @@ class MasterPlans:
                 self.dims.node, lambda n: (c.mode[n] == "disarm") & (c.lock[n] == "free")
             ),
             disarm.SERVICES_MAY_HAVE_MOVED: lambda c: FALSE,
-            pve.NODES_ALREADY_STEPPED: lambda c: UNKNOWN,
-            pve.ALL_IN_MODE_DISARM: lambda c: every(self.dims.node, lambda n: c.mode[n] == "disarm"),
         }
 
     # ---------------------------------------------------------------------------------------------------- planning
@@ -212,7 +196,7 @@ class MasterPlans:
     def _write_service(self, c: Context, row: Row, s: Expr, m: Expr) -> None:
         changes_state = row.target != row.state
         c.state[s] = row.target
-        if changes_state or not NEW_REQUEST_ID_ACTIONS.isdisjoint(row.do):
+        if changes_state or service.NEW_REQUEST_ID in row.do:
             self._renew_request_id(c, s)
         if service.ACKNOWLEDGE in row.do:
             c.acknowledged[s] = c.read_generation[m]
@@ -278,7 +262,7 @@ WRITING_ACTIONS = frozenset[Action](
         service.ASSIGN_TARGET_NODE,
         service.ASSIGN_FOUND_NODE,
         service.ADOPT_CONFIGURED_NODE,
-        *NEW_REQUEST_ID_ACTIONS,
+        service.NEW_REQUEST_ID,
         service.ACKNOWLEDGE,
         service.WANT_STOP,
         node.FREE_LOCK,

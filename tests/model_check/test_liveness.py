@@ -8,9 +8,9 @@ from dataclasses import replace
 import pytest
 
 from hacore.protocol import lrm, service
-from hacore.protocol.pve.substitution import RowReplacements
 from hacore.protocol.table import ALWAYS, Table
 from hacore.protocol.tables import TABLES
+from hacore.pve.substitution import RowReplacements
 from model_check.checks.liveness import (
     MISSING_ASSUMPTIONS,
     SLOW_MISSING_ASSUMPTIONS,

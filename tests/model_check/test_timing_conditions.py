@@ -14,8 +14,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from hacore.protocol import crm, lrm
-from hacore.protocol.pve.substitution import without_store_checks
 from hacore.protocol.table import Fact
+from hacore.pve.substitution import without_store_checks
 from model_check.explore import explore
 from model_check.language import model as lang
 from model_check.language import script

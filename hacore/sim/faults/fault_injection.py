@@ -17,16 +17,10 @@ from math import inf
 from random import Random
 from typing import Any
 
-from hacore.daemons.base import performs
-from hacore.daemons.crm import Crm
-from hacore.daemons.lrm import Lrm
-from hacore.daemons.watchdog_mux import WatchdogMux
 from hacore.documents.schema import SETTINGS, SHUTDOWN_POLICIES, STATUS
 from hacore.protocol.locks import agent_lock_key
-from hacore.protocol.pve.tables import PVE_TABLES
-from hacore.protocol.requests import Accepted, Reply, Request, RequestGenerator, Transact, ask
+from hacore.protocol.requests import Request, Transact
 from hacore.protocol.timing import Timing
-from hacore.protocol.watchdog import ACCEPT
 from hacore.sim.faults.fault_actions import FaultActions
 from hacore.sim.fence_devices import fencing_setting
 from hacore.sim.processes import Process
@@ -60,41 +54,6 @@ TIMING = Timing(
 )
 """Short waits, most of which also end during faults. Idle time can be skipped only after the longest one."""
 SERVICES = {"ct:1": "n1", "ct:2": "n2", "ct:3": "n1", "group:4": "n3"}
-
-
-class TimerOnlyCrm(Crm):
-    """Starts rounds by its timer only, not when documents change."""
-
-    wake_on = ()
-
-
-class TimerOnlyLrm(Lrm):
-    """Starts rounds by its timer only, not when documents change."""
-
-    wake_on = ()
-
-
-class IrreplaceableMux(WatchdogMux):
-    """Leaves no clients to the next process: if it is killed, the watchdog resets the node."""
-
-    @performs(ACCEPT)
-    def _accept(self) -> RequestGenerator[None]:
-        yield from ask(Reply(self._client, Accepted()))
-
-
-PROFILES: Mapping[str, Mapping[str, Any]] = {
-    "hacore": {},
-    "pve": {
-        "tables": PVE_TABLES,
-        "crm": TimerOnlyCrm,
-        "lrm": TimerOnlyLrm,
-        "mux": IrreplaceableMux,
-        "stops_cold_moves": True,
-        "expires_locks": True,
-        "resets_on_any_fault": True,
-    },
-}
-"""The options of :class:`Simulator` for each protocol. Both use hacore's durations."""
 
 
 def assign_round_robin(services: int, nodes: int) -> dict[str, str]:

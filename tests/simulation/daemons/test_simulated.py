@@ -14,7 +14,7 @@ from hacore.daemons.crm import Crm
 from hacore.documents.schema import lrm_key
 from hacore.protocol.requests import Request, RequestGenerator, RowFired, Snapshot, Start
 from hacore.protocol.table import Fact
-from hacore.sim.faults.fault_injection import PROFILES, FaultInjector, FaultRun, assign_round_robin
+from hacore.sim.faults.fault_injection import FaultInjector, FaultRun
 from hacore.sim.faults.shrink import describe_faults, find_failure, shrink
 from hacore.sim.operators import Operator
 from hacore.sim.processes import Process
@@ -402,15 +402,6 @@ def test_weakened_variant_fails_as_documented(variant: WeakenedVariant) -> None:
     seeds, found = variant.search()
     assert found in variant.properties
     assert f"| {variant.name} | {', '.join(variant.fault_kinds) or 'any'} | `{found}` | {seeds} |" in PAGE.splitlines()
-
-
-@pytest.mark.slow
-def test_pve_tables_fail_as_documented() -> None:
-    runs = [find_failure(FaultRun(seed, assign_round_robin(4, 3), 60.0, **PROFILES["pve"])) for seed in range(40)]
-    found = Counter(failure.name for failure in runs if failure)
-    assert set(found) == {"Converges", "ServicesGuarded", "OneMaster"}
-    counts = ", ".join(f"{number} by `{name}`" for name, number in sorted(found.items()))
-    assert f"of the seeds 0 to 39, {found.total()} fail: {counts}." in " ".join(PAGE.split())
 
 
 def test_failing_seed_is_shrunk_to_the_faults_that_matter() -> None:

@@ -15,13 +15,14 @@ from hacore.daemons.crm import Crm
 from hacore.daemons.lrm import Lrm
 from hacore.protocol import lrm, service
 from hacore.protocol.locks import ChangeTracker, Lock
-from hacore.protocol.pve.names import STOP_UNTRIED
-from hacore.protocol.pve.substitution import RowReplacements, apply_substitutions
-from hacore.protocol.pve.tables import SUBSTITUTIONS_BY_NAME
 from hacore.protocol.requests import Snapshot
 from hacore.protocol.shared_names import GRANTED, RESTART_REQUESTED
 from hacore.protocol.table import ALWAYS, Row, State, Table
 from hacore.protocol.tables import TABLES
+from hacore.pve.daemons import PveLrm
+from hacore.pve.names import STOP_UNTRIED
+from hacore.pve.substitution import RowReplacements, apply_substitutions
+from hacore.pve.tables import SUBSTITUTIONS_BY_NAME
 from tests.simulation.daemons.weakened_variants import (
     DeadlineFromKeepaliveLrm,
     UnarmedLrm,
@@ -165,6 +166,7 @@ BUGS = (
         reproductions.shut_down_with_a_stuck_service,
         "ServicesGuarded",
         CLOSES_WITHOUT_STOPPING,
+        options=lambda: {"lrm": PveLrm},
     ),
     PastBug(
         "reset during an update",

@@ -5,9 +5,8 @@ from collections import Counter
 from pathlib import Path
 from typing import Any
 
-from hacore.protocol.pve.tables import PVE_TABLES, pve_timing
+from hacore.pve.lockstep.simulator import LockstepSimulator
 from hacore.sim.events import Event
-from hacore.sim.lockstep.simulator import LockstepSimulator
 from hacore.sim.scenario import Scenario
 from tests.unit.manager.cluster_state import record_fired_rows
 
@@ -19,8 +18,7 @@ MULTILINE_KEYS = ("nodes", "services", "rules", "static_stats", "dynamic_stats",
 
 def run_scenario(scenario: Scenario) -> tuple[list[Event], Counter[str]]:
     """Return the events of the profile ``pve``, and how often each row fired."""
-    loop_s = max(20, 2 * len(scenario.nodes))
-    simulator = LockstepSimulator(scenario, PVE_TABLES, pve_timing(loop_s), loop_s)
+    simulator = LockstepSimulator(scenario)
     with record_fired_rows() as master_rows:
         events = simulator.run().entries
     return events, simulator.row_counts + Counter(master_rows)

@@ -105,15 +105,6 @@ def test_removal_of_a_document_is_not_a_change() -> None:
     assert tracker_after((3, 100.0), (0, 107.0), (3, 108.0)).has_changed_within(KEY, 60.0, 110.0)
 
 
-def test_restarted_timers_count_from_now_until_a_change_is_seen() -> None:
-    tracker = tracker_after((3, 100.0), (4, 103.0))
-    tracker.restart_stale([KEY], 5.0, 104.0)
-    assert tracker.has_changed_within(KEY, 5.0, 104.0)  # it changed recently, so its timer is not restarted
-    tracker.restart_stale([KEY], 5.0, 120.0)
-    assert tracker.unchanged_s(KEY, 121.0) == 1.0
-    assert not tracker.has_changed_within(KEY, 5.0, 121.0)
-
-
 def test_new_document_restarts_the_count() -> None:
     assert tracker_after((0, 100.0), (1, 107.0)).unchanged_s(KEY, 110.0) == 3.0
 

@@ -12,7 +12,7 @@ from hacore.protocol.properties import PropertyDeclaration
 from model_check.models.properties import NO_NEEDLESS_RESET, REACHABILITY_PROPERTIES, SAFETY_PROPERTIES
 from model_check.proof.invariants import INVARIANTS
 from model_check.proof.invariants.auxiliary import AUXILIARY_INVARIANTS
-from model_check.pve_deviations import DEVIATIONS
+from model_check.pve.deviations import DEVIATIONS
 from tests.simulation.past_bugs.bugs import BUGS
 
 ROOT = Path(__file__).parents[3]

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from hacore.daemons.assignments import NodeDuties
 from hacore.documents.schema import RELEASE_MODES, SETTINGS, LrmStatus, Settings, Status, dump, lrm_key, parse
-from hacore.sim.lockstep.daemon_slots import DaemonRunner, DaemonSlot
-from hacore.sim.lockstep.hardware import Hardware
+from hacore.pve.lockstep.daemon_slots import DaemonRunner, DaemonSlot
+from hacore.pve.lockstep.hardware import Hardware
 
 
 class LockstepControls:

@@ -6,13 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from hacore.protocol.pve.tables import PVE_TABLES, pve_timing
+from hacore.pve.lockstep.simulator import LockstepSimulator
 from hacore.sim.events import first_difference
-from hacore.sim.lockstep.simulator import LockstepSimulator, loop_duration_s
 from hacore.sim.scenario_reader import read_scenario
 from hacore.sim.scenario_runner import ScenarioRun
 
-SHARED_DIRECTORY = Path(__file__).parents[3].parent / "shared" / "scenarios"
+SHARED_DIRECTORY = Path(__file__).parents[2].parent / "shared" / "scenarios"
 SAMPLE_NAMES = [
     *("basic3", "cfs-unavailable1", "crs-dynamic-auto-rebalance2", "crs-static1", "recovery3", "reboot1"),
     *("resource-affinity-strict-mixed1", "resource-failure6", "restart-lrm", "service-command9", "service-ignore3"),
@@ -28,8 +27,7 @@ each_path = pytest.mark.parametrize("path", ALL_PATHS, ids=lambda path: path.ste
 def check_events(path: Path) -> None:
     """Check that the tables that follow Proxmox VE HA give the expected events."""
     scenario = read_scenario(path)
-    loop_s = loop_duration_s(scenario)
-    events = LockstepSimulator(scenario, PVE_TABLES, pve_timing(loop_s), loop_s).run()
+    events = LockstepSimulator(scenario).run()
     assert first_difference(scenario.expect, events.entries) == ""
 
 

@@ -5,16 +5,16 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hacore.protocol import crm, lrm, worker
-from hacore.protocol.pve.names import (
+from hacore.protocol.shared_names import GRANTED, MAINTENANCE_REQUESTED, QUORATE, RESTART_REQUESTED, SHUTDOWN_REQUESTED
+from hacore.protocol.table import ALWAYS, Action, Row, State
+from hacore.pve.names import (
     ANY_JOB_READY,
     BUSY,
     CHOOSE_ANY_JOB,
     DISARM_WANTED,
     STOP_UNTRIED,
 )
-from hacore.protocol.pve.substitution import Substitution, without_store_checks
-from hacore.protocol.shared_names import GRANTED, MAINTENANCE_REQUESTED, QUORATE, RESTART_REQUESTED, SHUTDOWN_REQUESTED
-from hacore.protocol.table import ALWAYS, Action, Row, State
+from hacore.pve.substitution import Substitution, without_store_checks
 
 LRM, WORKER = lrm.LRM, worker.WORKER
 EXIT_REQUESTED = RESTART_REQUESTED | SHUTDOWN_REQUESTED

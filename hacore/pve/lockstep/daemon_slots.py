@@ -8,7 +8,6 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from hacore.daemons.base import Daemon
-from hacore.protocol.table import Table
 from hacore.sim.events import EventLog
 
 
@@ -34,7 +33,6 @@ class DaemonRunner(Protocol):
     """Starts, ends and logs daemons: the simulator."""
 
     now_s: int
-    tables: Mapping[str, Table]
     events: EventLog
     row_counts: Counter[str]
     """How often each row of a daemon or a worker fired, by its id."""

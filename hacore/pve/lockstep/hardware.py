@@ -48,10 +48,11 @@ from hacore.protocol.requests import (
     Unavailable,
     WallClock,
 )
+from hacore.pve.lockstep.daemon_slots import DaemonRunner, DaemonSlot
+from hacore.pve.lockstep.violations import ViolationLog
+from hacore.pve.tables import PVE_TABLES
 from hacore.sim.drivers import describe_service, survives_migration
 from hacore.sim.load_stats import LoadStats
-from hacore.sim.lockstep.daemon_slots import DaemonRunner, DaemonSlot
-from hacore.sim.lockstep.violations import ViolationLog
 from hacore.sim.processes import use_table_stepper
 from hacore.sim.scenario import Scenario
 from hacore.sim.scenario_documents import initial_documents
@@ -243,9 +244,7 @@ class Hardware:
     def _spawn(self, slot: DaemonSlot, request: Spawn) -> None:
         """Run a worker to its end."""
         self._job = request.job
-        outcome = self.answer_requests(
-            slot, use_table_stepper(Worker(slot.node, request.job, self.daemons.tables)).work()
-        )
+        outcome = self.answer_requests(slot, use_table_stepper(Worker(slot.node, request.job, PVE_TABLES)).work())
         self.hosts[slot.node].outcomes.append(outcome)
 
     def _collect_outcomes(self, slot: DaemonSlot, _: CollectOutcomes) -> tuple[Outcome, ...]:

@@ -1,4 +1,4 @@
-"""Check each deviation of Proxmox VE HA: it must break the property that :mod:`model_check.pve_deviations` names, or
+"""Check each deviation of Proxmox VE HA: it must break the property that :mod:`model_check.pve.deviations` names, or
 be harmless."""
 
 from __future__ import annotations
@@ -14,7 +14,6 @@ from model_check.checks.safety import counterexamples, find_violation
 from model_check.explore import explore
 from model_check.language.ground import GroundModel
 from model_check.language.model import Action, Context, Expr, Model, all_of, every, implies
-from model_check.models import build_cluster_model
 from model_check.models.configs import SHUTDOWN_POLICIES, ModelConfig
 from model_check.models.fields import PLANNED_TABLES, Dimensions
 from model_check.models.properties import SAFETY_PROPERTIES, Property, add_safety
@@ -24,7 +23,7 @@ from model_check.proof.induction import ProofVerdict as Proof
 from model_check.proof.invariants import INVARIANTS
 from model_check.proof.invariants.predicates import row_planned
 from model_check.proof.theorem import PROOF_CONFIG
-from model_check.pve_deviations import (
+from model_check.pve.deviations import (
     DEVIATIONS,
     Deviation,
     ExploredHarmless,
@@ -32,6 +31,7 @@ from model_check.pve_deviations import (
     StallingDeviation,
     UnsafeDeviation,
 )
+from model_check.pve.semantics import build_pve_model
 from model_check.report.outcome import Check, Figure, Verdict, Violation
 
 MAX_OBLIGATIONS_SHOWN = 10
@@ -72,7 +72,7 @@ def _check(deviation: Deviation) -> DeviationResult:
             figures: dict[str, Figure] = {"breaks": name, "steps": steps, "distinct states": distinct}
             return DeviationResult(figures, "" if run else _not_broken(name), run)
         case StallingDeviation(broken_property=prop):
-            result = find_stalled_run(prop, deviation.tables)
+            result = find_stalled_run(prop, deviation.tables, build_pve_model)
             run = lasso_counterexample(prop, result.ground, result.lasso) if result.lasso else None
             return DeviationResult(
                 {"breaks": prop.name, "distinct states": result.states}, "" if run else _not_broken(prop.name), run
@@ -94,7 +94,7 @@ def _not_broken(property_name: str) -> str:
 
 
 def _build_model(config: ModelConfig, deviation: Deviation) -> Model:
-    model = build_cluster_model(config, deviation.tables, (TABLES, deviation.tables))
+    model = build_pve_model(config, deviation.tables, (TABLES, deviation.tables))
     add_safety(model, Dimensions.of(config))
     return model
 
@@ -125,7 +125,7 @@ def prove_deviation(deviation: Deviation) -> Iterator[Obligation]:
         PROOF_CONFIG if deviation.affects("lrm") else replace(PROOF_CONFIG, policy=SHUTDOWN_POLICIES[0])
     )  # the shutdown policy matters to LRMs only
     own, changed = (
-        build_cluster_model(config, tables, (TABLES, deviation.tables)) for tables in (TABLES, deviation.tables)
+        build_pve_model(config, tables, (TABLES, deviation.tables)) for tables in (TABLES, deviation.tables)
     )
     new = list(extra_actions(changed, own))
     plans = [row for name in PLANNED_TABLES for row in deviation.tables[name].rows if row.id not in TABLES[name].by_id]

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from hacore.protocol.pve.lrm import LRM_SUBSTITUTIONS, WORKER_SUBSTITUTIONS
-from hacore.protocol.pve.manager import MANAGER_SUBSTITUTIONS
-from hacore.protocol.pve.service import SERVICE_SUBSTITUTIONS
-from hacore.protocol.pve.substitution import apply_substitutions
 from hacore.protocol.tables import TABLES
 from hacore.protocol.timing import Timing
+from hacore.pve.lrm_rows import LRM_SUBSTITUTIONS, WORKER_SUBSTITUTIONS
+from hacore.pve.manager_rows import MANAGER_SUBSTITUTIONS
+from hacore.pve.service_rows import SERVICE_SUBSTITUTIONS
+from hacore.pve.substitution import apply_substitutions
 
 SUBSTITUTIONS = (*LRM_SUBSTITUTIONS, *WORKER_SUBSTITUTIONS, *MANAGER_SUBSTITUTIONS, *SERVICE_SUBSTITUTIONS)
 """Everything that Proxmox VE HA does differently."""

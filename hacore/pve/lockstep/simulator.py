@@ -13,38 +13,29 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from hacore.daemons.base import Daemon
-from hacore.daemons.crm import Crm
-from hacore.daemons.lrm import Lrm
-from hacore.protocol.pve.names import PVE_STATE_NAMES
-from hacore.protocol.table import Table
-from hacore.protocol.timing import Timing
+from hacore.pve.daemons import PveCrm, PveLrm
+from hacore.pve.lockstep.controls import LockstepControls
+from hacore.pve.lockstep.daemon_slots import DaemonSlot
+from hacore.pve.lockstep.hardware import Hardware
+from hacore.pve.names import PVE_STATE_NAMES
+from hacore.pve.tables import PVE_TABLES, pve_timing
 from hacore.sim.events import EventLog
-from hacore.sim.lockstep.controls import LockstepControls
-from hacore.sim.lockstep.daemon_slots import DaemonSlot
-from hacore.sim.lockstep.hardware import Hardware
 from hacore.sim.operators import Operator
 from hacore.sim.processes import use_table_stepper
-from hacore.sim.scenario import Scenario, ScenarioError
+from hacore.sim.scenario import COMMAND_INTERVAL_LOOPS, Scenario, ScenarioError
 
-DAEMON_CLASSES: dict[str, type[Daemon]] = {"crm": Crm, "lrm": Lrm}
+DAEMON_CLASSES: dict[str, type[Daemon]] = {"crm": PveCrm, "lrm": PveLrm}
 """The daemons, in the order in which they run on a node."""
-COMMAND_INTERVAL_LOOPS = 5
-"""The number of loops between two lists of commands."""
 END_DELAY_S = 500
 """The time from the last command to the end of a run."""
 MAX_DURATION_S = 10_000
 
 
-def loop_duration_s(scenario: Scenario) -> int:
-    """Return the duration of a loop."""
-    return max(20, 2 * len(scenario.nodes))
-
-
 class LockstepSimulator:
     """One run of a scenario."""
 
-    def __init__(self, scenario: Scenario, tables: Mapping[str, Table], timing: Timing, loop_s: int) -> None:
-        self.scenario, self.tables, self.timing, self.loop_s = scenario, tables, timing, loop_s
+    def __init__(self, scenario: Scenario) -> None:
+        self.scenario, self.loop_s = scenario, scenario.loop_s
         self.now_s = 0
         self.events = EventLog()
         self.row_counts: Counter[str] = Counter()
@@ -99,7 +90,7 @@ class LockstepSimulator:
 
     def start(self, slot: DaemonSlot) -> None:
         slot.signals.clear()
-        daemon = use_table_stepper(DAEMON_CLASSES[slot.kind](slot.node, self.timing, self.tables))
+        daemon = use_table_stepper(DAEMON_CLASSES[slot.kind](slot.node, pve_timing(self.loop_s), PVE_TABLES))
         slot.daemon, slot.new = daemon, True
         self.log_event(slot, "daemon_state", {"from": "startup", "to": daemon.public_state})
 

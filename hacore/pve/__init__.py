@@ -2,5 +2,6 @@
 
 The variant has two purposes. Scenarios recorded from Proxmox VE HA are reproduced event for event (``hacore sim run
 --profile pve``). And each difference from hacore's own protocol is data here, so that it can be checked by itself
-(``hacore protocol check``, docs/differences-from-proxmox.md). The variant is never used on a node.
+(``hacore protocol check``, docs/differences-from-proxmox.md). No module of a node imports this package:
+:mod:`hacore.pve.daemons` and :mod:`hacore.pve.manager` add what the rows need to hacore's daemons, in subclasses.
 """

@@ -1,7 +1,7 @@
 """What would happen if hacore did one thing as Proxmox VE HA does: a verdict on each substitution.
 
-Each substitution of :mod:`hacore.protocol.pve`, applied to hacore's tables by itself, violates a safety property,
-violates a liveness property, or is harmless. :mod:`model_check.checks.pve_deviations` checks these verdicts: the
+Each substitution of :mod:`hacore.pve`, applied to hacore's tables by itself, violates a safety property,
+violates a liveness property, or is harmless. :mod:`model_check.pve.checks` checks these verdicts: the
 explorer finds a violating run in a small configuration, and Z3 proves most harmless ones safe for any number of nodes,
 services and masters.
 """
@@ -14,13 +14,12 @@ from functools import cached_property
 from typing import Any
 
 from hacore.protocol import properties
-from hacore.protocol.pve.substitution import Substitution, apply_substitutions
-from hacore.protocol.pve.tables import SUBSTITUTIONS_BY_NAME
 from hacore.protocol.table import Table
 from hacore.protocol.tables import TABLES
+from hacore.pve.substitution import Substitution, apply_substitutions
+from hacore.pve.tables import SUBSTITUTIONS_BY_NAME
 from model_check.language.model import Context, Expr
 from model_check.language.script import Script
-from model_check.models.collapse_phases import collapse_phases
 from model_check.models.configs import ModelConfig
 from model_check.models.fields import Dimensions
 from model_check.models.liveness import (
@@ -42,6 +41,8 @@ from model_check.models.weakened_protocols import (
     lrm_steps,
     write_steps,
 )
+from model_check.pve.collapse_phases import collapse_phases
+from model_check.pve.semantics import with_modelled_actions
 
 
 @dataclass(frozen=True)
@@ -62,7 +63,7 @@ class Deviation:
     def tables(self) -> Mapping[str, Table]:
         """Hacore's tables with the substitution."""
         changed = apply_substitutions(TABLES, self.substitution)
-        return {**changed, "service": collapse_phases(changed["service"])}
+        return {**changed, "service": collapse_phases(with_modelled_actions(changed["service"]))}
 
 
 @dataclass(frozen=True)
@@ -278,4 +279,4 @@ DEVIATIONS: tuple[Deviation, ...] = (
     ProvedHarmless("placement reported", "Some events are repeated."),
     ProvedHarmless("highest priority only", "A service may stay down although a node could run it."),
 )
-"""In the order of the substitutions in :mod:`hacore.protocol.pve`."""
+"""In the order of the substitutions in :mod:`hacore.pve`."""

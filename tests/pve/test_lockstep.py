@@ -8,19 +8,15 @@ from typing import Any
 import pytest
 
 from hacore.daemons import assignments
-from hacore.protocol.pve.tables import PVE_TABLES, pve_timing
 from hacore.protocol.requests import Job
-from hacore.protocol.table import Table
-from hacore.sim.lockstep import simulator as module
-from hacore.sim.lockstep.simulator import LockstepSimulator, loop_duration_s
+from hacore.pve.lockstep import simulator as module
+from hacore.pve.lockstep.simulator import LockstepSimulator
 from hacore.sim.scenario import ScenarioError
 from tests.simulation.simulator.make_scenario import make_scenario
 
 
 def make_simulator(directory: Path, *commands: tuple[str, ...], **overrides: Any) -> LockstepSimulator:
-    scenario = make_scenario(directory, *commands, **overrides)
-    tables: dict[str, Table] = {**PVE_TABLES}
-    return LockstepSimulator(scenario, tables, pve_timing(loop_duration_s(scenario)), loop_duration_s(scenario))
+    return LockstepSimulator(make_scenario(directory, *commands, **overrides))
 
 
 def find_violations(directory: Path, *commands: tuple[str, ...], **overrides: Any) -> dict[str, str]:

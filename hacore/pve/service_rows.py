@@ -5,7 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hacore.protocol import crm, node, service, worker
-from hacore.protocol.pve.names import (
+from hacore.protocol.table import ALWAYS, Action, Guard, Row, State
+from hacore.pve.names import (
     BETTER_PREFERRED_NODE_FOUND,
     DEFERRED,
     DROP_COMMAND,
@@ -20,8 +21,7 @@ from hacore.protocol.pve.names import (
     RENEW_REQUEST_ID,
     WITHOUT_EVENT,
 )
-from hacore.protocol.pve.substitution import Substitution, without_store_checks
-from hacore.protocol.table import ALWAYS, Action, Guard, Row, State
+from hacore.pve.substitution import Substitution, without_store_checks
 
 SERVICE = service.SERVICE
 _STATES_WITH_ENTRY_PHASE = ("started", "request_stop", "stopped")

@@ -1,4 +1,4 @@
-"""Facts and actions that only the Proxmox VE HA variant of the tables uses: see :mod:`hacore.protocol.pve`."""
+"""Facts and actions that only the Proxmox VE HA variant of the tables uses: see :mod:`hacore.pve`."""
 
 from __future__ import annotations
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.protocol.pve.tables import PVE_TABLES
+from hacore.pve.tables import PVE_TABLES
 from hacore.sim.events import Event, first_difference
 from hacore.sim.scenario_reader import read_scenario
 from tests.simulation.simulator.scenarios import PATHS, format_scenario, regenerate, run_scenario
@@ -87,7 +87,6 @@ def test_events_are_as_recorded(path: Path, pytestconfig: pytest.Config) -> None
     scenario = read_scenario(path)
     assert first_difference(scenario.expect, events) == ""
     assert scenario.name == path.stem
-    assert scenario.purpose.endswith("."), "a scenario's purpose is a sentence"
 
 
 def test_every_row_is_fired_by_some_scenario() -> None:

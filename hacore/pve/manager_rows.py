@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from hacore.protocol import crm, disarm, node
-from hacore.protocol.pve.names import (
+from hacore.protocol.shared_names import RESTART_REQUESTED, SHUTDOWN_REQUESTED
+from hacore.protocol.table import Row
+from hacore.pve.names import (
     ALL_IN_MODE_DISARM,
     EMIT_EVENTS,
     NODES_ALREADY_STEPPED,
     RESTART_OFFLINE_TIMERS,
 )
-from hacore.protocol.pve.substitution import Substitution, without_store_checks
-from hacore.protocol.shared_names import RESTART_REQUESTED, SHUTDOWN_REQUESTED
-from hacore.protocol.table import Row
+from hacore.pve.substitution import Substitution, without_store_checks
 
 CRM, NODE, DISARM = crm.CRM, node.NODE, disarm.DISARM
 EXIT_REQUESTED = RESTART_REQUESTED | SHUTDOWN_REQUESTED

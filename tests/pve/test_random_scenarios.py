@@ -7,15 +7,13 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from hacore.protocol.pve.tables import PVE_TABLES, pve_timing
-from hacore.sim.lockstep.daemon_slots import DaemonSlot
-from hacore.sim.lockstep.simulator import LockstepSimulator
+from hacore.pve.lockstep.daemon_slots import DaemonSlot
+from hacore.pve.lockstep.simulator import LockstepSimulator
 from hacore.sim.scenario import NodeAtStart, Scenario, ServiceAtStart
 from hacore.sim.services import Services
 
 NODES = ("n1", "n2", "n3")
 SIDS = ("vm:1", "ct:2", "fa:0110")
-LOOP_S = 20
 
 nodes, sids = st.sampled_from(NODES), st.sampled_from(SIDS)
 commands = st.one_of(
@@ -59,7 +57,7 @@ class CheckedSimulator(LockstepSimulator):
 
 def run(scenario: Scenario) -> None:
     """Run a scenario. Raises ScenarioError if it does not end."""
-    CheckedSimulator(scenario, PVE_TABLES, pve_timing(LOOP_S), LOOP_S).run()
+    CheckedSimulator(scenario).run()
 
 
 @settings(max_examples=8, suppress_health_check=[*HealthCheck])

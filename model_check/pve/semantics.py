@@ -1,0 +1,80 @@
+"""The meaning, in the cluster model, of the facts and actions that only the tables of Proxmox VE HA use."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+
+from hacore.protocol import lrm
+from hacore.protocol.service import NEW_REQUEST_ID
+from hacore.protocol.table import Action, Fact, Table
+from hacore.pve import names
+from model_check.language.model import TRUE, Context, Expr, every, some
+from model_check.models import build_cluster_model
+from model_check.models.lrm import INACTIVE_STATES, LrmSemantics, involves_node
+from model_check.models.master_plans import MasterPlans
+from model_check.models.rows import UNKNOWN, Choice, Truth, unknown_if
+
+
+class _UnguardedTargets(LrmSemantics):
+    """An LRM that begins a live move whether or not the target guards its node."""
+
+    def guards(self, c: Context, m: Expr) -> Expr:
+        return TRUE
+
+
+class PveLrmSemantics(LrmSemantics):
+    """Adds the facts and actions of the LRM."""
+
+    def facts(self) -> dict[Fact, Callable[..., Truth]]:
+        own = super().facts()
+        return own | {
+            names.BUSY: lambda c, n: some(
+                self.dims.service, lambda s: involves_node(c, n, s) & ~c.state[s].isin(*INACTIVE_STATES, "error")
+            ),
+            names.DISARM_WANTED: lambda c, n: c.disarm != "armed",
+            names.ANY_JOB_READY: self._unguarded().facts()[lrm.JOB_READY],
+            names.STOP_UNTRIED: own[lrm.STOP_READY],
+        }
+
+    def _choices(self) -> dict[Action, Choice]:
+        return super()._choices() | {names.CHOOSE_ANY_JOB: self._unguarded()._choices()[lrm.CHOOSE_JOB]}
+
+    def _unguarded(self) -> LrmSemantics:
+        return _UnguardedTargets(self.dims, self.config, self.episodes)
+
+
+class PveMasterPlans(MasterPlans):
+    """Adds the facts of the service, node and disarm tables."""
+
+    def _service_facts(self) -> dict[Fact, Callable[..., Truth]]:
+        return super()._service_facts() | {
+            names.RELOCATIONS_EXHAUSTED: lambda c, s: UNKNOWN,
+            names.MIGRATE_ANYWHERE_REQUESTED: self._if_allowed("move"),
+            names.RELOCATE_ANYWHERE_REQUESTED: self._if_allowed("move"),
+            names.BETTER_PREFERRED_NODE_FOUND: self._if_allowed("move"),
+            names.PREFERRED_NODE_FOUND: lambda c, s: UNKNOWN,
+            names.JUST_FENCED: lambda c, s: unknown_if(c.lock[c.node_of[s]] == "fencing"),
+            names.DEFERRED: lambda c, s: c.disarm == "deferred",
+            names.IGNORING: lambda c, s: c.disarm.isin("disarming", "disarmed"),  # the model has only this mode
+        }
+
+    def _node_facts(self) -> dict[Fact, Callable[..., Truth]]:
+        return super()._node_facts() | {names.NODES_ALREADY_STEPPED: lambda c, n: UNKNOWN}
+
+    def _disarm_facts(self) -> dict[Fact, Callable[..., Truth]]:
+        return super()._disarm_facts() | {
+            names.NODES_ALREADY_STEPPED: lambda c: UNKNOWN,
+            names.ALL_IN_MODE_DISARM: lambda c: every(self.dims.node, lambda n: c.mode[n] == "disarm"),
+        }
+
+
+build_pve_model = partial(build_cluster_model, semantics_types=(PveLrmSemantics, PveMasterPlans))
+
+
+def with_modelled_actions(table: Table) -> Table:
+    """Return the table with NEW_REQUEST_ID for RENEW_REQUEST_ID: they differ only in a field that the model lacks."""
+    renamed = {names.RENEW_REQUEST_ID: NEW_REQUEST_ID}
+    rows = (replace(row, do=tuple(renamed.get(action, action) for action in row.do)) for row in table.rows)
+    return replace(table, rows=tuple(rows))
