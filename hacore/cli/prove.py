@@ -108,7 +108,7 @@ def _explain(name: str, as_json: bool) -> int:
 
 def _explain_deviation(name: str, as_json: bool) -> int:
     """Show what would follow if hacore did one thing like Proxmox VE HA."""
-    from model_check.pve.checks import check_deviation
+    from model_check.checks.pve_deviations import check_deviation
     from model_check.report.formats import as_json as checks_to_json
     from model_check.report.formats import format_check, format_problem, format_violations
 

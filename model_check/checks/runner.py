@@ -23,6 +23,7 @@ from model_check.checks.liveness import (
 from model_check.checks.mutation import check_mutants
 from model_check.checks.pmxcfs import explore_pmxcfs, explore_pmxcfs_processes, prove_pmxcfs
 from model_check.checks.proof import check_proof
+from model_check.checks.pve_deviations import check_deviation
 from model_check.checks.reachability import check_reachability
 from model_check.checks.safety import explore_config, explore_second_copy, explore_watchdog_mux, find_violation
 from model_check.checks.table_loader import load_tables
@@ -40,7 +41,6 @@ from model_check.models.configs import (
 )
 from model_check.models.weakened_protocols import WEAKENED_PROTOCOLS, WeakenedProtocol
 from model_check.proof.lint import lint
-from model_check.pve.checks import check_deviation
 from model_check.pve.deviations import DEVIATIONS, ProvedHarmless
 from model_check.report.outcome import Check, Verdict
 

@@ -1,7 +1,7 @@
 """What would happen if hacore did one thing as Proxmox VE HA does: a verdict on each substitution.
 
 Each substitution of :mod:`hacore.pve`, applied to hacore's tables by itself, violates a safety property,
-violates a liveness property, or is harmless. :mod:`model_check.pve.checks` checks these verdicts: the
+violates a liveness property, or is harmless. :mod:`model_check.checks.pve_deviations` checks these verdicts: the
 explorer finds a violating run in a small configuration, and Z3 proves most harmless ones safe for any number of nodes,
 services and masters.
 """

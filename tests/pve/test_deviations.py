@@ -8,13 +8,13 @@ from hacore.protocol import service
 from hacore.protocol.table import ALWAYS, Row, State, Table
 from hacore.protocol.tables import TABLES
 from hacore.pve.tables import SUBSTITUTIONS
+from model_check.checks import pve_deviations as checks
 from model_check.checks.liveness import find_stalled_run
+from model_check.checks.pve_deviations import check_deviation
 from model_check.checks.safety import build_checked_model
 from model_check.explore import explore
 from model_check.language.ground import GroundModel
 from model_check.language.script import run_script
-from model_check.pve import checks
-from model_check.pve.checks import check_deviation
 from model_check.pve.collapse_phases import collapse_phases
 from model_check.pve.deviations import (
     DEVIATIONS,

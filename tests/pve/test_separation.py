@@ -1,0 +1,37 @@
+"""The processes of a node load nothing of the profile ``pve``. The contract in pyproject.toml checks the source."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+LIST_MODULES = """
+import sys
+from contextlib import suppress
+from importlib.metadata import entry_points
+from hacore.cli import main
+
+for words in (["node", "n1"], ["daemon", "lrm", "n1", "--spare"], *map(str.split, sys.argv[1:])):
+    with suppress(SystemExit):  # each ends after its imports: there is no cluster, and no input
+        main(words)
+for entry in (*entry_points(group="hacore.services"), *entry_points(group="hacore.stores")):
+    entry.load()
+print(*sys.modules)
+"""
+
+
+def list_loaded_modules(directory: Path, *more_commands: str) -> set[str]:
+    """Return the modules that the commands of a node, all drivers and ``more_commands`` load."""
+    command = [sys.executable, "-c", LIST_MODULES, *more_commands]
+    result = subprocess.run(command, cwd=directory, input="", capture_output=True, text=True, check=True)
+    return set(result.stdout.splitlines()[-1].split())
+
+
+def test_node_loads_no_module_of_the_profile(tmp_path: Path) -> None:
+    modules = list_loaded_modules(tmp_path)
+    assert {"hacore.runtime.node", "hacore.daemons.crm", "hacore.daemons.lrm", "hacore.manager.round"} <= modules
+    assert [name for name in modules if "pve" in name] == []
+
+
+def test_simulation_with_the_profile_loads_it(tmp_path: Path) -> None:
+    (tmp_path / "empty.json").write_text('{"nodes": {"n1": {}}, "commands": []}')
+    assert "hacore.pve.tables" in list_loaded_modules(tmp_path, "sim run empty.json --profile pve")
