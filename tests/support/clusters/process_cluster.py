@@ -22,7 +22,7 @@ from hacore.documents.schema import RESOURCES, Resource, Status, lrm_of, resourc
 from hacore.drivers.stores import Store
 from hacore.linux.process_tree import descendants
 from hacore.local import overlap_detector
-from hacore.local.demo import SERVICES, TIMING
+from hacore.local.demo import SERVICES
 from hacore.local.emulated_host import NODE_VARIABLE
 from hacore.local.timeline import Timeline
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
@@ -35,6 +35,10 @@ MAX_WAIT_S = 90.0
 """Longer than any step takes that succeeds at all, even on a slow and busy machine."""
 MAX_TIMELINE_EVENTS = 60
 """How many events the timeline has when a wait times out."""
+
+PATIENT_TIMING = {"round_s": 0.5, "monitor_s": 1.0, "call_timeout_s": 2.0, "hardware_s": 10.0, "offline_s": 20.0}
+"""Quick rounds, and deadlines that even a busy machine meets. A test that waits for a deadline uses the demo's timing,
+and is marked ``timed``."""
 
 SECRET = "5ecret-of-a-service"
 """The value of an environment variable of each service. No trace may contain it."""
@@ -86,7 +90,7 @@ class ProcessCluster:
     """A cluster in ``tmp_path/cluster``: three nodes and, once :meth:`up`, the four services of the demo."""
 
     def __init__(
-        self, tmp_path: Path, *, boot_s: float = 1.0, timing: Mapping[str, Any] = TIMING, **limits: int
+        self, tmp_path: Path, *, boot_s: float = 1.0, timing: Mapping[str, Any] = PATIENT_TIMING, **limits: int
     ) -> None:
         self.directory = (tmp_path / "cluster").resolve()
         self.boot_s = boot_s
@@ -212,6 +216,11 @@ class ProcessCluster:
         return all(status.nodes.get(node) == "online" for node in self.nodes) and all(
             lrm_of(seen, node).mode == "active" for node in busy
         )
+
+    def has_failed_over(self, node: str) -> bool:
+        """Whether all services run, and none of them on ``node``."""
+        running = self.running_services()
+        return running.keys() == resources_of(self.read()).keys() and node not in {at for at, _ in running.values()}
 
     def is_running(self, sid: str) -> bool:
         """Whether the service is started, according to its record."""

@@ -128,6 +128,7 @@ def test_unusable_watchdog(cluster: FakeCluster, root_without_watchdog: Path, st
 
 
 @needs_fuse
+@pytest.mark.timed
 def test_test_feeds_and_closes_the_watchdog(
     cluster: FakeCluster, root_without_watchdog: Path, stack: ExitStack
 ) -> None:
@@ -146,6 +147,7 @@ def test_test_feeds_and_closes_the_watchdog(
 
 
 @needs_fuse
+@pytest.mark.timed
 def test_reset_needs_confirmation_and_can_be_cancelled(
     cluster: FakeCluster, root_without_watchdog: Path, stack: ExitStack
 ) -> None:

@@ -23,7 +23,7 @@ from tests.support.clusters.process_cluster import ROOT
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
 
-pytestmark = [needs_etcd, needs_namespaces, needs_compiler, pytest.mark.timeout(300)]
+pytestmark = [needs_etcd, needs_namespaces, needs_compiler, pytest.mark.timed, pytest.mark.timeout(300)]
 
 SLACK_S = 10.0
 """How much a busy machine may exceed the bound, which assumes that processes are scheduled in time."""
@@ -31,18 +31,16 @@ PAST_WATCHDOG_S = 15.0
 """Longer than any watchdog deadline."""
 LONG = [pytest.mark.slow, pytest.mark.timeout(1500)]
 HOUR_S = 3600
-TLC_MISSING_EXIT_CODE = 3
-"""The exit code if TLC is missing."""
 
 
 @pytest.fixture(scope="module")
 def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NamespaceCluster]:
-    """The shared cluster; at the end TLC checks its traces, if it is installed."""
+    """The shared cluster; at the end TLC checks its traces."""
     with closing(NamespaceCluster(tmp_path_factory.mktemp("nodes"))) as cluster:
         cluster.start()
         yield cluster
     answer = CliRunner().invoke(main, ["trace", "check", "--tla", str(cluster.directory)])
-    assert answer.exit_code in {0, TLC_MISSING_EXIT_CODE}, answer.output
+    assert answer.exit_code == 0, answer.output
 
 
 @pytest.fixture

@@ -35,7 +35,7 @@ client = socket.socket(socket.AF_UNIX)
 client.connect("/run/server.sock")
 time.sleep(1000)
 """
-ENTER_DAEMON_GROUP = "cd /sys/fs/cgroup; mkdir daemon; pgrep -f '[r]esource_for' > daemon/cgroup.procs"
+ENTER_DAEMON_GROUP = "cd /sys/fs/cgroup; mkdir daemon; pgrep -f '[c]reate_driver' > daemon/cgroup.procs"
 """The process with the drivers comes from outside the machine's control groups, where it can create none."""
 START_TOGETHER = """
 import pathlib, sys, threading

@@ -14,6 +14,8 @@ from hacore.drivers.stores import StoreError
 from hacore.drivers.stores.etcd import EtcdStore
 from hacore.protocol.requests import Committed, Snapshot, Unavailable
 
+pytestmark = pytest.mark.timed
+
 TIMEOUT_S = 0.4
 SLACK_S = 0.3
 

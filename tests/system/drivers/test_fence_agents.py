@@ -152,7 +152,8 @@ def test_hanging_agent_is_killed_with_its_children(log: Path) -> None:
 
 def test_agent_is_killed_in_time_even_if_its_starter_died(log: Path) -> None:
     levels, child = [[device(log, HANG_SCRIPT)]], log.parent / "log.child"
-    script = f"from hacore.drivers import fence_agents, clock; fence_agents.power_off({levels!r}, clock.now_s() + 2)"
+    imports = "from hacore.drivers.fencing.agents import power_off; from hacore.linux.clock import now_s"
+    script = f"{imports}; power_off({levels!r}, now_s() + 2)"
     with subprocess.Popen([sys.executable, "-c", script]) as starter:
         wait_for("the agent to hang", lambda: child.exists() and child.read_text().endswith("\n"))
         starter.kill()

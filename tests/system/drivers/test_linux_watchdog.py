@@ -48,6 +48,7 @@ def open_refusal(machine: WatchdogMachine, timeout_s: float = 5.0) -> str:
 
 
 @needs_fuse
+@pytest.mark.timed
 def test_opening_arms_feeding_restarts_and_closing_disarms(make_machine: MachineFactory) -> None:
     machine = make_machine(identity="i6300ESB timer", boot_status=0x20)
     assert machine.state() == "inactive"
@@ -72,6 +73,7 @@ def test_opening_arms_feeding_restarts_and_closing_disarms(make_machine: Machine
 
 
 @needs_fuse
+@pytest.mark.timed
 def test_unfed_watchdog_expires_on_time(make_machine: MachineFactory) -> None:
     machine = make_machine()
     watchdog = LinuxWatchdog.open(machine.device, 1.0)

@@ -17,8 +17,8 @@ from hypothesis.stateful import RuleBasedStateMachine, rule, run_state_machine_a
 
 from hacore.drivers.stores import Store
 from hacore.protocol.requests import ABSENT, Committed, Conflict, Document, Snapshot, Unavailable
+from tests.support.etcd.member import needs_etcd
 from tests.support.store_locations import (
-    PmxcfsLocation,
     StoreLocation,
     becomes_true,
     committed_revision,
@@ -93,9 +93,9 @@ def test_invalid_keys_and_values_are_refused(store: Store, key: str, value: Any)
     assert read_snapshot(store, "").documents == {}
 
 
-def test_one_megabyte_can_be_stored(location: StoreLocation, store: Store) -> None:
-    if isinstance(location, PmxcfsLocation):
-        pytest.skip("a file of pmxcfs has a megabyte at most")
+@pytest.mark.parametrize("location", ["sqlite", pytest.param("etcd", marks=needs_etcd)], indirect=True)
+def test_one_megabyte_can_be_stored(store: Store) -> None:
+    """Not on pmxcfs, whose files have a megabyte at most."""
     for key in "abc":
         committed_revision(store.transact({}, {key: key * 1_400_000}))
     assert [read_snapshot(store, "")[key].value for key in "abc"] == [key * 1_400_000 for key in "abc"]

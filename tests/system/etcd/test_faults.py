@@ -14,7 +14,7 @@ from tests.support.etcd.cluster import EtcdCluster, call_member, read_snapshot, 
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
 
-pytestmark = [needs_etcd, needs_namespaces]
+pytestmark = [needs_etcd, needs_namespaces, pytest.mark.timed]
 
 TIMEOUT_S = 0.6
 SLACK_S = 0.4

@@ -15,7 +15,7 @@ from tests.support.clusters.process_cluster import ROOT, ProcessCluster, hacore_
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[ProcessCluster]:
-    cluster = ProcessCluster(tmp_path, timing={**TIMING, "call_timeout_s": 1.0, "hardware_s": 2.0})
+    cluster = ProcessCluster(tmp_path, timing={**TIMING, "call_timeout_s": 1.0, "hardware_s": 2.0, "offline_s": 6.0})
     try:
         cluster.settle()
         yield cluster

@@ -1,4 +1,4 @@
-"""A cluster of real processes under operator commands, failures and updates."""
+"""A cluster of real processes under operator commands and failures of services."""
 
 import os
 import signal
@@ -11,9 +11,8 @@ import pytest
 from hacore.config.directory import create, read_members, read_settings, store_path
 from hacore.documents.schema import lrm_of, resources_of
 from hacore.drivers.stores.sqlite import SqliteStore
-from hacore.linux.clock import now_s
 from hacore.local.demo import SERVICES, TIMING
-from tests.support.clusters.process_cluster import MAX_WAIT_S, Event, ProcessCluster, run_hacore
+from tests.support.clusters.process_cluster import MAX_WAIT_S, PATIENT_TIMING, ProcessCluster, run_hacore
 from tests.support.needs import needs
 
 WEB = "proc:web"
@@ -29,75 +28,13 @@ def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Process
 
 @pytest.fixture
 def cluster(shared_cluster: ProcessCluster) -> Iterator[ProcessCluster]:
-    """A healthy cluster whose nodes reboot quickly; after the test, no service has run twice."""
+    """A healthy cluster; after the test, no service has run twice."""
     shared_cluster.settle()
     yield shared_cluster
     assert shared_cluster.detector_events("overlap") == []
 
 
-@pytest.fixture(scope="module")
-def shared_no_reboot_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
-    cluster = ProcessCluster(tmp_path_factory.mktemp("dwindling"), boot_s=600.0)
-    cluster.settle()
-    yield cluster
-    cluster.close()
-
-
-@pytest.fixture
-def no_reboot_cluster(shared_no_reboot_cluster: ProcessCluster) -> Iterator[ProcessCluster]:
-    """A cluster whose nodes stay off after a reset, large enough for two failures."""
-    yield shared_no_reboot_cluster
-    assert shared_no_reboot_cluster.detector_events("overlap") == []
-
-
 # ------------------------------------------------------------------------------------------------------- failures
-
-
-def has_failed_over(cluster: ProcessCluster, node: str) -> bool:
-    running = cluster.running_services()
-    return running.keys() == SERVICES.keys() and node not in {where for where, _ in running.values()}
-
-
-def test_services_run_elsewhere_if_killed_daemons_are_not_restarted(no_reboot_cluster: ProcessCluster) -> None:
-    node = no_reboot_cluster.master().owner
-    before = no_reboot_cluster.running_services()
-    daemons = no_reboot_cluster.daemon_pids(node)
-    assert len(daemons) == 3
-    os.kill(no_reboot_cluster.host_status()[node]["pid"], signal.SIGSTOP)
-    for pid in daemons:
-        os.kill(pid, signal.SIGKILL)
-    no_reboot_cluster.wait_for(f"recovery from the loss of {node}", lambda: has_failed_over(no_reboot_cluster, node))
-    after = no_reboot_cluster.running_services()
-    assert {sid for sid in before if before[sid] != after[sid]} == {sid for sid in before if before[sid][0] == node}
-    assert [event["node"] for event in no_reboot_cluster.hardware_events("watchdog_reset")] == [node]
-    assert no_reboot_cluster.master().owner != node
-
-
-def test_services_run_elsewhere_after_the_lrm_was_stopped(no_reboot_cluster: ProcessCluster) -> None:
-    resets = len(no_reboot_cluster.hardware_events("watchdog_reset"))
-    node = next(
-        where for where, _ in no_reboot_cluster.running_services().values() if where != no_reboot_cluster.master().owner
-    )
-    no_reboot_cluster.pause(no_reboot_cluster.daemon_pid(node, "lrm"))
-    no_reboot_cluster.wait_for(
-        f"recovery from the stop of {node}'s LRM", lambda: has_failed_over(no_reboot_cluster, node)
-    )
-    assert [event["node"] for event in no_reboot_cluster.hardware_events("watchdog_reset")[resets:]] == [node]
-
-
-def test_services_run_elsewhere_after_a_power_loss(cluster: ProcessCluster) -> None:
-    node = cluster.running_services()[WEB][0]
-    cluster.set_power(node, "off")
-    cluster.wait_for("recovery from a power loss", lambda: has_failed_over(cluster, node))
-    assert cluster.status().nodes[node] == "unknown"
-    assert cluster.host_status()[node]["power"] == "off"
-    assert cluster.master().owner != node
-    assert f"-> hacore local power {node} on" in cluster.run_hacore("doctor").stdout
-    cluster.run_ok("local", "power", node, "on")
-    cluster.wait_for("the node to boot", lambda: cluster.host_status()[node]["pid"])
-    os.kill(cluster.host_status()[node]["pid"], signal.SIGHUP)  # as restart-lrm does; harmless before the LRM runs
-    cluster.wait_for("the node to return", cluster.is_settled)
-    assert cluster.hardware_events("node_died") == []
 
 
 def test_killed_service_is_restarted_on_its_node(cluster: ProcessCluster) -> None:
@@ -246,37 +183,10 @@ def test_ocf_service_is_restarted_after_it_was_killed(cluster: ProcessCluster, t
         cluster.wait_for("the agent's service to be started", state.exists)
         for _ in range(2):
             state.unlink()
-            cluster.wait_for("its loss to be noticed within seconds", state.exists, within_s=TIMING["monitor_s"] + 10)
+            cluster.wait_for("its loss to be noticed within seconds", state.exists, PATIENT_TIMING["monitor_s"] + 10)
     finally:
         cluster.run_ok("remove", DUMMY, "--stop")
         assert not state.exists()
-    cluster.wait_for("it all to be as before", cluster.is_settled)
-
-
-def test_paused_master_is_replaced_and_changes_nothing(cluster: ProcessCluster) -> None:
-    old = cluster.master()
-    running = cluster.running_services()
-    crm = cluster.daemon_pid(old.owner, "crm")
-    traced = len(cluster.trace(old.owner, "crm"))
-    cluster.pause(crm)
-    cluster.wait_for("another master", lambda: cluster.master().owner != old.owner)
-    new, taken_s = cluster.master(), now_s()
-    assert new.token == old.token + 1
-    cluster.wait_for("the new master to write", lambda: cluster.status().master == new.owner)
-    cluster.resume(crm)
-
-    def since() -> list[Event]:
-        return cluster.trace(old.owner, "crm")[traced:]
-
-    cluster.wait_for("the ex-master to notice", lambda: any(line.get("row") == "crm.lost.forget" for line in since()))
-    lines = since()
-    end = next(i for i, line in enumerate(lines) if line.get("row") == "crm.lost.forget")
-    wrote = [line for line in lines[:end] if line.get("request") == "Transact" and line["t"] > taken_s]
-    assert wrote, "it has tried"
-    assert [line["answer"] for line in wrote if "Conflict" not in line["answer"]] == []
-    assert (cluster.master().owner, cluster.master().token) == (new.owner, new.token)
-    assert cluster.running_services() == running
-    assert cluster.daemon_pid(old.owner, "crm") == crm
     cluster.wait_for("it all to be as before", cluster.is_settled)
 
 
@@ -356,7 +266,7 @@ def test_maintenance_drains_a_node_and_returns_its_services(cluster: ProcessClus
     node = before[WEB][0]
     there = {sid for sid in before if before[sid][0] == node}
     cluster.run_ok("node-maintenance", "enable", node, "--wait", str(MAX_WAIT_S / 2))
-    cluster.wait_for("the services to run elsewhere", lambda: has_failed_over(cluster, node))
+    cluster.wait_for("the services to run elsewhere", lambda: cluster.has_failed_over(node))
     during = cluster.running_services()
     assert {sid for sid in before if before[sid] != during[sid]} == there
     cluster.wait_for("the node's watchdog to be closed", lambda: cluster.host_status()[node]["watchdog_s"] is None)
@@ -393,15 +303,6 @@ def test_stopped_cluster_leaves_no_process_and_can_be_started_again(cluster: Pro
     assert len(cluster.hardware_events("node_off")) == len(cluster.nodes)
     cluster.settle()
     assert cluster.running_services().keys() == SERVICES.keys()
-
-
-def test_leftovers_of_a_killed_cluster_are_killed_at_the_next_start(cluster: ProcessCluster) -> None:
-    before = cluster.running_services()
-    cluster.kill()
-    cluster.settle()
-    (event,) = cluster.hardware_events("leftovers_killed")
-    assert event["processes"] >= len(SERVICES)
-    assert not {pid for _, pid in before.values()} & {pid for _, pid in cluster.running_services().values()}
 
 
 def test_second_cluster_in_a_directory_is_refused(cluster: ProcessCluster) -> None:

@@ -19,7 +19,6 @@ from hacore.trace.merge import merge_traces
 from hacore.trace.reader import read_traces
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT, Event, kill_processes
 
-TLC_MISSING_EXIT_CODE = 3
 ACTORS = {
     "hardware",
     "overlap_detector",
@@ -99,12 +98,11 @@ def check_explanations(directory: Path, events: list[Event]) -> None:
 def check_with_tlc(directory: Path) -> None:
     """Check the traces against the specification with TLC."""
     answer = CliRunner().invoke(main, ["trace", "check", "--tla", str(directory)])
-    if answer.exit_code == TLC_MISSING_EXIT_CODE:
-        pytest.skip(answer.stderr)
     assert answer.exit_code == 0, answer.output
     assert answer.output.count("steps follow the specification") == len(SERVICES)
 
 
+@pytest.mark.timed
 def test_demo_succeeds(directory: Path) -> None:
     check_explanations(directory, check_demo(directory))
     check_with_tlc(directory)
@@ -112,6 +110,7 @@ def test_demo_succeeds(directory: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.timeout(3600)
+@pytest.mark.timed
 def test_demo_succeeds_repeatedly(tmp_path: Path) -> None:
     for number in range(20):
         check_demo(tmp_path / str(number))
@@ -146,6 +145,7 @@ class DemoWithIntruder(Demo):
         return FaultResult("freeze", "no daemon is stopped", ok=True, seconds=0.0)
 
 
+@pytest.mark.timed
 def test_overlap_is_detected(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(demo, "Demo", DemoWithIntruder)
     answer = CliRunner().invoke(main, ["local", "demo", "--json", "--keep", str(directory)])

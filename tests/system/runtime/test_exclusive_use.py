@@ -7,7 +7,6 @@ import pytest
 
 from hacore.api.store_access import update
 from hacore.documents.schema import RESOURCES, Resource
-from hacore.local.demo import TIMING
 from tests.support.clusters.process_cluster import SECRET, ProcessCluster
 
 AGENT = """#!/bin/sh
@@ -27,7 +26,7 @@ def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Process
     agent.write_text(AGENT)
     agent.chmod(0o755)
     monkeypatch.setenv("OCF_ROOT", str(tmp_path))
-    cluster = ProcessCluster(tmp_path, timing={name: 2 * value for name, value in TIMING.items()})
+    cluster = ProcessCluster(tmp_path)
     yield cluster
     cluster.close()  # replays the traces, and searches them for SECRET
 

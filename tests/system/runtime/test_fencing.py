@@ -21,7 +21,7 @@ from tests.support.bmc import PASSWORD, attach_bmcs, needs_ipmi
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.fence_agent import write_fence_agent
 
-LONG_WATCHDOG_TIMING: dict[str, Any] = {**TIMING, "watchdog_s": 30.0}
+LONG_WATCHDOG_TIMING: dict[str, Any] = {**TIMING, "watchdog_s": 30.0, "hardware_s": 10.0, "offline_s": 4.0}
 """Long enough that fencing devices are always faster than the watchdog, even on a busy machine."""
 
 
@@ -44,11 +44,6 @@ def pause_daemons(cluster: ProcessCluster) -> str:
     return node
 
 
-def has_failed_over(cluster: ProcessCluster, node: str, services: int) -> bool:
-    running = cluster.running_services()
-    return len(running) == services and node not in {where for where, _ in running.values()}
-
-
 def master_rows(cluster: ProcessCluster) -> list[str]:
     return [line["row"] for line in cluster.trace(cluster.master().owner, "crm") if "row" in line]
 
@@ -63,9 +58,8 @@ def test_ipmi_fencing_recovers_services_before_the_lock_expires(tmp_path: Path) 
                 "fence_ipmilan",
                 "on",
             ]
-            services = len(cluster.running_services())
             node, begin_s = pause_daemons(cluster), now_s()
-            cluster.wait_for("recovery from a power-off", lambda: has_failed_over(cluster, node, services))
+            cluster.wait_for("recovery from a power-off", lambda: cluster.has_failed_over(node))
             took_s = now_s() - begin_s
         print(f"recovered after {took_s:.1f} s; a lock expires after {Timing(**LONG_WATCHDOG_TIMING).lock_ttl_s:.1f} s")
         assert "crm.master.take_powered_off_lock" in master_rows(cluster)
@@ -84,7 +78,7 @@ def test_node_that_has_lost_power_does_not_wait_for_its_lock(tmp_path: Path) -> 
         node = next(where for where, _ in running.values() if where != cluster.master().owner)
         cluster.wait_for("the other nodes to query its BMC", lambda: switches[node].queries >= len(cluster.nodes) - 1)
         cluster.set_power(node, "off")
-        cluster.wait_for("recovery from a loss of power", lambda: has_failed_over(cluster, node, len(running)))
+        cluster.wait_for("recovery from a loss of power", lambda: cluster.has_failed_over(node))
         assert "crm.master.take_powered_off_lock" in master_rows(cluster)
         assert switches[node].commands == []
 
@@ -119,6 +113,7 @@ def test_already_off_counts_only_after_a_recent_on(tmp_path: Path, monkeypatch: 
     assert outcome.off if case == "recently on" else "nothing to switch off" in outcome.reason
 
 
+@pytest.mark.timed
 def test_watchdog_resets_the_node_if_the_fence_agent_hangs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     write_fence_agent(tmp_path / "fence_hangs", f"echo $$ >> {tmp_path}/asked\nexec sleep 1000")
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
@@ -126,9 +121,8 @@ def test_watchdog_resets_the_node_if_the_fence_agent_hangs(tmp_path: Path, monke
         for node in cluster.nodes:
             cluster.run_ok("fencing", "add", node, "fence_hangs")
         assert set(settings_of(cluster.read()).fencing) == set(cluster.nodes)
-        services = len(cluster.running_services())
         node = pause_daemons(cluster)
-        cluster.wait_for("recovery from a reset", lambda: has_failed_over(cluster, node, services))
+        cluster.wait_for("recovery from a reset", lambda: cluster.has_failed_over(node))
         assert [event["node"] for event in cluster.hardware_events("watchdog_reset")] == [node]
         rows = master_rows(cluster)
         assert "crm.master.power_off" in rows

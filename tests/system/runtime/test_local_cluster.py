@@ -163,6 +163,7 @@ def is_alive(pid: int) -> bool:
     return Path(f"/proc/{pid}/environ").exists() and bool(Path(f"/proc/{pid}/cmdline").read_bytes())
 
 
+@pytest.mark.timed
 def test_expired_watchdog_resets_its_node_and_no_other(cluster: LocalClusterProcess) -> None:
     cluster.start_and_wait("n1", "n2")
     wait_until(lambda: len(cluster.find_processes("n1")) >= 4)

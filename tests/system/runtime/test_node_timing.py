@@ -14,7 +14,7 @@ def test_timing_changes_while_services_run(tmp_path: Path) -> None:
     with closing(ProcessCluster(tmp_path)) as cluster:
         cluster.settle()
         before = cluster.running_services()
-        cluster.run_ok("settings", "set", "timing.round_s=1.5", "timing.hardware_s=2", "--wait", "80")
+        cluster.run_ok("settings", "set", "timing.round_s=1.5", "timing.hardware_s=12", "--wait", "80")
         cluster.settle()
         assert cluster.running_services() == before, cluster.format_timeline()
         assert cluster.hardware_events("watchdog_reset") == []
@@ -27,9 +27,9 @@ def test_timing_changes_while_services_run(tmp_path: Path) -> None:
         for daemon in ("watchdog", "crm", "lrm"):
             timings = [line["begin"]["timing"] for line in cluster.trace("node1", daemon) if "begin" in line]
             assert [(timing["round_s"], timing["hardware_s"]) for timing in timings] == [
-                (0.5, 0.75),
-                (0.5, 2),
-                (1.5, 2),
+                (0.5, 10),
+                (0.5, 12),
+                (1.5, 12),
             ]
 
 

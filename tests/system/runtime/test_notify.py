@@ -31,6 +31,7 @@ def test_every_event_is_a_line_in_order(tmp_path: Path) -> None:
     assert (events[0]["node"], events[0]["daemon"], events[0]["event"]) == ("node1", "crm", "service_state")
 
 
+@pytest.mark.timed
 def test_hanging_command_does_not_block_the_daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(notify, "COMMAND_TIMEOUT_S", 0.5)
     notifier = Notifier(

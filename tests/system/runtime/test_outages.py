@@ -20,14 +20,16 @@ from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster
 from tests.support.needs import needs_fuse
 from tests.support.pmxcfs.pmxcfs_cluster import NODES, pmxcfs_cluster
 
+pytestmark = pytest.mark.timed
+
 WEB = "proc:web"
-PATIENT_TIMING = {**TIMING, "watchdog_s": 7.0, "offline_s": 5.0}
+OUTAGE_TIMING = {**TIMING, "watchdog_s": 7.0, "offline_s": 5.0}
 """Leaves a busy machine the time to start daemons."""
 
 
 @pytest.fixture(scope="module")
 def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
-    with closing(ProcessCluster(tmp_path_factory.mktemp("outages"), timing=PATIENT_TIMING)) as cluster:
+    with closing(ProcessCluster(tmp_path_factory.mktemp("outages"), timing=OUTAGE_TIMING)) as cluster:
         yield cluster
 
 

@@ -156,6 +156,7 @@ def test_invalid_peer_settings_are_refused(line: str) -> None:
         parse_config(f"[peers]\n{line}", Path("hacore.toml"))
 
 
+@pytest.mark.timed
 def test_crm_restarts_during_an_outage_and_operators_see_the_extensions(tmp_path: Path) -> None:
     with closing(ProcessCluster(tmp_path, timing={"missed_rounds": 2})) as cluster:
         cluster.settle()

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from hacore.linux.process_tree import descendants
-from hacore.local.demo import SERVICES
+from hacore.local.demo import SERVICES, TIMING
 from tests.support.clusters.process_cluster import ProcessCluster
 
 VICTIM_KINDS = ("init", "watchdog", "crm", "lrm", "service", "any")
@@ -94,7 +94,9 @@ class FaultInjector:
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[ProcessCluster]:
-    cluster = ProcessCluster(tmp_path, boot_s=0.5, max_restart=UNREACHABLE_LIMIT, max_relocate=UNREACHABLE_LIMIT)
+    cluster = ProcessCluster(
+        tmp_path, boot_s=0.5, timing=TIMING, max_restart=UNREACHABLE_LIMIT, max_relocate=UNREACHABLE_LIMIT
+    )
     cluster.settle()
     yield cluster
     cluster.close()

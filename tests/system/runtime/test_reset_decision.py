@@ -21,7 +21,7 @@ from tests.support.file_server import mount_file_server
 from tests.support.needs import needs, needs_fuse
 from tests.support.own_namespaces import in_own_namespaces, run_shell
 from tests.support.watchdog_machine import ROOT, wait_until
-from tests.system.runtime.test_outages import PATIENT_TIMING, count_events
+from tests.system.runtime.test_outages import OUTAGE_TIMING, count_events
 from tests.system.runtime.test_service_killer import Node
 
 STORAGE_CLIENT = """
@@ -45,6 +45,7 @@ def find_reasons(node: Node, *jobs: Job) -> tuple[str, ...]:
 
 @needs_fuse
 @in_own_namespaces
+@pytest.mark.timed
 def test_node_is_reset_only_with_shared_storage_and_as_announced(tmp_path: Path) -> None:
     def add(sid: str, node: str, *options: str) -> str:
         return run_hacore(cluster.directory, "add", sid, "--node", node, "--command", "sleep 1000", *options).stderr
@@ -55,7 +56,7 @@ def test_node_is_reset_only_with_shared_storage_and_as_announced(tmp_path: Path)
         assert count_events(cluster, node, "services_killed") == (not was_reset)
         return was_reset
 
-    with closing(ProcessCluster(tmp_path, timing=PATIENT_TIMING)) as cluster:
+    with closing(ProcessCluster(tmp_path, timing=OUTAGE_TIMING)) as cluster:
         cluster.settle()
         assert "warning" not in add("proc:plain", "node3")
         cluster.wait_for(

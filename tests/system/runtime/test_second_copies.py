@@ -8,7 +8,7 @@ import pytest
 
 from hacore.api.store_access import update
 from hacore.documents.schema import RESOURCES, Resource
-from tests.support.clusters.process_cluster import ProcessCluster
+from tests.support.clusters.process_cluster import PATIENT_TIMING, ProcessCluster
 
 AGENT = """#!/bin/sh
 cd "$OCF_ROOT"
@@ -27,7 +27,7 @@ SERVICES = {
     "group:shop": Resource("node1", config={"members": ["ocf:disk", "ocf:db"], "disk": MEMBER, "db": MEMBER}),
     "ocf:shared": Resource("node1", config={**MEMBER, "parameters": {"place": "machine"}}),
 }
-TIMING = {"round_s": 0.3, "monitor_s": 0.5, "call_timeout_s": 2.0, "hardware_s": 10.0, "offline_s": 20.0}
+TIMING = {**PATIENT_TIMING, "round_s": 0.3, "monitor_s": 0.5}
 
 
 @pytest.fixture

@@ -9,11 +9,12 @@ from pathlib import Path
 
 import pytest
 
+from hacore.local.demo import TIMING
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.needs import needs
 from tests.support.read_only_directory import make_read_only
 
-pytestmark = [needs("mkfs.ext4", "fsfreeze", "/dev/loop-control", namespaces=True), pytest.mark.slow]
+pytestmark = [needs("mkfs.ext4", "fsfreeze", "/dev/loop-control", namespaces=True), pytest.mark.slow, pytest.mark.timed]
 
 DISK_BYTES = 32 * 1024 * 1024
 FROZEN_S = 12.0
@@ -41,7 +42,7 @@ def disk(tmp_path: Path) -> Iterator[Path]:
 @pytest.fixture
 def cluster(disk: Path) -> Iterator[ProcessCluster]:
     """A settled cluster; at the end, no node was reset, and no service was restarted."""
-    cluster = ProcessCluster(disk.parents[1])
+    cluster = ProcessCluster(disk.parents[1], timing=TIMING)
     try:
         cluster.settle()
         running = cluster.running_services()

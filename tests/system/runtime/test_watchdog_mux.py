@@ -104,6 +104,7 @@ def start(tmp_path: Path) -> Iterator[Start]:
 
 
 @needs_fuse
+@pytest.mark.timed
 def test_killed_multiplexer_resets_the_machine(start: Start) -> None:
     node = start()
     node.open()
@@ -115,6 +116,7 @@ def test_killed_multiplexer_resets_the_machine(start: Start) -> None:
 
 
 @needs_fuse
+@pytest.mark.timed
 def test_killed_multiplexer_does_not_feed_the_watchdog(start: Start) -> None:
     """The kernel would, as it closes the device, if no other process had it open."""
     node = start()
@@ -191,6 +193,7 @@ def test_deadline_is_resumed_after_a_timeout_and_a_replaced_multiplexer(start: S
 
 
 @needs_fuse
+@pytest.mark.timed
 def test_stopped_multiplexer_resets_the_machine(start: Start) -> None:
     node = start()
     node.open()
@@ -200,6 +203,7 @@ def test_stopped_multiplexer_resets_the_machine(start: Start) -> None:
 
 
 @needs_fuse
+@pytest.mark.timed
 def test_reset_after_an_expired_deadline_resets_the_machine(start: Start) -> None:
     node = start()
     after_s = node.wait_for_expiry_s(node.open(1.5))
@@ -305,6 +309,7 @@ mfusepy.FUSE(Files(), sys.argv[1], foreground=True, nothreads=True, direct_io=Tr
 
 
 @needs_fuse
+@pytest.mark.timed
 def test_hanging_disk_does_not_block_the_multiplexer(start: Start, tmp_path: Path) -> None:
     """The trace is in a file system that hangs from the first keep-alive on."""
     disk, hung = tmp_path / "cluster/nodes/alpha/trace", tmp_path / "hung"
@@ -358,6 +363,7 @@ def receive_lines(connection: socket.socket, within_s: float) -> list[str]:
 
 
 @needs_fuse
+@pytest.mark.timed
 def test_systemd_is_notified_only_while_the_loop_runs(start: Start) -> None:
     with closing(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)) as line:
         line.bind(f"\0hacore-test-{os.getpid()}")

@@ -37,7 +37,7 @@ EXCLUDED_NAMES = {
     "lib2to3",
     "__pycache__",
 }
-PROGRAMS = ("/bin/sh", "/bin/sleep", "/bin/ip")
+PROGRAMS = ("/bin/sh", "/bin/sleep", "/bin/ip", "/bin/sync", "/bin/stat")
 
 needs_qemu = needs("qemu-system-x86_64", "dpkg", "apt-get", "depmod", "strip", "qemu-img", "mkfs.ext4", *PROGRAMS)
 

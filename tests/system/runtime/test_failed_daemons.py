@@ -1,0 +1,80 @@
+"""A cluster of real processes whose daemons are paused or killed, so that their locks expire."""
+
+import os
+import signal
+from collections.abc import Iterator
+from contextlib import closing
+
+import pytest
+
+from hacore.linux.clock import now_s
+from hacore.local.demo import SERVICES, TIMING
+from tests.support.clusters.process_cluster import Event, ProcessCluster
+
+pytestmark = pytest.mark.timed
+
+
+@pytest.fixture(scope="module")
+def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
+    with closing(ProcessCluster(tmp_path_factory.mktemp("failing"), boot_s=600.0, timing=TIMING)) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def cluster(shared_cluster: ProcessCluster) -> Iterator[ProcessCluster]:
+    """A healthy cluster whose nodes stay off after a reset; after the test, no service has run twice."""
+    shared_cluster.settle()
+    yield shared_cluster
+    assert shared_cluster.detector_events("overlap") == []
+
+
+def test_paused_master_is_replaced_and_changes_nothing(cluster: ProcessCluster) -> None:
+    old = cluster.master()
+    running = cluster.running_services()
+    crm = cluster.daemon_pid(old.owner, "crm")
+    traced = len(cluster.trace(old.owner, "crm"))
+    cluster.pause(crm)
+    cluster.wait_for("another master", lambda: cluster.master().owner != old.owner)
+    new, taken_s = cluster.master(), now_s()
+    assert new.token == old.token + 1
+    cluster.wait_for("the new master to write", lambda: cluster.status().master == new.owner)
+    cluster.resume(crm)
+
+    def since() -> list[Event]:
+        return cluster.trace(old.owner, "crm")[traced:]
+
+    cluster.wait_for("the ex-master to notice", lambda: any(line.get("row") == "crm.lost.forget" for line in since()))
+    lines = since()
+    end = next(i for i, line in enumerate(lines) if line.get("row") == "crm.lost.forget")
+    wrote = [line for line in lines[:end] if line.get("request") == "Transact" and line["t"] > taken_s]
+    assert wrote, "it has tried"
+    assert [line["answer"] for line in wrote if "Conflict" not in line["answer"]] == []
+    assert (cluster.master().owner, cluster.master().token) == (new.owner, new.token)
+    assert cluster.running_services() == running
+    assert cluster.daemon_pid(old.owner, "crm") == crm
+    cluster.wait_for("it all to be as before", cluster.is_settled)
+
+
+def test_leftovers_of_a_killed_cluster_are_killed_at_the_next_start(cluster: ProcessCluster) -> None:
+    before = cluster.running_services()
+    cluster.kill()
+    cluster.settle()
+    (event,) = cluster.hardware_events("leftovers_killed")
+    assert event["processes"] >= len(SERVICES)
+    assert not {pid for _, pid in before.values()} & {pid for _, pid in cluster.running_services().values()}
+
+
+def test_services_run_elsewhere_if_killed_daemons_are_not_restarted(cluster: ProcessCluster) -> None:
+    node = cluster.master().owner
+    before = cluster.running_services()
+    daemons = cluster.daemon_pids(node)
+    assert len(daemons) == 3
+    os.kill(cluster.host_status()[node]["pid"], signal.SIGSTOP)
+    for pid in daemons:
+        os.kill(pid, signal.SIGKILL)
+    cluster.wait_for(f"recovery from the loss of {node}", lambda: cluster.has_failed_over(node))
+    after = cluster.running_services()
+    assert {sid for sid in before if before[sid] != after[sid]} == {sid for sid in before if before[sid][0] == node}
+    assert [event["node"] for event in cluster.hardware_events("watchdog_reset")] == [node]
+    assert cluster.master().owner != node
+    cluster.set_power(node, "on")
