@@ -2,9 +2,10 @@
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
 unexport PYTHONDONTWRITEBYTECODE # otherwise each process that the tests start compiles hacore again
-.PHONY: help setup run check check-long faults test lint types tests test-long test-deploy test-guides test-engines test-etcd test-vm diagrams pages docs recording screenshots format audit clean constraints
+.PHONY: help setup run check check-long faults test lint types tests test-system test-long test-deploy test-guides test-engines test-etcd test-vm diagrams pages docs recording screenshots format audit clean constraints
 
 BIN := .venv/bin
+PYTEST := $(BIN)/pytest --dist loadfile --no-loadscope-reorder
 ETCD_TESTS := tests/system/etcd tests/system/cluster tests/system/drivers/test_stores.py tests/unit/cli/test_doctor.py
 PIP_QUIETLY := -qq --disable-pip-version-check
 
@@ -38,11 +39,17 @@ lint: setup ## Check style, formatting and imports
 types: setup ## Check types
 	@$(BIN)/mypy
 
-tests: setup ## Run the tests
-	@$(BIN)/pytest -n 3 --dist loadfile --no-loadscope-reorder
+tests: setup ## Run the tests that wait for no real time, and one real failover
+	@$(PYTEST) -n 2 --ignore tests/system -m "not slow and not timed"
+	@$(PYTEST) tests/test_failover.py
+
+test-system: setup ## Test real processes, stores, agents and clusters; tests with real deadlines run alone
+	@$(PYTEST) -n 4 tests/system -m "not slow and not vm and not timed"
+	@$(PYTEST) tests/system -m "not slow and timed"
 
 test-long: setup ## Run the tests that take minutes, and random tests with new examples
-	@$(BIN)/pytest -n 2 -m "slow or hypothesis" --hypothesis-profile new --timeout 3600
+	@$(PYTEST) -n 2 -m "(slow or hypothesis) and not timed" --hypothesis-profile new --timeout 3600
+	@$(PYTEST) -m "slow and timed" --timeout 3600
 
 test-deploy: setup ## Follow docs/deploy.md and docs/proxmox.md on three machines of namespaces
 	@$(BIN)/pytest -m slow --timeout 1800 tests/system/deploy/test_deploy_page.py tests/system/deploy/test_proxmox_pages.py
