@@ -126,23 +126,22 @@ class LazyGroup(click.Group):
     def invoke(self, ctx: click.Context) -> Any:
         try:
             return super().invoke(ctx)
-        except click.UsageError as problem:
+        except (click.UsageError, ArgumentError) as error:
+            problem = error if isinstance(error, click.UsageError) else _to_usage_error(error, ctx.meta.get("command"))
             if isinstance(problem, click.BadOptionUsage) and problem.option_name == "--wait":
                 raise click.UsageError("--wait requires a number of seconds, such as --wait 60") from None
             failed = problem.ctx
             if failed is None or failed is ctx or problem.message.startswith("Usage:"):  # advice or help is included
-                raise
+                raise problem from None
             advice = suggest_usage(problem, failed, ctx.meta["words"])
             raise click.UsageError(f"{problem.format_message()}\n\n{advice}".strip(), failed) from None
-        except ArgumentError as problem:
-            raise _to_usage_error(problem, ctx.meta.get("command")) from None
-        except UpdateIncompleteError as problem:
-            raise UpdateCliError(str(problem)) from None
-        except Exception as problem:
-            if not isinstance(problem, click.ClickException) and not _is_for_operators(problem):
+        except UpdateIncompleteError as error:
+            raise UpdateCliError(str(error)) from None
+        except Exception as error:
+            if not isinstance(error, click.ClickException) and not _is_for_operators(error):
                 raise
             advice = find_equivalent(ctx.meta["words"])
-            raise CliError(_error_message(problem) + (f". Hint: {advice}" if advice else "")) from problem
+            raise CliError(_error_message(error) + (f". Hint: {advice}" if advice else "")) from error
 
 
 def _to_usage_error(problem: ArgumentError, ctx: click.Context | None) -> click.UsageError:

@@ -100,6 +100,8 @@ def init(
         _make_credentials(directory, nodes, rotate)
     elif nodes or rotate:
         raise click.UsageError("--node and --rotate require --tls")
+    elif settings["endpoints"] and settings["engine"] != "etcd":
+        raise click.UsageError("--endpoint requires --engine etcd")
     elif only_print:
         click.echo(format_config(directory, **settings), nl=False)
     else:

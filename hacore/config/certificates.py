@@ -105,7 +105,7 @@ class CertificateAuthority:
         builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)
         if names:
             builder = builder.add_extension(
-                x509.SubjectAlternativeName([_alternative_name(it) for it in names]), critical=False
+                x509.SubjectAlternativeName([_alternative_name(name) for name in names]), critical=False
             )
         signed = _sign(builder, self.key)
         return KeyPair(_to_pem([signed, self.signed_by_old]), _key_to_pem(key))
@@ -164,7 +164,7 @@ def _sign(builder: x509.CertificateBuilder, key: ec.EllipticCurvePrivateKey) -> 
 
 
 def _to_pem(certificates: Iterable[x509.Certificate | None]) -> bytes:
-    return b"".join(it.public_bytes(Encoding.PEM) for it in certificates if it)
+    return b"".join(certificate.public_bytes(Encoding.PEM) for certificate in certificates if certificate)
 
 
 def _key_to_pem(key: ec.EllipticCurvePrivateKey) -> bytes:

@@ -10,7 +10,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from hacore.config.machine import CONFIG_NAME, parse_config
-from hacore.errors import ArgumentError, RefusedError
+from hacore.errors import RefusedError
 from hacore.protocol.names import check_node
 
 TEMPLATE = """\
@@ -48,10 +48,11 @@ metrics_password_file = "metrics-password"\
 def format_config(
     directory: Path, *, node: str | None, engine: str, endpoints: Sequence[str], watchdog: str, state: str
 ) -> str:
-    """Return the text of the file for ``directory``. ``node`` defaults to the host name. Raises InvalidInputError."""
+    """Return the text of the file for ``directory``. Raises InvalidInputError.
+
+    ``node`` defaults to the host name. ``endpoints`` apply to the engine etcd only.
+    """
     node = check_node(node or socket.gethostname().partition(".")[0])
-    if endpoints and engine != "etcd":
-        raise ArgumentError("--endpoint requires --engine etcd")
     text = TEMPLATE.format(
         directory=directory.absolute(),
         node=json.dumps(node),
