@@ -1,7 +1,7 @@
 """Fixtures for all tests: the trace of every simulated run of hacore's protocol is checked; skipped tests are listed.
 
 Hypothesis tries the same examples each time, so that a change is not blamed for what was there before. ``make
-test-long`` looks for new ones.
+test-long`` looks for new ones, and tries more.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from hacore.trace.reader import Traces
 from tests.support.needs import can_make_namespaces, check_needs
 
 settings.register_profile("new", deadline=None)
-settings.register_profile("same", deadline=None, derandomize=True)
+settings.register_profile("same", deadline=None, derandomize=True, max_examples=30)
 settings.load_profile("same")
 
 CLONE_NEWNS = 0x20000

@@ -3,8 +3,8 @@
 from hacore.config.machine import CONFIG_NAME
 from hacore.drivers.services.execution.service_processes import service_file
 from tests.support.needs import needs
+from tests.system.cli.test_processes import start_hacore, wait_for_exit
 from tests.unit.cli.fake_cluster import FakeCluster
-from tests.unit.cli.test_command_line import start_hacore, wait_for_exit
 
 
 def write_log(cluster: FakeCluster, node: str, text: str) -> None:

@@ -131,7 +131,9 @@ def test_usage_errors(cluster: FakeCluster) -> None:
     assert "is not NAME=VALUE" in cluster.run_usage_error("fencing", "add", "node1", "fence_pdu", "--set", "ip")
 
 
-def test_reports_the_status_of_each_device(cluster: FakeCluster, agents: Path) -> None:
+def test_reports_the_status_of_each_device(cluster: FakeCluster, agents: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hacore.api.fencing.HEARTBEAT_POLL_S", 0.01)
+    cluster.put(SETTINGS, {"timing": {"round_s": 0.02, "call_timeout_s": 0.01}})  # the wait for a heartbeat is short
     for name, script in (("on", "echo Status: ON"), ("off", "echo Status: OFF; exit 2"), ("deaf", "exec sleep 1000")):
         write_fence_agent(agents / f"fence_{name}", script)
         cluster.run_ok("fencing", "add", "node1" if name == "deaf" else "node2", f"fence_{name}")
@@ -139,7 +141,7 @@ def test_reports_the_status_of_each_device(cluster: FakeCluster, agents: Path) -
         "level 1 fence_on on",
         "level 2 fence_off off",
     ]
-    result = cluster.run("fencing", "test", "node1", "--timeout", "1", "--json")
+    result = cluster.run("fencing", "test", "node1", "--timeout", "0.1", "--json")
     assert result.exit_code == 1
     assert '"state": "unknown"' in result.stdout
     assert "fence_deaf status timed out" in result.stdout
@@ -152,7 +154,7 @@ def test_device_that_reports_a_running_node_off_has_a_problem(cluster: FakeClust
 
     def beat() -> None:
         with closing(SqliteStore(cluster.directory / "store.db", 10.0)) as store:
-            while not over.wait(0.1):
+            while not over.wait(0.01):
                 store.transact({}, {heartbeat_key("node2"): {}})
 
     node = threading.Thread(target=beat)
@@ -163,9 +165,14 @@ def test_device_that_reports_a_running_node_off_has_a_problem(cluster: FakeClust
     assert (result.exit_code, "reports off, but node2 is running" in result.stdout) == (1, True)
 
 
-def test_agents_are_listed_with_the_reason_for_a_refusal(cluster: FakeCluster, agents: Path) -> None:
+def test_agents_are_listed_with_the_reason_for_a_refusal(
+    cluster: FakeCluster, agents: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Without the agents of this machine, which tests/system/drivers/test_fence_agents.py lists."""
+    monkeypatch.setattr("hacore.drivers.fencing.agents.AGENT_PATH", str(agents))
+    monkeypatch.setenv("PATH", os.defpath)
     write_fence_agent(agents / "fence_port", "", actions=("on", "off", "status"))
-    listed = {it["agent"]: it for it in cluster.run_json("fencing", "agents")}
+    listed = {entry["agent"]: entry for entry in cluster.run_json("fencing", "agents")}
     assert listed["fence_bmc"] == {"agent": "fence_bmc", "usable": True, "reason": ""}
     assert (listed["fence_port"]["usable"], "leaves the node running" in listed["fence_port"]["reason"]) == (
         False,

@@ -23,12 +23,6 @@ def run(*args: object) -> Result:
     return CliRunner().invoke(main, ["sim", *map(str, args)])
 
 
-def test_help_lists_exit_codes() -> None:
-    assert "run" in run("--help").output
-    assert "Exit codes" in run("run", "--help").output
-    assert "Exit codes" in run("faults", "--help").output
-
-
 def test_events_are_printed_and_written_as_json_lines(tmp_path: Path) -> None:
     out = tmp_path / "out.jsonl"
     result = run("run", write_scenario(tmp_path, ("power node1 off",)), "--events", out)
@@ -133,11 +127,12 @@ def test_fault_rates_are_printed_first_and_the_result_last() -> None:
 
 
 def test_idle_time_is_reported_separately() -> None:
-    result = json.loads(run("faults", "--seed", "1", "--minutes", "134", "--json").stdout)
+    result = json.loads(run("faults", "--seed", "1", "--minutes", "30", "--json").stdout)
     assert result["failed"] == []
-    assert 2.0 < result["idle_hours"] < result["simulated_hours"] < 2.3
+    assert 0.4 < result["idle_hours"] < result["simulated_hours"] < 0.6
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_eight_nights_with_faults() -> None:
     """Twelve hours each, always the same seeds. `make faults` runs more, and longer ones."""

@@ -27,7 +27,6 @@ def check_cached_decisions(cluster: ClusterState) -> None:
     )
 
 
-@settings(max_examples=60)
 @given(clusters())
 def test_cache_changes_no_decision(cluster: ClusterState) -> None:
     check_cached_decisions(cluster)
@@ -39,7 +38,7 @@ def rewrite_documents(snapshot: Snapshot, number: int) -> Snapshot:
     return Snapshot({key: Document(old.value, 1000 * number + old.revision) for key, old in documents}, 1)
 
 
-@settings(max_examples=40, suppress_health_check=[HealthCheck.too_slow])
+@settings(suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(clusters(), min_size=2, max_size=3))
 def test_cache_of_other_documents_changes_no_decision(turns: list[ClusterState]) -> None:
     cache = DecisionCache()

@@ -56,7 +56,8 @@ def test_specification_uses_the_same_names() -> None:
 
 def find_declarations(path: Path) -> Iterator[int]:
     """The lines in which a property is declared."""
-    for node in ast.walk(ast.parse(path.read_text())):
+    source = path.read_text()
+    for node in ast.walk(ast.parse(source)) if PropertyDeclaration.__name__ in source else ():
         if isinstance(node, ast.Call) and getattr(node.func, "id", "") == PropertyDeclaration.__name__:
             yield node.lineno
 
