@@ -560,7 +560,8 @@ class RequestHandler:
 
         def move() -> bool:
             reachable = target.powered and target.boot_number == boot and process.node.can_reach(target)
-            if not reachable or request.sid not in process.node.running:
+            may_be_down = self.sim.stops_cold_moves and not request.live
+            if not reachable or not (may_be_down or request.sid in process.node.running):
                 return False
             if not self.sim.services.move(process.node.name, request.sid):
                 return False

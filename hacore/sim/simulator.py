@@ -77,9 +77,9 @@ class Simulator(SimulatorCore):
         expires_locks: bool = False,
         resets_on_any_fault: bool = False,
     ) -> None:
-        """``stops_cold_moves``: a move stops the service unless it was requested to be live. ``expires_locks``: the
-        store frees a lock that was not written for its lifetime. ``resets_on_any_fault``: a failed call to the store or
-        one killed daemon justifies a reset.
+        """``stops_cold_moves``: a move that is not requested to be live stops the service, which may also be down.
+        ``expires_locks``: the store frees a lock that was not written for its lifetime. ``resets_on_any_fault``: a
+        failed call to the store or one killed daemon justifies a reset.
         """
         names = nodes if not isinstance(nodes, int) else [f"n{i}" for i in range(1, nodes + 1)]
         super().__init__(seed, names, timing or Timing())
