@@ -11,7 +11,8 @@ Details that the sentences of the properties leave open:
 
 Whether a service runs on a node follows from what its workers found or did, until a verified kill or until the node
 goes down. The log of the local cluster's emulated hardware records that time; without such a log, a node counts as down
-once its lock is held for fencing.
+once its lock is held for fencing. No trace shows an operator's manual move, so a service counts as gone from its node
+once its configuration names another one during a disarm in mode ignore.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from hacore.daemons.job_queue import UPKEEP_PREFIX, is_retried
-from hacore.documents.schema import PROPOSAL_PREFIX, lrm_key
+from hacore.documents.schema import PROPOSAL_PREFIX, RESOURCES, lrm_key
 from hacore.documents.validation import valid_value
 from hacore.manager.registration import machine_key
 from hacore.protocol import properties
@@ -138,6 +139,7 @@ class SafetyChecker:
         if STATUS_KEY in writes:
             yield from self._check_master(process, line)
             yield from self._check_recovery(line)
+            self._record_manual_moves(process)
         for key, value in writes.items():
             self.documents[key] = line.commit_revision, value, line
 
@@ -225,6 +227,16 @@ class SafetyChecker:
         """Clear a node that went down, or that boots: its end may not have been logged."""
         if line.fields["event"] in {*NODE_DOWN_EVENTS, "node_up"}:
             self._clear_node(line.node)
+
+    def _record_manual_moves(self, master: _Process) -> None:
+        """Forget services on the nodes from which an operator has moved them during a disarm in mode ignore."""
+        status = self._status()
+        if (status.get("disarm") or {}).get("mode") != "ignore":
+            return
+        for sid, resource in master.get_value(RESOURCES).items():
+            record = status.get("services", {}).get(sid)
+            if record and record["node"] != resource["node"]:
+                self.running_on.get(sid, {}).pop(record["node"], None)
 
     def _clear_node(self, node: str) -> None:
         """Record that nothing runs on the node any more."""
