@@ -1,4 +1,4 @@
-"""Run, format and regenerate the project's own scenarios."""
+"""Run, format and regenerate the project's own scenarios, with the profile ``pve``."""
 
 import json
 from collections import Counter
@@ -10,8 +10,6 @@ from hacore.sim.events import Event
 from hacore.sim.scenario import Scenario
 from tests.unit.manager.cluster_state import record_fired_rows
 
-DIRECTORY = Path(__file__).parents[2] / "scenarios"
-PATHS = sorted(DIRECTORY.glob("*.json"))
 MULTILINE_KEYS = ("nodes", "services", "rules", "static_stats", "dynamic_stats", "commands", "expect")
 """The parts of a scenario that are written with one line per item."""
 

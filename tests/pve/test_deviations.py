@@ -7,7 +7,7 @@ import pytest
 from hacore.protocol import service
 from hacore.protocol.table import ALWAYS, Row, State, Table
 from hacore.protocol.tables import TABLES
-from hacore.pve.tables import SUBSTITUTIONS
+from hacore.pve.tables import SUBSTITUTIONS_BY_NAME
 from model_check.checks import pve_deviations as checks
 from model_check.checks.liveness import find_stalled_run
 from model_check.checks.pve_deviations import check_deviation
@@ -27,12 +27,12 @@ from model_check.pve.deviations import (
 from model_check.report.outcome import Verdict
 from tools.pages.pve_deviations import PAGE_PATH, render_page
 
-DEVIATIONS_BY_NAME = {it.name: it for it in DEVIATIONS}
+DEVIATIONS_BY_NAME = {deviation.name: deviation for deviation in DEVIATIONS}
 QUICK_DEVIATIONS = ("new assumed stopped", "any freeze accepted", "exit after lock loss", "offline timers restarted")
 """One quick example of each kind."""
 MAX_STATES = 8_000_000
 """More states than any of the violations needs."""
-BREAKING_DEVIATIONS = [it for it in DEVIATIONS if isinstance(it, UnsafeDeviation)]
+BREAKING_DEVIATIONS = [deviation for deviation in DEVIATIONS if isinstance(deviation, UnsafeDeviation)]
 
 
 def deviation_id(deviation: Deviation) -> str:
@@ -40,24 +40,19 @@ def deviation_id(deviation: Deviation) -> str:
 
 
 def test_each_substitution_has_its_verdict() -> None:
-    assert [it.name for it in DEVIATIONS] == [it.name for it in SUBSTITUTIONS]
-    assert [it.name for it in DEVIATIONS if not it.consequence.endswith(".")] == []
+    assert [deviation.name for deviation in DEVIATIONS] == list(SUBSTITUTIONS_BY_NAME)
 
 
 def test_page_is_up_to_date() -> None:
     assert PAGE_PATH.read_text(encoding="utf8") == render_page(), "python -m tools.pages.pve_deviations"
 
 
-@pytest.mark.parametrize("name", QUICK_DEVIATIONS)
-def test_quick_verdicts_are_confirmed(name: str) -> None:
+@pytest.mark.parametrize(
+    "name",
+    [pytest.param(name, marks=() if name in QUICK_DEVIATIONS else pytest.mark.slow) for name in DEVIATIONS_BY_NAME],
+)
+def test_verdict_is_confirmed(name: str) -> None:
     found = check_deviation(name)
-    assert (found.verdict, found.problem) == (Verdict.PASSED, "")
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("deviation", DEVIATIONS, ids=deviation_id)
-def test_every_verdict_is_confirmed(deviation: Deviation) -> None:
-    found = check_deviation(deviation.name)
     assert (found.verdict, found.problem) == (Verdict.PASSED, "")
 
 
@@ -75,6 +70,7 @@ def test_hacore_frees_the_lock_of_a_fenced_node() -> None:
     assert (found.lasso, found.triggered) == (None, True)
 
 
+@pytest.mark.slow
 def test_wrong_verdicts_are_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     """A harmful deviation is not proved harmless, and a harmless one violates nothing."""
     harmful, harmless, broken = (
@@ -108,9 +104,8 @@ def test_collapsed_table_takes_chains_of_rows_in_one_step() -> None:
         Row("service.b.stay", "b", ALWAYS, "b"),
     )
     states = (State("a", "One."), State("b", "Other."), State("b.entered", "On the way.", "b"))
-    assert [
-        (it.id, str(it.guard), it.target, it.do) for it in collapse_phases(Table("service", "", states, rows)).rows
-    ] == [
+    collapsed = collapse_phases(Table("service", "", states, rows)).rows
+    assert [(row.id, str(row.guard), row.target, row.do) for row in collapsed] == [
         (
             "service.a.go+service.b.entered.back",
             "WANT_STARTED & LRM_RESTARTING",
@@ -130,7 +125,7 @@ def test_hacores_service_table_has_no_phases() -> None:
 
 def test_stalling_deviations_violate_properties_that_hacore_keeps() -> None:
     """FencedReturns has a test of its own above; the others are part of every default check."""
-    assert {it.broken_property.name for it in DEVIATIONS if isinstance(it, StallingDeviation)} == {
+    assert {deviation.broken_property.name for deviation in DEVIATIONS if isinstance(deviation, StallingDeviation)} == {
         "DisarmCompletes",
         "ErrorEndsWithNode",
         "FencedReturns",

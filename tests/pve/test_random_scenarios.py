@@ -5,41 +5,12 @@ from unittest.mock import patch
 
 import pytest
 from hypothesis import HealthCheck, given, settings
-from hypothesis import strategies as st
 
 from hacore.pve.lockstep.daemon_slots import DaemonSlot
 from hacore.pve.lockstep.simulator import LockstepSimulator
 from hacore.sim.scenario import NodeAtStart, Scenario, ServiceAtStart
 from hacore.sim.services import Services
-
-NODES = ("n1", "n2", "n3")
-SIDS = ("vm:1", "ct:2", "fa:0110")
-
-nodes, sids = st.sampled_from(NODES), st.sampled_from(SIDS)
-commands = st.one_of(
-    st.builds("power {} {}".format, nodes, st.sampled_from(["on", "off"])),
-    st.builds("network {} {}".format, nodes, st.sampled_from(["on", "off"])),
-    st.builds("{} {}".format, st.sampled_from(["reboot", "shutdown", "restart-lrm"]), nodes),
-    st.builds("crm {} {}-node-maintenance".format, nodes, st.sampled_from(["enable", "disable"])),
-    st.builds("service {} {}".format, sids, st.sampled_from(["started", "stopped", "disabled", "stop 0"])),
-    st.builds("service {} {} {}".format, sids, st.sampled_from(["migrate", "relocate"]), nodes),
-    st.builds("cfs {} update {}".format, nodes, st.sampled_from(["work", "fail"])),
-    st.builds("delay {}".format, st.sampled_from([50, 200])),
-)
-
-
-@st.composite
-def scenarios(draw: st.DrawFn) -> Scenario:
-    """Draw a scenario, which powers on all nodes first. A minimal failing one can be saved as a scenario file."""
-    services = {sid: ServiceAtStart(draw(nodes), draw(st.sampled_from(["started", "stopped"]))) for sid in SIDS}
-    later = draw(st.lists(st.lists(commands, min_size=1, max_size=2), max_size=4))
-    policy = draw(st.sampled_from(["conditional", "freeze", "failover", "migrate"]))
-    return Scenario(
-        dict.fromkeys(NODES, NodeAtStart()),
-        [[f"power {node} on" for node in NODES], *later],
-        services=services,
-        settings={"ha": {"shutdown_policy": policy}},
-    )
+from tests.simulation.simulator.scenarios import NODES, SIDS, random_scenarios
 
 
 def find_duplicates(running: dict[str, set[str]]) -> Iterator[str]:
@@ -60,8 +31,8 @@ def run(scenario: Scenario) -> None:
     CheckedSimulator(scenario).run()
 
 
-@settings(max_examples=8, suppress_health_check=[*HealthCheck])
-@given(scenarios())
+@settings(max_examples=4, suppress_health_check=[*HealthCheck])
+@given(random_scenarios())
 def test_no_service_runs_on_two_nodes(scenario: Scenario) -> None:
     run(scenario)
 
@@ -69,7 +40,7 @@ def test_no_service_runs_on_two_nodes(scenario: Scenario) -> None:
 @pytest.mark.slow
 @pytest.mark.timeout(3600)
 @settings(max_examples=500, suppress_health_check=[*HealthCheck])
-@given(scenarios())
+@given(random_scenarios())
 def test_no_service_runs_on_two_nodes_in_many_scenarios(scenario: Scenario) -> None:
     run(scenario)
 

@@ -1,6 +1,6 @@
-"""The project's own scenarios give their recorded events, and together they fire every reachable row.
+"""With the profile ``pve``, the project's own scenarios give their recorded events and fire every reachable row.
 
-After an intended change of events, run ``pytest tests/simulation/simulator --regenerate``, and review the changes in
+After an intended change of events, run all these tests with HACORE_TEST_REGENERATE=1, and review the changes in
 ``tests/scenarios`` before committing them.
 """
 
@@ -14,8 +14,13 @@ import pytest
 from hacore.pve.tables import PVE_TABLES
 from hacore.sim.events import Event, first_difference
 from hacore.sim.scenario_reader import read_scenario
-from tests.simulation.simulator.scenarios import PATHS, format_scenario, regenerate, run_scenario
+from tests.pve.recorded_scenarios import format_scenario, regenerate, run_scenario
+from tests.simulation.simulator.scenarios import MUST_REGENERATE, PATHS, each_scenario
 
+QUICK_SCENARIOS = {
+    *("failed-node", "disarm-freeze", "disarm-ignore", "policy-migrate-reboot", "relocate-limit-reached"),
+    *("takeover-during-fencing", "positive-affinity", "store-unavailable"),
+}
 COVERED_TABLES = ("service", "node", "disarm", "crm", "lrm", "worker")
 
 UNREACHABLE_ROWS = {
@@ -79,16 +84,17 @@ def run_cached(path: Path) -> tuple[list[Event], Counter[str]]:
     return run_scenario(read_scenario(path))
 
 
-@pytest.mark.parametrize("path", PATHS, ids=[path.stem for path in PATHS])
-def test_events_are_as_recorded(path: Path, pytestconfig: pytest.Config) -> None:
+@each_scenario(PATHS, QUICK_SCENARIOS)
+def test_events_are_as_recorded(path: Path) -> None:
     events, _ = run_cached(path)
-    if pytestconfig.getoption("--regenerate", default=False):
+    if MUST_REGENERATE:
         regenerate(path, events)
     scenario = read_scenario(path)
     assert first_difference(scenario.expect, events) == ""
     assert scenario.name == path.stem
 
 
+@pytest.mark.slow
 def test_every_row_is_fired_by_some_scenario() -> None:
     fired = {row for path in PATHS for row in run_cached(path)[1]}
     rows = {row.id for name in COVERED_TABLES for row in PVE_TABLES[name].rows}
@@ -97,6 +103,7 @@ def test_every_row_is_fired_by_some_scenario() -> None:
     assert sorted(rows - fired) == sorted(never)
 
 
+@pytest.mark.slow
 def test_rows_of_missing_scenarios_do_not_fire() -> None:
     """Without the scenarios with a disarm, the rows for a disarm do not fire."""
     fired = {row for path in PATHS if "disarm" not in path.stem for row in run_cached(path)[1]}

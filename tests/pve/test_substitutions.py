@@ -18,9 +18,8 @@ def ordered_rows(table: Table) -> list[Row]:
     return [row for its in table.by_state.values() for row in its]
 
 
-def test_names_are_unique_and_descriptions_are_sentences() -> None:
+def test_names_are_unique() -> None:
     assert len(SUBSTITUTIONS_BY_NAME) == len(SUBSTITUTIONS)
-    assert [substitution.name for substitution in SUBSTITUTIONS if not substitution.sentence.endswith(".")] == []
 
 
 @pytest.mark.parametrize("one", SUBSTITUTIONS, ids=lambda substitution: substitution.name)

@@ -17,8 +17,7 @@ from hacore.sim.scenario_reader import read_scenario
 from hacore.sim.scenario_runner import ScenarioRun
 from tests.simulation.daemons.weakened_variants import RECOVER_WITHOUT_FENCE
 from tests.simulation.simulator.make_scenario import make_scenario
-
-SCENARIOS = Path(__file__).parents[2] / "scenarios"
+from tests.simulation.simulator.scenarios import DIRECTORY, LONG_ROUNDS
 
 
 def tables_without(table: str, *rows: str) -> Mapping[str, Table]:
@@ -27,7 +26,7 @@ def tables_without(table: str, *rows: str) -> Mapping[str, Table]:
 
 
 def run_scenario(directory: Path, *commands: tuple[str, ...], seed: int = 0, **overrides: Any) -> ScenarioRun:
-    run = ScenarioRun(make_scenario(directory, *commands, **overrides), seed)
+    run = ScenarioRun(make_scenario(directory, *commands, **overrides), seed, timing=LONG_ROUNDS)
     run.run()
     return run
 
@@ -40,7 +39,8 @@ def find_events(run: ScenarioRun, kind: str) -> list[dict[str, Any]]:
 
 
 def test_services_recover_from_a_power_loss(tmp_path: Path) -> None:
-    run = run_scenario(tmp_path, ("power node1 off",), ("power node1 on",))
+    run = ScenarioRun(make_scenario(tmp_path, ("power node1 off",)))  # with the default timing
+    run.run()
     (recovered,) = find_events(run, "service_recovered")
     assert recovered["sid"] == "vm:1"
     assert run.sim.timing.offline_s < recovered["t"] - 120 < run.sim.timing.failover_with_master_s
@@ -55,7 +55,7 @@ def test_services_recover_from_a_power_loss(tmp_path: Path) -> None:
     ],
 )
 def test_node_that_is_no_member_is_removed(name: str, last: list[str]) -> None:
-    run = ScenarioRun(read_scenario(SCENARIOS / f"{name}.json"))
+    run = ScenarioRun(read_scenario(DIRECTORY / f"{name}.json"), timing=LONG_ROUNDS)
     run.run()
     states = [event["to"] for event in find_events(run, "node_state") if event["node"] in {"n3", "n9"}]
     assert states[-2:] == last
@@ -184,7 +184,9 @@ def test_stuck_service_is_detected(
 ) -> None:
     monkeypatch.setattr(scenario_runner, "CONVERGENCE_TIMEOUT_S", 10.0)
     with pytest.raises(ConvergenceError, match=message):
-        ScenarioRun(make_scenario(tmp_path, (command,)), tables=tables_without("service", *rows)).run()
+        ScenarioRun(
+            make_scenario(tmp_path, (command,)), tables=tables_without("service", *rows), timing=LONG_ROUNDS
+        ).run()
 
 
 @pytest.mark.parametrize("state", ["freeze", "error"])
@@ -211,4 +213,6 @@ def test_service_on_the_wrong_node_is_detected(tmp_path: Path, monkeypatch: pyte
     assert run_scenario(tmp_path, rules=[rule]).operator.find_nodes("vm:1") == ["node3"]
     move_rows = ("service.started.move_live", "service.started.move")
     with pytest.raises(ConvergenceError, match="belongs on node3"):
-        ScenarioRun(make_scenario(tmp_path, rules=[rule]), tables=tables_without("service", *move_rows)).run()
+        ScenarioRun(
+            make_scenario(tmp_path, rules=[rule]), tables=tables_without("service", *move_rows), timing=LONG_ROUNDS
+        ).run()

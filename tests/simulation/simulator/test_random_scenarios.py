@@ -1,0 +1,21 @@
+"""With hacore's tables, random scenarios are safe, converge, and pass the trace check."""
+
+import pytest
+from hypothesis import HealthCheck, given, settings
+
+from hacore.sim.scenario import Scenario
+from tests.simulation.simulator.scenarios import random_scenarios, run_with_hacore
+
+
+@settings(max_examples=2, suppress_health_check=[*HealthCheck])
+@given(random_scenarios())
+def test_random_scenario_is_safe_and_converges(scenario: Scenario) -> None:
+    run_with_hacore(scenario)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(3600)
+@settings(max_examples=100, suppress_health_check=[*HealthCheck])
+@given(random_scenarios())
+def test_many_random_scenarios_are_safe_and_converge(scenario: Scenario) -> None:
+    run_with_hacore(scenario)
