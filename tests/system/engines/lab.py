@@ -15,7 +15,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.etcd.member import EtcdMember, needs_etcd
+from hacore.drivers.stores.etcd import EtcdStore
+from tests.support.etcd.member import EtcdMember, needs_etcd, wait_for_answer
 from tests.support.etcd.network import Network, needs_namespaces
 from tests.support.etcd.releases import BUILD_DIR
 from tests.support.machine import Machine
@@ -116,6 +117,8 @@ class EngineCluster:
             cleanup.enter_context(closing(EngineMachine(name, path, self.net.command_prefix(number))))
             for number, name in enumerate("ab")
         ]
+        with closing(EtcdStore((etcd.url,), MAX_WAIT_S)) as store:
+            wait_for_answer(store)
         risks = 'accepted_risks = ["plain-http", "no-authentication"]'
         for machine in self.machines:
             machine.run_ok(f"hacore init --endpoint {etcd.url}; sed -i '1i {risks}' /etc/hacore/hacore.toml")
