@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Mapping, Sequence
 from typing import Literal, TypeAlias, TypedDict
@@ -9,7 +10,7 @@ from typing import Literal, TypeAlias, TypedDict
 import msgspec
 
 from hacore.documents.schema import Resource, dump
-from hacore.errors import ArgumentError
+from hacore.errors import ArgumentError, InvalidInputError
 from hacore.protocol.requests import JSON
 
 RequestedState: TypeAlias = Literal["started", "stopped", "disabled", "ignored"]
@@ -68,9 +69,22 @@ def apply_options(resource: Resource, options: ServiceOptions) -> Resource:
         _set_path(config, key.split("."), {"file": path})
     config |= {key: value for key, value in options.items() if key in {"command", "members", "stop_timeout_s"}}
     try:
-        return msgspec.convert(dump({**dump(resource), **options, "config": config}), Resource)
+        config = json.loads(json.dumps(config))  # as the nodes will read it: a tuple becomes a list
+        return msgspec.convert({**dump(resource), **options, "config": config}, Resource)
     except (msgspec.ValidationError, TypeError, UnicodeEncodeError) as problem:
         raise ArgumentError(f"invalid option: {problem}") from None
+
+
+def configure(sid: str, resource: Resource, options: ServiceOptions) -> Resource:
+    """Apply the options, and raise InvalidInputError unless the type of the service accepts the result."""
+    from hacore.drivers.services import ServiceError, validate
+
+    new = apply_options(resource, options)
+    try:
+        validate(sid, new.config)
+    except ServiceError as problem:
+        raise InvalidInputError(str(problem)) from None
+    return new
 
 
 def _set_path(config: dict[str, JSON], path: list[str], value: JSON) -> None:

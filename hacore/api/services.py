@@ -15,7 +15,7 @@ from hacore.api import goals
 from hacore.api.config_proposal import propose, without_proposal
 from hacore.api.lookup import get_configured, require_member
 from hacore.api.operation import Operation, follow
-from hacore.api.service_config import ServiceConfig, ServiceOptions, apply_options, changed_start_settings, count_change
+from hacore.api.service_config import ServiceConfig, ServiceOptions, changed_start_settings, configure, count_change
 from hacore.api.status import StatusWarning
 from hacore.api.status import WarningCode as Code
 from hacore.api.store_access import Connection, describe_service, read, update
@@ -102,11 +102,7 @@ def add(
     Waits up to ``check_timeout_s`` for the other nodes to report that the service does not run there. Raises
     RefusedError if the service exists, runs on another node, or would use the same unit, address or disk as another.
     """
-    from hacore.drivers.services import validate
-
-    check_sid(sid)
-    resource = apply_options(Resource(check_node(node)), options)
-    validate(sid, resource.config)
+    resource = configure(check_sid(sid), Resource(check_node(node)), options)
     if resource.state != "ignored":
         _refuse_starters(cluster.directory, sid, resource)
 
@@ -198,13 +194,11 @@ def change(
     With ``restart``, the service is restarted if a changed setting needs that. Raises RefusedError if another service
     uses the new unit, address or disk, or, with ``check``, unless the other nodes report that it is absent there.
     """
-    from hacore.drivers.services import validate
 
     def make_change(snapshot: Snapshot) -> Resource:
         configured = resources_of(snapshot)
         old = get_configured(configured, sid)
-        new = apply_options(old, options)
-        validate(sid, new.config)
+        new = configure(sid, old, options)
         check_resources(snapshot, {**configured, sid: new}, describe_service)
         return count_change(new, restart=restart) if changed_start_settings(old.config, new.config) else new
 

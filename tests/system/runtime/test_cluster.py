@@ -3,6 +3,7 @@
 import os
 import signal
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -12,7 +13,7 @@ from hacore.config.directory import create, read_members, read_settings, store_p
 from hacore.documents.schema import lrm_of, resources_of
 from hacore.drivers.stores.sqlite import SqliteStore
 from hacore.local.demo import SERVICES, TIMING
-from tests.support.clusters.process_cluster import MAX_WAIT_S, PATIENT_TIMING, ProcessCluster, run_hacore
+from tests.support.clusters.process_cluster import MAX_WAIT_S, PATIENT_TIMING, ROOT, ProcessCluster, run_hacore
 from tests.support.needs import needs
 
 WEB = "proc:web"
@@ -219,6 +220,15 @@ def test_service_moves_by_command(cluster: ProcessCluster, verb: str) -> None:
     assert cluster.running_services()[WEB][0] == target
     assert cluster.running_services()[WEB][1] != pid
     assert resources_of(cluster.read())[WEB].node == target
+
+
+def test_python_example_of_the_readme_moves_a_service(cluster: ProcessCluster, tmp_path: Path) -> None:
+    example = (ROOT / "README.md").read_text().partition("```python\n")[2].partition("```")[0]
+    (tmp_path / "hacore-cluster").symlink_to(cluster.directory)
+    environment = {**os.environ, "HOME": str(tmp_path)}
+    assert subprocess.check_output([sys.executable, "-c", example], env=environment, cwd=ROOT, text=True) == "node3\n"
+    assert cluster.status().services["proc:job"].running
+    cluster.run_ok("remove", "proc:job", "--stop")
 
 
 def test_service_stops_by_command_and_starts_by_its_state(cluster: ProcessCluster) -> None:

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import json
 import threading
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
+from unittest.mock import patch
 
 from click.testing import CliRunner, Result
 
@@ -137,23 +139,24 @@ class FakeCluster:
     def run_master(
         self, answers: Mapping[str, str] | None = None, online: frozenset[str] = frozenset(NODES)
     ) -> Iterator[None]:
-        """Run rounds in a thread until the context ends."""
-        stopped = threading.Event()
-
-        def work() -> None:
-            while not stopped.wait(0.01):
-                self.run_round(answers or {}, online)
-
+        """Settle the services; until the context ends, run a round whenever a command or the API waits."""
         self.put(MANAGER_LOCK_KEY, Lock("node1", 1, 0, 1.0).to_document())
-        for _ in range(5):  # until the existing services are settled
+        for _ in range(5):
             self.run_round({}, online)
-        thread = threading.Thread(target=work)
-        thread.start()
-        try:
+        with self.replace_sleep(lambda: self.run_round(answers or {}, online)):
             yield
-        finally:
-            stopped.set()
-            thread.join()
+
+    @contextmanager
+    def replace_sleep(self, act: Callable[[], object]) -> Iterator[None]:
+        """Call ``act`` instead of sleeping, whenever a command or the API waits. Timeouts pass in virtual time."""
+        slept_s: list[float] = []
+
+        def sleep(duration_s: float) -> None:
+            slept_s.append(duration_s)
+            act()
+
+        with patch.multiple("hacore.api.operation", time=SimpleNamespace(sleep=sleep), now_s=lambda: sum(slept_s)):
+            yield
 
 
 __all__ = ["MEMBERS", "NODES", "RESOURCES", "SETTINGS", "STATUS", "FakeCluster", "resource"]

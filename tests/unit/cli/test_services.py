@@ -14,10 +14,12 @@ ADD = ("add", "proc:new", "--node", "node1", "--command", "exec ./new")
 # -------------------------------------------------------------------------------------------------- configuration
 
 
-def test_add_writes_what_was_given(cluster: FakeCluster) -> None:
-    output = cluster.run_ok(*ADD)
+def test_add_writes_what_was_given(populated_cluster: FakeCluster) -> None:
+    others = populated_cluster.value(RESOURCES)
+    output = populated_cluster.run_ok(*ADD)
     assert output == "added proc:new on node1, requested state started\n"
-    assert cluster.value(RESOURCES) == {"proc:new": {"node": "node1", "config": {"command": "exec ./new"}}}
+    added = {"node": "node1", "config": {"command": "exec ./new"}}
+    assert populated_cluster.value(RESOURCES) == {**others, "proc:new": added}
 
 
 def test_add_takes_every_option(cluster: FakeCluster) -> None:
@@ -48,14 +50,6 @@ def test_settings_are_json_or_text(cluster: FakeCluster) -> None:
 def test_invalid_json_number_is_text(cluster: FakeCluster) -> None:
     cluster.run_ok("add", "ocf:x", "--node", "node1", "--set", "agent=no:such", "--set", "parameters.a=1e999")
     assert cluster.value(RESOURCES)["ocf:x"]["config"] == {"agent": "no:such", "parameters": {"a": "1e999"}}
-
-
-def test_add_keeps_the_others(populated_cluster: FakeCluster) -> None:
-    before = populated_cluster.value(RESOURCES)
-    populated_cluster.run_ok(*ADD)
-    after = populated_cluster.value(RESOURCES)
-    assert after.pop("proc:new")
-    assert after == before
 
 
 @pytest.mark.parametrize(
@@ -318,6 +312,7 @@ def test_config(populated_cluster: FakeCluster) -> None:
     lines = populated_cluster.run_ok("config").splitlines()
     assert [line for line in lines if not line.startswith(" ")] == list(shown)
     assert "  comment          two lines" in lines
+    assert list(populated_cluster.run_json("config", "proc:db")) == ["proc:db"]
 
 
 def test_secrets_are_configured_by_their_files(cluster: FakeCluster) -> None:
@@ -376,7 +371,6 @@ def test_moves_against_a_rule(populated_cluster: FakeCluster, verb: str) -> None
     assert populated_cluster.run(verb, "proc:web", "node3").stderr == ""
 
 
-@pytest.mark.parametrize("verb", ["migrate", "relocate"])
 @pytest.mark.parametrize(
     ("sid", "node", "reason"),
     [
@@ -388,10 +382,9 @@ def test_moves_against_a_rule(populated_cluster: FakeCluster, verb: str) -> None
         ("proc:web", "node1", "proc:web is already on node1"),
     ],
 )
-def test_impossible_moves_are_refused(
-    populated_cluster: FakeCluster, verb: str, sid: str, node: str, reason: str
-) -> None:
-    assert reason in populated_cluster.run_refused(verb, sid, node)
+def test_impossible_moves_are_refused(populated_cluster: FakeCluster, sid: str, node: str, reason: str) -> None:
+    for verb in ("migrate", "relocate"):
+        assert reason in populated_cluster.run_refused(verb, sid, node)
 
 
 def test_current_node_is_taken_from_the_record(populated_cluster: FakeCluster) -> None:
@@ -474,9 +467,9 @@ def test_wait_sees_a_stop_fail(populated_cluster: FakeCluster) -> None:
 
 
 def test_wait_times_out(populated_cluster: FakeCluster) -> None:
-    result = populated_cluster.run("migrate", "proc:web", "node2", "--wait", "0.1")
+    result = populated_cluster.run("migrate", "proc:web", "node2", "--wait", "0")
     assert result.exit_code == 1
-    assert "not done after 0.1 s: queued: no master is elected; the command remains in effect" in result.stderr
+    assert "not done after 0 s: queued: no master is elected; the command remains in effect" in result.stderr
     assert populated_cluster.queued_commands() == ["migrate proc:web node2"]
 
 
@@ -517,8 +510,3 @@ def test_add_warns_of_an_instance_with_another_command(cluster: FakeCluster, com
     StartedConfigs(cluster.directory / "nodes/node1").write("proc:web", {"command": "exec ./web 8002"})
     result = cluster.run("add", "proc:web", "--node", "node1", "--command", command)
     assert (result.exit_code, "hacore restart proc:web" in result.stderr) == (0, is_changed)
-
-
-def test_config_of_one_service(populated_cluster: FakeCluster) -> None:
-    lines = populated_cluster.run_ok("config", "proc:db").splitlines()
-    assert [line for line in lines if not line.startswith(" ")] == ["proc:db"]

@@ -1,4 +1,4 @@
-"""``--wait`` reports why a command has not reached its goal."""
+"""The progress of a request explains why it has not reached its goal."""
 
 import pytest
 

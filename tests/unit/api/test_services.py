@@ -1,0 +1,186 @@
+"""The API for services: results, errors, warning codes and waiting. tests/unit/cli checks the messages."""
+
+import re
+from collections.abc import Callable
+from contextlib import redirect_stdout
+from io import StringIO
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from hacore import Cluster
+from hacore.api.goals import Progress
+from hacore.api.operation import Operation
+from hacore.api.services import Removal
+from hacore.documents.schema import RULES, lrm_key, presence_key
+from hacore.drivers.services.started_configs import StartedConfigs
+from hacore.errors import (
+    ArgumentError,
+    InvalidInputError,
+    NotFoundError,
+    OperationFailedError,
+    RefusedError,
+    StoreError,
+    WaitTimeoutError,
+)
+from hacore.protocol.locks import heartbeat_key
+from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster, resource
+
+WEB, NEW = "proc:web", "proc:new"
+
+
+def codes(operation: Operation) -> list[str]:
+    return [warning.code for warning in operation.warnings]
+
+
+def test_examples_of_the_guide_run(cluster: FakeCluster) -> None:
+    guide = (Path(__file__).parents[3] / "docs/api.md").read_text().partition("\n## Reference")[0]
+    opening, *examples = re.findall(r"```python\n(.*?)```", guide, re.DOTALL)
+    with cluster.run_master(), Cluster.open(cluster.directory) as api, redirect_stdout(StringIO()) as output:
+        exec("".join(examples), {"cluster": api})
+        exec(opening.replace("/etc/hacore", str(cluster.directory)), {})
+    assert re.fullmatch(r"proc:web moves to node1\nproc:web \w+ node[12]\n", output.getvalue())
+
+
+def test_missing_cluster_is_a_store_error(tmp_path: Path) -> None:
+    with pytest.raises(StoreError, match="no cluster"):
+        Cluster.open(str(tmp_path))
+
+
+@pytest.mark.parametrize(
+    ("error", "call"),
+    [
+        (InvalidInputError, lambda api: api.add("web", "node1", command="x")),
+        (InvalidInputError, lambda api: api.add(NEW, "node1", command="x", max_restart="3")),
+        (InvalidInputError, lambda api: api.add(NEW, "node1")),
+        (InvalidInputError, lambda api: api.change(WEB, max_restart=-1)),
+        (InvalidInputError, lambda api: api.change(WEB, state="running")),
+        (InvalidInputError, lambda api: api.change(WEB, settings={"directory": object()})),
+        (InvalidInputError, lambda api: api.change(WEB, secrets={"environment.A": "password"})),
+        (InvalidInputError, lambda api: api.stop(WEB, kill_after_s=-1)),
+        (InvalidInputError, lambda api: api.disarm("maybe")),
+        (InvalidInputError, lambda api: api.change_settings({"fencing": {}})),
+        (InvalidInputError, lambda api: api.change_settings({"timing.lock_ttl_s": 1})),
+        (InvalidInputError, lambda api: api.plan().state(WEB, "running")),
+        (NotFoundError, lambda api: api.add(NEW, "node9", command="x")),
+        (NotFoundError, lambda api: api.change(NEW, comment="x")),
+        (NotFoundError, lambda api: api.config("web")),
+        (NotFoundError, lambda api: api.plan().node_down("node9")),
+        (RefusedError, lambda api: api.add(WEB, "node1", command="x")),
+        (RefusedError, lambda api: api.migrate(WEB, "node1")),
+        (RefusedError, lambda api: api.restart("proc:db")),
+        (RefusedError, lambda api: api.arm()),
+    ],
+)
+def test_errors_are_typed_and_change_nothing(
+    api: Cluster, cluster: FakeCluster, error: type[Exception], call: Callable[[Any], object]
+) -> None:
+    before = cluster.snapshot()
+    with pytest.raises(error):
+        call(api)
+    assert cluster.snapshot() == before
+
+
+@pytest.mark.parametrize("field", [{"node": "node2"}, {"searched_version": 9}, {"config": {}}, {"lock": "backup"}])
+def test_options_cannot_set_guarded_fields(api: Cluster, field: dict[str, Any]) -> None:
+    with pytest.raises(ArgumentError, match="unknown option"):
+        api.change(WEB, **field)
+
+
+def test_options_are_stored_and_secrets_hidden(api: Cluster, cluster: FakeCluster) -> None:
+    api.add("group:a", "node1", members=("proc:b",), settings={"b.command": "x", "b.environment.A": "5ecret"})
+    stored = {"members": ["proc:b"], "b": {"command": "x", "environment": {"A": "5ecret"}}}
+    assert cluster.value(RESOURCES)["group:a"]["config"] == stored
+    assert api.config("group:a")["group:a"].config["b"]["environment"] == {"A": "***"}
+
+
+@pytest.mark.parametrize(("state", "expected"), [("started", "started"), ("stopped", "stopped"), ("ignored", None)])
+def test_wait_ends_in_the_requested_state(api: Cluster, cluster: FakeCluster, state: Any, expected: str | None) -> None:
+    with cluster.run_master():
+        for request in (lambda: api.add(NEW, "node1", command="x", state=state), lambda: api.change(WEB, state=state)):
+            request().wait(60)
+    services = api.status().services
+    assert {(services[sid].state, services[sid].running) for sid in (NEW, WEB)} == {(expected, state == "started")}
+
+
+def test_wait_for_a_change_includes_its_restart(api: Cluster, cluster: FakeCluster) -> None:
+    with cluster.run_master():
+        change = api.change(WEB, command="exec ./new", stop_timeout_s=3, restart=True)
+    assert (change.start_settings, change.was_running, change.progress().done) == (("command",), True, None)
+    cluster.put(lrm_key("node1"), {**cluster.value(lrm_key("node1")), "versions": {WEB: 1}})
+    assert change.progress().done
+
+
+def test_wait_fails_when_the_service_is_removed(api: Cluster) -> None:
+    addition = api.add(NEW, "node1", command="x")
+    assert api.remove(NEW) == Removal("node1", None)
+    with pytest.raises(OperationFailedError):
+        addition.wait(60)
+
+
+def test_wait_can_be_repeated_after_a_timeout(populated_cluster: FakeCluster) -> None:
+    steps: list[str] = []
+    with populated_cluster.run_master(), Cluster.open(populated_cluster.directory, on_progress=steps.append) as api:
+        move = api.relocate(WEB, "node2")
+        with pytest.raises(WaitTimeoutError):
+            move.wait(0)
+        move.wait(60)
+        assert move.progress() == Progress(steps[-1], done=True)
+    assert (steps[0], steps[-1]) == ("queued for the master, node1", "proc:web: started on node2, running")
+
+
+def test_service_that_runs_elsewhere_is_not_added(api: Cluster, cluster: FakeCluster) -> None:
+    def report_running() -> None:
+        cluster.run_round({}, frozenset(NODES))
+        cluster.put(presence_key("node2"), {cluster.value(STATUS)["services"][NEW]["request_id"]: "running"})
+
+    cluster.put(heartbeat_key("node1"), {})
+    with cluster.run_master(), cluster.replace_sleep(report_running), pytest.raises(RefusedError, match="on node2"):
+        api.add(NEW, "node1", command="x")
+    assert NEW not in api.config()
+
+
+def test_running_service_is_removed_only_on_request(api: Cluster, cluster: FakeCluster) -> None:
+    misspelled: Any = "Leave"
+    with cluster.run_master():
+        for if_running in ("refuse", misspelled):
+            with pytest.raises(RefusedError):
+                api.remove(WEB, if_running=if_running)
+        assert api.remove(WEB, if_running="stop") == Removal("node1", "stopped")
+
+
+def test_warnings_of_add(api: Cluster, cluster: FakeCluster) -> None:
+    StartedConfigs(cluster.directory / "nodes/node1").write(NEW, {"command": "exec ./old"})
+    cluster.put(heartbeat_key("node1"), {})
+    with cluster.run_master(online=frozenset({"node1", "node2"})):
+        addition = api.add(NEW, "node1", command="exec ./new", reset_if_fenced=True, check_timeout_s=1)
+    assert codes(addition) == ["restart_needed", "nodes_unchecked", "reset_if_isolated"]
+    assert {warning.subject for warning in addition.warnings} == {NEW}
+
+
+def test_warnings_of_a_start_without_effect(api: Cluster, cluster: FakeCluster) -> None:
+    api.stop(WEB)
+    assert codes(api.change(WEB, state="started")) == ["stop_queued"]
+    cluster.put(STATUS, {"services": {WEB: {"state": "error", "node": "node1", "request_id": "1"}}})
+    assert codes(api.change(WEB, state="started")) == ["service_error"]
+    assert codes(api.change(WEB, state="disabled")) == []
+
+
+def test_warnings_of_a_move(api: Cluster, cluster: FakeCluster) -> None:
+    cluster.put(RULES, {"home": {"type": "node-affinity", "resources": [WEB], "nodes": {"node1": 0}}})
+    assert codes(api.migrate(WEB, "node2")) == ["will_not_stay"]
+    nodes = {"node1": "online", "node2": "online", "node3": "unknown"}
+    record = {"state": "stopped", "node": "node3", "request_id": "0"}
+    cluster.put(RESOURCES, {NEW: resource("node3", "disabled")})
+    cluster.put(STATUS, {"nodes": nodes, "services": {NEW: record}})
+    assert codes(api.relocate(NEW, "node2")) == ["recovered_instead"]
+
+
+def test_settings_without_timing_are_done_at_once(api: Cluster) -> None:
+    api.change_settings({"scheduler": "static"}).wait(0)
+    assert api.settings().scheduler == "static"
+
+
+def test_doctor_returns_findings(api: Cluster) -> None:
+    assert [(finding.level, finding.code) for finding in api.doctor()] == [("fail", "config_no_node")]
