@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from itertools import chain
 from typing import Any
 
@@ -140,7 +141,7 @@ def fence(cluster: Connection, node: str) -> Operation:
         _require_fenceable(snapshot, node)
         return f"fence {node}"
 
-    return queue_command(cluster, make_command, goals.fencing_progress(node))
+    return queue_command(cluster, make_command, partial(goals.fencing_progress, node))
 
 
 def confirm_off(cluster: Connection, node: str) -> Operation:
@@ -153,7 +154,7 @@ def confirm_off(cluster: Connection, node: str) -> Operation:
         _require_fenceable(snapshot, node)
         return f"confirm-off {node} {snapshot[agent_lock_key(node)].revision}"
 
-    return queue_command(cluster, make_command, goals.recovery_progress(node))
+    return queue_command(cluster, make_command, partial(goals.recovery_progress, node))
 
 
 def _require_fenceable(snapshot: Snapshot, node: str) -> None:

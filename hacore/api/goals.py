@@ -28,22 +28,18 @@ class Progress(NamedTuple):
 
 
 Goal: TypeAlias = Callable[[Snapshot], Progress]
-"""Returns the progress of a request, given the documents."""
+"""Returns the progress of a request, given the documents. Bind the other arguments of a function with ``partial``."""
 
 
-def command_progress(command: int, goal: Goal) -> Goal:
+def command_progress(command: int, goal: Goal, snapshot: Snapshot) -> Progress:
     """Done when the master has processed the queued command, and the goal is reached."""
-
-    def check_progress(snapshot: Snapshot) -> Progress:
-        if any(queued.id == command for queued in commands_of(snapshot).queue):
-            master = Lock.from_document(snapshot[MANAGER_LOCK_KEY]).owner
-            return Progress(f"queued for the master, {master}" if master else "queued: no master is elected")
-        for refusal in status_of(snapshot).refusals:
-            if refusal.id == command:
-                return Progress(f"refused: {refusal.reason}", done=False)
-        return goal(snapshot)
-
-    return check_progress
+    if any(queued.id == command for queued in commands_of(snapshot).queue):
+        master = Lock.from_document(snapshot[MANAGER_LOCK_KEY]).owner
+        return Progress(f"queued for the master, {master}" if master else "queued: no master is elected")
+    for refusal in status_of(snapshot).refusals:
+        if refusal.id == command:
+            return Progress(f"refused: {refusal.reason}", done=False)
+    return goal(snapshot)
 
 
 def move_progress(sid: str, node: str) -> Goal:
@@ -80,32 +76,24 @@ def _explain_failed_move(snapshot: Snapshot, sid: str, current: str, target: str
     return f"the move to {target} failed or was undone; see `hacore why moved {sid}`"
 
 
-def examination_progress(sid: str) -> Goal:
-    """Return the goal that a new service has been examined while it runs. It fails if that is not about to happen."""
-
-    def goal(snapshot: Snapshot) -> Progress:
-        resource = resources_of(snapshot).get(sid)
-        if not resource or resource.state != "started" or not containment_of(snapshot, resource.node):
-            return Progress("", done=False)
-        if sid not in status_of(snapshot).services or sid in lrm_of(snapshot, resource.node).problems:
-            return Progress("", done=False)
-        return Progress("", done=sid not in forecast_reset(snapshot, resource.node).unchecked or None)
-
-    return goal
+def examination_progress(sid: str, snapshot: Snapshot) -> Progress:
+    """Done when a new service has been examined while it runs; failed if that is not about to happen."""
+    resource = resources_of(snapshot).get(sid)
+    if not resource or resource.state != "started" or not containment_of(snapshot, resource.node):
+        return Progress("", done=False)
+    if sid not in status_of(snapshot).services or sid in lrm_of(snapshot, resource.node).problems:
+        return Progress("", done=False)
+    return Progress("", done=sid not in forecast_reset(snapshot, resource.node).unchecked or None)
 
 
-def presence_progress(sid: str) -> Goal:
+def presence_progress(sid: str, snapshot: Snapshot) -> Progress:
     """Done when a new service runs on no other node, or hacore does not run; failed if another node has the service."""
-
-    def check_progress(snapshot: Snapshot) -> Progress:
-        status = status_of(snapshot)
-        record = status.services.get(sid)
-        if "running" in reports_on_new_service(snapshot, status, sid).values():
-            return Progress("", done=False)
-        is_operating = any(key.startswith(heartbeat_key("")) for key in snapshot.documents) and status.disarm is None
-        return Progress("", done=not is_operating or (record is not None and record.state != "new") or None)
-
-    return check_progress
+    status = status_of(snapshot)
+    record = status.services.get(sid)
+    if "running" in reports_on_new_service(snapshot, status, sid).values():
+        return Progress("", done=False)
+    is_operating = any(key.startswith(heartbeat_key("")) for key in snapshot.documents) and status.disarm is None
+    return Progress("", done=not is_operating or (record is not None and record.state != "new") or None)
 
 
 def timing_progress(snapshot: Snapshot) -> Progress:
@@ -120,22 +108,18 @@ def timing_progress(snapshot: Snapshot) -> Progress:
     return Progress("the timing is in use", done=True)
 
 
-def request_progress(sid: str) -> Goal:
+def request_progress(sid: str, snapshot: Snapshot) -> Progress:
     """Done when the service is in its requested state, after a restart if one is requested."""
-
-    def check_progress(snapshot: Snapshot) -> Progress:
-        record, resource = status_of(snapshot).services.get(sid), resources_of(snapshot).get(sid)
-        if resource is None:
-            return Progress(f"{sid} was removed", done=False)
-        if resource.state == "ignored":
-            return Progress(f"{sid} is ignored", done=record is None or None)
-        if record is None:
-            return Progress(f"{sid} is not managed yet")
-        if resource.state != "started":
-            return (stop_progress if resource.state == "stopped" else removal_progress)(sid)(snapshot)
-        return _start_progress(snapshot, sid, record, resource.restart_version)
-
-    return check_progress
+    record, resource = status_of(snapshot).services.get(sid), resources_of(snapshot).get(sid)
+    if resource is None:
+        return Progress(f"{sid} was removed", done=False)
+    if resource.state == "ignored":
+        return Progress(f"{sid} is ignored", done=record is None or None)
+    if record is None:
+        return Progress(f"{sid} is not managed yet")
+    if resource.state != "started":
+        return (stop_progress if resource.state == "stopped" else removal_progress)(sid, snapshot)
+    return _start_progress(snapshot, sid, record, resource.restart_version)
 
 
 def _start_progress(snapshot: Snapshot, sid: str, record: ServiceRecord, version: int) -> Progress:
@@ -155,99 +139,75 @@ def _describe_start_delay(snapshot: Snapshot, sid: str, node: str) -> str:
     return f"; last failure: {reason}" if reason else ""
 
 
-def stop_progress(sid: str) -> Goal:
+def stop_progress(sid: str, snapshot: Snapshot) -> Progress:
     """Done when the service is stopped."""
-
-    def check_progress(snapshot: Snapshot) -> Progress:
-        record, resource = status_of(snapshot).services.get(sid), resources_of(snapshot).get(sid)
-        if record is None or resource is None:
-            return Progress(f"{sid} is not managed", done=False)
-        text = f"{sid}: {record.state} on {record.node}"
-        if resource.state == "started":
-            return Progress(f"{text} (refused)", done=False)
-        if record.state == "error":
-            reason = find_last_reason(snapshot, sid, record.node)
-            return Progress(f"{text} (it may still run){f': {reason}' if reason else ''}", done=False)
-        return Progress(text, done=record.state == "stopped" or None)
-
-    return check_progress
+    record, resource = status_of(snapshot).services.get(sid), resources_of(snapshot).get(sid)
+    if record is None or resource is None:
+        return Progress(f"{sid} is not managed", done=False)
+    text = f"{sid}: {record.state} on {record.node}"
+    if resource.state == "started":
+        return Progress(f"{text} (refused)", done=False)
+    if record.state == "error":
+        reason = find_last_reason(snapshot, sid, record.node)
+        return Progress(f"{text} (it may still run){f': {reason}' if reason else ''}", done=False)
+    return Progress(text, done=record.state == "stopped" or None)
 
 
-def restart_progress(sid: str, version: int) -> Goal:
+def restart_progress(sid: str, version: int, snapshot: Snapshot) -> Progress:
     """Done when the service runs, and was started with this version of its configuration or a later one."""
-
-    def check_progress(snapshot: Snapshot) -> Progress:
-        record, resource = status_of(snapshot).services.get(sid), resources_of(snapshot).get(sid)
-        if record is None or resource is None:
-            return Progress(f"{sid} is not managed", done=False)
-        text = f"{sid}: {record.state} on {record.node}"
-        if record.state == "error" or resource.state != "started":
-            return Progress(f"{text}, requested state {resource.state}", done=False)
-        if started_version(snapshot, sid, record.node) < version:
-            return Progress(f"{text}, not restarted yet{_describe_start_delay(snapshot, sid, record.node)}")
-        return Progress(f"{text}{', restarted' if record.running else ''}", done=record.running or None)
-
-    return check_progress
+    record, resource = status_of(snapshot).services.get(sid), resources_of(snapshot).get(sid)
+    if record is None or resource is None:
+        return Progress(f"{sid} is not managed", done=False)
+    text = f"{sid}: {record.state} on {record.node}"
+    if record.state == "error" or resource.state != "started":
+        return Progress(f"{text}, requested state {resource.state}", done=False)
+    if started_version(snapshot, sid, record.node) < version:
+        return Progress(f"{text}, not restarted yet{_describe_start_delay(snapshot, sid, record.node)}")
+    return Progress(f"{text}{', restarted' if record.running else ''}", done=record.running or None)
 
 
-def removal_progress(sid: str) -> Goal:
+def removal_progress(sid: str, snapshot: Snapshot) -> Progress:
     """Done when the service, whose requested state is disabled, does not run."""
-
-    def check_progress(snapshot: Snapshot) -> Progress:
-        record = status_of(snapshot).services.get(sid)
-        if record is None:
-            return Progress(f"{sid} is not managed yet", done=True)
-        text = f"{sid}: {record.state} on {record.node}"
-        if record.stop_tried:
-            return Progress(
-                f"{text}, because it could not be stopped; fix the cause, then run `hacore set {sid} --state stopped`",
-                done=False,
-            )
-        return Progress(text, done=record.state == "stopped" or None)
-
-    return check_progress
+    record = status_of(snapshot).services.get(sid)
+    if record is None:
+        return Progress(f"{sid} is not managed yet", done=True)
+    text = f"{sid}: {record.state} on {record.node}"
+    if record.stop_tried:
+        return Progress(
+            f"{text}, because it could not be stopped; fix the cause, then run `hacore set {sid} --state stopped`",
+            done=False,
+        )
+    return Progress(text, done=record.state == "stopped" or None)
 
 
-def evacuation_progress(node: str) -> Goal:
+def evacuation_progress(node: str, snapshot: Snapshot) -> Progress:
     """Done when the node is in maintenance and none of its services is active."""
-
-    def check_progress(snapshot: Snapshot) -> Progress:
-        status = status_of(snapshot)
-        if node not in status.maintenance:
-            return Progress(f"{node}: maintenance is not requested (refused)", done=False)
-        left = [
-            f"{sid} ({record.state})"
-            for sid, record in sorted(status.services.items())
-            if node in {record.node, record.target} and record.state not in IDLE_STATES
-        ]
-        state = status.nodes.get(node, "unknown")
-        if left:
-            return Progress(f"{node}: {state}, still active: {', '.join(left)}")
-        return Progress(f"{node}: {state}, no active services", done=state == "maintenance" or None)
-
-    return check_progress
+    status = status_of(snapshot)
+    if node not in status.maintenance:
+        return Progress(f"{node}: maintenance is not requested (refused)", done=False)
+    left = [
+        f"{sid} ({record.state})"
+        for sid, record in sorted(status.services.items())
+        if node in {record.node, record.target} and record.state not in IDLE_STATES
+    ]
+    state = status.nodes.get(node, "unknown")
+    if left:
+        return Progress(f"{node}: {state}, still active: {', '.join(left)}")
+    return Progress(f"{node}: {state}, no active services", done=state == "maintenance" or None)
 
 
-def return_progress(node: str) -> Goal:
+def return_progress(node: str, snapshot: Snapshot) -> Progress:
     """Done when the node is online again."""
-
-    def check_progress(snapshot: Snapshot) -> Progress:
-        state = status_of(snapshot).nodes.get(node, "unknown")
-        return Progress(f"{node}: {state}", done=state == "online" or None)
-
-    return check_progress
+    state = status_of(snapshot).nodes.get(node, "unknown")
+    return Progress(f"{node}: {state}", done=state == "online" or None)
 
 
-def fencing_progress(node: str) -> Goal:
+def fencing_progress(node: str, snapshot: Snapshot) -> Progress:
     """Done when no service waits for the node to be fenced."""
-
-    def check_progress(snapshot: Snapshot) -> Progress:
-        records = status_of(snapshot).services
-        waiting = [sid for sid, record in sorted(records.items()) if (record.state, record.node) == ("fence", node)]
-        text = f"waits for {node} to be fenced: {', '.join(waiting)}" if waiting else f"{node} is fenced"
-        return Progress(text, done=not waiting or None)
-
-    return check_progress
+    records = status_of(snapshot).services
+    waiting = [sid for sid, record in sorted(records.items()) if (record.state, record.node) == ("fence", node)]
+    text = f"waits for {node} to be fenced: {', '.join(waiting)}" if waiting else f"{node} is fenced"
+    return Progress(text, done=not waiting or None)
 
 
 def disarm_progress(snapshot: Snapshot) -> Progress:
@@ -266,14 +226,10 @@ def arm_progress(snapshot: Snapshot) -> Progress:
     return Progress(f"the cluster is {disarm.state} ({disarm.mode})")
 
 
-def recovery_progress(node: str) -> Goal:
+def recovery_progress(node: str, snapshot: Snapshot) -> Progress:
     """Done when no service is frozen on the node, or waits for its fencing."""
-
-    def check_progress(snapshot: Snapshot) -> Progress:
-        records = status_of(snapshot).services
-        frozen = [sid for sid, record in sorted(records.items()) if record.needs_power_off and record.node == node]
-        if not frozen and any((record.state, record.node) == ("fence", node) for record in records.values()):
-            return Progress(f"{node} is not yet fenced", done=None)
-        return Progress(f"frozen on {node}: {', '.join(frozen) or 'nothing'}", done=not frozen or None)
-
-    return check_progress
+    records = status_of(snapshot).services
+    frozen = [sid for sid, record in sorted(records.items()) if record.needs_power_off and record.node == node]
+    if not frozen and any((record.state, record.node) == ("fence", node) for record in records.values()):
+        return Progress(f"{node} is not yet fenced", done=None)
+    return Progress(f"frozen on {node}: {', '.join(frozen) or 'nothing'}", done=not frozen or None)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Literal
 
 from hacore.api import goals
@@ -23,7 +24,7 @@ def enable_maintenance(cluster: Connection, node: str) -> Operation:
             raise RefusedError(f"the cluster is {current.state}, so no service can move; run `hacore arm`")
         return f"enable-node-maintenance {node}"
 
-    return queue_command(cluster, make_command, goals.evacuation_progress(node))
+    return queue_command(cluster, make_command, partial(goals.evacuation_progress, node))
 
 
 def disable_maintenance(cluster: Connection, node: str) -> Operation:
@@ -33,7 +34,7 @@ def disable_maintenance(cluster: Connection, node: str) -> Operation:
         require_member(snapshot, node)
         return f"disable-node-maintenance {node}"
 
-    return queue_command(cluster, make_command, goals.return_progress(node))
+    return queue_command(cluster, make_command, partial(goals.return_progress, node))
 
 
 def disarm(cluster: Connection, mode: Literal["freeze", "ignore"] = "freeze") -> Operation:

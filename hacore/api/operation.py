@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 
 from hacore.api.goals import Goal, Progress, command_progress
 from hacore.api.status import StatusWarning
@@ -55,7 +56,7 @@ def queue_command(cluster: Connection, make_command: Callable[[Snapshot], str], 
 
     queued = update(cluster.store, COMMANDS, change).queue[-1]
     advice = "the command remains in effect; see `hacore status`"
-    return Operation(cluster, command_progress(queued.id, goal), advice, command=queued)
+    return Operation(cluster, partial(command_progress, queued.id, goal), advice, command=queued)
 
 
 def follow(cluster: Connection, goal: Goal, timeout_s: float) -> Progress:

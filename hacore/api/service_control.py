@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import partial
 
 from hacore.api import goals
 from hacore.api.lookup import get_managed, require_member
@@ -43,7 +44,9 @@ def restart(cluster: Connection, sid: str) -> Operation:
         return count_change(resource, restart=True)
 
     _, resource = edit_service(cluster, sid, request_restart)
-    return Operation(cluster, goals.restart_progress(sid, resource.restart_version), "the restart is still requested")
+    return Operation(
+        cluster, partial(goals.restart_progress, sid, resource.restart_version), "the restart is still requested"
+    )
 
 
 def stop(cluster: Connection, sid: str, *, kill_after_s: float | None = None) -> Operation:
@@ -59,7 +62,7 @@ def stop(cluster: Connection, sid: str, *, kill_after_s: float | None = None) ->
             raise RefusedError(f"nothing to stop: the requested state of {sid} is already {resource.state}")
         return f"stop {sid} {math.ceil(stop_timeout_s(sid, resource.config) if kill_after_s is None else kill_after_s)}"
 
-    return queue_command(cluster, make_command, goals.stop_progress(sid))
+    return queue_command(cluster, make_command, partial(goals.stop_progress, sid))
 
 
 def migrate(cluster: Connection, sid: str, node: str) -> Operation:

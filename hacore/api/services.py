@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Literal, Unpack
 
@@ -114,16 +115,16 @@ def add(
         return check_resources(snapshot, {**configured, sid: resource}, describe_service)
 
     update(cluster.store, RESOURCES, insert, depends_on=(MEMBERS,))
-    if resource.state != "ignored" and not follow(cluster, goals.presence_progress(sid), check_timeout_s).done:
+    if resource.state != "ignored" and not follow(cluster, partial(goals.presence_progress, sid), check_timeout_s).done:
         _withdraw_if_running(cluster, sid)
     if warnings := tuple(_warn_of_old_instance(cluster.directory, sid, resource)):
         # Only now, because the LRM adopts a service at its current version.
         edit_service(cluster, sid, lambda _, added: count_change(added, restart=False))
-    follow(cluster, goals.examination_progress(sid), min(check_timeout_s, MAX_EXAMINATION_WAIT_S))
+    follow(cluster, partial(goals.examination_progress, sid), min(check_timeout_s, MAX_EXAMINATION_WAIT_S))
     seen = read(cluster.store)
     warnings += tuple(_warn_of_new_service(seen, sid, node))
     isolation = forecast_reset(seen, node) if containment_of(seen, node) else None
-    goal = goals.request_progress(sid)
+    goal = partial(goals.request_progress, sid)
     return Addition(cluster, goal, advise_waiting(sid), warnings, requested_state=resource.state, isolation=isolation)
 
 
@@ -218,7 +219,7 @@ def change(
     record = status_of(before).services.get(sid)
     return Change(
         cluster,
-        goals.request_progress(sid),
+        partial(goals.request_progress, sid),
         advise_waiting(sid),
         warnings,
         requested_state=new.state,
@@ -287,7 +288,7 @@ def _disable_and_wait(cluster: Connection, sid: str, timeout_s: float | None) ->
     _, resource = edit_service(cluster, sid, disable)
     advice = f"it was not removed, and its requested state is disabled; run `hacore remove {sid}` when it is stopped"
     default_s = stop_timeout_s(sid, resource.config) + REMOVE_MARGIN_S
-    Operation(cluster, goals.removal_progress(sid), advice).wait(default_s if timeout_s is None else timeout_s)
+    Operation(cluster, partial(goals.removal_progress, sid), advice).wait(default_s if timeout_s is None else timeout_s)
 
 
 def edit_service(
