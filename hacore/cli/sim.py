@@ -150,6 +150,6 @@ def _run_pve(scenario: Scenario, result: RunResult, check: bool) -> EventLog:
 
     simulator = LockstepSimulator(scenario)
     events = simulator.run()
-    result.ended_s, result.pve_violations = simulator.now_s, simulator.violation_log.violations
+    result.ended_s, result.pve_violations = simulator.hardware.now_s, simulator.hardware.violation_log.violations
     result.difference = first_difference(scenario.expect, events.entries) if check else ""
     return events

@@ -5,19 +5,13 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hacore.protocol import crm, lrm, worker
-from hacore.protocol.shared_names import GRANTED, MAINTENANCE_REQUESTED, QUORATE, RESTART_REQUESTED, SHUTDOWN_REQUESTED
+from hacore.protocol.lrm import EXIT_REQUESTED
+from hacore.protocol.shared_names import GRANTED, MAINTENANCE_REQUESTED, QUORATE
 from hacore.protocol.table import ALWAYS, Action, Row, State
-from hacore.pve.names import (
-    ANY_JOB_READY,
-    BUSY,
-    CHOOSE_ANY_JOB,
-    DISARM_WANTED,
-    STOP_UNTRIED,
-)
-from hacore.pve.substitution import Substitution, without_store_checks
+from hacore.pve.names import ANY_JOB_READY, BUSY, CHOOSE_ANY_JOB, DISARM_WANTED, STOP_UNTRIED
+from hacore.pve.substitution import Substitution, with_late_quit, without_store_checks
 
 LRM, WORKER = lrm.LRM, worker.WORKER
-EXIT_REQUESTED = RESTART_REQUESTED | SHUTDOWN_REQUESTED
 EXIT_DRAINS_NODE = lrm.EXIT_DRAINS_NODE | (EXIT_REQUESTED & lrm.MODE_MAINTENANCE)
 DRAIN_REQUESTED = EXIT_DRAINS_NODE | (~EXIT_REQUESTED & MAINTENANCE_REQUESTED)
 DISARM_DUE = ~EXIT_REQUESTED & ~MAINTENANCE_REQUESTED & DISARM_WANTED
@@ -33,7 +27,11 @@ MODE_GUARDS = {
 """Outside a shutdown the mode follows the manager status."""
 
 
-def _publish_mode_row(action: Action, prefix: str, state: str, target: str) -> Row:
+def _publish_mode_row(action: Action, prefix: str) -> Row:
+    state, target = {
+        "wait": ("wait_for_agent_lock", "wait.publishing"),
+        "empty": ("maintenance.empty", "maintenance.empty_publishing"),
+    }.get(prefix, (f"{prefix}.working", f"{prefix}.publishing"))
     return Row(f"lrm.{prefix}.{action.name.lower()}", state, MODE_GUARDS[action], target, do=(action,))
 
 
@@ -99,7 +97,7 @@ LRM_SUBSTITUTIONS = (
         "services nor services in error.",
         {
             "lrm.wait.needed": (
-                _publish_mode_row(lrm.SET_MODE_ACTIVE, "wait", "wait_for_agent_lock", "wait.publishing"),
+                _publish_mode_row(lrm.SET_MODE_ACTIVE, "wait"),
                 LRM.copy_row("lrm.wait.needed", guard=BUSY),
             ),
             "lrm.wait.set_mode_idle": (),
@@ -108,9 +106,7 @@ LRM_SUBSTITUTIONS = (
                 Row("lrm.wait.published", "wait.publish_answered", GRANTED, "wait_for_agent_lock"),
                 Row("lrm.wait.not_published", "wait.publish_answered", ALWAYS, "wait.round_done"),
             ),
-            "lrm.active.set_mode_active": _publish_mode_row(
-                lrm.SET_MODE_ACTIVE, "active", "active.working", "active.publishing"
-            ),
+            "lrm.active.set_mode_active": _publish_mode_row(lrm.SET_MODE_ACTIVE, "active"),
         },
         states={"lrm": (State("wait.publish_answered", MODE_PUBLISHED_TEXT, "wait_for_agent_lock"),)},
     ),
@@ -153,9 +149,7 @@ LRM_SUBSTITUTIONS = (
         "An LRM releases lock and watchdog as soon as a disarm is requested and no worker runs, before services are "
         "frozen.",
         {
-            "lrm.wait.set_mode_disarm": _publish_mode_row(
-                lrm.SET_MODE_DISARM, "wait", "wait_for_agent_lock", "wait.publishing"
-            ),
+            "lrm.wait.set_mode_disarm": _publish_mode_row(lrm.SET_MODE_DISARM, "wait"),
             "lrm.wait.lock_left_behind": (),
             "lrm.wait.release": (),
             "lrm.wait.disarmed": LRM.copy_row("lrm.wait.disarmed", guard=DISARM_DUE),
@@ -163,9 +157,7 @@ LRM_SUBSTITUTIONS = (
                 LRM.by_id["lrm.active.fenced"],
                 Row("lrm.active.disarm", "active", QUORATE & DISARM_DUE & ~lrm.WORKER_RUNNING, "active.closing"),
             ),
-            "lrm.active.set_mode_disarm": _publish_mode_row(
-                lrm.SET_MODE_DISARM, "active", "active.working", "active.publishing"
-            ),
+            "lrm.active.set_mode_disarm": _publish_mode_row(lrm.SET_MODE_DISARM, "active"),
             "lrm.active.disarm": (),
             "lrm.active.release": LRM.copy_row("lrm.active.release", target="wait_for_agent_lock"),
         },
@@ -187,9 +179,7 @@ LRM_SUBSTITUTIONS = (
         "An LRM in maintenance releases lock and watchdog as soon as no service is active here, even if services are "
         "frozen or in error. Unguarded, it keeps stopped services stopped, and takes its lock again when needed.",
         {
-            "lrm.wait.set_mode_maintenance": _publish_mode_row(
-                lrm.SET_MODE_MAINTENANCE, "wait", "wait_for_agent_lock", "wait.publishing"
-            ),
+            "lrm.wait.set_mode_maintenance": _publish_mode_row(lrm.SET_MODE_MAINTENANCE, "wait"),
             "lrm.wait.maintenance": (),
             "lrm.active.guarded": (
                 Row(
@@ -200,9 +190,7 @@ LRM_SUBSTITUTIONS = (
                 ),
                 LRM.by_id["lrm.active.guarded"],
             ),
-            "lrm.active.set_mode_maintenance": _publish_mode_row(
-                lrm.SET_MODE_MAINTENANCE, "active", "active.working", "active.publishing"
-            ),
+            "lrm.active.set_mode_maintenance": _publish_mode_row(lrm.SET_MODE_MAINTENANCE, "active"),
             "lrm.active.maintain": (),
             "lrm.maintenance.begin_round": (
                 Row(
@@ -226,20 +214,12 @@ LRM_SUBSTITUTIONS = (
                 LRM.by_id["lrm.maintenance.begin_round"],
             ),
             "lrm.maintenance.over": (
-                _publish_mode_row(
-                    lrm.SET_MODE_MAINTENANCE, "maintenance", "maintenance.working", "maintenance.publishing"
-                ),
-                _publish_mode_row(lrm.SET_MODE_DISARM, "maintenance", "maintenance.working", "maintenance.publishing"),
-                _publish_mode_row(lrm.SET_MODE_ACTIVE, "maintenance", "maintenance.working", "maintenance.publishing"),
+                *(_publish_mode_row(action, "maintenance") for action in MODE_GUARDS),
                 LRM.copy_row("lrm.maintenance.over", guard=~DRAIN_REQUESTED & ~BUSY & ~lrm.WORKER_RUNNING),
             ),
             "lrm.maintenance.emptied": LRM.copy_row("lrm.maintenance.emptied", guard=~BUSY & ~lrm.WORKER_RUNNING),
             "lrm.empty.over": (
-                _publish_mode_row(
-                    lrm.SET_MODE_MAINTENANCE, "empty", "maintenance.empty", "maintenance.empty_publishing"
-                ),
-                _publish_mode_row(lrm.SET_MODE_DISARM, "empty", "maintenance.empty", "maintenance.empty_publishing"),
-                _publish_mode_row(lrm.SET_MODE_ACTIVE, "empty", "maintenance.empty", "maintenance.empty_publishing"),
+                *(_publish_mode_row(action, "empty") for action in MODE_GUARDS),
                 Row("lrm.empty.fenced", "maintenance.empty", lrm.FENCE_REQUESTED, "lost.round_done"),
                 Row("lrm.empty.disarm", "maintenance.empty", DISARM_DUE & ~BUSY, "wait_for_agent_lock"),
                 Row("lrm.empty.needed", "maintenance.empty", BUSY, "maintenance.retaking_lock"),
@@ -300,18 +280,7 @@ LRM_SUBSTITUTIONS = (
         "late LRM shutdown check",
         "An LRM that holds neither lock nor watchdog checks for a shutdown request at the end of its round, not at the "
         "beginning.",
-        {
-            "lrm.wait.quit": (),
-            "lrm.wait.end_round": (
-                Row("lrm.wait.quit", "wait.round_done", EXIT_REQUESTED, "exited", ends_round=True),
-                LRM.by_id["lrm.wait.end_round"],
-            ),
-            "lrm.empty.quit": (),
-            "lrm.empty.end_round": (
-                Row("lrm.empty.quit", "maintenance.empty_round_done", EXIT_REQUESTED, "exited", ends_round=True),
-                LRM.by_id["lrm.empty.end_round"],
-            ),
-        },
+        with_late_quit(LRM, "wait", "wait.round_done") | with_late_quit(LRM, "empty", "maintenance.empty_round_done"),
     ),
 )
 

@@ -9,7 +9,7 @@ from typing import Any, cast
 from hacore.documents.schema import UNREADABLE, Command, ServiceRecord
 from hacore.manager import disarm, nodes, services
 from hacore.manager.round import NO_DECISION, Decision, run_round
-from hacore.manager.round_state import RoundState
+from hacore.manager.round_state import Event, RoundState
 from hacore.manager.services import ServiceStep
 from hacore.protocol.compiled_table import CompiledTable
 from hacore.protocol.requests import JSON, ServiceFacts
@@ -26,8 +26,6 @@ KEPT_COMMANDS = "manager/kept_commands"
 class PveRoundState(RoundState):
     """The state of a round, with what only the rows of Proxmox VE HA read or write."""
 
-    just_fenced: set[str] = field(default_factory=set)
-    """Nodes whose mark was removed in this decision, because they are fenced."""
     kept_commands: dict[str, str] = field(default_factory=dict)
     """By service: the command that waits for the next decision."""
     is_next_change_hidden: bool = False
@@ -54,13 +52,10 @@ class PveRoundState(RoundState):
         return record.state == UNREADABLE
 
     def can_skip(self, sid: str) -> bool:
-        return not self.just_fenced and super().can_skip(sid)
+        """The condition of a node does not show whether it was just fenced."""
+        return self.status.services[sid].state != "fence" and super().can_skip(sid)
 
     def add_event(self, kind: str, **fields: JSON) -> None:
-        if kind == "fence_started":
-            self.just_fenced.discard(fields["node"])
-        elif kind == "fence_done":
-            self.just_fenced.add(fields["node"])
         if kind == "service_state" and self.is_next_change_hidden:
             self.is_next_change_hidden = False
         else:
@@ -69,6 +64,11 @@ class PveRoundState(RoundState):
 
 def _round_of(case: ServiceStep) -> PveRoundState:
     return cast(PveRoundState, case.round_state)
+
+
+def _is_just_fenced(case: ServiceStep) -> bool:
+    state, node = case.round_state, case.old.node
+    return state.node_state(node) != "fence" and Event("fence_done", {"node": node}) in state.events
 
 
 def _is_ignoring(case: ServiceStep) -> bool:
@@ -99,7 +99,7 @@ _SERVICE_FACTS: dict[Fact, Callable[[ServiceStep], bool]] = services.FACTS | {
     names.RELOCATE_ANYWHERE_REQUESTED: lambda case: case.is_commanded_to("relocate"),
     names.BETTER_PREFERRED_NODE_FOUND: lambda case: case.should_move(choose_pve_node),
     names.PREFERRED_NODE_FOUND: lambda case: case.find_node(choose_pve_node) != "",
-    names.JUST_FENCED: lambda case: case.old.node in _round_of(case).just_fenced,
+    names.JUST_FENCED: _is_just_fenced,
     names.DEFERRED: lambda case: case.round_state.status.disarm is not None and not case.round_state.is_disarming(),
     names.IGNORING: _is_ignoring,
 }

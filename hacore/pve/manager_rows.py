@@ -3,18 +3,10 @@
 from __future__ import annotations
 
 from hacore.protocol import crm, disarm, node
-from hacore.protocol.shared_names import RESTART_REQUESTED, SHUTDOWN_REQUESTED
-from hacore.protocol.table import Row
-from hacore.pve.names import (
-    ALL_IN_MODE_DISARM,
-    EMIT_EVENTS,
-    NODES_ALREADY_STEPPED,
-    RESTART_OFFLINE_TIMERS,
-)
-from hacore.pve.substitution import Substitution, without_store_checks
+from hacore.pve.names import ALL_IN_MODE_DISARM, EMIT_EVENTS, NODES_ALREADY_STEPPED, RESTART_OFFLINE_TIMERS
+from hacore.pve.substitution import Substitution, with_late_quit, without_store_checks
 
 CRM, NODE, DISARM = crm.CRM, node.NODE, disarm.DISARM
-EXIT_REQUESTED = RESTART_REQUESTED | SHUTDOWN_REQUESTED
 
 MANAGER_SUBSTITUTIONS = (
     Substitution(
@@ -33,18 +25,7 @@ MANAGER_SUBSTITUTIONS = (
     Substitution(
         "late CRM shutdown check",
         "A CRM checks for a shutdown request only after trying to take the manager lock.",
-        {
-            "crm.wait.quit": (),
-            "crm.wait.end_round": (
-                Row("crm.wait.quit", "wait.round_done", EXIT_REQUESTED, "exited", ends_round=True),
-                CRM.by_id["crm.wait.end_round"],
-            ),
-            "crm.standby.quit": (),
-            "crm.standby.end_round": (
-                Row("crm.standby.quit", "standby.round_done", EXIT_REQUESTED, "exited", ends_round=True),
-                CRM.by_id["crm.standby.end_round"],
-            ),
-        },
+        with_late_quit(CRM, "wait", "wait.round_done") | with_late_quit(CRM, "standby", "standby.round_done"),
     ),
     Substitution(
         "unwritten changes reported",

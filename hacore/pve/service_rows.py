@@ -6,21 +6,7 @@ from dataclasses import replace
 
 from hacore.protocol import crm, node, service, worker
 from hacore.protocol.table import ALWAYS, Action, Guard, Row, State
-from hacore.pve.names import (
-    BETTER_PREFERRED_NODE_FOUND,
-    DEFERRED,
-    DROP_COMMAND,
-    EMIT_CHOSEN_NODE,
-    IGNORING,
-    JUST_FENCED,
-    KEEP_COMMAND,
-    MIGRATE_ANYWHERE_REQUESTED,
-    PREFERRED_NODE_FOUND,
-    RELOCATE_ANYWHERE_REQUESTED,
-    RELOCATIONS_EXHAUSTED,
-    RENEW_REQUEST_ID,
-    WITHOUT_EVENT,
-)
+from hacore.pve import names
 from hacore.pve.substitution import Substitution, without_store_checks
 
 SERVICE = service.SERVICE
@@ -50,13 +36,13 @@ def _entry_phase_rows(state: str) -> tuple[Row, ...]:
 def _drop_command_on_change(row: Row) -> Row:
     """The pending command is part of the record: a change of state drops it."""
     changes = row.state.partition(".")[0] != row.target.partition(".")[0]
-    return replace(row, do=(*row.do, DROP_COMMAND)) if changes and service.TAKE_COMMAND not in row.do else row
+    return replace(row, do=(*row.do, names.DROP_COMMAND)) if changes and service.TAKE_COMMAND not in row.do else row
 
 
 def _limit_relocations(row: Row) -> Row:
     """A service whose start has failed moves on only as often as max_relocate allows."""
     moves_on = row.id.startswith("service.started.start_elsewhere")
-    return replace(row, guard=row.guard & ~RELOCATIONS_EXHAUSTED) if moves_on else row
+    return replace(row, guard=row.guard & ~names.RELOCATIONS_EXHAUSTED) if moves_on else row
 
 
 def _move_command_rows(state: str) -> dict[str, Row]:
@@ -73,7 +59,7 @@ SERVICE_SUBSTITUTIONS = (
         {
             "service.new.balance": (),
             "service.new.start": _row("new", "start", service.WANT_STARTED, "request_start"),
-            "service.new.stop": _row("new", "stop", ALWAYS, "request_stop", WITHOUT_EVENT),
+            "service.new.stop": _row("new", "stop", ALWAYS, "request_stop", names.WITHOUT_EVENT),
             "service.new.found_elsewhere": (),
             "service.new.wait": (),
             "service.new.node_off": (),
@@ -103,8 +89,14 @@ SERVICE_SUBSTITUTIONS = (
             row
             for state in (*_FREEZABLE_STATES, "freeze", "error")
             for row in (
-                _row(state, "deferred", DEFERRED, state, *((KEEP_COMMAND,) if state in _COMMANDABLE_STATES else ())),
-                _row(state, "ignored", IGNORING, state),
+                _row(
+                    state,
+                    "deferred",
+                    names.DEFERRED,
+                    state,
+                    *((names.KEEP_COMMAND,) if state in _COMMANDABLE_STATES else ()),
+                ),
+                _row(state, "ignored", names.IGNORING, state),
             )
         ),
     ),
@@ -118,7 +110,7 @@ SERVICE_SUBSTITUTIONS = (
             "service.freeze.acknowledge": (),
         },
         first_rows=tuple(
-            _row(state, "disarm", service.DISARMING, "freeze", WITHOUT_EVENT) for state in _FREEZABLE_STATES
+            _row(state, "disarm", service.DISARMING, "freeze", names.WITHOUT_EVENT) for state in _FREEZABLE_STATES
         ),
     ),
     Substitution(
@@ -176,7 +168,7 @@ SERVICE_SUBSTITUTIONS = (
                 for state in ("unknown", "online", "maintenance", "gone")
             },
             "node.fence.done": node.NODE.copy_row("node.fence.done", do=()),
-            "service.fence.fenced": SERVICE.copy_row("service.fence.fenced", guard=JUST_FENCED),
+            "service.fence.fenced": SERVICE.copy_row("service.fence.fenced", guard=names.JUST_FENCED),
         },
     ),
     Substitution(
@@ -215,7 +207,7 @@ SERVICE_SUBSTITUTIONS = (
                 _row(
                     "started",
                     "give_up",
-                    service.START_FAILED & RELOCATIONS_EXHAUSTED,
+                    service.START_FAILED & names.RELOCATIONS_EXHAUSTED,
                     "error",
                     service.RECORD_FAILURE,
                 ),
@@ -243,7 +235,7 @@ SERVICE_SUBSTITUTIONS = (
             "service.started.record_start": SERVICE.copy_row(
                 "service.started.record_start",
                 guard=service.SUCCEEDED & ~service.BETTER_NODE_FOUND,
-                do=(service.RECORD_RUNNING, RENEW_REQUEST_ID),
+                do=(service.RECORD_RUNNING, names.RENEW_REQUEST_ID),
             ),
             "service.started.found_down": (),
             "worker.begin.found_down": worker.WORKER.copy_row(
@@ -276,7 +268,7 @@ SERVICE_SUBSTITUTIONS = (
     Substitution(
         "commands kept in record",
         "A pending command is part of the record: it waits while the node is offline, and a change of state drops it.",
-        {"service.started.node_offline": SERVICE.copy_row("service.started.node_offline", do=(KEEP_COMMAND,))},
+        {"service.started.node_offline": SERVICE.copy_row("service.started.node_offline", do=(names.KEEP_COMMAND,))},
         transforms={"service": _drop_command_on_change},
     ),
     Substitution(
@@ -284,10 +276,10 @@ SERVICE_SUBSTITUTIONS = (
         "The node selected for a start is reported, and in every round the lack of a node for a service.",
         {
             "service.request_start.balance": SERVICE.copy_row(
-                "service.request_start.balance", do=(service.SET_TARGET, EMIT_CHOSEN_NODE)
+                "service.request_start.balance", do=(service.SET_TARGET, names.EMIT_CHOSEN_NODE)
             ),
             "service.request_start.start": (
-                _row("request_start", "selected", service.REBALANCE, "started", EMIT_CHOSEN_NODE),
+                _row("request_start", "selected", service.REBALANCE, "started", names.EMIT_CHOSEN_NODE),
                 SERVICE.by_id["service.request_start.start"],
             ),
             "service.recovery.disabled": SERVICE.copy_row(
@@ -302,10 +294,10 @@ SERVICE_SUBSTITUTIONS = (
         "Only the online nodes of the highest priority are considered for a service, even if none of them can take it. "
         "A command may move it to any node, even against a strict rule.",
         facts={
-            service.BETTER_NODE_FOUND: BETTER_PREFERRED_NODE_FOUND,
-            service.NODE_FOUND: PREFERRED_NODE_FOUND,
-            service.MIGRATE_REQUESTED: MIGRATE_ANYWHERE_REQUESTED,
-            service.RELOCATE_REQUESTED: RELOCATE_ANYWHERE_REQUESTED,
+            service.BETTER_NODE_FOUND: names.BETTER_PREFERRED_NODE_FOUND,
+            service.NODE_FOUND: names.PREFERRED_NODE_FOUND,
+            service.MIGRATE_REQUESTED: names.MIGRATE_ANYWHERE_REQUESTED,
+            service.RELOCATE_REQUESTED: names.RELOCATE_ANYWHERE_REQUESTED,
         },
     ),
 )

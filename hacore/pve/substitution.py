@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import TypeAlias
 
+from hacore.protocol.lrm import EXIT_REQUESTED
 from hacore.protocol.table import And, Fact, Guard, Not, Or, Row, State, Table, TableError
 
 RowReplacements: TypeAlias = Mapping[str, Row | tuple[Row, ...]]
@@ -75,3 +76,10 @@ def without_store_checks(table: Table, rows: Mapping[str, tuple[Fact, ...]]) -> 
         row: table.copy_row(row, given=tuple(fact for fact in table.by_id[row].given if fact not in unchecked))
         for row, unchecked in rows.items()
     }
+
+
+def with_late_quit(table: Table, part: str, last_state: str) -> dict[str, Row | tuple[Row, ...]]:
+    """Return the replacements that move the row ``quit`` of a part of a daemon's table to the end of the round."""
+    quit_id, end_id = f"{table.name}.{part}.quit", f"{table.name}.{part}.end_round"
+    late = Row(quit_id, last_state, EXIT_REQUESTED, "exited", ends_round=True)
+    return {quit_id: (), end_id: (late, table.by_id[end_id])}

@@ -19,7 +19,7 @@ def run_scenario(scenario: Scenario) -> tuple[list[Event], Counter[str]]:
     simulator = LockstepSimulator(scenario)
     with record_fired_rows() as master_rows:
         events = simulator.run().entries
-    return events, simulator.row_counts + Counter(master_rows)
+    return events, simulator.hardware.row_counts + Counter(master_rows)
 
 
 def format_scenario(scenario: dict[str, Any]) -> str:

@@ -22,7 +22,7 @@ def make_simulator(directory: Path, *commands: tuple[str, ...], **overrides: Any
 def find_violations(directory: Path, *commands: tuple[str, ...], **overrides: Any) -> dict[str, str]:
     run = make_simulator(directory, *commands, **overrides)
     run.run()
-    return run.violation_log.violations
+    return run.hardware.violation_log.violations
 
 
 def test_correct_run_has_no_violations(tmp_path: Path) -> None:
@@ -39,7 +39,7 @@ def test_recovery_of_a_running_service_is_recorded(tmp_path: Path) -> None:
     run = make_simulator(tmp_path, ("network node2 off",), ())
     run.hardware.has_watchdog_expired = lambda node: node == ""  # type: ignore[method-assign]
     run.run()
-    assert "ct:2 is recovered, but still runs on node2" in run.violation_log.violations["FenceBeforeRecover"]
+    assert "ct:2 is recovered, but still runs on node2" in run.hardware.violation_log.violations["FenceBeforeRecover"]
 
 
 def test_job_for_a_service_in_error_is_recorded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -58,10 +58,10 @@ def test_job_for_a_service_in_error_is_recorded(tmp_path: Path, monkeypatch: pyt
 def test_job_for_a_frozen_service_is_recorded(tmp_path: Path) -> None:
     run = make_simulator(tmp_path, ("crm node1 disarm-ha freeze",))
     run.run()
-    run.violation_log.on_service_action(Job("shutdown vm:1", "vm:1", "request_stop", {}), "stopped")
-    assert run.violation_log.violations == {}
-    run.violation_log.on_service_action(Job("9", "vm:1", "started", {}), "started")
-    assert "vm:1: started, while its state is freeze" in run.violation_log.violations["FrozenUntouched"]
+    run.hardware.violation_log.on_service_action(Job("shutdown vm:1", "vm:1", "request_stop", {}), "stopped")
+    assert run.hardware.violation_log.violations == {}
+    run.hardware.violation_log.on_service_action(Job("9", "vm:1", "started", {}), "started")
+    assert "vm:1: started, while its state is freeze" in run.hardware.violation_log.violations["FrozenUntouched"]
 
 
 def test_endless_run_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,7 +6,7 @@ from unittest.mock import patch
 import pytest
 from hypothesis import HealthCheck, given, settings
 
-from hacore.pve.lockstep.daemon_slots import DaemonSlot
+from hacore.pve.lockstep.hardware import DaemonSlot
 from hacore.pve.lockstep.simulator import LockstepSimulator
 from hacore.sim.scenario import NodeAtStart, Scenario, ServiceAtStart
 from hacore.sim.services import Services
@@ -23,7 +23,8 @@ class CheckedSimulator(LockstepSimulator):
 
     def _run_round(self, slot: DaemonSlot) -> None:
         super()._run_round(slot)
-        assert not [*find_duplicates(self.hardware.services.running)], f"at {self.now_s} s: {self.scenario.commands}"
+        duplicates = [*find_duplicates(self.hardware.services.running)]
+        assert not duplicates, f"at {self.hardware.now_s} s: {self.scenario.commands}"
 
 
 def run(scenario: Scenario) -> None:

@@ -1,4 +1,4 @@
-"""The hardware of the lockstep simulator: power, network, cluster file system and watchdogs.
+"""The hardware of the lockstep simulator: power, network, cluster file system, watchdogs and processes.
 
 The cluster file system is a store in which a lock expires :data:`LOCK_TTL_S` after it was last written. It shows the
 current membership: each node that is online has a new heartbeat, and no other node has one.
@@ -6,10 +6,12 @@ current membership: each node that is online has a new heartbeat, and no other n
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
+from hacore.daemons.base import Daemon
 from hacore.daemons.worker import Worker
 from hacore.documents.schema import DYNAMIC_STATS, RESOURCES, STATIC_STATS, STATUS, dump, status_of
 from hacore.documents.service_facts import collect_facts
@@ -48,10 +50,12 @@ from hacore.protocol.requests import (
     Unavailable,
     WallClock,
 )
-from hacore.pve.lockstep.daemon_slots import DaemonRunner, DaemonSlot
+from hacore.pve.daemons import PveCrm, PveLrm
 from hacore.pve.lockstep.violations import ViolationLog
-from hacore.pve.tables import PVE_TABLES
+from hacore.pve.names import PVE_STATE_NAMES
+from hacore.pve.tables import PVE_TABLES, pve_timing
 from hacore.sim.drivers import describe_service, survives_migration
+from hacore.sim.events import EventLog
 from hacore.sim.load_stats import LoadStats
 from hacore.sim.processes import use_table_stepper
 from hacore.sim.scenario import Scenario
@@ -59,10 +63,30 @@ from hacore.sim.scenario_documents import initial_documents
 from hacore.sim.services import Services
 from hacore.sim.store import MemoryStore
 
+DAEMON_CLASSES: dict[str, type[Daemon]] = {"crm": PveCrm, "lrm": PveLrm}
+"""The daemons, in the order in which they run on a node."""
 LOCK_TTL_S = 120
 WATCHDOG_S = 60
 A = TypeVar("A")
 UNREACHABLE = Unavailable("unreachable")
+
+
+@dataclass
+class DaemonSlot:
+    """The place of a daemon on a node. Its clock continues when the daemon exits."""
+
+    kind: str
+    node: str
+    clock_s: int = 0
+    daemon: Daemon | None = None
+    new: bool = True
+    """Whether the daemon has not read any documents yet."""
+    signals: set[str] = field(default_factory=set)
+    """From the init system: restart, shutdown, reboot, stop."""
+
+    @property
+    def actor(self) -> str:
+        return f"{self.node}/{self.kind}"
 
 
 @dataclass
@@ -84,8 +108,13 @@ class HostState:
 class Hardware:
     """Answers all requests immediately."""
 
-    def __init__(self, scenario: Scenario, daemons: DaemonRunner) -> None:
-        self.daemons = daemons
+    def __init__(self, scenario: Scenario) -> None:
+        self.now_s, self.timing, self.events = 0, pve_timing(scenario.loop_s), EventLog()
+        self.row_counts: Counter[str] = Counter()
+        """How often each row of a daemon or a worker fired, by its id."""
+        self.slots = {
+            node: {kind: DaemonSlot(kind, node) for kind in DAEMON_CLASSES} for node in sorted(scenario.nodes)
+        }
         self.store = MemoryStore()
         self.store.documents = {key: Document(value, 1) for key, value in initial_documents(scenario).items()}
         self.store.revision = 1
@@ -95,7 +124,7 @@ class Hardware:
         self.hosts = {name: HostState(node.power == "on", node.network == "on") for name, node in nodes.items()}
         self.services = Services({name: set(scenario.running.get(name, {})) for name in nodes}, self.store)
         self.stats = LoadStats.from_scenario(scenario)
-        self.violation_log = ViolationLog(self.services, self.store, lambda: daemons.now_s)
+        self.violation_log = ViolationLog(self.services, self.store, lambda: self.now_s)
         self._pending_move: EmitEvent | None = None
         self._job: Job | None = None
         """The job of the current worker."""
@@ -103,7 +132,7 @@ class Hardware:
         self._last_read: tuple[object, Snapshot] = None, Snapshot({}, 0)
         """The latest read with its result, which is reused while nothing has changed."""
         self._handlers: dict[type[Request[Any]], Callable[[DaemonSlot, Any], Any]] = {
-            RowFired: lambda _, request: self.daemons.row_counts.update((request.row,)),
+            RowFired: lambda _, request: self.row_counts.update((request.row,)),
             EmitEvent: self._emit_event,
             Clock: lambda slot, _: float(slot.clock_s),
             WallClock: lambda slot, _: float(slot.clock_s),
@@ -148,19 +177,34 @@ class Hardware:
         changed = host.powered != on
         self.hosts[node] = HostState(on, on, deadline_s=host.deadline_s if on else None)
         if changed and on:
-            for slot in self.daemons.slots[node].values():
-                self.daemons.start(slot)
+            for slot in self.slots[node].values():
+                self.start(slot)
         elif changed:
-            self.daemons.kill(node)
+            for slot in self.slots[node].values():
+                if slot.daemon:
+                    slot.daemon = None
+                    self.log_daemon_event(slot, "daemon_killed", {})
             self.services.end_all(node)
+
+    def start(self, slot: DaemonSlot) -> None:
+        slot.signals.clear()
+        daemon = use_table_stepper(DAEMON_CLASSES[slot.kind](slot.node, self.timing, PVE_TABLES))
+        slot.daemon, slot.new = daemon, True
+        self.log_daemon_event(slot, "daemon_state", {"from": "startup", "to": daemon.public_state})
+
+    def log_daemon_event(self, slot: DaemonSlot, kind: str, fields: Mapping[str, Any]) -> None:
+        if kind == "daemon_state":
+            fields = {key: PVE_STATE_NAMES.get(state, state) for key, state in fields.items()}
+        self.events.add(slot.clock_s, slot.actor, kind, fields)
 
     def handle_exit(self, slot: DaemonSlot) -> None:
         """Continue a requested restart or shutdown after a daemon has exited."""
-        host = self.hosts[slot.node]
+        host, slot.daemon = self.hosts[slot.node], None
+        self.log_daemon_event(slot, "daemon_exit", {})
         if slot.kind == "lrm" and "restart" in slot.signals and not host.shutdown_kind:
-            self.daemons.start(slot)
+            self.start(slot)
         elif slot.kind == "lrm":
-            self.daemons.slots[slot.node]["crm"].signals.add("shutdown")
+            self.slots[slot.node]["crm"].signals.add("shutdown")
         elif host.shutdown_kind:
             kind = host.shutdown_kind
             self.set_power(slot.node, on=False)
@@ -169,19 +213,15 @@ class Hardware:
 
     def has_watchdog_expired(self, node: str) -> bool:
         deadline_s = self.hosts[node].deadline_s
-        return (deadline_s is not None and self.daemons.now_s > deadline_s) or self._is_master_late(node)
+        return (deadline_s is not None and self.now_s > deadline_s) or self._is_master_late(node)
 
     def _is_master_late(self, node: str) -> bool:
         """Return whether the master's own watchdog has expired.
 
         In Proxmox VE HA, each renewal of the manager lock feeds this watchdog, which is closed while disarmed.
         """
-        crm = self.daemons.slots[node]["crm"].daemon
-        if (
-            crm is None
-            or crm.public_state != "master"
-            or self.daemons.now_s - self.written_s[MANAGER_LOCK_KEY] <= WATCHDOG_S
-        ):
+        crm = self.slots[node]["crm"].daemon
+        if crm is None or crm.public_state != "master" or self.now_s - self.written_s[MANAGER_LOCK_KEY] <= WATCHDOG_S:
             return False
         disarm = status_of(self.store.read((STATUS,))).disarm
         return disarm is None or disarm.state != "disarmed"
@@ -198,12 +238,12 @@ class Hardware:
 
     def log_event(self, actor: str, kind: str, fields: Mapping[str, Any]) -> None:
         """Log an event that no daemon has reported."""
-        self.daemons.events.add(self.daemons.now_s, actor, kind, fields)
+        self.events.add(self.now_s, actor, kind, fields)
 
     def _read(self, slot: DaemonSlot, request: Read) -> Snapshot | Unavailable:
         if not self.can_reach_documents(slot.node):
             return UNREACHABLE
-        query = request.prefixes, self.daemons.now_s, self.store.revision
+        query = request.prefixes, self.now_s, self.store.revision
         if query != self._last_read[0]:
             self._last_read = query, self._read_documents(request.prefixes)
         return self._last_read[1]
@@ -212,7 +252,7 @@ class Hardware:
         self._heartbeats += 1
         documents = dict(self.store.read(prefixes).documents)
         for key, written_s in self.written_s.items():
-            if key in documents and self.daemons.now_s - written_s > LOCK_TTL_S:
+            if key in documents and self.now_s - written_s > LOCK_TTL_S:
                 documents[key] = Document({**documents[key].value, "owner": ""}, documents[key].revision)
         if heartbeat_key("").startswith(prefixes):
             documents.update({heartbeat_key(node): Document({}, self._heartbeats) for node in self.online()})
@@ -258,7 +298,7 @@ class Hardware:
         if request.event == "move_started":
             self._pending_move = request
         else:
-            self.daemons.log_event(slot, request.event, request.fields)
+            self.log_daemon_event(slot, request.event, request.fields)
 
     def _probe(self, slot: DaemonSlot, request: Probe) -> Observation:
         """As in Proxmox VE HA, a service that does not run counts as stopped."""
@@ -282,8 +322,8 @@ class Hardware:
         must_stop = self.services.is_running(slot.node, request.sid) and not request.live
         moved = self.services.move(slot.node, request.sid)
         if self._pending_move and (moved or self.services.is_locked(request.sid)):
-            self.daemons.log_event(slot, self._pending_move.event, self._pending_move.fields)
+            self.log_daemon_event(slot, self._pending_move.event, self._pending_move.fields)
         if moved and must_stop:
-            self.daemons.log_event(slot, "service_stopping", {"sid": request.sid})
-            self.daemons.log_event(slot, "service_stopped", {"sid": request.sid})
+            self.log_daemon_event(slot, "service_stopping", {"sid": request.sid})
+            self.log_daemon_event(slot, "service_stopped", {"sid": request.sid})
         return moved

@@ -8,24 +8,13 @@ Commands run between loops.
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterable, Mapping
-from typing import Any
-
-from hacore.daemons.base import Daemon
-from hacore.pve.daemons import PveCrm, PveLrm
-from hacore.pve.lockstep.controls import LockstepControls
-from hacore.pve.lockstep.daemon_slots import DaemonSlot
-from hacore.pve.lockstep.hardware import Hardware
-from hacore.pve.names import PVE_STATE_NAMES
-from hacore.pve.tables import PVE_TABLES, pve_timing
+from hacore.daemons.assignments import NodeDuties
+from hacore.documents.schema import RELEASE_MODES, SETTINGS, LrmStatus, Settings, Status, dump, lrm_key, parse
+from hacore.pve.lockstep.hardware import DAEMON_CLASSES, DaemonSlot, Hardware
 from hacore.sim.events import EventLog
 from hacore.sim.operators import Operator
-from hacore.sim.processes import use_table_stepper
 from hacore.sim.scenario import COMMAND_INTERVAL_LOOPS, Scenario, ScenarioError
 
-DAEMON_CLASSES: dict[str, type[Daemon]] = {"crm": PveCrm, "lrm": PveLrm}
-"""The daemons, in the order in which they run on a node."""
 END_DELAY_S = 500
 """The time from the last command to the end of a run."""
 MAX_DURATION_S = 10_000
@@ -36,92 +25,115 @@ class LockstepSimulator:
 
     def __init__(self, scenario: Scenario) -> None:
         self.scenario, self.loop_s = scenario, scenario.loop_s
-        self.now_s = 0
-        self.events = EventLog()
-        self.row_counts: Counter[str] = Counter()
-        """How often each row of a daemon or a worker fired, by its id."""
-        self.nodes = sorted(scenario.nodes)
-        self.slots = {node: {kind: DaemonSlot(kind, node) for kind in DAEMON_CLASSES} for node in self.nodes}
         self.rounds_to_skip = dict.fromkeys(DAEMON_CLASSES, 0)
-        self.hardware = Hardware(scenario, self)
-        self.operator, self.controls = Operator(self.hardware), LockstepControls(self.hardware, self)
-        self.violation_log = self.hardware.violation_log
+        """How many rounds all daemons of a kind still have to skip."""
+        self.hardware = Hardware(scenario)
 
     def run(self) -> EventLog:
         """Run the scenario, and return its events. Raises ScenarioError if it takes longer than ``MAX_DURATION_S``."""
-        lists = iter(self.scenario.commands)
+        hardware, operator, lists = self.hardware, Operator(self.hardware), iter(self.scenario.commands)
         last_s, loops, resume_s = 0, 0, 0
         while True:
             self._run_loop()
-            if self.now_s < resume_s:
+            if hardware.now_s < resume_s:
                 continue
             loops += 1
             if loops % COMMAND_INTERVAL_LOOPS != 1:
                 continue
             commands = next(lists, None)
             if commands is None:
-                if self.now_s - last_s > END_DELAY_S:
-                    return self.events
+                if hardware.now_s - last_s > END_DELAY_S:
+                    return hardware.events
                 continue
             for command in commands:
-                last_s = self.now_s
-                resume_s = max(resume_s, self.now_s + self.operator.run_command(command, self.controls))
-            if self.now_s > MAX_DURATION_S:
+                last_s = hardware.now_s
+                resume_s = max(resume_s, hardware.now_s + operator.run_command(command, self))
+            if hardware.now_s > MAX_DURATION_S:
                 raise ScenarioError(f"the scenario takes longer than {MAX_DURATION_S} s")
 
     def _run_loop(self) -> None:
-        begin_s = self.now_s
-        for node in self.nodes:
-            for slot in self.slots[node].values():
+        hardware, begin_s = self.hardware, self.hardware.now_s
+        for node, slots in hardware.slots.items():
+            for slot in slots.values():
                 if slot.daemon and not self.rounds_to_skip[slot.kind]:
                     self._run_round(slot)
-                if slot.daemon and (self.rounds_to_skip[slot.kind] or not self.hardware.can_reach_documents(node)):
+                if slot.daemon and (self.rounds_to_skip[slot.kind] or not hardware.can_reach_documents(node)):
                     slot.daemon.last_busy_s += self.loop_s  # a skipped round does not count as an idle round
             self._check_watchdogs()
         self.rounds_to_skip = {kind: max(0, rounds - 1) for kind, rounds in self.rounds_to_skip.items()}
-        self.now_s = max(self.now_s, begin_s + self.loop_s)
-        for slot in self.all_slots():
-            slot.clock_s = self.now_s
-
-    def all_slots(self) -> Iterable[DaemonSlot]:
-        return (slot for slots in self.slots.values() for slot in slots.values())
-
-    # --------------------------------------------------------------------------------------------------- daemons
-
-    def start(self, slot: DaemonSlot) -> None:
-        slot.signals.clear()
-        daemon = use_table_stepper(DAEMON_CLASSES[slot.kind](slot.node, pve_timing(self.loop_s), PVE_TABLES))
-        slot.daemon, slot.new = daemon, True
-        self.log_event(slot, "daemon_state", {"from": "startup", "to": daemon.public_state})
-
-    def log_event(self, slot: DaemonSlot, kind: str, fields: Mapping[str, Any]) -> None:
-        if kind == "daemon_state":
-            fields = {key: PVE_STATE_NAMES.get(state, state) for key, state in fields.items()}
-        self.events.add(slot.clock_s, slot.actor, kind, fields)
+        hardware.now_s = max(hardware.now_s, begin_s + self.loop_s)
+        for slot in (slot for slots in hardware.slots.values() for slot in slots.values()):
+            slot.clock_s = hardware.now_s
 
     def _run_round(self, slot: DaemonSlot) -> None:
         assert slot.daemon is not None
-        slot.clock_s = self.now_s
-        if slot.new and self.hardware.can_reach_documents(slot.node):
+        hardware = self.hardware
+        slot.clock_s = hardware.now_s
+        if slot.new and hardware.can_reach_documents(slot.node):
             slot.new = False
-            self.controls.clear_results(slot)
-        sleep = self.hardware.answer_requests(slot, slot.daemon.run_round())
-        self.violation_log.check_single_owner()
+            self._clear_results(slot)
+        sleep = hardware.answer_requests(slot, slot.daemon.run_round())
+        hardware.violation_log.check_single_owner()
         slot.clock_s += 1
-        self.now_s = max(self.now_s, slot.clock_s)
+        hardware.now_s = max(hardware.now_s, slot.clock_s)
         if sleep is None:
-            slot.daemon = None
-            self.log_event(slot, "daemon_exit", {})
-            self.hardware.handle_exit(slot)
+            hardware.handle_exit(slot)
 
-    def kill(self, node: str) -> None:
-        for slot in self.slots[node].values():
-            if slot.daemon:
-                slot.daemon = None
-                self.log_event(slot, "daemon_killed", {})
+    def _clear_results(self, slot: DaemonSlot) -> None:
+        """Delete the outcomes published by an earlier LRM: an LRM of Proxmox VE HA keeps them in memory only."""
+        store, key = self.hardware.store, lrm_key(slot.node)
+        if slot.kind == "lrm" and store[key].value:
+            self.hardware.write(key, {**store[key].value, "results": {}})
 
     def _check_watchdogs(self) -> None:
-        for node in self.nodes:
+        for node in self.hardware.slots:
             if self.hardware.has_watchdog_expired(node):
                 self.hardware.set_power(node, on=False)
-                self.events.add(self.now_s, "hardware", "watchdog_reset", {"node": node})
+                self.hardware.log_event("hardware", "watchdog_reset", {"node": node})
+
+    # ------------------------------------------------------------------------------- the commands of a scenario
+
+    def set_power(self, node: str, *, on: bool) -> None:
+        self.hardware.set_power(node, on=on)
+
+    def set_network(self, node: str, *, on: bool) -> None:
+        self.hardware.hosts[node].connected = on
+
+    def set_file_system(self, node: str, aspect: str, *, works: bool) -> None:
+        setattr(self.hardware.hosts[node], {"rw": "readable", "update": "current"}[aspect], works)
+
+    def skip_rounds(self, kind: str, rounds: int) -> None:
+        self.rounds_to_skip[kind] = rounds
+
+    def shut_down(self, node: str, how: str) -> None:
+        self.hardware.hosts[node].shutdown_kind = how
+        self._send_signal(self.hardware.slots[node]["lrm"], how)
+
+    def restart_lrm(self, node: str) -> None:
+        self._send_signal(self.hardware.slots[node]["lrm"], "restart")
+
+    def stop_crm(self, node: str) -> None:
+        self.hardware.slots[node]["crm"].signals.add("shutdown")
+
+    def start_crm(self, node: str) -> None:
+        crm = self.hardware.slots[node]["crm"]
+        if crm.daemon is None:
+            self.hardware.start(crm)
+
+    def _send_signal(self, lrm: DaemonSlot, signal: str) -> None:
+        """Send a signal to an LRM, and publish its new mode, as an LRM of Proxmox VE HA does in its signal handler."""
+        if lrm.daemon is None or lrm.signals:
+            return
+        lrm.signals.add(signal)
+        if not self.hardware.can_reach_documents(lrm.node):
+            return
+        store = self.hardware.store
+        settings = parse(store[SETTINGS], Settings, SETTINGS, Settings())
+        own = parse(store[lrm_key(lrm.node)], LrmStatus, lrm_key(lrm.node), LrmStatus())
+        duties = NodeDuties(lrm.node, Status(), {}, own, settings)
+        if own.mode == "maintenance" or (signal != "restart" and settings.shutdown_policy == "migrate"):
+            mode = "maintenance"
+        else:
+            mode = "restart" if signal == "restart" or duties.policy_freezes({signal}) else "shutdown"
+        new_status = LrmStatus(mode, own.generation + (mode in RELEASE_MODES), own.results)
+        self.hardware.write(lrm_key(lrm.node), dump(new_status))
