@@ -15,6 +15,7 @@ from model_check.language.expr import (
     Ref,
     conjunction,
     disjunction,
+    free_params,
     ite,
     less,
     lift,
@@ -22,16 +23,6 @@ from model_check.language.expr import (
     value_of,
 )
 from model_check.language.unroll import equal_numbers
-
-
-def free_params(expr: Expr) -> dict[Expr, None]:
-    """Return the free parameters of an expression, in order."""
-    if expr.op == "param":
-        return {expr: None}
-    found = {param: None for arg in expr.args if isinstance(arg, Expr) for param in free_params(arg)}
-    if expr.op in {"some", "every"}:
-        found.pop(expr.args[0], None)
-    return found
 
 
 class ConstantFolder:

@@ -7,8 +7,9 @@ raises an error that suggests what to write instead.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
+from functools import cache
 from itertools import count as _numbers
 from typing import Any, NoReturn, TypeAlias
 
@@ -114,7 +115,7 @@ class Expr:
     id: int
 
     def __new__(cls, op: str, args: tuple[Any, ...], type_: Type) -> Expr:
-        key = (op, type_, *((arg.id, Expr) if isinstance(arg, Expr) else arg for arg in args))
+        key = (op, type_, *[(arg.id, Expr) if isinstance(arg, Expr) else arg for arg in args])
         known = cls._interned.get(key)
         if known is None:
             known = object.__new__(cls)
@@ -328,15 +329,12 @@ def _quantify(kind: str, domain: Domain, body: Callable[..., Expr]) -> Expr:
 
 
 _fresh_numbers = _numbers()
-_nesting_depths: dict[int, int] = {}
 
 
+@cache
 def _nesting_depth(expr: Expr) -> int:
-    known = _nesting_depths.get(expr.id)
-    if known is None:
-        deepest = max((_nesting_depth(arg) for arg in expr.args if isinstance(arg, Expr)), default=0)
-        known = _nesting_depths[expr.id] = deepest + (expr.op in {"some", "every"})
-    return known
+    deepest = max((_nesting_depth(arg) for arg in expr.args if isinstance(arg, Expr)), default=0)
+    return deepest + (expr.op in {"some", "every"})
 
 
 def _rename(expr: Expr, old: Expr, new: Expr, memo: dict[int, Expr]) -> Expr:
@@ -347,6 +345,17 @@ def _rename(expr: Expr, old: Expr, new: Expr, memo: dict[int, Expr]) -> Expr:
         args = tuple(_rename(arg, old, new, memo) if isinstance(arg, Expr) else arg for arg in expr.args)
         known = memo[expr.id] = Expr(expr.op, args, expr.type)
     return known
+
+
+@cache
+def free_params(expr: Expr) -> Mapping[Expr, None]:
+    """Return the free parameters of an expression, in order."""
+    if expr.op == "param":
+        return {expr: None}
+    found = {param: None for arg in expr.args if isinstance(arg, Expr) for param in free_params(arg)}
+    if expr.op in {"some", "every"}:
+        found.pop(expr.args[0], None)
+    return found
 
 
 def some(domain: Domain, body: Callable[[Expr], Expr]) -> Expr:

@@ -25,6 +25,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
+from functools import cached_property
 from operator import is_
 from typing import Any, TypeAlias
 
@@ -123,6 +124,11 @@ class Update:
     free: tuple[Expr, ...]
     value: Expr
 
+    @property
+    def identity(self) -> tuple[object, ...]:
+        """Equal for two writes of the same value to the same place."""
+        return self.field.name, tuple(at.id for at in self.index), self.value.id
+
 
 @dataclass(frozen=True)
 class Action:
@@ -141,12 +147,10 @@ class Action:
     def guard(self) -> Expr:
         return all_of(self.guards)
 
-    @property
+    @cached_property
     def identity(self) -> tuple[object, ...]:
         """Equal for two actions with the same name and effect: equal expressions are the same object."""
-        writes = tuple(
-            (update.field.name, tuple(at.id for at in update.index), update.value.id) for update in self.updates
-        )
+        writes = tuple(update.identity for update in self.updates)
         return self.name, tuple(param.id for param in self.params), tuple(guard.id for guard in self.guards), writes
 
 

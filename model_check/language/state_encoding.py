@@ -8,6 +8,7 @@ those that are reached. So a model can be declared with every feature, and costs
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
@@ -79,25 +80,32 @@ class ValueSets:
 
     def __init__(self, unrolled: UnrolledModel) -> None:
         self.unrolled = unrolled
+        self._memo: dict[int, frozenset[int]] = {}
         self.by_field: dict[str, set[int]] = {field_.name: set() for field_ in unrolled.model.fields.values()}
         for (field_, _), number in zip(unrolled.places, unrolled.initial, strict=True):
             self.by_field[field_.name] |= set(range(field_.type.size)) if field_.chosen else {number}
-        grown = True
-        while grown:
-            grown, self._memo = False, {}
-            for _, _, guard, updates in unrolled.instances:
-                if 1 in self.possible_values(guard):
-                    for slot, expr in updates.items():
-                        field_ = unrolled.places[slot][0]
-                        found = self._clip(field_, self.possible_values(expr))
-                        grown |= not found <= self.by_field[field_.name]
-                        self.by_field[field_.name] |= found
-        self._memo = {}
+        self._close()
         for field_ in unrolled.model.fields.values():
             if isinstance(field_.type, Count | Timer):
                 self.by_field[field_.name] = set(range(max(self.by_field[field_.name]) + 1))
 
-    _memo: dict[int, frozenset[int]]
+    def _close(self) -> None:
+        """Add written values until none is new. Sets only grow, so a guard that may hold is not evaluated again."""
+        disabled = dict(enumerate(self.unrolled.instances))
+        writes: dict[Field, set[Expr]] = defaultdict(set)
+        grown = True
+        while grown:
+            for number, (_, _, guard, updates) in list(disabled.items()):
+                if 1 in self.possible_values(guard):
+                    del disabled[number]
+                    for slot, expr in updates.items():
+                        writes[self.unrolled.places[slot][0]].add(expr)
+            grown = False
+            for field_, exprs in writes.items():
+                found = self._clip(field_, set().union(*map(self.possible_values, exprs)))
+                grown |= not found <= self.by_field[field_.name]
+                self.by_field[field_.name] |= found
+            self._memo.clear()
 
     @staticmethod
     def _clip(field_: Field, numbers: Iterable[int]) -> set[int]:

@@ -24,6 +24,7 @@ from model_check.language.expr import (
     conjunction,
     disjunction,
     equal,
+    free_params,
     ite,
     negation,
     number_of,
@@ -61,7 +62,6 @@ class UnrolledModel:
         ]
         self.slot_numbers = {(field_.name, index): place for place, (field_, index) in enumerate(self.places)}
         self.initial = [number_of(field_.type, field_.initial) for field_, _ in self.places]
-        self._free: dict[int, tuple[str, ...]] = {}
         self._memo: dict[tuple[int, tuple[int, ...]], Expr] = {}
         self.instances = list(self._instances())
 
@@ -103,21 +103,8 @@ class UnrolledModel:
     def var(self, slot: int) -> Expr:
         return Expr("var", (slot,), self.places[slot][0].type)
 
-    def _free_names(self, expr: Expr) -> tuple[str, ...]:
-        known = self._free.get(expr.id)
-        if known is None:
-            if expr.op == "param":
-                known = (expr.args[0],)
-            else:
-                names = {name for arg in expr.args if isinstance(arg, Expr) for name in self._free_names(arg)}
-                if expr.op in ("some", "every"):
-                    names.discard(expr.args[0].args[0])
-                known = tuple(sorted(names))
-            self._free[expr.id] = known
-        return known
-
     def ground(self, expr: Expr, env: Mapping[str, int]) -> Expr:
-        key = (expr.id, tuple(env[name] for name in self._free_names(expr)))
+        key = (expr.id, tuple(env[param.args[0]] for param in free_params(expr)))
         known = self._memo.get(key)
         if known is None:
             known = self._memo[key] = self._ground(expr, env)

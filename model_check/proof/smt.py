@@ -14,7 +14,7 @@ decide every question, and its models are small enough to read.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from functools import cache, reduce
+from functools import reduce
 from itertools import product
 from typing import Any, TypeAlias
 
@@ -32,6 +32,7 @@ from model_check.language.expr import (
     Timer,
     Type,
     every,
+    free_params,
     lift,
     number_of,
 )
@@ -52,6 +53,7 @@ class SmtEncoder:
         # Only fields keep their names; all other symbols begin with "?".
         self.now, self.delta, self.expired = (z3.Real(f"?{name}", self.context) for name in ("now", "delta", "over"))
         self._terms: dict[int, Term] = {}
+        self._updated: dict[tuple[object, ...], Term] = {}
         self.durations: dict[Duration, Term] = {}
         self.domains: dict[Domain, dict[int, Term]] = {}
         """The domains that occur, each with the elements that the model refers to by number."""
@@ -236,7 +238,10 @@ class SmtEncoder:
                 yield self.functions[field.name], self.initial_value(field)  # other fields may have any value
 
     def _apply_updates(self, updates: list[Update]) -> Term:
-        field = updates[0].field
+        """Return a field's value after its updates in one action. Cached, because most actions share some updates."""
+        field, key = updates[0].field, tuple(update.identity for update in updates)
+        if key in self._updated:
+            return self._updated[key]
         variables = [z3.Var(number, self._domain(domain)) for number, domain in enumerate(field.domains)]
 
         def written(before: Term, update: Update) -> Term:
@@ -248,7 +253,7 @@ class SmtEncoder:
                     hit.append(variable == self.term(at))
             return z3.If(z3.And(hit), value, before) if hit else value
 
-        return reduce(written, updates, self.functions[field.name](*variables))
+        return self._updated.setdefault(key, reduce(written, updates, self.functions[field.name](*variables)))
 
     @staticmethod
     def apply_change(term: Term, change: Change) -> Term:
@@ -294,12 +299,3 @@ def type_invariants(model: Model) -> dict[str, Expr]:
         for field in model.fields.values()
         if isinstance(field.type, Ref) and not field.type.none
     }
-
-
-@cache
-def free_params(expr: Expr) -> frozenset[Expr]:
-    """Return the free parameters of an expression."""
-    if expr.op == "param":
-        return frozenset({expr})
-    found: frozenset[Expr] = frozenset().union(*(free_params(arg) for arg in expr.args if isinstance(arg, Expr)))
-    return found - {expr.args[0]} if expr.op in ("some", "every") else found

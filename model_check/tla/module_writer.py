@@ -14,8 +14,20 @@ from dataclasses import replace
 from textwrap import wrap
 from typing import NamedTuple
 
-from model_check.language.constant_folding import ConstantFolder, free_params
-from model_check.language.expr import TRUE, Bool, Domain, Duration, Enum, Expr, LangError, Ref, Timer, number_of
+from model_check.language.constant_folding import ConstantFolder
+from model_check.language.expr import (
+    TRUE,
+    Bool,
+    Domain,
+    Duration,
+    Enum,
+    Expr,
+    LangError,
+    Ref,
+    Timer,
+    free_params,
+    number_of,
+)
 from model_check.language.ground import GroundModel
 from model_check.language.model import Action, Field, Model, Update
 from model_check.tla.formulas import (
