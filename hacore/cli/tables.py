@@ -14,7 +14,7 @@ from hacore.cli.output import format_columns, print_json
 from hacore.protocol.export import export
 from hacore.protocol.table import Row, Table
 from hacore.protocol.tables import TABLES, declared_names
-from model_check.symbol_lookup import find_places
+from model_check.report.symbol_lookup import find_places
 
 HELP = """Show the protocol that the daemons run: all tables, or only the table NAME.
 

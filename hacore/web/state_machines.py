@@ -10,9 +10,9 @@ from hacore.documents.schema import STATUS
 from hacore.documents.validation import valid_value
 from hacore.protocol.copy import COPY
 from hacore.protocol.tables import TABLES
+from hacore.shared_data import find_shared
 from model_check.report.diagrams import Diagrams
 from model_check.report.playback import Machine
-from model_check.shared_data import find_shared
 
 
 def machine_after(line: Mapping[str, Any]) -> Machine | None:

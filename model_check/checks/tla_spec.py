@@ -94,7 +94,7 @@ def check_spec(config: Path) -> Check:
     must_fail = first.removeprefix("\\* Must fail: ") if "Must fail: " in first else ""
     sentence = (second if must_fail else first).removeprefix("\\* ")
     try:
-        result = run_tlc(SPEC_DIR / "MC.tla", config, short_run=True)
+        result = run_tlc(SPEC_DIR / "MC.tla", config, short_run=config.stem not in SLOW_CONFIGS)
     except TlcError as error:
         return Check("spec", config.stem, sentence, Verdict.BROKEN, time.perf_counter() - begin, problem=str(error))
     verdict, problem = _judge(result, must_fail)

@@ -6,17 +6,7 @@ else numpy. :func:`shortest_run` returns the steps that lead to a state. Livenes
 """
 
 from model_check.explore.explorer import explore, prepare_engine
-from model_check.explore.result import Exploration, Progress, RunStep, Seconds
+from model_check.explore.result import Exploration, Progress, RunStep
 from model_check.explore.shortest_path import shortest_run
-from model_check.explore.symmetry import SymmetryError
 
-__all__ = [
-    "Exploration",
-    "Progress",
-    "RunStep",
-    "Seconds",
-    "SymmetryError",
-    "explore",
-    "prepare_engine",
-    "shortest_run",
-]
+__all__ = ["Exploration", "Progress", "RunStep", "explore", "prepare_engine", "shortest_run"]

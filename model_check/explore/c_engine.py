@@ -67,7 +67,6 @@ class SearchStruct(ctypes.Structure):
         ("seen", U8_POINTER),
         ("found", U64_POINTER),
         ("expanded", U64_POINTER),
-        ("bytes", U64),
         ("most", U64),
         ("bounds", U64_POINTER),
         ("arrays", U64_POINTER * MAX_THREADS),
@@ -80,12 +79,8 @@ class CEngine:
 
     name = "c"
 
-    def __init__(self, ground: GroundModel, sometimes: Sequence[Expr], canonical: str = "") -> None:
-        begin = time.perf_counter()
-        text = generate_source(ground, sometimes, canonical)
-        self.generate_s = time.perf_counter() - begin
-        self.library = ctypes.CDLL(str(compile_library(text)))
-        self.compile_s = time.perf_counter() - begin - self.generate_s
+    def __init__(self, ground: GroundModel, sometimes: Sequence[Expr]) -> None:
+        self.library = ctypes.CDLL(str(compile_library(generate_source(ground, sometimes))))
         self.library.predecessor.restype = U64_POINTER
         self.words = ground.word_count
         self.result_sizes = len(ground.instances), len(sometimes)
@@ -122,7 +117,6 @@ class CEngine:
                 deadlocked=None if none == NO_NUMBER else tuple(stuck),
                 seen=tuple(map(bool, run.seen[:sometimes])),
                 complete=bool(run.complete),
-                bytes=run.bytes,
             )
         finally:
             self.library.release(ctypes.byref(run))

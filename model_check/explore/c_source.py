@@ -31,17 +31,14 @@ ALL_ONES = (1 << 64) - 1
 TEMPLATE = File(__file__).with_name("search.c.in")
 
 
-def generate_source(ground: GroundModel, sometimes: Sequence[Expr] = (), canonical: str = "") -> str:
-    """Return the program. ``canonical``: body of the function that makes a state canonical, in place."""
+def generate_source(ground: GroundModel, sometimes: Sequence[Expr] = ()) -> str:
+    """Return the program that explores the model, and notes which of the formulas ``sometimes`` hold in some state."""
     text = FunctionWriter(ground)
     model = "\n".join(
         (
             *text.write_expand(),
             *text.write_checks("static int broken(const u64 *s, const uint8_t *wanted)", *_invariant_checks(ground)),
             *text.write_checks("static void witness(const u64 *s, uint8_t *seen)", *_sometimes_checks(sometimes)),
-            "static inline void canonical(u64 *s) {",
-            canonical or "  (void)s;",
-            "}",
         )
     )
     numbers = {

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
 import numpy as np
 
 from model_check.explore.c_engine import CEngine, compiler_command
 from model_check.explore.numpy_engine import NumpyEngine
-from model_check.explore.result import Engine, EngineTask, Exploration, Progress, Seconds, State, Words
-from model_check.explore.symmetry import Symmetry
-from model_check.language.expr import Domain, Expr
+from model_check.explore.result import Engine, EngineTask, Exploration, Progress, State, Words
+from model_check.language.expr import Expr
 from model_check.language.ground import GroundModel
 
 
@@ -25,7 +23,6 @@ def explore(
     deadlock: bool = False,
     sometimes: Mapping[str, Expr] | None = None,
     invariants: Iterable[str] | None = None,
-    symmetry: Iterable[Domain] = (),
     progress: Callable[[Progress], None] | None = None,
     keep: bool = True,
     prepared_engine: Engine | None = None,
@@ -35,24 +32,15 @@ def explore(
     ``start``: packed states, instead of the model's initial one. ``engine``: "c", "numpy", or "auto": C if there is a
     compiler. ``invariants``: names, all if None. The search stops after the level in which an invariant is violated, in
     which with ``deadlock`` a state has no successor, or which brings the number of states to the ``limit``.
-    ``sometimes``: ground formulas that shall hold in some state. ``symmetry``: domains whose elements are
-    interchangeable. ``keep``: keep the levels, which counterexamples need. ``prepared_engine``: from
-    :func:`prepare_engine`, for one of many runs of the same model.
+    ``sometimes``: ground formulas that shall hold in some state. ``keep``: keep the levels, which counterexamples need.
+    ``prepared_engine``: from :func:`prepare_engine` with the same ``sometimes``, for one of many runs of a model.
     """
     starts = pack_starts(ground, start)
     reachable = dict(sometimes or {})
     wanted = tuple(ground.invariants if invariants is None else invariants)
     if unknown := set(wanted) - set(ground.invariants):
         raise KeyError(f"the model has no invariant {', '.join(sorted(unknown))}")
-    begin = time.perf_counter()
-    symmetries = Symmetry(ground, symmetry, starts)
-    if prepared_engine is None:
-        prepared_engine = _build_engine(
-            ground, engine, [symmetries.holds_for_any_image(formula) for formula in reachable.values()], symmetries
-        )
-        prepared = time.perf_counter() - begin - prepared_engine.compile_s, prepared_engine.compile_s
-    else:
-        prepared = 0.0, 0.0
+    prepared_engine = prepared_engine or prepare_engine(ground, engine, list(reachable.values()))
     task = EngineTask(
         starts=starts,
         wanted=tuple(name in wanted for name in ground.invariants),
@@ -62,9 +50,7 @@ def explore(
         keep=keep,
         progress=progress,
     )
-    begin = time.perf_counter()
     found = prepared_engine.run(task)
-    seconds = Seconds(*prepared, time.perf_counter() - begin)
     names = list(ground.invariants)
     return Exploration(
         engine=prepared_engine.name,
@@ -77,16 +63,16 @@ def explore(
         seen=dict(zip(reachable, found.seen, strict=True)),
         complete=found.complete,
         levels=found.levels,
-        bytes=found.bytes,
-        seconds=seconds,
         predecessor=prepared_engine.predecessor,
-        canonical=symmetries.canonical,
     )
 
 
-def prepare_engine(ground: GroundModel, engine: str = "auto") -> Engine:
-    """Prepare an engine for many runs of one model, without ``sometimes`` and ``symmetry``."""
-    return _build_engine(ground, engine, (), Symmetry(ground, (), pack_starts(ground, None)))
+def prepare_engine(ground: GroundModel, engine: str = "auto", sometimes: Sequence[Expr] = ()) -> Engine:
+    """Prepare an engine for any number of runs of one model. For the arguments see :func:`explore`."""
+    if engine not in ("auto", "c", "numpy"):
+        raise ValueError(f"engine {engine!r}: choose auto, c or numpy")
+    is_compiled = engine == "c" or (engine == "auto" and compiler_command())
+    return CEngine(ground, sometimes) if is_compiled else NumpyEngine(ground, sometimes)
 
 
 def pack_starts(ground: GroundModel, start: Iterable[Sequence[int]] | None) -> Words:
@@ -96,14 +82,3 @@ def pack_starts(ground: GroundModel, start: Iterable[Sequence[int]] | None) -> W
     if not states or any(len(state) != ground.word_count for state in states):
         raise ValueError(f"start: packed states of {ground.word_count} words, at least one: see GroundModel.pack")
     return np.array(states, np.uint64)
-
-
-def _build_engine(ground: GroundModel, engine: str, sometimes: Sequence[Expr], symmetry: Symmetry) -> Engine:
-    match engine:
-        case "c":
-            return CEngine(ground, sometimes, symmetry.to_c())
-        case "numpy":
-            return NumpyEngine(ground, sometimes, symmetry.canonical_columns)
-        case "auto":
-            return _build_engine(ground, "c" if compiler_command() else "numpy", sometimes, symmetry)
-    raise ValueError(f"engine {engine!r}: choose auto, c or numpy")

@@ -25,14 +25,10 @@ class NumpyEngine:
     """An engine for one ground model."""
 
     name = "numpy"
-    compile_s = 0.0
 
-    def __init__(self, ground: GroundModel, sometimes: Sequence[Expr], canonical: Callable[[Columns], Columns]) -> None:
-        begin = time.perf_counter()
+    def __init__(self, ground: GroundModel, sometimes: Sequence[Expr]) -> None:
         self.ground, self.sometimes = ground, tuple(sometimes)
         self.expander = Expander(ground)
-        self.canonical = canonical
-        self.generate_s = time.perf_counter() - begin
 
     def run(self, task: EngineTask) -> EngineResult:
         with ThreadPoolExecutor(max(task.threads, 1)) as pool:
@@ -43,7 +39,7 @@ class NumpyEngine:
         for begin in range(0, len(states), CHUNK_SIZE):
             for _, batch, after in self.expander.steps(to_columns(states[begin : begin + CHUNK_SIZE])):
                 hits = np.ones(batch.size, np.bool_)
-                for column, word in zip(self.canonical(after), target, strict=True):
+                for column, word in zip(after, target, strict=True):
                     hits &= column == np.uint64(word)
                 rows = np.flatnonzero(hits)
                 found.append(min_state(tuple(batch.column(word).take(rows) for word in range(len(target)))))
@@ -85,11 +81,10 @@ class NumpySearch:
             deadlocked=self.deadlocked,
             seen=tuple(self.seen),
             complete=not (len(level) or self.violated or self.deadlocked),
-            bytes=self.visited.bytes + sum(states.nbytes for states in kept),
         )
 
     def _distinct(self, found: Columns) -> States:
-        return States.of(self.engine.canonical(found), self.salt).distinct()
+        return States.of(found, self.salt).distinct()
 
     # ------------------------------------------------------------------------------------------------------ a level
 

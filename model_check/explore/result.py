@@ -28,21 +28,8 @@ class Progress:
 
 
 @dataclass(frozen=True)
-class Seconds:
-    """Time spent on generating source text, compiling it, and exploring."""
-
-    generate: float
-    compile: float
-    run: float
-
-    @property
-    def total(self) -> float:
-        return self.generate + self.compile + self.run
-
-
-@dataclass(frozen=True)
 class Exploration:
-    """Result of an exploration. Everything but ``seconds`` and ``bytes`` is the same for every engine."""
+    """Result of an exploration. It is the same for every engine."""
 
     engine: str
     distinct: int
@@ -62,13 +49,8 @@ class Exploration:
     """Whether all reachable states were visited: no limit, violation or interruption stopped the search."""
     levels: Sequence[Words] = field(repr=False)
     """The packed states by distance from the initial ones; empty if they were not kept."""
-    bytes: int
-    """Memory used for the states and the set of known states, at the end."""
-    seconds: Seconds
     predecessor: Callable[[Words, State], State | None] = field(repr=False)
     """Return the least of some packed states from which one step leads to another."""
-    canonical: Callable[[State], State] = field(repr=False)
-    """Return the packed state that represents a packed one; without symmetry, the state itself."""
 
 
 @dataclass(frozen=True)
@@ -116,15 +98,12 @@ class EngineResult:
     deadlocked: State | None
     seen: tuple[bool, ...]
     complete: bool
-    bytes: int
 
 
 class Engine(Protocol):
     """An engine that has been prepared for one ground model."""
 
     name: str
-    generate_s: float
-    compile_s: float
 
     def run(self, task: EngineTask) -> EngineResult: ...
 

@@ -12,16 +12,13 @@ from model_check.language.state_encoding import Instance
 def shortest_run(ground: GroundModel, exploration: Exploration, state: State) -> list[RunStep]:
     """Return the steps of a shortest run from an initial state to ``state``.
 
-    With symmetry, the run leads to a state that ``state`` represents. Raises :class:`LookupError` if the exploration
-    has not kept the state.
+    Raises :class:`LookupError` if the exploration has not kept the state.
     """
-    path = _state_path(exploration, exploration.canonical(ground.pack(state)))
+    path = _state_path(exploration, ground.pack(state))
     before, steps = ground.unpack(path[0]), []
     for number, goal in enumerate(path[1:], 1):
         instance, after = next(
-            (instance, after)
-            for instance, after in ground.successors(before)
-            if exploration.canonical(ground.pack(after)) == goal
+            (instance, after) for instance, after in ground.successors(before) if ground.pack(after) == goal
         )
         steps.append(make_step(ground, number, instance, before, after))
         before = after

@@ -137,8 +137,3 @@ class VisitedStates:
         while len(self._runs) > 1 and len(self._runs[-2]) < MERGE_RATIO * len(self._runs[-1]):
             last, before = self._runs.pop(), self._runs.pop()
             self._runs.append(concatenate([before, last]).distinct(presorted=True))
-
-    @property
-    def bytes(self) -> int:
-        arrays = [array for run in self._runs for array in {id(a): a for a in (run.key, *run.columns)}.values()]
-        return sum(array.nbytes for array in arrays)

@@ -101,6 +101,7 @@ def run_mutants(
     """
     context = get_context("spawn")
     results, units = context.Queue(), context.Queue()
+    workers = min(workers, len(names))
     for unit in split_units(names, workers):
         units.put(unit)
     processes = [
@@ -134,7 +135,7 @@ def run_mutants(
 def split_units(names: Sequence[str], workers: int) -> list[Sequence[str]]:
     """Split mutants into batches, each with some of all tables, so that an interrupted run has covered a bit of
     everything."""
-    units = max(-(-len(names) // BATCH_SIZE), min(workers, len(names)))
+    units = max(-(-len(names) // BATCH_SIZE), workers)
     return [names[at::units] for at in range(units)]
 
 

@@ -13,7 +13,7 @@ The invariants hold initially, and no action breaks one of them if all of them h
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from concurrent.futures import ProcessPoolExecutor, as_completed
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -112,10 +112,10 @@ class Prover:
         yield from (name for name, goal in self.invariants.items() if fields_read(goal) & fields_written(action))
         yield from (name for name, goal in self.type_invariants.items() if fields_read(goal) & nullable)
 
-    def check(self, number: int, invariant: str, without: Collection[str] = ()) -> Obligation:
-        """Check one obligation. All invariants are assumed to hold before the step, except those in ``without``."""
+    def check(self, number: int, invariant: str) -> Obligation:
+        """Check one obligation. All invariants are assumed to hold before the step."""
         action, goal = self.steps[number], (self.invariants | self.type_invariants)[invariant]
-        assumed = [name for name in self.invariants if name not in without] if action else []
+        assumed = list(self.invariants) if action else []
         begin, counterexample = perf_counter(), None
         verdict, used, reason = self._try_quickly(number, invariant, goal, assumed)
         if verdict is not ProofVerdict.PROVED:
@@ -290,21 +290,6 @@ def fields_read(expr: Expr) -> frozenset[str]:
 
 def fields_written(action: Action) -> frozenset[str]:
     return frozenset(update.field.name for update in action.updates) | ({NOW} if action.passes_time else set())
-
-
-# ----------------------------------------------------------------------------------------------- needed invariants
-
-
-def find_needed(prover: Prover, proofs: Iterable[Obligation]) -> Iterator[tuple[str, Obligation | None]]:
-    """Find for each invariant the first obligation that cannot be proved without it, or None if others do not need it.
-
-    ``proofs`` are all obligations, proved. Only those that used an invariant are tried again without it.
-    """
-    proofs = list(proofs)
-    for name in prover.invariants:
-        using = (proof for proof in proofs if name in proof.used and name != proof.invariant)
-        retried = (prover.check(proof.step, proof.invariant, {name}) for proof in using)
-        yield name, next((proof for proof in retried if proof.verdict is not ProofVerdict.PROVED), None)
 
 
 # ------------------------------------------------------------------------------------------------- several processes

@@ -8,14 +8,16 @@ as early as possible.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from fractions import Fraction
+from functools import cache
 from typing import TypeAlias
 
 import z3
 
 from hacore.protocol.timing import Timing
 from model_check.language.model import Premise
+from model_check.models import build_cluster_model
 from model_check.models.weakened_protocols import WeakenedProtocol
 from model_check.proof.symbolic_run import SymbolicRun, SymbolicStep, Value
 
@@ -221,8 +223,11 @@ def explain(protocol: WeakenedProtocol, with_example: bool = True) -> Explanatio
     return Explanation(protocol, condition, timing_condition(run, model.premises), _on_own_tables(protocol), example)
 
 
+_build_own_model = cache(build_cluster_model)
+
+
 def _on_own_tables(protocol: WeakenedProtocol) -> str:
-    own = replace(protocol.with_time(), tables={}, change_model=None).model()
+    own = _build_own_model(protocol.with_time().config)
     try:
         run = SymbolicRun(own, protocol.script)
     except LookupError as unknown:

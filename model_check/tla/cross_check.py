@@ -67,7 +67,7 @@ def compare_with_tlc(
 ) -> CrossCheck:
     """Enumerate the model with TLC, too.
 
-    ``exploration``: of all states, without symmetry, and with the same fields chosen. TLC also checks the types. It
+    ``exploration``: of all states, with the same fields chosen. TLC also checks the types. It
     uses one worker, because with more its levels are not those of a breadth-first search. Raises
     :class:`model_check.tla.tlc.TlcError`, also if TLC finds a value outside its type.
     """

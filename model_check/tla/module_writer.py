@@ -12,7 +12,6 @@ from __future__ import annotations
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from textwrap import wrap
-from typing import NamedTuple
 
 from model_check.language.constant_folding import ConstantFolder
 from model_check.language.expr import (
@@ -21,18 +20,15 @@ from model_check.language.expr import (
     Domain,
     Duration,
     Enum,
-    Expr,
     LangError,
     Ref,
     Timer,
-    free_params,
     number_of,
 )
 from model_check.language.ground import GroundModel
 from model_check.language.model import Action, Field, Model, Update
 from model_check.tla.formulas import (
     COMPOUND_OPERATORS,
-    OPERATOR_SYMBOLS,
     WIDTH,
     Block,
     FormulaScope,
@@ -44,64 +40,26 @@ from model_check.tla.formulas import (
 )
 
 
-class TlaFairness(NamedTuple):
-    """A fairness assumption: if one of the actions is continuously (strong: repeatedly) enabled, one of them is taken.
-
-    If all of them share a parameter, each of its elements gets its own assumption.
-    """
-
-    name: str
-    actions: Sequence[str]
-    strong: bool = False
-
-
-class LeadsTo(NamedTuple):
-    """Whenever ``cause`` holds, ``effect`` holds then or later. Free parameters range over all elements."""
-
-    name: str
-    cause: Expr
-    effect: Expr
-
-
-def module_text(
-    model: Model,
-    name: str,
-    ground: GroundModel | None = None,
-    fair: Sequence[TlaFairness] = (),
-    leads_to: Sequence[LeadsTo] = (),
-) -> str:
+def module_text(model: Model, name: str, ground: GroundModel | None = None) -> str:
     """Return the text of the module ``name``."""
     head = f"---- MODULE {name} ----\n\\* Made from the model {model.name} by model_check.tla, not written by hand.\n"
-    return f"{head}EXTENDS Naturals, TLC\n{_ModuleWriter(model, ground, fair, leads_to).text}\n\n====\n"
+    return f"{head}EXTENDS Naturals, TLC\n{_ModuleWriter(model, ground).text}\n\n====\n"
 
 
 def config_text(
-    model: Model,
-    ground: GroundModel | None,
-    invariants: Iterable[str],
-    *,
-    symmetry: bool = False,
-    chosen: Mapping[str, object] | None = None,
-    fair: Sequence[TlaFairness] = (),
-    leads_to: Sequence[LeadsTo] = (),
+    model: Model, ground: GroundModel | None, invariants: Iterable[str], *, chosen: Mapping[str, object] | None = None
 ) -> str:
-    """Return TLC's configuration for the module with the same arguments. ``invariants``: names of the model's, or
-    TypeOK.
+    """Return TLC's configuration for the module with the same arguments.
 
-    ``chosen`` gives the values of fields that are chosen per run. With ``symmetry``, states that differ by a
-    permutation of elements count as one; domains with an element that the module names are not permuted.
+    ``invariants``: names of the model's, or TypeOK. ``chosen`` gives the values of fields that are chosen per run.
     """
-    if symmetry and leads_to:
-        raise LangError("with symmetry, TLC may miss liveness violations: use either symmetry or leads_to")
     if unknown := set(chosen or {}) - {field.name for field in model.fields.values() if field.chosen}:
         raise LangError(f"{', '.join(sorted(unknown))} cannot be chosen: declare the field with chosen=True")
-    writer = _ModuleWriter(model, ground, fair, leads_to)
+    writer = _ModuleWriter(model, ground)
     sections = {
         "CONSTANTS": [f"{name} = {value}" for name, value in writer.constant_values(chosen or {})],
         "SPECIFICATION": ["Spec"],
         "INVARIANTS": [name if name == "TypeOK" else writer.names.by_thing["invariant", name] for name in invariants],
-        "PROPERTIES": [writer.names.by_thing["property", prop.name] for prop in leads_to],
-        "SYMMETRY": ["Symmetry"] if symmetry and writer.symmetric_domains else [],
     }
     return "".join("\n  ".join((title, *lines)) + "\n" for title, lines in sections.items() if lines)
 
@@ -152,9 +110,7 @@ def _constant_comment(thing: Hashable) -> str:
 class _ModuleWriter(FormulaWriter):
     """Writes the body of a module, and collects its constants."""
 
-    def __init__(
-        self, model: Model, ground: GroundModel | None, fair: Sequence[TlaFairness], leads_to: Sequence[LeadsTo]
-    ) -> None:
+    def __init__(self, model: Model, ground: GroundModel | None) -> None:
         fields = [field for field in model.fields.values() if not field.chosen]
         values = {field.name: tuple(range(field.type.size)) for field in model.fields.values()}
         if ground:
@@ -165,43 +121,26 @@ class _ModuleWriter(FormulaWriter):
         self.variables = [field for field in fields if len(values[field.name]) > 1] or fields
         firing = {id(instance.action) for instance in ground.instances} if ground else set(map(id, model.actions))
         self.actions = [action for action in model.actions if id(action) in firing]
-        self._assign_names(leads_to)
+        self._assign_names()
         steps = [row for action in self.actions for row in self._define_action(action)]
         body = [
             *self._define_constants(),
             *self._define_states(),
             *steps,
-            *self._define_behaviour(fair),
-            *self._define_properties(leads_to),
+            *self._define_behaviour(),
+            *self._define_invariants(),
         ]
         self.constants = {thing: name for thing, name in self.names.by_thing.items() if _constant_comment(thing)}
-        self.symmetric_domains = list(self._symmetric_domains())
-        if self.symmetric_domains:
-            body += _define("Symmetry", [" \\cup ".join(f"Permutations({name})" for name in self.symmetric_domains)])
         helpers = ["", *self.helpers.values()] if self.helpers else []
         self.text = "\n".join([*self._head(), *helpers, *body])
 
-    def _assign_names(self, leads_to: Sequence[LeadsTo]) -> None:
+    def _assign_names(self) -> None:
         """Assign names that readers know from elsewhere first; all others give way to them."""
-        for kind, names in (
-            ("field", self.model.fields),
-            ("invariant", self.model.invariants),
-            ("property", (prop.name for prop in leads_to)),
-        ):
+        for kind, names in (("field", self.model.fields), ("invariant", self.model.invariants)):
             for name in names:
                 self.names.assign((kind, name), name)
         for action in self.actions:
             self.names.assign(id(action), action.name)
-
-    def _symmetric_domains(self) -> Iterator[str]:
-        """Return the domains without an element that is treated specially."""
-        special = {thing[0] for thing in self.constants if isinstance(thing, tuple)}
-        special |= {
-            field.type.domain for field in self.model.fields.values() if field.chosen and isinstance(field.type, Ref)
-        }
-        yield from (
-            name for thing, name in self.constants.items() if isinstance(thing, Domain) and thing not in special
-        )
 
     def _head(self) -> Block:
         variables = [(self.name(field), " ".join(field.sentence.split())) for field in self.variables]
@@ -267,7 +206,7 @@ class _ModuleWriter(FormulaWriter):
     # ---------------------------------------------------------------------------------------------------- the steps
 
     def _define_action(self, action: Action) -> Block:
-        scope, block, changed = self._bind_params(action.params, FormulaScope({})), [], set()
+        scope, block, changed = self._bind_params(action), [], set()
         name, row = self.names.by_thing[id(action)], action.row or action.name
         if any(update.field.chosen for update in action.updates):
             raise LangError(f"{action.name} writes a field that is chosen for the whole run")
@@ -292,49 +231,28 @@ class _ModuleWriter(FormulaWriter):
     def _fold_update(self, update: Update) -> Update:
         return replace(update, index=tuple(map(self.fold, update.index)), value=self.fold(update.value))
 
-    def _bind_params(self, params: Iterable[Expr], scope: FormulaScope) -> FormulaScope:
-        for param in params:
+    def _bind_params(self, action: Action) -> FormulaScope:
+        scope = FormulaScope({})
+        for param in action.params:
             _, scope = self.bind(param.args[0], param.args[0], scope)
         return scope
 
-    def _ranges(self, params: Sequence[Expr], scope: FormulaScope, quantifier: str) -> str:
-        ranges = ", ".join(f"{scope.params[param.args[0]]} \\in {self.domain(domain_of(param))}" for param in params)
-        return f"{OPERATOR_SYMBOLS[quantifier]} {ranges} : " if params else ""
+    def _call(self, action: Action) -> str:
+        """Return the formula that the action is taken with some parameters."""
+        scope = self._bind_params(action)
+        names = {param: scope.params[param.args[0]] for param in action.params}
+        ranges = ", ".join(f"{name} \\in {self.domain(domain_of(param))}" for param, name in names.items())
+        call = self.names.by_thing[id(action)] + _format_arguments(names.values())
+        return f"\\E {ranges} : {call}" if ranges else call
 
-    def _call(self, action: Action, shared: Sequence[Expr], outer: FormulaScope) -> str:
-        own = [param for param in action.params if param not in set(shared)]
-        scope = self._bind_params(own, outer)
-        arguments = _format_arguments(scope.params[param.args[0]] for param in action.params)
-        return f"{self._ranges(own, scope, 'some')}{self.names.by_thing[id(action)]}{arguments}"
+    # -------------------------------------------------------------------------------------- behaviour and invariants
 
-    # -------------------------------------------------------------------------------------- behaviour and properties
+    def _define_behaviour(self) -> Block:
+        steps = _format_list("\\/", [self._call(action) for action in self.actions] or ["FALSE"])
+        return [*_define("Next", steps), *_define("Spec", _format_list("/\\", ["Init", "[][Next]_vars"]))]
 
-    def _define_behaviour(self, fair: Sequence[TlaFairness]) -> Block:
-        steps = [self._call(action, (), FormulaScope({})) for action in self.actions]
-        block, assumptions = _define("Next", _format_list("\\/", steps or ["FALSE"])), []
-        for group in fair:
-            actions = [action for action in self.model.actions if action.name in group.actions]
-            if missing := set(group.actions) - {action.name for action in actions}:
-                raise LangError(f"{group.name}: the model has no action {', '.join(sorted(missing))}")
-            shared = [param for param in actions[0].params if all(param in set(action.params) for action in actions)]
-            scope = self._bind_params(shared, FormulaScope({}))
-            operator = self.names.assign(("fair", group.name), group.name) + _format_arguments(scope.params.values())
-            steps = [self._call(action, shared, scope) for action in actions if id(action) in self.names.by_thing]
-            if steps:
-                block += _define(operator, _format_list("\\/", steps))
-                kind = "SF" if group.strong else "WF"
-                assumptions.append(f"{self._ranges(shared, scope, 'every')}{kind}_vars({operator})")
-        return [*block, *_define("Spec", _format_list("/\\", ["Init", "[][Next]_vars", *assumptions]))]
-
-    def _define_properties(self, leads_to: Sequence[LeadsTo]) -> Block:
-        block: Block = []
+    def _define_invariants(self) -> Iterator[str]:
         for name, invariant in self.model.invariants.items():
-            block += _define(self.names.by_thing["invariant", name], self.block(self.fold(invariant), FormulaScope({})))
-        for name, *sides in leads_to:
-            cause, effect = map(self.fold, sides)
-            params = list({**free_params(cause), **free_params(effect)})
-            scope = self._bind_params(params, FormulaScope({}))
-            ranges = [[self._ranges(params, scope, "every").rstrip()]] if params else []
-            blocks = add_prefix("(", self.block(cause, scope), ")"), add_prefix("~> (", self.block(effect, scope), ")")
-            block += _define(self.names.by_thing["property", name], self.join_blocks(scope, *ranges, *blocks))
-        return block
+            yield from _define(
+                self.names.by_thing["invariant", name], self.block(self.fold(invariant), FormulaScope({}))
+            )

@@ -6,7 +6,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from hacore.protocol.table import Table
-from model_check.shared_data import find_shared
+from hacore.shared_data import find_shared
 from model_check.tla import tables_module
 from model_check.tla.tlc import TlcResult, run_tlc
 

@@ -93,7 +93,6 @@ def run_tlc(
     spec: Path,
     config: Path | str,
     *,
-    libraries: Iterable[Path] = (),
     workers: int = 2,
     deadlock: bool = True,
     coverage: bool = False,
@@ -103,7 +102,7 @@ def run_tlc(
 ) -> TlcResult:
     """Check the module in the file ``spec`` with a configuration, given as a file or as text.
 
-    Modules that it extends are searched for in the same directory and in ``libraries``. ``deadlock``: whether a state
+    Modules that it extends are searched for in the same directory. ``deadlock``: whether a state
     without a successor is an error. ``coverage``: count how often each action is taken. ``short_run``: for runs of a
     few seconds; Java then compiles less thoroughly. Raises :class:`TlcError`.
     """
@@ -113,15 +112,10 @@ def run_tlc(
         own = Path(name)
         shutil.copy(spec, own)
         (own / f"{spec.stem}.cfg").write_text(settings)
-        searched = os.pathsep.join(str(path.resolve()) for path in (spec.parent, *libraries))
+        java_options = ["-XX:+UseParallelGC", f"-Xmx{heap}", *(["-XX:TieredStopAtLevel=1"] if short_run else [])]
         command = [
-            *(
-                str(find_java()),
-                "-XX:+UseParallelGC",
-                f"-Xmx{heap}",
-                *(["-XX:TieredStopAtLevel=1"] if short_run else []),
-            ),
-            *(f"-Djava.io.tmpdir={own}", f"-DTLA-Library={searched}", "-cp", str(find_jar()), "tlc2.TLC", "-tool"),
+            *(str(find_java()), *java_options, f"-Djava.io.tmpdir={own}", f"-DTLA-Library={spec.parent.resolve()}"),
+            *("-cp", str(find_jar()), "tlc2.TLC", "-tool"),
             *("-metadir", str(own / "states"), "-workers", str(workers), *options),
             *("-config", f"{spec.stem}.cfg", spec.name),
         ]

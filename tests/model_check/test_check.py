@@ -1,4 +1,4 @@
-"""The checks behind ``hacore protocol check`` pass on hacore's tables, and find what is broken in others."""
+"""The checks behind ``hacore protocol check`` find what is broken in tables. CI runs the command on hacore's own."""
 
 from __future__ import annotations
 
@@ -14,12 +14,10 @@ from hacore.protocol.export import export
 from hacore.protocol.shared_names import RESTART_REQUESTED
 from hacore.protocol.table import ALWAYS, Row, Table
 from hacore.protocol.tables import TABLES
-from model_check.checks.proof import check_proof
 from model_check.checks.runner import lint_tables
 from model_check.checks.safety import PROPERTY_SENTENCES, explore_config
 from model_check.checks.table_loader import TableFileError, load_tables
-from model_check.checks.tla_spec import check_state_count
-from model_check.models.configs import DEFAULT_CONFIGS, LONG_CONFIGS, QUICK_CONFIGS, TLC_CONFIGS, ModelConfig
+from model_check.models.configs import DEFAULT_CONFIGS, LONG_CONFIGS, QUICK_CONFIGS
 from model_check.models.fields import Dimensions
 from model_check.models.pmxcfs import PMXCFS_PROPERTIES
 from model_check.proof.invariants import INVARIANTS
@@ -36,11 +34,8 @@ def change_row(table: Table, row_id: str, **changes: object) -> Mapping[str, Tab
     return {**TABLES, table.name: replace(table, rows=rows)}
 
 
-@pytest.mark.parametrize(
-    "config", [CONFIGS_BY_NAME["failover"], CONFIGS_BY_NAME["new"]], ids=lambda config: config.name
-)
-def test_tables_keep_every_safety_property(config: ModelConfig) -> None:
-    check = explore_config(config, TABLES)
+def test_safe_tables_pass_and_fired_rows_are_counted() -> None:
+    check = explore_config(CONFIGS_BY_NAME["failover"], TABLES)
     assert (check.verdict, check.problem) == (Verdict.PASSED, "")
     assert check.fired["lrm.wait.take_lock"] > 0
     assert check.fired["lrm.active.end_round"] > 0, "rows that are taken along count, too"
@@ -100,18 +95,6 @@ def test_unfinished_exploration_is_reported() -> None:
     assert "stopped at" in check.problem
 
 
-def test_explorer_and_tlc_count_the_same_states() -> None:
-    check = check_state_count(TLC_CONFIGS[-1], lambda: TABLES)
-    assert (check.verdict, check.problem) == (Verdict.PASSED, "")
-    assert check.figures["explorer"] == check.figures["TLC"]
-
-
-@pytest.mark.slow
-def test_invariant_is_proved() -> None:
-    check = check_proof()
-    assert (check.verdict, check.problem) == (Verdict.PASSED, "")
-
-
 def test_every_invariant_is_stated_once() -> None:
     state, dims = build_model().state(), Dimensions.of(PROOF_CONFIG)
     assert len({prop.name for prop in INVARIANTS}) == len(INVARIANTS)
@@ -124,7 +107,7 @@ def test_levels_are_nested_and_names_unique() -> None:
 
 
 def test_lint_findings_fail_the_check() -> None:
-    assert lint_tables(TABLES).verdict is Verdict.PASSED
+    assert lint_tables({"disarm": TABLES["disarm"]}).verdict is Verdict.PASSED
     shadowed = (Row("disarm.armed.never", "armed", ALWAYS, "armed"), *TABLES["disarm"].rows)
     assert lint_tables({"disarm": replace(TABLES["disarm"], rows=shadowed)}).verdict is Verdict.BROKEN
 

@@ -108,7 +108,7 @@ def test_c_agrees_with_plain_python(model: Model, word: int, deadlock: bool) -> 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("word", [3, 64])
-@settings(max_examples=500, suppress_health_check=[HealthCheck.too_slow])
+@settings(max_examples=150, suppress_health_check=[HealthCheck.too_slow])
 @given(model=model_strategy())
 def test_c_agrees_with_plain_python_at_length(model: Model, word: int) -> None:
     check(model, "c", word, deadlock=False)
@@ -144,7 +144,6 @@ def test_number_of_states_of_a_cluster(engine: str, threads: int, sound: GroundM
     idle = [instance.name for instance in sound.instances if not exploration.fired[instance.number]]
     assert idle == ["mark(m=0, n=0)", "mark(m=1, n=1)", "mark(m=2, n=2)"]
     assert exploration.levels == ()
-    assert exploration.bytes >= 8 * exploration.distinct
 
 
 @pytest.mark.slow

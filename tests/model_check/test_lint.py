@@ -238,7 +238,7 @@ def assert_agreement(checked: Table) -> None:
 
 
 @pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=pytest.mark.slow) if name == "lrm" else name for name in TABLES]
+    "name", [pytest.param(name, marks=pytest.mark.slow) if name in ("lrm", "service") else name for name in TABLES]
 )
 def test_truth_tables_agree_about_the_tables(name: str) -> None:
     assert_agreement(TABLES[name])

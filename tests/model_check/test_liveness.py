@@ -17,7 +17,6 @@ from model_check.checks.liveness import (
     MissingAssumption,
     check_assumption_needed,
     check_liveness,
-    check_short_watchdog,
     describe_liveness,
 )
 from model_check.checks.safety import explore_config
@@ -31,7 +30,6 @@ from model_check.models.liveness import (
     FROZEN_IS_THAWED,
     MASTER_EMERGES,
     QUICK_PROPERTIES,
-    LivenessProperty,
 )
 from model_check.models.weakened_protocols import substitute_rows
 from model_check.report.outcome import Check, Verdict
@@ -50,20 +48,9 @@ def change_rows(rows: RowReplacements) -> Mapping[str, Table]:
 # ---------------------------------------------------------------------------------------------------------- liveness
 
 
-@pytest.mark.parametrize("prop", [FROZEN_IS_THAWED, MASTER_EMERGES], ids=lambda prop: prop.name)
-def test_hacores_tables_fulfil_liveness_properties(prop: LivenessProperty) -> None:
-    check = check_liveness(prop, TABLES)
+def test_fulfilled_property_passes() -> None:
+    check = check_liveness(FROZEN_IS_THAWED, TABLES)
     assert (check.verdict, check.problem, check.violations) == (Verdict.PASSED, "", ())
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    "prop",
-    [prop for prop in DEFAULT_PROPERTIES if prop not in (FROZEN_IS_THAWED, MASTER_EMERGES)],
-    ids=lambda prop: prop.name,
-)
-def test_hacores_tables_fulfil_the_other_liveness_properties(prop: LivenessProperty) -> None:
-    assert check_liveness(prop, TABLES).verdict is Verdict.PASSED
 
 
 def test_description_lists_the_assumptions() -> None:
@@ -117,8 +104,9 @@ def test_needless_assumption_is_reported() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("missing", MISSING_BY_NAME.values(), ids=lambda missing: missing.name)
-def test_each_assumption_is_needed(missing: MissingAssumption) -> None:
+@pytest.mark.parametrize("missing", SLOW_MISSING_ASSUMPTIONS, ids=lambda missing: missing.name)
+def test_assumption_is_needed(missing: MissingAssumption) -> None:
+    """``hacore protocol check`` shows this for the other assumptions."""
     assert check_assumption_needed(missing).problem == ""
 
 
@@ -158,10 +146,6 @@ def test_connected_nodes_are_not_reset() -> None:
     assert check.fired["lrm.active.deadline_passed"] > 0, "fault episodes do lead to resets"
 
 
-def test_watchdog_shorter_than_a_round_resets_connected_nodes() -> None:
-    assert check_short_watchdog().problem == ""
-
-
 RESETTING_CHANGES: dict[str, RowReplacements] = {
     "marks a node that is online": {
         "service.started.lost": replace(service.SERVICE.by_id["service.started.lost"], guard=ALWAYS)
@@ -173,6 +157,7 @@ RESETTING_CHANGES: dict[str, RowReplacements] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", RESETTING_CHANGES)
 def test_tables_that_reset_connected_nodes_fail(name: str) -> None:
     check = explore_config(STEADY, change_rows(RESETTING_CHANGES[name]))

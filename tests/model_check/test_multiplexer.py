@@ -105,6 +105,7 @@ WEAKENED_TABLES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", WEAKENED_TABLES)
 def test_weakened_table_is_found(name: str) -> None:
     table, property_name = WEAKENED_TABLES[name]
@@ -123,6 +124,7 @@ def test_violation_comes_with_a_counterexample() -> None:
     assert "watchdog.armed.feed" in {step.row for step in violation.steps}
 
 
+@pytest.mark.slow
 def test_bound_on_the_time_to_reset_is_tight() -> None:
     """The bound is tight: twice the hardware's timeout, and not a tick less."""
     assert explore_watchdog_mux(TABLES, config=TINY_CONFIG).verdict is Verdict.PASSED

@@ -50,6 +50,11 @@ def results() -> dict[str, MutantResult]:
     return {result.mutant.name: result for result in MutationRunner(TABLES, ("suspect", "one restart")).run(chosen)}
 
 
+@pytest.fixture(scope="module")
+def models() -> MutantModels:
+    return MutantModels(CONFIGS_BY_NAME["suspect"], TABLES)
+
+
 def test_table_with_an_endless_loop_makes_a_model() -> None:
     """An LRM that has lost its lock may wait for ever, round after round."""
     lrm = TABLES["lrm"]
@@ -96,8 +101,7 @@ def test_every_part_of_a_guard_is_dropped_and_negated() -> None:
         "worker.begin.start: left out",
     ],
 )
-def test_delta_matches_that_of_complete_models(name: str) -> None:
-    models = MutantModels(CONFIGS_BY_NAME["suspect"], TABLES)
+def test_delta_matches_that_of_complete_models(name: str, models: MutantModels) -> None:
     ours = {action.identity for action in models.original.actions}
     theirs = {
         action.identity
@@ -141,11 +145,11 @@ def test_safe_mutant_without_loss_is_defence_in_depth(results: dict[str, MutantR
     assert results[HARMLESS_MUTANT].status is MutantStatus.DEFENCE
 
 
-def test_constant_fields_count_as_reached() -> None:
+def test_constant_fields_count_as_reached(models: MutantModels) -> None:
     """Otherwise its value would count as lost in comparison with a model in which the field changes."""
-    ground = GroundModel(build_cluster_model(CONFIGS_BY_NAME["suspect"], TABLES))
+    ground = GroundModel(models.original)
     assert not any(slot.field.name == "power_off" for slot in ground.variable_slots)
-    assert ("power_off", "none") in ObservedBehaviour.of(ground, explore(ground)).reached
+    assert ("power_off", "none") in ObservedBehaviour.of(ground, explore(ground, engine="numpy", limit=1)).reached
 
 
 # ---------------------------------------------------------------------------------------------------------- record
@@ -173,7 +177,7 @@ def test_mutants_that_need_deep_configurations_are_not_selected() -> None:
     assert select_mutants({name: StoredResult(MutantStatus.KILLED.value, "OneMaster", "two masters")}) == []
 
 
-@pytest.mark.slow  # after a change of the tables, `hacore protocol mutants --write` takes an hour or more
+@pytest.mark.slow  # after a change of the tables, `hacore protocol mutants --write` takes minutes
 def test_every_mutant_is_decided() -> None:
     record = load_results()
     assert set(record) == set(ALL_MUTANTS)
@@ -217,9 +221,3 @@ def test_record_of_an_unknown_mutant_fails_the_check() -> None:
     check = check_mutants(results={"lrm.wait.none: left out": StoredResult(MutantStatus.EQUIVALENT.value)})
     assert check.verdict is Verdict.BROKEN
     assert "is recorded, but does not exist" in check.problem
-
-
-@pytest.mark.slow
-def test_selection_matches_the_record() -> None:
-    check = check_mutants()
-    assert (check.verdict, check.problem) == (Verdict.PASSED, "")

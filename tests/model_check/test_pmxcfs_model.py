@@ -33,6 +33,7 @@ def test_properties_hold_although_writes_are_lost_or_late() -> None:
     assert dict(found.seen) == dict.fromkeys(cases, True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("weakness", Weakness, ids=lambda weakness: weakness.name)
 def test_each_weakness_of_pmxcfs_breaks_a_property(weakness: Weakness) -> None:
     (violation,) = explore_pmxcfs(weakness).violations
@@ -45,6 +46,7 @@ def test_each_weakness_refutes_the_proof(weakness: Weakness) -> None:
     assert prove_pmxcfs(weakness).verdict is Verdict.SAFETY
 
 
+@pytest.mark.slow
 def test_properties_hold_although_processes_stop_and_start() -> None:
     model = build_process_model()
     ground, c = GroundModel(model), model.state()
@@ -58,6 +60,7 @@ def test_properties_hold_although_processes_stop_and_start() -> None:
     assert dict(found.seen) == dict.fromkeys(cases, True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("weakness", ProcessWeakness, ids=lambda weakness: weakness.name)
 def test_each_weakness_with_restarts_breaks_a_property(weakness: ProcessWeakness) -> None:
     assert "FreshAnswers" in {violation.property for violation in explore_pmxcfs_processes(weakness).violations}

@@ -42,7 +42,7 @@ from model_check.language.model import (
 )
 from model_check.language.unroll import UnrolledModel
 from model_check.proof.counterexample import Counterexample, render
-from model_check.proof.induction import Obligation, ProofVerdict, Prover, find_needed, prove_all
+from model_check.proof.induction import Obligation, ProofVerdict, Prover, prove_all
 from model_check.proof.smt import type_invariants
 from tests.model_check import lock_protocol
 from tests.model_check.prover_models import guarded_model, move_model, owner_model
@@ -413,16 +413,17 @@ def test_point_in_time_has_no_number() -> None:
 # -------------------------------------------------------------------------------------------------------- a protocol
 
 
-def test_protocol_is_proved_and_all_invariants_are_needed() -> None:
+@pytest.mark.slow
+def test_protocol_is_proved_by_several_processes() -> None:
     prover = lock_protocol.prover()
     found = list(prove_all(lock_protocol.prover))
     assert {(proof.step, proof.invariant) for proof in found} == {
         (number, name) for number in range(len(prover.steps)) for name in prover.affected_invariants(number)
     }
     assert {proof.verdict for proof in found} == {ProofVerdict.PROVED}
-    assert [name for name, loss in find_needed(prover, found) if loss is None] == ["sole_runner"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("model", "broken"),
     [
@@ -445,32 +446,6 @@ def broken_factory() -> Prover:
 def test_error_in_a_worker_is_raised() -> None:
     with pytest.raises(LangError, match="no such model"):
         list(prove_all(broken_factory))
-
-
-def test_invariant_is_not_needed_only_for_itself() -> None:
-    model = Model("still", [Field("still", BOOL, (), True)])
-
-    @model.action()
-    def stay(c: Context) -> None:
-        c.still = c.still
-
-    model.invariants["still"] = model.state().still
-    prover = Prover(model)
-    found = list(prover.prove())
-    assert [proof.used for proof in found] == [(), ("still",)]
-    assert dict(find_needed(prover, found)) == {"still": None}
-
-
-def test_unneeded_invariant_is_reported() -> None:
-    model = owner_model()
-    c = model.state()
-    model.invariants["idle"] = every(Domain("Node", 2), lambda n: implies(c.key == None, ~c.owns[n]))  # noqa: E711
-    prover = Prover(model)
-    found = dict(find_needed(prover, prover.prove()))
-    assert (found["idle"], found["sole"]) == (None, None)
-    lost = found["key_first"]
-    assert lost is not None
-    assert (lost.action, lost.invariant, lost.verdict) == ("own", "sole", ProofVerdict.REFUTED)
 
 
 # ----------------------------------------------------------------------------------------- comparison with the explorer
@@ -594,7 +569,7 @@ def test_invariants_that_a_step_does_not_affect_are_preserved(model: Model) -> N
     prover = Prover(model)
     for number in range(1, len(prover.steps)):
         for name in model.invariants.keys() - set(prover.affected_invariants(number)):
-            assert prover.check(number, name, model.invariants.keys() - {name}).verdict is ProofVerdict.PROVED
+            assert prover.sufficient_invariants(number, name, {name}) is not None
 
 
 def test_proof_ends_when_its_pipe_is_closed() -> None:

@@ -1,4 +1,4 @@
-"""The tables refine the hand-written TLA+ specification, and weakened tables do not."""
+"""Weakened tables do not refine the hand-written TLA+ specification. ``hacore protocol check`` checks hacore's own."""
 
 from __future__ import annotations
 
@@ -24,12 +24,6 @@ NO_FREEZE = substitute_rows(
 )
 
 
-def test_hacores_tables_refine_the_specification() -> None:
-    check = check_refinement(IDLE_CONFIG, lambda: TABLES)
-    assert (check.verdict, check.problem) == (Verdict.PASSED, "")
-    assert int(check.figures["steps"]) > int(check.figures["distinct states"]) > 1000
-
-
 @pytest.mark.parametrize(
     ("config", "tables", "field", "change"),
     [
@@ -40,6 +34,7 @@ def test_hacores_tables_refine_the_specification() -> None:
             "lrm",
             ("active.working", "active.closing_to_exit"),
             id="exit without a freeze",
+            marks=pytest.mark.slow,
         ),
         pytest.param(
             CONFIGS_BY_NAME["update"],

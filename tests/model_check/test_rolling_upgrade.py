@@ -60,6 +60,7 @@ def versions(check: Check) -> set[str]:
     return {step.name.rpartition(", ")[2] for violation in check.violations for step in violation.steps if step.row}
 
 
+@pytest.mark.slow
 def test_harmless_version_difference_passes() -> None:
     check = explore_config(UPDATE, TABLES, old=HARMLESS_TABLES)
     assert (check.verdict, check.problem, check.group) == (Verdict.PASSED, "", "upgrade")
@@ -74,9 +75,9 @@ def test_harmless_version_difference_is_proved_for_any_number_of_nodes() -> None
     assert 0 < int(check.figures["obligations"]) < 1000, "only of what differs"
 
 
-@pytest.mark.parametrize("tables", [TABLES, load_tables(EXAMPLE_FILE)], ids=["hacore", "example"])
-def test_each_version_of_the_example_is_safe_by_itself(tables: Mapping[str, Table]) -> None:
-    check = explore_config(UPDATE, tables)
+@pytest.mark.slow
+def test_example_is_safe_by_itself() -> None:
+    check = explore_config(UPDATE, load_tables(EXAMPLE_FILE))
     assert (check.verdict, check.problem) == (Verdict.PASSED, "")
 
 
@@ -93,9 +94,10 @@ def test_versions_of_the_example_are_unsafe_together(hacore_is_new: bool) -> Non
     assert any(changed == ("old", "new") for step in check.violations[0].steps for changed in step.changes.values())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("old", "generations"),
-    [(EARLY_ACTIVE, 1), pytest.param(ANY_FREEZE, 2, marks=pytest.mark.slow)],
+    [(EARLY_ACTIVE, 1), (ANY_FREEZE, 2)],
     ids=["early active", "any freeze"],
 )
 def test_violation_by_the_old_version_is_found(old: Mapping[str, Table], generations: int) -> None:

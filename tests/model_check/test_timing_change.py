@@ -13,6 +13,7 @@ from model_check.models.configs import ModelConfig
 from model_check.models.fields import Dimensions
 from model_check.models.properties import SAFETY_PROPERTIES
 
+pytestmark = pytest.mark.slow
 CONFIG = ModelConfig("timing", "", frozenset({"time_passes", "suspect", "timing_change"}), nodes=1, watchdog=2, lock=3)
 
 

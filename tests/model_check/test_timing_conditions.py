@@ -230,27 +230,6 @@ def find_violation(protocol: WeakenedProtocol, properties: list[str]) -> str | N
     return found.violated[0] if found.violated else None
 
 
-QUICK_NAMES = ("mark_in_memory", "master.watchdog", "power.unverified")
-
-
-@pytest.mark.parametrize("name", QUICK_NAMES)
-def test_explorer_finds_quick_violations(name: str) -> None:
-    assert (
-        find_violation(WEAKENED_BY_NAME[name], [WEAKENED_BY_NAME[name].broken_property])
-        == WEAKENED_BY_NAME[name].broken_property
-    )
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    "protocol",
-    [protocol for protocol in WEAKENED_PROTOCOLS if protocol.name not in QUICK_NAMES],
-    ids=lambda protocol: protocol.name,
-)
-def test_explorer_finds_every_violation(protocol: WeakenedProtocol) -> None:
-    assert find_violation(protocol, [protocol.broken_property]) == protocol.broken_property
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "kept",

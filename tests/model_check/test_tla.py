@@ -11,11 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from model_check.explore import explore
 from model_check.language.expr import BOOL, Count, Domain, Duration, Enum, Expr, LangError, Ref, Timer, lift
 from model_check.language.ground import GroundModel, evaluate
 from model_check.language.model import (
-    FALSE,
     TIMER_OFF,
     TRUE,
     Context,
@@ -34,7 +32,7 @@ from model_check.language.model import (
     some,
 )
 from model_check.tla.cross_check import Counts, compare_with_tlc
-from model_check.tla.module_writer import LeadsTo, TlaFairness, config_text, module_text
+from model_check.tla.module_writer import config_text, module_text
 from model_check.tla.tlc import TlcError, TlcResult, TlcVerdict, find_jar, find_java, run_tlc
 
 NODE, SERVICE = Domain("Node", 2), Domain("Service", 3)
@@ -251,7 +249,19 @@ def modes() -> Model:
     return model
 
 
-SMALL_MODELS = (leases, deadlines, counts, rows, chain, modes)
+def truths() -> Model:
+    """Compound formulas as values: without parentheses, ``x' = a /\\ b`` would mean ``(x' = a) /\\ b``."""
+    model = Model("truths", [Field(name, BOOL) for name in "abcd"] + [Field("named", Ref(NODE, none=True), (), None)])
+
+    def mix(c: Context, n: Expr) -> None:
+        c.a = c.b & (c.c | ~c.d)
+        c.b = c.named == n
+        c.c = ~c.c
+
+    model.add_action("mix", mix, {"n": NODE})
+    model.add_action("flip", lambda c: setattr(c, "d", ~c.d), {})
+    model.add_action("name", lambda c, n: setattr(c, "named", n), {"n": NODE})
+    return model
 
 
 class Formulas:
@@ -410,8 +420,8 @@ def choice_model() -> Model:
     return model
 
 
-def door_model(strong: bool) -> tuple[Model, list[TlaFairness], list[LeadsTo]]:
-    """Make a model of a door that opens and closes: a waiting node enters eventually only with strong fairness."""
+def door_model() -> Model:
+    """Make a model of a door that opens and closes, and of nodes that enter."""
     place = Enum("Place", ("outside", "inside"))
     model = Model(
         "door", [Field("open", BOOL, (), False, "It opens and closes."), Field("at", place, (NODE,), "outside")]
@@ -426,16 +436,15 @@ def door_model(strong: bool) -> tuple[Model, list[TlaFairness], list[LeadsTo]]:
         c.at[n] = "inside"
 
     model.add_action("door.swing", swing, {}, row="d.s")
-    c, n = model.state(), Expr("param", ("n",), Ref(NODE))
-    fair = [TlaFairness("swings", ["door.swing"]), TlaFairness("enters", ["enter"], strong)]
-    return model, fair, [LeadsTo("Entered", c.at[n] == "outside", c.at[n] == "inside")]
+    return model
 
 
 # ---------------------------------------------------------------------------------------------------------- tests
 
 
+@pytest.mark.slow
 def test_tlc_finds_the_same_states(tmp_path: Path) -> None:
-    model = combine(leases, deadlines, counts, rows, chain, modes, odd_names_model, formula_model)
+    model = combine(leases, deadlines, counts, rows, chain, modes, truths, odd_names_model, formula_model)
     ground = GroundModel(model)
     found = states(ground)
     text, settings = module_text(model, "Together", ground), config_text(model, ground, ["TypeOK"])
@@ -444,22 +453,7 @@ def test_tlc_finds_the_same_states(tmp_path: Path) -> None:
     assert rows_of(parse_dump(dump)) == rows_of(map(ground.decode, found))
 
 
-def test_compound_formula_is_parenthesized() -> None:
-    """``x' = a /\\ b`` would mean ``(x' = a) /\\ b``."""
-    model = Model("truths", [Field(name, BOOL) for name in "abcd"] + [Field("n", Ref(NODE, none=True), (), None)])
-
-    def mix(c: Context, n: Expr) -> None:
-        c.a = c.b & (c.c | ~c.d)
-        c.b = c.n == n
-        c.c = ~c.c
-
-    model.add_action("mix", mix, {"n": NODE})
-    model.add_action("flip", lambda c: setattr(c, "d", ~c.d), {})
-    model.add_action("name", lambda c, n: setattr(c, "n", n), {"n": NODE})
-    ground = GroundModel(model)
-    assert compare_with_tlc(model, ground, explore(ground, keep=False), short_run=True).is_equal
-
-
+@pytest.mark.slow
 def test_fields_are_chosen_for_a_run(tmp_path: Path) -> None:
     model, chosen = choice_model(), {"policy": "change", "home": 0}
     ground = GroundModel(model)
@@ -501,6 +495,7 @@ def test_chosen_fields_cannot_be_written() -> None:
         module_text(model, "Choosing")
 
 
+@pytest.mark.slow
 def test_model_without_steps_has_one_state() -> None:
     model = Model("still", [Field("lock", Ref(NODE, none=True), initial=None)])
     assert compare_with_tlc(model, GroundModel(model), Counts(1, 1, 1), short_run=True).is_equal
@@ -515,38 +510,15 @@ def test_tlc_error_is_raised(monkeypatch: pytest.MonkeyPatch) -> None:
         compare_with_tlc(model, ground, Counts(1, 1, 1), short_run=True)
 
 
-def test_symmetry_counts_a_state_and_its_images_once(tmp_path: Path) -> None:
-    model = leases()
-    answer = check(
-        tmp_path, "Leases", module_text(model, "Leases"), config_text(model, None, ["TypeOK"], symmetry=True)
-    )
-    found = states(GroundModel(model))
-    assert answer.distinct == len({frozenset({(lock, lease), ((1, 0, 2)[lock], lease)}) for lock, lease in found})
-    with pytest.raises(LangError, match="symmetry"):
-        config_text(model, None, [], symmetry=True, leads_to=[LeadsTo("never", TRUE, FALSE)])
-
-
-@pytest.mark.parametrize(("strong", "verdict"), [(True, TlcVerdict.OK), (False, TlcVerdict.LIVENESS)])
-def test_fairness_may_have_to_be_strong(tmp_path: Path, strong: bool, verdict: TlcVerdict) -> None:
-    model, fair, leads_to = door_model(strong)
-    ground = GroundModel(model)
-    text = module_text(model, "Door", ground, fair, leads_to)
-    assert (
-        check(tmp_path, "Door", text, config_text(model, ground, [], fair=fair, leads_to=leads_to)).verdict is verdict
-    )
-    with pytest.raises(LangError, match="no action knock"):
-        module_text(model, "Door", ground, [TlaFairness("knocks", ["knock"])])
-
-
 def test_module_text_is_readable() -> None:
-    model, fair, leads_to = door_model(strong=True)
+    model = door_model()
     ground = GroundModel(model)
-    assert module_text(model, "Door", ground, fair, leads_to) == DOOR
-    assert config_text(model, ground, ["TypeOK"], fair=fair, leads_to=leads_to) == DOOR_SETTINGS
+    assert module_text(model, "Door", ground) == DOOR
+    assert config_text(model, ground, ["TypeOK"]) == DOOR_SETTINGS
 
 
 DOOR = r"""---- MODULE Door ----
-\* Made from the model door by model_check.tla.module_writer, not written by hand.
+\* Made from the model door by model_check.tla, not written by hand.
 EXTENDS Naturals, TLC
 
 CONSTANTS
@@ -582,23 +554,9 @@ Next ==
   \/ \E n \in Node : enter(n)
   \/ door_swing
 
-swings ==
-  \/ door_swing
-
-enters(n) ==
-  \/ enter(n)
-
 Spec ==
   /\ Init
   /\ [][Next]_vars
-  /\ WF_vars(swings)
-  /\ \A n \in Node : SF_vars(enters(n))
-
-Entered ==
-  \A n \in Node : (at[n] = "outside") ~> (at[n] = "inside")
-
-Symmetry ==
-  Permutations(Node)
 
 ====
 """
@@ -610,8 +568,6 @@ SPECIFICATION
   Spec
 INVARIANTS
   TypeOK
-PROPERTIES
-  Entered
 """
 
 

@@ -2,27 +2,20 @@
 
 import re
 from dataclasses import replace
-from functools import cache
 from pathlib import Path
 
 import pytest
 
 from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
 from hacore.protocol.tables import TABLES
+from model_check.checks.tla_spec import SLOW_CONFIGS, check_spec
+from model_check.report.outcome import Verdict
 from model_check.tla import tables_module
 from model_check.tla.spec import SPEC_DIR, run_spec
-from model_check.tla.tlc import TlcResult, TlcVerdict, run_tlc
+from model_check.tla.tlc import TlcVerdict, run_tlc
 
-FAST_CONFIGS = {"MCLateWrite"}
-"""The others take TLC longer; ``hacore protocol check`` runs them all."""
 COVERAGE_CONFIG = SPEC_DIR / "models/MCOutage.cfg"
 """In this run every step of the specification is taken."""
-
-
-def expected_violation(config: Path) -> str:
-    """Return the property that must fail according to the configuration's first line; "" if all must hold."""
-    first = config.read_text().partition("\n")[0]
-    return first.removeprefix("\\* Must fail: ") if "Must fail: " in first else ""
 
 
 def constants(config: Path) -> dict[str, str]:
@@ -33,33 +26,19 @@ PASSING_CONFIGS = sorted(SPEC_DIR.glob("models/*.cfg"))
 FAILING_CONFIGS = sorted(SPEC_DIR.glob("must_fail/*.cfg"))
 
 
-def parameters(configs: list[Path]) -> list[object]:
-    return [
-        pytest.param(config, id=config.stem, marks=[pytest.mark.slow] if config.stem not in FAST_CONFIGS else [])
-        for config in configs
-    ]
+@pytest.mark.slow
+@pytest.mark.parametrize("name", sorted(SLOW_CONFIGS - {COVERAGE_CONFIG.stem}))
+def test_specification_keeps_its_properties(name: str) -> None:
+    """``hacore protocol check`` runs the other configurations."""
+    check = check_spec(SPEC_DIR / f"models/{name}.cfg")
+    assert (check.verdict, check.problem) == (Verdict.PASSED, "")
 
 
-@cache
-def check_config(config: Path) -> TlcResult:
-    return run_tlc(SPEC_DIR / "MC.tla", config, coverage=config == COVERAGE_CONFIG, short_run=True)
-
-
-@pytest.mark.parametrize("config", parameters(PASSING_CONFIGS))
-def test_specification_keeps_its_properties(config: Path) -> None:
-    answer = check_config(config)
-    assert (answer.verdict, answer.violated_property) == (TlcVerdict.OK, "")
-
-
-@pytest.mark.parametrize("config", parameters(FAILING_CONFIGS))
-def test_each_missing_safeguard_violates_its_property(config: Path) -> None:
-    answer = check_config(config)
-    assert answer.violated_property == expected_violation(config)
-    if answer.verdict is TlcVerdict.SAFETY:
-        last = answer.trace[-1].state
-        assert "{n1, n2}" in last["runs"] if answer.violated_property == "SingleOwner" else "recovery" in last["record"]
-    else:
-        assert answer.verdict is TlcVerdict.LIVENESS
+def test_each_missing_safeguard_must_violate_a_property() -> None:
+    """The first line names it; without that line, ``hacore protocol check`` would expect no violation."""
+    configs = sorted((*PASSING_CONFIGS, *FAILING_CONFIGS))
+    assert [config for config in configs if config.read_text().startswith("\\* Must fail: ")] == FAILING_CONFIGS
+    assert {config.stem for config in PASSING_CONFIGS} >= SLOW_CONFIGS
 
 
 def test_each_safeguard_is_removed_once() -> None:
@@ -80,8 +59,10 @@ def is_safe(config: Path) -> bool:
 
 
 @pytest.mark.slow
-def test_every_step_is_taken() -> None:
-    taken = check_config(COVERAGE_CONFIG).action_counts
+def test_every_step_is_taken_and_keeps_the_properties() -> None:
+    answer = run_tlc(SPEC_DIR / "MC.tla", COVERAGE_CONFIG, coverage=True)
+    assert (answer.verdict, answer.violated_property) == (TlcVerdict.OK, "")
+    taken = answer.action_counts
     assert {"Tick", "Feed", "TakeAgentLock"} < set(taken)
     assert [action for action, times in taken.items() if not times] == []
 
@@ -99,12 +80,10 @@ def test_rows_named_by_the_specification_exist() -> None:
     assert set(named) - {row.id for table in TABLES.values() for row in table.rows} == set()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("row", "violated"),
-    [
-        pytest.param("service.fence.fenced", "ServiceStepsAreRows", marks=pytest.mark.slow),
-        ("lrm.wait.granted", "LrmStepsAreRows"),
-    ],
+    [("service.fence.fenced", "ServiceStepsAreRows"), ("lrm.wait.granted", "LrmStepsAreRows")],
 )
 def test_step_without_a_row_is_reported(row: str, violated: str) -> None:
     answer = run_spec("MC", COVERAGE_CONFIG.read_text(), without_row(row), {})

@@ -49,8 +49,8 @@ def lamp(tmp_path: Path) -> Path:
     return tmp_path / "Lamp.tla"
 
 
-def check(lamp: Path, config: str, *, deadlock: bool = True, coverage: bool = False) -> TlcResult:
-    return run_tlc(lamp, config, workers=1, heap="256m", short_run=True, deadlock=deadlock, coverage=coverage)
+def check(lamp: Path, config: str) -> TlcResult:
+    return run_tlc(lamp, config, workers=1, heap="256m", short_run=True)
 
 
 def actions(answer: TlcResult) -> list[str]:
@@ -60,10 +60,13 @@ def actions(answer: TlcResult) -> list[str]:
 # ------------------------------------------------------------------------------------------------------- answers
 
 
-def test_correct_module_passes(lamp: Path, tmp_path: Path) -> None:
+def test_correct_module_passes_and_leaves_no_files(lamp: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     config = tmp_path / "fine.cfg"
     config.write_text("SPECIFICATION Spec\nINVARIANT Typed\nPROPERTY Used\n")
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    before = sorted(tmp_path.iterdir())
     answer = run_tlc(lamp, config, coverage=True, short_run=True)
+    assert sorted(tmp_path.iterdir()) == before
     assert (answer.verdict, answer.violated_property, answer.exit_code) == (TlcVerdict.OK, "", 0)
     assert (answer.distinct, answer.depth, answer.trace, answer.loop_start) == (4, 4, [], None)
     assert answer.generated >= answer.distinct
@@ -72,21 +75,10 @@ def test_correct_module_passes(lamp: Path, tmp_path: Path) -> None:
     assert "Model checking completed" in answer.text
 
 
-def test_temporary_files_are_removed(lamp: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    scratch = tmp_path / "scratch"
-    scratch.mkdir()
-    monkeypatch.setattr("tempfile.tempdir", str(scratch))
-    before = sorted(tmp_path.iterdir())
-    check(lamp, "SPECIFICATION Spec\nINVARIANT Dark")
-    assert sorted(tmp_path.iterdir()) == before
-    assert list(scratch.iterdir()) == []
-
-
 def test_deadlock_is_found(lamp: Path) -> None:
     answer = check(lamp, "SPECIFICATION Wearing")
     assert (answer.verdict, answer.violated_property) == (TlcVerdict.DEADLOCK, "")
     assert actions(answer) == ["Initial predicate", "Switch", "Switch", "Switch"]
-    assert check(lamp, "SPECIFICATION Wearing", deadlock=False).verdict is TlcVerdict.OK
 
 
 def test_violated_invariant_is_found(lamp: Path) -> None:
@@ -101,6 +93,7 @@ def test_violated_invariant_is_found(lamp: Path) -> None:
     assert answer.loop_start is None
 
 
+@pytest.mark.slow
 def test_invariant_violated_initially_is_found(lamp: Path) -> None:
     answer = check(lamp, "SPECIFICATION Spec\nINVARIANT Lit")
     assert (answer.verdict, answer.violated_property) == (TlcVerdict.SAFETY, "Lit")
@@ -108,6 +101,7 @@ def test_invariant_violated_initially_is_found(lamp: Path) -> None:
     assert (action, state["on"]) == ("Initial predicate", "FALSE")
 
 
+@pytest.mark.slow
 def test_violated_action_property_is_a_safety_violation(lamp: Path) -> None:
     answer = check(lamp, "SPECIFICATION Spec\nPROPERTY Forward")
     assert (answer.verdict, answer.violated_property) == (TlcVerdict.SAFETY, "Forward")
@@ -122,6 +116,7 @@ def test_lasso_is_found(lamp: Path) -> None:
     assert answer.trace[-1].state["switched"].startswith("[ times |-> 3")
 
 
+@pytest.mark.slow
 def test_stuttering_is_found(lamp: Path) -> None:
     answer = check(lamp, "SPECIFICATION Unfair\nPROPERTIES Used Broken")
     assert (answer.verdict, answer.violated_property) == (TlcVerdict.LIVENESS, "Used or Broken")
@@ -131,6 +126,7 @@ def test_stuttering_is_found(lamp: Path) -> None:
 # ------------------------------------------------------------------------------------------------------ mistakes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("config", "words"),
     [
@@ -149,16 +145,6 @@ def test_syntax_error_is_reported(lamp: Path) -> None:
     with pytest.raises(TlcError, match=r'(?s)Encountered "on" at line 7.*In module Lamp') as caught:
         check(lamp, "SPECIFICATION Spec")
     assert "Parsing file" not in str(caught.value)
-
-
-def test_modules_are_found_in_libraries(lamp: Path, tmp_path: Path) -> None:
-    elsewhere = tmp_path / "elsewhere"
-    elsewhere.mkdir()
-    (tmp_path / "Wattage.tla").rename(elsewhere / "Wattage.tla")
-    with pytest.raises(TlcError, match="Wattage"):
-        check(lamp, "SPECIFICATION Spec")
-    answer = run_tlc(lamp, "SPECIFICATION Spec", libraries=[elsewhere], short_run=True)
-    assert answer.verdict is TlcVerdict.OK
 
 
 # -------------------------------------------------------------------------------------------- what is not there

@@ -121,13 +121,6 @@ def test_summary_of_a_whole_proof_lists_properties_and_assumptions(monkeypatch: 
     assert [assumption for assumption in theorem.ASSUMPTIONS if assumption.sentence not in text] == []
 
 
-@pytest.mark.slow
-def test_protocol_is_proved() -> None:
-    text = run_ok("--quiet")
-    assert " 0 refuted, 0 unknown\n" in text
-    assert "So the following always holds, with any number of nodes, services and masters:\n" in text
-
-
 def test_unknown_row_is_refused() -> None:
     result = run("lrm.weit")
     assert (result.exit_code, result.stdout) == (1, "")

@@ -10,7 +10,7 @@ import pytest
 from hacore.protocol.export import export, guard_to_dict
 from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Table
 from hacore.protocol.tables import TABLES
-from model_check.symbol_lookup import find_places
+from model_check.report.symbol_lookup import find_places
 from tests.unit.cli.fake_cluster import FakeCluster
 
 ROOT = Path(__file__).parents[3]

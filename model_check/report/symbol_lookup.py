@@ -47,7 +47,7 @@ def _index(
 ) -> Mapping[str, list[tuple[str, int, str]]]:
     """What ``find`` yields in a package's modules: path, line and text by name."""
     found: dict[str, list[tuple[str, int, str]]] = {}
-    root = Path(__file__).parents[1]
+    root = Path(__file__).parents[2]
     for file in sorted(root.joinpath(*package.split(".")).rglob("*.py")):
         for name, line, text in sorted(find(ast.parse(file.read_text(encoding="utf8")))):
             found.setdefault(name, []).append((str(file.relative_to(root)), line, text))
