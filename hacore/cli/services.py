@@ -23,22 +23,6 @@ STATES_HELP = """
   ignored    not managed: neither monitored, started, stopped nor recovered
 """
 
-TYPES_HELP = """
-\b
-  proc:NAME   a shell command that stays in the foreground. Start it with `exec`, so that the
-              program itself receives SIGTERM. It runs in / unless `directory` is set.
-                --command TEXT; directory, environment.NAME
-  unit:NAME   the systemd unit NAME.service; disable it, so that only hacore starts it
-                unit
-  ocf:NAME    a resource managed by an OCF resource agent (Debian: resource-agents)
-                agent=PROVIDER:AGENT, parameters.NAME; start_timeout_s, monitor_timeout_s,
-                check_level, require_link=INTERFACE, validate
-  vm:NUMBER   a virtual machine of Proxmox VE    start_timeout_s, migrate_timeout_s
-  ct:NUMBER   a container of Proxmox VE          start_timeout_s, migrate_timeout_s
-  group:NAME  services of the other types, which start in order and move together
-                --members TYPE:MEMBER,...; MEMBER.KEY for each setting of a member
-"""
-
 ADD_HELP = f"""Put a service under management.
 
 NODE is where the service runs now, or where hacore starts it. If the service already runs on another node, it is not
@@ -46,7 +30,10 @@ added, because it would run twice. If it already runs on NODE, it keeps running 
 The command also reports whether NODE is reset if it is isolated.
 
 SERVICE is TYPE:NAME. The types and their settings (--set KEY=VALUE); only --command, --members and agent are required:
-{TYPES_HELP}
+
+\b
+{{types}}
+
 A VALUE that is valid JSON is parsed as JSON; to store a number as text, quote it twice. Other users of this machine can
 read command lines, so pass passwords as --secret KEY=FILE: FILE contains only the password, and must exist on every
 node. KEY is environment.NAME or parameters.NAME.
@@ -89,7 +76,22 @@ Examples:
 """
 
 
-@click.command("add", help=ADD_HELP, short_help="Put a service under management.")
+class TypeListingCommand(click.Command):
+    """Its help lists the installed types of service, whose drivers are imported only when the help is shown."""
+
+    @property
+    def help(self) -> str | None:
+        from hacore.drivers.services.registry import SERVICE_TYPES
+
+        lines = (f"  {line}" for driver in SERVICE_TYPES.load_all()[0].values() for line in driver.usage)
+        return self._help.replace("{types}", "\n".join(lines))
+
+    @help.setter
+    def help(self, text: str | None) -> None:
+        self._help = text or ""
+
+
+@click.command("add", cls=TypeListingCommand, help=ADD_HELP, short_help="Put a service under management.")
 @click.argument("sid", metavar="SERVICE")
 @click.option(
     "--node",

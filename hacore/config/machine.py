@@ -41,8 +41,10 @@ from pathlib import Path
 from typing import Annotated, Literal, TypeAlias
 
 import msgspec
+from msgspec.structs import replace
 
-from hacore.config.store_backends import SqliteBackend, StoreBackend
+from hacore.config.store_backends import STORE_ENGINES, SqliteBackend, StoreBackend
+from hacore.drivers.plugins import PluginError
 from hacore.drivers.stores import Store
 from hacore.drivers.watchdogs import HardwareWatchdog, sysfs
 from hacore.drivers.watchdogs.emulated import EmulatedWatchdogClient
@@ -149,9 +151,19 @@ def find_exposure(directory: Path) -> tuple[str, str] | None:
 def parse_config(text: bytes | str, path: Path) -> Config:
     """Parse ``text``, the current or future content of the file ``path``. Raises ConfigError."""
     try:
-        return msgspec.toml.decode(text, type=Config)
+        content = msgspec.toml.decode(text)
+        store = content.pop("store", None)
+        config = msgspec.convert(content, Config)
     except msgspec.DecodeError as problem:
         raise ConfigError(f"{path}: {problem}") from None
+    if store is None:
+        return config
+    if not isinstance(store, dict) or not isinstance(engine := store.pop("engine", None), str):
+        raise ConfigError(f'{path}: [store] needs an engine, such as engine = "etcd"')
+    try:
+        return replace(config, store=msgspec.convert(store, STORE_ENGINES.load(engine)))
+    except (msgspec.ValidationError, PluginError) as problem:
+        raise ConfigError(f"{path}: [store]: {problem}") from None
 
 
 def open_store(directory: Path, timeout_s: float) -> Store:

@@ -2,49 +2,69 @@
 
 from __future__ import annotations
 
+from abc import abstractmethod
 from collections.abc import Mapping
 from pathlib import Path
-from typing import ClassVar, TypeAlias
+from typing import ClassVar
 
 import msgspec
 from msgspec.structs import replace
 
 from hacore.config.corosync import THREE_NODE_TIMEOUTS
+from hacore.drivers.plugins import Plugins
 from hacore.drivers.stores import Store, StoreError
-from hacore.drivers.stores.pmxcfs import PmxcfsStore
-from hacore.drivers.stores.sqlite import SqliteStore
 from hacore.linux.file_access import make_private_directory
 
 MAKE_TIMEOUT_S = 10.0
 
 
-class SqliteBackend(msgspec.Struct, frozen=True, forbid_unknown_fields=True, tag_field="engine", tag="sqlite"):
-    """One file in the cluster's directory."""
+class StoreBackend(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A kind of store. Its fields are the keys of ``[store]``, and the name of its entry point is the ``engine``.
+
+    The methods get the cluster's directory, to which the names of files are relative.
+    """
 
     timing: ClassVar[Mapping[str, float]] = {}
     """The timing settings of a new cluster that differ from the defaults."""
 
+    @abstractmethod
+    def open(self, directory: Path, timeout_s: float) -> Store:
+        """Open the store; each of its calls waits at most ``timeout_s``. Raises StoreError."""
+
     def make(self, directory: Path) -> None:
-        """Create the store if it does not exist. Raises StoreError."""
+        """Create the store if it does not exist, unless it is set up separately. Raises StoreError."""
+
+    def exists(self, directory: Path) -> bool:
+        """Whether there is a store. Also true if that cannot be determined without a call to it."""
+        return True
+
+
+class SqliteBackend(StoreBackend, frozen=True):
+    """One file in the cluster's directory."""
+
+    def make(self, directory: Path) -> None:
+        from hacore.drivers.stores.sqlite import SqliteStore
+
         if not (directory / "store.db").exists():
             make_private_directory(directory)
             SqliteStore.create(directory / "store.db")
 
     def open(self, directory: Path, timeout_s: float) -> Store:
+        from hacore.drivers.stores.sqlite import SqliteStore
+
         return SqliteStore(directory / "store.db", timeout_s)
 
     def exists(self, directory: Path) -> bool:
-        """Whether there is a store. Also true if that cannot be determined: opening it will report the error."""
         try:
             (directory / "store.db").stat()
         except (FileNotFoundError, NotADirectoryError):
             return False
-        except OSError:
+        except OSError:  # opening the store will report it
             pass
         return True
 
 
-class EtcdBackend(msgspec.Struct, frozen=True, forbid_unknown_fields=True, tag_field="engine", tag="etcd"):
+class EtcdBackend(StoreBackend, frozen=True):
     """An etcd cluster, reached through any of its endpoints."""
 
     endpoints: tuple[str, ...]
@@ -91,12 +111,9 @@ class EtcdBackend(msgspec.Struct, frozen=True, forbid_unknown_fields=True, tag_f
         if not self.prefix.endswith("/"):
             raise ValueError("prefix: must end with a slash")
 
-    def make(self, directory: Path) -> None:
-        """Do nothing: etcd is set up separately, and the first call reports an error if it does not answer."""
-
     def open(self, directory: Path, timeout_s: float) -> Store:
-        from hacore.drivers.stores.etcd import EtcdStore  # noqa: PLC0415 - HTTP takes long to import
-        from hacore.drivers.stores.tls_files import TlsFiles  # noqa: PLC0415
+        from hacore.drivers.stores.etcd import EtcdStore
+        from hacore.drivers.stores.tls_files import TlsFiles
 
         login = (self.user, _read_file(directory / self.password_file).rstrip("\n")) if self.user else None
         ca, cert, key = (directory / name if name else None for name in (self.ca, self.cert, self.key))
@@ -112,12 +129,8 @@ class EtcdBackend(msgspec.Struct, frozen=True, forbid_unknown_fields=True, tag_f
             return self
         return replace(self, user=self.metrics_user, password_file=self.metrics_password_file)
 
-    def exists(self, directory: Path) -> bool:
-        """Return True: only a call to etcd can show whether there is a cluster."""
-        return True
 
-
-class PmxcfsBackend(msgspec.Struct, frozen=True, forbid_unknown_fields=True, tag_field="engine", tag="pmxcfs"):
+class PmxcfsBackend(StoreBackend, frozen=True):
     """A directory of Proxmox's cluster file system."""
 
     path: str = "/etc/pve/priv/hacore"
@@ -136,15 +149,14 @@ class PmxcfsBackend(msgspec.Struct, frozen=True, forbid_unknown_fields=True, tag
     in which it cannot read. Rounds are long because each writes to the disks of all nodes."""
 
     def make(self, directory: Path) -> None:
-        """Create the store if it does not exist. Raises StoreError."""
+        from hacore.drivers.stores.pmxcfs import PmxcfsStore
+
         PmxcfsStore.create(Path(self.path), MAKE_TIMEOUT_S)
 
     def open(self, directory: Path, timeout_s: float) -> Store:
-        return PmxcfsStore(Path(self.path), timeout_s)
+        from hacore.drivers.stores.pmxcfs import PmxcfsStore
 
-    def exists(self, directory: Path) -> bool:
-        """Return True: only a call to pmxcfs can show whether there is a cluster."""
-        return True
+        return PmxcfsStore(Path(self.path), timeout_s)
 
 
 def _read_file(path: Path) -> str:
@@ -154,4 +166,4 @@ def _read_file(path: Path) -> str:
         raise StoreError(f"cannot read {path} ({problem}); fix the file, or set another one in hacore.toml") from None
 
 
-StoreBackend: TypeAlias = SqliteBackend | EtcdBackend | PmxcfsBackend
+STORE_ENGINES = Plugins("hacore.stores", StoreBackend, "engine")  # type: ignore[type-abstract]

@@ -6,11 +6,11 @@ Traces hide configurations, so a daemon must neither examine nor compare them. I
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from typing import TypeAlias
 
 from hacore.documents.schema import ADMITTED, RESOURCES, admitted_of, resources_of, status_summary_of
-from hacore.protocol.requests import JSON, ServiceDescription, ServiceFacts, Snapshot
+from hacore.protocol.requests import JSON, UNKNOWN_USE, ServiceDescription, ServiceFacts, Snapshot
 
 Describer: TypeAlias = Callable[[str, Mapping[str, JSON]], ServiceDescription]
 """Returns the driver's description of a service with a configuration."""
@@ -32,8 +32,9 @@ def collect_named_facts(snapshot: Snapshot, describe: Describer) -> tuple[dict[s
     resources, admitted = resources_of(snapshot), admitted_of(snapshot)
     numbers: dict[str, int] = {}
 
-    def number(uses: Iterable[str]) -> tuple[int, ...]:
-        return tuple([numbers.setdefault(use, len(numbers)) for use in uses])
+    def number(description: ServiceDescription) -> tuple[int, ...]:
+        known = tuple([numbers.setdefault(use, len(numbers)) for use in description.uses])
+        return known if description.is_complete else (*known, UNKNOWN_USE)
 
     def collect(sid: str) -> ServiceFacts:
         entry = admitted.get(sid)
@@ -41,13 +42,13 @@ def collect_named_facts(snapshot: Snapshot, describe: Describer) -> tuple[dict[s
         wanted = describe(sid, config)
         is_changed = entry is not None and entry.config != config
         current = describe(sid, entry.config) if entry and is_changed else wanted
-        earlier = [use for old in entry.earlier_configs for use in describe(sid, old).uses] if entry else []
+        earlier = [use for old in entry.earlier_configs for use in number(describe(sid, old))] if entry else []
         return ServiceFacts(
             can_migrate=wanted.can_migrate,
             is_identified_by_config=wanted.is_identified_by_config,
-            wanted_uses=number(wanted.uses),
-            admitted_uses=number(current.uses),
-            earlier_uses=number(earlier),
+            wanted_uses=number(wanted),
+            admitted_uses=number(current),
+            earlier_uses=tuple(earlier),
             is_changed=is_changed,
             is_proposed=entry is not None and bool(entry.proposal_id) and entry.proposed_config == config,
             needs_search=not current.includes(wanted),

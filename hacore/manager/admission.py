@@ -8,6 +8,7 @@ write such a document, so the LRMs act only on what the master has admitted:
 2. If the configuration of a service determines what it manages, the LRMs use the copy in ``manager/admitted``. The
    master copies a change under the same condition, once the other nodes have reported that it does not run there.
 3. A service holds what its admitted configuration uses. Until it has stopped, it also holds what earlier ones used.
+4. A master that lacks the driver of a service cannot compare its uses, and so admits nothing that could conflict.
 
 Copies and records are written in one transaction, and read in one snapshot. So a new master continues from them, and an
 LRM cannot read a change too early.
@@ -30,7 +31,7 @@ from hacore.documents.schema import (
     ServiceRecord,
 )
 from hacore.manager.round_state import RoundState
-from hacore.protocol.requests import ServiceFacts
+from hacore.protocol.requests import UNKNOWN_USE, ServiceFacts
 
 _STOPPED_ANSWERS = frozenset(
     {("started", "down"), ("started", "failed"), ("relocate", "success"), ("request_stop", "success")}
@@ -54,10 +55,16 @@ class Holdings:
 
     def find_conflict(self, sid: str) -> tuple[str, int] | None:
         """Return another service that holds what this one is configured to use, and that use."""
-        wanted = self.facts[sid].wanted_uses
+        wanted = (use for use in self.facts[sid].wanted_uses if use != UNKNOWN_USE)
         return min(
             ((other, use) for use in wanted for other in self._holders.get(use, ()) if other != sid), default=None
         )
+
+    def find_undescribed(self, sid: str) -> str:
+        """Return a service whose unknown uses could hide a conflict of this one, possibly itself; "" if none."""
+        if UNKNOWN_USE in self.facts[sid].wanted_uses:
+            return sid
+        return min(self._holders.get(UNKNOWN_USE, set()) - {sid}, default="")
 
 
 def apply_admitted(resources: Mapping[str, Resource], admitted: Mapping[str, Admitted]) -> dict[str, Resource]:
@@ -153,6 +160,10 @@ class _Admission:
         """Let the service hold what it is configured to use; return False if another service holds any of that."""
         if conflict := self.holdings.find_conflict(sid):
             self._hold_back(sid, f"its configuration conflicts with {conflict[0]}")
+            return False
+        if undescribed := self.holdings.find_undescribed(sid):
+            advice = f"run `hacore doctor` on {self.round_state.status.master}"
+            self._hold_back(sid, f"the master lacks a working driver for {undescribed}; {advice}")
             return False
         self.held_back.pop(sid, None)
         self.holdings.add(sid, self.facts[sid].wanted_uses)

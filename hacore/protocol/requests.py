@@ -460,10 +460,16 @@ class ServiceDescription(NamedTuple):
     """Its id, and what no other service may manage."""
     instances: tuple[str, ...]
     """What a probe searches for, per member."""
+    is_complete: bool = True
+    """False if the driver is missing or has failed, so that the service may use anything."""
 
     def includes(self, other: ServiceDescription) -> bool:
         """Whether the other configuration manages no instance that this one does not."""
         return set(other.instances) <= set(self.instances)
+
+
+UNKNOWN_USE = -1
+"""Stands for the exclusive uses that are missing in an incomplete description."""
 
 
 class ServiceFacts(NamedTuple):

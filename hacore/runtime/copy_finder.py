@@ -15,11 +15,11 @@ from functools import partial
 
 from hacore.daemons.assignments import MAX_WORKERS
 from hacore.drivers.services import ServiceDriver, ServiceError, create_driver, list_members
+from hacore.drivers.services.base import Member
 from hacore.drivers.services.effects.storage_flush import flush_shared_file_systems
 from hacore.drivers.services.execution import helper_process
 from hacore.drivers.services.execution.operation import OperationThread, raise_if_cancelled
 from hacore.drivers.services.started_configs import possible_configs
-from hacore.drivers.services.types.group import Member
 from hacore.protocol.requests import FindCopies, Job, Outcome, StopCopy
 from hacore.runtime.workers import Workers, make_problem
 

@@ -17,7 +17,7 @@ from hacore.api.metrics import METRICS
 from hacore.cli import main
 from hacore.cli.output import field_docs
 from hacore.config.machine import CONFIG_NAME, Config, PeerSettings, WatchdogDevice
-from hacore.config.store_backends import EtcdBackend, PmxcfsBackend, SqliteBackend
+from hacore.config.store_backends import STORE_ENGINES
 from hacore.diagrams.dot import group_states
 from hacore.diagrams.markdown import markdown_table
 from hacore.documents.schema import ALLOWED_VALUES, Settings
@@ -28,7 +28,7 @@ from hacore.runtime.log import ERROR, EVENTS, INFO, NOTICE, STATE_SEVERITY, WARN
 
 NOTICE_TEXT = "<!-- Generated from the program by `make docs`; do not edit. -->"
 SEVERITY_NAMES = {ERROR: "error", WARNING: "warning", NOTICE: "notice", INFO: "info"}
-BACKENDS: tuple[Any, ...] = (SqliteBackend, EtcdBackend, PmxcfsBackend)
+BACKENDS = STORE_ENGINES.load_all()[0]
 
 
 def reference_pages() -> dict[str, str]:
@@ -89,8 +89,7 @@ def _config_page() -> Iterator[str]:
     yield from ("", "## Top level", "", *_struct_table(Config))
     yield from ("", "## [watchdog]", "", *_struct_table(WatchdogDevice))
     yield from ("", "## [peers]", "", f"{PeerSettings.__doc__}", "", *_struct_table(PeerSettings))
-    for backend in BACKENDS:
-        engine = str(backend.__struct_config__.tag)
+    for engine, backend in BACKENDS.items():
         yield from ("", f'## [store] with engine = "{engine}"', "", f"{backend.__doc__}", "", *_struct_table(backend))
 
 
@@ -134,10 +133,9 @@ def _settings_page() -> Iterator[str]:
     yield "for your cluster. Names that end in `_s` are in seconds."
     yield "On pmxcfs, `election_s` [depends on corosync](../proxmox.md#timing); the table is for three nodes."
     yield ""
-    docs, timings = field_docs(Timing), [Timing(**backend.timing) for backend in BACKENDS]
-    engines = [str(backend.__struct_config__.tag) for backend in BACKENDS]
+    docs, timings = field_docs(Timing), [Timing(**backend.timing) for backend in BACKENDS.values()]
     yield from markdown_table(
-        ("setting", *engines, "meaning"),
+        ("setting", *BACKENDS, "meaning"),
         (
             (
                 f"`timing.{field.name}`" if field.init else f"`{field.name}` (always derived)",
@@ -145,7 +143,7 @@ def _settings_page() -> Iterator[str]:
                     f"{getattr(timing, field.name):g}"
                     if field.init and (field.name not in DERIVABLE_NAMES or field.name in backend.timing)
                     else f"*{getattr(timing, field.name):g}*"
-                    for backend, timing in zip(BACKENDS, timings, strict=True)
+                    for backend, timing in zip(BACKENDS.values(), timings, strict=True)
                 ),
                 docs[field.name],
             )

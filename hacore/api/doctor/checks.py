@@ -33,6 +33,7 @@ def _run_checks(directory: Path) -> Iterator[Finding]:
     except ConfigError as problem:
         yield fail(Code.CONFIG_INVALID, str(problem), "fix it, or write a new one: hacore init --print")
         return
+    yield from machine.check_service_types()
     if not node and (directory / HARDWARE_EVENTS_FILE).exists():
         yield from cluster.check_local_cluster(directory)
         return

@@ -47,6 +47,7 @@ class FindingCode(StrEnum):
     NODE_STOPPED = auto()
     PEERS_NO_ADDRESS = auto()
     PEERS_UNREACHABLE = auto()
+    PLUGIN_BROKEN = auto()
     PMXCFS_MEMBER_DOWN = auto()
     PMXCFS_NO_REDUNDANCY = auto()
     PMXCFS_UNCHECKED = auto()

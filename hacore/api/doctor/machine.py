@@ -16,6 +16,7 @@ from hacore.api.notifications import URLS_FILE
 from hacore.api.watchdog import NEVER_TESTED, RESET_TEST_COMMAND, read_watchdog_status
 from hacore.config.machine import Config, load_config, state_path
 from hacore.config.store_backends import EtcdBackend
+from hacore.drivers.services.registry import SERVICE_TYPES
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import find_group, unavailable_reason
 from hacore.linux.process_lock import lock_holder_pid
@@ -31,6 +32,13 @@ CHRONY_FILES = (Path("/etc/chrony/chrony.conf"), Path("/etc/chrony.conf"))
 CHRONY_RATE_PPM = 83333.333
 """By how much chronyd may change the rate of CLOCK_BOOTTIME by default (man 5 chrony.conf, maxslewrate)."""
 NEEDRESTART_DIR = Path("/etc/needrestart/conf.d")
+
+
+def check_service_types() -> Iterator[Finding]:
+    """Load every installed type of service. The checks of the services report the types that are not installed."""
+    for problem in SERVICE_TYPES.load_all()[1]:
+        text, _, fix = problem.rpartition("; ")
+        yield fail(Code.PLUGIN_BROKEN, text, fix)
 
 
 def check_files(directory: Path, node: str) -> Iterator[Finding]:

@@ -1,39 +1,44 @@
 """The services of this node: probe, start, stop and migrate them.
 
-The part of a service's id before the colon is its type (``proc:web``), which determines the class that manages it.
+The part of a service's id before the colon is its type (``proc:web``). Each type is a plug-in:
+docs/howto/service-type.md.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
-from pathlib import Path
 
 from hacore.drivers.services.base import (
     Config,
+    Containment,
+    DriverUnavailableError,
+    MemberFailedError,
     NotInstalledError,
     ServiceBrokenError,
     ServiceDriver,
     ServiceError,
+    Starters,
     StartRefusedError,
     join_config,
     split_config,
 )
-from hacore.drivers.services.registry import MEMBER_TYPES, find_driver
-from hacore.drivers.services.types.group import GroupDriver, MemberFailedError, list_members
-from hacore.protocol.requests import EmitEvent, ServiceDescription
+from hacore.drivers.services.registry import create_driver, find_driver, list_members, stop_timeout_s
+from hacore.protocol.requests import ServiceDescription
 
 __all__ = [
     "Config",
-    "GroupDriver",
+    "Containment",
+    "DriverUnavailableError",
     "MemberFailedError",
     "NotInstalledError",
     "ServiceBrokenError",
     "ServiceDriver",
     "ServiceError",
     "StartRefusedError",
+    "Starters",
     "create_driver",
     "describe_service",
+    "find_driver",
     "join_config",
     "list_exclusive_uses",
     "list_members",
@@ -42,52 +47,42 @@ __all__ = [
     "validate",
 ]
 
-_TYPES: dict[str, type[ServiceDriver]] = {**MEMBER_TYPES, "group": GroupDriver}
-
-
-def create_driver(sid: str, home: Path, node: str, emit: Callable[[EmitEvent], None] = lambda _: None) -> ServiceDriver:
-    """Return the resource that manages ``sid`` on ``node``, whose files are below ``home``. ``emit`` receives the
-    events of a group's members.
-
-    Raises :class:`ServiceError` for a malformed id or an unknown type.
-    """
-    driver = find_driver(sid, _TYPES)
-    return GroupDriver(home, node, emit) if driver is GroupDriver else driver(home, node)
-
 
 def validate(sid: str, config: Config) -> None:
     """Raise :class:`ServiceError`, with a one-line message, if ``sid`` with ``config`` could never be started."""
-    find_driver(sid, _TYPES).validate(sid, config)
+    find_driver(sid).validate(sid, config)
 
 
 def list_exclusive_uses(sid: str, config: Config) -> list[str]:
-    """Return the id of the service and what it uses exclusively; only the id if its configuration is invalid."""
+    """Return the id of the service and what it uses exclusively; only the id if its configuration is invalid.
+
+    Raises :class:`DriverUnavailableError`.
+    """
     try:
-        return [sid, *find_driver(sid, _TYPES).list_exclusive_uses(sid, config)]
+        return [sid, *find_driver(sid).list_exclusive_uses(sid, config)]
+    except DriverUnavailableError:
+        raise
     except ServiceError:
         return [sid]
 
 
 def describe_service(sid: str, config: Config) -> ServiceDescription:
-    """Return the driver's answers for the master. Does no input or output, and accepts any id and configuration."""
+    """Return the driver's answers for the master. Accepts any id and configuration, and never raises."""
     try:
-        driver = find_driver(sid, _TYPES)
+        driver, uses = find_driver(sid), tuple(list_exclusive_uses(sid, config))
         instances = tuple(_name_instance(*member) for member in list_members(sid, config))
-    except ServiceError:  # it cannot be started, and its repair must be admitted like any change
-        return ServiceDescription(can_migrate=False, is_identified_by_config=True, uses=(sid,), instances=())
-    uses = tuple(list_exclusive_uses(sid, config))
-    return ServiceDescription(driver.can_migrate, driver.is_identified_by_config, uses, instances)
+        return ServiceDescription(driver.can_migrate, driver.is_identified_by_config, uses, instances)
+    except Exception as problem:  # a bug in a plug-in must not end one master after the other
+        # An invalid service starts nowhere, so its repair is admitted like any change. Any other may run and use more.
+        is_invalid = isinstance(problem, ServiceError) and not isinstance(problem, DriverUnavailableError)
+        return ServiceDescription(
+            can_migrate=False, is_identified_by_config=is_invalid, uses=(sid,), instances=(), is_complete=is_invalid
+        )
 
 
 def _name_instance(sid: str, config: Config) -> str:
     """Return what a probe searches for. Without exclusive uses, any setting may name the instance."""
-    if not find_driver(sid, _TYPES).is_identified_by_config:
+    if not find_driver(sid).is_identified_by_config:
         return sid
     uses = list_exclusive_uses(sid, config)[1:]
     return ", ".join(uses) or f"{sid} {json.dumps(split_config(config)[0], sort_keys=True)}"
-
-
-def stop_timeout_s(sid: str, config: Config) -> float:
-    """Return how long the service may take to stop before it is killed, unless a request sets another timeout. Raises
-    like :func:`validate`."""
-    return sum(member.stop_timeout_s for member in list_members(sid, config))

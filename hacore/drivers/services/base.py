@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import ClassVar
+from typing import ClassVar, NamedTuple
 
 from hacore.errors import HacoreError
-from hacore.protocol.requests import JSON
+from hacore.protocol.requests import JSON, EmitEvent
 
 Config = Mapping[str, JSON]
 
@@ -44,12 +44,24 @@ class NotInstalledError(ServiceError):
     """The software that manages the service is not installed on this node."""
 
 
+class DriverUnavailableError(ServiceError):
+    """The plug-in of the service's type cannot be loaded. The service may run all the same, so this proves nothing."""
+
+
 class StartRefusedError(ServiceError):
     """A check before the start has failed, so no part of the service was started."""
 
 
 class ServiceBrokenError(ServiceError):
     """The service has failed, and whether any part of it still runs can be determined only after stopping it."""
+
+
+class MemberFailedError(ServiceBrokenError):
+    """Some members of a group run. ``member`` is the first that does not, and ``position`` its index."""
+
+    def __init__(self, message: str, member: str, position: int) -> None:
+        super().__init__(message)
+        self.member, self.position = member, position
 
 
 @contextmanager
@@ -59,6 +71,13 @@ def as_service_error(sid: str) -> Iterator[None]:
         yield
     except OSError as error:
         raise ServiceError(f"{sid}: {error}") from error
+
+
+class Member(NamedTuple):
+    """A member of a group, or a service that is no group."""
+
+    sid: str
+    config: Config
 
 
 @dataclass(frozen=True)
@@ -98,9 +117,11 @@ class Starters:
 class ServiceDriver(ABC):
     """Manages the services of one type on one node. Several threads and processes may call it at the same time.
 
-    No answer on which safety depends has a default, so a driver that omits one cannot be created.
+    No answer on which safety depends has a default, so a driver that omits one cannot be loaded.
     """
 
+    usage: ClassVar[tuple[str, ...]]
+    """The lines of `hacore add --help`: what a service of this type is, and its settings."""
     stop_timeout_s: ClassVar[float]
     """How long a service may take to stop before it is killed, if neither request nor configuration sets a timeout."""
     can_migrate: ClassVar[bool]
@@ -109,11 +130,14 @@ class ServiceDriver(ABC):
     """Whether the configuration determines which instance is managed. Otherwise the id alone does, and determines the
     exclusive uses, too."""
 
-    def __init__(self, home: Path, node: str) -> None:
-        """Manage the services of ``node``, whose files are below ``home``."""
-        if missing := [name for name in ServiceDriver.__annotations__ if not hasattr(self, name)]:
-            raise TypeError(f"{type(self).__name__} does not define {', '.join(missing)}")
-        self.home, self.node = home.resolve(), node
+    def __init__(self, home: Path, node: str, emit: Callable[[EmitEvent], None] = lambda _: None) -> None:
+        """Manage the services of ``node``, whose files are below ``home``. ``emit`` receives events for the log."""
+        self.home, self.node, self.emit = home.resolve(), node, emit
+
+    @staticmethod
+    def list_members(sid: str, config: Config) -> list[Member]:
+        """Return the services that this one consists of, in start order. Raises :class:`ServiceError`."""
+        return [Member(sid, config)]
 
     @staticmethod
     @abstractmethod

@@ -32,7 +32,7 @@ mount -o bind,ro "$checkout" srv/hacore
 printf '#!/bin/sh\nexec python3 -P -m hacore "$@"\n' > opt/hacore/bin/hacore
 chmod +x opt/hacore/bin/hacore
 ln -sf /opt/hacore/bin/hacore usr/local/bin/
-cp -ru srv/hacore/hacore usr/lib/python3/dist-packages/
+cp -ru srv/hacore/hacore "$metadata"/*.dist-info usr/lib/python3/dist-packages/
 cp srv/hacore/packaging/systemd/hacore.service usr/lib/systemd/system/
 echo 'export HACORE_DIR=/etc/hacore' > etc/profile.d/hacore.sh
 

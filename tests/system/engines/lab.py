@@ -21,6 +21,7 @@ from tests.support.etcd.network import Network, needs_namespaces
 from tests.support.etcd.releases import BUILD_DIR
 from tests.support.machine import Machine
 from tests.support.needs import needs, needs_fuse, require
+from tests.support.plugins import write_metadata
 from tests.support.systemd_machine import ROOT, needs_systemd
 
 ENGINE_ROOT = BUILD_DIR.with_name("engines")
@@ -54,7 +55,10 @@ class EngineMachine(Machine):
 
     def __init__(self, name: str, path: Path, command_prefix: Sequence[str] = ()) -> None:
         boot_script = Path(__file__).with_name("boot.sh").read_text()
-        super().__init__(name, path / name, command_prefix, boot_script, root=ENGINE_ROOT, checkout=BUILD)
+        write_metadata(path, "hacore", (BUILD / "pyproject.toml").read_text())
+        super().__init__(
+            name, path / name, command_prefix, boot_script, root=ENGINE_ROOT, checkout=BUILD, metadata=path
+        )
         self.run_ok(_IMPORT_IMAGE)
 
     def write(self, path: str, text: str) -> None:

@@ -19,6 +19,7 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from tests.support.needs import needs
+from tests.support.plugins import write_metadata
 from tests.system.vm.guest import DISK_MODULES, MODULES, NETWORK_MODULES
 
 ROOT = Path(__file__).parents[3]
@@ -104,6 +105,7 @@ def _make_base(tree: Path) -> None:
 def _add_hacore(tree: Path) -> None:
     """Add hacore, the init program, and the kernel's modules for the watchdogs, the disk and the network."""
     shutil.copytree(ROOT / "hacore", tree / "app" / "hacore", ignore=_excluded_names)
+    write_metadata(tree / "app", "hacore", (ROOT / "pyproject.toml").read_text())
     compile_tree(tree)
     init = tree / "init"
     init.write_text(f"#!{Path(sys.executable).resolve()} -IS\n{(ROOT / 'tests/system/vm/guest.py').read_text()}")

@@ -65,5 +65,7 @@ VALUES = st.recursive(
 
 @given(st.sampled_from(["ocf:a", "unit:a", "group:a", "vm:a", "proc:a", "new:a", ""]), st.dictionaries(KEYS, VALUES))
 def test_any_configuration_is_described(sid: str, config: Config) -> None:
-    """An exception would end each master in turn."""
-    assert sid in describe_service(sid, config).uses
+    """An exception in a driver would keep the master from admitting other services."""
+    description = describe_service(sid, config)
+    assert sid in description.uses
+    assert description.is_complete == (sid != "new:a")

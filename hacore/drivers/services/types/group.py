@@ -13,14 +13,16 @@ Without that file, and after a stopped member, the kernel answers in place of an
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import ClassVar, NamedTuple
+from typing import ClassVar
 
 from hacore.drivers.services.base import (
     Config,
     Containment,
+    Member,
+    MemberFailedError,
     NotInstalledError,
     ServiceBrokenError,
     ServiceDriver,
@@ -30,50 +32,13 @@ from hacore.drivers.services.base import (
     as_service_error,
 )
 from hacore.drivers.services.execution.service_processes import service_file
-from hacore.drivers.services.registry import MEMBER_TYPES, find_driver
-from hacore.drivers.services.settings import get_duration_s
+from hacore.drivers.services.registry import create_driver, find_driver, list_members, stop_timeout_s
 from hacore.linux.clock import boot_id
 from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.protocol.requests import EmitEvent
 
 MAX_START_S = 3600.0
 """How long a group waits for a member whose own timeout is longer, such as a unit with TimeoutStartSec=infinity."""
-
-
-class Member(NamedTuple):
-    """A member of a group, or a service that is no group."""
-
-    sid: str
-    config: Config
-
-    @property
-    def stop_timeout_s(self) -> float:
-        return get_duration_s(self.config, "stop_timeout_s", find_driver(self.sid, MEMBER_TYPES).stop_timeout_s)
-
-
-class MemberFailedError(ServiceBrokenError):
-    """Some members of a group run. ``member`` is the first that does not, and ``position`` its index."""
-
-    def __init__(self, message: str, member: str, position: int) -> None:
-        super().__init__(message)
-        self.member, self.position = member, position
-
-
-def list_members(sid: str, config: Config) -> list[Member]:
-    """Return the members of a group in start order, or else the service itself. Raises :class:`ServiceError`."""
-    if not sid.startswith("group:"):
-        return [Member(sid, config)]
-    ids = config.get("members")
-    if not isinstance(ids, list) or not ids or not all(isinstance(member_id, str) for member_id in ids):
-        raise ServiceError(f"{sid}: a group needs a list of members, such as --members ocf:disk,unit:db")
-    members = [Member(member_id, config.get(_name(member_id), {})) for member_id in ids]
-    for member in members:
-        find_driver(member.sid, MEMBER_TYPES)
-        if "." in member.sid or _name(member.sid) == "members":
-            raise ServiceError(f"{sid}: rename {member.sid}; a member's name cannot contain a dot or be 'members'")
-        if not isinstance(member.config, Mapping):
-            raise ServiceError(f"{sid}: write the settings of {member.sid} as --set {_name(member.sid)}.KEY=VALUE")
-    return members
 
 
 def _name(sid: str) -> str:
@@ -83,14 +48,30 @@ def _name(sid: str) -> str:
 class GroupDriver(ServiceDriver):
     """Manages the groups of one node. ``emit`` receives an event for each start and stop of a member."""
 
+    usage = (
+        "group:NAME  services of the other types, which start in order and move together",
+        "              --members TYPE:MEMBER,...; MEMBER.KEY for each setting of a member",
+    )
     can_migrate = False
     is_identified_by_config = True
     stop_timeout_s: ClassVar[float] = 0.0
     """Only members have timeouts."""
 
-    def __init__(self, home: Path, node: str, emit: Callable[[EmitEvent], None] = lambda _: None) -> None:
-        super().__init__(home, node)
-        self.emit = emit
+    @staticmethod
+    def list_members(sid: str, config: Config) -> list[Member]:
+        """See :meth:`ServiceDriver.list_members`."""
+        ids = config.get("members")
+        if not isinstance(ids, list) or not ids or not all(isinstance(member_id, str) for member_id in ids):
+            raise ServiceError(f"{sid}: a group needs a list of members, such as --members ocf:disk,unit:db")
+        members = [Member(member_id, config.get(_name(member_id), {})) for member_id in ids]
+        for member in members:
+            if issubclass(find_driver(member.sid), GroupDriver):
+                raise ServiceError(f"{member.sid}: unknown type 'group' for a member; groups cannot be nested")
+            if "." in member.sid or _name(member.sid) == "members":
+                raise ServiceError(f"{sid}: rename {member.sid}; a member's name cannot contain a dot or be 'members'")
+            if not isinstance(member.config, Mapping):
+                raise ServiceError(f"{sid}: write the settings of {member.sid} as --set {_name(member.sid)}.KEY=VALUE")
+        return members
 
     @staticmethod
     def validate(sid: str, config: Config) -> None:
@@ -106,7 +87,7 @@ class GroupDriver(ServiceDriver):
             )
         for member in members:
             try:
-                find_driver(member.sid, MEMBER_TYPES).validate(*member)
+                find_driver(member.sid).validate(*member)
             except ServiceError as problem:
                 raise ServiceError(
                     f"{problem}; a group defines its own members, with --set {_name(member.sid)}.KEY=VALUE"
@@ -119,14 +100,14 @@ class GroupDriver(ServiceDriver):
         for member in list_members(sid, config):
             uses.append(member.sid)
             with suppress(ServiceError):  # the members before an invalid one are started all the same
-                uses += find_driver(member.sid, MEMBER_TYPES).list_exclusive_uses(*member)
+                uses += find_driver(member.sid).list_exclusive_uses(*member)
         return uses
 
     @staticmethod
     def can_continue_elsewhere(sid: str, config: Config) -> bool:
         """Whether that is so for any member."""
         members = list_members(sid, config)
-        return any(find_driver(member.sid, MEMBER_TYPES).can_continue_elsewhere(*member) for member in members)
+        return any(find_driver(member.sid).can_continue_elsewhere(*member) for member in members)
 
     def check_containment(self, sid: str, config: Config) -> Containment:
         """Return the first member that is not contained, if there is one."""
@@ -208,9 +189,9 @@ class GroupDriver(ServiceDriver):
         If a member cannot be stopped, the members before it keep running, because it may still use them.
         """
         members = list_members(sid, config)
-        total_s = sum(member.stop_timeout_s for member in members)
+        total_s = stop_timeout_s(sid, config)
         for member in self._find_unstopped(members):
-            share = member.stop_timeout_s / total_s if total_s else 1 / len(members)
+            share = stop_timeout_s(*member) / total_s if total_s else 1 / len(members)
             self._stop_member(sid, member, None if timeout_s is None else timeout_s * share)
 
     def kill(self, sid: str, config: Config) -> None:
@@ -229,7 +210,7 @@ class GroupDriver(ServiceDriver):
     # ----------------------------------------------------------------------------------------------------- members
 
     def _driver(self, member: Member) -> ServiceDriver:
-        return find_driver(member.sid, MEMBER_TYPES)(self.home, self.node)
+        return create_driver(member.sid, self.home, self.node)
 
     def _start_member(self, sid: str, member: Member) -> None:
         self.emit(EmitEvent("member_starting", {"sid": sid, "member": member.sid}))

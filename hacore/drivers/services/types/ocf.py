@@ -98,6 +98,11 @@ class OcfDriver(ServiceDriver):
     """Manages the ``ocf`` services of one node. Agents identify a service by its name, without ``ocf:``, and
     parameters."""
 
+    usage = (
+        "ocf:NAME    a resource managed by an OCF resource agent (Debian: resource-agents)",
+        "              agent=PROVIDER:AGENT, parameters.NAME; start_timeout_s, monitor_timeout_s,",
+        "              check_level, require_link=INTERFACE, validate",
+    )
     can_migrate = False
     is_identified_by_config = True
     stop_timeout_s: ClassVar[float] = 60.0

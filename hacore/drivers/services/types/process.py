@@ -71,6 +71,11 @@ class ProcessDriver(ServiceDriver):
     A service gets its id in the environment variable HACORE_SID, and the node in HACORE_NODE_NAME.
     """
 
+    usage = (
+        "proc:NAME   a shell command that stays in the foreground. Start it with `exec`, so that the",
+        "            program itself receives SIGTERM. It runs in / unless `directory` is set.",
+        "              --command TEXT; directory, environment.NAME",
+    )
     can_migrate = False
     is_identified_by_config = False
     stop_timeout_s: ClassVar[float] = 10.0

@@ -236,6 +236,7 @@ class _Guest(ServiceDriver):
 class VmDriver(_Guest):
     """Manages the ``vm`` services of one node."""
 
+    usage = ("vm:NUMBER   a virtual machine of Proxmox VE    start_timeout_s, migrate_timeout_s",)
     can_migrate = True
     stop_timeout_s = 180.0
     tool, config_dir, api_type, start_task, cgroup = "qm", "qemu-server", "qemu", "qmstart", "/qemu.slice/{}.scope"
@@ -247,6 +248,7 @@ class VmDriver(_Guest):
 class ContainerDriver(_Guest):
     """Manages the ``ct`` services of one node."""
 
+    usage = ("ct:NUMBER   a container of Proxmox VE          start_timeout_s, migrate_timeout_s",)
     can_migrate = False
     stop_timeout_s = 60.0
     tool, config_dir, api_type, start_task, cgroup = "pct", "lxc", "lxc", "vzstart", "/lxc/{}"

@@ -99,6 +99,10 @@ _PROPERTIES = (
 class SystemdDriver(ServiceDriver):
     """Manages the ``unit`` services of one node."""
 
+    usage = (
+        "unit:NAME   the systemd unit NAME.service; disable it, so that only hacore starts it",
+        "              unit",
+    )
     can_migrate = False
     is_identified_by_config = True
     stop_timeout_s: ClassVar[float] = 90.0

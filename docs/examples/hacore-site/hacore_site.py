@@ -1,0 +1,51 @@
+"""Services of type ``site``: a directory that is served over HTTP."""
+
+import sys
+
+from hacore.drivers.services import Config, Containment, ServiceDriver, ServiceError, Starters
+from hacore.drivers.services.types.process import ProcessDriver
+
+
+class SiteDriver(ServiceDriver):
+    """Leaves the server's process to the driver of ``proc``, which also finds and ends all its children."""
+
+    usage = ("site:NAME   a directory, served on 127.0.0.1    root, port",)
+    stop_timeout_s = 5.0
+    can_migrate = False
+    is_identified_by_config = False  # a probe finds the process by the service's id
+
+    @staticmethod
+    def validate(sid: str, config: Config) -> None:
+        if not (isinstance(config.get("root"), str) and isinstance(config.get("port"), int)):
+            raise ServiceError(f"{sid}: it needs --set root=DIRECTORY --set port=NUMBER")
+
+    @staticmethod
+    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
+        return []  # it only reads, so other services may serve the same directory
+
+    @staticmethod
+    def can_continue_elsewhere(sid: str, config: Config) -> bool:
+        return False  # no other daemon takes part in a start
+
+    def check_containment(self, sid: str, config: Config) -> Containment:
+        return ProcessDriver(self.home, self.node).check_containment(sid, {})
+
+    def check_starters(self, sid: str, config: Config) -> Starters:
+        return Starters(checked=(), found=())
+
+    def probe(self, sid: str, config: Config) -> bool:
+        return ProcessDriver(self.home, self.node).probe(sid, {})
+
+    def start(self, sid: str, config: Config) -> None:
+        self.validate(sid, config)
+        options = ["--bind", "127.0.0.1", "--directory", config["root"], str(config["port"])]
+        ProcessDriver(self.home, self.node).start(sid, {"command": [sys.executable, "-Im", "http.server", *options]})
+
+    def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
+        ProcessDriver(self.home, self.node).stop(sid, {"stop_timeout_s": self.stop_timeout_s, **config}, timeout_s)
+
+    def kill(self, sid: str, config: Config) -> None:
+        ProcessDriver(self.home, self.node).kill(sid, {})
+
+    def migrate(self, sid: str, config: Config, target: str) -> bool:
+        return False

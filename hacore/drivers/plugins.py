@@ -1,0 +1,84 @@
+"""Finds service types and stores, including the built-in ones, through the entry points of the installed packages."""
+
+from __future__ import annotations
+
+from functools import cached_property
+from importlib import metadata
+from inspect import get_annotations
+from typing import Generic, TypeVar
+
+from hacore.errors import HacoreError
+
+T = TypeVar("T")
+
+RELOAD = "and run `systemctl reload hacore`"
+
+
+class PluginError(HacoreError):
+    """A plug-in is not installed, is installed twice, or is broken. The message names the fix."""
+
+
+class Plugins(Generic[T]):
+    """The subclasses of ``base`` in one group of entry points; ``noun`` is what messages call their names.
+
+    Each is imported on first use. The outcome lasts until the process ends, so that its answers do not change.
+    """
+
+    def __init__(self, group: str, base: type[T], noun: str) -> None:
+        self._group, self._base, self._noun = group, base, noun
+        self._outcomes: dict[str, type[T] | str] = {}
+
+    @cached_property
+    def _entry_points(self) -> metadata.EntryPoints:
+        try:
+            return metadata.entry_points(group=self._group)
+        except Exception as problem:
+            raise PluginError(f"an installed package has a damaged entry_points.txt ({problem!r}); remove it") from None
+
+    def list_names(self) -> list[str]:
+        """Return the installed names, without importing anything. Raises :class:`PluginError`."""
+        return sorted(self._entry_points.names)
+
+    def load(self, name: str) -> type[T]:
+        """Return the class with this name. Raises :class:`PluginError`."""
+        if name not in self._outcomes:
+            try:
+                self._outcomes[name] = self._import(name)
+            except PluginError as problem:
+                self._outcomes[name] = str(problem)
+        if isinstance(outcome := self._outcomes[name], str):
+            raise PluginError(outcome)
+        return outcome
+
+    def load_all(self) -> tuple[dict[str, type[T]], list[str]]:
+        """Return the classes that can be loaded, by name, and the errors of the others."""
+        loaded, problems = {}, []
+        for name in self.list_names():
+            try:
+                loaded[name] = self.load(name)
+            except PluginError as problem:
+                problems.append(str(problem))
+        return loaded, problems
+
+    def _import(self, name: str) -> type[T]:
+        subject, found = f"{self._noun} {name!r}", self._entry_points.select(name=name)
+        if not found:
+            known = ", ".join(self.list_names()) or "none, so hacore itself was not installed with pip"
+            raise PluginError(f"unknown {subject} (known: {known}); if it is a plug-in, install it here {RELOAD}")
+        packages = " and ".join(sorted(entry.dist.name for entry in found if entry.dist))
+        if len(found) > 1:  # the wrong driver would report a running service as stopped
+            raise PluginError(f"{subject} is defined by both {packages}; uninstall one {RELOAD}")
+        try:
+            return self._check(found[name].load())
+        except (Exception, SystemExit) as problem:
+            raise PluginError(f"cannot load {subject} ({problem!r}); fix or reinstall {packages} {RELOAD}") from None
+
+    def _check(self, loaded: object) -> type[T]:
+        """Return a class that defines all abstract methods and annotated attributes of the base. Raises TypeError."""
+        if not (isinstance(loaded, type) and issubclass(loaded, self._base)):
+            raise TypeError(f"it is not a subclass of {self._base.__name__}")
+        missing = [name for name in get_annotations(self._base) if not hasattr(loaded, name)]
+        missing += [name for name in vars(self._base) if getattr(getattr(loaded, name), "__isabstractmethod__", False)]
+        if missing:
+            raise TypeError(f"{loaded.__name__} does not define {', '.join(missing)}")
+        return loaded

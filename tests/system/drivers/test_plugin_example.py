@@ -1,0 +1,68 @@
+"""The package of docs/howto/service-type.md: installed by pip, checked by the contract, and run on a local cluster."""
+
+import os
+import shutil
+import socket
+import subprocess
+import sys
+from contextlib import closing, suppress
+from http.client import HTTPConnection
+from pathlib import Path
+
+import pytest
+
+from hacore.api.store_access import update
+from hacore.documents.schema import RESOURCES
+from tests.support.clusters.process_cluster import ROOT, ProcessCluster
+from tests.support.needs import check_needs, needs
+
+EXAMPLE = ROOT / "docs/examples/hacore-site"
+
+
+@pytest.fixture(scope="module")
+def installed(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    check_needs(needs(python="hatchling").mark)
+    target = tmp_path_factory.mktemp("installed")
+    offline = ("--no-deps", "--no-index", "--no-build-isolation", "--disable-pip-version-check")
+    subprocess.run([sys.executable, "-m", "pip", "install", "-q", *offline, "--target", target, EXAMPLE], check=True)
+    return target
+
+
+def test_example_has_fewer_than_100_lines() -> None:
+    assert sum(path.read_text().count("\n") for path in EXAMPLE.glob("*.*") if path.is_file()) < 100
+
+
+@needs("pgrep", "pkill")
+@pytest.mark.parametrize(
+    ("bug", "summary"), [("", "3 passed"), ("SiteDriver.probe = lambda *_: False", "1 failed, 2 passed")]
+)
+def test_contract_runs_outside_the_checkout(installed: Path, tmp_path: Path, bug: str, summary: str) -> None:
+    shutil.copy(EXAMPLE / "test_site.py", tmp_path)
+    (tmp_path / "conftest.py").write_text(f"from hacore_site import SiteDriver\n{bug}")
+    command = [sys.executable, "-m", "pytest", "-q", f"--basetemp={tmp_path / 'temp'}"]
+    variables = {**os.environ, "PYTHONPATH": str(installed), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    result = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True, check=False)
+    assert summary in result.stdout, result.stdout
+
+
+def test_service_fails_over_on_a_local_cluster(
+    installed: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def is_served_by(node: str) -> bool:
+        with suppress(OSError), closing(HTTPConnection("127.0.0.1", port)) as connection:
+            if cluster.is_running("site:docs") and cluster.status().services["site:docs"].node == node:
+                connection.request("GET", "/page")
+                return connection.getresponse().read() == b"content"
+        return False
+
+    monkeypatch.setenv("PYTHONPATH", str(installed), prepend=":")
+    (tmp_path / "page").write_text("content")
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        port = free.getsockname()[1]
+    with closing(ProcessCluster(tmp_path)) as cluster:
+        update(cluster.store, RESOURCES, lambda _: {})
+        cluster.bring_up()
+        cluster.run_ok("add", "site:docs", "--node", "node2", "--set", f"root={tmp_path}", "--set", f"port={port}")
+        cluster.wait_for("the site", lambda: is_served_by("node2"))
+        cluster.set_power("node2", "off")
+        cluster.wait_for("its recovery", lambda: is_served_by("node1") or is_served_by("node3"))

@@ -1,0 +1,194 @@
+"""Types of service and stores are found through entry points, and a missing or broken one is evidence of nothing."""
+
+import re
+import subprocess
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import TypeAlias
+
+import pytest
+
+from hacore.api.doctor.machine import check_service_types
+from hacore.config.directory import create, read_members
+from hacore.config.machine import CONFIG_NAME, ConfigError, load_config
+from hacore.config.store_backends import STORE_ENGINES
+from hacore.documents.schema import ADMITTED, RESOURCES, STATUS
+from hacore.drivers.services import DriverUnavailableError, describe_service, find_driver, validate
+from hacore.drivers.services.registry import SERVICE_TYPES
+from hacore.linux.clock import now_s
+from hacore.protocol.requests import CollectOutcomes, FindCopies, FindServices, Job, KillServices, Outcome, Spawn
+from hacore.runtime import workers as workers_module
+from hacore.runtime.copy_finder import CopyFinder
+from hacore.runtime.presence_probe import ServiceFinder
+from hacore.runtime.service_killer import ServiceKiller
+from hacore.runtime.workers import Workers
+from hacore.trace.recorder import Trace
+from tests.support.plugins import write_metadata
+from tests.unit.cli.conftest import cluster
+from tests.unit.cli.fake_cluster import NODES, FakeCluster
+
+__all__ = ["cluster"]
+
+HOWTO = Path(__file__).parents[3] / "docs/howto/service-type.md"
+DISK = """
+from hacore.drivers.services.types.process import ProcessDriver
+class Plugin(ProcessDriver):
+    usage, is_identified_by_config = ("disk:NAME   a disk",), True
+    validate = staticmethod(lambda sid, config: None)
+    list_exclusive_uses = staticmethod(lambda sid, config: [config["device"]])
+"""
+INCOMPLETE = """
+from hacore.drivers.services import ServiceDriver
+from hacore.drivers.services.types.process import ProcessDriver
+others = {{name: value for name, value in vars(ProcessDriver).items() if name != "{}" and name[0] != "_"}}
+Plugin = type("Plugin", (ServiceDriver,), others)
+"""
+
+Install: TypeAlias = Callable[..., None]
+
+
+def restart_process() -> None:
+    """Forget what this process has found and loaded."""
+    for plugins in (SERVICE_TYPES, STORE_ENGINES):
+        vars(plugins).pop("_entry_points", None)
+        plugins._outcomes.clear()
+
+
+@pytest.fixture
+def install(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Install]:
+    """Installs or replaces a package whose one module has the class ``Plugin``."""
+
+    def install(source: str, package: str = "first", name: str = "disk", group: str = "services") -> None:
+        entry = f'[project.entry-points."hacore.{group}"]\n{name} = "hacore_{package}:Plugin"'
+        write_metadata(tmp_path / "site", package, entry)
+        (tmp_path / f"site/hacore_{package}.py").write_text(source)
+        monkeypatch.syspath_prepend(tmp_path / "site")
+        sys.modules.pop(f"hacore_{package}", None)
+        restart_process()
+
+    monkeypatch.setattr(sys, "dont_write_bytecode", True)
+    yield install
+    restart_process()
+
+
+def test_process_imports_only_the_drivers_that_it_uses() -> None:
+    script = "import sys, hacore.runtime.daemon as it; it.describe_service('proc:a', {}); print(*sys.modules)"
+    loaded = subprocess.check_output([sys.executable, "-c", script], text=True)
+    assert re.findall(r"services\.types\.(\w+)", loaded) == ["process"]
+    assert not re.findall(r"stores\.(?:etcd|pmxcfs|sqlite)", loaded)
+
+
+def test_plug_in_is_listed_in_the_help_and_can_be_a_member(install: Install, cluster: FakeCluster) -> None:
+    install(DISK)
+    install("raise OSError", "second", "other")
+    assert re.search(r"disk:NAME   a disk\n.*proc:NAME", cluster.run_ok("add", "--help"), re.DOTALL)
+    group = {"members": ["disk:a"], "a": {"device": "sda"}}
+    validate("group:g", group)
+    assert describe_service("group:g", group).uses == ("group:g", "disk:a", "sda")
+
+
+@pytest.mark.parametrize(
+    ("sources", "message"),
+    [
+        (["import lost"], r"cannot load type 'disk' \(ModuleNotFoundError.*lost.*\); fix or reinstall p0"),
+        (["raise SystemExit"], "cannot load type 'disk'"),
+        (["Plugin = int"], "not a subclass of ServiceDriver"),
+        ([DISK, DISK], "type 'disk' is defined by both p0 and p1; uninstall one"),
+        *(
+            ([INCOMPLETE.format(name)], f"does not define {name}'")
+            for name in (
+                *("list_exclusive_uses", "can_continue_elsewhere", "check_containment", "check_starters"),
+                *("can_migrate", "is_identified_by_config"),
+            )
+        ),
+    ],
+)
+def test_broken_plug_in_is_refused_and_reported(install: Install, sources: list[str], message: str) -> None:
+    for number, source in enumerate(sources):
+        install(source, f"p{number}")
+    with pytest.raises(DriverUnavailableError, match=f"^disk:a: .*{message}"):
+        find_driver("disk:a")
+    (finding,) = check_service_types()
+    assert re.search(message, f"{finding.text}; {finding.fix}")
+    assert find_driver("proc:a")
+
+
+def wait_for_outcome(collect: Callable[[], tuple[Outcome, ...]]) -> Outcome:
+    while not (outcomes := collect()):  # limited by the test's timeout
+        threading.Event().wait(0.002)
+    return outcomes[0]
+
+
+@pytest.mark.parametrize("state", ["started", "request_stop"])
+@pytest.mark.parametrize("sid", ["disk:a", "group:g"])
+def test_node_without_the_plug_in_reports_nothing_as_ended(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, sid: str, state: str
+) -> None:
+    monkeypatch.setattr(workers_module, "PROBE_RETRY_DELAY_S", 0)
+    job, wake = Job("1", sid, state, {"members": ["disk:a"]}), threading.Event()
+    workers = Workers("node1", tmp_path, Trace(tmp_path / "trace.jsonl", "node1", "lrm"))
+    workers.spawn(Spawn(job))
+    outcome = wait_for_outcome(lambda: workers.collect_outcomes(CollectOutcomes()))
+    assert outcome.code == "unknown"
+    assert "if it is a plug-in, install it" in str(outcome.problem)
+
+    finder, copies = ServiceFinder(workers, wake), CopyFinder(workers, wake, shares_machine=False)
+    assert wait_for_outcome(lambda: finder.find(FindServices((job,)))).code == "unknown"
+    jobs = iter([(job,)])
+    assert wait_for_outcome(lambda: copies.find(FindCopies(next(jobs, ()), ()))).code == "unknown"
+    workers.started.write(sid, job.config)  # so it may use what another service is configured to use
+    other = Job("2", "unit:b", "started", {})
+    assert "unknown type" in str(wait_for_outcome(lambda: finder.find(FindServices((other,)))).problem)
+    workers.started.remove(sid)
+
+    killer = ServiceKiller(workers)
+    assert "unknown type 'disk'" in killer.examiner.find_survivor(job)
+    assert not killer.kill(KillServices((job,), now_s() + 60))
+    workers.trace.close()
+
+
+def configure(cluster: FakeCluster, devices: dict[str, str], **others: object) -> dict[str, str]:
+    """Write the services directly, let the master work, and return the admitted devices."""
+    disks = {sid: {"node": "node1", "config": {"device": device}} for sid, device in devices.items()}
+    cluster.put(RESOURCES, disks | others)
+    for _ in range(6):
+        cluster.run_round({}, frozenset(NODES))
+    return {sid: entry["config"].get("device") for sid, entry in (cluster.value(ADMITTED) or {}).items()}
+
+
+@pytest.mark.parametrize("broken", ["raise ImportError", DISK.replace('["device"]', '["bug"]')])
+def test_master_admits_nothing_that_it_cannot_check(install: Install, cluster: FakeCluster, broken: str) -> None:
+    install(DISK)
+    first = {"disk:a": "sda", "disk:b": "sdb"}
+    assert configure(cluster, first) == first
+
+    install(broken)
+    changed, unit = {"disk:a": "sda", "disk:b": "sda", "disk:c": "sdc"}, {"unit:u": {"node": "node2"}}
+    assert configure(cluster, changed, **unit) == first
+    status = cluster.value(STATUS)
+    assert {sid: record["state"] for sid, record in status["services"].items()} == dict.fromkeys(first, "started")
+    assert status["held_back"].keys() == {"disk:b", "disk:c", "unit:u"}
+    assert "lacks a working driver for disk:a; run `hacore doctor` on node1" in cluster.run("status").stdout
+
+    install(DISK)
+    assert configure(cluster, changed, **unit) == {**first, "disk:c": "sdc", "unit:u": None}
+
+
+def test_service_of_an_unknown_type_holds_back_no_other(cluster: FakeCluster) -> None:
+    assert configure(cluster, {"disk:a": "sda"}, **{"unit:u": {"node": "node2"}}).keys() == {"unit:u"}
+
+
+def test_store_of_the_guide_is_selected_in_the_configuration(install: Install, tmp_path: Path) -> None:
+    source, settings = re.findall(r"```\w+\n(.*?)```", HOWTO.read_text().partition("## A store")[2], re.DOTALL)
+    (tmp_path / CONFIG_NAME).write_text(settings)
+    with pytest.raises(ConfigError, match=r"unknown engine 'file' \(known: etcd, pmxcfs, sqlite.*install it"):
+        load_config(tmp_path)
+    install(f"{source}\nPlugin = FileBackend", name="file", group="stores")
+    assert create(tmp_path, ["alpha"], {})
+    assert read_members(tmp_path) == ["alpha"]
+    assert (tmp_path / "cluster.db").exists()
+    (tmp_path / CONFIG_NAME).write_text(f"{settings}paht = 1")
+    with pytest.raises(ConfigError, match="unknown field `paht`"):
+        load_config(tmp_path)
