@@ -2,7 +2,7 @@
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
 unexport PYTHONDONTWRITEBYTECODE # otherwise each process that the tests start compiles hacore again
-.PHONY: help setup run check check-long faults test lint types tests test-system test-long test-deploy test-guides test-engines test-etcd test-vm diagrams pages docs recording screenshots format audit clean constraints
+.PHONY: help setup run check check-long faults test lint types tests test-system test-long coverage test-deploy test-guides test-engines test-etcd test-vm diagrams pages docs recording screenshots format audit clean constraints
 
 BIN := .venv/bin
 PYTEST := $(BIN)/pytest --dist loadfile --no-loadscope-reorder
@@ -51,6 +51,9 @@ test-long: setup ## Run the tests that take minutes, and random tests with new e
 	@$(PYTEST) -n 2 -m "(slow or hypothesis) and not timed" --hypothesis-profile new --timeout 3600
 	@$(PYTEST) -m "slow and timed" --timeout 3600
 
+coverage: setup ## Measure which lines and branches the quick tests run: build/coverage/
+	@$(PYTEST) -n 2 --ignore tests/system -m "not slow and not timed" --timeout 900 --cov --cov-report term --cov-report html
+
 test-deploy: setup ## Follow docs/deploy.md and docs/proxmox.md on three machines of namespaces
 	@$(BIN)/pytest -m slow --timeout 1800 tests/system/deploy/test_deploy_page.py tests/system/deploy/test_proxmox_pages.py
 
@@ -98,7 +101,7 @@ audit: setup ## Check the pinned dependencies for known vulnerabilities; needs a
 	@$(BIN)/python tools/audit.py
 
 clean: ## Remove .venv, caches and builds
-	@rm -rf .venv .mypy_cache .ruff_cache .pytest_cache .hypothesis build dist
+	@rm -rf .venv .mypy_cache .ruff_cache .pytest_cache .hypothesis .coverage build dist
 	@find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
 constraints: ## Pin the versions of a fresh development install

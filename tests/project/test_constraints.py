@@ -1,0 +1,18 @@
+"""constraints.txt pins what pyproject.toml requires. After a change of the dependencies, run `make constraints`."""
+
+import tomllib
+from pathlib import Path
+
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
+
+ROOT = Path(__file__).parents[2]
+
+
+def test_every_dependency_is_pinned_to_an_allowed_version() -> None:
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    lines = (line.split("==") for line in (ROOT / "constraints.txt").read_text().splitlines()[1:])
+    pins = {canonicalize_name(name): version for name, version in lines}
+    for group in (project["dependencies"], *project["optional-dependencies"].values()):
+        for required in map(Requirement, group):
+            assert required.name == "hacore" or pins[canonicalize_name(required.name)] in required.specifier
