@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from functools import cached_property
-from importlib import metadata
 from inspect import get_annotations
-from typing import Generic, TypeVar
+from typing import TYPE_CHECKING, Generic, TypeVar
 
 from hacore.errors import HacoreError
+
+if TYPE_CHECKING:
+    from importlib.metadata import EntryPoints
 
 T = TypeVar("T")
 
@@ -29,9 +31,11 @@ class Plugins(Generic[T]):
         self._outcomes: dict[str, type[T] | str] = {}
 
     @cached_property
-    def _entry_points(self) -> metadata.EntryPoints:
+    def _entry_points(self) -> EntryPoints:
+        from importlib.metadata import entry_points  # noqa: PLC0415 - slow to import, and not every command needs it
+
         try:
-            return metadata.entry_points(group=self._group)
+            return entry_points(group=self._group)
         except Exception as problem:
             raise PluginError(f"an installed package has a damaged entry_points.txt ({problem!r}); remove it") from None
 
