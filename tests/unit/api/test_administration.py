@@ -1,0 +1,121 @@
+"""Rules, fence devices, members, documents, timing and explanations through the Python API."""
+
+import os
+from pathlib import Path
+
+import pytest
+
+from hacore import Cluster
+from hacore.api.fencing import DeviceStatus
+from hacore.api.members import create_cluster
+from hacore.api.timing import preview_timing
+from hacore.documents.rules import NodeAffinity, ResourceAffinity, StartOrder
+from hacore.documents.schema import RESOURCES, STATUS, FenceDevice, Secret
+from hacore.errors import HacoreError, InvalidInputError, NotFoundError, RefusedError
+from hacore.protocol.timing import Timing
+from hacore.sim.simulator import Simulator
+from hacore.sim.trace_writer import write_traces
+from tests.support.fence_agent import write_fence_agent
+from tests.unit.cli.fake_cluster import NODES, FakeCluster
+
+
+def test_rule_is_planned_added_and_removed(api: Cluster) -> None:
+    home = NodeAffinity(["proc:web"], {"node3": 1})
+    assert api.add_rule("home", home, dry_run=True).nodes["proc:web"] == "node3"
+    assert api.rules().rules == {}
+    api.add_rule("home", home)
+    assert (api.rules().rules, api.rules().status_of("home")) == ({"home": home}, "followed")
+    with pytest.raises(RefusedError, match="already exists"):
+        api.add_rule("home", home)
+    api.remove_rule("home")
+    with pytest.raises(NotFoundError):
+        api.remove_rule("home")
+
+
+def test_contradiction_is_reported_but_a_cycle_is_refused(api: Cluster) -> None:
+    pair = ["proc:web", "proc:db"]
+    api.add_rule("near", ResourceAffinity(pair, "positive"))
+    assert api.add_rule("far", ResourceAffinity(pair, "negative")).infeasible.keys() == {"near", "far"}
+    api.add_rule("first", StartOrder(["proc:web"], ["proc:db"]))
+    with pytest.raises(RefusedError, match="was not added"):
+        api.add_rule("second", StartOrder(["proc:db"], ["proc:web"]))
+    with pytest.raises(InvalidInputError, match="named twice"):
+        ResourceAffinity(pair * 2, "positive")
+
+
+def test_fence_device_is_added_queried_and_removed(
+    api: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write_fence_agent(tmp_path / "fence_bmc", "echo Status: ON", ("ip", "password"))
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    (tmp_path / "password").write_text("s3cret")
+    with pytest.raises(InvalidInputError, match="write the secret into a file"):
+        api.add_fence_device("node1", "fence_bmc", {"password": "s3cret"})
+    with pytest.raises(HacoreError, match="no parameter 'plug'"):
+        api.add_fence_device("node1", "fence_bmc", {"plug": "1"})
+    device = FenceDevice("fence_bmc", {"ip": "10.0.0.1", "password": Secret(str(tmp_path / "password"))})
+    api.add_fence_device("node1", device.agent, device.parameters)
+    with pytest.raises(RefusedError, match="node1 already has this device"):
+        api.add_fence_device("node2", device.agent, device.parameters)
+    with pytest.raises(NotFoundError):  # 0 must not count from the end
+        api.add_fence_device("node1", device.agent, {"ip": "10.0.0.2"}, level=0)
+    assert api.settings().fencing == {"node1": [[device]]}
+    (answer,) = api.query_fence_devices("node1")
+    assert answer == DeviceStatus(1, "fence_bmc", "on", answer.duration_s, "")
+    api.remove_fence_devices("node1")
+    assert api.settings().fencing == {}
+
+
+def test_fencing_is_checked_before_it_is_queued(api: Cluster, cluster: FakeCluster) -> None:
+    cluster.put(STATUS, {"services": {"proc:web": {"state": "started", "node": "node1", "request_id": "1"}}})
+    assert (api.check_fencing("node1"), api.check_fencing("node2")) == (["proc:web"], [])
+    cluster.put(STATUS, {"disarm": {"mode": "freeze", "state": "disarmed"}})
+    for method in (api.check_fencing, api.fence, api.confirm_off):
+        with pytest.raises(RefusedError, match="disarmed"):
+            method("node1")
+        with pytest.raises(NotFoundError):
+            method("node9")
+    assert cluster.queued_commands() == []
+
+
+def test_members_are_added_and_removed(api: Cluster) -> None:
+    assert api.add_member("node4").nodes == api.members() == [*NODES, "node4"]
+    assert api.remove_member("node4").nodes == api.members() == NODES
+    with pytest.raises(RefusedError, match="proc:web"):
+        api.remove_member("node1")
+    with pytest.raises(NotFoundError):
+        api.replace_member("node4")
+
+
+def test_cluster_is_created_once(tmp_path: Path) -> None:
+    assert preview_timing(tmp_path / "c", {}).timing == Timing()
+    assert create_cluster(tmp_path / "c", ["alpha"], {"round_s": 2.0}) == (["alpha"], [])
+    with pytest.raises(RefusedError, match="already has a cluster"):
+        create_cluster(tmp_path / "c", ["beta"], {})
+    assert preview_timing(tmp_path / "c", {"hardware_s": 10}).timing == Timing(round_s=2.0, hardware_s=10)
+
+
+def test_documents_are_repaired_within_the_rules(api: Cluster) -> None:
+    documents = api.documents()
+    documents.replace(RESOURCES, ("proc:web", "max_restart"), 3)
+    assert documents.read(RESOURCES, ("proc:web", "max_restart")) == 3
+    with pytest.raises(InvalidInputError):
+        documents.replace(RESOURCES, ("proc:web", "max_restart"), "many")
+    with pytest.raises(RefusedError):
+        documents.delete(RESOURCES)
+    with pytest.raises(NotFoundError):
+        documents.read(RESOURCES, ("proc:none",))
+
+
+def test_events_are_explained_from_the_traces_of_the_directory(api: Cluster) -> None:
+    with pytest.raises(InvalidInputError):
+        api.why().waiting()
+    sim = Simulator(1)
+    with write_traces(sim, api.directory):
+        sim.start_cluster({"vm:1": "n2"})
+        sim.run(8.0)
+        sim.cut("n2")
+        sim.run(25.0)
+    assert api.why().fenced("n2").short.startswith("n2 was fenced")
+    with pytest.raises(NotFoundError):
+        api.why().fenced("n1")
