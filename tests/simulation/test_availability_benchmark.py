@@ -20,7 +20,9 @@ from benchmarks.availability import (
     start_healthy_cluster,
 )
 from hacore.sim.skip_idle import advance
+from tests.simulation.tracing import traced_in_long_tests
 
+pytestmark = traced_in_long_tests
 DOCS = Path(__file__).parents[2] / "docs" / "performance.md"
 
 

@@ -11,6 +11,7 @@ from typing import Any
 from hacore.documents.schema import SETTINGS, Resource
 from hacore.protocol.locks import agent_lock_key
 from hacore.protocol.requests import Transact
+from hacore.protocol.timing import Timing
 from hacore.sim.invariant_checker import InvariantChecker
 from hacore.sim.processes import Deferral, Process
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
@@ -226,3 +227,44 @@ def fail_to_stop_where_that_fences_the_node(**options: Any) -> None:
     cluster.operator.request("ct:1", "stopped")
     cluster.wait_for_state("ct:1", "fence")
     cluster.wait_for_state("ct:1", "stopped")
+
+
+def add_a_service_that_runs_elsewhere(**options: Any) -> None:
+    """Random runs add a running service only on its own node."""
+    cluster = CheckedCluster("ct:1", **options)
+    cluster.sim.nodes["n3"].running.add("ct:4")
+    cluster.operator.configure("ct:4", Resource("n1"))
+    cluster.sim.run(5)
+    assert cluster.operator.service_state("ct:4") == "new"
+
+
+def cut_off_during_an_update(**options: Any) -> None:
+    """The frozen service keeps running without a watchdog, for longer than a reboot may take."""
+    cluster = CheckedCluster(timing=Timing(reboot_s=12), **options)
+    n1 = cluster.sim.nodes["n1"]
+    n1.disabled_daemons.add("lrm")
+    cluster.sim.send_signal(n1, "lrm", "restart")
+    cluster.wait_until(30, lambda: "lrm" not in n1.daemons)
+    cluster.sim.cut("n1")
+    cluster.sim.run(25)
+
+
+def cut_off_the_source_of_a_live_move(**options: Any) -> None:
+    """The guest has not left yet and cannot be killed, so it runs on the source until the reset."""
+    cluster = CheckedCluster("vm:1", "vm:2", "vm:3", **options)
+    source = "n2" if cluster.operator.find_master() == "n1" else "n1"
+    sid = f"vm:{source[1]}"
+    cluster.sim.services.stuck.add(sid)
+    cluster.on_row(f"{source}/worker", "worker.begin.move", lambda _: cluster.sim.cut(source))
+    cluster.operator.give_command(f"migrate {sid} n3")
+    cluster.wait_for_state(sid, "fence")
+    cluster.wait_until(40, lambda: cluster.operator.is_running(sid))
+
+
+def relocate_a_guest_to_an_idle_node(**options: Any) -> None:
+    """The guest could move live, but the target has no watchdog yet, and its LRM is slow to arm it."""
+    cluster = CheckedCluster("vm:1", **options)
+    cluster.sim.pause(cluster.get_daemon("n2", "lrm"), 4)
+    cluster.operator.give_command("relocate vm:1 n2")
+    cluster.wait_until(20, lambda: cluster.operator.find_nodes("vm:1") == ["n2"])
+    cluster.wait_until(5, lambda: cluster.operator.is_running("vm:1"))

@@ -6,6 +6,8 @@ from collections.abc import Callable
 from typing import Any
 
 from hacore.documents.schema import Resource
+from hacore.protocol import properties
+from hacore.protocol.properties import PropertyDeclaration
 from hacore.protocol.requests import Request, RowFired
 from hacore.sim.operators import Operator
 from hacore.sim.processes import Process
@@ -13,6 +15,7 @@ from hacore.sim.safety_checker import SafetyChecker
 from hacore.sim.simulator import Simulator
 
 SIDS = ("ct:1", "ct:2", "ct:3")
+ALL_PROPERTIES = frozenset(value for value in vars(properties).values() if isinstance(value, PropertyDeclaration))
 
 
 class SimulatedCluster:

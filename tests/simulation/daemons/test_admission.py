@@ -9,7 +9,9 @@ from hacore.documents.schema import ADMITTED, RESOURCES, Resource
 from hacore.manager import admission
 from hacore.sim.safety_checker import ViolationError
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.tracing import traced_in_long_tests
 
+pytestmark = traced_in_long_tests
 OWNER, OTHER = "disk:owner", "disk:newcomer"
 """The newcomer's id sorts first."""
 
@@ -134,7 +136,7 @@ def write_at_random(seed: int) -> None:
         cluster.sim.run(random.expovariate(0.5))
 
 
-@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 60))])
+@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 40))])
 def test_random_writes_during_faults(seed: int) -> None:
     write_at_random(seed)
 

@@ -13,7 +13,9 @@ from hacore.sim.faults.fault_injection import FaultRun
 from hacore.sim.safety_checker import ViolationError
 from hacore.sim.services import MEMBERS
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.tracing import traced_in_long_tests
 
+pytestmark = traced_in_long_tests
 GROUP = "group:1"
 
 

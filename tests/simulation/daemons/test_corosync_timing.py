@@ -12,7 +12,9 @@ from hacore.config.store_backends import PmxcfsBackend
 from hacore.documents.schema import Settings
 from hacore.protocol.timing import Timing
 from tests.simulation.daemons.outage_scenarios import OutageCluster
+from tests.simulation.tracing import traced_in_long_tests
 
+pytestmark = traced_in_long_tests
 PAGE = (Path(__file__).parents[3] / "docs" / "proxmox.md").read_text()
 
 

@@ -4,7 +4,9 @@ import pytest
 
 from hacore.documents.schema import MEMBERS, Resource
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.tracing import traced_in_long_tests
 
+pytestmark = traced_in_long_tests
 SID = "vm:1"
 """Runs on n1."""
 

@@ -6,6 +6,9 @@ import pytest
 
 from hacore.documents.schema import Resource
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
+from tests.simulation.tracing import traced_in_long_tests
+
+pytestmark = traced_in_long_tests
 
 
 def lock_service(*, fence_if_stuck: bool) -> SimulatedCluster:

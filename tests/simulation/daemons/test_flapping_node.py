@@ -2,6 +2,9 @@
 
 from hacore.documents.schema import STATUS
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.tracing import traced_in_long_tests
+
+pytestmark = traced_in_long_tests
 
 
 def test_each_outage_counts_once_even_if_the_node_has_no_services_left() -> None:

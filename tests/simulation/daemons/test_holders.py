@@ -8,7 +8,9 @@ from hacore.protocol.timing import Timing
 from hacore.sim.fence_devices import fencing_setting
 from hacore.sim.processes import Process
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.tracing import traced_in_long_tests
 
+pytestmark = traced_in_long_tests
 SID = "vm:1"
 
 

@@ -16,14 +16,12 @@ from hacore.daemons.crm import Crm
 from hacore.daemons.lrm import Lrm
 from hacore.documents.schema import DYNAMIC_STATS, MEMBERS, RESOURCES, RULES, SETTINGS, STATIC_STATS, STATUS, UPDATE
 from hacore.documents.validation import find_invalid_parts, type_of
-from hacore.protocol import properties
 from hacore.protocol.locks import agent_lock_key
-from hacore.protocol.properties import PropertyDeclaration
 from hacore.protocol.requests import JSON, Clock, Document, EmitEvent, Request, Snapshot
 from hacore.sim.processes import Process
 from hacore.sim.safety_checker import SafetyChecker
 from hacore.sim.simulator import Simulator
-from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
+from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES, SIDS, SimulatedCluster
 
 Path = tuple[Any, ...]
 
@@ -36,7 +34,6 @@ OTHER_DOCUMENTS: Mapping[str, JSON] = {
     "key-of-a-newer-version": "this is not JSON",
 }
 INVALID_VALUES: tuple[JSON, ...] = (None, "", "x", "\x00", -1, 2**70, 1.5, [], {}, True, ["x"], {"x": 1}, [[["x"]]])
-ALL_PROPERTIES = frozenset(value for value in vars(properties).values() if isinstance(value, PropertyDeclaration))
 NEW_FIELD = "field of a newer version"
 json_values = st.sampled_from(INVALID_VALUES) | st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False) | st.text(max_size=5),

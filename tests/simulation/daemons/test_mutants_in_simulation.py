@@ -6,20 +6,21 @@ import re
 import signal
 from collections.abc import Iterator
 from contextlib import contextmanager
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 
 import pytest
 
 from hacore.sim.faults import targeted_faults
 from hacore.sim.faults.fault_injection import FaultRun, assign_round_robin
-from hacore.sim.faults.targeted_faults import find_targets, make_targeted_run
+from hacore.sim.faults.targeted_faults import TargetPoint, find_targets, make_targeted_run
 from model_check.mutants.configs import CONFIGS_BY_NAME
 from model_check.mutants.operators import builtin_mutants
 from model_check.mutants.results import load_results
 from model_check.mutants.runner import MutantStatus
 from tests.simulation.daemons import outage_scenarios, rare_interleavings
 from tests.simulation.daemons.weakened_variants import mutate_tables
+from tests.simulation.tracing import traced_in_long_tests, untraced
 
 PAGE = " ".join((Path(__file__).parents[3] / "docs" / "simulation.md").read_text().split())
 UNDETECTED_MUTANTS = dict(
@@ -109,10 +110,16 @@ def find_violation(run: FaultRun, *, converge: bool) -> str:
     return ""
 
 
+@cache
+def find_shared_targets(row: str, fault_kinds: tuple[str, ...]) -> list[list[TargetPoint]]:
+    """Return the target points of a row, which are the same for its mutants."""
+    return find_targets(row, SMALL_CLUSTER, fault_kinds=fault_kinds)
+
+
 def search(name: str) -> tuple[int, str]:
     """Return the number of runs until a mutant fails, and how. hacore's own tables must pass the same run."""
     fault_kinds = KILLED_MUTANTS[name]
-    targets = find_targets(builtin_mutants()[name].row, SMALL_CLUSTER, fault_kinds=fault_kinds)
+    targets = find_shared_targets(builtin_mutants()[name].row, fault_kinds)
     for number in range(MAX_RUNS if targets else 0):
         converge = number < CONVERGENCE_RUNS
         if found := find_violation(
@@ -126,15 +133,17 @@ def search(name: str) -> tuple[int, str]:
     return MAX_RUNS, ""
 
 
+@untraced
 @pytest.mark.parametrize("name", ["lrm.active.confirmed: without GRANTED", "lrm.wait.granted: without GRANTED"])
 def test_some_mutants_are_found_quickly(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(targeted_faults, "MAX_TARGET_SEEDS", 2)
     assert search(name)[1] == "ResetBeforeTakeover"
 
 
+@untraced
 def test_targeted_run_repeats_the_seed_up_to_the_target_point() -> None:
     """The first additional fault may come three seconds before the target point."""
-    target = targeted_faults.TargetPoint(3, 18.0, "n2/lrm", "lrm.active.exit", "", is_exact=True)
+    target = TargetPoint(3, 18.0, "n2/lrm", "lrm.active.exit", "", is_exact=True)
     injectors = (
         partial(targeted_faults.TargetFinder, row="lrm.active.exit"),
         partial(targeted_faults.TargetedFaultInjector, target=target, variation=1),
@@ -147,6 +156,7 @@ def test_targeted_run_repeats_the_seed_up_to_the_target_point() -> None:
     assert logs[0] == logs[1]
 
 
+@untraced
 @pytest.mark.slow
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("name", [name for name in KILLED_MUTANTS if name not in UNDETECTED_MUTANTS])
@@ -154,6 +164,7 @@ def test_mutant_is_found(name: str) -> None:
     assert search(name)[1]
 
 
+@traced_in_long_tests
 @pytest.mark.parametrize("name", [name for name, why in UNDETECTED_MUTANTS.items() if why in SCENARIOS])
 def test_rare_interleaving_reveals_a_mutant(name: str) -> None:
     reproduce = SCENARIOS[UNDETECTED_MUTANTS[name]]

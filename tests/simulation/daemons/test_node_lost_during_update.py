@@ -5,15 +5,19 @@ from __future__ import annotations
 import pytest
 
 from hacore.documents.schema import SETTINGS
+from hacore.protocol.timing import Timing
 from hacore.sim.fence_devices import fencing_setting
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.tracing import traced_in_long_tests
+
+pytestmark = traced_in_long_tests
 
 
 class LostDuringUpdate(SimulatedCluster):
     """A cluster in which n1 has failed just after its services were frozen."""
 
     def __init__(self) -> None:
-        super().__init__()
+        super().__init__(timing=Timing(reboot_s=45))
         self.sim.nodes["n1"].disabled_daemons.add("lrm")
         self.sim.send_signal(self.sim.nodes["n1"], "lrm", "restart")
         self.wait_until(30, lambda: "lrm" not in self.sim.nodes["n1"].daemons)
@@ -26,7 +30,7 @@ class LostDuringUpdate(SimulatedCluster):
 
 def test_recovery_waits_until_an_operator_confirms_that_the_node_is_off() -> None:
     cluster = LostDuringUpdate()
-    cluster.assert_never(120, lambda: cluster.operator.service_state("ct:1") != "freeze")
+    cluster.assert_never(cluster.sim.timing.reboot_s + 20, lambda: cluster.operator.service_state("ct:1") != "freeze")
     cluster.operator.confirm_off("n1")
     cluster.wait_until(10, lambda: cluster.operator.is_running("ct:1"))
     assert cluster.operator.find_nodes("ct:1") != ["n1"]
@@ -43,8 +47,7 @@ def test_fence_device_replaces_the_operator_when_the_node_is_overdue(first_attem
     cluster.sim.run(30)
     assert cluster.operator.is_running("ct:1") == (first_attempt == "works")
     devices.behaviours = ["works"]
-    cluster.sim.run(reboot_s)
-    assert cluster.operator.is_running("ct:1")
+    cluster.wait_until(reboot_s, lambda: cluster.operator.is_running("ct:1"))
     assert cluster.operator.find_nodes("ct:1") != ["n1"]
 
 

@@ -16,7 +16,9 @@ from hacore.sim.processes import Node, Process
 from hacore.sim.safety_checker import ViolationError
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
 from tests.simulation.daemons.weakened_variants import without_given
+from tests.simulation.tracing import traced_in_long_tests
 
+pytestmark = traced_in_long_tests
 OWN_START_S = 0.5
 
 

@@ -4,12 +4,18 @@ from __future__ import annotations
 
 import pytest
 
+from hacore.protocol.timing import Timing
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
+from tests.simulation.tracing import traced_in_long_tests
+
+pytestmark = traced_in_long_tests
+TIMING = Timing(reboot_s=45)
+"""Shorter than the default, but longer than any failover."""
 
 
 def reboot_node(returns_after_s: float | None) -> tuple[SimulatedCluster, str, str]:
     """Reboot a node that is not master. Returns the cluster, one of the node's services, and the node."""
-    cluster = SimulatedCluster()
+    cluster = SimulatedCluster(timing=TIMING)
     sid, name = cluster.find_service_not_on(cluster.operator.find_master())
     cluster.sim.nodes[name].is_defective = True
     cluster.sim.shut_down(name, "reboot")
@@ -30,15 +36,15 @@ def test_services_start_elsewhere_when_the_node_is_overdue() -> None:
 
 
 def test_services_wait_for_a_node_that_returns_in_time() -> None:
-    cluster, sid, name = reboot_node(returns_after_s=120)
-    cluster.wait_until(150, lambda: cluster.operator.is_running(*SIDS))
+    cluster, sid, name = reboot_node(returns_after_s=TIMING.reboot_s - 10)
+    cluster.wait_until(TIMING.reboot_s + 20, lambda: cluster.operator.is_running(*SIDS))
     assert cluster.operator.find_nodes(sid) == [name]
 
 
 def test_node_that_returns_late_does_not_start_its_services_again() -> None:
     """The simulator checks that no service runs on two nodes."""
-    cluster, *_ = reboot_node(returns_after_s=SimulatedCluster().sim.timing.reboot_s)
-    cluster.sim.run(300)
+    cluster, *_ = reboot_node(returns_after_s=TIMING.reboot_s)
+    cluster.sim.run(2 * TIMING.reboot_s)
     assert cluster.operator.is_running(*SIDS)
 
 

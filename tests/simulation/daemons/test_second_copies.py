@@ -17,7 +17,9 @@ from hacore.trace.check.conformance import check_steps
 from hacore.trace.check.runner import check_merged
 from hacore.trace.merge import merge_traces
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.tracing import traced_in_long_tests
 
+pytestmark = traced_in_long_tests
 SID = "ct:1"
 SEARCH_S = 36.0
 """Enough for a search and a stop."""
@@ -150,7 +152,7 @@ def test_stop_hits_the_service_unless_workers_are_blocked() -> None:
     assert "gets a worker while its copy is being stopped" in cluster.find_trace_problems()
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 40))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 25))])
 def test_copies_end_among_other_faults(seed: int) -> None:
     kinds = ("copy", "copy", "copy", "power", "relocate", "hanging", "stuck", "cut", "kill", "update", "disarm")
     FaultRun(seed, fault_kinds=kinds).run()

@@ -12,7 +12,9 @@ from hacore.protocol.table import ALWAYS, And, Guard, Table
 from hacore.protocol.tables import TABLES
 from hacore.sim.safety_checker import ViolationError
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.tracing import traced_in_long_tests
 
+pytestmark = traced_in_long_tests
 SID = "ct:9"
 """Configured on n1, and running on n3."""
 

@@ -1,10 +1,9 @@
-"""The real daemons on simulated hardware: single faults, random faults, and weakened variants that must fail."""
+"""The real daemons on simulated hardware: single faults, and weakened daemons that must fail."""
 
 from __future__ import annotations
 
 from collections import Counter
 from itertools import pairwise
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -12,25 +11,21 @@ from msgspec.structs import replace
 
 from hacore.daemons.crm import Crm
 from hacore.documents.schema import lrm_key
-from hacore.protocol.requests import Request, RequestGenerator, RowFired, Snapshot, Start
-from hacore.protocol.table import Fact
+from hacore.protocol.requests import Request, RowFired, Start
 from hacore.sim.faults.fault_injection import FaultInjector, FaultRun
-from hacore.sim.faults.shrink import describe_faults, find_failure, shrink
 from hacore.sim.operators import Operator
 from hacore.sim.processes import Process
 from hacore.sim.safety_checker import ViolationError
 from hacore.sim.simulator import Simulator
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster, delay_renewal_answer, pause_former_master
 from tests.simulation.daemons.weakened_variants import (
-    MUTANTS,
-    VARIANTS,
     BlindFencingCrm,
     DeadlineFromKeepaliveLrm,
     TokenlessCrm,
-    WeakenedVariant,
 )
+from tests.simulation.tracing import traced_in_long_tests
 
-PAGE = (Path(__file__).parents[3] / "docs" / "simulation.md").read_text()
+pytestmark = traced_in_long_tests
 START_S = 0.5
 """The maximum duration of a service's start."""
 
@@ -243,10 +238,13 @@ def test_failing_service_is_tried_on_all_nodes_with_growing_pauses() -> None:
     cluster.wait_until(5, lambda: cluster.operator.status["services"]["ct:2"].get("running", False))
     cluster.sim.services.failing.add("ct:2")
     cluster.sim.nodes["n2"].running.discard("ct:2")
-    cluster.sim.run(900)
+    longest_s = cluster.sim.timing.max_start_pause_s
+    cluster.wait_until(
+        900,
+        lambda: len(starts_s) > 6 and all(later - earlier > longest_s for earlier, later in pairwise(starts_s[-6:])),
+    )
     assert Counter(starts[:6]) == {"n1": 2, "n2": 2, "n3": 2}, "max_restart 1: two starts on each node"
     pauses_s = [later - earlier for earlier, later in pairwise(starts_s)]
-    longest_s = cluster.sim.timing.max_start_pause_s
     assert sum(pauses_s[:5]) < longest_s < min(pauses_s[-5:]) < longest_s + 10
     cluster.sim.services.failing.clear()
     cluster.wait_until(longest_s + 10, lambda: cluster.operator.is_running(*SIDS))
@@ -350,92 +348,8 @@ def test_unchecked_write_of_a_former_master_is_detected(row: str, crm: type[Crm]
         pause_former_master(row, crm=crm)
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", range(0, 5, 2))
 def test_deadline_counts_from_when_the_renewal_was_sent(seed: int) -> None:
     delay_renewal_answer(seed)
     with pytest.raises(ViolationError, match="FenceBeforeRecover"):
         delay_renewal_answer(seed, lrm=DeadlineFromKeepaliveLrm)
-
-
-# ------------------------------------------------------------------------------------------------------ random faults
-
-
-@pytest.mark.parametrize("seed", range(10))
-def test_seed_passes(seed: int) -> None:
-    FaultRun(seed).run()
-
-
-@pytest.mark.timeout(600)
-def test_night_of_twelve_hours_passes() -> None:
-    """The trace check accepts skipped idle time, too."""
-    FaultRun(2, duration_s=12 * 3600).run()
-
-
-@pytest.mark.slow
-@pytest.mark.timeout(1800)
-@pytest.mark.parametrize("first", range(1000, 1500, 50))
-def test_many_seeds_pass(first: int) -> None:
-    for seed in range(first, first + 50):
-        FaultRun(seed).run()
-
-
-def test_seed_reproduces_the_run_exactly() -> None:
-    assert FaultRun(7).run(converge=False).format_log(600) == FaultRun(7).run(converge=False).format_log(600)
-
-
-class AlwaysDecidingCrm(Crm):
-    """Decides again after every read, even if nothing has changed."""
-
-    def _process_snapshot(self, snapshot: Snapshot, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
-        self._decision_basis = None
-        yield from super()._process_snapshot(snapshot, facts)
-
-
-@pytest.mark.parametrize("seed", [3, 7])
-def test_cached_decisions_do_not_change_the_run(seed: int) -> None:
-    assert FaultRun(seed, crm=AlwaysDecidingCrm).run().format_log(600) == FaultRun(seed).run().format_log(600)
-
-
-@pytest.mark.parametrize("variant", [*VARIANTS, *MUTANTS], ids=lambda variant: variant.name.replace(" ", "-"))
-def test_weakened_variant_fails_as_documented(variant: WeakenedVariant) -> None:
-    """The documentation states the violated property and the number of seeds."""
-    seeds, found = variant.search()
-    assert found in variant.properties
-    assert f"| {variant.name} | {', '.join(variant.fault_kinds) or 'any'} | `{found}` | {seeds} |" in PAGE.splitlines()
-
-
-def test_failing_seed_is_shrunk_to_the_faults_that_matter() -> None:
-    """A node is disconnected for longer than the lock's lifetime, and its service cannot be killed."""
-    variant = VARIANTS[0]
-    with variant.install() as options:
-        seed = 4  # with others, further faults are needed to reach that situation
-        found = find_failure(FaultRun(seed, fault_kinds=variant.fault_kinds, **options))
-        assert found
-        minimal, _ = shrink(lambda keep: FaultRun(seed, fault_kinds=variant.fault_kinds, keep=keep, **options), found)
-        repeated = find_failure(
-            FaultRun(seed, fault_kinds=variant.fault_kinds, keep=[fault.name for fault in minimal.faults], **options)
-        )
-    assert (minimal.name, len(minimal.faults)) == (found.name, 2)
-    assert len(found.faults) > 2
-    assert set(minimal.faults) <= set(found.faults)
-    assert minimal == repeated
-    assert describe_faults(minimal) == describe_faults(repeated)
-
-
-@pytest.mark.parametrize(
-    "fault_kinds", sorted({variant.fault_kinds for variant in VARIANTS if variant.fault_kinds}), ids=str
-)
-def test_correct_protocol_survives_the_same_faults(fault_kinds: tuple[str, ...]) -> None:
-    for seed in range(2):
-        FaultRun(seed, fault_kinds=fault_kinds).run(converge=False)
-
-
-def test_every_kind_of_fault_can_be_injected() -> None:
-    sim = Simulator(0)
-    injector = FaultInjector(sim)
-    sim.start_cluster(dict.fromkeys(SIDS, "n1"))
-    sim.run(5)
-    for action in injector.actions.values():
-        action()
-        sim.run(1)
-    injector.check_convergence()

@@ -13,6 +13,9 @@ from hacore.sim.operators import Operator
 from hacore.sim.processes import Deferral, Process
 from hacore.sim.simulator import Simulator
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.tracing import traced_in_long_tests
+
+pytestmark = traced_in_long_tests
 
 
 def start_cluster(seed: int, *sids: str) -> tuple[Simulator, Operator]:

@@ -11,7 +11,9 @@ from hacore.documents.schema import RULES, dump
 from hacore.protocol.requests import Request, Start
 from hacore.sim.processes import Process
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
+from tests.simulation.tracing import traced_in_long_tests
 
+pytestmark = traced_in_long_tests
 APP, DB, _ = SIDS
 
 

@@ -12,7 +12,9 @@ from hacore.sim.safety_checker import ViolationError
 from tests.simulation.daemons.outage_scenarios import OutageCluster, fence_through_a_report, isolate_from_the_store
 from tests.simulation.daemons.simulated_cluster import SIDS
 from tests.simulation.daemons.weakened_variants import MISSING_PRECAUTIONS, MissingPrecaution
+from tests.simulation.tracing import traced_in_long_tests
 
+pytestmark = traced_in_long_tests
 PAGE = (Path(__file__).parents[3] / "docs" / "simulation.md").read_text()
 
 

@@ -12,6 +12,9 @@ from hacore.protocol.properties import FENCE_BEFORE_RECOVER, SERVICES_GUARDED
 from hacore.sim.processes import Node
 from hacore.sim.safety_checker import ViolationError
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.tracing import traced_in_long_tests
+
+pytestmark = traced_in_long_tests
 
 
 def check_runs_twice(cluster: SimulatedCluster, sid: str) -> None:

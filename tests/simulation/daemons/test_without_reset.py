@@ -11,6 +11,9 @@ from hacore.sim.safety_checker import ViolationError
 from tests.simulation.daemons.outage_scenarios import OutageCluster
 from tests.simulation.daemons.simulated_cluster import SIDS
 from tests.simulation.daemons.weakened_variants import mutate_tables
+from tests.simulation.tracing import traced_in_long_tests
+
+pytestmark = traced_in_long_tests
 
 
 @pytest.mark.parametrize(("name", "sid"), [("n1", "ct:1"), ("n2", "ct:2")])

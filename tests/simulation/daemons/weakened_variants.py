@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
-from unittest.mock import patch
 
 from hacore.daemons.assignments import NodeDuties
 from hacore.daemons.base import performs
@@ -16,7 +14,7 @@ from hacore.daemons.lrm import Lrm
 from hacore.daemons.watchdog_mux import WatchdogMux
 from hacore.documents.schema import LrmStatus
 from hacore.manager.round_state import NodeObservations
-from hacore.protocol import crm, lrm, properties, service, watchdog
+from hacore.protocol import crm, lrm, service, watchdog
 from hacore.protocol.locks import Lock, agent_lock_key
 from hacore.protocol.requests import Clock, KeepAlive, LeaseMessage, RequestGenerator, Snapshot, ask
 from hacore.protocol.shared_names import RESTART_REQUESTED
@@ -27,6 +25,9 @@ from hacore.sim.faults.fault_injection import FaultRun
 from hacore.sim.safety_checker import ConvergenceError, ViolationError
 from model_check.mutants.operators import builtin_mutants
 from tests.simulation.daemons import outage_scenarios
+
+MAX_SEEDS = 60
+"""The number of seeds within which random faults must reveal a weakened variant."""
 
 
 def without_given(table: Table, row_id: str, *facts: Fact) -> Row:
@@ -179,121 +180,121 @@ def make_short_lock_timing() -> Timing:
     return timing
 
 
-@dataclass(frozen=True)
-class WeakenedVariant:
-    """A weakened protocol, which must violate one of ``properties`` within ``seeds`` seeds."""
-
-    name: str
-    properties: frozenset[str]
-    seeds: int
-    options: Callable[[], dict[str, Any]] = dict
-    fault_kinds: tuple[str, ...] = ()
-    """The kinds of faults that are injected; empty: any."""
-    converge: bool = False
-    """Whether to check convergence after the faults."""
-    service_table: Table = service.SERVICE
-
-    def search(self) -> tuple[int, str]:
-        """Return the number of seeds until the first failure, and the failed property; or all seeds, and ""."""
-        with self.install() as options:
-            for seed in range(self.seeds):
-                try:
-                    FaultRun(seed, fault_kinds=self.fault_kinds, **options).run(converge=self.converge)
-                except (ViolationError, ConvergenceError) as problem:
-                    return seed + 1, problem.name
-        return self.seeds, ""
-
-    @contextmanager
-    def install(self) -> Iterator[dict[str, Any]]:
-        with patch.dict(TABLES, service=self.service_table):
-            yield self.options()
-
-
-SAFETY_PROPERTIES = frozenset({"SingleOwner", "FenceBeforeRecover", "ServicesGuarded", "ActionsGuarded"})
-PARTITION_FAULTS = ("cut", "pause_node")
-VARIANTS = (
-    WeakenedVariant(
-        "lock shorter than the inequality",
-        SAFETY_PROPERTIES,
-        20,
-        lambda: {"timing": make_short_lock_timing()},
-        ("cut", "stuck"),
-    ),
-    WeakenedVariant("start without a watchdog", SAFETY_PROPERTIES, 40, lambda: {"lrm": UnarmedLrm}),
-    WeakenedVariant(
-        "leave without a freeze", SAFETY_PROPERTIES, 20, lambda: {"lrm": LeavesUnfrozenLrm}, ("update", "cut")
-    ),
-    WeakenedVariant(
-        "close the watchdog when unconfirmed", SAFETY_PROPERTIES, 10, lambda: {"lrm": EarlyCloseLrm}, PARTITION_FAULTS
-    ),
-    WeakenedVariant("feed after the deadline", SAFETY_PROPERTIES, 20, lambda: {"mux": LateFeedMux}, ("cut", "stuck")),
-    WeakenedVariant(
-        "publish active before guarding",
-        SAFETY_PROPERTIES,
-        20,
-        lambda: {"lrm": EarlyActiveLrm},
-        ("update", "cut", "power"),
-    ),
-    WeakenedVariant(
-        "recover without fence",
-        SAFETY_PROPERTIES,
-        20,
-        fault_kinds=PARTITION_FAULTS,
-        service_table=RECOVER_WITHOUT_FENCE,
-    ),
-    WeakenedVariant(
-        "keep alive unconfirmed", SAFETY_PROPERTIES, 20, lambda: {"lrm": UnconfirmedKeepaliveLrm}, ("cut",)
-    ),
-    WeakenedVariant("execute a request again", frozenset({"AckOnce"}), 20, lambda: {"lrm": RepeatingLrm}),
-    WeakenedVariant(
-        "retry with the same request id",
-        frozenset({properties.CONVERGES.name}),
-        5,
-        fault_kinds=("crash",),
-        converge=True,
-        service_table=RETRY_WITH_SAME_REQUEST_ID,
-    ),
-    WeakenedVariant(
-        "keep a stale state of a node", SAFETY_PROPERTIES, 40, lambda: {"crm": StaleCrm}, ("power", "cut", "stuck")
-    ),
-    WeakenedVariant(
-        "trust the kill of any service",
-        frozenset({"SingleOwner"}),
-        20,
-        lambda: {"tables": mutate_tables("lrm.lost.reset_needed: left out")},
-        ("cut", "uncontained"),
-    ),
-    WeakenedVariant(
-        "write without token", frozenset({"OneMaster"}), 40, lambda: {"crm": TokenlessCrm}, ("pause_writer", "relocate")
-    ),
-)
-
-
 def mutate_tables(name: str) -> dict[str, Table]:
     """Return hacore's tables with this mutation of `hacore protocol mutants`."""
     table = builtin_mutants()[name].table
     return {**TABLES, table.name: table}
 
 
-def make_mutant(name: str, broken_property: str, *fault_kinds: str) -> WeakenedVariant:
+def order_seeds(hint: int) -> list[int]:
+    """Return the seeds of a search. ``hint`` has succeeded before; if it is outdated, the search takes longer."""
+    return list(dict.fromkeys([hint, *range(MAX_SEEDS)]))
+
+
+@dataclass(frozen=True)
+class WeakenedVariant:
+    """A weakened protocol, with which random faults violate a property."""
+
+    name: str
+    violated: str
+    fault_kinds: tuple[str, ...]
+    """The kinds of faults that are injected; empty: any."""
+    hint: int
+    options: Callable[[], dict[str, Any]]
+    """Returns the options of the simulator."""
+
+    def make_run(self, seed: int, keep: Sequence[str] | None = None) -> FaultRun:
+        return FaultRun(seed, fault_kinds=self.fault_kinds, keep=keep, **self.options())
+
+    def find_seed(self) -> int | None:
+        """Return a seed that violates the property."""
+        for seed in order_seeds(self.hint):
+            try:
+                self.make_run(seed).run(converge=self.violated == ConvergenceError.name)
+            except (ViolationError, ConvergenceError) as problem:
+                if problem.name == self.violated:
+                    return seed
+        return None
+
+
+def with_service_table(table: Table) -> Callable[[], dict[str, Any]]:
+    return lambda: {"tables": {**TABLES, "service": table}}
+
+
+def with_mutant(name: str) -> Callable[[], dict[str, Any]]:
+    return lambda: {"tables": mutate_tables(name)}
+
+
+def make_mutant(name: str, violated: str, hint: int, *fault_kinds: str) -> WeakenedVariant:
     """Return hacore's tables with a mutation of `hacore protocol mutants`, which the explorer detects, too."""
-    return WeakenedVariant(
-        f"mutant {name}",
-        frozenset({broken_property}),
-        20,
-        lambda: {"tables": mutate_tables(name)},
-        fault_kinds,
+    return WeakenedVariant(f"mutant {name}", violated, fault_kinds, hint, with_mutant(name))
+
+
+VARIANTS = {
+    variant.name: variant
+    for variant in (
+        WeakenedVariant(
+            "lock shorter than the inequality",
+            "FenceBeforeRecover",
+            ("cut", "stuck"),
+            1,
+            lambda: {"timing": make_short_lock_timing()},
+        ),
+        WeakenedVariant("start without a watchdog", "ActionsGuarded", (), 11, lambda: {"lrm": UnarmedLrm}),
+        WeakenedVariant(
+            "leave without a freeze", "ServicesGuarded", ("update", "cut"), 1, lambda: {"lrm": LeavesUnfrozenLrm}
+        ),
+        WeakenedVariant(
+            "close the watchdog when unconfirmed",
+            "ServicesGuarded",
+            ("cut", "pause_node"),
+            0,
+            lambda: {"lrm": EarlyCloseLrm},
+        ),
+        WeakenedVariant(
+            "feed after the deadline", "FenceBeforeRecover", ("cut", "stuck"), 4, lambda: {"mux": LateFeedMux}
+        ),
+        WeakenedVariant(
+            "publish active before guarding",
+            "ServicesGuarded",
+            ("update", "cut", "power"),
+            2,
+            lambda: {"lrm": EarlyActiveLrm},
+        ),
+        WeakenedVariant(
+            "recover without fence", "SingleOwner", ("cut", "pause_node"), 1, with_service_table(RECOVER_WITHOUT_FENCE)
+        ),
+        WeakenedVariant(
+            "keep alive unconfirmed", "FenceBeforeRecover", ("cut",), 0, lambda: {"lrm": UnconfirmedKeepaliveLrm}
+        ),
+        WeakenedVariant("execute a request again", "AckOnce", (), 0, lambda: {"lrm": RepeatingLrm}),
+        WeakenedVariant(
+            "retry with the same request id", "Converges", ("crash",), 0, with_service_table(RETRY_WITH_SAME_REQUEST_ID)
+        ),
+        WeakenedVariant(
+            "keep a stale state of a node",
+            "FenceBeforeRecover",
+            ("power", "cut", "stuck"),
+            11,
+            lambda: {"crm": StaleCrm},
+        ),
+        WeakenedVariant(
+            "trust the kill of any service",
+            "SingleOwner",
+            ("cut", "uncontained"),
+            1,
+            with_mutant("lrm.lost.reset_needed: left out"),
+        ),
+        WeakenedVariant(
+            "write without token", "OneMaster", ("pause_writer", "relocate"), 4, lambda: {"crm": TokenlessCrm}
+        ),
+        make_mutant("lrm.active.exit_frozen: without RELEASABLE", "ServicesGuarded", 0, "update"),
+        make_mutant("lrm.active.disarm: without DISARM_REQUESTED", "ServicesGuarded", 0, "disarm", "update"),
+        make_mutant("lrm.maintenance.emptied: without RELEASABLE", "ServicesGuarded", 1, "maintenance", "stuck"),
+        make_mutant("lrm.lost.killed: without NOTHING_LEFT", "ServicesGuarded", 1, "cut", "stuck"),
+        make_mutant("lrm.lost.reset_needed: left out", "NoLateWrite", 1, "cut", "shared_storage"),
     )
-
-
-MUTANTS = (
-    make_mutant("lrm.active.exit_frozen: without RELEASABLE", "ServicesGuarded", "update"),
-    make_mutant("lrm.active.disarm: without DISARM_REQUESTED", "ServicesGuarded", "disarm", "update"),
-    make_mutant("lrm.maintenance.emptied: without RELEASABLE", "ServicesGuarded", "maintenance", "stuck"),
-    make_mutant("lrm.lost.killed: without NOTHING_LEFT", "ServicesGuarded", "cut", "stuck"),
-    make_mutant("lrm.lost.reset_needed: left out", "NoLateWrite", "cut", "shared_storage"),
-)
-"""Some of the mutants of daemons that the model checker detects."""
+}
 
 
 # ------------------------------------------------------------------------------------------------------------ outages

@@ -9,7 +9,9 @@ import pytest
 from hacore.protocol.timing import Timing, TimingError
 from hacore.sim.safety_checker import ConvergenceError, ViolationError
 from tests.simulation.past_bugs.bugs import BUGS, PastBug
+from tests.simulation.tracing import traced_in_long_tests
 
+pytestmark = traced_in_long_tests
 PAGE = (Path(__file__).parents[3] / "docs" / "past_bugs.md").read_text()
 each_bug = pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.name.replace(" ", "-"))
 

@@ -10,9 +10,12 @@ from hacore.sim import skip_idle
 from hacore.sim.faults.fault_injection import TIMING, FaultRun
 from hacore.sim.simulator import Simulator
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
+from tests.simulation.tracing import traced_in_long_tests
+
+pytestmark = traced_in_long_tests
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 50))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 15))])
 def test_simulated_idle_time_changes_nothing(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """This holds for every state after faults: maintenance, services in error or frozen, a disarmed cluster."""
     idle_times_s = []

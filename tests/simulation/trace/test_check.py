@@ -14,21 +14,19 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from hacore.cli import main
-from hacore.protocol import properties
-from hacore.protocol.properties import PropertyDeclaration
 from hacore.sim.faults.fault_injection import FaultRun, assign_round_robin
 from hacore.sim.scenario_runner import ScenarioRun
 from hacore.sim.simulator import Simulator
-from hacore.sim.trace_writer import write_traces
-from hacore.trace.check.runner import check
+from hacore.sim.trace_writer import record_in_memory, write_traces
+from hacore.trace.check.runner import check, check_merged
 from hacore.trace.check.safety import SafetyChecker
 from hacore.trace.merge import merge_traces
 from hacore.trace.reader import Traces, read_traces
-from tests.simulation.daemons.weakened_variants import VARIANTS, BlindFencingCrm, TokenlessCrm, WeakenedVariant
+from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES
+from tests.simulation.daemons.weakened_variants import VARIANTS, BlindFencingCrm, WeakenedVariant, order_seeds
 from tests.simulation.simulator.make_scenario import make_scenario
 from tests.simulation.trace.forgeries import FORGERIES, TraceFiles, TraceLine, find_checked_lines, load, simulate, write
-
-ALL_PROPERTIES = frozenset(value for value in vars(properties).values() if isinstance(value, PropertyDeclaration))
+from tests.simulation.tracing import untraced
 
 
 def find_problems(*paths: Path) -> list[str]:
@@ -38,6 +36,7 @@ def find_problems(*paths: Path) -> list[str]:
 # ---------------------------------------------------------------------------------------------------- valid traces
 
 
+@untraced
 @pytest.mark.parametrize("seed", [1, pytest.param(4, marks=pytest.mark.slow), pytest.param(11, marks=pytest.mark.slow)])
 def test_simulated_run_has_no_problems(tmp_path: Path, seed: int) -> None:
     report = check([simulate(tmp_path, seed, 15.0)])
@@ -46,6 +45,7 @@ def test_simulated_run_has_no_problems(tmp_path: Path, seed: int) -> None:
     assert report.rows > 1000
 
 
+@untraced
 @pytest.mark.parametrize(
     "commands",
     [
@@ -61,6 +61,7 @@ def test_scenario_has_no_problems(tmp_path: Path, commands: tuple[tuple[str, ...
     assert find_problems(tmp_path / "t") == []
 
 
+@untraced
 def test_tracing_does_not_change_a_run(tmp_path: Path) -> None:
     run, same = FaultRun(5, duration_s=10.0), FaultRun(5, duration_s=10.0)
     with write_traces(run.sim, tmp_path):
@@ -69,6 +70,7 @@ def test_tracing_does_not_change_a_run(tmp_path: Path) -> None:
     assert run.sim.format_log(600) == same.sim.format_log(600)
 
 
+@untraced
 def test_clocks_are_aligned_by_the_store(tmp_path: Path) -> None:
     run = FaultRun(0, duration_s=0.0)
     with write_traces(run.sim, tmp_path):
@@ -85,7 +87,7 @@ def test_clocks_are_aligned_by_the_store(tmp_path: Path) -> None:
     )
 
 
-@pytest.mark.parametrize("seed", [11, 17])
+@pytest.mark.parametrize("seed", [11, pytest.param(17, marks=pytest.mark.slow)])
 def test_boots_of_a_node_do_not_overlap(seed: int, traces_of_simulated_runs: list[tuple[Simulator, Traces]]) -> None:
     """Neither in the order nor on the common clock, even if a node's clock is unknown while it is cut off."""
     sim = FaultRun(seed, assign_round_robin(4, 3), duration_s=60.0).run()
@@ -136,7 +138,7 @@ def test_forgery_is_detected(
     Changed revisions are detected by comparison with the files of the others.
     """
     path, at = places[kind][number % len(places[kind])]
-    lines = deepcopy(valid_traces[path])
+    lines = json.loads(json.dumps(valid_traces[path]))  # much faster than deepcopy
     FORGERIES[kind](lines, at)
     forged = tmp_path / lines[0]["node"] / path.name
     forged.parent.mkdir(exist_ok=True)
@@ -150,21 +152,15 @@ def test_forgery_is_detected(
 # ----------------------------------------------------------------------------------------------- safety properties
 
 WEAKENED_RUNS = [
-    (VARIANTS[0], 4, "SingleOwner"),
-    (VARIANTS[1], 17, "ActiveOnlyArmed"),
-    (VARIANTS[2], 2, "SafeWatchdogClose"),
-    (VARIANTS[4], 0, "ResetInTime"),
-    (VARIANTS[5], 0, "ActiveOnlyArmed"),
-    (VARIANTS[6], 3, "SingleOwner"),
+    (VARIANTS["lock shorter than the inequality"], 4, "SingleOwner"),
+    (VARIANTS["start without a watchdog"], 17, "ActiveOnlyArmed"),
+    (VARIANTS["leave without a freeze"], 2, "SafeWatchdogClose"),
+    (VARIANTS["feed after the deadline"], 0, "ResetInTime"),
+    (VARIANTS["publish active before guarding"], 0, "ActiveOnlyArmed"),
+    (VARIANTS["recover without fence"], 3, "SingleOwner"),
+    (VARIANTS["write without token"], 0, "OneMaster"),
     (
-        WeakenedVariant(
-            "write without token", frozenset(), 1, lambda: {"crm": TokenlessCrm}, ("pause_writer", "relocate")
-        ),
-        0,
-        "OneMaster",
-    ),
-    (
-        WeakenedVariant("fence blindly", frozenset(), 1, lambda: {"crm": BlindFencingCrm}, ("pause_writer", "cut")),
+        WeakenedVariant("fence blindly", "", ("pause_writer", "cut"), 1, lambda: {"crm": BlindFencingCrm}),
         1,
         "FenceBeforeRecover",
     ),
@@ -172,22 +168,22 @@ WEAKENED_RUNS = [
 
 
 @pytest.mark.parametrize(
-    ("variant", "seed", "violated"),
+    ("variant", "hint", "violated"),
     [pytest.param(*case, marks=pytest.mark.slow) if number % 2 else case for number, case in enumerate(WEAKENED_RUNS)],
     ids=lambda value: getattr(value, "name", ""),
 )
-def test_weakened_protocol_violates_a_safety_property(
-    variant: WeakenedVariant, seed: int, violated: str, tmp_path: Path
-) -> None:
+def test_weakened_protocol_violates_a_safety_property(variant: WeakenedVariant, hint: int, violated: str) -> None:
     """The safety checker detects the violation without the checks against the tables."""
-    with variant.install() as kinds:
-        run = FaultRun(seed, fault_kinds=variant.fault_kinds, **kinds)
+    for seed in order_seeds(hint):
+        run = variant.make_run(seed)
         run.sim.checker.disabled_properties = ALL_PROPERTIES
-        with write_traces(run.sim, tmp_path):
-            run.run(converge=False)
-    traces = read_traces([tmp_path])
-    assert violated in {problem.name for problem in SafetyChecker(traces, merge_traces(traces)).find_violations()}
-    assert check([tmp_path]).problems
+        traces = record_in_memory(run.sim)
+        run.run(converge=False)
+        merged = merge_traces(traces)
+        if violated in {problem.name for problem in SafetyChecker(traces, merged).find_violations()}:
+            assert check_merged(traces, merged).problems
+            return
+    pytest.fail(f"no seed violates {violated}")
 
 
 def find_line(lines: list[TraceLine], **wanted: Any) -> int:
@@ -326,6 +322,7 @@ def test_files_without_traces_are_refused(tmp_path: Path, text: str) -> None:
     assert run_check(tmp_path).exit_code == 2
 
 
+@untraced
 def test_simulations_write_traces(tmp_path: Path) -> None:
     command = ["sim", "faults", "--seeds", "1", "--minutes", "0.05", "--trace", str(tmp_path)]
     assert CliRunner().invoke(main, command).exit_code == 0

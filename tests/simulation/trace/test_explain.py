@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from functools import cache
 from pathlib import Path
 from shutil import copytree
 from typing import Any
@@ -25,7 +26,9 @@ from hacore.trace.explain.pending import explain_pending
 from hacore.trace.history import History
 from hacore.trace.merge import merge_traces
 from hacore.trace.reader import Traces, read_traces
+from tests.simulation.tracing import traced_in_long_tests
 
+pytestmark = traced_in_long_tests
 SERVICES = {"vm:1": "n1", "vm:2": "n2", "ct:3": "n3"}
 Action = Callable[[Simulator], None]
 
@@ -182,6 +185,8 @@ def test_fencing_is_explained(case: str, tmp_path: Path) -> None:
     assert answer.first.at <= answer.at + 0.1
     assert_lines_exist(answer)
     texts = [sentence.text for sentence in answer.then]
+    if case == "cut off":
+        assert not any("the clock of" in text for text in texts), "all clocks drift, but no more than allowed"
     if case in FENCED_BY_MASTER:
         assert sum("changed n2 from online" in text for text in texts) == 1, texts
         assert any("took the lock of n2 for fencing" in text for text in texts), texts
@@ -192,17 +197,12 @@ def test_fencing_is_explained(case: str, tmp_path: Path) -> None:
 
 def assert_lines_exist(answer: Answer) -> None:
     """Assert that every named trace line exists, and that the sentences are in order."""
+    read_lines = cache(lambda path: Path(path).read_bytes().splitlines())
     for sentence in answer.then:
         for place in sentence.lines:
             path, _, number = place.rpartition(":")
-            assert json.loads(Path(path).read_text().splitlines()[int(number) - 1]), place
+            assert json.loads(read_lines(path)[int(number) - 1]), place
     assert [sentence.at for sentence in answer.then] == sorted(sentence.at for sentence in answer.then)
-
-
-def test_allowed_clock_drift_is_no_cause(tmp_path: Path) -> None:
-    """All clocks drift in simulated runs."""
-    history = simulate(tmp_path, lambda sim: sim.cut("n2"))
-    assert not any("the clock of" in sentence.text for sentence in explain_fencing(history, "n2").then)
 
 
 @pytest.mark.parametrize(

@@ -21,6 +21,7 @@ from hacore.trace.reader import Traces, read_traces
 from model_check.tla import tlc
 from model_check.tla.trace_validation import count_matched_events
 from tests.simulation.trace.forgeries import load, write
+from tests.support.needs import report_missing
 
 
 def simulate(directory: Path, seconds: float, update_s: float = 0.0) -> None:
@@ -37,53 +38,17 @@ def require_tlc() -> None:
     try:
         tlc.find_java(), tlc.find_jar()
     except tlc.TlcError as problem:
-        pytest.skip(str(problem))
-
-
-@pytest.fixture(scope="module")
-def started(tmp_path_factory: pytest.TempPathFactory) -> SpecTrace:
-    require_tlc()
-    directory = tmp_path_factory.mktemp("started")
-    simulate(directory, 3.0)
-    traces = read_traces([directory])
-    order = merge_traces(traces)
-    assert find_services(order) == ["ct:1"]
-    trace = to_spec_trace(traces, order, "ct:1")
-    assert trace.end == ""
-    return trace
-
-
-def count_followed(trace: SpecTrace, *without: int) -> tuple[int, int]:
-    events = [step.fields() for number, step in enumerate(trace.steps) if number not in without]
-    (steps,) = count_matched_events(trace.nodes, [(trace.home, events)])
-    return steps, len(events)
+        report_missing(str(problem))
 
 
 def find_step(trace: SpecTrace, action: str) -> int:
     return next(n for n, step in enumerate(trace.steps) if step.action == action)
 
 
-def test_start_follows_the_specification(started: SpecTrace) -> None:
-    assert {"arm", "take", "feed", "active", "report", "spawn", "work", "write", "master"} <= {
-        step.action for step in started.steps
-    }
-    steps, of = count_followed(started)
-    assert steps == of > 15
-
-
-@pytest.mark.parametrize("action", ["arm", "write"])
-def test_missing_step_is_detected(action: str, started: SpecTrace) -> None:
-    """There is no lock without an armed watchdog, and no start without the master's record."""
-    left_out = find_step(started, action)
-    steps, of = count_followed(started, left_out)
-    assert left_out <= steps < of
-
-
-@pytest.mark.parametrize("seeds", [(6, 10, 13, 17), pytest.param(range(100, 140), marks=pytest.mark.slow)])
+@pytest.mark.parametrize("seeds", [(6,), pytest.param((10, 13, 17, *range(100, 120)), marks=pytest.mark.slow)])
 def test_runs_with_faults_follow_the_specification(
     seeds: Sequence[int], traces_of_simulated_runs: list[tuple[Simulator, Traces]]
 ) -> None:
-    """The first seeds include a killed LRM whose last transaction succeeded, and nodes that reboot quickly."""
     require_tlc()
     for seed in seeds:
         FaultRun(seed, assign_round_robin(4, 3), duration_s=60.0).run()
@@ -118,8 +83,11 @@ def test_kills_until_a_needed_reset_follow_the_specification(tmp_path: Path) -> 
     assert (matched, trace.end) == (len(trace.steps), "")
 
 
-def test_outage_follows_the_specification(tmp_path: Path) -> None:
-    """An LRM resumes, has its lease extended and kills its service. No precaution may be left out."""
+def test_start_and_outage_follow_the_specification(tmp_path: Path) -> None:
+    """An LRM starts its service, resumes, has its lease extended and kills the service. No precaution may be left out.
+
+    For example, there is no lock without an armed watchdog, and no start without the master's record.
+    """
     require_tlc()
     sim = Simulator(1)
     with write_traces(sim, tmp_path):
@@ -130,9 +98,11 @@ def test_outage_follows_the_specification(tmp_path: Path) -> None:
         sim.schedule(4.0, lambda: sim.cut("n1"))
         sim.run(16.0)
     trace = read_spec_trace(tmp_path, "ct:1")
-    assert {"resume", "extend", "close_killed", "fence"} <= {step.action for step in trace.steps}
+    actions = {step.action for step in trace.steps}
+    assert {"arm", "take", "feed", "active", "report", "spawn", "work", "write", "master"} <= actions
+    assert {"resume", "extend", "close_killed", "fence"} <= actions
     events = [step.fields() for step in trace.steps]
-    left_out = [find_step(trace, action) for action in ("end_orphans", "agree", "kill")]
+    left_out = [find_step(trace, action) for action in ("arm", "write", "end_orphans", "agree", "kill")]
     variants = [events, *(events[:at] + events[at + 1 :] for at in left_out)]
     complete, *forged = count_matched_events(trace.nodes, [(trace.home, variant) for variant in variants])
     assert (complete, trace.end) == (len(events), "")

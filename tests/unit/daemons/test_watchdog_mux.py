@@ -26,7 +26,7 @@ from hacore.protocol.requests import (
 )
 from hacore.protocol.timing import Timing
 from hacore.protocol.watchdog import ALL_DEADLINES_AHEAD, WATCHDOG
-from tests.simulation.daemons.drive import drive, fired_rows
+from tests.unit.daemons.drive import drive, fired_rows
 
 TIMING = Timing()
 FED_S = TIMING.feed_s

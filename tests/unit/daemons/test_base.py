@@ -28,7 +28,7 @@ from hacore.protocol.shared_names import GRANTED, HEARTBEAT, RESTART_REQUESTED, 
 from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
 from hacore.protocol.tables import TABLES
 from hacore.protocol.timing import Timing
-from tests.simulation.daemons.drive import drive, fired_rows
+from tests.unit.daemons.drive import drive, fired_rows
 
 DARK = Fact("DARK", FactSource.READ, "It is dark.")
 LOCKED = Fact("LOCKED", FactSource.LOCAL, "The door is locked.")

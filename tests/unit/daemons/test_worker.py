@@ -23,7 +23,7 @@ from hacore.protocol.requests import (
     Stop,
 )
 from hacore.protocol.worker import WORKER
-from tests.simulation.daemons.drive import drive, fired_rows
+from tests.unit.daemons.drive import drive, fired_rows
 
 CONFIG = {"command": ["sleep", "9"]}
 

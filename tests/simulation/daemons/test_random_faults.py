@@ -1,0 +1,87 @@
+"""The real daemons survive random faults, and weakened variants do not."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from hacore.daemons.crm import Crm
+from hacore.protocol.requests import RequestGenerator, Snapshot
+from hacore.protocol.table import Fact
+from hacore.sim.faults.fault_injection import FaultInjector, FaultRun
+from hacore.sim.faults.shrink import describe_faults, find_failure, shrink
+from hacore.sim.simulator import Simulator
+from tests.simulation.daemons.simulated_cluster import SIDS
+from tests.simulation.daemons.weakened_variants import MAX_SEEDS, VARIANTS, WeakenedVariant
+from tests.simulation.tracing import traced_in_long_tests, untraced
+
+PAGE = (Path(__file__).parents[3] / "docs" / "simulation.md").read_text()
+SLOW = pytest.mark.slow
+
+
+@pytest.mark.parametrize("seed", [*range(2), *(pytest.param(seed, marks=SLOW) for seed in range(2, 150))])
+def test_seed_passes(seed: int) -> None:
+    FaultRun(seed).run()
+
+
+@pytest.mark.parametrize("duration_s", [300, pytest.param(12 * 3600, marks=SLOW)])
+def test_run_with_idle_time_passes(duration_s: float) -> None:
+    """The trace check accepts skipped idle time, too."""
+    assert FaultRun(2, duration_s=duration_s).run().skipped_s > duration_s / 3
+
+
+class AlwaysDecidingCrm(Crm):
+    """Decides again after every read, even if nothing has changed."""
+
+    def _process_snapshot(self, snapshot: Snapshot, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
+        self._decision_basis = None
+        yield from super()._process_snapshot(snapshot, facts)
+
+
+@untraced
+@pytest.mark.parametrize("seed", [7, pytest.param(3, marks=SLOW)])
+def test_seed_reproduces_the_run_exactly_with_or_without_cached_decisions(seed: int) -> None:
+    one, other = FaultRun(seed, crm=AlwaysDecidingCrm).run(), FaultRun(seed).run()
+    assert one.events.entries == other.events.entries
+    assert one.format_log(600) == other.format_log(600)
+
+
+@pytest.mark.parametrize("variant", VARIANTS.values(), ids=lambda variant: variant.name.replace(" ", "-"))
+def test_weakened_variant_fails_as_documented(variant: WeakenedVariant) -> None:
+    assert variant.find_seed() is not None
+    assert f"| {variant.name} | {', '.join(variant.fault_kinds) or 'any'} | `{variant.violated}` |" in PAGE.splitlines()
+    assert f"within the first {MAX_SEEDS} seeds" in PAGE
+
+
+@traced_in_long_tests
+@pytest.mark.parametrize("fault_kinds", sorted({variant.fault_kinds for variant in VARIANTS.values()} - {()}), ids=str)
+def test_correct_protocol_survives_the_same_faults(fault_kinds: tuple[str, ...]) -> None:
+    for seed in {variant.hint for variant in VARIANTS.values() if variant.fault_kinds == fault_kinds}:
+        FaultRun(seed, fault_kinds=fault_kinds).run(converge=False)
+
+
+def test_failing_seed_is_shrunk_to_the_faults_that_matter() -> None:
+    """One cut is enough for an LRM that closes its watchdog when a renewal is not confirmed."""
+    variant = VARIANTS["close the watchdog when unconfirmed"]
+    seed, found = next(
+        (seed, found)
+        for seed in range(MAX_SEEDS)
+        if (found := find_failure(variant.make_run(seed))) and len(found.faults) > 2
+    )
+    minimal, _ = shrink(lambda keep: variant.make_run(seed, keep), found)
+    assert (minimal.name, len(minimal.faults)) == (found.name, 1)
+    assert set(minimal.faults) <= set(found.faults)
+    assert minimal == find_failure(variant.make_run(seed, [fault.name for fault in minimal.faults]))
+    assert " is cut off for " in describe_faults(minimal)[0]
+
+
+def test_every_kind_of_fault_can_be_injected() -> None:
+    sim = Simulator(0)
+    injector = FaultInjector(sim)
+    sim.start_cluster(dict.fromkeys(SIDS, "n1"))
+    sim.run(5)
+    for action in injector.actions.values():
+        action()
+        sim.run(1)
+    injector.check_convergence()
