@@ -253,8 +253,7 @@ def start_healthy_cluster(seed: int, profile: str) -> Simulator:
 def measure_run(fault: str, seed: int, profile: str) -> Result:
     """Inject a fault into a healthy cluster, and observe it for ten minutes."""
     sim = start_healthy_cluster(seed, profile)
-    node, off_reasons = list(sim.nodes.values())[seed % NODES], list[str]()
-    sim.on_node_off = lambda _, reason: off_reasons.append(reason)
+    node = list(sim.nodes.values())[seed % NODES]
     meter = DowntimeMeter(sim, Operator(sim).resources)
     FAULTS[fault][1](Target(sim, node, sorted(node.running)))
     advance(sim, OBSERVED_S)
@@ -262,7 +261,7 @@ def measure_run(fault: str, seed: int, profile: str) -> Result:
     return Result(
         sum(map(sum, meter.gaps_s.values())),
         max(map(max, meter.gaps_s.values())),
-        off_reasons.count("watchdog"),
+        sum(event["event"] == "watchdog_reset" for event in sim.events.entries),
         sum(gaps_s[-1] >= NEVER_BACK_S for gaps_s in meter.gaps_s.values()),
     )
 

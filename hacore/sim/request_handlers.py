@@ -72,6 +72,7 @@ from hacore.sim.processes import (
     Process,
 )
 from hacore.sim.simulator_core import SimulatorCore
+from hacore.trace.format import ROUTINE_ROWS
 
 LOSS_PROBABILITY = 0.5
 """The probability that a pending transaction is lost when its node is disconnected."""
@@ -146,7 +147,7 @@ class RequestHandler:
         return self._handlers[type(request)](process, request)
 
     def _log_row(self, process: Process, request: RowFired) -> tuple[bool, None]:
-        if request.row not in {"watchdog.armed.feed", "watchdog.armed.wait", "watchdog.closed.wait"}:
+        if request.row not in ROUTINE_ROWS:
             self.sim.log(process, request.row)
         return False, None
 

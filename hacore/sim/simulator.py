@@ -91,8 +91,6 @@ class Simulator(SimulatorCore):
         self.make_worker: Callable[[str, Job], Worker] = lambda node, job: worker(node, job, tables)
         self.before_request: Callable[[Process, Request[Any]], None] = lambda _, __: None
         """Called before each request of a process; may pause or kill it."""
-        self.on_node_off: Callable[[Node, str], None] = lambda _, __: None
-        """Called with a node that loses its power, and the reason."""
         self.observers: list[ProcessObserver] = []
         self.max_off_time_s = 0.0
         """The maximum time after which a node that was shut down or fenced is powered on again; 0: it stays off."""
@@ -144,7 +142,6 @@ class Simulator(SimulatorCore):
         if not node.powered:
             return
         self.log(name, f"off: {reason}")
-        self.on_node_off(node, reason)
         for observer in self.observers:
             observer.on_node_off(node, reason)
         node.powered = node.armed = False

@@ -11,7 +11,6 @@ time never remove nodes.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from math import inf
 from typing import Any
 
@@ -50,8 +49,8 @@ def skip_idle_time(sim: Simulator, duration_s: float) -> None:
 def state_fingerprint(sim: Simulator) -> Any:
     """Return everything that does not change while a cluster is idle."""
     documents = {
-        key: {**wait_s.value, "renewals": 0} if key.startswith("lock/") else wait_s.value
-        for key, wait_s in sim.store.documents.items()
+        key: {**document.value, "renewals": 0} if key.startswith("lock/") else document.value
+        for key, document in sim.store.documents.items()
         if not key.startswith(heartbeat_key(""))
     }
     nodes = [
@@ -64,36 +63,22 @@ def _daemon_states(daemons: Any) -> Any:
     return {kind: (process.number, process.machine.public_state) for kind, process in daemons.items()}
 
 
-def _has_exits(sim: Simulator) -> bool:
-    """Return whether an LRM still remembers an unexpected exit of a service."""
-    return any(
-        node.daemons["lrm"].machine.jobs.remembers_exits(sim.read_clock(node))
-        for node in sim.nodes.values()
-        if "lrm" in node.daemons
-    )
-
-
-def _has_failed_starts(sim: Simulator, services: Mapping[str, Any]) -> bool:
-    """Return whether a service may be waiting to be started again."""
-    return any(record.get("failed_cycles") for record in services.values()) or any(
-        node.daemons["lrm"].machine.jobs.remembers_failed_starts()
-        for node in sim.nodes.values()
-        if "lrm" in node.daemons
-    )
-
-
 def longest_timer_s(sim: Simulator) -> float:
     """Return the longest time for which a daemon now waits, including the round in which it notices."""
     timing, status = sim.timing, sim.store[STATUS].value or {}
     idle_s = max(timing.idle_rounds, timing.master_idle_rounds) * timing.round_s
     services = status.get("services", {})
     is_frozen = any(record["state"] == "freeze" for record in services.values())
-    lrms = [node.daemons["lrm"].machine for node in sim.nodes.values() if "lrm" in node.daemons]
+    lrms = {node.daemons["lrm"].machine: node for node in sim.nodes.values() if "lrm" in node.daemons}
+    has_exits = any(lrm.jobs.remembers_exits(sim.read_clock(node)) for lrm, node in lrms.items())
+    has_failed_starts = any(record.get("failed_cycles") for record in services.values()) or any(
+        lrm.jobs.remembers_failed_starts() for lrm in lrms
+    )
     is_extending = any(lrm.public_state == "lost_agent_lock" for lrm in lrms)
     waits_s: tuple[float, ...] = (
         *(timing.lock_ttl_s, timing.offline_s, timing.offline_delay_s, timing.monitor_s, idle_s),
-        timing.max_start_pause_s if _has_failed_starts(sim, services) else 0.0,
-        timing.crash_window_s if _has_exits(sim) else 0.0,
+        timing.max_start_pause_s if has_failed_starts else 0.0,
+        timing.crash_window_s if has_exits else 0.0,
         timing.failure_memory_s if status.get("failures") else 0.0,
         timing.search_s if any(node.copies for node in sim.nodes.values()) else 0.0,
         timing.reboot_s if is_frozen else 0.0,

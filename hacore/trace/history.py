@@ -7,14 +7,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from hacore.documents.schema import STATUS
 from hacore.documents.validation import valid_value
 from hacore.protocol.locks import FENCING_OWNER, agent_lock_key
 from hacore.protocol.table import Row
 from hacore.protocol.tables import TABLES
 from hacore.trace.merge import MergedTrace, TimedLine
 from hacore.trace.reader import NODE_DOWN_EVENTS, Line, ProcessRun, Traces
-
-STATUS_KEY, RESOURCES_KEY = "manager/status", "resources"
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +64,7 @@ class History:
                 for key, document in line.answer("Snapshot")["documents"].items():
                     history.documents[key] = document["value"], moment
             elif line.commit_revision:
-                if STATUS_KEY in line.fields["writes"] and line.node in decisions:
+                if STATUS in line.fields["writes"] and line.node in decisions:
                     history.changes += history._state_changes(moment, decisions[line.node])
                 for key, value in line.fields["writes"].items():
                     history.documents[key] = value, moment
@@ -86,7 +85,7 @@ class History:
         return valid_value(key, self.documents[key][0]) if key in self.documents else {}
 
     def _state_changes(self, moment: TimedLine, decision_line: Line) -> Iterator[StateChange]:
-        before, after = self.document(STATUS_KEY), valid_value(STATUS_KEY, moment.line.fields["writes"][STATUS_KEY])
+        before, after = self.document(STATUS), valid_value(STATUS, moment.line.fields["writes"][STATUS])
         rows: dict[tuple[str, str], list[tuple[Row, frozenset[str]]]] = {}
         for decided in decision_line.fields["decided"]:
             name = decided["row"].partition(".")[0]

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
+from hacore.documents.schema import ADMITTED, COMMANDS, RESOURCES, STATUS
 from hacore.documents.validation import valid_value
 from hacore.protocol.copy import COPY, STOP_COPY
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, agent_lock_key, expiry_key, heartbeat_key
@@ -22,8 +23,7 @@ from hacore.trace.format import decode_answer
 from hacore.trace.problem import Problem
 from hacore.trace.reader import Line, ProcessRun
 
-STATUS_KEY = "manager/status"
-MASTER_DOCUMENTS = frozenset({STATUS_KEY, "manager/admitted", "resources", "commands"})
+MASTER_DOCUMENTS = frozenset({STATUS, ADMITTED, RESOURCES, COMMANDS})
 """The documents that a master writes, except the locks that it releases."""
 Writes = Mapping[str, Any]
 
@@ -256,13 +256,13 @@ class DecisionChecker:
     def check_line(self, line: Line) -> Iterator[Problem]:
         seen = line.answer("Snapshot") if line.request == "Read" and line.daemon == "crm" else None
         if seen is not None:
-            self.status_read = seen["documents"].get(STATUS_KEY, {}).get("value")
+            self.status_read = seen["documents"].get(STATUS, {}).get("value")
         elif line.row and line.fields.get("decided"):
             self.states, self.decision_line = _machine_states(self.status_read), line
             for decided in line.fields["decided"]:
                 yield from self._check_decision(decided, line)
-        elif line.request == "Transact" and STATUS_KEY in line.fields["writes"] and self.decision_line:
-            yield from self._check_written(_machine_states(line.fields["writes"][STATUS_KEY]), line)
+        elif line.request == "Transact" and STATUS in line.fields["writes"] and self.decision_line:
+            yield from self._check_written(_machine_states(line.fields["writes"][STATUS]), line)
             self.decision_line = None
 
     def _check_decision(self, decision: Mapping[str, Any], line: Line) -> Iterator[Problem]:
@@ -309,7 +309,7 @@ class CopyChecker:
             for decision in line.fields["decided"]:
                 yield from self._check_decision(decision["subject"], decision["row"], decision["facts"], line)
         elif line.request == "Read" and (seen := line.answer("Snapshot")):
-            self.statuses = dict.fromkeys(self.statuses, seen["documents"].get(STATUS_KEY, {}).get("value"))
+            self.statuses = dict.fromkeys(self.statuses, seen["documents"].get(STATUS, {}).get("value"))
         elif line.request == "StopCopy":
             yield from self._check_stop(line.fields["job"]["sid"], line)
         elif line.request == "Spawn" and self._is_stopping(sid := line.fields["job"]["sid"]):
@@ -333,7 +333,7 @@ class CopyChecker:
             return  # it was found before the trace begins
         if not self._is_stopping(sid):
             yield Problem.at(TABLE_CONFORMANCE, "StopCopy is not the effect of a row", line)
-        status = valid_value(STATUS_KEY, self.statuses.pop(sid, None))
+        status = valid_value(STATUS, self.statuses.pop(sid, None))
         record = status.get("services", {}).get(sid, {"state": "new"})
         if status.get("disarm") or record["state"] == "new" or line.node in {record["node"], record.get("target")}:
             yield Problem.at(ONLY_COPIES_STOPPED, f"{sid} is stopped, but was not read to belong elsewhere", line)
@@ -344,7 +344,7 @@ def _format_facts(facts: Iterable[str]) -> str:
 
 
 def _machine_states(value: Any) -> dict[tuple[str, str], str]:
-    status = valid_value(STATUS_KEY, value)
+    status = valid_value(STATUS, value)
     states = {("service", sid): str(record["state"]) for sid, record in status.get("services", {}).items()}
     states |= {("node", node): str(state) for node, state in status.get("nodes", {}).items()}
     states["disarm", ""] = status["disarm"]["state"] if status.get("disarm") else "armed"

@@ -14,10 +14,10 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from hacore.daemons.job_queue import UPKEEP_PREFIX
+from hacore.documents.schema import STATUS
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, agent_lock_key
 from hacore.protocol.lrm import CLOSE_WATCHDOG, LRM
 from hacore.protocol.tables import TABLES
-from hacore.trace.history import STATUS_KEY
 from hacore.trace.merge import MergedTrace
 from hacore.trace.reader import NODE_DOWN_EVENTS, Line, Traces
 
@@ -112,8 +112,8 @@ def find_services(merged: MergedTrace) -> list[str]:
     """Return the services for which a master has written a record."""
     found: dict[str, None] = {}
     for moment in merged.moments:
-        if moment.line.commit_revision and STATUS_KEY in moment.line.fields["writes"]:
-            found |= dict.fromkeys(moment.line.fields["writes"][STATUS_KEY].get("services", {}))
+        if moment.line.commit_revision and STATUS in moment.line.fields["writes"]:
+            found |= dict.fromkeys(moment.line.fields["writes"][STATUS].get("services", {}))
     return sorted(found)
 
 
@@ -155,7 +155,7 @@ class _SpecTraceBuilder:
 
     def _written_record(self, line: Line) -> dict[str, Any]:
         """Return the service's record if the line writes the manager status; {} if there is none."""
-        status = line.fields["writes"].get(STATUS_KEY, {}) if line.commit_revision else {}
+        status = line.fields["writes"].get(STATUS, {}) if line.commit_revision else {}
         record: dict[str, Any] = status.get("services", {}).get(self.sid, {})
         return record
 
@@ -353,7 +353,7 @@ class _SpecTraceBuilder:
                     yield from self._crash_steps(node, line)
                 if (self.record.get("state"), self.record.get("node")) == ("fence", node):
                     yield SpecStep("fence", line.node, line, home=node)
-        if STATUS_KEY in writes:
+        if STATUS in writes:
             yield from self._status_steps(line, self._written_record(line))
 
     def _reject_unlogged_answer(self, line: Line) -> None:

@@ -22,7 +22,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from hacore.daemons.job_queue import UPKEEP_PREFIX, is_retried
-from hacore.documents.schema import PROPOSAL_PREFIX, RESOURCES, lrm_key
+from hacore.documents.schema import PROPOSAL_PREFIX, RESOURCES, STATUS, lrm_key
 from hacore.documents.validation import valid_value
 from hacore.manager.registration import machine_key
 from hacore.protocol import properties
@@ -33,7 +33,6 @@ from hacore.trace.merge import MergedTrace, TimedLine
 from hacore.trace.problem import Problem
 from hacore.trace.reader import NODE_DOWN_EVENTS, Line, ProcessRun, Traces
 
-STATUS_KEY = "manager/status"
 UNGUARDED_STATES = frozenset({"freeze", "new"})
 """States in which a service may run without a watchdog."""
 
@@ -136,7 +135,7 @@ class SafetyChecker:
             yield from self._check_token(process, own, line)
         if line.daemon == "crm":
             yield from self._check_fencing(line)
-        if STATUS_KEY in writes:
+        if STATUS in writes:
             yield from self._check_master(process, line)
             yield from self._check_recovery(line)
             self._record_manual_moves(process)
@@ -181,15 +180,15 @@ class SafetyChecker:
     # ------------------------------------------------------------------------------------------- fencing, recovery
 
     def _status(self) -> Mapping[str, Any]:
-        known = self.documents.get(STATUS_KEY)
-        status: Mapping[str, Any] = valid_value(STATUS_KEY, known[1] if known else None)
+        known = self.documents.get(STATUS)
+        status: Mapping[str, Any] = valid_value(STATUS, known[1] if known else None)
         return status
 
     def _check_fencing(self, line: Line) -> Iterator[Problem]:
         for key, lock in line.fields["writes"].items():
             if key.startswith(agent_lock_key("")) and lock["owner"] == FENCING_OWNER:
                 node = key.removeprefix(agent_lock_key(""))
-                if self._status().get("nodes", {}).get(node) != "fence" or STATUS_KEY not in line.fields["checks"]:
+                if self._status().get("nodes", {}).get(node) != "fence" or STATUS not in line.fields["checks"]:
                     text = f"the lock of {node} is taken for fencing, but {node} is not marked"
                     yield Problem.at(properties.FENCE_BEFORE_RECOVER, text, line)
                 if node not in self.hardware_logged:
@@ -204,7 +203,7 @@ class SafetyChecker:
 
     def _check_recovery(self, line: Line) -> Iterator[Problem]:
         before = self._status().get("services", {})
-        for sid, record in valid_value(STATUS_KEY, line.fields["writes"][STATUS_KEY]).get("services", {}).items():
+        for sid, record in valid_value(STATUS, line.fields["writes"][STATUS]).get("services", {}).items():
             was = before.get(sid)
             if record["state"] != "recovery" or not was or was["state"] == "recovery":
                 continue
@@ -287,7 +286,7 @@ class SafetyChecker:
     def _check_spawn(self, process: _Process, line: Line) -> Iterator[Problem]:
         job = line.fields["job"]
         record, stopping = (
-            process.get_value(STATUS_KEY).get("services", {}).get(job["sid"], {}),
+            process.get_value(STATUS).get("services", {}).get(job["sid"], {}),
             job["request_id"].startswith("shutdown "),
         )
         broken = UNTOUCHED_STATES.get(record.get("state", ""))
@@ -337,8 +336,8 @@ class SafetyChecker:
     def _check_resume(self, process: _Process, line: Line) -> Iterator[Problem]:
         if (accepted := line.answer("Accepted")) is not None:
             process.deadline = accepted["deadline_s"], line
-            if not process.get_value(STATUS_KEY):
-                process.documents = {**process.documents, STATUS_KEY: {"value": self._status()}}
+            if not process.get_value(STATUS):
+                process.documents = {**process.documents, STATUS: {"value": self._status()}}
             if not process.has_ended_orphans and process.process_run.has_start:
                 text = "the watchdog is taken over while commands of a killed LRM may still run"
                 yield Problem.at(properties.SAFE_WATCHDOG_CLOSE, text, line)
@@ -356,7 +355,7 @@ class SafetyChecker:
                 line,
                 since,
             )
-        records = process.get_value(STATUS_KEY).get("services", {})
+        records = process.get_value(STATUS).get("services", {})
         for sid, nodes in self.running_on.items():
             state = records.get(sid, {"state": "new"})["state"]
             if line.node in nodes and state not in UNGUARDED_STATES:

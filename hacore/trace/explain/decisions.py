@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from math import inf
 
 from hacore.documents.rules import StartOrder, describe_rule, rules_of
-from hacore.documents.schema import RULES
+from hacore.documents.schema import RULES, STATUS
 from hacore.errors import NotFoundError
 from hacore.protocol.locks import agent_lock_key, heartbeat_key
 from hacore.protocol.properties import NO_NEEDLESS_RESET
@@ -23,7 +23,7 @@ from hacore.trace.explain.failure_detection import (
 )
 from hacore.trace.explain.outages import describe_event, explain_reset, find_kill, has_closed_watchdog, outage_events
 from hacore.trace.explain.wording import Evidence, describe_decisions, evidence, explain_row
-from hacore.trace.history import STATUS_KEY, History, StateChange
+from hacore.trace.history import History, StateChange
 from hacore.trace.merge import TimedLine
 from hacore.trace.problem import Problem
 
@@ -267,7 +267,7 @@ def _describe_course(history: History, node: str, fence: FencingEvent) -> Iterat
     if fence.mark:
         yield from describe_decisions([fence.mark])
         changes = [
-            step for sid in history.document(STATUS_KEY).get("services", {}) for step in history.service_changes(sid)
+            step for sid in history.document(STATUS).get("services", {}) for step in history.service_changes(sid)
         ]
         yield from describe_decisions(
             step for step in changes if step.before.get("node") == node and _is_related(step, fence)
@@ -327,7 +327,7 @@ def explain_move(history: History, sid: str) -> Answer:
     steps = history.service_changes(sid)
     moves = _find_moves(steps)
     if not moves:
-        if not steps and sid not in history.document(STATUS_KEY).get("services", {}):
+        if not steps and sid not in history.document(STATUS).get("services", {}):
             refuse_group_member(history, sid)
             raise NotInTraceError(f"the trace has no service {sid}; `hacore status` lists the services")
         raise NotInTraceError(f"{sid} did not move during the trace; if it should, run `hacore why waiting {sid}`")

@@ -10,7 +10,7 @@ from math import inf
 from typing import Any
 
 from hacore.documents.presence_reports import describe_obstacle, reports_on_new_service
-from hacore.documents.schema import RULES, DocumentError, lrm_key, status_of
+from hacore.documents.schema import RESOURCES, RULES, STATUS, DocumentError, lrm_key, status_of
 from hacore.documents.validation import DocumentFilter
 from hacore.manager.round_state import NodeObservations, RoundState
 from hacore.manager.start_order import describe_waits
@@ -30,7 +30,7 @@ from hacore.trace.explain.decisions import (
 from hacore.trace.explain.failure_detection import find_failed_assumptions, has_exited_cleanly, silence_limit_s
 from hacore.trace.explain.outages import describe_event, find_kill, is_agreement, lease_answers, outage_events
 from hacore.trace.explain.wording import Evidence, describe_decisions, evidence, explain_row, join_names, lower_first
-from hacore.trace.history import RESOURCES_KEY, STATUS_KEY, History
+from hacore.trace.history import History
 from hacore.trace.merge import TimedLine
 
 
@@ -48,7 +48,7 @@ def explain_pending(history: History, sid: str = "") -> Answer:
     """Explain what one service, or the cluster, waits for at the end of the trace. Raises NotInTraceError."""
     if invalid := list(_explain_invalid_documents(history)):
         return _make_answer(history, f"{sid or 'the cluster'} waits", [evidence.text for evidence in invalid], invalid)
-    services, resources = history.document(STATUS_KEY).get("services", {}), history.document(RESOURCES_KEY)
+    services, resources = history.document(STATUS).get("services", {}), history.document(RESOURCES)
     names = sorted({*services, *resources})
     if sid and sid not in names:
         refuse_group_member(history, sid)
@@ -149,7 +149,7 @@ def _store_outages(history: History, nodes: Iterable[str]) -> Iterator[Evidence]
 
 def _explain_lease(history: History, node: str, away: Collection[str]) -> Iterator[Evidence]:
     """Yield what became of a lease that the node does not renew, and what keeps a master from taking its lock."""
-    key, status = agent_lock_key(node), history.document(STATUS_KEY)
+    key, status = agent_lock_key(node), history.document(STATUS)
     lock = Lock.from_document(_latest_documents(history)[key])
     if lock.owner != node:
         return
@@ -213,7 +213,7 @@ def _explain_no_master(history: History, away: Collection[str]) -> Iterator[Evid
 
 
 def _explain_disarm(history: History) -> Iterator[Evidence]:
-    disarm = history.document(STATUS_KEY).get("disarm")
+    disarm = history.document(STATUS).get("disarm")
     if disarm:
         state = TABLES["disarm"].states_by_name[disarm["state"]]
         text = f"the cluster is {state.name} until it is armed with `hacore arm` ({lower_first(state.sentence)})"
@@ -245,10 +245,10 @@ def _describe_daemon(moment: TimedLine) -> Evidence:
 
 def _find_pending(history: History, sid: str, away: Collection[str]) -> PendingService | None:
     """Return what is not as requested with a service, with the texts of its table; None if nothing."""
-    record: Mapping[str, Any] | None = history.document(STATUS_KEY).get("services", {}).get(sid)
-    resource = history.document(RESOURCES_KEY).get(sid, {})
+    record: Mapping[str, Any] | None = history.document(STATUS).get("services", {}).get(sid)
+    resource = history.document(RESOURCES).get(sid, {})
     requested = resource.get("state", "started")
-    if reason := history.document(STATUS_KEY).get("held_back", {}).get(sid):
+    if reason := history.document(STATUS).get("held_back", {}).get(sid):
         text = f"{'its change is ' if record else ''}held back, because {reason}; see `hacore status`"
         return PendingService(sid, (record or resource).get("node", ""), text)
     if record is None:
@@ -265,7 +265,7 @@ def _find_pending(history: History, sid: str, away: Collection[str]) -> PendingS
     text = f"requested {requested}, now in state {state.name} ({lower_first(state.sentence)})"
     if state.name == "started" and not is_running and (record.get("failed_nodes") or record.get("failed_cycles")):
         text = f"its start has failed, and is retried; see `hacore logs {sid}`"
-    if history.document(STATUS_KEY).get("disarm"):  # this explains enough
+    if history.document(STATUS).get("disarm"):  # this explains enough
         return PendingService(sid, node, text)
     with suppress(DocumentError):
         text = describe_waits(_latest_documents(history)).get(sid, text)
@@ -286,17 +286,17 @@ def _find_pending_after_start(
         return PendingService(sid, node, "ended with its node, and not started again yet", last_seen)
     if node in away:
         return PendingService(sid, node, "no longer monitored, and not recovered yet", last_seen)
-    if node in history.document(STATUS_KEY).get("maintenance", ()):
+    if node in history.document(STATUS).get("maintenance", ()):
         reasons = tuple(_explain_no_place(history, sid))
         return PendingService(sid, node, "must move, because its node is in maintenance", reasons)
     return None
 
 
 def _describe_settled(history: History, sid: str) -> str:
-    record = history.document(STATUS_KEY).get("services", {}).get(sid)
+    record = history.document(STATUS).get("services", {}).get(sid)
     if record is None:
         return "it is ignored, as requested"
-    requested = history.document(RESOURCES_KEY).get(sid, {}).get("state", "started")
+    requested = history.document(RESOURCES).get(sid, {}).get("state", "started")
     if requested != "started":
         return f"it is stopped, as requested; to start it, run `hacore start {sid}`"
     exits = sum(history.document(lrm_key(node)).get("exits", {}).get(sid, 0) for node in history.nodes)
@@ -321,7 +321,7 @@ def _explain_delay(history: History, sid: str, record: Mapping[str, Any]) -> Ite
         yield from _explain_no_place(history, sid)
     if record["state"] == "new":
         yield from _explain_presence(history, sid, node)
-    if record["state"] == "freeze" and history.document(STATUS_KEY)["nodes"].get(node) != "online":
+    if record["state"] == "freeze" and history.document(STATUS)["nodes"].get(node) != "online":
         if history.document(lrm_key(node)).get("results", {}).get(record["request_id"]) == "success":
             text = f"{sid} was stopped for a reboot of {node}, and starts elsewhere if {node} does not return in time"
         else:
@@ -362,7 +362,7 @@ def _latest_documents(history: History) -> Snapshot:
 
 def _explain_no_place(history: History, sid: str) -> Iterator[Evidence]:
     """Yield for each node why the service cannot run there."""
-    _, status = history.documents[STATUS_KEY]
+    _, status = history.documents[STATUS]
     _, rules = history.documents.get(RULES, (None, status))
     try:
         round_state = RoundState.from_snapshot("", _latest_documents(history), NodeObservations())
