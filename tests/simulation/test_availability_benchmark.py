@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from benchmarks import availability
 from benchmarks.availability import (
     BASELINE,
     BOOT_S,
@@ -36,14 +37,16 @@ def test_downtime_counts_each_service_that_runs_nowhere_with_skipped_time() -> N
     assert meter.gaps_s["vm:none"] == [pytest.approx(OBSERVED_S)]
 
 
-def test_crashed_service_is_down_until_its_next_monitor() -> None:
+def test_crashed_service_is_down_until_its_next_monitor(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(availability, "OBSERVED_S", 30.0)
     result = measure_run("crash", 0, "hacore")
     assert 0 < result.downtime_s == result.longest_gap_s < TIMINGS["hacore"].monitor_s + 2
     assert result.resets == result.never_back == 0
     assert measure_run("crash", 0, "hacore") == result
 
 
-def test_both_services_of_a_node_without_power_fail_over() -> None:
+def test_both_services_of_a_node_without_power_fail_over(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(availability, "OBSERVED_S", 2 * TIMINGS["pve"].lock_ttl_s)
     hacore, pve = (measure_run("power", 0, profile) for profile in ("hacore", "pve"))
     assert hacore.longest_gap_s < TIMINGS["hacore"].failover_with_master_s
     assert hacore.longest_gap_s < hacore.downtime_s <= 2 * hacore.longest_gap_s
@@ -58,6 +61,7 @@ def test_reset_machine_needs_its_time_to_boot() -> None:
     assert result.longest_gap_s > BOOT_S
 
 
+@pytest.mark.slow
 def test_fenced_node_of_proxmox_returns_when_its_lock_has_expired() -> None:
     """The services that moved back to the node at once are down until then."""
     result = measure_run("flapping", 1, "pve")

@@ -8,7 +8,9 @@ from hacore.config.store_backends import EtcdBackend
 from hacore.protocol.timing import Timing
 
 
-@pytest.fixture(params=[{}, EtcdBackend.timing], ids=["default", "etcd"])
+@pytest.fixture(
+    params=[pytest.param({}, id="default"), pytest.param(EtcdBackend.timing, id="etcd", marks=pytest.mark.slow)]
+)
 def timing(request: pytest.FixtureRequest) -> Timing:
     """The default durations, and the shorter ones of a new cluster on etcd."""
     return Timing(**request.param)

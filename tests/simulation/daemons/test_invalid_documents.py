@@ -122,7 +122,7 @@ def _must_be_harmless(cluster: InvalidDocumentCluster, key: str, path: Path, val
     return value is not None and (is_invalid or path[-1:] == (NEW_FIELD,) or type_of(key) is None)
 
 
-@settings(max_examples=60, suppress_health_check=[*HealthCheck])
+@settings(suppress_health_check=[*HealthCheck])
 @given(data=st.data())
 def test_invalid_value_in_any_position_harms_nothing(data: st.DataObject) -> None:
     """No value at all raises an exception in a daemon; an invalid or unknown one has no effect on other services."""
@@ -198,7 +198,7 @@ def test_lrm_that_fails_on_all_documents_keeps_its_lock(monkeypatch: pytest.Monk
 
 
 @pytest.mark.usefixtures("tolerant_simulator")
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 5))])
 def test_exceptions_at_random_requests_of_an_lrm_are_survived(seed: int) -> None:
     cluster, rng = InvalidDocumentCluster(), Random(seed)
 

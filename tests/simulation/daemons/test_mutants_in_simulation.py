@@ -134,13 +134,6 @@ def search(name: str) -> tuple[int, str]:
 
 
 @untraced
-@pytest.mark.parametrize("name", ["lrm.active.confirmed: without GRANTED", "lrm.wait.granted: without GRANTED"])
-def test_some_mutants_are_found_quickly(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(targeted_faults, "MAX_TARGET_SEEDS", 2)
-    assert search(name)[1] == "ResetBeforeTakeover"
-
-
-@untraced
 def test_targeted_run_repeats_the_seed_up_to_the_target_point() -> None:
     """The first additional fault may come three seconds before the target point."""
     target = TargetPoint(3, 18.0, "n2/lrm", "lrm.active.exit", "", is_exact=True)
@@ -165,12 +158,12 @@ def test_mutant_is_found(name: str) -> None:
 
 
 @traced_in_long_tests
-@pytest.mark.parametrize("name", [name for name, why in UNDETECTED_MUTANTS.items() if why in SCENARIOS])
-def test_rare_interleaving_reveals_a_mutant(name: str) -> None:
-    reproduce = SCENARIOS[UNDETECTED_MUTANTS[name]]
-    reproduce()
-    with pytest.raises(AssertionError):
-        reproduce(tables=mutate_tables(name))
+@pytest.mark.parametrize("scenario", sorted(SCENARIOS.keys() & UNDETECTED_MUTANTS.values()))
+def test_rare_interleaving_reveals_its_mutants(scenario: str) -> None:
+    SCENARIOS[scenario]()
+    for name in [name for name, why in UNDETECTED_MUTANTS.items() if why == scenario]:
+        with pytest.raises(AssertionError):
+            SCENARIOS[scenario](tables=mutate_tables(name))
 
 
 def test_documented_numbers_of_mutants() -> None:

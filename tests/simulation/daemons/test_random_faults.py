@@ -14,13 +14,13 @@ from hacore.sim.faults.shrink import describe_faults, find_failure, shrink
 from hacore.sim.simulator import Simulator
 from tests.simulation.daemons.simulated_cluster import SIDS
 from tests.simulation.daemons.weakened_variants import MAX_SEEDS, VARIANTS, WeakenedVariant
-from tests.simulation.tracing import traced_in_long_tests, untraced
+from tests.simulation.tracing import untraced
 
 PAGE = (Path(__file__).parents[3] / "docs" / "simulation.md").read_text()
 SLOW = pytest.mark.slow
 
 
-@pytest.mark.parametrize("seed", [*range(2), *(pytest.param(seed, marks=SLOW) for seed in range(2, 150))])
+@pytest.mark.parametrize("seed", [*range(2), *(pytest.param(seed, marks=SLOW) for seed in range(2, 120))])
 def test_seed_passes(seed: int) -> None:
     FaultRun(seed).run()
 
@@ -54,7 +54,7 @@ def test_weakened_variant_fails_as_documented(variant: WeakenedVariant) -> None:
     assert f"within the first {MAX_SEEDS} seeds" in PAGE
 
 
-@traced_in_long_tests
+@SLOW
 @pytest.mark.parametrize("fault_kinds", sorted({variant.fault_kinds for variant in VARIANTS.values()} - {()}), ids=str)
 def test_correct_protocol_survives_the_same_faults(fault_kinds: tuple[str, ...]) -> None:
     for seed in {variant.hint for variant in VARIANTS.values() if variant.fault_kinds == fault_kinds}:

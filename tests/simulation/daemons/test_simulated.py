@@ -251,7 +251,7 @@ def test_failing_service_is_tried_on_all_nodes_with_growing_pauses() -> None:
     cluster.wait_until(5, lambda: "failed_cycles" not in cluster.operator.status["services"]["ct:2"])
 
 
-@pytest.mark.parametrize("name", ["n1", "n2", "n3"])
+@pytest.mark.parametrize("name", ["n3", *(pytest.param(name, marks=pytest.mark.slow) for name in ("n1", "n2"))])
 def test_service_that_only_one_node_can_run_finds_it(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = SimulatedCluster()
     services = cluster.sim.services

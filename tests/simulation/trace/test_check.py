@@ -46,12 +46,10 @@ def test_simulated_run_has_no_problems(tmp_path: Path, seed: int) -> None:
 
 
 @untraced
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "commands",
-    [
-        (("network node1 off",), ("network node1 on",)),
-        pytest.param((("restart-lrm node1",),), marks=pytest.mark.slow),
-    ],
+    [(("network node1 off",), ("network node1 on",)), (("restart-lrm node1",),)],
     ids=lambda commands: commands[0][0],
 )
 def test_scenario_has_no_problems(tmp_path: Path, commands: tuple[tuple[str, ...], ...]) -> None:

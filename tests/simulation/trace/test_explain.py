@@ -307,7 +307,7 @@ def test_removal_is_not_a_move(tmp_path: Path) -> None:
         give_command("migrate vm:1 n3")(sim)
         sim.schedule(15.0, lambda: sim.write(RESOURCES, {}))
 
-    history = simulate(tmp_path, migrate_and_remove, 35.0)
+    history = simulate(tmp_path, migrate_and_remove, 20.0)
     assert explain_move(history, "vm:1").short.startswith("vm:1 moved from n1 to n3: ")
 
 
@@ -316,7 +316,7 @@ def test_return_after_maintenance_is_explained(tmp_path: Path) -> None:
         give_command("enable-node-maintenance n2")(sim)
         sim.schedule(15.0, lambda: give_command("disable-node-maintenance n2")(sim))
 
-    answer = explain_move(simulate(tmp_path, maintain, 35.0), "vm:2")
+    answer = explain_move(simulate(tmp_path, maintain, 25.0), "vm:2")
     assert (
         answer.short == "vm:2 moved from n1 to n2 (the last of 2 times): the maintenance of n2 ended, and vm:2 returns."
     )

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
@@ -45,11 +44,10 @@ def find_step(trace: SpecTrace, action: str) -> int:
     return next(n for n, step in enumerate(trace.steps) if step.action == action)
 
 
-@pytest.mark.parametrize("seeds", [(6,), pytest.param((10, 13, 17, *range(100, 120)), marks=pytest.mark.slow)])
-def test_runs_with_faults_follow_the_specification(
-    seeds: Sequence[int], traces_of_simulated_runs: list[tuple[Simulator, Traces]]
-) -> None:
+@pytest.mark.slow
+def test_runs_with_faults_follow_the_specification(traces_of_simulated_runs: list[tuple[Simulator, Traces]]) -> None:
     require_tlc()
+    seeds = range(24)
     for seed in seeds:
         FaultRun(seed, assign_round_robin(4, 3), duration_s=60.0).run()
     merged = [(traces, merge_traces(traces)) for _, traces in traces_of_simulated_runs]
