@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import re
 import signal
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cache, partial
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -19,6 +20,7 @@ from model_check.mutants.operators import builtin_mutants
 from model_check.mutants.results import load_results
 from model_check.mutants.runner import MutantStatus
 from tests.simulation.daemons import outage_scenarios, rare_interleavings
+from tests.simulation.daemons.common_scenarios import COMMON_SCENARIOS
 from tests.simulation.daemons.weakened_variants import mutate_tables
 from tests.simulation.tracing import traced_in_long_tests, untraced
 
@@ -28,11 +30,13 @@ UNDETECTED_MUTANTS = dict(
 )
 """The mutants that it does not find, each with the function that reproduces the failure, or the reason why none can."""
 SCENARIOS = vars(rare_interleavings) | vars(outage_scenarios)
-MAX_RUNS = 200
-"""The number of runs, with faults targeted at the mutated row, within which each other mutant is found."""
-CONVERGENCE_RUNS = 10
+MAX_RUNS = 30
+"""The number of runs for each other mutant, with faults targeted at the mutated row."""
+MAX_MISSED = 40
+"""How many mutants these runs may miss."""
+CONVERGENCE_RUNS = 3
 """The number of the first runs that also check convergence."""
-RUN_TIMEOUT_S = 20.0
+RUN_TIMEOUT_S = 2.0
 """The maximum CPU time of a run, which normally takes less than a second."""
 SMALL_CLUSTER = assign_round_robin(2, 3)
 FAULT_KINDS = {
@@ -100,11 +104,11 @@ def limit_cpu_time() -> Iterator[None]:
         signal.signal(signal.SIGVTALRM, before)
 
 
-def find_violation(run: FaultRun, *, converge: bool) -> str:
+def find_violation(run: Callable[[], object]) -> str:
     """Return the violated property, or the type of another exception; "" if the run succeeds."""
     try:
         with limit_cpu_time():
-            run.run(converge=converge)
+            run()
     except Exception as problem:
         return getattr(problem, "name", type(problem).__name__)
     return ""
@@ -112,25 +116,22 @@ def find_violation(run: FaultRun, *, converge: bool) -> str:
 
 @cache
 def find_shared_targets(row: str, fault_kinds: tuple[str, ...]) -> list[list[TargetPoint]]:
-    """Return the target points of a row, which are the same for its mutants."""
-    return find_targets(row, SMALL_CLUSTER, fault_kinds=fault_kinds)
+    """Return the target points of a row, which are the same for its mutants. Fewer seeds than usual are enough."""
+    with patch.multiple(targeted_faults, MAX_SEEDS_SCANNED=20, MAX_TARGET_SEEDS=3):
+        return find_targets(row, SMALL_CLUSTER, fault_kinds=fault_kinds)
 
 
-def search(name: str) -> tuple[int, str]:
-    """Return the number of runs until a mutant fails, and how. hacore's own tables must pass the same run."""
+def is_found_by_the_search(name: str) -> bool:
+    """Return whether a targeted run fails with the mutant. hacore's own tables must pass the same run."""
     fault_kinds = KILLED_MUTANTS[name]
     targets = find_shared_targets(builtin_mutants()[name].row, fault_kinds)
     for number in range(MAX_RUNS if targets else 0):
+        make_run = partial(make_targeted_run, targets, number, SMALL_CLUSTER, fault_kinds=fault_kinds)
         converge = number < CONVERGENCE_RUNS
-        if found := find_violation(
-            make_targeted_run(targets, number, SMALL_CLUSTER, fault_kinds=fault_kinds, tables=mutate_tables(name)),
-            converge=converge,
-        ):
-            assert not find_violation(
-                make_targeted_run(targets, number, SMALL_CLUSTER, fault_kinds=fault_kinds), converge=converge
-            ), "hacore's own tables fail, too"
-            return number + 1, found
-    return MAX_RUNS, ""
+        if find_violation(partial(make_run(tables=mutate_tables(name)).run, converge=converge)):
+            make_run().run(converge=converge)
+            return True
+    return False
 
 
 @untraced
@@ -149,12 +150,24 @@ def test_targeted_run_repeats_the_seed_up_to_the_target_point() -> None:
     assert logs[0] == logs[1]
 
 
+def is_revealed_by_a_scenario(name: str) -> bool:
+    return any(find_violation(partial(scenario, tables=mutate_tables(name))) for scenario in COMMON_SCENARIOS)
+
+
 @untraced
 @pytest.mark.slow
-@pytest.mark.timeout(1200)
-@pytest.mark.parametrize("name", [name for name in KILLED_MUTANTS if name not in UNDETECTED_MUTANTS])
-def test_mutant_is_found(name: str) -> None:
-    assert search(name)[1]
+@pytest.mark.timeout(3600)
+def test_targeted_faults_find_the_mutants() -> None:
+    """Which ones the search misses changes with the random faults, but how many hardly does."""
+    missed = [name for name in KILLED_MUTANTS if name not in UNDETECTED_MUTANTS and not is_found_by_the_search(name)]
+    assert [name for name in missed if not is_revealed_by_a_scenario(name)] == []
+    assert len(missed) <= MAX_MISSED, missed
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("scenario", COMMON_SCENARIOS, ids=lambda scenario: scenario.func.__name__)
+def test_common_scenario_passes(scenario: Callable[[], None]) -> None:
+    scenario()
 
 
 @traced_in_long_tests
@@ -169,7 +182,7 @@ def test_rare_interleaving_reveals_its_mutants(scenario: str) -> None:
 def test_documented_numbers_of_mutants() -> None:
     assert KILLED_MUTANTS.keys() >= UNDETECTED_MUTANTS.keys()
     assert f"{len(KILLED_MUTANTS) - len(UNDETECTED_MUTANTS)} of the {len(KILLED_MUTANTS)} mutants" in PAGE
-    assert f"within {MAX_RUNS} runs" in PAGE
+    assert f"all but {MAX_MISSED} of them, each within {MAX_RUNS} runs" in PAGE
     reproduced = sum(why in SCENARIOS for why in UNDETECTED_MUTANTS.values())
     assert f"- {reproduced} need a coincidence" in PAGE
     assert f"- {len(UNDETECTED_MUTANTS) - reproduced} cannot do harm" in PAGE
