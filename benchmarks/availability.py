@@ -33,9 +33,9 @@ from hacore.pve.daemons import SIMULATOR_OPTIONS
 from hacore.pve.tables import pve_timing
 from hacore.sim.faults.fault_injection import assign_round_robin
 from hacore.sim.operators import Operator
-from hacore.sim.processes import Node
 from hacore.sim.simulator import Simulator
 from hacore.sim.skip_idle import advance
+from hacore.sim.state.processes import Node
 
 NODES, SERVICES = 3, 6
 BOOT_S = 120.0

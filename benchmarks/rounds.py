@@ -43,8 +43,8 @@ from hacore.manager.round_state import NodeObservations
 from hacore.protocol.locks import Lock, agent_lock_key
 from hacore.protocol.requests import Document, Snapshot
 from hacore.pve.lockstep.simulator import LockstepSimulator
-from hacore.sim.events import first_difference
-from hacore.sim.scenario_reader import read_scenario
+from hacore.sim.scenarios.reader import read_scenario
+from hacore.sim.state.events import first_difference
 
 SIZES = ((3, 1000), (20, 5000), (50, 20000))
 """Pairs of the number of nodes and the number of services."""

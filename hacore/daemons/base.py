@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, ClassVar, NamedTuple, TypeVar
 
-from hacore.daemons.stepper import Stepper
+from hacore.daemons.stepper import Stepper, TableStepper
 from hacore.documents.validation import DocumentFilter
 from hacore.protocol.locks import EXTENDS_LEASES, heartbeat_key
 from hacore.protocol.requests import (
@@ -36,6 +36,7 @@ from hacore.protocol.table import Action, Fact, FactSource, Row, Table
 from hacore.protocol.timing import Timing
 
 F = TypeVar("F", bound=Callable[..., Any])
+M = TypeVar("M", bound="StateMachine")
 
 
 def evaluates(*facts: Fact) -> Callable[[F], F]:
@@ -191,6 +192,12 @@ class StateMachine:
         method = getattr(self, self._bindings["_performs"][action])
         perform = self._action_methods[action.name] = partial(method, action) if len(method._performs) > 1 else method
         return perform
+
+
+def use_table_stepper(machine: M) -> M:
+    """Let a new state machine use the faster stepper, for simulations and replays, and return the machine."""
+    machine.stepper = TableStepper(machine.active_table)
+    return machine
 
 
 class Daemon(StateMachine):

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator
 
 from hacore.sim.faults.fault_injection import FaultRun, assign_round_robin
-from hacore.sim.scenario_runner import ScenarioRun
+from hacore.sim.scenarios.runner import ScenarioRun
 from hacore.sim.trace_writer import record_in_memory
 from hacore.trace.coverage import Coverage
 

@@ -9,9 +9,9 @@ from hacore.documents.schema import COMMANDS, MEMBERS, RESOURCES, STATUS, Comman
 from hacore.manager import commands
 from hacore.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key
 from hacore.protocol.requests import JSON
-from hacore.sim.load_stats import LoadStats
-from hacore.sim.services import Services
-from hacore.sim.store import MemoryStore
+from hacore.sim.state.load_stats import LoadStats
+from hacore.sim.state.services import Services
+from hacore.sim.state.store import MemoryStore
 
 
 class ClusterAccess(Protocol):

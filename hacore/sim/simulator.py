@@ -12,7 +12,7 @@ What is simulated:
   one continues with the hardware and its clients.
 - *Services* are sets of running ids, one set per node. Only workers start them, except for second copies.
 
-:class:`hacore.sim.safety_checker.SafetyChecker` checks the safety properties after each event.
+:class:`hacore.sim.checks.safety.SafetyChecker` checks the safety properties after each event.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import cache, partial
 from typing import Any, Protocol
 
+from hacore.daemons.base import use_table_stepper
 from hacore.daemons.crm import Crm
 from hacore.daemons.lrm import Lrm
 from hacore.daemons.watchdog_mux import WatchdogMux
@@ -30,11 +31,11 @@ from hacore.protocol.locks import MANAGER_LOCK_KEY
 from hacore.protocol.requests import JSON, Committed, Conflict, Job, Request, Sleep, Transact
 from hacore.protocol.table import Table
 from hacore.protocol.timing import Timing
-from hacore.sim.clones import Clones
-from hacore.sim.processes import Node, Process, use_table_stepper
-from hacore.sim.request_handlers import RequestHandler
-from hacore.sim.safety_checker import SafetyChecker
+from hacore.sim.checks.safety import SafetyChecker
+from hacore.sim.handlers.clones import Clones
+from hacore.sim.handlers.requests import RequestHandler
 from hacore.sim.simulator_core import SimulatorCore
+from hacore.sim.state.processes import Node, Process
 
 RESTART_DELAY_S = 1.0
 """A daemon that was killed is started again after this time."""

@@ -14,12 +14,12 @@ from typing import Any, Protocol
 from hacore.protocol.locks import Lock
 from hacore.protocol.requests import JSON, Committed, Conflict, Job, Outcome, Transact
 from hacore.protocol.timing import Timing
-from hacore.sim.event_queue import EventQueue
-from hacore.sim.events import EventLog
-from hacore.sim.load_stats import LoadStats
-from hacore.sim.processes import BOOT_S, Deferral, Node, Process
-from hacore.sim.services import Services
-from hacore.sim.store import MemoryStore
+from hacore.sim.state.event_queue import EventQueue
+from hacore.sim.state.events import EventLog
+from hacore.sim.state.load_stats import LoadStats
+from hacore.sim.state.processes import BOOT_S, Deferral, Node, Process
+from hacore.sim.state.services import Services
+from hacore.sim.state.store import MemoryStore
 
 MAX_LOG_LINES = 600
 

@@ -15,8 +15,8 @@ from typing import IO, Any
 import msgspec
 
 from hacore.protocol.requests import JSON, Document, Request, Snapshot
-from hacore.sim.processes import Node, Process
 from hacore.sim.simulator import Simulator
+from hacore.sim.state.processes import Node, Process
 from hacore.trace.format import as_recorded, is_routine, process_start, request_line
 from hacore.trace.reader import HARDWARE_EVENTS_FILE, Line, Traces
 

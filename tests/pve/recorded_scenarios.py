@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Any
 
 from hacore.pve.lockstep.simulator import LockstepSimulator
-from hacore.sim.events import Event
-from hacore.sim.scenario import Scenario
+from hacore.sim.scenarios.format import Scenario
+from hacore.sim.state.events import Event
 from tests.unit.manager.cluster_state import record_fired_rows
 
 MULTILINE_KEYS = ("nodes", "services", "rules", "static_stats", "dynamic_stats", "commands", "expect")

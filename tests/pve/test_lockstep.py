@@ -11,7 +11,7 @@ from hacore.daemons import assignments
 from hacore.protocol.requests import Job
 from hacore.pve.lockstep import simulator as module
 from hacore.pve.lockstep.simulator import LockstepSimulator
-from hacore.sim.scenario import ScenarioError
+from hacore.sim.scenarios.format import ScenarioError
 from tests.simulation.simulator.make_scenario import make_scenario
 
 

@@ -8,8 +8,8 @@ from hypothesis import HealthCheck, given, settings
 
 from hacore.pve.lockstep.hardware import DaemonSlot
 from hacore.pve.lockstep.simulator import LockstepSimulator
-from hacore.sim.scenario import NodeAtStart, Scenario, ServiceAtStart
-from hacore.sim.services import Services
+from hacore.sim.scenarios.format import NodeAtStart, Scenario, ServiceAtStart
+from hacore.sim.state.services import Services
 from tests.simulation.simulator.scenarios import NODES, SIDS, random_scenarios
 
 

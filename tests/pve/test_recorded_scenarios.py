@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from hacore.pve.tables import PVE_TABLES
-from hacore.sim.events import Event, first_difference
-from hacore.sim.scenario_reader import read_scenario
+from hacore.sim.scenarios.reader import read_scenario
+from hacore.sim.state.events import Event, first_difference
 from tests.pve.recorded_scenarios import format_scenario, regenerate, run_scenario
 from tests.simulation.simulator.scenarios import MUST_REGENERATE, PATHS, each_scenario
 

@@ -9,7 +9,7 @@ import pytest
 
 from hacore.protocol.properties import PropertyDeclaration
 from hacore.protocol.tables import TABLES
-from hacore.sim.safety_checker import SafetyChecker
+from hacore.sim.checks.safety import SafetyChecker
 from hacore.sim.simulator import Simulator
 from hacore.sim.simulator_core import SimulatorCore
 from hacore.sim.trace_writer import record_in_memory

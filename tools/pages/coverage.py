@@ -11,8 +11,8 @@ from hacore.local.demo import TIMING, Demo
 from hacore.protocol.tables import TABLES
 from hacore.sim.coverage import seed_runs, simulated_coverage
 from hacore.sim.faults.fault_injection import FaultRun, assign_round_robin
-from hacore.sim.scenario_reader import read_scenario
-from hacore.sim.scenario_runner import ScenarioRun
+from hacore.sim.scenarios.reader import read_scenario
+from hacore.sim.scenarios.runner import ScenarioRun
 from hacore.trace.coverage import Coverage, possible_pairs, possible_values
 from hacore.trace.format import ROUTINE_ROWS
 from hacore.trace.reader import read_traces

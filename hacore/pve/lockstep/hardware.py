@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
-from hacore.daemons.base import Daemon
+from hacore.daemons.base import Daemon, use_table_stepper
 from hacore.daemons.worker import Worker
 from hacore.documents.schema import DYNAMIC_STATS, RESOURCES, STATIC_STATS, STATUS, dump, status_of
 from hacore.documents.service_facts import collect_facts
@@ -54,14 +54,12 @@ from hacore.pve.daemons import PveCrm, PveLrm
 from hacore.pve.lockstep.violations import ViolationLog
 from hacore.pve.names import PVE_STATE_NAMES
 from hacore.pve.tables import PVE_TABLES, pve_timing
-from hacore.sim.drivers import describe_service, survives_migration
-from hacore.sim.events import EventLog
-from hacore.sim.load_stats import LoadStats
-from hacore.sim.processes import use_table_stepper
-from hacore.sim.scenario import Scenario
-from hacore.sim.scenario_documents import initial_documents
-from hacore.sim.services import Services
-from hacore.sim.store import MemoryStore
+from hacore.sim.handlers.drivers import describe_service, survives_migration
+from hacore.sim.scenarios.documents import initial_documents, initial_stats
+from hacore.sim.scenarios.format import Scenario
+from hacore.sim.state.events import EventLog
+from hacore.sim.state.services import Services
+from hacore.sim.state.store import MemoryStore
 
 DAEMON_CLASSES: dict[str, type[Daemon]] = {"crm": PveCrm, "lrm": PveLrm}
 """The daemons, in the order in which they run on a node."""
@@ -123,7 +121,7 @@ class Hardware:
         nodes = scenario.nodes
         self.hosts = {name: HostState(node.power == "on", node.network == "on") for name, node in nodes.items()}
         self.services = Services({name: set(scenario.running.get(name, {})) for name in nodes}, self.store)
-        self.stats = LoadStats.from_scenario(scenario)
+        self.stats = initial_stats(scenario)
         self.violation_log = ViolationLog(self.services, self.store, lambda: self.now_s)
         self._pending_move: EmitEvent | None = None
         self._job: Job | None = None

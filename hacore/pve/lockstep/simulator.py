@@ -11,9 +11,9 @@ from __future__ import annotations
 from hacore.daemons.assignments import NodeDuties
 from hacore.documents.schema import RELEASE_MODES, SETTINGS, LrmStatus, Settings, Status, dump, lrm_key, parse
 from hacore.pve.lockstep.hardware import DAEMON_CLASSES, DaemonSlot, Hardware
-from hacore.sim.events import EventLog
 from hacore.sim.operators import Operator
-from hacore.sim.scenario import COMMAND_INTERVAL_LOOPS, Scenario, ScenarioError
+from hacore.sim.scenarios.format import COMMAND_INTERVAL_LOOPS, Scenario, ScenarioError
+from hacore.sim.state.events import EventLog
 
 END_DELAY_S = 500
 """The time from the last command to the end of a run."""

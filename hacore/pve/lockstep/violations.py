@@ -12,8 +12,8 @@ from hacore.documents.schema import STATUS
 from hacore.protocol import properties
 from hacore.protocol.properties import UNTOUCHED_STATES, PropertyDeclaration
 from hacore.protocol.requests import Job
-from hacore.sim.services import Services
-from hacore.sim.store import MemoryStore
+from hacore.sim.state.services import Services
+from hacore.sim.state.store import MemoryStore
 
 
 class ViolationLog:

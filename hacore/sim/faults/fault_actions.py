@@ -8,8 +8,8 @@ from random import Random
 
 from hacore.documents.schema import SETTINGS, SHUTDOWN_POLICIES, Resource
 from hacore.sim.operators import Operator
-from hacore.sim.processes import Process
 from hacore.sim.simulator import Simulator
+from hacore.sim.state.processes import Process
 
 DAEMON_KINDS = ("crm", "lrm", "mux")
 COIN_FLIP = 0.5

@@ -21,12 +21,12 @@ from hacore.documents.schema import SETTINGS, SHUTDOWN_POLICIES, STATUS
 from hacore.protocol.locks import agent_lock_key
 from hacore.protocol.requests import Request, Transact
 from hacore.protocol.timing import Timing
+from hacore.sim.checks.safety import ConvergenceError, ViolationError
 from hacore.sim.faults.fault_actions import FaultActions
-from hacore.sim.fence_devices import fencing_setting
-from hacore.sim.processes import Process
-from hacore.sim.safety_checker import ConvergenceError, ViolationError
+from hacore.sim.handlers.fence_devices import fencing_setting
 from hacore.sim.simulator import Simulator
 from hacore.sim.skip_idle import advance
+from hacore.sim.state.processes import Process
 
 FAULT_KIND_PROBABILITY = 0.45
 """The probability that a kind of fault occurs in a fault phase."""

@@ -10,8 +10,8 @@ import traceback
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
+from hacore.sim.checks.safety import ConvergenceError, ViolationError
 from hacore.sim.faults.fault_injection import Fault, FaultRun
-from hacore.sim.safety_checker import ConvergenceError, ViolationError
 
 MAX_RUNS = 200
 

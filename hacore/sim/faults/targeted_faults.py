@@ -19,11 +19,11 @@ from hacore.protocol.locks import heartbeat_key
 from hacore.protocol.requests import Request, RowFired, Transact
 from hacore.protocol.table import And, Table
 from hacore.protocol.tables import TABLES
+from hacore.sim.checks.invariants import InvariantChecker
 from hacore.sim.faults.fault_actions import COIN_FLIP
 from hacore.sim.faults.fault_injection import MEAN_FAULT_INTERVALS_S, SERVICES, FaultInjector, FaultRun
-from hacore.sim.invariant_checker import InvariantChecker
-from hacore.sim.processes import Deferral, Process
 from hacore.sim.simulator import Simulator
+from hacore.sim.state.processes import Deferral, Process
 
 TARGETED_FAULT_KINDS = (
     "hold",

@@ -15,10 +15,9 @@ from typing import Any
 
 import msgspec
 
-from hacore.daemons.base import Daemon
+from hacore.daemons.base import Daemon, use_table_stepper
 from hacore.daemons.crm import Crm
 from hacore.daemons.lrm import Lrm
-from hacore.daemons.stepper import TableStepper
 from hacore.daemons.worker import Worker
 from hacore.protocol.properties import REPLAY
 from hacore.protocol.requests import Job, Outcome, Request
@@ -69,7 +68,7 @@ class _Replay:
         assert self.process_run.timing is not None
         daemon = _ReplayedProcess(
             _run_rounds(
-                _use_table_stepper(
+                use_table_stepper(
                     DAEMON_CLASSES[self.process_run.daemon](self.process_run.node, self.process_run.timing)
                 )
             )
@@ -111,7 +110,7 @@ class _Replay:
                 )
                 return
             self.workers[worker] = _ReplayedProcess(
-                _use_table_stepper(Worker(self.process_run.node, self.jobs[worker].popleft())).work()
+                use_table_stepper(Worker(self.process_run.node, self.jobs[worker].popleft())).work()
             )
         one = self.workers[worker]
         problem = one.check_line(line)
@@ -176,11 +175,6 @@ def _describe_line(fields: dict[str, Any]) -> str:
         f"request {fields['request']} { {key: value for key, value in fields.items() if key != 'request'} }",
         MAX_SHOWN_CHARS,
     )
-
-
-def _use_table_stepper(machine: Any) -> Any:
-    machine.stepper = TableStepper(machine.active_table)
-    return machine
 
 
 def _run_rounds(daemon: Daemon) -> RequestGenerator:

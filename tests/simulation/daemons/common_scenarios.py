@@ -11,7 +11,7 @@ from typing import Any
 
 from hacore.documents.schema import SETTINGS, Resource
 from hacore.protocol.locks import agent_lock_key
-from hacore.sim.fence_devices import fencing_setting
+from hacore.sim.handlers.fence_devices import fencing_setting
 from tests.simulation.daemons import rare_interleavings
 from tests.simulation.daemons.outage_scenarios import OutageCluster
 from tests.simulation.daemons.rare_interleavings import (

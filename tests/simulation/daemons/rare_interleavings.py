@@ -12,8 +12,8 @@ from hacore.documents.schema import SETTINGS, Resource
 from hacore.protocol.locks import agent_lock_key
 from hacore.protocol.requests import Transact
 from hacore.protocol.timing import Timing
-from hacore.sim.invariant_checker import InvariantChecker
-from hacore.sim.processes import Deferral, Process
+from hacore.sim.checks.invariants import InvariantChecker
+from hacore.sim.state.processes import Deferral, Process
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 
 

@@ -9,10 +9,10 @@ from hacore.documents.schema import Resource
 from hacore.protocol import properties
 from hacore.protocol.properties import PropertyDeclaration
 from hacore.protocol.requests import Request, RowFired
+from hacore.sim.checks.safety import SafetyChecker
 from hacore.sim.operators import Operator
-from hacore.sim.processes import Process
-from hacore.sim.safety_checker import SafetyChecker
 from hacore.sim.simulator import Simulator
+from hacore.sim.state.processes import Process
 
 SIDS = ("ct:1", "ct:2", "ct:3")
 ALL_PROPERTIES = frozenset(value for value in vars(properties).values() if isinstance(value, PropertyDeclaration))

@@ -7,7 +7,7 @@ import pytest
 
 from hacore.documents.schema import ADMITTED, RESOURCES, Resource
 from hacore.manager import admission
-from hacore.sim.safety_checker import ViolationError
+from hacore.sim.checks.safety import ViolationError
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

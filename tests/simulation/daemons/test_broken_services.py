@@ -9,9 +9,9 @@ from hacore.protocol.locks import agent_lock_key
 from hacore.protocol.table import Table
 from hacore.protocol.tables import TABLES
 from hacore.protocol.worker import BROKEN, RUNNING, WORKER
+from hacore.sim.checks.safety import ViolationError
 from hacore.sim.faults.fault_injection import FaultRun
-from hacore.sim.safety_checker import ViolationError
-from hacore.sim.services import MEMBERS
+from hacore.sim.state.services import MEMBERS
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

@@ -5,8 +5,8 @@ from collections.abc import Callable
 import pytest
 
 from hacore.manager.registration import find_refused_machines, machine_of
+from hacore.sim.checks.safety import ViolationError
 from hacore.sim.faults.fault_injection import FaultRun
-from hacore.sim.safety_checker import ViolationError
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

@@ -5,8 +5,8 @@ from dataclasses import replace
 from hacore.documents.schema import SETTINGS
 from hacore.protocol.requests import CollectOutcomes, Request
 from hacore.protocol.timing import Timing
-from hacore.sim.fence_devices import fencing_setting
-from hacore.sim.processes import Process
+from hacore.sim.handlers.fence_devices import fencing_setting
+from hacore.sim.state.processes import Process
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

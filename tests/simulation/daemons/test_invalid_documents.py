@@ -18,9 +18,9 @@ from hacore.documents.schema import DYNAMIC_STATS, MEMBERS, RESOURCES, RULES, SE
 from hacore.documents.validation import find_invalid_parts, type_of
 from hacore.protocol.locks import agent_lock_key
 from hacore.protocol.requests import JSON, Clock, Document, EmitEvent, Request, Snapshot
-from hacore.sim.processes import Process
-from hacore.sim.safety_checker import SafetyChecker
+from hacore.sim.checks.safety import SafetyChecker
 from hacore.sim.simulator import Simulator
+from hacore.sim.state.processes import Process
 from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES, SIDS, SimulatedCluster
 
 Path = tuple[Any, ...]

@@ -9,9 +9,9 @@ from hacore.documents.schema import copies_key
 from hacore.protocol.copy import COPY, REPORT_COPY, STOP_COPY
 from hacore.protocol.requests import FindCopies, Request, RowsDecided
 from hacore.protocol.tables import TABLES
+from hacore.sim.checks.safety import ViolationError
 from hacore.sim.faults.fault_injection import FaultRun
-from hacore.sim.processes import Process
-from hacore.sim.safety_checker import ViolationError
+from hacore.sim.state.processes import Process
 from hacore.sim.trace_writer import record_in_memory
 from hacore.trace.check.conformance import check_steps
 from hacore.trace.check.runner import check_merged

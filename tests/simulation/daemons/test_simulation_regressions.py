@@ -10,8 +10,8 @@ from hacore.documents.schema import Resource
 from hacore.protocol.requests import Transact
 from hacore.sim.faults.fault_injection import FaultRun, assign_round_robin
 from hacore.sim.operators import Operator
-from hacore.sim.processes import Deferral, Process
 from hacore.sim.simulator import Simulator
+from hacore.sim.state.processes import Deferral, Process
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

@@ -7,7 +7,7 @@ import pytest
 from hacore.documents.schema import Resource
 from hacore.protocol.requests import KillServices
 from hacore.protocol.timing import Timing
-from hacore.sim.safety_checker import ViolationError
+from hacore.sim.checks.safety import ViolationError
 from tests.simulation.daemons.outage_scenarios import OutageCluster
 from tests.simulation.daemons.simulated_cluster import SIDS
 from tests.simulation.daemons.weakened_variants import mutate_tables

@@ -21,8 +21,8 @@ from hacore.protocol.shared_names import RESTART_REQUESTED
 from hacore.protocol.table import ALWAYS, Fact, Row, Table
 from hacore.protocol.tables import TABLES
 from hacore.protocol.timing import Timing
+from hacore.sim.checks.safety import ConvergenceError, ViolationError
 from hacore.sim.faults.fault_injection import FaultRun
-from hacore.sim.safety_checker import ConvergenceError, ViolationError
 from model_check.mutants.operators import builtin_mutants
 from tests.simulation.daemons import outage_scenarios
 

@@ -13,8 +13,8 @@ from hacore.daemons.crm import Crm
 from hacore.documents.schema import SETTINGS, Resource
 from hacore.protocol.requests import Request, RowFired
 from hacore.protocol.timing import Timing
-from hacore.sim.processes import Process
-from hacore.sim.safety_checker import ConvergenceError
+from hacore.sim.checks.safety import ConvergenceError
+from hacore.sim.state.processes import Process
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster, delay_renewal_answer, pause_former_master
 
 SHORT_TIMING = Timing(round_s=0.5, call_timeout_s=0.1, hardware_s=0.6, margin_s=0.1)

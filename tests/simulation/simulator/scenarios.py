@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 
 from hacore.protocol.tables import TABLES
 from hacore.protocol.timing import Timing
-from hacore.sim.scenario import NodeAtStart, Scenario, ServiceAtStart
-from hacore.sim.scenario_runner import ScenarioRun
+from hacore.sim.scenarios.format import NodeAtStart, Scenario, ServiceAtStart
+from hacore.sim.scenarios.runner import ScenarioRun
 from hacore.sim.trace_writer import record_in_memory
 from hacore.trace.check.runner import check_merged
 from hacore.trace.merge import merge_traces

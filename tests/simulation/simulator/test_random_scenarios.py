@@ -3,7 +3,7 @@
 import pytest
 from hypothesis import HealthCheck, given, settings
 
-from hacore.sim.scenario import Scenario
+from hacore.sim.scenarios.format import Scenario
 from tests.simulation.simulator.scenarios import random_scenarios, run_with_hacore
 
 

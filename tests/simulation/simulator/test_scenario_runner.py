@@ -11,10 +11,10 @@ import pytest
 from hacore.daemons import assignments
 from hacore.protocol.table import Table
 from hacore.protocol.tables import TABLES
-from hacore.sim import scenario_runner
-from hacore.sim.safety_checker import ConvergenceError, ViolationError
-from hacore.sim.scenario_reader import read_scenario
-from hacore.sim.scenario_runner import ScenarioRun
+from hacore.sim.checks.safety import ConvergenceError, ViolationError
+from hacore.sim.scenarios import runner as scenario_runner
+from hacore.sim.scenarios.reader import read_scenario
+from hacore.sim.scenarios.runner import ScenarioRun
 from tests.simulation.daemons.weakened_variants import RECOVER_WITHOUT_FENCE
 from tests.simulation.simulator.make_scenario import make_scenario
 from tests.simulation.simulator.scenarios import DIRECTORY, LONG_ROUNDS

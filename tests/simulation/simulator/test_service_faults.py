@@ -6,9 +6,9 @@ import pytest
 
 from hacore.daemons.worker import undetermined_outcome
 from hacore.protocol.requests import Job, Outcome
-from hacore.sim.processes import Process
-from hacore.sim.request_handlers import PROBE_GIVE_UP_S
-from hacore.sim.safety_checker import SafetyChecker
+from hacore.sim.checks.safety import SafetyChecker
+from hacore.sim.handlers.requests import PROBE_GIVE_UP_S
+from hacore.sim.state.processes import Process
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 
 

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from hacore.cli import main
 from hacore.sim.faults.fault_injection import FaultRun, assign_round_robin
-from hacore.sim.scenario_runner import ScenarioRun
+from hacore.sim.scenarios.runner import ScenarioRun
 from hacore.sim.simulator import Simulator
 from hacore.sim.trace_writer import record_in_memory, write_traces
 from hacore.trace.check.runner import check, check_merged

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from hacore.protocol.requests import AskPeers, CollectAgreements, CollectLeaseRequests, LeaseMessage, SendAgreement
-from hacore.sim.processes import Node, Process
 from hacore.sim.simulator_core import SimulatorCore
+from hacore.sim.state.processes import Node, Process
 
 MAX_DELAY_S = 10.0
 """A message on a broken link may still arrive, up to this much later."""

@@ -6,9 +6,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from hacore.documents.schema import Capacity, DynamicStats, StaticStats, Usage
-from hacore.sim.scenario import GIB, Scenario
 
-MIB = 1 << 20
+MIB, GIB = 1 << 20, 1 << 30
 DEFAULT_CAPACITY, DEFAULT_USAGE = Capacity(4, 4 * GIB), Usage(2, 2 * GIB)
 """Size and load of a service for which the scenario gives none."""
 
@@ -20,21 +19,6 @@ class LoadStats:
     nodes: dict[str, Capacity] = field(default_factory=dict)
     capacities: dict[str, Capacity] = field(default_factory=dict)
     usages: dict[str, Usage] = field(default_factory=dict)
-
-    @classmethod
-    def from_scenario(cls, scenario: Scenario) -> LoadStats:
-        sized, used = scenario.static_stats or {}, scenario.dynamic_stats or {}
-        return cls(
-            {node: Capacity(host.maxcpu, int(host.maxmem)) for node, host in scenario.nodes.items()},
-            {
-                sid: Capacity(_or_default(stats.maxcpu, 4), int(_or_default(stats.maxmem, 4 * GIB)))
-                for sid, stats in sized.items()
-            },
-            {
-                sid: Usage(_or_default(stats.cpu, 2), int(_or_default(stats.mem, 2 * GIB)))
-                for sid, stats in used.items()
-            },
-        )
 
     def set_stats(self, sid: str, command: str, values: Mapping[str, str]) -> None:
         """``set-static-stats maxcpu N maxmem MIB`` or ``set-dynamic-stats cpu N mem MIB``."""
@@ -59,7 +43,3 @@ class LoadStats:
             for node, uses in measured.items()
         }
         return DynamicStats(nodes, {sid: self.usages.get(sid, DEFAULT_USAGE) for sid in sids})
-
-
-def _or_default(value: float | None, default: float) -> float:
-    return default if value is None else value

@@ -6,8 +6,8 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from hacore.protocol.requests import JSON, CollectPowerOutcomes, PowerOff, PowerOutcome
-from hacore.sim.processes import Node, Process
 from hacore.sim.simulator_core import SimulatorCore
+from hacore.sim.state.processes import Node, Process
 
 DEVICE_BEHAVIOURS = ("works", "works", "fails", "hangs", "late")
 """The possible behaviours of a device; each request draws one."""

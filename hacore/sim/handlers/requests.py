@@ -59,10 +59,11 @@ from hacore.protocol.requests import (
     Unavailable,
     WallClock,
 )
-from hacore.sim.drivers import describe_service, name_instance, survives_migration
-from hacore.sim.fence_devices import FenceDevices
-from hacore.sim.peer_network import PeerNetwork
-from hacore.sim.processes import (
+from hacore.sim.handlers.drivers import describe_service, name_instance, survives_migration
+from hacore.sim.handlers.fence_devices import FenceDevices
+from hacore.sim.handlers.peer_network import PeerNetwork
+from hacore.sim.simulator_core import SimulatorCore
+from hacore.sim.state.processes import (
     NO_LEADER,
     NO_SPACE,
     STORE_TIMEOUT,
@@ -71,7 +72,6 @@ from hacore.sim.processes import (
     Node,
     Process,
 )
-from hacore.sim.simulator_core import SimulatorCore
 from hacore.trace.format import ROUTINE_ROWS
 
 LOSS_PROBABILITY = 0.5

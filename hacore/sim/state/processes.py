@@ -6,10 +6,8 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from math import inf
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, TypeAlias
 
-from hacore.daemons.base import StateMachine
-from hacore.daemons.stepper import TableStepper
 from hacore.protocol.requests import Message, Outcome, PowerOutcome, Request, RequestGenerator, Sleep, Unavailable
 
 BOOT_S = 2.0
@@ -17,15 +15,8 @@ BOOT_S = 2.0
 STORE_TIMEOUT = Unavailable("no answer in time")
 NO_LEADER = Unavailable("the store has no leader")
 NO_SPACE = Unavailable("the store has reached its quota")
-M = TypeVar("M", bound=StateMachine)
 Deferral: TypeAlias = Callable[[Callable[[], None]], None]
 """Takes an action, and runs it later."""
-
-
-def use_table_stepper(machine: M) -> M:
-    """Let a new state machine use the faster stepper for simulations, and return the machine."""
-    machine.stepper = TableStepper(machine.active_table)
-    return machine
 
 
 @dataclass(eq=False)

@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 
 from hacore.documents.schema import RESOURCES
 from hacore.protocol.requests import Observation
-from hacore.sim.store import MemoryStore
+from hacore.sim.state.store import MemoryStore
 
 MEMBERS = ("ocf:address", "ocf:disk", "proc:server")
 """The members of each group, in start order."""

@@ -12,12 +12,11 @@ from typing import Any
 
 from hacore.documents.schema import DYNAMIC_STATS, RESOURCES, STATIC_STATS, dump
 from hacore.protocol.table import Table
-from hacore.sim.convergence import ConvergenceCheck
-from hacore.sim.load_stats import LoadStats
+from hacore.sim.checks.safety import ConvergenceError, ViolationError
 from hacore.sim.operators import Operator
-from hacore.sim.safety_checker import ConvergenceError, ViolationError
-from hacore.sim.scenario import COMMAND_INTERVAL_LOOPS, Scenario
-from hacore.sim.scenario_documents import initial_documents
+from hacore.sim.scenarios.convergence import ConvergenceCheck
+from hacore.sim.scenarios.documents import initial_documents, initial_stats
+from hacore.sim.scenarios.format import COMMAND_INTERVAL_LOOPS, Scenario
 from hacore.sim.simulator import Simulator
 
 CONVERGENCE_TIMEOUT_S = 240.0
@@ -34,7 +33,7 @@ class ScenarioRun:
         self.scenario, self.loop_s = scenario, scenario.loop_s
         self.sim = Simulator(seed, nodes=sorted(scenario.nodes), tables=tables, **options)
         self.sim.needs_majority = True
-        self.sim.stats = LoadStats.from_scenario(scenario)
+        self.sim.stats = initial_stats(scenario)
         self.operator, self.convergence = Operator(self.sim), ConvergenceCheck(self.sim)
 
     def run(self) -> None:
@@ -88,14 +87,14 @@ class ScenarioRun:
     # ------------------------------------------------------------------------------- hardware and init systems
 
     def set_power(self, node: str, *, on: bool) -> None:
-        it = self.sim.nodes[node]
+        machine = self.sim.nodes[node]
         if on:
             self.sim.heal(node)
-            it.store_fails = False
+            machine.store_fails = False
             self.sim.boot(node)
         else:
             self.sim.power_off(node, "power")
-            it.cut_off = True
+            machine.cut_off = True
 
     def set_network(self, node: str, *, on: bool) -> None:
         if on:

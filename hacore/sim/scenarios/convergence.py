@@ -9,9 +9,9 @@ from hacore.manager.placement.selection import choose_node
 from hacore.manager.round_state import NodeObservations, RoundState
 from hacore.protocol.requests import Snapshot
 from hacore.sim.operators import Operator
-from hacore.sim.processes import Node
-from hacore.sim.services import failure_digit
 from hacore.sim.simulator import Simulator
+from hacore.sim.state.processes import Node
+from hacore.sim.state.services import failure_digit
 
 UNDETERMINED_STATES = frozenset({"new", "freeze"})
 """States that persist while the service's node is unreachable, because the service may be running there."""

@@ -11,9 +11,9 @@ from collections.abc import Callable
 from hacore.manager.registration import Machine, MachineRefusedError, Registration
 from hacore.protocol.properties import ONE_LOCK_OWNER
 from hacore.protocol.requests import Committed
-from hacore.sim.processes import Node
-from hacore.sim.safety_checker import ViolationError
+from hacore.sim.checks.safety import ViolationError
 from hacore.sim.simulator_core import SimulatorCore
+from hacore.sim.state.processes import Node
 
 RETRY_INTERVAL_S = 1.0
 

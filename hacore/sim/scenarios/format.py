@@ -1,6 +1,6 @@
 """Scenarios: the initial state of a cluster, a sequence of commands, and the expected events.
 
-The format is JSON; :class:`Scenario` has its keys. :mod:`hacore.sim.scenario_reader` reads and checks a file.
+The format is JSON; :class:`Scenario` has its keys. :mod:`hacore.sim.scenarios.reader` reads and checks a file.
 """
 
 from __future__ import annotations
@@ -9,7 +9,8 @@ from typing import Any
 
 import msgspec
 
-GIB = 1 << 30
+from hacore.sim.state.load_stats import GIB
+
 COMMAND_INTERVAL_LOOPS = 5
 """The number of loops between two lists of commands."""
 

@@ -12,20 +12,23 @@ from hacore.documents.schema import (
     RULES,
     SETTINGS,
     STATUS,
+    Capacity,
     Resource,
     ServiceRecord,
     Settings,
     Status,
+    Usage,
     dump,
 )
 from hacore.protocol.requests import JSON
-from hacore.sim.scenario import Scenario
+from hacore.sim.scenarios.format import Scenario
+from hacore.sim.state.load_stats import DEFAULT_CAPACITY, DEFAULT_USAGE, LoadStats
 
 
 def initial_documents(scenario: Scenario) -> dict[str, JSON]:
     """Return the store's initial documents by key. Raises ValueError, KeyError or TypeError for an invalid scenario."""
     documents = {
-        RESOURCES: {sid: dump(_to_resource(it)) for sid, it in scenario.services.items()},
+        RESOURCES: {sid: dump(_to_resource(service)) for sid, service in scenario.services.items()},
         MEMBERS: sorted(scenario.nodes),
         SETTINGS: dump(_to_settings(scenario.settings)),
         RULES: dump(parse_rules([*scenario.rules], RULES)),
@@ -73,3 +76,23 @@ def _to_status(status: Mapping[str, Any]) -> Status:
         for sid, it in status.get("service_status", {}).items()
     }
     return Status(master=status.get("master_node", ""), nodes=dict(status.get("node_status", {})), services=records)
+
+
+def initial_stats(scenario: Scenario) -> LoadStats:
+    """Return the sizes and loads with which the scenario begins."""
+    size, load = DEFAULT_CAPACITY, DEFAULT_USAGE
+    return LoadStats(
+        {node: Capacity(host.maxcpu, int(host.maxmem)) for node, host in scenario.nodes.items()},
+        {
+            sid: Capacity(_or_default(stats.maxcpu, size.maxcpu), int(_or_default(stats.maxmem, size.maxmem)))
+            for sid, stats in (scenario.static_stats or {}).items()
+        },
+        {
+            sid: Usage(_or_default(stats.cpu, load.cpu), int(_or_default(stats.mem, load.mem)))
+            for sid, stats in (scenario.dynamic_stats or {}).items()
+        },
+    )
+
+
+def _or_default(value: float | None, default: float) -> float:
+    return default if value is None else value

@@ -15,9 +15,9 @@ from hacore.documents.schema import RELEASE_MODES, STATUS, lrm_key
 from hacore.protocol import properties
 from hacore.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.protocol.requests import JSON
-from hacore.sim.processes import Node, Process
-from hacore.sim.safety_checker import SafetyChecker, describe_running
+from hacore.sim.checks.safety import SafetyChecker, describe_running
 from hacore.sim.simulator_core import SimulatorCore
+from hacore.sim.state.processes import Node, Process
 
 NOT_RUNNING_STATES = frozenset({"stopped", "request_start", "recovery"})
 """States of services that run on no node."""

@@ -9,8 +9,8 @@ from pathlib import Path
 import msgspec
 
 from hacore.protocol.names import check_node, check_sid
-from hacore.sim.scenario import Scenario, ScenarioError
-from hacore.sim.scenario_documents import initial_documents
+from hacore.sim.scenarios.documents import initial_documents
+from hacore.sim.scenarios.format import Scenario, ScenarioError
 
 
 def read_scenario(path: Path) -> Scenario:

@@ -14,7 +14,7 @@ Details that the names do not express:
   Faults of the network, the store or a CRM never do by themselves, unless a service needs a reset instead of a kill.
 - NoLateWrite: checked when the service starts on another node.
 
-:mod:`hacore.sim.invariant_checker` also checks invariants, which fail earlier.
+:mod:`hacore.sim.checks.invariants` also checks invariants, which fail earlier.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ from hacore.protocol import properties
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock
 from hacore.protocol.properties import UNTOUCHED_STATES, PropertyDeclaration
 from hacore.protocol.requests import JSON, Job, Outcome
-from hacore.sim.processes import Node, Process
 from hacore.sim.simulator_core import SimulatorCore
+from hacore.sim.state.processes import Node, Process
 
 RESET_GRACE_S = 30.0
 """A reset may be the result of a fault that ended up to this time before."""

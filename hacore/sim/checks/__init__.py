@@ -1,0 +1,1 @@
+"""Checks of safety properties and invariants, after every simulated event that could break one."""

@@ -1,0 +1,1 @@
+"""The simulated devices and networks that answer the requests of daemons."""
