@@ -94,7 +94,7 @@ def test_start_order_and_failed_member_are_explained(cluster: ProcessCluster, tm
 
     settings = [f"--set={name}.command=echo I am {name}; echo $$ > {tmp_path / name}; exec sleep 600" for name in "abc"]
     cluster.run_ok("rules", "add", "late", "group:g", "--after", "proc:absent")
-    cluster.run_ok("add", "group:g", "--node", "node1", "--members", "proc:a,proc:b,proc:c", *settings)
+    cluster.run_ok("add", "group:g", "--node", "node1", "--members", "proc:a,proc:b,proc:c", *settings, "--wait=0")
     cluster.wait_for("the rule in the first line", lambda: "after proc:absent" in explain().partition("\n")[0])
     assert "after proc:absent" in cluster.run_hacore("start", "group:g", "--wait", "0.1").stderr
     cluster.run_ok("rules", "remove", "late")
@@ -137,7 +137,7 @@ def test_service_left_running_is_not_added_elsewhere(cluster: ProcessCluster, tm
 def test_status_shows_why_a_service_stays_new(cluster: ProcessCluster, tmp_path: Path) -> None:
     sid, secret = "ocf:unchecked", tmp_path / "secret"
     settings = "--set", "agent=heartbeat:Dummy", "--set", f"parameters.state={tmp_path}/state"
-    cluster.run_hacore("add", sid, "--node", "node2", *settings, "--set", f"parameters.fake.file={secret}")
+    cluster.run_hacore("add", sid, "--node", "node2", *settings, "--set", f"parameters.fake.file={secret}", "--wait=0")
     reason = f"the check of {sid} fails on node1: {sid}: cannot read the secret"
     cluster.wait_for("the reason", lambda: reason in " ".join(cluster.run_hacore("status").stdout.split()))
     cluster.run_ok("remove", sid, "--leave-running")

@@ -16,14 +16,16 @@ from hacore.config.machine import CONFIG_NAME
 from hacore.documents.schema import UPDATE, Update, update_of
 from hacore.linux.process_lock import lock_holder_pid
 from hacore.linux.self_exec import own_command
-from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT, ProcessCluster, hacore_command
+from tests.support.clusters.process_cluster import MAX_WAIT_S, PATIENT_TIMING, ROOT, ProcessCluster, hacore_command
 
 REFUSED, INCOMPLETE = 1, 3
+TIMING = {**PATIENT_TIMING, "call_timeout_s": 1.0, "hardware_s": 4.0}
+"""One test waits for the lifetime of a lock."""
 
 
 @pytest.fixture(scope="module")
 def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
-    cluster = ProcessCluster(tmp_path_factory.mktemp("updated"))
+    cluster = ProcessCluster(tmp_path_factory.mktemp("updated"), timing=TIMING)
     yield cluster
     cluster.close()
 
