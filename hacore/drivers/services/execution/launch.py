@@ -63,6 +63,7 @@ def main(lock: int, report: int, group: str, directory: str, command: list[str])
     """Become the service. Returns only if that fails, after the report."""
     step = "prepare"
     try:
+        os.setsid()  # not by posix_spawn, which lacks that option in conda-forge's builds of Python
         kept = sorted((2, lock, report, os.sysconf("SC_OPEN_MAX")))
         for below, above in pairwise(kept):
             os.closerange(below + 1, above)

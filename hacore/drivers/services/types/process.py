@@ -251,8 +251,7 @@ class ProcessDriver(ServiceDriver):
         raise ServiceError(f"{sid}: {_failure_reason(settings, report)}; see {log}")
 
     def _spawn(self, sid: str, settings: ProcConfig, launch_fd: int, output: int, report: int) -> int:
-        """Spawn the launcher in a new session, and return its pid. From here on the service may run, even if this
-        process dies."""
+        """Spawn the launcher, and return its pid. From here on the service may run, even if this process dies."""
         processes = ServiceProcesses(self.home, sid)
         environment = self._variables(sid, settings) | processes.create_mark()
         launcher = [sys.executable, "-I", "-S", launch.__file__, str(launch_fd), str(report)]
@@ -270,7 +269,6 @@ class ProcessDriver(ServiceDriver):
                 (os.POSIX_SPAWN_DUP2, launch_fd, launch_fd),  # onto itself: no longer closed by exec
                 (os.POSIX_SPAWN_DUP2, report, report),
             ],
-            setsid=True,
             setsigmask=(),
             setsigdef=defaults,
         )
