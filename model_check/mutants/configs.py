@@ -100,6 +100,10 @@ PAIRED_CONFIGS = (
     _config("one restart, stopped", "restart stop suspect", "service", nodes=1),
     _config("one restart, late, suspect", "restart late_requests suspect", "lrm", nodes=1),
     _config("one disarm, late, suspect", "disarm late_requests suspect", "lrm", nodes=1),
+    _config("one isolated, late", "late_requests time_passes suspect", "lrm", nodes=1),
+    _config("one extended, killed", "lease_extension lrm_dies time_passes suspect", "lrm", nodes=1, **LONG_TIMEOUTS),
+    _config("live, dying", "live_migration move lrm_dies service_dies", "worker"),
+    _config("live, broken, killed", "live_migration move lrm_dies service_breaks", "worker"),
 )
 """For mutants that are not proved safe: still small, with other combinations of faults."""
 
@@ -109,6 +113,8 @@ DEEP_CONFIGS = (
     _config("one emptied, stopped, late", "maintenance stop late_requests suspect", "lrm", nodes=1),
     _config("one shut down, any policy", "shutdown disarm late_requests", "lrm", nodes=1, policy=ANY_POLICY),
     _config("emptied, crash", "maintenance move crash", "service", faulty_nodes=2),
+    _config("one unarmed", "pending_writes lrm_dies watchdog_refuses restart stop time_passes", "lrm", nodes=1),
+    _config("live, confirmed", "live_migration move suspect confirmed_off", "service", faulty_nodes=2),
 )
 """For mutants that are neither caught nor proved safe. The search is guided by conjuncts of the invariant that fail."""
 

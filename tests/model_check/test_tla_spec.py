@@ -1,4 +1,4 @@
-"""The TLA+ specification keeps its properties, needs each of its safeguards, and takes only steps that rows allow."""
+"""The specification's configurations cover all safeguards and steps. ``hacore protocol check --long`` runs them all."""
 
 import re
 from dataclasses import replace
@@ -8,8 +8,7 @@ import pytest
 
 from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
 from hacore.protocol.tables import TABLES
-from model_check.checks.tla_spec import SLOW_CONFIGS, check_spec
-from model_check.report.outcome import Verdict
+from model_check.checks.tla_spec import SLOW_CONFIGS
 from model_check.tla import tables_module
 from model_check.tla.spec import SPEC_DIR, run_spec
 from model_check.tla.tlc import TlcVerdict, run_tlc
@@ -24,14 +23,6 @@ def constants(config: Path) -> dict[str, str]:
 
 PASSING_CONFIGS = sorted(SPEC_DIR.glob("models/*.cfg"))
 FAILING_CONFIGS = sorted(SPEC_DIR.glob("must_fail/*.cfg"))
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("name", sorted(SLOW_CONFIGS - {COVERAGE_CONFIG.stem}))
-def test_specification_keeps_its_properties(name: str) -> None:
-    """``hacore protocol check`` runs the other configurations."""
-    check = check_spec(SPEC_DIR / f"models/{name}.cfg")
-    assert (check.verdict, check.problem) == (Verdict.PASSED, "")
 
 
 def test_each_missing_safeguard_must_violate_a_property() -> None:

@@ -1,27 +1,34 @@
 """Auxiliary invariants, which the proof of hacore's own tables does not need, but the proof of a mutant may.
 
-All but the last hold for hacore's tables as well. Often two safeguards prevent the same failure, and the invariant
-relies on one of them. For example, a master may take a marked node's lock because the store checks that it is as it was
-read. The other safeguard, that the mark keeps the node's LRM from taking the lock, would suffice too.
+They are candidates: a proof uses only those that are inductive for its mutant. Often two safeguards prevent the same
+failure, and the invariant relies on one of them. For example, a master may take a marked node's lock because the store
+checks that it is as it was read. The other safeguard, that the mark keeps the node's LRM from taking the lock, would
+suffice too.
 """
 
 from __future__ import annotations
 
 from hacore.protocol.tables import TABLES
-from model_check.language.model import every, has_passed, implies, is_ahead
-from model_check.models.fields import service_in_fence
+from model_check.language.model import Context, Expr, every, has_passed, implies, is_ahead, is_no_later
+from model_check.models.fields import Dimensions, service_in_fence
 from model_check.models.master_plans import verified_off
 from model_check.models.properties import Property
-from model_check.proof.invariants.plans import FENCED_ROWS
+from model_check.proof.invariants.plans import FENCED_ROWS, TAKE_ON_ROWS
 from model_check.proof.invariants.predicates import (
     DEADLINE_ANSWERED_STATES,
     HOLDING_STATES,
     LOCK_ANSWERED_STATES,
     SPAWNING_STATES,
+    THAW_ROWS,
     about_to_start,
     about_to_write,
+    can_write,
+    freeze_acknowledged,
+    frozen_here,
     has_job,
+    job_chosen,
     newly_configured_here,
+    not_taken_on,
     per_manager_node,
     per_node,
     per_node_service,
@@ -29,10 +36,49 @@ from model_check.proof.invariants.predicates import (
     per_service,
     release_in_flight,
     row_planned,
+    securely_shielded,
     shielded,
+    thaw_planned,
 )
 
 MARKING_ROWS = tuple(row.id for row in TABLES["node"].rows if row.target == "fence" != row.state)
+WAITING_STATES = (
+    *("wait_for_agent_lock", "wait.orphans_answered", "wait.publishing", "wait.round_done", "wait.arming"),
+    *("maintenance.empty", "exited"),
+)
+
+
+def is_waiting(c: Context, n: Expr) -> Expr:
+    """Whether the LRM must open or resume a watchdog before it can close one or take its lock."""
+    is_refused = c.lrm[n].isin("wait.watchdog_answered", "wait.resume_answered") & ~c.watchdog_accepted[n]
+    return c.lrm[n].isin(*WAITING_STATES) | is_refused
+
+
+def stays_shielded(c: Context, n: Expr) -> Expr:
+    """Whether the node is securely shielded, or shielded by a watchdog that a waiting LRM has left open."""
+    return securely_shielded(c, n) | (shielded(c, n) & is_waiting(c, n) & ~release_in_flight(c, n))
+
+
+def extends_not_while_waiting(c: Context, dims: Dimensions, n: Expr) -> Expr:
+    has_left = is_waiting(c, n) | c.lrm[n].isin("lost.releasing", "wait.releasing")
+    holds = securely_shielded(c, n) & c.lrm[n].isin(*HOLDING_STATES)
+    late_is_own = ~c.late_renewal[n] | (c.late_other_lifetime[n] == c.other_timing[n])
+    is_own_timing = (c.other_lifetime[n] == c.other_timing[n]) & late_is_own
+    return (
+        implies(c.peers_known[n], c.armed[n] & ~c.orphaned[n] & is_own_timing & (has_left | holds))
+        & implies(c.asked[n], c.peers_known[n] & is_no_later(c.asked_deadline[n], dims.new_deadline(c, n)))
+        & implies(is_ahead(c.asked_deadline[n]), c.asked[n])
+    )
+
+
+def is_armed_until_killed(c: Context, _: Dimensions, n: Expr, s: Expr) -> Expr:
+    is_accepted = c.lrm[n].isin("wait.watchdog_answered", "wait.resume_answered") & c.watchdog_accepted[n]
+    is_unarmed = ~c.armed[n] & (c.lrm[n].isin(*HOLDING_STATES, "wait.lock_answered") | is_accepted)
+    is_killing = c.lrm[n].isin("lost.killing", "lost.kill_answered")
+    has_killed = (c.lrm[n] == "lost.kill_answered") & c.nothing_left[n] & ~c.reset_needed[n]
+    is_spared = ~c.runs[n, s] | newly_configured_here(c, n, s) | (c.node_of[s] != n)
+    return implies(is_unarmed, is_killing & ~c.pending_write[n, s] & is_spared) & implies(has_killed, is_spared)
+
 
 AUXILIARY_INVARIANTS = (
     # ---------------------------------------------------------------------- values are recent
@@ -67,6 +113,15 @@ AUXILIARY_INVARIANTS = (
         "JobOnlyWhileSpawning",
         "Only an LRM that is about to start a worker has chosen a job.",
         per_node_service(lambda c, d, n, s: implies(c.job_service[n] == s, c.lrm[n].isin(*SPAWNING_STATES))),
+    ),
+    Property(
+        "UpkeepNotStopped",
+        "An LRM does not restart a service that it has stopped for a shutdown.",
+        per_node_service(
+            lambda c, d, n, s: implies(
+                job_chosen(c, n, s) & (c.lrm[n] == "lost.spawning"), ~c.stopped_for_shutdown[n, s]
+            )
+        ),
     ),
     Property(
         "WaitingNotActive",
@@ -186,6 +241,95 @@ AUXILIARY_INVARIANTS = (
             )
         ),
     ),
+    # ------------------------------------------------------------------------- a waiting LRM leaves its watchdog open
+    Property(
+        "NothingKeptAfterKill",
+        "An LRM that has just killed its services, or resumed a deadline, has no worker and restarts no service.",
+        per_node_service(
+            lambda c, d, n, s: implies(
+                ((c.lrm[n] == "lost.kill_answered") & c.nothing_left[n])
+                | ((c.lrm[n] == "wait.resume_answered") & c.watchdog_accepted[n]),
+                ~c.kept[n, s] & (c.worker[n, s] == "none"),
+            )
+        ),
+    ),
+    Property(
+        "RunsProtectedWhileWaiting",
+        "As RunsProtected, but a watchdog that a waiting LRM has left open is a shield, too.",
+        per_node_service(
+            lambda c, d, n, s: implies(
+                can_write(c, n, s) | about_to_start(c, n, s),
+                stays_shielded(c, n)
+                | frozen_here(c, n, s)
+                | (not_taken_on(c, n, s) & (c.orphaned[n] | ~about_to_start(c, n, s))),
+            )
+        ),
+    ),
+    Property(
+        "PlansSafeWhileWaiting",
+        "As PlanThawSafe and PlanAdoptionSafe, but a watchdog that a waiting LRM has left open is a shield, too.",
+        per_plan(
+            lambda c, d, m, n, s: implies(
+                c.node_of[s] == n,
+                implies(
+                    row_planned(c, m, s, *THAW_ROWS),
+                    ~freeze_acknowledged(c, n, s)
+                    & (stays_shielded(c, n) | ~(can_write(c, n, s) | about_to_start(c, n, s))),
+                )
+                & implies(
+                    row_planned(c, m, s, *TAKE_ON_ROWS),
+                    (stays_shielded(c, n) | ~can_write(c, n, s))
+                    & ~c.startable_by_hand[s]
+                    & (c.published_outcome[s] == "success"),
+                ),
+            )
+        ),
+    ),
+    Property(
+        "ExtendsNotWhileWaiting",
+        "As ExtendsOnlyShielded, but an LRM that has left its watchdog open may still know its peers while it waits.",
+        per_node(extends_not_while_waiting),
+    ),
+    # --------------------------------------------------------------------------------- killing and resuming unarmed
+    Property(
+        "ResumesOnlyArmed",
+        "An LRM tries to resume a deadline only while there is one, and knows no peers then.",
+        per_node(
+            lambda c, d, n: implies(
+                c.lrm[n].isin("wait.orphans_answered", "wait.resume_answered"), c.armed[n] & ~c.peers_known[n]
+            )
+        ),
+    ),
+    Property(
+        "ArmedUntilKilled",
+        "As ArmedUntilClosed, but an LRM may repeat a kill without a watchdog if nothing is left to kill.",
+        per_node_service(is_armed_until_killed),
+    ),
+    # ------------------------------------------------------------------------------------- monitored and new services
+    Property(
+        "MonitorsOnlyItsOwn",
+        "A worker monitors a service only where it may start it, and until its request has an outcome.",
+        per_node_service(
+            lambda c, d, n, s: implies(
+                has_job(c, n, s, "watch"),
+                (c.node_of[s] == n)
+                & ~c.state[s].isin("new", "stopped", "request_start", "recovery")
+                & ((c.state[s] == "started") | ((c.outcome[n, s] == "none") & (c.published_outcome[s] == "none")))
+                & every(d.node, lambda k: (k == n) | ~can_write(c, k, s))
+                & (
+                    (securely_shielded(c, n) & (c.lrm[n] != "wait.releasing"))
+                    | (frozen_here(c, n, s) & ~thaw_planned(c, d, s))
+                ),
+            )
+        ),
+    ),
+    Property(
+        "NewNeverRecovered",
+        "No master recovers a new service, because the model has no services that are moved without hacore.",
+        lambda c, d: every(d.manager, lambda m: c.plan[m] != "service.new.node_off"),
+    ),
+    # ---------------------------------------------------------------------------------------- what a mutant never does
+    Property("NeverAsks", "No LRM asks to extend its lease.", per_node(lambda c, d, n: ~c.asked[n])),
     Property(
         "MovesOnlyStopped",
         "A service with a live move runs nowhere, so nothing is moved live.",
