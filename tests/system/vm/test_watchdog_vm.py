@@ -87,6 +87,7 @@ def reset_after_s(vm: VirtualMachine, event: str) -> float:
 def waited_s(vm: VirtualMachine) -> float:
     """Return how long the machine has waited until it was reset, as it reported last."""
     assert json.loads(vm.wait_for("SHUTDOWN").detail)["reason"] == "guest-reset", vm.format_events()
+    vm.wait_for("GONE")  # the guest's last lines may arrive after QEMU's event
     return float([event.detail for event in vm.events if event.name == "waited"][-1])
 
 

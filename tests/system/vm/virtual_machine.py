@@ -15,6 +15,7 @@ import subprocess
 import threading
 import time
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -63,13 +64,16 @@ class VirtualMachine:
         answer = self.wait_for("return").detail
         assert answer in {"{}", '""'}, answer
 
-    def listen(self, lines: IO[str]) -> None:
-        """Record the lines of the guest's console, or QEMU's events."""
+    def listen(self, output: IO[str]) -> None:
+        """Record the guest's output and QEMU's events, in any order. The event GONE follows the end of both."""
+        with ThreadPoolExecutor() as threads:
+            threads.map(self._record, (output, self._monitor))
+        self._lines.put('{"timestamp": {}, "event": "GONE"}')
+
+    def _record(self, lines: IO[str]) -> None:
         with suppress(ConnectionResetError):  # QEMU was killed
             for line in lines:
                 self._lines.put(line)
-        if lines is self._monitor:
-            self._lines.put('{"timestamp": {}, "event": "GONE"}')
 
     def wait_for(self, *names: str) -> MachineEvent:
         """Wait for one of these events and return it; fail with all events if the machine goes down before."""
@@ -143,7 +147,9 @@ def run_machine(
     command += ["-action", "watchdog=reset", "-serial", "stdio", "-qmp", f"unix:{monitor},server=on,wait=off"]
     command += ["-kernel", str(kernel), "-initrd", str(initramfs)]
     command += ["-append", "console=ttyS0 quiet panic=0 no_timer_check"]
-    command += ["-drive", f"file={disk},format=qcow2,if=virtio", *(["-loadvm", SNAPSHOT_NAME] if from_snapshot else [])]
+    # The guest's time also jumps while it waits for the host's disk, so its flushes must not reach that disk.
+    command += ["-drive", f"file={disk},format=qcow2,if=virtio,cache=unsafe"]
+    command += ["-loadvm", SNAPSHOT_NAME] if from_snapshot else []
     with subprocess.Popen(
         command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace"
     ) as process:
@@ -151,14 +157,14 @@ def run_machine(
         assert process.stdout
         with _connect(monitor) as events:
             machine = VirtualMachine(process.stdin, events)
-            for lines in (process.stdout, events):
-                threading.Thread(target=machine.listen, args=(lines,), daemon=True).start()
+            listener = threading.Thread(target=machine.listen, args=(process.stdout,))
+            listener.start()
             try:
                 machine.run_qmp("qmp_capabilities")  # required before QEMU sends events
                 yield machine
             finally:
                 process.kill()  # before closing the files, which the listening threads use
-                process.wait()
+                listener.join()
 
 
 @contextmanager
