@@ -11,17 +11,20 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
 from hacore.api import fencing, maintenance, members, rules, service_control, services, settings
+from hacore.api.arguments import check_arguments, convert_argument
 from hacore.api.documents import Documents
 from hacore.api.planner import Planner
 from hacore.api.status import ClusterStatus
 from hacore.api.status_reader import StatusReader
 from hacore.api.store_access import Connection, open_store, read
+from hacore.errors import ArgumentError
 
 if TYPE_CHECKING:
     from hacore.api.doctor.findings import Finding
     from hacore.api.traces import Explainer
 
 
+@check_arguments
 class Cluster(Connection):
     """A connection to the store of a cluster, for one thread. Use :meth:`open` in a ``with`` statement.
 
@@ -34,7 +37,10 @@ class Cluster(Connection):
 
         While a method waits, ``on_progress`` is called with one line of text per step.
         """
-        return cls(Path(directory), open_store(Path(directory)), on_progress)
+        path = convert_argument("directory", directory, Path)
+        if not callable(on_progress):
+            raise ArgumentError("on_progress must be a function, such as print")
+        return cls(path, open_store(path), on_progress)
 
     def status(self) -> ClusterStatus:
         """Return the master, the nodes, the services and warnings.

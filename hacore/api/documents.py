@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 
+from hacore.api.arguments import check_arguments
 from hacore.api.store_access import describe_service, read_unchecked
 from hacore.documents.redaction import mask_document
 from hacore.documents.schema import MEMBERS, RESOURCES, STATUS
@@ -22,6 +23,7 @@ NEVER_DELETED = frozenset({RESOURCES, STATUS, MEMBERS})
 """Documents that contain what only an operator can know. Without them, services and nodes would be forgotten."""
 
 
+@check_arguments
 class Documents:
     """The result of ``Cluster.documents``. A ``key`` names a document, a ``path`` of names and indexes a part of it.
 
@@ -43,12 +45,12 @@ class Documents:
 
     def delete(self, key: str, path: tuple[str, ...] = ()) -> None:
         """Delete a document or a part of it."""
-        if key in NEVER_DELETED and not path:
-            raise RefusedError(f"{key} cannot be deleted as a whole; replace it: `{_set_command(key, ())}`")
         self.replace(key, path, REMOVED)
 
     def replace(self, key: str, path: tuple[str, ...], value: JSON) -> None:
         """Replace a document or a part of it."""
+        if key in NEVER_DELETED and not path and (value is REMOVED or value is None):  # a store deletes what is null
+            raise RefusedError(f"{key} cannot be deleted as a whole; replace it: `{_set_command(key, ())}`")
         is_of_daemon = key.startswith(("lock/", "heartbeat/", "machine/"))
         if type_of(key) is None and (path or value is not REMOVED or is_of_daemon):
             raise RefusedError(f"{key} cannot be changed: it is no document of hacore, or only its daemons write it")

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 
+from hacore.api.arguments import check_arguments
 from hacore.api.goals import Goal, Progress, command_progress
 from hacore.api.status import StatusWarning
 from hacore.api.store_access import Connection, read, update
@@ -20,6 +21,7 @@ from hacore.protocol.requests import Snapshot, Unavailable
 POLL_INTERVAL_S = 0.05
 
 
+@check_arguments
 @dataclass(frozen=True)
 class Operation:
     """A request that is in the store. The daemons carry it out, whether or not the caller waits."""

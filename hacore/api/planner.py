@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Self
 
+from hacore.api.arguments import check_arguments
 from hacore.api.lookup import require_member
 from hacore.api.service_config import RequestedState, apply_options
 from hacore.api.store_access import describe_service
@@ -18,10 +19,12 @@ from hacore.protocol.names import check_sid
 from hacore.protocol.requests import JSON, Document, Snapshot
 
 
+@check_arguments
 class Planner:
     """Simulates the master on one revision of the documents, assuming that every start, stop and move succeeds.
 
-    The cluster is not changed, and each plan begins at the same revision. Unknown nodes raise NotFoundError.
+    The cluster is not changed, and each plan begins at the same revision. Unknown nodes raise NotFoundError, except
+    in a move: its plan shows the master's refusal.
     """
 
     def __init__(self, snapshot: Snapshot) -> None:

@@ -9,6 +9,7 @@ from typing import Literal, TypeAlias, TypedDict
 
 import msgspec
 
+from hacore.api.arguments import convert_argument
 from hacore.documents.schema import Resource, dump
 from hacore.errors import ArgumentError, InvalidInputError
 from hacore.protocol.requests import JSON
@@ -61,9 +62,9 @@ def apply_options(resource: Resource, options: ServiceOptions) -> Resource:
     if unknown := sorted(options.keys() - ServiceOptions.__optional_keys__):
         raise ArgumentError(f"unknown option '{unknown[0]}'; known: {', '.join(ServiceOptions.__annotations__)}")
     config = dict(resource.config)
-    for key, value in options.get("settings", {}).items():
+    for key, value in convert_argument("settings", options.get("settings", {}), dict[str, JSON]).items():
         _set_path(config, key.split("."), value)
-    for key, path in options.get("secrets", {}).items():
+    for key, path in convert_argument("secrets", options.get("secrets", {}), dict[str, str]).items():
         if not re.fullmatch(r"([^.]+\.)?(environment|parameters)\.[^.]+", key) or not path.startswith("/"):
             raise ArgumentError(f"'{key}={path}' is not KEY=/FILE with the key environment.NAME or parameters.NAME")
         _set_path(config, key.split("."), {"file": path})

@@ -17,7 +17,7 @@ from hacore.api.status import StatusWarning, WarningCode
 from hacore.api.store_access import Connection, read
 from hacore.documents.rules import compile_rules, rules_of
 from hacore.documents.schema import Resource, members_of, status_of
-from hacore.errors import RefusedError
+from hacore.errors import ArgumentError, RefusedError
 from hacore.manager.dry_run import Plan
 from hacore.protocol.requests import Snapshot
 
@@ -55,6 +55,9 @@ def stop(cluster: Connection, sid: str, *, kill_after_s: float | None = None) ->
     Raises RefusedError unless the requested state is started.
     """
     from hacore.drivers.services import stop_timeout_s
+
+    if kill_after_s == math.inf:
+        raise ArgumentError("kill_after_s must be finite")
 
     def make_command(snapshot: Snapshot) -> str:
         resource = get_managed(snapshot, sid)

@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
+from hacore.api.arguments import check_arguments
 from hacore.config.machine import load_config
 from hacore.trace.explain.decisions import Answer, explain_fencing, explain_move
 from hacore.trace.explain.last_outage import explain_outage
 from hacore.trace.explain.pending import explain_pending
 from hacore.trace.history import History
 from hacore.trace.merge import merge_traces
-from hacore.trace.reader import read_traces
+from hacore.trace.reader import TraceError, read_traces
 
 
 def find_traces(directory: Path) -> Path:
@@ -19,6 +20,7 @@ def find_traces(directory: Path) -> Path:
     return Path(load_config(directory).state or directory)
 
 
+@check_arguments
 class Explainer:
     """The result of ``Cluster.why``. It needs no store, only the traces in ``places``, or of :func:`find_traces`.
 
@@ -46,5 +48,8 @@ class Explainer:
         return explain_pending(self._read_history(), sid)
 
     def _read_history(self) -> History:
-        traces = read_traces(self._places or [find_traces(self._directory)])
+        try:
+            traces = read_traces(self._places or [find_traces(self._directory)])
+        except OSError as problem:
+            raise TraceError(f"{problem.filename}: {problem.strerror}") from None
         return History.of(traces, merge_traces(traces))

@@ -38,16 +38,19 @@ def encode_key(key: str) -> bytes:
 def encode_value(key: str, value: JSON) -> str:
     """Encode a value as ASCII JSON.
 
-    Raises UnstorableValueError for text that no program can use, and for values nested too deeply. Raises ValueError or
-    TypeError for other values that would not be read back unchanged.
+    Raises UnstorableValueError for text that no program can use, for values nested too deeply, and for values that
+    would not be read back unchanged.
     """
     if _is_too_deep(value):
         raise UnstorableValueError([key], f"lists and objects are nested more than {MAX_DEPTH} deep")
-    text = _encode(value)
+    try:
+        text = _encode(value)
+    except (TypeError, ValueError) as problem:
+        raise UnstorableValueError([key], str(problem)) from None
     if _may_have_unusable_text(text):
         _map_texts(value, (key,), _refuse_unusable_text)
     if json.loads(text) != value:
-        raise ValueError(f"the value of {key!r} would not be read back unchanged: use lists, and strings as keys")
+        raise UnstorableValueError([key], "the value would not be read back unchanged: use lists, and strings as keys")
     return text
 
 

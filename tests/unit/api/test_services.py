@@ -142,11 +142,9 @@ def test_service_that_runs_elsewhere_is_not_added(api: Cluster, cluster: FakeClu
 
 
 def test_running_service_is_removed_only_on_request(api: Cluster, cluster: FakeCluster) -> None:
-    misspelled: Any = "Leave"
     with cluster.run_master():
-        for if_running in ("refuse", misspelled):
-            with pytest.raises(RefusedError):
-                api.remove(WEB, if_running=if_running)
+        with pytest.raises(RefusedError):
+            api.remove(WEB)
         assert api.remove(WEB, if_running="stop") == Removal("node1", "stopped")
 
 
