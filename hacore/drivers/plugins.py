@@ -23,7 +23,8 @@ class PluginError(HacoreError):
 class Plugins(Generic[T]):
     """The subclasses of ``base`` in one group of entry points; ``noun`` is what messages call their names.
 
-    Each is imported on first use. The outcome lasts until the process ends, so that its answers do not change.
+    Each is imported on first use. The outcome lasts until the process ends, so that its answers do not change. Daemons
+    call :meth:`load_all` at their start, because pip may replace the files later, and a kill has no time for imports.
     """
 
     def __init__(self, group: str, base: type[T], noun: str) -> None:
@@ -56,8 +57,12 @@ class Plugins(Generic[T]):
 
     def load_all(self) -> tuple[dict[str, type[T]], list[str]]:
         """Return the classes that can be loaded, by name, and the errors of the others."""
-        loaded, problems = {}, []
-        for name in self.list_names():
+        try:
+            names = self.list_names()
+        except PluginError as problem:
+            return {}, [str(problem)]
+        loaded, problems = {}, [] if names else [f"no {self._noun} is registered; install hacore with pip {RELOAD}"]
+        for name in names:
             try:
                 loaded[name] = self.load(name)
             except PluginError as problem:
@@ -70,7 +75,9 @@ class Plugins(Generic[T]):
             known = ", ".join(self.list_names()) or "none, so hacore itself was not installed with pip"
             raise PluginError(f"unknown {subject} (known: {known}); if it is a plug-in, install it here {RELOAD}")
         packages = " and ".join(sorted(entry.dist.name for entry in found if entry.dist))
-        if len(found) > 1:  # the wrong driver would report a running service as stopped
+        # The wrong driver would report a running service as stopped. But an interrupted pip leaves a package's metadata
+        # twice, and both copies name the same class.
+        if len({entry.value for entry in found}) > 1:
             raise PluginError(f"{subject} is defined by both {packages}; uninstall one {RELOAD}")
         try:
             return self._check(found[name].load())

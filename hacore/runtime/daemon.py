@@ -21,6 +21,7 @@ from hacore.daemons.crm import Crm
 from hacore.daemons.lrm import Lrm
 from hacore.documents.service_facts import collect_facts
 from hacore.drivers.services import describe_service
+from hacore.drivers.services.registry import SERVICE_TYPES
 from hacore.drivers.stores import StoreError
 from hacore.drivers.watchdogs.client import WatchdogClient
 from hacore.drivers.watchdogs.multiplexer_record import MultiplexerRecord
@@ -106,6 +107,7 @@ def run_daemon(
             watchdog = load_config(directory).watchdog
             run_watchdog_mux(home, node, timing, lambda: watchdog.open(home, timing.hardware_s), saved)
         return
+    SERVICE_TYPES.load_all()  # a broken type is reported for each service that has it
     timing = _read_timing(directory)
     with ProcessLock(home / f"{daemon_name}.lock"):
         daemon: Daemon = Crm(node, timing) if daemon_name == "crm" else Lrm(node, timing)

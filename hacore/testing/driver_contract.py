@@ -36,6 +36,7 @@ class DriverContract:
     @pytest.fixture
     def call(self, service: ExampleService, tmp_path: Path) -> Iterator[DriverCall]:
         """Use a new driver for each call, as after a restart of the LRM; kill the service after the test."""
+        (tmp_path / "node1").mkdir(exist_ok=True)  # as on a node
 
         def call(method: str, *arguments: object) -> object:
             driver = create_driver(service.sid, tmp_path / "node1", "node1")

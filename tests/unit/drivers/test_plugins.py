@@ -1,6 +1,7 @@
 """Types of service and stores are found through entry points, and a missing or broken one is evidence of nothing."""
 
 import re
+import shutil
 import subprocess
 import sys
 import threading
@@ -15,6 +16,7 @@ from hacore.config.directory import create, read_members
 from hacore.config.machine import CONFIG_NAME, ConfigError, load_config
 from hacore.config.store_backends import STORE_ENGINES
 from hacore.documents.schema import ADMITTED, RESOURCES, STATUS
+from hacore.drivers.plugins import Plugins
 from hacore.drivers.services import DriverUnavailableError, describe_service, find_driver, validate
 from hacore.drivers.services.registry import SERVICE_TYPES
 from hacore.linux.clock import now_s
@@ -24,6 +26,7 @@ from hacore.runtime.copy_finder import CopyFinder
 from hacore.runtime.presence_probe import ServiceFinder
 from hacore.runtime.service_killer import ServiceKiller
 from hacore.runtime.workers import Workers
+from hacore.testing.driver_contract import DriverCall, DriverContract, ExampleService
 from hacore.trace.recorder import Trace
 from tests.support.plugins import write_metadata
 from tests.unit.cli.conftest import cluster
@@ -44,6 +47,16 @@ from hacore.drivers.services import ServiceDriver
 from hacore.drivers.services.types.process import ProcessDriver
 others = {{name: value for name, value in vars(ProcessDriver).items() if name != "{}" and name[0] != "_"}}
 Plugin = type("Plugin", (ServiceDriver,), others)
+"""
+UNINSTALLED = """
+import sys
+from contextlib import suppress
+from hacore.cli import main
+with suppress(SystemExit):  # it ends after its imports: there is no cluster, and no input
+    main(sys.argv[1:])
+from hacore.config.store_backends import STORE_ENGINES
+from hacore.drivers.services import find_driver
+sys.meta_path.clear()  # as in the middle of `pip install --upgrade`, neither modules nor metadata are found
 """
 
 Install: TypeAlias = Callable[..., None]
@@ -78,6 +91,44 @@ def test_process_imports_only_the_drivers_that_it_uses() -> None:
     loaded = subprocess.check_output([sys.executable, "-c", script], text=True)
     assert re.findall(r"services\.types\.(\w+)", loaded) == ["process"]
     assert not re.findall(r"stores\.(?:etcd|pmxcfs|sqlite)", loaded)
+
+
+@pytest.mark.parametrize(
+    ("words", "use"),
+    [
+        ("daemon lrm n1", "find_driver('unit:a')"),
+        ("daemon crm n1", "find_driver('vm:100')"),
+        ("daemon watchdog n1 --spare", "STORE_ENGINES.load('etcd')"),
+    ],
+)
+def test_daemon_needs_no_installed_files_after_its_start(tmp_path: Path, words: str, use: str) -> None:
+    subprocess.run([sys.executable, "-c", UNINSTALLED + use, *words.split()], cwd=tmp_path, input=b"", check=True)
+
+
+def test_metadata_that_an_interrupted_pip_has_left_is_no_second_package(install: Install, tmp_path: Path) -> None:
+    install(DISK)
+    shutil.copytree(tmp_path / "site/first-0.dist-info", tmp_path / "site/~irst-0.dist-info")
+    assert find_driver("disk:a").__module__ == "hacore_first"
+
+
+def test_missing_and_damaged_metadata_is_reported(install: Install, tmp_path: Path) -> None:
+    assert "no type is registered" in Plugins("hacore.absent", object, "type").load_all()[1][0]
+    install(DISK)
+    (tmp_path / "site/first-0.dist-info/entry_points.txt").write_text("[hacore.services]\ndisk")
+    assert ["damaged entry_points.txt" in finding.text for finding in check_service_types()] == [True]
+
+
+class TestContract:
+    call = DriverContract.call
+
+    @pytest.fixture
+    def service(self, install: Install) -> ExampleService:
+        install(f"{DISK}    def kill(self, sid, config): (self.home / 'killed').touch()")
+        return ExampleService("disk:a", {}, bool, bool)
+
+    def test_home_exists_as_on_a_node(self, call: DriverCall, tmp_path: Path) -> None:
+        call("kill")
+        assert (tmp_path / "node1/killed").exists()
 
 
 def test_plug_in_is_listed_in_the_help_and_can_be_a_member(install: Install, cluster: FakeCluster) -> None:
