@@ -123,21 +123,26 @@ class _NodeUpdate:
                 self.report(f"the services are frozen and the LRM is down; running {' '.join(command)}")
                 exit_code = _run_command(command)
                 self.report(f"the command exited with {exit_code}; restarting the daemons")
-                self._restart_daemons(node_pid)
+                broken_types = self._restart_daemons(node_pid)
             self._wait_until_restored(before, daemons)
             if exit_code:
                 raise UpdateIncompleteError(
                     f"{self.node} is back to its previous state, but the command exited with {exit_code}"
                 )
+            if broken_types:  # a rolling update must not break them on the other nodes, too
+                raise UpdateIncompleteError(f"the daemons have restarted, but {broken_types[0]}")
 
-    def _restart_daemons(self, init: int) -> None:
-        """Have the node's process and its other daemons run what is installed now, unless that does not run at all."""
+    def _restart_daemons(self, init: int) -> list[str]:
+        """Have the node's process and its other daemons run what is installed now, unless that does not run at all.
+
+        Returns the errors of the service types that the installed version cannot load.
+        """
         directory = self.directory.absolute()
         check, variables = command_of_process(init, directory, "node", self.node, "--check")
         try:
-            subprocess.run(
+            checked = subprocess.run(
                 check,
-                stderr=subprocess.PIPE,
+                capture_output=True,
                 text=True,
                 check=True,
                 timeout=RESTART_TIMEOUT_S,
@@ -152,6 +157,7 @@ class _NodeUpdate:
                 f"frozen, but running; fix the installation, then run systemctl reload hacore"
             ) from None
         os.kill(init, signal.SIGUSR2)
+        return checked.stdout.splitlines()
 
     def _daemon_pids(self) -> dict[str, int | None]:
         return {daemon: lock_holder_pid(self.home / f"{daemon}.lock") for daemon in DAEMONS}

@@ -24,6 +24,7 @@ def node(directory: Path, name: str | None, check: bool, lock: int | None) -> No
     from hacore.cli.doctor import print_warnings
     from hacore.config.directory import read_members
     from hacore.config.machine import CONFIG_NAME, load_config
+    from hacore.drivers.services.registry import SERVICE_TYPES
     from hacore.runtime.node import NodeSupervisor
 
     config = load_config(directory)
@@ -31,6 +32,8 @@ def node(directory: Path, name: str | None, check: bool, lock: int | None) -> No
     if not name:
         raise click.ClickException(f"no node name in {directory / CONFIG_NAME}; run `hacore node NAME`")
     if check:
+        for problem in SERVICE_TYPES.load_all()[1]:  # the daemons run all the same, so the exit code is 0
+            click.echo(problem)
         return
     # With a lock, services already run below this process, so it must not exit because of a slow store.
     if lock is None and name not in (members := read_members(directory)):

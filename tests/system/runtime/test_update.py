@@ -7,6 +7,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -17,6 +18,7 @@ from hacore.documents.schema import UPDATE, Update, update_of
 from hacore.linux.process_lock import lock_holder_pid
 from hacore.linux.self_exec import own_command
 from tests.support.clusters.process_cluster import MAX_WAIT_S, PATIENT_TIMING, ROOT, ProcessCluster, hacore_command
+from tests.support.plugins import write_metadata
 
 REFUSED, INCOMPLETE = 1, 3
 TIMING = {**PATIENT_TIMING, "call_timeout_s": 1.0, "hardware_s": 4.0}
@@ -108,6 +110,21 @@ def test_broken_version_never_replaces_a_running_one(cluster: ProcessCluster, tm
     cluster.wait_for("the LRM to come back once it can", cluster.is_settled)
     assert [cluster.daemon_pid("node3", daemon) for daemon in ("watchdog", "crm")] == kept
     assert cluster.running_services() == running
+
+
+@pytest.mark.slow
+def test_update_that_breaks_a_plug_in_is_incomplete(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    write_metadata(tmp_path / "site", "disk", '[project.entry-points."hacore.services"]\ndisk = "hacore_disk:Plugin"')
+    module = tmp_path / "site/hacore_disk.py"
+    module.write_text("from hacore.drivers.services.types.process import ProcessDriver as Plugin")
+    monkeypatch.setenv("PYTHONPATH", str(module.parent))
+    with closing(ProcessCluster(tmp_path, timing=TIMING)) as cluster:
+        cluster.settle()
+        running = cluster.running_services()
+        answer = cluster.run_hacore("update", "node3", "--", "rm", str(module))
+        assert answer.returncode == INCOMPLETE, answer.stderr
+        assert "the daemons have restarted, but cannot load type 'disk'" in answer.stderr
+        assert cluster.running_services() == running
 
 
 def test_installed_version_is_checked_even_if_another_one_updates_the_node(
