@@ -164,12 +164,11 @@ def _require_fenceable(snapshot: Snapshot, node: str) -> None:
 
 
 def query_fence_devices(cluster: Connection, node: str, timeout_s: float = QUERY_TIMEOUT_S) -> list[DeviceStatus]:
-    """Query all fence devices of a node from this machine, without switching anything. Raises NotFoundError."""
-    return query_devices(cluster.store, node, timeout_s)
+    """Query all fence devices of a node from this machine, without switching anything. Raises NotFoundError.
 
-
-def query_devices(store: Store, node: str, timeout_s: float) -> list[DeviceStatus]:
-    """Query the devices of a node in parallel. If one reports off, also wait for a heartbeat that refutes it."""
+    If one reports off, this also waits for a heartbeat that refutes it.
+    """
+    store = cluster.store
     settings = settings_of(read(store))
     devices = [(number, device) for number, level in enumerate(_get_levels(settings, node), 1) for device in level]
     with ThreadPoolExecutor(len(devices)) as pool:

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import closing
 from dataclasses import fields
 from pathlib import Path
 from typing import Any
@@ -66,14 +67,11 @@ def create(directory: Path, nodes: Sequence[str], timing: Mapping[str, Any], sto
     for node in nodes:
         check_node(node)
     backend.make(directory)
-    store = backend.open(directory, OPERATOR_TIMEOUT_S)
-    try:
+    with closing(backend.open(directory, OPERATOR_TIMEOUT_S)) as store:
         give_up_s = now_s() + store_timeout_s
         while now_s() < give_up_s and isinstance(store.read((MEMBERS,)), Unavailable):
             time.sleep(POLL_INTERVAL_S)
         answer = store.transact({MEMBERS: 0}, {MEMBERS: list(nodes), SETTINGS: dump(settings)})
-    finally:
-        store.close()
     if isinstance(answer, Unavailable):
         raise StoreError(f"cannot create a cluster in the store of {directory}: {answer.reason}; try again")
     return isinstance(answer, Committed)
@@ -101,11 +99,8 @@ def read_members(directory: Path) -> list[str]:
 
 def read_documents(directory: Path, *keys: str) -> Snapshot:
     """Read the documents with these prefixes, unchecked. Raises StoreError or ConfigError."""
-    store = open_store(directory, OPERATOR_TIMEOUT_S)
-    try:
+    with closing(open_store(directory, OPERATOR_TIMEOUT_S)) as store:
         answer = store.read(keys)
-    finally:
-        store.close()
     if isinstance(answer, Unavailable):
         raise StoreError(f"the store of {directory} does not answer: {answer.reason}")
     return answer

@@ -17,12 +17,12 @@ from hacore.api.doctor.stores import (
     check_pmxcfs_group,
 )
 from hacore.api.documents import repair_command
-from hacore.api.fencing import query_devices
+from hacore.api.fencing import query_fence_devices
 from hacore.api.local_control import LocalClusterError, read_power
 from hacore.api.peers import ask_peers
 from hacore.api.status import ClusterStatus
 from hacore.api.status_reader import StatusReader, timing_or_default
-from hacore.api.store_access import connect_store, describe_service, read_unchecked
+from hacore.api.store_access import Connection, connect_store, describe_service, read_unchecked
 from hacore.config.directory import timing_of
 from hacore.config.machine import state_path
 from hacore.documents.reset_forecast import containment_of, describe_reset, explain_reset, forecast_reset
@@ -236,7 +236,7 @@ def _check_fencing(directory: Path, settings: Settings) -> Iterator[Finding]:
     """Check all fence devices: each node can become master, and must then reach them."""
     for node in sorted(settings.fencing):
         with connect_store(directory) as store:
-            seen = query_devices(store, node, FENCE_STATUS_TIMEOUT_S)
+            seen = query_fence_devices(Connection(directory, store), node, FENCE_STATUS_TIMEOUT_S)
         for device in seen:
             if device.problem:
                 yield fail(Code.FENCING_DEVICE_FAILED, f"{node}: {device.problem}", f"hacore fencing test {node}")

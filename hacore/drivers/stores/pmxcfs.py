@@ -70,13 +70,11 @@ class PmxcfsStore:
     @staticmethod
     def create(path: Path, timeout_s: float) -> None:
         """Create an empty store, unless ``path`` exists. Raises StoreError if that fails."""
-        client = PmxcfsClient(path)
         try:
-            client.ask({"do": "create", "head": INITIAL_HEAD, "content": Content().to_json()}, now_s() + timeout_s)
+            with closing(PmxcfsClient(path)) as client:
+                client.ask({"do": "create", "head": INITIAL_HEAD, "content": Content().to_json()}, now_s() + timeout_s)
         except NoAnswerError as problem:
             raise StoreError(f"cannot create the store {path}: {problem}; fix that and try again") from None
-        finally:
-            client.close()
 
     @staticmethod
     def read_group(path: Path, timeout_s: float) -> ProcessGroup:
