@@ -44,7 +44,7 @@ UP_TO_DATE = "all files are up to date"
 @json_option
 def diagram(check: bool, output: Path, as_json: bool) -> None:
     with needs_extra("diagrams"):
-        from hacore.diagrams.render import NoRendererError, generate, stale_files
+        from hacore.diagrams.render import generate, stale_files
     if check:
         stale = stale_files(TABLES.values(), output)
         _print_answer(
@@ -53,10 +53,7 @@ def diagram(check: bool, output: Path, as_json: bool) -> None:
             as_json,
         )
         raise SystemExit(1 if stale else 0)
-    try:
-        changed = [str(path) for path in generate(TABLES.values(), output)]
-    except NoRendererError as error:
-        raise click.ClickException(str(error)) from None
+    changed = [str(path) for path in generate(TABLES.values(), output)]
     _print_answer({"changed": changed}, changed or [UP_TO_DATE], as_json)
 
 

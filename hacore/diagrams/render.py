@@ -17,6 +17,7 @@ from pathlib import Path
 import graphviz
 
 from hacore.diagrams import dot, markdown
+from hacore.errors import HacoreError
 from hacore.protocol.table import Table
 
 GENERATED_SUFFIXES = {".dot", ".svg", ".md"}
@@ -24,13 +25,6 @@ GENERATED_SUFFIXES = {".dot", ".svg", ".md"}
 FONTS = "ui-monospace, Menlo, Consolas, 'DejaVu Sans Mono', 'Liberation Mono', monospace"
 CHARACTER_WIDTH = 0.6
 """Width of a character in units of the font size: in Courier, and within a few percent in all fixed-width fonts."""
-
-
-class NoRendererError(RuntimeError):
-    """Neither Graphviz nor graphviz-pure is installed."""
-
-    def __init__(self) -> None:
-        super().__init__("found neither Graphviz's dot nor graphviz-pure: pip install hacore[diagrams]")
 
 
 def generate(tables: Iterable[Table], directory: Path) -> list[Path]:
@@ -73,7 +67,7 @@ def find_renderer() -> str:
     here = sysconfig.get_path("scripts")
     found = shutil.which("dot") or shutil.which("graphviz-pure") or shutil.which("graphviz-pure", path=here)
     if not found:
-        raise NoRendererError
+        raise HacoreError("found neither Graphviz's dot nor graphviz-pure: pip install hacore[diagrams]")
     return found
 
 

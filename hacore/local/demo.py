@@ -39,10 +39,6 @@ BOOT_DELAY_S = 30.0
 WAIT_TIMEOUT_S = 60.0
 
 
-class DemoError(OperationFailedError):
-    """The demo could not be completed; the message gives the reason."""
-
-
 @dataclass(frozen=True, slots=True)
 class FaultResult:
     """The result of one fault: what was expected, whether it happened, and after how many seconds."""
@@ -73,7 +69,7 @@ class Demo:
         self.timeline = Timeline(directory, self.detector_dir, report)
 
     def run(self) -> dict[str, Any]:
-        """Inject the faults one after the other, and return the result. Raises DemoError, TimingError or StoreError."""
+        """Inject the faults one after the other, and return the result. Raises HacoreError."""
         create(self.directory, NODES, self.settings)
         self.detector_dir.mkdir()
         timing = timing_of(read_settings(self.directory))
@@ -218,7 +214,7 @@ class Demo:
 
     def _wait_or_fail(self, expected: str, condition: Callable[[], bool]) -> None:
         if not self._wait_for(condition):
-            raise DemoError(f"timed out after {WAIT_TIMEOUT_S:g} s waiting for {expected}")
+            raise OperationFailedError(f"timed out after {WAIT_TIMEOUT_S:g} s waiting for {expected}")
 
     def _report_title(self, title: str) -> None:
         self.timeline.show()

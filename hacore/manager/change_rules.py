@@ -31,12 +31,8 @@ UNSTABLE_STATES = frozenset(
 """States in which a service is moved or stopped, or in which it is unknown where it runs."""
 
 
-class ChangeRefusedError(RefusedError):
-    """A change of the documents is not allowed now; the message gives the reason."""
-
-
 def check_change(before: Snapshot, after: Snapshot, describe: Describer) -> None:
-    """Raise :class:`ChangeRefusedError` if a rule forbids replacing the documents. Both are without invalid parts."""
+    """Raise RefusedError if a rule forbids replacing the documents. Both are without invalid parts."""
     old, new = _list_managed(before), _list_managed(after)
     for node in sorted({*members_of(before)} - {*members_of(after)}):
         check_node_can_leave(before, node)
@@ -51,13 +47,13 @@ def check_change(before: Snapshot, after: Snapshot, describe: Describer) -> None
             continue
         instances = describe(sid, resource.config).instances
         if twice := next((instance for instance in instances if instances.count(instance) > 1), ""):
-            raise ChangeRefusedError(f"two members of {sid} manage {twice}; remove one of them")
+            raise RefusedError(f"two members of {sid} manage {twice}; remove one of them")
         if sid in conflicts:
-            raise ChangeRefusedError(conflicts[sid])
+            raise RefusedError(conflicts[sid])
 
 
 def check_resources(snapshot: Snapshot, resources: dict[str, Resource], describe: Describer) -> dict[str, Resource]:
-    """Return ``resources`` if they may replace the document. Raises :class:`ChangeRefusedError`."""
+    """Return ``resources`` if they may replace the document. Raises RefusedError."""
     check_change(snapshot, with_documents(snapshot, {RESOURCES: dump(resources)}), describe)
     return resources
 
@@ -97,10 +93,10 @@ def _list_managed(snapshot: Snapshot) -> dict[str, Resource]:
 
 
 def check_stable(snapshot: Snapshot, sid: str, unstable_states: Collection[str] = UNSTABLE_STATES) -> None:
-    """Raise :class:`ChangeRefusedError` while it is unknown where the service runs, or whether its node guards it."""
+    """Raise RefusedError while it is unknown where the service runs, or whether its node guards it."""
     record = status_of(snapshot).services.get(sid)
     if record and record.state in unstable_states:
-        raise ChangeRefusedError(f"{sid} is in state {record.state}; wait until that has changed (see `hacore status`)")
+        raise RefusedError(f"{sid} is in state {record.state}; wait until that has changed (see `hacore status`)")
 
 
 def _check_node_can_change(snapshot: Snapshot, sid: str, node: str) -> None:
@@ -108,11 +104,11 @@ def _check_node_can_change(snapshot: Snapshot, sid: str, node: str) -> None:
     record = status.services.get(sid)
     is_moved_by_hand = status.disarm is not None and status.disarm.mode == "ignore"
     if record and record.state != "stopped" and record.node != node and not is_moved_by_hand:
-        raise ChangeRefusedError(f"{sid} may be running on {record.node}; run `hacore relocate {sid} {node}`")
+        raise RefusedError(f"{sid} may be running on {record.node}; run `hacore relocate {sid} {node}`")
 
 
 def check_node_can_leave(snapshot: Snapshot, node: str) -> None:
-    """Raise :class:`ChangeRefusedError` while the node has services, or hacore runs there."""
+    """Raise RefusedError while the node has services, or hacore runs there."""
     status = status_of(snapshot)
     records, state = status.services, status.nodes.get(node)
     here = {sid for sid, resource in resources_of(snapshot).items() if resource.node == node}
@@ -123,9 +119,9 @@ def check_node_can_leave(snapshot: Snapshot, node: str) -> None:
             advice = f"node-maintenance enable {node}"
         else:
             advice = f"relocate {min(here)} NODE" if states == {"stopped"} else "status"
-        raise ChangeRefusedError(f"{node} still has services: {', '.join(sorted(here))}; run `hacore {advice}`")
+        raise RefusedError(f"{node} still has services: {', '.join(sorted(here))}; run `hacore {advice}`")
     if Lock.from_document(snapshot[agent_lock_key(node)]).owner or state in {"online", "maintenance"}:
-        raise ChangeRefusedError(f"{node} is online; stop hacore on it and wait until `hacore status` shows that")
+        raise RefusedError(f"{node} is online; stop hacore on it and wait until `hacore status` shows that")
 
 
 def is_search_needed(snapshot: Snapshot, sid: str, new: Resource, describe: Describer) -> bool:
@@ -143,10 +139,10 @@ def collect_proposal_reports(snapshot: Snapshot, resource: Resource) -> dict[str
 
 
 def check_absent_elsewhere(snapshot: Snapshot, sid: str, new: Resource) -> None:
-    """Raise :class:`ChangeRefusedError` unless every other node in operation has reported ``new`` as absent."""
+    """Raise RefusedError unless every other node in operation has reported ``new`` as absent."""
     stored = resources_of(snapshot)[sid]
     if not stored.proposal_id or stored.proposed_config != new.config:
-        raise ChangeRefusedError(f"{sid} was changed by another command meanwhile; run this one again")
+        raise RefusedError(f"{sid} was changed by another command meanwhile; run this one again")
     reports = collect_proposal_reports(snapshot, stored)
     override = "if you are sure that it does not run there, add --no-check"
     for answer, problem in (
@@ -155,4 +151,4 @@ def check_absent_elsewhere(snapshot: Snapshot, sid: str, new: Resource) -> None:
         ("", f"was not checked in time on {{}}; see `hacore status`, or {override}"),
     ):
         if nodes := ", ".join(node for node, report in reports.items() if report == answer):
-            raise ChangeRefusedError(f"{sid} was not changed, because its new configuration {problem.format(nodes)}")
+            raise RefusedError(f"{sid} was not changed, because its new configuration {problem.format(nodes)}")

@@ -149,10 +149,6 @@ class _FailoverRecorder:
 # ------------------------------------------------------------------------------------------------ counterexamples
 
 
-class CheckReportError(InvalidInputError):
-    """A file is not a report with counterexamples."""
-
-
 class _Check(msgspec.Struct):
     group: str
     name: str
@@ -164,16 +160,16 @@ class _CheckReport(msgspec.Struct):
 
 
 def read_counterexamples(path: Path) -> list[Playback]:
-    """Read the output of ``hacore protocol check --json``. Raises CheckReportError."""
+    """Read the output of ``hacore protocol check --json``. Raises InvalidInputError."""
     try:
         checks = msgspec.json.decode(path.read_bytes(), type=_CheckReport).checks
     except msgspec.DecodeError as problem:
-        raise CheckReportError(f"{path}: {problem}; run `hacore protocol check --json > {path}`") from None
+        raise InvalidInputError(f"{path}: {problem}; run `hacore protocol check --json > {path}`") from None
     found = [
         playback
         for check in checks
         for playback in play_violations(f"{check.group} {check.name}", check.violations, load_diagrams())
     ]
     if not found:
-        raise CheckReportError(f"{path} contains no counterexample with steps; run `hacore web` without --check")
+        raise InvalidInputError(f"{path} contains no counterexample with steps; run `hacore web` without --check")
     return found

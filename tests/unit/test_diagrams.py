@@ -15,7 +15,9 @@ from xml.etree import ElementTree
 import pytest
 from click.testing import CliRunner
 
+from hacore.cli import main
 from hacore.diagrams import dot, markdown, render
+from hacore.errors import HacoreError
 from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
 from hacore.protocol.tables import TABLES
 
@@ -319,7 +321,7 @@ def test_renderer_is_debians_or_pips(
 
 def test_without_a_renderer_the_error_says_what_to_install(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     install_fake_programs(tmp_path, monkeypatch, [], [])
-    with pytest.raises(render.NoRendererError, match=r"pip install hacore\[diagrams\]"):
+    with pytest.raises(HacoreError, match=r"pip install hacore\[diagrams\]"):
         render.generate([ROOM], tmp_path / "out")
 
 
@@ -350,7 +352,7 @@ def test_command_names_what_to_install(tmp_path: Path, monkeypatch: pytest.Monke
     where = ["--output", str(tmp_path / "out")]
     with monkeypatch.context() as without:
         install_fake_programs(tmp_path, without, [], [])
-        result = CliRunner().invoke(diagram_module.diagram, where)
+        result = CliRunner().invoke(main, ["protocol", "diagram", *where])
     assert result.exit_code == 1
     assert "pip install hacore[diagrams]" in result.output
     monkeypatch.setitem(sys.modules, "graphviz", None)
