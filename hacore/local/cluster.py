@@ -20,7 +20,6 @@ Hardware is never late, so nothing blocks the event loop, and the process runs w
 
 from __future__ import annotations
 
-import fcntl
 import json
 import os
 import selectors
@@ -37,6 +36,7 @@ from hacore.drivers.watchdogs.emulated import EmulatedWatchdog
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import remove_empty_groups
 from hacore.linux.file_access import make_private_directory, open_private
+from hacore.linux.process_lock import AlreadyRunningError, ProcessLock, lock_holder_pid
 from hacore.linux.process_tree import TreeKill, become_subreaper, kill_descendants, kill_marked, reap
 from hacore.linux.realtime import set_realtime_priority
 from hacore.linux.self_exec import own_command
@@ -48,10 +48,6 @@ Event: TypeAlias = dict[str, Any]
 KILL_POLL_S = 0.002
 STORE_START_TIMEOUT_S = 30.0
 """How long to wait for a store whose members have just been started."""
-
-
-class ClusterRunningError(LocalClusterError):
-    """Another local cluster runs in this directory."""
 
 
 class LocalCluster:
@@ -90,11 +86,11 @@ class LocalCluster:
     def run(self) -> None:
         """Run the cluster until a signal stops it and every node is off.
 
-        Must be called in the main thread of a process without other children. Raises ClusterRunningError, or
-        LocalClusterError if leftover processes of an earlier run cannot be killed.
+        Must be called in the main thread of a process without other children. Raises LocalClusterError if another local
+        cluster runs here, or if leftover processes of an earlier run cannot be killed.
         """
         make_private_directory(self._directory)
-        with _hold_lock(self._directory), ExitStack() as stack:
+        with _take_lock(self._directory), ExitStack() as stack:
             self._log_fd = open_private(self._directory / "events.jsonl", os.O_WRONLY | os.O_APPEND)
             stack.callback(os.close, self._log_fd)
             become_subreaper()
@@ -307,21 +303,13 @@ class LocalCluster:
         self._on_event(entry)
 
 
-@contextmanager
-def _hold_lock(directory: Path) -> Iterator[None]:
-    """Hold the cluster's lock. Raises ClusterRunningError if another process does."""
-    lock = open_private(directory / "cluster.lock", os.O_RDWR)
+def _take_lock(directory: Path) -> ProcessLock:
+    """Take the cluster's lock. Raises LocalClusterError if another process holds it."""
     try:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            holder = os.read(lock, 32).decode().strip() or "unknown"
-            raise ClusterRunningError(f"a local cluster already runs in {directory} (pid {holder})") from None
-        os.truncate(lock, 0)
-        os.write(lock, f"{os.getpid()}\n".encode())
-        yield
-    finally:
-        os.close(lock)
+        return ProcessLock(directory / "cluster.lock")
+    except AlreadyRunningError:
+        holder = lock_holder_pid(directory / "cluster.lock") or "unknown"
+        raise LocalClusterError(f"a local cluster already runs in {directory} (pid {holder})") from None
 
 
 def run_local_cluster(
@@ -329,7 +317,7 @@ def run_local_cluster(
 ) -> None:
     """Run the cluster in ``directory`` until a signal stops it. ``node_count`` and ``timing`` apply to a new one only.
 
-    Raises ClusterRunningError, TimingError and StoreError.
+    Raises LocalClusterError, TimingError and StoreError.
     """
     create(directory, [f"node{number + 1}" for number in range(node_count)], timing, STORE_START_TIMEOUT_S)
     timing_of(read_settings(directory))  # no node could start with an invalid timing
