@@ -6,7 +6,6 @@ import signal
 import socket
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import asdict
 from pathlib import Path
 
@@ -24,6 +23,7 @@ from hacore.api.watchdog import (
 from hacore.cli.options import json_option
 from hacore.cli.output import format_columns, print_answer
 from hacore.drivers.watchdogs.sysfs import WatchdogInfo
+from hacore.linux.signals import handle_signals
 
 HELP = """Show and test this machine's watchdogs, which reset it if hacore fails.
 
@@ -119,7 +119,7 @@ def test(directory: Path, *, device: Path | None, timeout_s: int | None, reset: 
     device, seconds = plan_test(directory, device, timeout_s)
     if reset and not yes:
         click.confirm(f"Reset {socket.gethostname()} in {seconds:g} s, without stopping anything?", abort=True)
-    with _exit_on_signals():
+    with handle_signals((signal.SIGTERM, signal.SIGHUP, signal.SIGINT), lambda _: sys.exit(1)):  # closes the watchdog
         if reset:
             run_reset_test(device, seconds, lambda text: click.echo(text, err=True))
         seen = asdict(run_feed_test(device, seconds))
@@ -130,15 +130,3 @@ def _format_value(value: object) -> str:
     if isinstance(value, list):
         return ", ".join(map(_format_value, value)) or "-"
     return "?" if value is None else str(value)
-
-
-@contextmanager
-def _exit_on_signals() -> Iterator[None]:
-    """Turn signals into SystemExit, so that the watchdog is closed."""
-    asked = (signal.SIGTERM, signal.SIGHUP, signal.SIGINT)
-    before = {number: signal.signal(number, lambda *_: sys.exit(1)) for number in asked}
-    try:
-        yield
-    finally:
-        for number, handler in before.items():
-            signal.signal(number, handler)

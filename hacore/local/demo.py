@@ -24,6 +24,7 @@ from hacore.errors import OperationFailedError, RefusedError
 from hacore.linux.clock import now_s
 from hacore.linux.process_tree import descendants
 from hacore.linux.self_exec import own_command
+from hacore.linux.signals import handle_signals
 from hacore.local import overlap_detector
 from hacore.local.timeline import Timeline
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
@@ -233,7 +234,8 @@ class Demo:
     @contextmanager
     def _local_cluster(self) -> Iterator[None]:
         command = own_command(self.directory, "local", "up", "--boot", str(BOOT_DELAY_S), "--json")
-        with _exit_on_signals():
+        # These signals end this process like Ctrl-C, so that the cluster is stopped first.
+        with handle_signals((signal.SIGTERM, signal.SIGHUP), lambda number: sys.exit(128 + number)):
             cluster = subprocess.Popen(command, stdout=subprocess.DEVNULL)
             try:
                 self._wait_or_fail("the local cluster to start", self._is_up)
@@ -248,18 +250,3 @@ class Demo:
             return bool(call_cluster(self.directory, {"do": "status"}))
         except LocalClusterError:
             return False
-
-
-@contextmanager
-def _exit_on_signals() -> Iterator[None]:
-    """Make SIGTERM and SIGHUP end this process like Ctrl-C, so that the cluster is stopped first."""
-
-    def end(number: int, _: object) -> None:
-        sys.exit(128 + number)
-
-    before = {number: signal.signal(number, end) for number in (signal.SIGTERM, signal.SIGHUP)}
-    try:
-        yield
-    finally:
-        for number, handler in before.items():
-            signal.signal(number, handler)
