@@ -21,6 +21,7 @@ from hacore.drivers.services.execution import helper_process
 from hacore.drivers.services.execution.operation import OperationThread, raise_if_cancelled
 from hacore.drivers.services.started_configs import possible_configs
 from hacore.protocol.requests import FindCopies, Job, Outcome, StopCopy
+from hacore.runtime.request_loop import drain
 from hacore.runtime.workers import Workers, make_problem
 
 CANCEL_POLL_S = 0.1
@@ -47,7 +48,7 @@ class CopyFinder:
             if job.sid not in self.workers.copy_threads:  # it has had a worker since, so earlier findings are void
                 self._found.pop(job.sid, None)
             self._begin(job, partial(self._search, job, request.own), "unknown")
-        return tuple(self._outcomes.popleft() for _ in range(len(self._outcomes)))
+        return drain(self._outcomes)
 
     def stop(self, request: StopCopy) -> None:
         self._begin(request.job, partial(self._stop, request.job, request.own), "stuck")

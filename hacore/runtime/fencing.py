@@ -16,6 +16,7 @@ from hacore.documents.validation import leave_out_invalid
 from hacore.drivers.fencing.agents import FenceDevice, PowerError, is_bmc, power_off, query_status, read_metadata
 from hacore.linux.clock import now_s
 from hacore.protocol.requests import CollectPowerOutcomes, PowerOff, PowerOutcome, Snapshot
+from hacore.runtime.request_loop import drain
 
 MONITOR_INTERVAL_S = 60.0
 MONITOR_TIMEOUT_S = 20.0
@@ -85,10 +86,7 @@ class FencingWorkers:
         ).start()
 
     def collect_outcomes(self, _: CollectPowerOutcomes) -> tuple[PowerOutcome, ...]:
-        outcomes = []
-        while self._outcomes:
-            outcomes.append(self._outcomes.popleft())
-        return tuple(outcomes)
+        return drain(self._outcomes)
 
     def _run_power_off(self, request: PowerOff) -> None:
         reason = ""

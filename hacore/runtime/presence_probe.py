@@ -20,6 +20,7 @@ from hacore.drivers.services import (
 )
 from hacore.drivers.services.started_configs import possible_configs
 from hacore.protocol.requests import FindServices, Job, Outcome
+from hacore.runtime.request_loop import drain
 from hacore.runtime.workers import Workers, make_problem
 
 
@@ -38,11 +39,9 @@ class ServiceFinder:
             if job.request_id not in self._pending:
                 self._pending.add(job.request_id)
                 threading.Thread(target=self._check, args=(job,), name=f"find {job.sid}", daemon=True).start()
-        outcomes = []
-        while self._outcomes:
-            outcomes.append(self._outcomes.popleft())
+        outcomes = drain(self._outcomes)
         self._pending.difference_update(outcome.request_id for outcome in outcomes)
-        return tuple(outcomes)
+        return outcomes
 
     def _check(self, job: Job) -> None:
         failure = None
@@ -74,10 +73,8 @@ class ServiceFinder:
         return any(map(self._runs, filter(overlaps, others)))
 
     def _runs(self, job: Job) -> bool:
-        recorded, resource = (
-            self.workers.started.read(job.sid),
-            create_driver(job.sid, self.workers.home, self.workers.node),
-        )
+        recorded = self.workers.started.read(job.sid)
+        resource = create_driver(job.sid, self.workers.home, self.workers.node)
         try:
             return any(resource.probe(job.sid, config) for config in possible_configs(job.config, recorded))
         except MemberFailedError:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 from typing import Any, TypeVar
 
@@ -25,3 +26,8 @@ def run_requests(requests: RequestGenerator[A], handlers: Handlers, trace: Trace
             return result
         answer = handlers[type(request)](request)
         trace.write_request(request, answer)
+
+
+def drain(queue: deque[A]) -> tuple[A, ...]:
+    """Remove and return the items of a queue, to which other threads may append meanwhile."""
+    return tuple(queue.popleft() for _ in range(len(queue)))

@@ -47,7 +47,7 @@ from hacore.protocol.requests import (
     Start,
     Stop,
 )
-from hacore.runtime.request_loop import Handlers, run_requests
+from hacore.runtime.request_loop import Handlers, drain, run_requests
 from hacore.trace.recorder import Trace
 
 PROBE_TRIES = 3
@@ -105,10 +105,7 @@ class Workers:
         return tuple(self._outcomes.copy())
 
     def collect_outcomes(self, _: CollectOutcomes) -> tuple[Outcome, ...]:
-        outcomes = []
-        while self._outcomes:
-            outcomes.append(self._outcomes.popleft())
-        return tuple(outcomes)
+        return drain(self._outcomes)
 
     def _run_job(self, job: Job, outcomes: deque[Outcome]) -> None:
         if search := self.copy_threads.get(job.sid):  # it must neither delay a start, nor probe during one
