@@ -12,7 +12,6 @@ import signal
 import threading
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 from hacore.config.directory import read_settings
 from hacore.config.machine import Config, load_config, open_store, state_path
@@ -51,7 +50,6 @@ from hacore.protocol.requests import (
     PendingSignals,
     PowerOff,
     Read,
-    Request,
     ResumeWatchdog,
     RowFired,
     RowsDecided,
@@ -153,15 +151,12 @@ class _DaemonHost:
         )
         self.timing_watch = watch
         self.handlers = {**self._handlers(), **self.peers.handlers}
-        for number, request in SIGNALS.items():
-            signal.signal(number, self._signal_handler(request))
+        for number in SIGNALS:
+            signal.signal(number, self._on_signal)
 
-    def _signal_handler(self, request: str) -> Callable[[int, object], None]:
-        def handle(_: int, __: object) -> None:
-            self.pending_signals.add(request)
-            self.wake.set()
-
-        return handle
+    def _on_signal(self, number: int, _: object) -> None:
+        self.pending_signals.add(SIGNALS[signal.Signals(number)])
+        self.wake.set()
 
     def run(self, init_pid: int) -> None:
         """Run rounds until the daemon ends."""
@@ -221,10 +216,10 @@ class _DaemonHost:
             DescribeServices: lambda request: collect_facts(request.snapshot, describe_service),
             FindCopies: self.copy_finder.find,
             StopCopy: self.copy_finder.stop,
-            RowsDecided: _no_answer,
+            RowsDecided: lambda _: None,
             PowerOff: self.fencing.power_off,
             CollectPowerOutcomes: self.fencing.collect_outcomes,
-            RowFired: _no_answer,
+            RowFired: lambda _: None,
             EmitEvent: self.emit,
         }
 
@@ -251,12 +246,3 @@ class _DaemonHost:
             return self.store.transact(request.checks, request.writes)
         except StoreError as problem:
             return Unavailable(str(problem))
-
-
-def _no_answer(_: Request[Any]) -> None:
-    """Answer requests that are only recorded in the trace."""
-
-
-def signal_daemon(pid: int, request: str) -> None:
-    """Send a running daemon the request ``restart``, ``shutdown`` or ``reboot``."""
-    os.kill(pid, next(number for number, meaning in SIGNALS.items() if meaning == request))

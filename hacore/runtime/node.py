@@ -40,7 +40,7 @@ from hacore.linux.sd_notify import SystemdNotifier
 from hacore.linux.self_exec import own_command
 from hacore.manager.registration import Registration
 from hacore.protocol.timing import TimingError
-from hacore.runtime.daemon import INSTANCE_VARIABLE, TIMING_VARIABLE, signal_daemon
+from hacore.runtime.daemon import INSTANCE_VARIABLE, SIGNALS, TIMING_VARIABLE
 from hacore.runtime.node_timing import choose_timing
 from hacore.runtime.registration import identify_machine, try_to_register
 from hacore.runtime.standby_mux import SpareProcess
@@ -91,9 +91,7 @@ class NodeSupervisor:
         ``lock`` is the descriptor of the node's lock, if this process held it before it executed itself again.
         """
         make_private_directory(self.home)
-        signal.pthread_sigmask(
-            signal.SIG_BLOCK, HANDLED_SIGNALS
-        )  # before other processes can find this one by its lock
+        signal.pthread_sigmask(signal.SIG_BLOCK, HANDLED_SIGNALS)  # before others can find this process by its lock
         environment = dict(os.environ)
         with ProcessLock(self.home / "node.lock", lock) as lock_held:
             machine = identify_machine(self.directory, self.node)
@@ -213,9 +211,8 @@ class NodeSupervisor:
             if "lrm" in self.pids:
                 self._signal_daemon("lrm", "restart")
         elif number in {signal.SIGTERM, signal.SIGINT}:
-            self.stop_request = (
-                "reboot" if self.stop_request == "reboot" else "shutdown"
-            )  # for a reboot, systemd sends SIGUSR1 first and then SIGTERM
+            # For a reboot, systemd sends SIGUSR1 first and then SIGTERM.
+            self.stop_request = "reboot" if self.stop_request == "reboot" else "shutdown"
         elif number == signal.SIGUSR1:
             self.stop_request = "reboot"
 
@@ -230,4 +227,4 @@ class NodeSupervisor:
 
     def _signal_daemon(self, daemon: str, request: str) -> None:
         with suppress(ProcessLookupError):
-            signal_daemon(self.pids[daemon], request)
+            os.kill(self.pids[daemon], next(number for number, meaning in SIGNALS.items() if meaning == request))

@@ -141,7 +141,7 @@ class Workers:
             Stop: partial(self._stop, job),
             CanMigrate: lambda _: describe_service(job.sid, job.config).can_migrate,
             Migrate: self._migrate,
-            RowFired: _no_answer,
+            RowFired: lambda _: None,
             EmitEvent: self.emit,
         }
         return {kind: partial(self._answer, job.sid, handler) for kind, handler in handlers.items()}
@@ -296,7 +296,3 @@ def make_problem(error: Exception) -> Problem:
 def _shorten(text: str) -> str:
     """Return a text that fits into a line and that every store accepts, although it may quote a service's output."""
     return "".join(character if character.isprintable() else " " for character in text[:MAX_REASON_LENGTH])
-
-
-def _no_answer(_: Request[Any]) -> None:
-    """Answer requests that are only recorded in the trace."""
