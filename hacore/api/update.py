@@ -25,6 +25,7 @@ from hacore.config.directory import OPERATOR_TIMEOUT_S, read_members, read_setti
 from hacore.config.machine import ConfigError, load_config, open_store, state_path
 from hacore.documents.schema import STATUS, UPDATE, Update, dump
 from hacore.documents.validation import leave_out_invalid
+from hacore.drivers.services.execution.operation import wait_until
 from hacore.drivers.stores import Store
 from hacore.errors import NotFoundError, RefusedError, StoreError, UpdateIncompleteError
 from hacore.linux.clock import now_s
@@ -168,13 +169,10 @@ class _NodeUpdate:
         first = _read(self.store)
         give_up_s = now_s() + self.timing.lock_ttl_s
         while not (reason := refusal_reason(snapshot := _read(self.store), self.node)):
-            if (
-                snapshot[MANAGER_LOCK_KEY].revision != first[MANAGER_LOCK_KEY].revision
-                or not Lock.from_document(snapshot[MANAGER_LOCK_KEY]).owner
-            ):
+            master = Lock.from_document(snapshot[MANAGER_LOCK_KEY]).owner
+            if snapshot[MANAGER_LOCK_KEY].revision != first[MANAGER_LOCK_KEY].revision or not master:
                 return
             if now_s() >= give_up_s:
-                master = Lock.from_document(snapshot[MANAGER_LOCK_KEY]).owner
                 raise RefusedError(f"the master, {master}, has not renewed its lock for {self.timing.lock_ttl_s:g} s")
             time.sleep(POLL_INTERVAL_S)
         raise RefusedError(reason)
@@ -215,22 +213,17 @@ class _NodeUpdate:
             raise RefusedError(str(problem)) from None
 
     def _wait_until_down(self) -> None:
-        give_up_s = now_s() + self.timeout_s
-        while lock_holder_pid(self.home / "lrm.lock") is not None:
-            if now_s() >= give_up_s:
-                raise UpdateIncompleteError(
-                    f"the LRM did not stop within {self.timeout_s:.0f} s: it still guards its services, and restarts "
-                    f"once they are frozen; see hacore status"
-                )
-            time.sleep(POLL_INTERVAL_S)
-        if not has_released_lock(self._read_after_stop(), self.node):
-            raise UpdateIncompleteError("the LRM exited without releasing its lock, and is restarted; try again")
-
-    def _read_after_stop(self) -> Snapshot:
+        if not wait_until(lambda: lock_holder_pid(self.home / "lrm.lock") is None, self.timeout_s, POLL_INTERVAL_S):
+            raise UpdateIncompleteError(
+                f"the LRM did not stop within {self.timeout_s:.0f} s: it still guards its services, and restarts "
+                f"once they are frozen; see hacore status"
+            )
         try:
-            return _read(self.store)
+            snapshot = _read(self.store)
         except StoreError as problem:
             raise UpdateIncompleteError(f"{problem}; the LRM is restarted") from None
+        if not has_released_lock(snapshot, self.node):
+            raise UpdateIncompleteError("the LRM exited without releasing its lock, and is restarted; try again")
 
     def _wait_until_restored(self, before: Snapshot, daemons: dict[str, int | None]) -> None:
         give_up_s = now_s() + self.timeout_s

@@ -12,6 +12,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
+from hacore.linux.clock import now_s
+
 
 class CancelledError(BaseException):
     """Ends a cancelled thread. It is no Exception, so that no driver takes it for a failure and tries again."""
@@ -49,3 +51,13 @@ def pause(duration_s: float) -> None:
         time.sleep(duration_s)
     elif thread.cancelled.wait(duration_s):
         raise CancelledError
+
+
+def wait_until(condition: Callable[[], bool], timeout_s: float, interval_s: float) -> bool:
+    """Check the condition, with a :func:`pause` between checks; False if it still fails after ``timeout_s``."""
+    give_up_s = now_s() + timeout_s
+    while not condition():
+        if now_s() >= give_up_s:
+            return False
+        pause(interval_s)
+    return True

@@ -40,7 +40,7 @@ from hacore.drivers.services.effects import starters
 from hacore.drivers.services.effects.footprint import MAX_SETTLE_S, Footprint
 from hacore.drivers.services.execution import launch
 from hacore.drivers.services.execution.helper_process import clean_environment
-from hacore.drivers.services.execution.operation import pause, raise_if_cancelled
+from hacore.drivers.services.execution.operation import raise_if_cancelled, wait_until
 from hacore.drivers.services.execution.service_processes import KILL_WAIT_S, LAUNCH_BYTE, ServiceProcesses
 from hacore.drivers.services.settings import ProcConfig, get_duration_s, read_text
 from hacore.linux import ofd_locks
@@ -191,12 +191,9 @@ class ProcessDriver(ServiceDriver):
         """Keep out all other starters and stoppers of this service, in this process or another."""
         path = self._file(sid, ".lock")
         make_private_directory(path.parent)
-        give_up_s = now_s() + wait_s
         with _move_fd(open_lock_file(path)) as lock_fd:
-            while not ofd_locks.try_lock(lock_fd, START_STOP_BYTE):
-                if now_s() >= give_up_s:
-                    raise ServiceError(f"{sid}: another start or stop is still in progress after {wait_s:g} s")
-                pause(0.01)
+            if not wait_until(lambda: ofd_locks.try_lock(lock_fd, START_STOP_BYTE), wait_s, 0.01):
+                raise ServiceError(f"{sid}: another start or stop is still in progress after {wait_s:g} s")
             try:
                 yield
             finally:

@@ -34,11 +34,10 @@ from hacore.drivers.services.base import (
     as_service_error,
 )
 from hacore.drivers.services.execution.helper_process import ProcessResult, run
-from hacore.drivers.services.execution.operation import pause
+from hacore.drivers.services.execution.operation import wait_until
 from hacore.drivers.services.execution.orphans import MUST_FINISH_VARIABLE
 from hacore.drivers.services.settings import get_duration_s, validate_durations, validate_keys
 from hacore.linux import process_search
-from hacore.linux.clock import now_s
 from hacore.linux.procfs import Process, send_signal
 
 PVE_ROOT = Path("/etc/pve")
@@ -136,13 +135,8 @@ class _Guest(ServiceDriver):
                 )
         if self.probe(sid, config):
             self._run_tool(sid, KILL_WAIT_S, "stop", "--skiplock", "1")
-        give_up_s = now_s() + KILL_WAIT_S
-        while self.probe(sid, config):
-            if now_s() >= give_up_s:
-                raise ServiceError(
-                    f"{sid}: {self.tool} has stopped it, but some of its processes still run on {self.node}"
-                )
-            pause(POLL_INTERVAL_S)
+        if not wait_until(lambda: not self.probe(sid, config), KILL_WAIT_S, POLL_INTERVAL_S):
+            raise ServiceError(f"{sid}: {self.tool} has stopped it, but some of its processes still run on {self.node}")
 
     def kill(self, sid: str, config: Config) -> None:
         """Kill the processes in the guest's control group, then power it off. Raises while Proxmox migrates it."""

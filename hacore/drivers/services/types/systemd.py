@@ -40,7 +40,7 @@ from hacore.drivers.services.effects import starters
 from hacore.drivers.services.effects.footprint import Footprint
 from hacore.drivers.services.effects.side_effects import TICK_S
 from hacore.drivers.services.execution import systemctl
-from hacore.drivers.services.execution.operation import pause
+from hacore.drivers.services.execution.operation import pause, wait_until
 from hacore.drivers.services.execution.systemctl import STARTER_PROPERTIES, UnitProperties
 from hacore.drivers.services.settings import get_duration_s, validate_durations, validate_keys
 from hacore.linux import process_search, procfs
@@ -199,13 +199,9 @@ class SystemdDriver(ServiceDriver):
 
     def wait_for_start(self, sid: str, config: Config, within_s: float) -> bool:
         """Wait until systemd has finished starting the unit, successfully or not; False after ``within_s``."""
-        give_up_s = now_s() + within_s
+        unit = unit_name(sid, config)
         with as_service_error(sid):
-            while _has_pending_job(_read_properties(sid, unit_name(sid, config))):
-                if now_s() >= give_up_s:
-                    return False
-                pause(POLL_INTERVAL_S)
-        return True
+            return wait_until(lambda: not _has_pending_job(_read_properties(sid, unit)), within_s, POLL_INTERVAL_S)
 
     def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
         """Stop the unit with systemd, kill its remaining processes after the timeout, and await its side effects."""
