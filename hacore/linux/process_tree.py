@@ -79,38 +79,20 @@ def descendants(pid: int) -> list[int]:
     return sorted(process.pid for process in _find_descendants(pid) if is_alive(process))
 
 
-def kill_tree(pid: int, timeout_s: float = 5.0) -> None:
-    """Kill ``pid`` and all its descendants; return when all are gone (zombies count as gone).
-
-    ``pid`` should be a child that the caller has not reaped yet: any other pid may have been reused.
-
-    Raises TimeoutError if some survive, because they hang in the kernel or belong to another user.
-    """
-    _finish(TreeKill.of_tree(pid), timeout_s, f"processes of the tree below {pid}")
-
-
 def kill_descendants(pid: int, timeout_s: float = 5.0) -> None:
-    """Kill all descendants of ``pid`` like :func:`kill_tree`, but not ``pid`` itself, which must be a subreaper."""
-    _finish(TreeKill.of_descendants(pid, ()), timeout_s, f"processes below {pid}")
+    """Kill all descendants of the subreaper ``pid``. Returns and raises like :meth:`TreeKill.finish`."""
+    TreeKill.of_descendants(pid, ()).finish(timeout_s, f"processes below {pid}")
 
 
 def kill_marked(name: str, *values: str, timeout_s: float = 5.0) -> int:
     """Kill the processes that were started with one of ``NAME=VALUE`` in their environment, and their descendants.
 
     The caller and its ancestors are excluded. Returns how many processes were found. A process that has overwritten its
-    own environment, and whose marked ancestors are all dead, is not found. Raises TimeoutError like :func:`kill_tree`.
+    own environment, and whose marked ancestors are all dead, is not found. Raises TimeoutError if some survive.
     """
     kill = TreeKill.of_marked(name, values)
-    _finish(kill, timeout_s, f"processes marked with {name}")
+    kill.finish(timeout_s, f"processes marked with {name}")
     return sum(1 for process in kill.seen if process.start_ticks)
-
-
-def _finish(kill: TreeKill, timeout_s: float, what: str) -> None:
-    until_s = now_s() + timeout_s
-    while not kill.step():
-        if now_s() > until_s:
-            raise TimeoutError(f"cannot kill {what}: {', '.join(str(pid) for pid in kill.survivors())}")
-        time.sleep(0.001)
 
 
 class TreeKill:
@@ -127,7 +109,7 @@ class TreeKill:
 
     @classmethod
     def of_tree(cls, pid: int) -> TreeKill:
-        """Kill ``pid`` and all its descendants."""
+        """Kill ``pid`` and all its descendants. It should be an unreaped child: another pid may have been reused."""
         root = read_process(pid)
         return cls(lambda: _find_descendants(pid), root) if root else cls(set)
 
@@ -157,6 +139,15 @@ class TreeKill:
             return True
         send_signal(self._root, signal.SIGKILL)
         return not is_alive(self._root)
+
+    def finish(self, timeout_s: float, what: str) -> None:
+        """Step until all processes are gone or zombies. Raises TimeoutError, about ``what``, if some survive, because
+        they hang in the kernel or belong to another user."""
+        until_s = now_s() + timeout_s
+        while not self.step():
+            if now_s() > until_s:
+                raise TimeoutError(f"cannot kill {what}: {', '.join(str(pid) for pid in self.survivors())}")
+            time.sleep(0.001)
 
     def survivors(self) -> list[Process]:
         """Return the processes found so far, without the root, that are still alive."""

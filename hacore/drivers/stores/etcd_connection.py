@@ -48,12 +48,8 @@ class Member:
             raise ValueError(
                 f"'{url}' is not an endpoint; write http://HOST:{DEFAULT_PORT} or https://HOST:{DEFAULT_PORT}"
             )
-        self.url, self.host, self.port, self.secure = (
-            url,
-            parts.hostname,
-            parts.port or DEFAULT_PORT,
-            parts.scheme == "https",
-        )
+        self.url, self.secure = url, parts.scheme == "https"
+        self.host, self.port = parts.hostname, parts.port or DEFAULT_PORT
         self._addresses: list[Any] = []
         self._problem: OSError | None = None
         self._lookup = threading.Thread()

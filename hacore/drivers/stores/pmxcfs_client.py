@@ -129,11 +129,8 @@ class PmxcfsWatch:
             self._stop()
             self._pipe, write_end = os.pipe2(os.O_CLOEXEC)
             os.set_blocking(self._pipe, False)
-            self._process, self._started_s, self._partial_line = (
-                _spawn("watch", self._path, subprocess.PIPE, write_end),
-                now_s(),
-                b"",
-            )
+            self._process = _spawn("watch", self._path, subprocess.PIPE, write_end)
+            self._started_s, self._partial_line = now_s(), b""
             os.close(write_end)
         with suppress(BlockingIOError):
             while data := os.read(self._pipe, 1 << 20):

@@ -41,7 +41,6 @@ INFO = struct.Struct("=II32s")
 
 # include/uapi/linux/watchdog.h
 GETSUPPORT = _ioctl_number(_READ, 0, INFO.size)
-GETSTATUS = _ioctl_number(_READ, 1, 4)
 GETBOOTSTATUS = _ioctl_number(_READ, 2, 4)
 KEEPALIVE = _ioctl_number(_READ, 5, 4)
 SETTIMEOUT = _ioctl_number(_READ | _WRITE, 6, 4)
@@ -107,7 +106,7 @@ class LinuxWatchdog:
         path.stat()
         info = describe(path)
         if reason := unusable_reason(info, timeout_s):
-            raise _os_error(errno.EINVAL, reason, path)
+            raise OSError(errno.EINVAL, reason, str(path))
         lock = _WatchdogLock.take(info)
         try:
             fd = os.open(info.path, os.O_WRONLY | os.O_CLOEXEC)
@@ -170,8 +169,8 @@ class LinuxWatchdog:
                 os.close(fd)
             after = describe(self._path)
             if after.active or (after.active is None and after.nowayout):
-                raise _os_error(
-                    errno.EBUSY, "it was closed but is still armed (nowayout?), and will reset the machine", self._path
+                raise self._error(
+                    errno.EBUSY, "it was closed but is still armed (nowayout?), and will reset the machine"
                 )
             self._lock.release()
 
@@ -190,26 +189,21 @@ class LinuxWatchdog:
 
     def _check_identity(self, info: WatchdogInfo) -> None:
         if self.identity != info.identity:
-            raise _os_error(
-                errno.ENOTSUP,
-                f"it belongs to {self.identity}, not to {info.identity}; use another watchdog",
-                self._path,
+            raise self._error(
+                errno.ENOTSUP, f"it belongs to {self.identity}, not to {info.identity}; use another watchdog"
             )
 
     def _check_options(self, options: int) -> None:
         if not self._driver.reports_options:
             return
         if missing := [what for bit, what in REQUIRED_OPTIONS.items() if not options & bit]:
-            raise _os_error(
-                errno.ENOTSUP,
-                f"{self.identity} does not support {' and '.join(missing)}; use another watchdog",
-                self._path,
+            raise self._error(
+                errno.ENOTSUP, f"{self.identity} does not support {' and '.join(missing)}; use another watchdog"
             )
         if options & ALARMONLY:
-            raise _os_error(
+            raise self._error(
                 errno.ENOTSUP,
                 f"{self.identity} only raises an alarm, but does not reset the machine; use another watchdog",
-                self._path,
             )
 
     def _set_timeout(self, seconds: int) -> None:
@@ -220,16 +214,17 @@ class LinuxWatchdog:
         except OSError as problem:
             if problem.errno != errno.EINVAL:
                 raise
-            raise _os_error(
-                errno.EINVAL, f"{self.identity} does not support a timeout of {seconds} s; {SETTING_HINT}", self._path
+            raise self._error(
+                errno.EINVAL, f"{self.identity} does not support a timeout of {seconds} s; {SETTING_HINT}"
             ) from None
         self.driver_timeout_s = self._ioctl(GETTIMEOUT)
         if not seconds / 2 <= self.timeout_s <= seconds:
-            raise _os_error(
-                errno.EINVAL,
-                f"{self.identity} uses {self.timeout_s} s instead of {seconds} s; {SETTING_HINT}",
-                self._path,
+            raise self._error(
+                errno.EINVAL, f"{self.identity} uses {self.timeout_s} s instead of {seconds} s; {SETTING_HINT}"
             )
+
+    def _error(self, code: int, what: str) -> OSError:
+        return OSError(code, what, str(self._path))
 
     def _read_optional(self, request: int) -> int | None:
         with suppress(OSError):
@@ -238,7 +233,7 @@ class LinuxWatchdog:
 
     def _ioctl(self, request: int, value: int = 0) -> int:
         if self._fd < 0:
-            raise _os_error(errno.EBADF, "the watchdog is closed", self._path)
+            raise self._error(errno.EBADF, "the watchdog is closed")
         buffer = bytearray(struct.pack("=i", value))
         fcntl.ioctl(self._fd, request, buffer)
         result: int = struct.unpack("=i", buffer)[0]
@@ -252,7 +247,7 @@ def _read_support(fd: int, path: Path) -> tuple[int, str]:
         fcntl.ioctl(fd, GETSUPPORT, buffer)
     except OSError:
         os.close(fd)
-        raise _os_error(errno.ENOTSUP, "it is not a watchdog device", path) from None
+        raise OSError(errno.ENOTSUP, "it is not a watchdog device", str(path)) from None
     options, _, identity = INFO.unpack(buffer)
     return options, identity.split(b"\0")[0].decode(errors="replace")
 
@@ -281,14 +276,10 @@ class _WatchdogLock:
             try:
                 fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
-                raise _os_error(errno.EBUSY, "another hacore process has it open", path) from None
+                raise OSError(errno.EBUSY, "another hacore process has it open", str(path)) from None
             armed = os.pread(file, len(boot_id), 0) == boot_id if info.active is None else info.active
             if armed:
-                raise _os_error(
-                    errno.EBUSY,
-                    "an earlier process left it armed; reboot the machine",
-                    path,
-                )
+                raise OSError(errno.EBUSY, "an earlier process left it armed; reboot the machine", str(path))
             os.pwrite(file, boot_id, 0)
         except BaseException:
             os.close(file)
@@ -299,7 +290,3 @@ class _WatchdogLock:
         """Mark the watchdog as disarmed, and unlock it."""
         os.truncate(self.file, 0)
         os.close(self.file)
-
-
-def _os_error(code: int, what: str, path: Path) -> OSError:
-    return OSError(code, what, str(path))

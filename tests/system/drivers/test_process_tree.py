@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from hacore.linux import process_tree
-from hacore.linux.process_tree import TreeKill, descendants, kill_descendants, kill_marked, kill_tree
+from hacore.linux.process_tree import TreeKill, descendants, kill_descendants, kill_marked
 from hacore.linux.procfs import Process, read_process
 
 ROOT = Path(__file__).parents[3]
@@ -102,6 +102,10 @@ def wait_until(condition: Callable[[], bool], within_s: float = 10.0) -> None:
     while not condition():
         assert time.monotonic() < until, "timed out waiting for the condition"
         time.sleep(0.005)
+
+
+def kill_tree(pid: int, timeout_s: float = 5.0) -> None:
+    TreeKill.of_tree(pid).finish(timeout_s, "the tree")
 
 
 def test_daemonised_grandchildren_die_and_a_bystander_lives(start: Start, tmp_path: Path) -> None:

@@ -100,15 +100,16 @@ class MountCheck:
 
     def find_holder(self, sid: str, parameters: Parameters) -> str:
         """See :meth:`HeldResourceCheck.find_holder`."""
-        device = _find_disk(parameters.get("device", ""))
+        source, directory = parameters.get("device", ""), parameters.get("directory", "")
+        device = _find_disk(source)
         if device.is_block_device():
             error = _open_exclusively(sid, device)
             if error == errno.EBUSY:
                 return _find_disk_user(device)
-            return _find_mounted_disk(parameters.get("directory", "")) if error else ""
-        if is_disk(parameters.get("device", "")):
-            return _find_mounted_disk(parameters.get("directory", ""))
-        return _find_mount(parameters.get("device", ""), parameters.get("directory", ""))
+            return _find_mounted_disk(directory) if error else ""
+        if source.startswith("/dev/") or _BY_ID.fullmatch(source):
+            return _find_mounted_disk(directory)
+        return _find_mount(source, directory)
 
     def release(self, sid: str, parameters: Parameters) -> None:
         """Do nothing: the agent has already killed and unmounted what can be, and the rest belongs to others."""
@@ -137,11 +138,6 @@ def _run_ip(sid: str, parameters: Parameters, *arguments: str) -> str:
     if result.code != 0:
         raise ServiceError(f"{sid}: {' '.join(command)}: {result.reason}")
     return result.output
-
-
-def is_disk(device: str) -> bool:
-    """Whether the parameter ``device`` of the agent Filesystem names a disk, by its path, id or label."""
-    return device.startswith("/dev/") or _BY_ID.fullmatch(device) is not None
 
 
 def _find_disk(device: str) -> Path:
@@ -207,9 +203,7 @@ def _find_mount(source: str, directory: str) -> str:
 def locate(path: str, mounts: list[Mount]) -> tuple[str, str]:
     """Return the file system of ``path``, and its path there."""
     above = [mount for mount in mounts if Path(path).is_relative_to(mount.point)]
-    mount = max(
-        reversed(above), key=lambda candidate: len(candidate.point)
-    )  # of mounts on the same point, the last one is visible
+    mount = max(reversed(above), key=lambda candidate: len(candidate.point))  # on one point, the last one is visible
     return mount.device, str(Path(mount.root) / Path(path).relative_to(mount.point))
 
 

@@ -27,7 +27,7 @@ from urllib.parse import quote
 from hacore.drivers.services.base import ServiceError
 from hacore.drivers.services.execution.operation import pause
 from hacore.linux import ofd_locks, process_search, procfs
-from hacore.linux.clock import now_s
+from hacore.linux.clock import boot_id, now_s
 from hacore.linux.control_group import create_group, find_linked_group
 from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.linux.procfs import Process
@@ -239,7 +239,7 @@ def _main_process(path: Path) -> tuple[int, int]:
     launch.write_pid_record."""
     with suppress(FileNotFoundError, NotADirectoryError, ValueError):
         pid, start_ticks, boot = path.read_text().split()
-        if boot == Path("/proc/sys/kernel/random/boot_id").read_text().strip():
+        if boot == boot_id():
             return int(pid), int(start_ticks)
     return _NO_PROCESS
 

@@ -127,10 +127,7 @@ class OcfDriver(ServiceDriver):
     @staticmethod
     def list_exclusive_uses(sid: str, config: Config) -> list[str]:
         """Return the address, disk or directory that the agent's parameters name."""
-        parameters = {
-            name: str(value).lower() if isinstance(value, bool) else str(value)
-            for name, value in _check_parameters(sid, config).items()
-        }
+        parameters = {name: _spell(value) for name, value in _check_parameters(sid, config).items()}
         return list_agent_uses(agent_id(sid, config), _instance_name(sid), parameters)
 
     @staticmethod
@@ -381,11 +378,13 @@ def _check_parameters(sid: str, config: Config) -> Mapping[str, object]:
 def _parameters(sid: str, config: Config) -> dict[str, str]:
     """Return the parameters as the agent gets them, with the secrets that are in files on this node."""
     return {
-        name: str(value).lower()
-        if isinstance(value, bool)
-        else read_text(sid, value if is_secret_file(value) else str(value))
+        name: read_text(sid, value) if is_secret_file(value) else _spell(value)
         for name, value in _check_parameters(sid, config).items()
     }
+
+
+def _spell(value: object) -> str:
+    return str(value).lower() if isinstance(value, bool) else str(value)
 
 
 def _agent_environment(sid: str, agent: Path, parameters: Mapping[str, str], node: str) -> dict[str, str]:

@@ -65,6 +65,7 @@ class _Guest(ServiceDriver):
     """The name of Proxmox's task that starts a guest."""
     cgroup: ClassVar[str]
     """The control group of a running guest."""
+    migrate_options: ClassVar[tuple[str, ...]] = ()
 
     @staticmethod
     def validate(sid: str, config: Config) -> None:
@@ -128,11 +129,8 @@ class _Guest(ServiceDriver):
             return
         if timeout_s > 0:
             with suppress(ServiceError):  # if it fails, the guest is stopped by force below
-                run(
-                    sid,
-                    self._command(sid, "shutdown", "--timeout", f"{math.ceil(timeout_s)}"),
-                    timeout_s + CALL_TIMEOUT_S,
-                )
+                shutdown = self._command(sid, "shutdown", "--timeout", f"{math.ceil(timeout_s)}")
+                run(sid, shutdown, timeout_s + CALL_TIMEOUT_S)
         if self.probe(sid, config):
             self._run_tool(sid, KILL_WAIT_S, "stop", "--skiplock", "1")
         if not wait_until(lambda: not self.probe(sid, config), KILL_WAIT_S, POLL_INTERVAL_S):
@@ -153,17 +151,9 @@ class _Guest(ServiceDriver):
 
     def migrate(self, sid: str, config: Config, target: str) -> bool:
         """Migrate the guest; True if its configuration is on ``target`` and no part of it runs here."""
-        self._run_tool(
-            sid,
-            get_duration_s(config, "migrate_timeout_s", MIGRATE_TIMEOUT_S),
-            "migrate",
-            target,
-            *self._migrate_options(),
-        )
+        timeout_s = get_duration_s(config, "migrate_timeout_s", MIGRATE_TIMEOUT_S)
+        self._run_tool(sid, timeout_s, "migrate", target, *self.migrate_options)
         return self._find_node(sid) == target and not self.probe(sid, config)
-
-    def _migrate_options(self) -> tuple[str, ...]:
-        return ()
 
     def _is_starter(self, number: str, process: Process) -> bool:
         """Whether the process is the tool or the Proxmox task that starts the guest."""
@@ -233,10 +223,8 @@ class VmDriver(_Guest):
     usage = ("vm:NUMBER   a virtual machine of Proxmox VE    start_timeout_s, migrate_timeout_s",)
     can_migrate = True
     stop_timeout_s = 180.0
+    migrate_options = ("--online", "1")
     tool, config_dir, api_type, start_task, cgroup = "qm", "qemu-server", "qemu", "qmstart", "/qemu.slice/{}.scope"
-
-    def _migrate_options(self) -> tuple[str, ...]:
-        return ("--online", "1")
 
 
 class ContainerDriver(_Guest):
