@@ -150,23 +150,19 @@ _LRM_STATUS = DocumentType(
 )
 
 
-_PRESENCE = DocumentType(dict[str, str], _EACH_ENTRY)
-_COPIES = DocumentType(dict[str, CopyReport], _EACH_ENTRY)
-_EXPIRY = DocumentType(dict[str, int], _EACH_ENTRY)
+_TYPES_BY_PREFIX = {
+    lrm_key(""): _LRM_STATUS,
+    presence_key(""): DocumentType(dict[str, str], _EACH_ENTRY),
+    containment_key(""): DocumentType(ContainmentReport),
+    copies_key(""): DocumentType(dict[str, CopyReport], _EACH_ENTRY),
+    expiry_key(""): DocumentType(dict[str, int], _EACH_ENTRY),
+}
 
 
 @lru_cache(maxsize=4096)  # called for each key of each read
 def type_of(key: str) -> DocumentType | None:
     """Return the type of the document with this key; None if its content is not checked, or the key is unknown."""
-    if key.startswith(presence_key("")):
-        return _PRESENCE
-    if key.startswith(containment_key("")):
-        return DocumentType(ContainmentReport)
-    if key.startswith(copies_key("")):
-        return _COPIES
-    if key.startswith(expiry_key("")):
-        return _EXPIRY
-    return _LRM_STATUS if key.startswith(lrm_key("")) else DOCUMENT_TYPES.get(key)
+    return next((kind for prefix, kind in _TYPES_BY_PREFIX.items() if key.startswith(prefix)), DOCUMENT_TYPES.get(key))
 
 
 class DocumentFilter:

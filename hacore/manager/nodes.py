@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from typing import NamedTuple
 
 from hacore.manager.round_state import RoundState
@@ -72,21 +72,20 @@ def mark_nodes(round_state: RoundState) -> bool:
             _step(NodeStep(round_state, node, nodes_to_fence))
         if round_state.node_state(node) == "fence" and node in fenceable:
             return True
-    return _next_to_fence(round_state, nodes_to_fence) != ""
+    return next_to_fence(round_state) != ""
 
 
 def next_to_fence(round_state: RoundState) -> str:
     """A marked node whose lock may be taken, preferably one for which a service is waiting; "" if there is none."""
-    return _next_to_fence(round_state, _nodes_to_fence(round_state))
+    fenceable = round_state.observations.expired | round_state.observations.powered_off
+    return next((node for node in _unfenced_nodes(round_state) if node in fenceable), "")
 
 
 def next_to_power_off(round_state: RoundState) -> str:
     """A node that must be powered off, preferably one for which a service is waiting; "" if there is none."""
     observations = round_state.observations
     candidates = round_state.settings.fencing.keys() - observations.power_off_requested - {round_state.own_node}
-    marked = (
-        node for node in _unfenced_nodes(round_state, _nodes_to_fence(round_state)) if node not in observations.expired
-    )
+    marked = (node for node in _unfenced_nodes(round_state) if node not in observations.expired)
     return next((node for node in (*marked, *_overdue_nodes(round_state)) if node in candidates), "")
 
 
@@ -98,14 +97,9 @@ def _overdue_nodes(round_state: RoundState) -> list[str]:
     return sorted(unguarded & round_state.observations.overdue)
 
 
-def _next_to_fence(round_state: RoundState, nodes_to_fence: Iterable[str]) -> str:
-    fenceable = round_state.observations.expired | round_state.observations.powered_off
-    return next((node for node in _unfenced_nodes(round_state, nodes_to_fence) if node in fenceable), "")
-
-
-def _unfenced_nodes(round_state: RoundState, nodes_to_fence: Iterable[str]) -> Iterator[str]:
+def _unfenced_nodes(round_state: RoundState) -> Iterator[str]:
     """The marked nodes that are not yet fenced, first those for which services are waiting."""
-    for node in (*nodes_to_fence, *sorted(round_state.status.nodes)):
+    for node in (*_nodes_to_fence(round_state), *sorted(round_state.status.nodes)):
         if round_state.node_state(node) == "fence" and node not in round_state.fenced:
             yield node
 

@@ -52,17 +52,7 @@ class Loads:
 
     def criteria_after_adding(self, increases: Iterable[int]) -> list[Criteria]:
         """For each node, the criteria if only that node's load increased, by the given amount."""
-        criteria = []
-        for index, increase in enumerate(increases):
-            load = self.loads[index]
-            squares = self.squares + increase * (2 * load + increase)
-            highest = load + increase
-            for other, other_load in self._highest:
-                if other != index:
-                    highest = max(highest, other_load)
-                    break
-            criteria.append((1.0 + sqrt(squares) / self._root, 1.0 + highest * _LOAD_UNIT))
-        return criteria
+        return [self.criteria_after_move(index, 0, index, increase) for index, increase in enumerate(increases)]
 
 
 def scores(cpu: Sequence[Criteria], mem: Sequence[Criteria]) -> list[float]:
