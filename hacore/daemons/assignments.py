@@ -53,45 +53,39 @@ class NodeDuties:
         """The services without the changes that the master has not admitted."""
         return apply_admitted(self.configured, self.admitted)
 
+    @cached_property
     def records(self) -> Sequence[tuple[str, ServiceRecord]]:
         """The records whose node or target is this node, or may be: an unreadable record may have no node."""
-        return self._records
-
-    def local_records(self) -> Sequence[tuple[str, ServiceRecord]]:
-        """The records whose node is this node, by sid."""
-        return self._local_records
-
-    @cached_property
-    def _records(self) -> Sequence[tuple[str, ServiceRecord]]:
         records = self.status.services.items()
         return [
             (sid, record) for sid, record in records if self.node in {record.node, record.target} or not record.node
         ]
 
     @cached_property
-    def _local_records(self) -> Sequence[tuple[str, ServiceRecord]]:
-        return sorted((sid, record) for sid, record in self._records if record.node == self.node)
+    def local_records(self) -> Sequence[tuple[str, ServiceRecord]]:
+        """The records whose node is this node, by sid."""
+        return sorted((sid, record) for sid, record in self.records if record.node == self.node)
 
     def is_fence_requested(self) -> bool:
         return self.status.nodes.get(self.node) == "fence" or any(
-            record.state == "fence" for _, record in self.local_records()
+            record.state == "fence" for _, record in self.local_records
         )
 
     def has_active_services(self) -> bool:
-        return any(record.state not in IDLE_STATES for _, record in self.records())
+        return any(record.state not in IDLE_STATES for _, record in self.records)
 
     def has_frozen_services(self) -> bool:
-        return any(record.state == "freeze" for _, record in self.records())
+        return any(record.state == "freeze" for _, record in self.records)
 
     def is_idle(self) -> bool:
-        return all(self._is_record_idle(record) for _, record in self.records())
+        return all(self._is_record_idle(record) for _, record in self.records)
 
     def has_nothing_guarded(self) -> bool:
-        return all(self._is_record_idle(record) or self._is_unclaimed(record) for _, record in self.records())
+        return all(self._is_record_idle(record) or self._is_unclaimed(record) for _, record in self.records)
 
     def is_settled(self) -> bool:
         return all(
-            self._is_record_idle(record) or record.state in _UNFREEZABLE_STATES for _, record in self.local_records()
+            self._is_record_idle(record) or record.state in _UNFREEZABLE_STATES for _, record in self.local_records
         )
 
     def _is_record_idle(self, record: ServiceRecord) -> bool:
@@ -152,7 +146,7 @@ class NodeDuties:
     def possibly_running(self) -> Sequence[str]:
         """The services on this node, and those moving here live: the source may have failed before it reported that
         they had arrived."""
-        return sorted(sid for sid, record in self._records if record.node == self.node or record.state == "migrate")
+        return sorted(sid for sid, record in self.records if record.node == self.node or record.state == "migrate")
 
     @cached_property
     def services_to_find(self) -> Sequence[Job]:
@@ -165,7 +159,7 @@ class NodeDuties:
         proposed += [
             Job(entry.proposal_id, sid, "new", entry.proposed_config, here=False)
             for sid, entry in sorted(self.admitted.items())
-            if entry.proposal_id and sid not in dict(self.local_records())
+            if entry.proposal_id and sid not in dict(self.local_records)
         ]
         return proposed + [
             Job(record.request_id, sid, record.state, self.resources[sid].config, here=False)
@@ -198,13 +192,21 @@ class NodeDuties:
     def make_copy_job(self, sid: str) -> Job:
         return self._make_stop_job("copy", sid, "stopped")
 
+    @cached_property
     def shutdown_jobs(self) -> Sequence[Job]:
-        """Jobs that stop every service on this node, because the node shuts down."""
-        return self._shutdown_jobs
+        """Jobs that stop every service on this node, because the node shuts down.
+
+        A service whose configuration is invalid is stopped, too: with the one that was recorded when it started.
+        """
+        return [
+            self._make_stop_job("shutdown", sid)
+            for sid in self.possibly_running
+            if sid in self.resources or self.status.services[sid].state == UNREADABLE
+        ]
 
     def list_reset_reasons(self) -> tuple[str, ...]:
         """Why, according to the documents, a service may run here that only a reset is certain to end."""
-        unreadable = [sid for sid, record in self.records() if record.state == UNREADABLE]
+        unreadable = [sid for sid, record in self.records if record.state == UNREADABLE]
         declared = [job.sid for job in self.kill_jobs() if self._resource_or_default(job.sid).reset_if_fenced]
         return (
             *(f"{sid} has an invalid record or configuration" for sid in unreadable),
@@ -222,15 +224,6 @@ class NodeDuties:
 
     def _resource_or_default(self, sid: str) -> Resource:
         return self.resources.get(sid) or Resource(self.node)
-
-    @cached_property
-    def _shutdown_jobs(self) -> Sequence[Job]:
-        """A service whose configuration is invalid is stopped, too: with the one that was recorded when it started."""
-        return [
-            self._make_stop_job("shutdown", sid)
-            for sid in self.possibly_running
-            if sid in self.resources or self.status.services[sid].state == UNREADABLE
-        ]
 
 
 def needs_monitoring(state: str, outcome: str) -> bool:

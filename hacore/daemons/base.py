@@ -31,7 +31,7 @@ from hacore.protocol.requests import (
     WallClock,
     ask,
 )
-from hacore.protocol.shared_names import GRANTED, HEARTBEAT, RESTART_REQUESTED, SHUTDOWN_REQUESTED
+from hacore.protocol.shared_names import GRANTED, HEARTBEAT, QUORATE, RESTART_REQUESTED, SHUTDOWN_REQUESTED
 from hacore.protocol.table import Action, Fact, FactSource, Row, Table
 from hacore.protocol.timing import Timing
 
@@ -210,12 +210,12 @@ class Daemon(StateMachine):
         super().__init__(tables)
         self.node, self.timing = node, timing
         self.signals: frozenset[str] = frozenset()
-        self.round_start_s = 0.0
+        self.round_start_s = self.now_s = 0.0
         self.last_busy_s = 0.0
         """When there was last something to do."""
         self.read_revision = 0
         """The revision of the last read; newer documents have not been processed yet."""
-        self.granted = False
+        self.granted = self.quorate = False
         self.has_written_heartbeat = False
         """Whether another transaction of this round has included the heartbeat."""
         self.documents = DocumentFilter()
@@ -260,6 +260,10 @@ class Daemon(StateMachine):
     def on_state_change(self, previous_state: str) -> RequestGenerator[None]:
         if not self.is_finished:  # the host reports the exit
             yield from ask(EmitEvent("daemon_state", {"from": previous_state, "to": self.public_state}))
+
+    @evaluates(QUORATE)
+    def _quorate(self) -> bool:
+        return self.quorate
 
     @evaluates(GRANTED)
     def _granted(self) -> bool:

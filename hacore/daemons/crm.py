@@ -46,7 +46,6 @@ from hacore.protocol.requests import (
     Unavailable,
     ask,
 )
-from hacore.protocol.shared_names import QUORATE
 from hacore.protocol.table import Action, Fact, Row, Table
 from hacore.protocol.tables import TABLES
 from hacore.protocol.timing import Timing
@@ -82,8 +81,7 @@ class Crm(Daemon):
         self.tables = tables or TABLES
         self.tracker = ChangeTracker()
         self.failure_timer = FailureTimer()
-        self.now_s = 0.0
-        self.quorate = self.can_be_master = False
+        self.can_be_master = False
         self.snapshot = Snapshot({}, 0)
         """The last read documents, without their invalid parts."""
         self.complete_snapshot = self.snapshot
@@ -298,10 +296,6 @@ class Crm(Daemon):
             self.power_off_revisions.pop(node, None)
             self.power_off_retries_s.pop(node, None)
             self.powered_off.discard(node)
-
-    @evaluates(QUORATE)
-    def _quorate(self) -> bool:
-        return self.quorate
 
     @evaluates(protocol.ELIGIBLE)
     def _eligible(self) -> bool:

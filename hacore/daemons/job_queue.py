@@ -127,7 +127,7 @@ class JobQueue:
 
         If this node does not return, the master starts them elsewhere.
         """
-        for sid, record in duties.local_records():
+        for sid, record in duties.local_records:
             id_ = record.request_id
             if record.state == "freeze" and sid in self._stopped_services and id_ not in duties.lrm_status.results:
                 self.unpublished[id_] = "success"
@@ -166,7 +166,7 @@ class JobQueue:
             named = {record.request_id for record in duties.status.services.values()}
             self.unpublished = {**{id_: published.results[id_] for id_ in lost & named}, **self.unpublished}
         if lost := published.versions.keys() - duties.lrm_status.versions.keys():
-            here = {sid for sid, _ in duties.local_records()}
+            here = {sid for sid, _ in duties.local_records}
             self._started_versions = {**{sid: published.versions[sid] for sid in lost & here}, **self._started_versions}
 
     def select_jobs(self, duties: NodeDuties, now_s: float, round_start_s: float) -> None:
@@ -177,9 +177,7 @@ class JobQueue:
         self.waiting = [job for job in waiting if (can_check if is_check(job) else can_spawn)]
         self.ready_job = next((job for job in self.waiting if job.sid not in self._early_services), None)
         stops = [
-            job
-            for job in duties.shutdown_jobs()
-            if job.sid not in self._stopped_services and not self._is_busy(job.sid)
+            job for job in duties.shutdown_jobs if job.sid not in self._stopped_services and not self._is_busy(job.sid)
         ]
         stops.sort(key=lambda job: job.sid in self.stop_attempted)
         self.stop_job = stops[0] if stops and can_spawn else None
@@ -191,7 +189,7 @@ class JobQueue:
         """The services whose running check, if it succeeds, leaves nothing to publish and no job to start."""
         return frozenset(
             sid
-            for sid, record in duties.local_records()
+            for sid, record in duties.local_records
             if (job := self.running.get(sid))
             and is_check(job)
             and job.request_id == record.request_id
@@ -205,7 +203,7 @@ class JobQueue:
         """Select the service whose check is most overdue, of those that were started when the status was last read."""
         due = [
             (self._last_started_s[sid], sid)
-            for sid, record in duties.local_records()
+            for sid, record in duties.local_records
             if record.state == "started"
             and sid in self._kept_services
             and sid in duties.resources
@@ -235,7 +233,7 @@ class JobQueue:
         self._early_services.clear()
         self.start_gate.searches.clear()
         jobs: list[tuple[float, str, Job]] = []
-        for sid, record in duties.local_records():
+        for sid, record in duties.local_records:
             outcome = self.unpublished.get(record.request_id) or duties.lrm_status.results.get(record.request_id, "")
             executed = outcome != ""
             runs = (record.state, outcome) == ("started", "success")
@@ -318,7 +316,7 @@ class JobQueue:
     def versions_to_publish(self, duties: NodeDuties) -> dict[str, int]:
         """The versions with which this node's services were started."""
         known = self._known_versions(duties)
-        return {sid: known[sid] for sid, _ in duties.local_records() if known.get(sid)}
+        return {sid: known[sid] for sid, _ in duties.local_records if known.get(sid)}
 
     def exits_to_publish(self, duties: NodeDuties) -> dict[str, int]:
         """How many times the services that are still configured have exited unexpectedly here."""

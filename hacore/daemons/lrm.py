@@ -69,7 +69,7 @@ from hacore.protocol.requests import (
     Unavailable,
     ask,
 )
-from hacore.protocol.shared_names import MAINTENANCE_REQUESTED, QUORATE
+from hacore.protocol.shared_names import MAINTENANCE_REQUESTED
 from hacore.protocol.table import Action, Fact, Table
 from hacore.protocol.timing import Timing
 
@@ -104,8 +104,6 @@ class Lrm(Daemon):
 
     def __init__(self, node: str, timing: Timing, tables: Mapping[str, Table] | None = None) -> None:
         super().__init__(node, timing, tables)
-        self.quorate = False
-        self.now_s = 0.0
         self.snapshot = Snapshot({}, 0)
         self.snapshot_s: float | None = None
         """When the snapshot was read; None until this process has read valid documents."""
@@ -174,7 +172,7 @@ class Lrm(Daemon):
         self._record_outcomes()
         if not self.job_facts.isdisjoint(facts):
             self.jobs.select_jobs(self.duties, self.now_s, self.round_start_s)
-        if self.jobs.running or self.duties.records():
+        if self.jobs.running or self.duties.records:
             self.last_busy_s = self.now_s
 
     def _is_out_of_time(self) -> bool:
@@ -246,10 +244,6 @@ class Lrm(Daemon):
             "maintenance.empty",
             "maintenance.empty_round_done",
         }
-
-    @evaluates(QUORATE)
-    def _quorate(self) -> bool:
-        return self.quorate
 
     @evaluates(protocol.FENCE_REQUESTED)
     def _fence_requested(self) -> bool:
@@ -511,7 +505,7 @@ class Lrm(Daemon):
         current = self.duties.lrm_status
         mode = _MODE_BY_ACTION[action]
         # The published generation may be lost with an invalid document. No earlier freeze may answer the next request.
-        generation = max([current.generation, *(record.generation for _, record in self.duties.local_records())])
+        generation = max([current.generation, *(record.generation for _, record in self.duties.local_records)])
         self.status_to_publish = LrmStatus(mode, generation + (mode in RELEASE_MODES), current.results)
 
     @performs(protocol.PUBLISH)

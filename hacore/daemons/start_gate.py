@@ -36,7 +36,7 @@ class StartGate:
 
     def record_searches(self, answers: Mapping[str, str], duties: NodeDuties) -> None:
         """Keep the answers for this node's current requests."""
-        current = {record.request_id for _, record in duties.local_records()}
+        current = {record.request_id for _, record in duties.local_records}
         self._found = {id_: code for id_, code in {**self._found, **answers}.items() if id_ in current}
         self.searches = [job for job in self.searches if job.request_id not in answers]
 

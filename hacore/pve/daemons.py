@@ -92,7 +92,7 @@ class PveLrm(Lrm):
 
     @evaluates(names.BUSY)
     def _busy(self) -> bool:
-        return any(record.state not in IDLE_STATES | {"error"} for _, record in self.duties.records())
+        return any(record.state not in IDLE_STATES | {"error"} for _, record in self.duties.records)
 
     @evaluates(names.DISARM_WANTED)
     def _disarm_wanted(self) -> bool:

@@ -110,7 +110,7 @@ class ServicesOnlyDuties(NodeDuties):
     """Considers the node marked for fencing only while one of its services is."""
 
     def is_fence_requested(self) -> bool:
-        return any(record.state == "fence" for _, record in self.local_records())
+        return any(record.state == "fence" for _, record in self.local_records)
 
 
 class ServicesOnlyLrm(Lrm):

@@ -106,8 +106,8 @@ def test_shutdown_policy_decides_whether_to_freeze(policy: str, asked: str, free
 
 def test_local_records_are_sorted() -> None:
     duties = node_duties(record_on("n1", "started"), record_on("n2", "started", target="n1"), record_on("n1", "error"))
-    assert [sid for sid, _ in duties.local_records()] == ["proc:0", "proc:2"]
-    assert {sid for sid, _ in duties.records()} == {"proc:0", "proc:1", "proc:2"}
+    assert [sid for sid, _ in duties.local_records] == ["proc:0", "proc:2"]
+    assert {sid for sid, _ in duties.records} == {"proc:0", "proc:1", "proc:2"}
 
 
 @pytest.mark.parametrize("state", STATES)
@@ -146,7 +146,7 @@ def test_executed_start_becomes_a_check(state: str) -> None:
 def test_unconfigured_service_has_no_job() -> None:
     assert node_duties().make_job("proc:9", record_on("n1", "started"), executed=False, tries=0) is None
     duties = node_duties(record_on("n1", "started"))
-    assert [*NodeDuties("n1", duties.status, {}, duties.lrm_status, duties.settings).shutdown_jobs()] == []
+    assert [*NodeDuties("n1", duties.status, {}, duties.lrm_status, duties.settings).shutdown_jobs] == []
 
 
 @pytest.mark.parametrize(
@@ -168,7 +168,7 @@ def test_started_and_stopped_services_are_monitored(state: str, outcome: str, ag
 
 def test_everything_here_is_stopped_for_a_shutdown() -> None:
     duties = node_duties(record_on("n1", "started"), record_on("n2", "started"), record_on("n1", "freeze"))
-    assert [(job.request_id, job.sid, job.state) for job in duties.shutdown_jobs()] == [
+    assert [(job.request_id, job.sid, job.state) for job in duties.shutdown_jobs] == [
         ("shutdown proc:0", "proc:0", "request_stop"),
         ("shutdown proc:2", "proc:2", "request_stop"),
     ]
