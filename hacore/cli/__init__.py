@@ -13,7 +13,7 @@ import click
 
 from hacore import __version__
 from hacore.cli.suggestions import find_equivalent, suggest_command, suggest_usage
-from hacore.errors import ArgumentError, UpdateIncompleteError
+from hacore.errors import ArgumentError, HacoreError, UpdateIncompleteError
 
 SECTIONS = {
     "Services": {
@@ -137,11 +137,14 @@ class LazyGroup(click.Group):
             raise click.UsageError(f"{problem.format_message()}\n\n{advice}".strip(), failed) from None
         except UpdateIncompleteError as error:
             raise UpdateCliError(str(error)) from None
-        except Exception as error:
-            if not isinstance(error, click.ClickException) and not _is_for_operators(error):
-                raise
+        except (click.ClickException, HacoreError, OSError) as error:  # any other is a bug, and keeps its traceback
+            text = error.format_message() if isinstance(error, click.ClickException) else str(error)
+            if isinstance(error, OSError):
+                if error.filename is None or isinstance(error, BrokenPipeError):
+                    raise
+                text = f"{error.filename}: {error.strerror}"
             advice = find_equivalent(ctx.meta["words"])
-            raise CliError(_error_message(error) + (f". Hint: {advice}" if advice else "")) from error
+            raise CliError(text + (f". Hint: {advice}" if advice else "")) from error
 
 
 def _to_usage_error(problem: ArgumentError, ctx: click.Context | None) -> click.UsageError:
@@ -153,28 +156,6 @@ def _to_usage_error(problem: ArgumentError, ctx: click.Context | None) -> click.
             if ascii(problem.text)[1:-1] in ascii(ctx.params.get(parameter.name or "")):
                 return click.BadParameter(str(problem), ctx, parameter)
     return click.UsageError(str(problem), ctx)
-
-
-def _is_for_operators(problem: Exception) -> bool:
-    """Whether the exception's message tells an operator what is wrong. Any other exception is a bug in hacore, and is
-    shown with its traceback.
-
-    Messages for operators come from hacore's own exceptions, such as StoreError, and from system errors that name a
-    file. TableError is excluded, because it is for authors of tables.
-    """
-    from hacore.protocol.table import TableError
-
-    if isinstance(problem, OSError) and not isinstance(problem, BrokenPipeError) and problem.filename is not None:
-        return True
-    return type(problem).__module__.startswith("hacore.") and not isinstance(problem, TableError)
-
-
-def _error_message(problem: Exception) -> str:
-    if isinstance(problem, click.ClickException):
-        return problem.format_message()
-    if isinstance(problem, OSError) and problem.filename is not None:
-        return f"{problem.filename}: {problem.strerror}"
-    return str(problem)
 
 
 @click.group(

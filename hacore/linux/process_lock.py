@@ -10,10 +10,11 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
+from hacore.errors import HacoreError
 from hacore.linux.file_access import open_lock_file
 
 
-class AlreadyRunningError(RuntimeError):
+class AlreadyRunningError(HacoreError):
     """Another process holds the lock."""
 
 

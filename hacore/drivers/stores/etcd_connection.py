@@ -20,6 +20,7 @@ from typing import Any, TypeAlias
 from urllib.parse import urlsplit
 
 from hacore.drivers.stores.tls_files import TlsFiles
+from hacore.errors import HacoreError
 from hacore.linux.clock import now_s
 
 Message: TypeAlias = Mapping[str, Any]
@@ -27,7 +28,7 @@ Message: TypeAlias = Mapping[str, Any]
 DEFAULT_PORT = 2379
 
 
-class NoAnswerError(Exception):
+class NoAnswerError(HacoreError):
     """No member has answered in time. ``sent``: a member may have received the request."""
 
     def __init__(self, reason: str, *, sent: bool) -> None:

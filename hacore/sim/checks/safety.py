@@ -24,6 +24,7 @@ from typing import Any
 
 from hacore.daemons.job_queue import UPKEEP_PREFIX, is_retried
 from hacore.documents.schema import STATUS
+from hacore.errors import HacoreError
 from hacore.protocol import properties
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock
 from hacore.protocol.properties import UNTOUCHED_STATES, PropertyDeclaration
@@ -40,7 +41,7 @@ def describe_running(sids: Sequence[str]) -> str:
     return f"{' and '.join(sids)} {'runs' if len(sids) == 1 else 'run'}"
 
 
-class ViolationError(AssertionError):
+class ViolationError(AssertionError, HacoreError):
     """A safety property is violated; ``name`` is the property's."""
 
     def __init__(self, broken: PropertyDeclaration, text: str) -> None:
@@ -48,7 +49,7 @@ class ViolationError(AssertionError):
         self.name = broken.name
 
 
-class ConvergenceError(AssertionError):
+class ConvergenceError(AssertionError, HacoreError):
     """After the last fault, the cluster did not converge; ``name`` is the violated liveness property's."""
 
     name = properties.CONVERGES.name
