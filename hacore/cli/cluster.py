@@ -13,7 +13,7 @@ from hacore.api.settings import SETTING_TYPES
 from hacore.cli.completion import node_argument
 from hacore.cli.operations import open_cluster, report, wait_option
 from hacore.cli.options import json_option
-from hacore.cli.output import format_columns, format_value, print_json
+from hacore.cli.output import format_columns, format_value, print_answer
 
 SET_HELP = """Change settings of the cluster: all of those given, or none if one of them is invalid.
 
@@ -128,15 +128,10 @@ def settings(ctx: click.Context, as_json: bool) -> None:
         return
     current = asdict(open_cluster().settings())
     del current["fencing"]  # it may contain passwords; `hacore fencing` hides them
-    if as_json:
-        print_json(current)
-        return
-    timing = current.pop("timing")
-    rows = [(name, format_value(value)) for name, value in current.items()]
-    rows += [(f"timing.{name}", format_value(value)) for name, value in timing.items()]
-    click.echo("\n".join(format_columns(rows)))
-    if not timing:
-        click.echo("timing: all defaults; see `hacore timing`")
+    rows = [(name, format_value(value)) for name, value in current.items() if name != "timing"]
+    rows += [(f"timing.{name}", format_value(value)) for name, value in current["timing"].items()]
+    note = [] if current["timing"] else ["timing: all defaults; see `hacore timing`"]
+    print_answer(current, [*format_columns(rows), *note], as_json)
 
 
 @settings.command("set", help=SET_HELP, short_help="Change settings.")

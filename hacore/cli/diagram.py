@@ -47,15 +47,8 @@ def diagram(check: bool, output: Path, as_json: bool) -> None:
         from hacore.diagrams.render import generate, stale_files
     if check:
         stale = stale_files(TABLES.values(), output)
-        _print_answer(
-            {"stale": stale},
-            [*stale, f"{output} is out of date; run `hacore protocol diagram`"] if stale else [UP_TO_DATE],
-            as_json,
-        )
+        verdict = f"{output} is out of date; run `hacore protocol diagram`" if stale else UP_TO_DATE
+        click.echo(json.dumps({"stale": stale}) if as_json else "\n".join([*stale, verdict]))
         raise SystemExit(1 if stale else 0)
     changed = [str(path) for path in generate(TABLES.values(), output)]
-    _print_answer({"changed": changed}, changed or [UP_TO_DATE], as_json)
-
-
-def _print_answer(answer: dict[str, list[str]], lines: list[str], as_json: bool) -> None:
-    click.echo(json.dumps(answer) if as_json else "\n".join(lines))
+    click.echo(json.dumps({"changed": changed}) if as_json else "\n".join(changed) or UP_TO_DATE)

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from hacore.cli.completion import complete_service
+from hacore.cli.completion import service_argument
 
 HELP = """Show the last output of a service on this machine; in a local cluster, on all nodes.
 
@@ -29,7 +29,7 @@ Examples:
 
 
 @click.command(help=HELP, short_help="Show the output of a service.")
-@click.argument("sid", metavar="SERVICE", shell_complete=complete_service)
+@service_argument
 @click.option("-f", "--follow", is_flag=True, help="Print new lines as they are written, until Ctrl-C.")
 @click.option("-n", "--lines", default=20, show_default=True, type=click.IntRange(0), help="Number of lines per log.")
 @click.pass_obj

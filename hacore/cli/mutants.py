@@ -9,7 +9,7 @@ import click
 
 from hacore.cli.extras import needs_extra
 from hacore.cli.options import json_option
-from hacore.cli.output import print_above_bar, print_json, progress_bar
+from hacore.cli.output import print_above_bar, print_answer, print_json, progress_bar
 
 HELP = """Test mutants of the tables: tables with one change, which should violate a property.
 
@@ -93,7 +93,5 @@ def _print_summary(as_json: bool) -> None:
 
     known = load_results()
     counts = Counter(known[name].status if name in known else UNTRIED for name in builtin_mutants())
-    if as_json:
-        print_json({"mutants": sum(counts.values()), **counts})
-    else:
-        click.echo("\n".join(f"{number:5} {status}" for status, number in sorted(counts.items())))
+    lines = (f"{number:5} {status}" for status, number in sorted(counts.items()))
+    print_answer({"mutants": sum(counts.values()), **counts}, lines, as_json)

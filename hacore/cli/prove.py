@@ -9,7 +9,7 @@ import click
 
 from hacore.cli.extras import needs_extra
 from hacore.cli.options import json_option
-from hacore.cli.output import print_above_bar, print_json, progress_bar
+from hacore.cli.output import print_above_bar, print_answer, print_json, progress_bar
 
 HELP = """Prove that the protocol is safe, for any number of nodes, services and masters and for dense time.
 
@@ -69,10 +69,7 @@ def _prove(rows: tuple[str, ...], workers: int, timeout_s: float, quiet: bool, a
                 print_above_bar(f"{len(found) / due:4.0%}  {obligation}")
             advance(f"{len(found)} of {due}")
     summary = ProofSummary(rows, found, perf_counter() - started_s)
-    if as_json:
-        print_json(summary.as_json())
-    else:
-        click.echo(summary)
+    print_answer(summary.as_json(), [str(summary)], as_json)
     return int(summary.verdict)
 
 

@@ -10,7 +10,7 @@ from textwrap import shorten
 import click
 
 from hacore.cli.options import json_option
-from hacore.cli.output import format_columns, print_json
+from hacore.cli.output import format_columns, print_answer, print_json
 from hacore.protocol.export import export
 from hacore.protocol.table import Row, Table
 from hacore.protocol.tables import TABLES, declared_names
@@ -58,13 +58,10 @@ def _print_places(name: str, as_json: bool) -> None:
         similar = ", ".join(get_close_matches(name.upper(), names))
         hint = f"similar names: {similar}" if similar else "`hacore tables` lists them all"
         raise click.BadParameter(f"there is no fact or action '{name}'; {hint}", param_hint="--where")
-    places = find_places(names[name])
-    if as_json:
-        print_json({"name": name, "sentence": names[name].sentence, "places": [asdict(place) for place in places]})
-    else:
-        click.echo(f"{name}: {names[name].sentence}")
-        rows = ((f"{place.path}:{place.line}", place.role, shorten(place.text, 100)) for place in places)
-        click.echo("\n".join(format_columns(rows)))
+    places, sentence = find_places(names[name]), names[name].sentence
+    rows = ((f"{place.path}:{place.line}", place.role, shorten(place.text, 100)) for place in places)
+    answer = {"name": name, "sentence": sentence, "places": [asdict(place) for place in places]}
+    print_answer(answer, [f"{name}: {sentence}", *format_columns(rows)], as_json)
 
 
 def format_table(table: Table) -> Iterator[str]:

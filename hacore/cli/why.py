@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from hacore.cli.completion import complete_node, complete_service
+from hacore.cli.completion import complete_service, node_argument, service_argument
 from hacore.cli.options import json_option, places_option
 from hacore.cli.output import print_answer
 
@@ -60,7 +60,7 @@ def _ask(question: Callable[[Explainer], Answer], places: tuple[Path, ...], as_j
 
 
 @why.command(short_help="Explain why a node was fenced.")
-@click.argument("node", shell_complete=complete_node)
+@node_argument
 @places_option
 @json_option
 def fenced(node: str, places: tuple[Path, ...], as_json: bool) -> None:
@@ -69,7 +69,7 @@ def fenced(node: str, places: tuple[Path, ...], as_json: bool) -> None:
 
 
 @why.command(short_help="Explain why a node kept or killed its services.")
-@click.argument("node", shell_complete=complete_node)
+@node_argument
 @places_option
 @json_option
 def outage(node: str, places: tuple[Path, ...], as_json: bool) -> None:
@@ -78,7 +78,7 @@ def outage(node: str, places: tuple[Path, ...], as_json: bool) -> None:
 
 
 @why.command(short_help="Explain why a service moved.")
-@click.argument("sid", metavar="SERVICE", shell_complete=complete_service)
+@service_argument
 @places_option
 @json_option
 def moved(sid: str, places: tuple[Path, ...], as_json: bool) -> None:
