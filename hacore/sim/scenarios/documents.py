@@ -65,15 +65,15 @@ def _to_status(status: Mapping[str, Any]) -> Status:
     """Convert a manager status from the format of Proxmox VE HA."""
     records = {
         sid: ServiceRecord(
-            it["state"],
-            it["node"],
-            it["uid"],
-            it.get("target", ""),
-            running=bool(it.get("running", 0)),
-            failed_nodes=list(it.get("failed_nodes", [])),
-            maintenance_node=it.get("maintenance_node", ""),
+            entry["state"],
+            entry["node"],
+            entry["uid"],
+            entry.get("target", ""),
+            running=bool(entry.get("running", 0)),
+            failed_nodes=list(entry.get("failed_nodes", [])),
+            maintenance_node=entry.get("maintenance_node", ""),
         )
-        for sid, it in status.get("service_status", {}).items()
+        for sid, entry in status.get("service_status", {}).items()
     }
     return Status(master=status.get("master_node", ""), nodes=dict(status.get("node_status", {})), services=records)
 

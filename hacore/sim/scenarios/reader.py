@@ -77,7 +77,7 @@ def _check_command(words: Sequence[str], scenario: Scenario, number: int) -> Non
             pass
         case ("delay", seconds) if seconds.isdecimal():
             pass
-        case ("skip-round", "crm" | "lrm", *rounds) if all(it.isdecimal() for it in rounds):
+        case ("skip-round", "crm" | "lrm", *rounds) if all(number.isdecimal() for number in rounds):
             pass
         case ("service", _, action, *args) if len(args) >= SERVICE_VERB_ARGS.get(action, inf):
             pass

@@ -107,12 +107,18 @@ class FakeCluster:
         for node in online:
             mode = "maintenance" if node in status.maintenance else "disarm" if status.disarm else "active"
             results = {
-                it.request_id: answers.get(it.state, "success") for it in status.services.values() if it.node == node
+                record.request_id: answers.get(record.state, "success")
+                for record in status.services.values()
+                if record.node == node
             }
             report = dump(LrmStatus(mode, 1 if mode == "disarm" else 0, results))
             if seen[lrm_key(node)].value != report:
                 writes[lrm_key(node)] = report
-            new = {it.request_id: "absent" for it in status.services.values() if it.state == "new" and it.node != node}
+            new = {
+                record.request_id: "absent"
+                for record in status.services.values()
+                if record.state == "new" and record.node != node
+            }
             if new and seen[presence_key(node)].value != new:
                 writes[presence_key(node)] = new
         if writes:

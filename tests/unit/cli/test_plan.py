@@ -73,7 +73,7 @@ def test_plan_of_rules_as_json(two_service_cluster: FakeCluster, tmp_path: Path)
         '[{"id": "near", "type": "resource-affinity", "resources": ["proc:a", "proc:b"], "affinity": "positive"}]'
     )
     answer = json.loads(two_service_cluster.run_ok("plan", "rule", str(rules), "--json"))
-    assert [it["sid"] for it in answer["events"] if it.get("to") == "relocate"] == ["proc:a"]
+    assert [event["sid"] for event in answer["events"] if event.get("to") == "relocate"] == ["proc:a"]
     assert (answer["unplaced"], answer["infeasible"], answer["converged"]) == ({}, {}, True)
 
 

@@ -17,7 +17,7 @@ def test_reports_the_timing_of_the_cluster(cluster: FakeCluster) -> None:
     assert report["reset_s"] == timing.reset_s
     assert report["failover_s"] == timing.failover_s
     assert report["failover_with_master_s"] == timing.failover_with_master_s
-    assert [(it["at_s"], it["what"]) for it in report["timeline"]] == [
+    assert [(moment["at_s"], moment["what"]) for moment in report["timeline"]] == [
         (round(at_s, 6), what) for at_s, what in timing.timeline()
     ]
     assert report["inequality"]["holds"]
@@ -95,7 +95,7 @@ def test_synthesised_minimum(cluster: FakeCluster) -> None:
     assert report["minimum"]["watchdog_s"] == timing.watchdog_s
     assert timing.lock_ttl_s - 0.01 <= report["minimum"]["lock_ttl_s"] < timing.lock_ttl_s
     assert report["minimum_exact"]["lock_ttl_s"] == "182091/19990"
-    moments = [it["at_s"] for it in report["early_takeover"]["timeline"]]
+    moments = [moment["at_s"] for moment in report["early_takeover"]["timeline"]]
     assert moments == sorted(moments)
     assert report["early_takeover"]["lock_ttl_s"] < report["minimum"]["lock_ttl_s"]
 
