@@ -1,6 +1,6 @@
 """Classify mutants.
 
-A mutant is *caught* if a run violates a safety property. It is *equivalent* if it behaves like the original tables. If
+A mutant is *killed* if a run violates a safety property. It is *equivalent* if it behaves like the original tables. If
 Z3 proves that the invariant still holds, safety does not depend on what was changed: then the mutant is *liveness* if
 something that the tables can do is lost, and *defence in depth* if nothing is. Otherwise it is *needed by the proof*:
 the proof fails, and no violation was found.

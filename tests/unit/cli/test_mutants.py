@@ -35,8 +35,8 @@ def test_mutants_of_a_row() -> None:
 def test_counterexample_of_a_row() -> None:
     code, output = run("--row", "lrm.active.exit_frozen")
     assert code == 0
-    assert "lrm.active.exit_frozen: without RELEASABLE\n  caught: NodeGuarded is broken" in output
-    assert "lrm.active.close_to_exit n=0  " in output
+    assert "lrm.active.exit_frozen: without RELEASABLE\n  killed: NodeGuarded is broken" in output
+    assert "lrm.active.close_to_exit(n=0)  " in output
 
 
 def test_usage_errors() -> None:
