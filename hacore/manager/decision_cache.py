@@ -59,11 +59,6 @@ class NodeCondition:
     """Verified to be off, and its lock has not been written since."""
     lrm: LrmStatus
 
-    @property
-    def mode(self) -> str:
-        """The mode of the node's LRM."""
-        return self.lrm.mode
-
 
 VersionFunction: TypeAlias = Callable[[Placement, str], tuple[int, ...]]
 """Returns a version that changes whenever the placement changes as far as a service depends on it."""
@@ -89,7 +84,8 @@ class DecisionCache(DocumentCache):
         self._rules: tuple[tuple[int, frozenset[str]], CompiledRules] = (-1, frozenset()), NO_RULES
         self._facts: tuple[object, dict[str, ServiceFacts]] = None, {}
         self._conditions: dict[str, NodeCondition] = {}
-        self._skipped_steps: dict[str, SkippedStep] = {}
+        self.skipped_steps: dict[str, SkippedStep] = {}
+        """By service: the inputs of its last step, if that step changed nothing."""
         self._skip_basis: object = None
         no_load = Load("basic", (), StaticStats(), DynamicStats())
         self._placement: tuple[Sequence[object], Placement] = (), Placement(NO_RULES, no_load, {})
@@ -181,12 +177,4 @@ class DecisionCache(DocumentCache):
         """Set the inputs that the steps of all services share. If they have changed, no step can be skipped."""
         if basis != self._skip_basis:
             self._skip_basis = basis
-            self._skipped_steps.clear()
-
-    def skipped_step(self, sid: str) -> SkippedStep | None:
-        """The inputs of the service's last step, if that step changed nothing."""
-        return self._skipped_steps.get(sid)
-
-    def add_skipped_step(self, sid: str, step: SkippedStep) -> None:
-        """Record that the service's step has changed nothing."""
-        self._skipped_steps[sid] = step
+            self.skipped_steps.clear()

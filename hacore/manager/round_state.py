@@ -199,7 +199,7 @@ class RoundState:
 
     def can_skip(self, sid: str) -> bool:
         """Whether a step would change nothing, because the last one changed nothing and all its inputs are the same."""
-        last, record = self.cache.skipped_step(sid), self.status.services[sid]
+        last, record = self.cache.skipped_steps.get(sid), self.status.services[sid]
         return (
             last is not None
             and last.record is record
@@ -213,9 +213,8 @@ class RoundState:
         """Record that a step changed nothing; ``version_of`` shows how far it depended on the placement."""
         record = self.status.services[sid]
         version = version_of(self.placement, sid) if version_of else ()
-        self.cache.add_skipped_step(
-            sid, SkippedStep(record, self.resources[sid], self.node_condition(record.node), version_of, version)
-        )
+        condition = self.node_condition(record.node)
+        self.cache.skipped_steps[sid] = SkippedStep(record, self.resources[sid], condition, version_of, version)
 
     def invalidate_nodes(self) -> None:
         """Discard the placement and the conditions of nodes, because the state of a node has changed."""

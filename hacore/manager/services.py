@@ -111,11 +111,8 @@ class ServiceStep:
 
     def find_elsewhere(self) -> list[str]:
         """The other nodes on which this new service runs, or may run."""
-        return (
-            []
-            if self.old.arrived
-            else [node for node, report in self.reports.items() if report in {"running", "unknown"}]
-        )
+        reports = {} if self.old.arrived else self.reports
+        return [node for node, report in reports.items() if report in {"running", "unknown"}]
 
     def has_failed_cleanup(self) -> bool:
         problem = self.condition.lrm.problems.get(self.sid)
@@ -150,10 +147,10 @@ FACTS: dict[Fact, Callable[[ServiceStep], bool]] = {
     table.NODE_OVERDUE: lambda case: case.condition.overdue,
     table.NODE_OFF: lambda case: case.condition.powered_off,
     table.IN_MAINTENANCE: lambda case: case.condition.in_maintenance,
-    table.LRM_RESTARTING: lambda case: case.condition.mode == "restart",
-    table.LRM_ACTIVE: lambda case: case.condition.mode == "active",
+    table.LRM_RESTARTING: lambda case: case.condition.lrm.mode == "restart",
+    table.LRM_ACTIVE: lambda case: case.condition.lrm.mode == "active",
     table.NEW_RELEASE_REQUESTED: lambda case: (
-        case.condition.mode in RELEASE_MODES and case.condition.lrm.generation != case.old.generation
+        case.condition.lrm.mode in RELEASE_MODES and case.condition.lrm.generation != case.old.generation
     ),
     table.DISARMING: lambda case: case.round_state.is_disarming(),
     table.REBALANCE: lambda case: case.round_state.settings.rebalance_on_start,

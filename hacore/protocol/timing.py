@@ -209,13 +209,8 @@ class Timing:
     @classmethod
     def from_settings(cls, settings: Mapping[str, Any]) -> Timing:
         """Return the timing with these settings. Unknown names are ignored: a newer version may have written them."""
-        return cls(
-            **{
-                setting.name: settings[setting.name]
-                for setting in fields(cls)
-                if setting.init and setting.name in settings
-            }
-        )
+        known = {setting.name for setting in fields(cls) if setting.init}
+        return cls(**{name: value for name, value in settings.items() if name in known})
 
     def settings(self) -> dict[str, int | float]:
         """Return the settings, without the values that are always derived."""

@@ -130,12 +130,9 @@ def _bundles(records: Mapping[str, ServiceRecord], placement: Placement) -> Iter
     for leader in sorted({placement.rules.group(sid) for sid, record in records.items() if record.state == "started"}):
         bundle = [sid for sid in placement.rules.companions(leader) if sid in records]
         source = records[bundle[0]].node
-        if source in placement.online and all(_is_started_on(source, records[sid]) for sid in bundle):
+        places = {(records[sid].state, records[sid].node) for sid in bundle}
+        if source in placement.online and places == {("started", source)}:
             yield bundle[0], bundle, source
-
-
-def _is_started_on(node: str, record: ServiceRecord) -> bool:
-    return record.state == "started" and record.node == node
 
 
 def _choose_most_even(moves: Sequence[Move], loads: Loads) -> Move:

@@ -64,7 +64,7 @@ def test_unchanged_service_is_skipped() -> None:
 
 def test_skipping_a_service_whose_node_is_lost_is_detected() -> None:
     def rests(self: RoundState, sid: str) -> bool:
-        return self.cache.skipped_step(sid) is not None
+        return sid in self.cache.skipped_steps
 
     cache, before, later = DecisionCache(), running_cluster(), running_cluster()
     later.lose_nodes("n1")
