@@ -208,10 +208,7 @@ def _observe_nodes(snapshot: Snapshot, status: Status, failed_nodes: frozenset[s
     online_before = {node for node in members if status.nodes.get(node, "online") in {"online", "maintenance"}}
     online = frozenset(online_before - failed_nodes)
     return NodeObservations(
-        online=online,
-        lost=frozenset(nodes - online),
-        overdue=failed_nodes,
-        expired=frozenset(nodes - online),
+        online=online, lost=frozenset(nodes - online), overdue=failed_nodes, expired=frozenset(nodes - online)
     )
 
 

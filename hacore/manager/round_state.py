@@ -124,11 +124,7 @@ class RoundState:
 
     @classmethod
     def from_snapshot(
-        cls,
-        own_node: str,
-        snapshot: Snapshot,
-        observations: NodeObservations,
-        cache: DecisionCache | None = None,
+        cls, own_node: str, snapshot: Snapshot, observations: NodeObservations, cache: DecisionCache | None = None
     ) -> Self:
         """Begin a round on a snapshot. Raises DocumentError if a document is malformed."""
         cache = cache or DecisionCache()

@@ -7,11 +7,7 @@ from typing import TypeAlias
 
 from msgspec.structs import replace
 
-from hacore.documents.schema import (
-    RELEASE_MODES,
-    Resource,
-    ServiceRecord,
-)
+from hacore.documents.schema import RELEASE_MODES, Resource, ServiceRecord
 from hacore.manager.decision_cache import VersionFunction
 from hacore.manager.placement.selection import Placement, Strategy, choose_node
 from hacore.manager.round_state import RoundState

@@ -104,11 +104,7 @@ class _Hardware:
 
 
 def run_watchdog_mux(
-    home: Path,
-    node: str,
-    timing: Timing,
-    open_watchdog: Callable[[], HardwareWatchdog],
-    record: MultiplexerRecord,
+    home: Path, node: str, timing: Timing, open_watchdog: Callable[[], HardwareWatchdog], record: MultiplexerRecord
 ) -> None:
     """Run the node's multiplexer until SIGTERM, which stops it only while no client is registered.
 

@@ -62,13 +62,7 @@ class Workers:
     The LRM limits all other jobs. They do not wait here, because the queue of checks may be long.
     """
 
-    def __init__(
-        self,
-        node: str,
-        home: Path,
-        trace: Trace,
-        emit: Callable[[EmitEvent], None] = lambda _: None,
-    ) -> None:
+    def __init__(self, node: str, home: Path, trace: Trace, emit: Callable[[EmitEvent], None] = lambda _: None) -> None:
         self.node, self.home, self.trace, self.emit = node, home.resolve(), trace, emit
         self._check_turns = threading.Semaphore(MAX_WORKERS)
         self.started = StartedConfigs(home)

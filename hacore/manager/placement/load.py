@@ -63,9 +63,7 @@ class Load:
         if self.scheduler == "static" or (self.scheduler == "dynamic" and not running):
             used, demand = self._used[node], self._configured_demand(sid)
             self._used[node] = ResourceDemand(
-                used.cpu + times * demand.cpu,
-                used.mem + times * demand.mem,
-                used.unlimited + times * demand.unlimited,
+                used.cpu + times * demand.cpu, used.mem + times * demand.mem, used.unlimited + times * demand.unlimited
             )
 
     def scores(self, sid: str) -> Mapping[str, float]:

@@ -28,14 +28,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import ClassVar
 
-from hacore.drivers.services.base import (
-    Config,
-    Containment,
-    ServiceDriver,
-    ServiceError,
-    Starters,
-    as_service_error,
-)
+from hacore.drivers.services.base import Config, Containment, ServiceDriver, ServiceError, Starters, as_service_error
 from hacore.drivers.services.effects import starters
 from hacore.drivers.services.effects.footprint import MAX_SETTLE_S, Footprint
 from hacore.drivers.services.execution import launch

@@ -25,14 +25,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import ClassVar
 
-from hacore.drivers.services.base import (
-    Config,
-    Containment,
-    ServiceDriver,
-    ServiceError,
-    Starters,
-    as_service_error,
-)
+from hacore.drivers.services.base import Config, Containment, ServiceDriver, ServiceError, Starters, as_service_error
 from hacore.drivers.services.execution.helper_process import ProcessResult, run
 from hacore.drivers.services.execution.operation import wait_until
 from hacore.drivers.services.execution.orphans import MUST_FINISH_VARIABLE
