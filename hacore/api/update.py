@@ -29,7 +29,7 @@ from hacore.drivers.services.execution.operation import wait_until
 from hacore.drivers.stores import Store
 from hacore.errors import NotFoundError, RefusedError, StoreError, UpdateIncompleteError
 from hacore.linux.clock import now_s
-from hacore.linux.process_lock import AlreadyRunningError, ProcessLock, lock_holder_pid
+from hacore.linux.process_lock import ProcessLock, lock_holder_pid
 from hacore.linux.self_exec import command_of_process, own_command
 from hacore.manager.update_checks import first_difference, has_released_lock, refusal_reason
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
@@ -117,7 +117,7 @@ class _NodeUpdate:
         self._require_live_master()
         with self._hold_update_marker() as before:
             daemons = self._daemon_pids()
-            with self._hold_lrm():
+            with ProcessLock(self.home / "lrm.hold"):
                 self.report(f"restarting the LRM of {self.node}")
                 os.kill(node_pid, signal.SIGHUP)
                 self._wait_until_down()
@@ -205,12 +205,6 @@ class _NodeUpdate:
                 self.report(f"the store does not answer; once it does, run hacore update {self.node} --clear")
                 return
             time.sleep(POLL_INTERVAL_S)
-
-    def _hold_lrm(self) -> ProcessLock:
-        try:
-            return ProcessLock(self.home / "lrm.hold")
-        except AlreadyRunningError as problem:
-            raise RefusedError(str(problem)) from None
 
     def _wait_until_down(self) -> None:
         if not wait_until(lambda: lock_holder_pid(self.home / "lrm.lock") is None, self.timeout_s, POLL_INTERVAL_S):

@@ -34,7 +34,7 @@ class BackgroundWriter:
         """Print a line for the operator."""
         self.submit(lambda: print(line, file=sys.stderr, flush=True))
 
-    def finish(self, timeout_s: float) -> None:
+    def finish(self, timeout_s: float = 1.0) -> None:
         """Wait up to ``timeout_s`` until all queued tasks are done."""
         self._tasks.put(None)
         self._thread.join(timeout_s)

@@ -10,11 +10,11 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-from hacore.errors import HacoreError
+from hacore.errors import RefusedError
 from hacore.linux.file_access import open_lock_file
 
 
-class AlreadyRunningError(HacoreError):
+class AlreadyRunningError(RefusedError):
     """Another process holds the lock."""
 
 

@@ -90,7 +90,8 @@ def kill_marked(name: str, *values: str, timeout_s: float = 5.0) -> int:
     The caller and its ancestors are excluded. Returns how many processes were found. A process that has overwritten its
     own environment, and whose marked ancestors are all dead, is not found. Raises TimeoutError if some survive.
     """
-    kill = TreeKill.of_marked(name, values)
+    marks = {f"{name}={value}".encode() for value in values}
+    kill = TreeKill(lambda: _find_marked(marks))
     kill.finish(timeout_s, f"processes marked with {name}")
     return sum(1 for process in kill.seen if process.start_ticks)
 
@@ -117,12 +118,6 @@ class TreeKill:
     def of_descendants(cls, pid: int, excluded: Collection[int]) -> TreeKill:
         """Kill the descendants of ``pid``, except those in ``excluded`` and their descendants."""
         return cls(lambda: _find_descendants(pid, excluded))
-
-    @classmethod
-    def of_marked(cls, name: str, values: Collection[str]) -> TreeKill:
-        """Kill the processes that :func:`kill_marked` describes."""
-        marks = {f"{name}={value}".encode() for value in values}
-        return cls(lambda: _find_marked(marks))
 
     def step(self) -> bool:
         """Do what is possible now; True once all processes are gone. Takes little more than MAX_STEP_S at most."""

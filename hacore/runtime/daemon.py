@@ -78,8 +78,6 @@ from hacore.runtime.workers import Workers
 from hacore.trace.recorder import Trace
 
 SIGNALS = {signal.SIGHUP: "restart", signal.SIGTERM: "shutdown", signal.SIGUSR1: "reboot"}
-FLUSH_TIMEOUT_S = 1.0
-"""How long an orderly exit waits for output that is not printed yet."""
 TIMING_VARIABLE = "HACORE_TIMING"
 """The timing that the node's main process has read. With it, a daemon restarts even while the store is unavailable."""
 INSTANCE_VARIABLE = "HACORE_INSTANCE"
@@ -173,7 +171,7 @@ class _DaemonHost:
         self.trace.close()
         self.store.close()
         self.notifier.finish()
-        self.background.finish(FLUSH_TIMEOUT_S)
+        self.background.finish()
 
     def _run_round(self) -> Sleep | None:
         """Run one round. An LRM that guards services continues after an unexpected exception.

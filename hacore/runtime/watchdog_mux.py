@@ -40,9 +40,6 @@ from hacore.runtime.request_loop import Handlers, run_requests
 from hacore.trace.format import is_routine
 from hacore.trace.recorder import Trace
 
-FLUSH_TIMEOUT_S = 1.0
-"""How long an orderly exit waits for output that is not written yet."""
-
 
 class _FilteredTrace(Trace):
     """Omits routine requests."""
@@ -150,4 +147,4 @@ def run_watchdog_mux(
         signal.pause()
     server.close()
     trace.close()
-    background.finish(FLUSH_TIMEOUT_S)
+    background.finish()

@@ -24,7 +24,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import ClassVar
 
@@ -293,10 +293,8 @@ def _last_log_line(log: Path, offset: int) -> str:
     return f": {last_line!r}" if last_line else ""
 
 
-@contextmanager
-def _open_fd(path: Path, flags: int) -> Iterator[int]:
-    with _move_fd(os.open(path, flags | os.O_CLOEXEC, 0o600)) as fd:
-        yield fd
+def _open_fd(path: Path, flags: int) -> AbstractContextManager[int]:
+    return _move_fd(os.open(path, flags | os.O_CLOEXEC, 0o600))
 
 
 def _read_report(sid: str, pipe: int) -> bytes:
