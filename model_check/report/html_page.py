@@ -7,6 +7,7 @@ from importlib.resources import files
 
 from jinja2 import Environment, PackageLoader, StrictUndefined
 
+from hacore.errors import HacoreError
 from hacore.protocol.table import Table
 from hacore.protocol.tables import TABLES
 from model_check.report import formats
@@ -58,5 +59,5 @@ def _draw(tables: Mapping[str, Table]) -> dict[str, str]:
 
         sources = {name: source for table in tables.values() for name, source in dot.dot_sources(table).items()}
         return {name: render.render_svg(source) for name, source in sources.items()}
-    except (ModuleNotFoundError, RuntimeError):
+    except (ModuleNotFoundError, HacoreError):
         return {}
