@@ -108,7 +108,7 @@ def test_c_agrees_with_plain_python(model: Model, word: int, deadlock: bool) -> 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("word", [3, 64])
-@settings(max_examples=150, suppress_health_check=[HealthCheck.too_slow])
+@settings(max_examples=500, suppress_health_check=[HealthCheck.too_slow])
 @given(model=model_strategy())
 def test_c_agrees_with_plain_python_at_length(model: Model, word: int) -> None:
     check(model, "c", word, deadlock=False)

@@ -20,12 +20,12 @@ PAGE = (Path(__file__).parents[3] / "docs" / "simulation.md").read_text()
 SLOW = pytest.mark.slow
 
 
-@pytest.mark.parametrize("seed", [*range(2), *(pytest.param(seed, marks=SLOW) for seed in range(2, 100))])
+@pytest.mark.parametrize("seed", [*range(2), *(pytest.param(seed, marks=SLOW) for seed in range(2, 500))])
 def test_seed_passes(seed: int) -> None:
     FaultRun(seed).run()
 
 
-@pytest.mark.parametrize("duration_s", [300, pytest.param(4 * 3600, marks=SLOW)])
+@pytest.mark.parametrize("duration_s", [300, pytest.param(12 * 3600, marks=SLOW)])
 def test_run_with_idle_time_passes(duration_s: float) -> None:
     """The trace check accepts skipped idle time, too."""
     assert FaultRun(2, duration_s=duration_s).run().skipped_s > duration_s / 3

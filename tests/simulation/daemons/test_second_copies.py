@@ -152,7 +152,7 @@ def test_stop_hits_the_service_unless_workers_are_blocked() -> None:
     assert "gets a worker while its copy is being stopped" in cluster.find_trace_problems()
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 25))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 40))])
 def test_copies_end_among_other_faults(seed: int) -> None:
     kinds = ("copy", "copy", "copy", "power", "relocate", "hanging", "stuck", "cut", "kill", "update", "disarm")
     FaultRun(seed, fault_kinds=kinds).run()

@@ -15,7 +15,7 @@ from tests.simulation.tracing import traced_in_long_tests
 pytestmark = traced_in_long_tests
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 8))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 50))])
 def test_simulated_idle_time_changes_nothing(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """This holds for every state after faults: maintenance, services in error or frozen, a disarmed cluster."""
     idle_times_s = []

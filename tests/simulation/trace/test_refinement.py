@@ -47,7 +47,7 @@ def find_step(trace: SpecTrace, action: str) -> int:
 @pytest.mark.slow
 def test_runs_with_faults_follow_the_specification(traces_of_simulated_runs: list[tuple[Simulator, Traces]]) -> None:
     require_tlc()
-    seeds = range(24)
+    seeds = range(44)
     for seed in seeds:
         FaultRun(seed, assign_round_robin(4, 3), duration_s=60.0).run()
     merged = [(traces, merge_traces(traces)) for _, traces in traces_of_simulated_runs]
