@@ -29,7 +29,7 @@ check-long: setup ## Check the protocol in all configurations, which takes much 
 faults: setup ## Simulate 500 clusters with random faults, a day each
 	@$(BIN)/hacore sim faults --seeds 500 --minutes 1440
 
-test: lint types tests ## Run all checks that a change must pass
+test: lint types tests ## Check style and types, and run the quick tests
 
 lint: setup ## Check style, formatting and imports
 	@$(BIN)/ruff check
