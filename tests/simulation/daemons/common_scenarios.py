@@ -13,7 +13,7 @@ from hacore.documents.schema import SETTINGS, Resource
 from hacore.protocol.locks import agent_lock_key
 from hacore.sim.handlers.fence_devices import fencing_setting
 from tests.simulation.daemons import rare_interleavings
-from tests.simulation.daemons.outage_scenarios import OutageCluster
+from tests.simulation.daemons.outage_scenarios import OutageCluster, replace_an_lrm_that_awaits_a_reset
 from tests.simulation.daemons.rare_interleavings import (
     CheckedCluster,
 )
@@ -160,6 +160,25 @@ def move_a_crashed_guest(**options: Any) -> None:
     cluster.wait_until(20, lambda: cluster.operator.is_running("vm:1"))
 
 
+def move_a_broken_guest(**options: Any) -> None:
+    """The guest has crashed, and no check has found that yet."""
+    cluster = CheckedCluster("vm:1", **options)
+    cluster.operator.give_command("migrate vm:1 n2")
+    cluster.wait_for_state("vm:1", "migrate")
+    cluster.sim.services.crash("n1", "vm:1", "vm:1")
+    cluster.wait_until(20, lambda: cluster.operator.is_running("vm:1"))
+
+
+def move_a_guest_that_probes_miss(**options: Any) -> None:
+    """Probes find the guest again just after its cleanup has failed."""
+    cluster = CheckedCluster("vm:1", **options)
+    cluster.operator.give_command("migrate vm:1 n2")
+    cluster.wait_for_state("vm:1", "migrate")
+    cluster.sim.services.hidden.add("vm:1")
+    cluster.on_row("n1/worker", "worker.cleaning.stuck", lambda _: cluster.sim.services.hidden.clear())
+    cluster.wait_until(20, lambda: cluster.operator.is_running("vm:1"))
+
+
 def add_a_running_service(state: str, **options: Any) -> None:
     """Its node is not guarded yet."""
     cluster = CheckedCluster("ct:1", **options)
@@ -208,6 +227,9 @@ COMMON_SCENARIOS: tuple[partial[None], ...] = (
             cut_off_after_a_spawn,
             empty_a_node,
             move_a_crashed_guest,
+            move_a_broken_guest,
+            move_a_guest_that_probes_miss,
+            replace_an_lrm_that_awaits_a_reset,
             rare_interleavings.cut_off_during_an_update,
             rare_interleavings.cut_off_the_source_of_a_live_move,
             rare_interleavings.lose_the_source_of_a_live_move,

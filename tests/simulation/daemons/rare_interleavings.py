@@ -14,6 +14,7 @@ from hacore.protocol.requests import Transact
 from hacore.protocol.timing import Timing
 from hacore.sim.checks.invariants import InvariantChecker
 from hacore.sim.state.processes import Deferral, Process
+from hacore.sim.state.services import MEMBERS
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 
 
@@ -42,6 +43,14 @@ class CheckedCluster(SimulatedCluster):
     def wait_for_state(self, sid: str, state: str) -> None:
         """Wait until the service's record has this state."""
         self.wait_until(30, lambda: self.operator.service_state(sid) == state)
+
+
+class RunningGuestCluster(CheckedCluster):
+    """A cluster whose guest vm:1 runs on n1 before it is configured."""
+
+    def start(self) -> None:
+        super().start()
+        self.sim.nodes["n1"].running.add("vm:1")
 
 
 def arm_again_after_an_lrm_was_killed(**options: Any) -> None:
@@ -268,3 +277,93 @@ def relocate_a_guest_to_an_idle_node(**options: Any) -> None:
     cluster.operator.give_command("relocate vm:1 n2")
     cluster.wait_until(20, lambda: cluster.operator.find_nodes("vm:1") == ["n2"])
     cluster.wait_until(5, lambda: cluster.operator.is_running("vm:1"))
+
+
+def _kill_the_lrm_after_a_live_move(cluster: CheckedCluster) -> None:
+    """The guest has arrived, but the outcome is lost, so the next LRM executes the request again."""
+    lrm = cluster.get_daemon("n1", "lrm")
+    cluster.on_row("n1/worker", "worker.moving.done", lambda _: cluster.sim.kill(lrm))
+    cluster.operator.give_command("migrate vm:1 n2")
+    cluster.wait_until(20, lambda: not lrm.alive)
+
+
+def repeat_a_live_move_with_a_crash_limit_of_one(**options: Any) -> None:
+    """A new LRM has counted no exits, so only with this limit does CRASH_LOOPING hold for the repeated move."""
+    cluster = RunningGuestCluster("vm:1", timing=Timing(crash_limit=1), **options)
+    _kill_the_lrm_after_a_live_move(cluster)
+    cluster.wait_until(20, lambda: cluster.operator.is_running("vm:1"))
+
+
+def repeat_a_live_move_that_left_its_start_record(**options: Any) -> None:
+    """The worker was killed before it removed the record of the start, so the guest is broken on the source."""
+    cluster = CheckedCluster("vm:1", **options)
+    _kill_the_lrm_after_a_live_move(cluster)
+    cluster.sim.services.started["n1"].add("vm:1")
+    cluster.wait_until(20, lambda: cluster.operator.is_running("vm:1"))
+
+
+def stop_a_repairable_group(**options: Any) -> None:
+    """Its last member fails just before the stop."""
+    cluster = CheckedCluster("group:1", **options)
+    cluster.operator.request("group:1", "stopped")
+    cluster.wait_for_state("group:1", "request_stop")
+    cluster.sim.services.crash("n1", "group:1", MEMBERS[-1])
+    cluster.wait_for_state("group:1", "stopped")
+
+
+def add_a_service_on_a_node_that_was_off(**options: Any) -> None:
+    """The node has booted since the confirmation and runs the service, but cannot write its lock."""
+    cluster = CheckedCluster("ct:1", **options)
+    cluster.sim.power_off("n3", "power")
+    cluster.sim.run(15)
+    cluster.operator.confirm_off("n3")
+    cluster.sim.run(2)
+    cluster.sim.cut("n3")
+    cluster.sim.boot("n3")
+    cluster.sim.nodes["n3"].running.add("ct:4")
+    cluster.operator.configure("ct:4", Resource("n3"))
+    cluster.sim.run(3)
+    assert cluster.operator.service_state("ct:4") == "new"
+
+
+def release_late_after_a_kill(**options: Any) -> None:
+    """A node kills its service in a network outage. The release of its lock is delayed until the service runs again."""
+    cluster = CheckedCluster("ct:1", **options)
+    released = cluster.hold_write(agent_lock_key("n1"), lambda lock: not lock["owner"])
+    for name in cluster.sim.nodes:  # so that no master marks n1
+        cluster.sim.cut(name)
+    cluster.wait_until(20, lambda: bool(released))
+    for name in cluster.sim.nodes:
+        cluster.sim.heal(name)
+    cluster.wait_until(20, lambda: cluster.operator.find_nodes("ct:1") == ["n1"])
+    released.pop()()
+
+
+def return_from_an_update_without_a_multiplexer(**options: Any) -> None:
+    """The node is cut off for a moment. A kill of its frozen service would leave a write that no reset discards."""
+    cluster = CheckedCluster("ct:1", **options)
+    sim, n1 = cluster.sim, cluster.sim.nodes["n1"]
+    sim.services.on_shared_storage.add("ct:1")
+    n1.disabled_daemons.update({"lrm", "mux"})
+    sim.send_signal(n1, "lrm", "restart")
+    cluster.wait_until(30, lambda: "lrm" not in n1.daemons)
+    sim.kill(cluster.get_daemon("n1", "mux"))
+    sim.enable_daemon("n1", "lrm")
+    sim.run(2)
+    sim.cut("n1")
+    sim.run(2)
+    sim.heal("n1")
+    sim.enable_daemon("n1", "mux")
+    sim.kill(cluster.get_daemon("n1", "lrm"))
+    cluster.wait_for_state("ct:1", "started")
+    cluster.operator.give_command("relocate ct:1 n2")
+    cluster.wait_until(20, lambda: cluster.operator.find_nodes("ct:1") == ["n2"])
+
+
+def fence_a_node_with_a_pending_write(**options: Any) -> None:
+    """Unlike an isolated node, this one could release its lock before its reset."""
+    cluster = CheckedCluster(**options)
+    sid, name = cluster.find_service_not_on(cluster.operator.find_master())
+    cluster.sim.services.on_shared_storage.add(sid)
+    cluster.operator.give_command(f"fence {name}")
+    cluster.wait_until(30, lambda: cluster.operator.find_nodes(sid) not in ([], [name]))

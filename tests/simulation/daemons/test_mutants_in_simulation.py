@@ -42,6 +42,7 @@ SMALL_CLUSTER = assign_round_robin(2, 3)
 FAULT_KINDS = {
     "crash": "power",
     "confirmed_off": "power",
+    "power_fencing": "cut",  # every second seed has fencing devices
     "time_passes": "cut",
     "suspect": "cut",
     "unanswered": "lost_answers",
@@ -56,6 +57,7 @@ FAULT_KINDS = {
     "live_migration": "migrate",
     "stop": "stop request",
     "service_dies": "crash",
+    "service_breaks": "crash stuck",
     "start_fails": "failing",
     "stop_fails": "stuck hanging",
     "pending_writes": "shared_storage",
@@ -77,7 +79,7 @@ def find_fault_kinds(name: str, row: str) -> tuple[str, ...]:
     kinds = ["cut", "pause", "hanging", *(["pause_writer"] if config.managers > 1 else [])]
     kinds += ["policy", "request"] if "balance" in row or row == "worker.begin.ignore" else []
     kinds += ["maintenance"] if config.policy == "migrate" else []  # which the master treats like such a shutdown
-    kinds += [kind for event in sorted(config.events) for kind in FAULT_KINDS.get(event, "").split()]
+    kinds += [kind for event in sorted(config.events) for kind in FAULT_KINDS[event].split()]
     return tuple(dict.fromkeys(kinds))
 
 
@@ -160,6 +162,7 @@ def is_revealed_by_a_scenario(name: str) -> bool:
 def test_targeted_faults_find_the_mutants() -> None:
     """Which ones the search misses changes with the random faults, but how many hardly does."""
     missed = [name for name in KILLED_MUTANTS if name not in UNDETECTED_MUTANTS and not is_found_by_the_search(name)]
+    print(f"the search missed {len(missed)} mutants:", *missed, sep="\n")
     assert [name for name in missed if not is_revealed_by_a_scenario(name)] == []
     assert len(missed) <= MAX_MISSED, missed
 
