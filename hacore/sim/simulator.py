@@ -195,7 +195,7 @@ class Simulator(SimulatorCore):
         self._restart_later(process, MUX_RESTART_DELAY_S if process.kind == "mux" else RESTART_DELAY_S)
 
     def _restart_later(self, process: Process, delay_s: float) -> None:
-        """Let the init system restart a daemon, unless the node is shutting down."""
+        """Let the init system restart a daemon, unless the node is shutting down or the daemon runs again."""
         node, boot = process.node, process.node.boot_number
 
         def restart() -> None:
@@ -203,7 +203,7 @@ class Simulator(SimulatorCore):
                 node.powered
                 and node.boot_number == boot
                 and not node.shutdown_kind
-                and process.kind not in node.disabled_daemons
+                and process.kind not in node.disabled_daemons | node.daemons.keys()
             ):
                 self.start(node, process.kind)
 
