@@ -1,6 +1,7 @@
 """The specification's configurations cover all safeguards and steps. ``hacore protocol check --long`` runs them all."""
 
 import re
+from collections import Counter
 from dataclasses import replace
 from pathlib import Path
 
@@ -13,8 +14,8 @@ from model_check.tla import tables_module
 from model_check.tla.spec import SPEC_DIR, run_spec
 from model_check.tla.tlc import TlcVerdict, run_tlc
 
-COVERAGE_CONFIG = SPEC_DIR / "models/MCOutage.cfg"
-"""In this run every step of the specification is taken."""
+OUTAGE_CONFIG, WRITES_CONFIG = SPEC_DIR / "models/MCOutage.cfg", SPEC_DIR / "models/MCWrites.cfg"
+"""Each step of the specification is taken in one of these runs."""
 
 
 def constants(config: Path) -> dict[str, str]:
@@ -51,9 +52,11 @@ def is_safe(config: Path) -> bool:
 
 @pytest.mark.slow
 def test_every_step_is_taken_and_keeps_the_properties() -> None:
-    answer = run_tlc(SPEC_DIR / "MC.tla", COVERAGE_CONFIG, coverage=True)
-    assert (answer.verdict, answer.violated_property) == (TlcVerdict.OK, "")
-    taken = answer.action_counts
+    taken = Counter[str]()
+    for config in OUTAGE_CONFIG, WRITES_CONFIG:
+        answer = run_tlc(SPEC_DIR / "MC.tla", config, coverage=True)
+        assert (answer.verdict, answer.violated_property) == (TlcVerdict.OK, "")
+        taken.update(answer.action_counts)
     assert {"Tick", "Feed", "TakeAgentLock"} < set(taken)
     assert [action for action, times in taken.items() if not times] == []
 
@@ -77,7 +80,7 @@ def test_rows_named_by_the_specification_exist() -> None:
     [("service.fence.fenced", "ServiceStepsAreRows"), ("lrm.wait.granted", "LrmStepsAreRows")],
 )
 def test_step_without_a_row_is_reported(row: str, violated: str) -> None:
-    answer = run_spec("MC", COVERAGE_CONFIG.read_text(), without_row(row), {})
+    answer = run_spec("MC", OUTAGE_CONFIG.read_text(), without_row(row), {})
     assert answer.violated_property == violated
 
 
