@@ -81,7 +81,7 @@ def update(store: Store, key: str, change: Callable[[Snapshot], A], depends_on: 
     called again with the new documents. If ``change`` raises an exception, nothing is written. Invalid parts of the
     document are not shown to ``change``, and remain as they are.
 
-    Raises StoreError, whose message tells whether the document may have been changed, and ArgumentError for a value
+    Raises StoreError, whose message states whether the document may have been changed, and ArgumentError for a value
     that cannot be stored.
     """
     for _ in range(MAX_ATTEMPTS):

@@ -24,7 +24,7 @@ def find_traces(directory: Path) -> Path:
 class Explainer:
     """The result of ``Cluster.why``. It needs no store, only the traces in ``places``, or of :func:`find_traces`.
 
-    Each method reads the traces anew. It raises TraceError if there are none or they cannot be read, and NotFoundError
+    Each method reads the traces again. It raises TraceError if there are none or they cannot be read, and NotFoundError
     if they do not contain such an event.
     """
 

@@ -49,7 +49,7 @@ def print_answer(answer: Any, lines: Iterable[str], as_json: bool) -> None:
 def progress_bar(steps: int | None = None) -> Iterator[Callable[[str], None]]:
     """Show a bar on stderr, if that is a terminal. ``steps`` is None if their number is unknown.
 
-    Yields a function that counts one step and shows a text beside the bar. Print with :func:`print_above_bar`.
+    Yields a function that counts one step and shows a text next to the bar. Print with :func:`print_above_bar`.
     """
     file = sys.stderr if sys.stderr.isatty() else io.StringIO()
     with click.progressbar(repeat(""), steps, item_show_func=lambda text: text, width=10, file=file) as bar:
