@@ -1,8 +1,8 @@
 """A virtual machine in QEMU, without KVM: its console output, and its resets.
 
 Its time is its own: so many instructions are a second (-icount), and while it has nothing to do, time jumps to when it
-has. So a busy host makes it slower, but never late, and waiting costs nothing. Only a machine with a network runs in
-real time, like its peers.
+has. So waiting costs nothing, and a busy host makes it slower, but late only with writes to its disk. Only a machine
+with a network runs in real time, like its peers.
 """
 
 from __future__ import annotations
