@@ -71,7 +71,7 @@ class TestBuiltInTypes(DriverContract):
 
     @pytest.fixture
     def call(self, service: ExampleService, request: pytest.FixtureRequest) -> Iterator[DriverCall]:
-        """Run the driver beside the stand-ins, or in the machine."""
+        """Run the driver with the stand-ins, or in the machine."""
         sid, config = service.sid, service.config
         place = request.getfixturevalue("proxmox_cluster" if sid.startswith(GUESTS) else "machine")
 
