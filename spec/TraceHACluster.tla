@@ -6,14 +6,15 @@
 (* was carried out, and whether the service was running initially.                      *)
 (*                                                                                      *)
 (* The generated module TraceSteps defines Traces. Each trace has the initial home of   *)
-(* its only service, and the events that concern it. TLC follows all of them in one     *)
-(* run.                                                                                 *)
+(* its only service, and the events that concern it, as numbers in DistinctEvents. TLC  *)
+(* follows all traces in one run.                                                       *)
 EXTENDS HACluster, TraceSteps, Sequences, TLC
 
 VARIABLES
   trace,    \* the number of this trace
   position  \* the number of the next event in it
 Events == Traces[trace].events
+NextEvent == DistinctEvents[Events[position]]
 Service_ == CHOOSE s \in Service : TRUE
 
 (* Decide and Write in one step, because a trace shows only the write.                  *)
@@ -71,7 +72,7 @@ Happens(e) ==
 TraceInit == Init /\ trace \in DOMAIN Traces /\ record[Service_].home = Traces[trace].home /\ position = 1
 (* Time passes only before events that are marked: something later depends on it.       *)
 Hidden ==
-  LET e == Events[position] IN
+  LET e == NextEvent IN
   \/ e.time /\ Tick
   \/ e.do = "restart" /\ LoseAnswer(e.node)
   \/ e.do = "end_orphans" /\ OrphanWorks(e.node)
@@ -79,7 +80,7 @@ Hidden ==
 TraceNext ==
   /\ position <= Len(Events) /\ trace' = trace
   /\ \/ Hidden /\ position' = position
-     \/ Happens(Events[position]) /\ position' = position + 1
+     \/ Happens(NextEvent) /\ position' = position + 1
 TraceSpec == TraceInit /\ [][TraceNext]_<<vars, trace, position>>
 
 (* Print how far each trace was followed.                                               *)

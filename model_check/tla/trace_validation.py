@@ -8,7 +8,7 @@ to follow a trace, it follows many traces in one run.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -101,15 +101,23 @@ def count_matched_events(nodes: Sequence[str], traces: Sequence[ServiceTrace]) -
 
 
 def steps_module_text(traces: Sequence[ServiceTrace]) -> str:
-    """Return the traces as a TLA+ module of plain data."""
-    body = ",\n  ".join(map(_format_trace, traces))
-    return "\n".join([f" MODULE {STEPS_MODULE} ".center(WIDTH, "-"), f"Traces == <<\n  {body}>>", "=" * WIDTH, ""])
+    """Return the traces as a TLA+ module of plain data.
+
+    A trace refers to its events by number, because few of them differ, and 45,000 records would fill TLC's heap.
+    """
+    numbers: dict[str, int] = {}
+    records = []
+    for home, events in traces:
+        texts = map(_format_event, events, _time_may_pass(events))
+        steps = ", ".join(str(numbers.setdefault(text, len(numbers) + 1)) for text in texts)
+        records.append(f'[home |-> "{home}", events |-> <<{steps}>>]')
+    definitions = [_define_sequence("DistinctEvents", numbers), _define_sequence("Traces", records)]
+    return "\n".join([f" MODULE {STEPS_MODULE} ".center(WIDTH, "-"), *definitions, "=" * WIDTH, ""])
 
 
-def _format_trace(trace: ServiceTrace) -> str:
-    home, events = trace
-    steps = ", ".join(_format_event(event, time) for event, time in zip(events, _time_may_pass(events), strict=True))
-    return f'[home |-> "{home}", events |-> <<{steps}>>]'
+def _define_sequence(name: str, items: Iterable[str]) -> str:
+    body = ",\n  ".join(items)
+    return f"{name} == <<\n  {body}>>"
 
 
 def _time_may_pass(events: Sequence[Event]) -> list[bool]:

@@ -45,12 +45,9 @@ def find_step(trace: SpecTrace, action: str) -> int:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seeds", [range(first, first + 11) for first in range(0, 44, 11)], ids=str)
-def test_runs_with_faults_follow_the_specification(
-    seeds: range, traces_of_simulated_runs: list[tuple[Simulator, Traces]]
-) -> None:
-    """In batches, because the traces of all seeds do not fit into TLC's heap."""
+def test_runs_with_faults_follow_the_specification(traces_of_simulated_runs: list[tuple[Simulator, Traces]]) -> None:
     require_tlc()
+    seeds = range(44)
     for seed in seeds:
         FaultRun(seed, assign_round_robin(4, 3), duration_s=60.0).run()
     merged = [(traces, merge_traces(traces)) for _, traces in traces_of_simulated_runs]
