@@ -339,3 +339,18 @@ class Table:
             read = [fact.name for fact in row.guard.facts() if fact.source is FactSource.READ]
             if read:
                 yield f"row {row.id} has an effect, yet {read[0]} was merely read: decide on it in a separate row"
+
+
+@dataclass(frozen=True, slots=True)
+class Machine:
+    """One instance of a table, in one state."""
+
+    table: str
+    name: str
+    """Unique within the table: a node, a service, or a field of the model."""
+    state: str
+    node: str = ""
+
+    @property
+    def key(self) -> tuple[str, str]:
+        return self.table, self.name

@@ -5,24 +5,33 @@ from __future__ import annotations
 import heapq
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import cache
 from pathlib import Path
 
 import msgspec
 
+from hacore.api.events.explanations import load_fencing
+from hacore.api.events.index import Event, TraceSummary
+from hacore.api.events.machines import StatusTracker, machine_after
 from hacore.errors import InvalidInputError
+from hacore.protocol.table import Machine
 from hacore.protocol.tables import TABLES
-from hacore.trace.explain.decisions import explain_all_fencings
+from hacore.shared_data import find_shared
 from hacore.trace.explain.wording import Evidence, explain_row
 from hacore.trace.history import History, StateChange
 from hacore.trace.merge import TimedLine
 from hacore.trace.reader import NODE_DOWN_EVENTS
-from hacore.web.explanations import covers, load_around
-from hacore.web.state_machines import StatusTracker, load_diagrams, machine_after
-from hacore.web.trace_index import Event, TraceSummary
+from model_check.report.diagrams import Diagrams
 from model_check.report.outcome import Violation
-from model_check.report.playback import Frame, Machine, Playback, play_violations
+from model_check.report.playback import Frame, Playback, play_violations
 
 ACTORS = {"crm": "the CRM of", "lrm": "the LRM of", "watchdog": "the multiplexer of", "worker": "the worker for"}
+
+
+@cache
+def load_diagrams() -> Diagrams:
+    """Return the drawings in ``diagrams/`` of a checkout, or their installed copies; so nodes need no Graphviz."""
+    return Diagrams(TABLES, {path.stem: path.read_text("utf-8") for path in find_shared("diagrams").glob("*.svg")})
 
 
 # ------------------------------------------------------------------------------------------------------ failovers
@@ -30,13 +39,10 @@ ACTORS = {"crm": "the CRM of", "lrm": "the LRM of", "watchdog": "the multiplexer
 
 def play_failover(summary: TraceSummary, event: Event) -> Playback:
     """Return the failover in which the event marks a node for fencing, until the node's services have recovered."""
-    node = event.about.get("node", event.node)
-    history, at = load_around(summary, event)
-    answer = next((fencing for fencing in explain_all_fencings(history, node) if covers(fencing, at)), None)
+    node, (history, at, answer) = event.subject_node, load_fencing(summary, event)
     evidence = answer.then if answer else ()
-    begin = min(
-        [at - summary.timing.round_s, *(cause.at for cause in evidence)]
-    )  # the LRM may have read the mark first
+    # One round earlier, because the LRM may have read the mark first.
+    begin = min([at - summary.timing.round_s, *(cause.at for cause in evidence)])
     frames = _FailoverRecorder(node, begin).record(history, evidence, at)
     return Playback(f"Failover of {node}", answer.short if answer else f"As {event.node} read it in the store.", frames)
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import asdict
 from http import HTTPStatus
 from pathlib import Path
 
@@ -23,6 +24,8 @@ from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 
+from hacore.api.events.explanations import Explanation, explain_event, explain_present
+from hacore.api.events.index import TraceIndex, TraceSummary
 from hacore.api.monitor import Monitor
 from hacore.api.peers import OUTAGE_WARNING, ask_peers
 from hacore.api.store_access import has_cluster
@@ -31,13 +34,11 @@ from hacore.api.traces import find_traces
 from hacore.config.machine import ConfigError, load_config
 from hacore.errors import HacoreError, StoreError
 from hacore.trace.explain.decisions import NotInTraceError
+from hacore.trace.explain.failure_detection import ASSUMPTIONS
 from hacore.trace.reader import TraceError
 from hacore.web.access import Access
 from hacore.web.cache import Cached
-from hacore.web.explanations import explain_event, explain_present
-from hacore.web.playback import play_failover
-from hacore.web.state_machines import report_diagram
-from hacore.web.trace_index import Event, TraceIndex, TraceSummary
+from hacore.web.playback import load_diagrams, play_failover
 from model_check.report.playback import Playback
 
 CACHE_S = 0.9
@@ -66,23 +67,27 @@ class PageData:
         return await self._status.get()
 
     async def traces(self) -> object:
-        return (await self._traces.get()).report()
+        return _format_traces(await self._traces.get())
 
     async def why(self, event: str) -> object:
-        return await self._explain(lambda summary: explain_event(summary, _find_event(summary, event)))
+        return await self._explain(
+            lambda summary: _format_explanation(explain_event(summary, summary.find_event(event)))
+        )
 
     async def waiting(self, sid: str) -> object:
-        return await self._explain(lambda summary: explain_present(summary, sid))
+        return await self._explain(
+            lambda summary: _format_explanation(explain_present(summary, sid)) | {"end_s": summary.end_s}
+        )
 
     async def failover(self, event: str) -> object:
-        return await self._explain(lambda summary: play_failover(summary, _find_event(summary, event)))
+        return await self._explain(lambda summary: play_failover(summary, summary.find_event(event)))
 
     async def counterexamples(self) -> object:
         return self._examples
 
     async def diagram(self, name: str) -> object:
-        if diagram := report_diagram(name):
-            return diagram
+        if name in load_diagrams().drawings:
+            return {"svg": load_diagrams().annotate(name)}
         raise HTTPException(HTTPStatus.NOT_FOUND, "this diagram is not installed; install hacore again with pip")
 
     async def _explain(self, explain: Callable[[TraceSummary], object]) -> object:
@@ -104,11 +109,20 @@ def _read_status(monitor: Monitor) -> dict[str, object]:
         return {"problem": str(problem)}
 
 
-def _find_event(summary: TraceSummary, event_id: str) -> Event:
-    for event in summary.events:
-        if event.id == event_id:
-            return event
-    raise NotInTraceError("this event is no longer among the recent ones; see `journalctl -u hacore`")
+def _format_traces(summary: TraceSummary) -> dict[str, object]:
+    events = [
+        asdict(event)
+        | {"id": event.id, "at_s": summary.event_date_s(event), "meaning": event.meaning, "severity": event.severity}
+        for event in summary.events
+    ]
+    machines = [asdict(machine) | {"is_current": summary.is_current(seen_s)} for machine, seen_s in summary.machines]
+    return {"nodes": sorted(summary.boots), "events": events, "machines": machines}
+
+
+def _format_explanation(explanation: Explanation) -> dict[str, object]:
+    question, answer = explanation
+    first = ASSUMPTIONS[answer.first.kind] if answer.first else None
+    return asdict(answer) | {"command": f"hacore why {question}".strip(), "first": first}
 
 
 def _json_route(path: str, answer: Callable[..., Awaitable[object]]) -> Route:

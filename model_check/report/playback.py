@@ -3,28 +3,13 @@
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from hacore.protocol.table import Table
+from hacore.protocol.table import Machine, Table
 from model_check.report.diagrams import Diagrams
 from model_check.report.formats import rows_of, step_title, summarise_violation
 from model_check.report.outcome import Step, Violation
 
 FIELD_TABLES = {"state": "service", "node_state": "node"}
 """The table whose state a field holds, if the field is not named after the table."""
-
-
-@dataclass(frozen=True, slots=True)
-class Machine:
-    """One instance of a table, in one state."""
-
-    table: str
-    name: str
-    """Unique within the table: a node, a service, or a field of the model."""
-    state: str
-    node: str = ""
-
-    @property
-    def key(self) -> tuple[str, str]:
-        return self.table, self.name
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,13 +4,13 @@ from pathlib import Path
 
 import pytest
 
+from hacore.api.events.explanations import explain_event, explain_present
+from hacore.api.events.index import Event, TraceIndex, TraceSummary
 from hacore.trace.explain.decisions import NotInTraceError, explain_fencing
 from hacore.trace.history import History
 from hacore.trace.merge import merge_traces
 from hacore.trace.reader import read_traces
-from hacore.web.explanations import explain_event, explain_present
 from hacore.web.playback import play_failover
-from hacore.web.trace_index import Event, TraceIndex, TraceSummary
 
 
 def find_marks(summary: TraceSummary) -> list[Event]:
@@ -20,24 +20,24 @@ def find_marks(summary: TraceSummary) -> list[Event]:
 def test_each_fencing_and_move_has_its_own_explanation(traces: Path) -> None:
     summary = TraceIndex([traces]).refresh()
     moves = [event for event in reversed(summary.events) if event.name == "service_recovered"]
-    for events, command in ((find_marks(summary), "hacore why fenced n2"), (moves, "hacore why moved vm:2")):
+    for events, question in ((find_marks(summary), "fenced n2"), (moves, "moved vm:2")):
         first, second = (explain_event(summary, event) for event in events)
-        assert first["command"] == second["command"] == command
-        assert "lost its power" in first["short"]
-        assert "the store" in second["short"]
+        assert first.question == second.question == question
+        assert "lost its power" in first.answer.short
+        assert "the store" in second.answer.short
 
 
 def test_killed_services_are_explained_by_the_outage(traces: Path) -> None:
     summary = TraceIndex([traces]).refresh()
     answer = explain_event(summary, next(event for event in summary.events if event.name == "services_killed"))
-    assert answer["command"] == "hacore why outage n2"
+    assert answer.question == "outage n2"
 
 
 def test_other_events_are_explained_by_what_was_pending(traces: Path) -> None:
     summary = TraceIndex([traces]).refresh()
     start = next(event for event in summary.events if event.name == "service_starting" and event.about["sid"] == "vm:1")
-    assert explain_event(summary, start)["short"].startswith("At that moment, vm:1 waits:")
-    assert explain_present(summary, "vm:1")["short"].startswith("vm:1 waits for nothing")
+    assert explain_event(summary, start).answer.short.startswith("At that moment, vm:1 waits:")
+    assert explain_present(summary, "vm:1").answer.short.startswith("vm:1 waits for nothing")
 
 
 def test_part_of_the_traces_gives_the_same_evidence(traces: Path) -> None:
@@ -92,4 +92,4 @@ def test_index_follows_incomplete_lines_and_rotation(traces: Path, tmp_path: Pat
 @pytest.mark.parametrize("place", [".", "nodes/n1", "nodes/n2", "nodes/n3"])
 def test_every_event_has_an_explanation(traces: Path, place: str) -> None:
     summary = TraceIndex([traces / place]).refresh()
-    assert all(explain_event(summary, event)["short"] for event in summary.events if not event.decided_by)
+    assert all(explain_event(summary, event).answer.short for event in summary.events if not event.decided_by)

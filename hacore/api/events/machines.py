@@ -1,18 +1,15 @@
-"""The state machines of a cluster, and their diagrams."""
+"""Derives the states of daemons, nodes and services from trace lines."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from functools import cache
 from typing import Any
 
 from hacore.documents.schema import STATUS
 from hacore.documents.validation import valid_value
 from hacore.protocol.copy import COPY
+from hacore.protocol.table import Machine
 from hacore.protocol.tables import TABLES
-from hacore.shared_data import find_shared
-from model_check.report.diagrams import Diagrams
-from model_check.report.playback import Machine
 
 
 def machine_after(line: Mapping[str, Any]) -> Machine | None:
@@ -56,15 +53,3 @@ class StatusTracker:
         yield from (Machine("node", node, state, node) for node, state in self.status.get("nodes", {}).items())
         for sid, record in self.status.get("services", {}).items():
             yield Machine("service", sid, record["state"], record["node"])
-
-
-@cache
-def load_diagrams() -> Diagrams:
-    """Return the drawings in ``diagrams/`` of a checkout, or their installed copies; so nodes need no Graphviz."""
-    return Diagrams(TABLES, {path.stem: path.read_text("utf-8") for path in find_shared("diagrams").glob("*.svg")})
-
-
-def report_diagram(name: str) -> dict[str, Any] | None:
-    """Return a diagram with marked states and rows; None if there is no such diagram."""
-    diagrams = load_diagrams()
-    return {"svg": diagrams.annotate(name)} if name in diagrams.drawings else None

@@ -9,20 +9,21 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from hashlib import sha256
 from pathlib import Path
 from typing import IO, Any
 
+from hacore.api.events.machines import StatusTracker, list_copy_machines, machine_after
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
+from hacore.protocol.table import Machine
 from hacore.protocol.timing import Timing
 from hacore.runtime import log
+from hacore.trace.explain.decisions import NotInTraceError
 from hacore.trace.format import recorded_timing
 from hacore.trace.history import History
 from hacore.trace.merge import merge_traces
 from hacore.trace.reader import HARDWARE_EVENTS_FILE, decode_line, decode_lines, find_files, line_problem, read_traces
-from hacore.web.state_machines import StatusTracker, list_copy_machines, machine_after
-from model_check.report.playback import Machine
 
 MAX_EVENTS = 500
 SEVERITY_NAMES = {log.ERROR: "error", log.WARNING: "warning", log.NOTICE: "notice", log.INFO: "info"}
@@ -53,6 +54,21 @@ class Event:
     def id(self) -> str:
         """A name for links, which outlasts the rotation of a file and a restart of the server."""
         return sha256(repr(self).encode()).hexdigest()[:12]
+
+    @property
+    def subject_node(self) -> str:
+        """The node that the event is about, which need not be the one that recorded it."""
+        return str(self.about.get("node", self.node))
+
+    @property
+    def meaning(self) -> str:
+        known = log.EVENTS.get(self.name)
+        return known.meaning if known else HARDWARE_EVENTS.get(self.name, self.name)
+
+    @property
+    def severity(self) -> str:
+        """One of error, warning, notice and info."""
+        return SEVERITY_NAMES[log.ERROR if self.daemon == "hardware" else log.severity(self.name, self.about)]
 
 
 class _FileIndex:
@@ -125,6 +141,11 @@ class TraceSummary:
     machines: Sequence[tuple[Machine, float]] = ()
     """Daemons and workers, each with the time of day of its process's last line."""
 
+    @property
+    def end_s(self) -> float:
+        """The time of day of the last line."""
+        return max((seen_s for _, seen_s in self.machines), default=0.0)
+
     def date_s(self, node: str, boot: str, t: float) -> float:
         """Return the time of day of a trace line. Lines of a local cluster's hardware name no boot."""
         return t + self.boot_times_s.get(boot or self.boots.get(node, ""), 0.0)
@@ -132,25 +153,16 @@ class TraceSummary:
     def event_date_s(self, event: Event) -> float:
         return self.date_s(event.node, event.boot, event.t)
 
-    def report(self) -> dict[str, Any]:
-        """Return the data for the page."""
-        recent_s = time_of_day_s() - 2 * self.timing.offline_s
-        return {
-            "nodes": sorted(self.boots),
-            "events": [self.report_event(event) for event in self.events],
-            "machines": [{**asdict(machine), "is_current": seen_s > recent_s} for machine, seen_s in self.machines],
-        }
+    def find_event(self, event_id: str) -> Event:
+        """Return the event with this id. Raises NotInTraceError."""
+        for event in self.events:
+            if event.id == event_id:
+                return event
+        raise NotInTraceError("this event is no longer among the recent ones; see `journalctl -u hacore`")
 
-    def report_event(self, event: Event) -> dict[str, Any]:
-        known = log.EVENTS.get(event.name)
-        severity = log.ERROR if event.daemon == "hardware" else log.severity(event.name, event.about)
-        return {
-            **asdict(event),
-            "id": event.id,
-            "at_s": self.event_date_s(event),
-            "meaning": known.meaning if known else HARDWARE_EVENTS.get(event.name, event.name),
-            "severity": SEVERITY_NAMES[severity],
-        }
+    def is_current(self, seen_s: float) -> bool:
+        """Return whether a process whose last line has this time of day still writes its trace."""
+        return seen_s > time_of_day_s() - 2 * self.timing.offline_s
 
     def load_history(self, begin_s: float, end_s: float) -> History:
         """Load the lines between two times of day. Raises TraceError if there are none."""

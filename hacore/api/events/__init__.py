@@ -1,0 +1,1 @@
+"""Recent events, their explanations, and the states of the daemons, from the traces."""
