@@ -16,7 +16,7 @@ from hacore.api.documents import Documents
 from hacore.api.planner import Planner
 from hacore.api.status import ClusterStatus
 from hacore.api.status_reader import StatusReader
-from hacore.api.store_access import Connection, open_store, read
+from hacore.api.store_access import Connection, open_as_operator, read
 from hacore.errors import ArgumentError
 
 if TYPE_CHECKING:
@@ -40,7 +40,7 @@ class Cluster(Connection):
         path = convert_argument("directory", directory, Path)
         if not callable(on_progress):
             raise ArgumentError("on_progress must be a function, such as print")
-        return cls(path, open_store(path), on_progress)
+        return cls(path, open_as_operator(path), on_progress)
 
     def status(self) -> ClusterStatus:
         """Return the master, the nodes, the services and warnings.

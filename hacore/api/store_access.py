@@ -29,7 +29,7 @@ class Connection:
     on_progress: Callable[[str], object] = lambda _: None
 
 
-def open_store(directory: Path) -> Store:
+def open_as_operator(directory: Path) -> Store:
     """Open the store of the cluster in ``directory``. Raises StoreError, with the command that may fix the problem."""
     from hacore.config.directory import OPERATOR_TIMEOUT_S
     from hacore.config.machine import load_config
@@ -44,7 +44,7 @@ def open_store(directory: Path) -> Store:
 
 def connect_store(directory: Path) -> closing[Store]:
     """Open the store for a ``with`` statement. Raises StoreError."""
-    return closing(open_store(directory))
+    return closing(open_as_operator(directory))
 
 
 def has_cluster(directory: Path) -> bool:

@@ -1,14 +1,15 @@
-"""The base of all daemons: a table, its state machine, and a method for each fact and action of the table.
+"""The base of all daemons: a table, its state machine, and code for each fact and action of the table.
 
 A round is a sequence of steps: evaluate the facts that the rows of the current state use, let the table choose the row,
-perform the row's actions; repeat until a row ends the round. A subclass binds its methods to facts and actions with the
-decorators below. If one is left unbound, defining the class fails.
+perform the row's actions; repeat until a row ends the round. A subclass lists its facts in ``evaluators``, and binds
+methods to actions with the decorators below. If a fact or an action is left unbound, defining the class fails.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from functools import partial
+from types import MethodType
 from typing import Any, ClassVar, NamedTuple, TypeVar
 
 from hacore.daemons.stepper import Stepper, TableStepper
@@ -38,10 +39,8 @@ from hacore.protocol.timing import Timing
 F = TypeVar("F", bound=Callable[..., Any])
 M = TypeVar("M", bound="StateMachine")
 
-
-def evaluates(*facts: Fact) -> Callable[[F], F]:
-    """Bind a method that returns whether the fact holds. With several facts, the method gets the fact in question."""
-    return _bind("_evaluates", facts)
+Evaluators = Mapping[Fact, Callable[[M], object]]
+"""For each fact that the store does not check: a function that returns whether the fact holds for a machine."""
 
 
 def performs(*actions: Action) -> Callable[[F], F]:
@@ -73,9 +72,10 @@ class StateInputs(NamedTuple):
 
 
 class StateMachine:
-    """A table's state machine in one process, with a method for each fact and action."""
+    """A table's state machine in one process, with code for each fact and action."""
 
     table: ClassVar[Table]
+    evaluators: ClassVar[Evaluators[Any]]
     _bindings: ClassVar[dict[str, dict[Fact | Action, str]]]
     _checked_tables: ClassVar[set[Table]]
     """Tables whose facts and actions are all bound here."""
@@ -83,7 +83,7 @@ class StateMachine:
     def __init_subclass__(cls) -> None:
         if "table" not in vars(cls):
             return
-        bindings: dict[str, dict[Fact | Action, str]] = {"_evaluates": {}, "_performs": {}, "_checks": {}}
+        bindings: dict[str, dict[Fact | Action, str]] = {"_performs": {}, "_checks": {}}
         for method in dir(cls):
             for kind, bound in bindings.items():
                 bound.update((name, method) for name in getattr(getattr(cls, method), kind, ()))
@@ -96,15 +96,13 @@ class StateMachine:
         if table in cls._checked_tables:
             return
         store_facts = {fact for fact in table.facts if fact.source is FactSource.STORE}
-        required: dict[str, set[Fact | Action]] = {
-            "_evaluates": {fact for fact in table.facts if fact not in store_facts},
-            "_checks": {*store_facts},
-            "_performs": {*table.actions},
-        }
-        for kind, names in required.items():
-            unbound = names - set(cls._bindings[kind])
-            if unbound:
-                raise TypeError(f"{cls.__name__} has no method for {', '.join(sorted(map(str, unbound)))}")
+        unbound = (
+            ({*table.facts} - store_facts - cls.evaluators.keys())
+            | (store_facts - cls._bindings["_checks"].keys())
+            | ({*table.actions} - cls._bindings["_performs"].keys())
+        )
+        if unbound:
+            raise TypeError(f"{cls.__name__} has no method for {', '.join(sorted(map(str, unbound)))}")
         cls._checked_tables.add(table)
 
     def __init__(self, tables: Mapping[str, Table] | None = None) -> None:
@@ -180,13 +178,10 @@ class StateMachine:
     def _find_state_inputs(self, state: str) -> StateInputs:
         facts = self.active_table.facts_of(state)
         needs_requests = any(fact.source is not FactSource.LOCAL for fact in facts)
-        evaluators = tuple((fact, self._find_evaluator(fact)) for fact in sorted(facts, key=lambda fact: fact.name))
+        by_name = sorted(facts, key=lambda fact: fact.name)
+        evaluators = tuple((fact, MethodType(self.evaluators[fact], self)) for fact in by_name)
         inputs = self._state_inputs[state] = StateInputs(facts, needs_requests, evaluators)
         return inputs
-
-    def _find_evaluator(self, fact: Fact) -> Callable[[], object]:
-        method: Callable[..., object] = getattr(self, self._bindings["_evaluates"][fact])
-        return partial(method, fact) if len(method._evaluates) > 1 else method  # type: ignore[attr-defined]
 
     def _find_action_method(self, action: Action) -> Callable[[], RequestGenerator[None] | None]:
         method = getattr(self, self._bindings["_performs"][action])
@@ -261,21 +256,12 @@ class Daemon(StateMachine):
         if not self.is_finished:  # the host reports the exit
             yield from ask(EmitEvent("daemon_state", {"from": previous_state, "to": self.public_state}))
 
-    @evaluates(QUORATE)
-    def _quorate(self) -> bool:
-        return self.quorate
-
-    @evaluates(GRANTED)
-    def _granted(self) -> bool:
-        return self.granted
-
-    @evaluates(RESTART_REQUESTED)
-    def _restart_requested(self) -> bool:
-        return "restart" in self.signals
-
-    @evaluates(SHUTDOWN_REQUESTED)
-    def _shutdown_requested(self) -> bool:
-        return bool(self.signals & {"shutdown", "reboot"})
+    evaluators: ClassVar[Evaluators[Any]] = {
+        QUORATE: lambda daemon: daemon.quorate,
+        GRANTED: lambda daemon: daemon.granted,
+        RESTART_REQUESTED: lambda daemon: "restart" in daemon.signals,
+        SHUTDOWN_REQUESTED: lambda daemon: bool(daemon.signals & {"shutdown", "reboot"}),
+    }
 
     @performs(HEARTBEAT)
     def _heartbeat(self) -> RequestGenerator[None]:

@@ -1,4 +1,4 @@
-"""The CRM: methods for the facts and actions of its table."""
+"""The CRM: the code for the facts and actions of its table."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import replace
 from math import inf
 from typing import ClassVar
 
-from hacore.daemons.base import Daemon, evaluates, performs, store_checks
+from hacore.daemons.base import Daemon, Evaluators, performs, store_checks
 from hacore.daemons.failure_timer import FailureTimer
 from hacore.documents.schema import STATUS, dump, members_of, settings_of, status_summary_of
 from hacore.documents.service_facts import get_facts_basis
@@ -297,11 +297,20 @@ class Crm(Daemon):
             self.power_off_retries_s.pop(node, None)
             self.powered_off.discard(node)
 
-    @evaluates(protocol.ELIGIBLE)
-    def _eligible(self) -> bool:
-        return self.can_be_master
+    evaluators: ClassVar[Evaluators[Crm]] = {
+        **Daemon.evaluators,
+        protocol.ELIGIBLE: lambda crm: crm.can_be_master,
+        protocol.LOCK_EXPIRED: lambda crm: crm._lock_expired(),
+        protocol.CHANGES_NEEDED: lambda crm: bool(crm.decision.writes),
+        protocol.FENCE_LOCK_DUE: lambda crm: crm.decision.node_to_fence in crm.observations.expired,
+        protocol.POWERED_OFF: lambda crm: crm.decision.node_to_fence in crm.observations.powered_off,
+        protocol.POWER_OFF_DUE: lambda crm: bool(crm.decision.node_to_power_off),
+        protocol.LEASE_REQUESTED: lambda crm: bool(crm.lease_requests),
+        protocol.REQUESTER_MARKED: lambda crm: crm._requester_marked(),
+        protocol.REQUESTER_ISOLATED: lambda crm: crm._requester_isolated(),
+        protocol.RETIRE_DUE: lambda crm: crm._retire_due(),
+    }
 
-    @evaluates(protocol.LOCK_EXPIRED)
     def _lock_expired(self) -> bool:
         lock = Lock.from_document(self.lock)
         return (
@@ -313,33 +322,11 @@ class Crm(Daemon):
     def _nodes_with_devices(self) -> Iterable[str]:
         return () if self.documents.is_blocked else settings_of(self.snapshot).fencing
 
-    @evaluates(protocol.CHANGES_NEEDED)
-    def _changes_needed(self) -> bool:
-        return bool(self.decision.writes)
-
-    @evaluates(protocol.FENCE_LOCK_DUE)
-    def _fence_lock_due(self) -> bool:
-        return self.decision.node_to_fence in self.observations.expired
-
-    @evaluates(protocol.POWERED_OFF)
-    def _powered_off(self) -> bool:
-        return self.decision.node_to_fence in self.observations.powered_off
-
-    @evaluates(protocol.POWER_OFF_DUE)
-    def _power_off_due(self) -> bool:
-        return bool(self.decision.node_to_power_off)
-
-    @evaluates(protocol.LEASE_REQUESTED)
-    def _lease_requested(self) -> bool:
-        return bool(self.lease_requests)
-
-    @evaluates(protocol.REQUESTER_MARKED)
     def _requester_marked(self) -> bool:
         return any(
             status_summary_of(self.snapshot).nodes.get(request.node) == "fence" for request in self.lease_requests[:1]
         )
 
-    @evaluates(protocol.REQUESTER_ISOLATED)
     def _requester_isolated(self) -> bool:
         """With invalid documents, no LRM retakes its lock and no master recovers services."""
         return not self.documents.is_blocked and any(
@@ -347,7 +334,6 @@ class Crm(Daemon):
             for request in self.lease_requests[:1]
         )
 
-    @evaluates(protocol.RETIRE_DUE)
     def _retire_due(self) -> bool:
         return self.now_s - self.last_busy_s > self.timing.master_idle_rounds * self.timing.round_s
 

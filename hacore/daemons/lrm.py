@@ -1,4 +1,4 @@
-"""The LRM: methods for the facts and actions of its table."""
+"""The LRM: the code for the facts and actions of its table."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import ClassVar
 from msgspec.structs import replace
 
 from hacore.daemons.assignments import NodeDuties
-from hacore.daemons.base import Daemon, evaluates, performs, store_checks
+from hacore.daemons.base import Daemon, Evaluators, performs, store_checks
 from hacore.daemons.job_queue import JobQueue
 from hacore.daemons.leases import LeaseExtension, PeerSelection
 from hacore.daemons.presence_checks import PresenceChecks
@@ -80,14 +80,6 @@ _MODE_BY_ACTION = {
     protocol.SET_MODE_SHUTDOWN: "shutdown",
     protocol.SET_MODE_MAINTENANCE: "maintenance",
     protocol.SET_MODE_DISARM: "disarm",
-}
-_MODE_BY_FACT = {
-    protocol.MODE_ACTIVE: "active",
-    protocol.MODE_IDLE: "idle",
-    protocol.MODE_RESTART: "restart",
-    protocol.MODE_SHUTDOWN: "shutdown",
-    protocol.MODE_MAINTENANCE: "maintenance",
-    protocol.MODE_DISARM: "disarm",
 }
 _OUTAGE_FACTS = frozenset({protocol.PEERS_AGREED, protocol.KILL_DUE, protocol.UPKEEP_READY})
 """States whose rows use one of these facts do not wait for the store."""
@@ -201,7 +193,7 @@ class Lrm(Daemon):
         if self.state == "lost.killing":  # reads nothing, so one changed document would end every sleep at once
             return sleep and Sleep(sleep.until_s)
         # In other modes, the LRM releases its lock as soon as no worker is left.
-        checks = self.jobs.find_routine_checks(self.duties) if self._mode(protocol.MODE_ACTIVE) else frozenset()
+        checks = self.jobs.find_routine_checks(self.duties) if self.duties.lrm_status.mode == "active" else frozenset()
         return sleep and Sleep(min(sleep.until_s, self.retry_s), sleep.since, sleep.wake_on, checks)
 
     def abandon_round(self, problem: Exception) -> RequestGenerator[Sleep]:
@@ -245,118 +237,52 @@ class Lrm(Daemon):
             "maintenance.empty_round_done",
         }
 
-    @evaluates(protocol.FENCE_REQUESTED)
-    def _fence_requested(self) -> bool:
-        return self.duties.is_fence_requested()
+    evaluators: ClassVar[Evaluators[Lrm]] = {
+        **Daemon.evaluators,
+        protocol.FENCE_REQUESTED: lambda lrm: lrm.duties.is_fence_requested(),
+        protocol.ACTIVE_SERVICES: lambda lrm: lrm.duties.has_active_services(),
+        protocol.FROZEN_SERVICES: lambda lrm: lrm.duties.has_frozen_services(),
+        protocol.NO_FREEZE_PENDING: lambda lrm: lrm.duties.is_settled(),
+        protocol.LOCK_LEFT_BEHIND: lambda lrm: lrm._lock_left_behind(),
+        protocol.RELEASE_PUBLISHED: lambda lrm: lrm.release_published,
+        protocol.ROUND_LATE: lambda lrm: lrm.now_s - lrm.round_start_s > lrm.timing.round_s,
+        protocol.RELEASABLE: lambda lrm: lrm.duties.is_idle(),
+        protocol.NOTHING_GUARDED: lambda lrm: lrm._nothing_guarded(),
+        MAINTENANCE_REQUESTED: lambda lrm: lrm.node in lrm.duties.status.maintenance,
+        protocol.DISARM_REQUESTED: lambda lrm: lrm._disarm_requested(),
+        protocol.POLICY_FREEZE: lambda lrm: lrm.duties.policy_freezes(lrm.signals),
+        protocol.POLICY_MIGRATE: lambda lrm: lrm.duties.settings.shutdown_policy == "migrate",
+        protocol.MODE_ACTIVE: lambda lrm: lrm.duties.lrm_status.mode == "active",
+        protocol.MODE_IDLE: lambda lrm: lrm.duties.lrm_status.mode == "idle",
+        protocol.MODE_RESTART: lambda lrm: lrm.duties.lrm_status.mode == "restart",
+        protocol.MODE_SHUTDOWN: lambda lrm: lrm.duties.lrm_status.mode == "shutdown",
+        protocol.MODE_MAINTENANCE: lambda lrm: lrm.duties.lrm_status.mode == "maintenance",
+        protocol.MODE_DISARM: lambda lrm: lrm.duties.lrm_status.mode == "disarm",
+        protocol.JOB_READY: lambda lrm: lrm.jobs.ready_job is not None,
+        protocol.STOP_READY: lambda lrm: lrm.jobs.stop_job is not None,
+        protocol.ALL_STOPPED: lambda lrm: lrm.jobs.has_stopped_all(lrm.duties),
+        protocol.WORKER_RUNNING: lambda lrm: bool(lrm.jobs.running),
+        protocol.RESULTS_NEW: lambda lrm: lrm.jobs.has_news,
+        protocol.IDLE_TIMEOUT: lambda lrm: lrm.now_s - lrm.last_busy_s > lrm.timing.idle_rounds * lrm.timing.round_s,
+        protocol.ACCEPTED: lambda lrm: lrm.accepted,
+        protocol.RESUME_DUE: lambda lrm: lrm.resume_due,
+        protocol.NOTHING_LEFT: lambda lrm: lrm.nothing_left,
+        protocol.RESET_NEEDED: lambda lrm: bool(lrm.reset_reasons),
+        protocol.PEERS_KNOWN: lambda lrm: bool(lrm.extension.needed),
+        protocol.PEERS_AGREED: lambda lrm: lrm.extension.is_agreed,
+        protocol.KILL_DUE: lambda lrm: lrm.now_s >= lrm.deadline_s - lrm.timing.kill_s,
+        protocol.UPKEEP_READY: lambda lrm: lrm.jobs.upkeep_job is not None and not lrm.is_recovering,
+    }
 
-    @evaluates(protocol.ACTIVE_SERVICES)
-    def _active_services(self) -> bool:
-        return self.duties.has_active_services()
-
-    @evaluates(protocol.FROZEN_SERVICES)
-    def _frozen_services(self) -> bool:
-        return self.duties.has_frozen_services()
-
-    @evaluates(protocol.NO_FREEZE_PENDING)
-    def _no_freeze_pending(self) -> bool:
-        return self.duties.is_settled()
-
-    @evaluates(protocol.LOCK_LEFT_BEHIND)
     def _lock_left_behind(self) -> bool:
         return Lock.from_document(self.snapshot[agent_lock_key(self.node)]).owner == self.node
 
-    @evaluates(protocol.RELEASE_PUBLISHED)
-    def _release_published(self) -> bool:
-        return self.release_published
-
-    @evaluates(protocol.ROUND_LATE)
-    def _round_late(self) -> bool:
-        return self.now_s - self.round_start_s > self.timing.round_s
-
-    @evaluates(protocol.RELEASABLE)
-    def _releasable(self) -> bool:
-        return self.duties.is_idle()
-
-    @evaluates(protocol.NOTHING_GUARDED)
     def _nothing_guarded(self) -> bool:
-        return self.duties.has_nothing_guarded() and not self._worker_running() and not self._results_new()
+        return self.duties.has_nothing_guarded() and not self.jobs.running and not self.jobs.has_news
 
-    @evaluates(MAINTENANCE_REQUESTED)
-    def _maintenance_requested(self) -> bool:
-        return self.node in self.duties.status.maintenance
-
-    @evaluates(protocol.DISARM_REQUESTED)
     def _disarm_requested(self) -> bool:
         disarm = self.duties.status.disarm
         return disarm is not None and disarm.state in {"disarming", "disarmed"}
-
-    @evaluates(protocol.POLICY_FREEZE)
-    def _policy_freeze(self) -> bool:
-        return self.duties.policy_freezes(self.signals)
-
-    @evaluates(protocol.POLICY_MIGRATE)
-    def _policy_migrate(self) -> bool:
-        return self.duties.settings.shutdown_policy == "migrate"
-
-    @evaluates(*_MODE_BY_FACT)
-    def _mode(self, fact: Fact) -> bool:
-        return self.duties.lrm_status.mode == _MODE_BY_FACT[fact]
-
-    @evaluates(protocol.JOB_READY)
-    def _job_ready(self) -> bool:
-        return self.jobs.ready_job is not None
-
-    @evaluates(protocol.STOP_READY)
-    def _stop_ready(self) -> bool:
-        return self.jobs.stop_job is not None
-
-    @evaluates(protocol.ALL_STOPPED)
-    def _all_stopped(self) -> bool:
-        return self.jobs.has_stopped_all(self.duties)
-
-    @evaluates(protocol.WORKER_RUNNING)
-    def _worker_running(self) -> bool:
-        return bool(self.jobs.running)
-
-    @evaluates(protocol.RESULTS_NEW)
-    def _results_new(self) -> bool:
-        return self.jobs.has_news
-
-    @evaluates(protocol.IDLE_TIMEOUT)
-    def _idle_timeout(self) -> bool:
-        return self.now_s - self.last_busy_s > self.timing.idle_rounds * self.timing.round_s
-
-    @evaluates(protocol.ACCEPTED)
-    def _accepted(self) -> bool:
-        return self.accepted
-
-    @evaluates(protocol.RESUME_DUE)
-    def _resume_due(self) -> bool:
-        return self.resume_due
-
-    @evaluates(protocol.NOTHING_LEFT)
-    def _nothing_left(self) -> bool:
-        return self.nothing_left
-
-    @evaluates(protocol.RESET_NEEDED)
-    def _reset_needed(self) -> bool:
-        return bool(self.reset_reasons)
-
-    @evaluates(protocol.PEERS_KNOWN)
-    def _peers_known(self) -> bool:
-        return bool(self.extension.needed)
-
-    @evaluates(protocol.PEERS_AGREED)
-    def _peers_agreed(self) -> bool:
-        return self.extension.is_agreed
-
-    @evaluates(protocol.KILL_DUE)
-    def _kill_due(self) -> bool:
-        return self.now_s >= self.deadline_s - self.timing.kill_s
-
-    @evaluates(protocol.UPKEEP_READY)
-    def _upkeep_ready(self) -> bool:
-        return self.jobs.upkeep_job is not None and not self.is_recovering
 
     # ----------------------------------------------------------------------------------- what the store checks
 

@@ -1,10 +1,11 @@
-"""The watchdog multiplexer: methods for the facts and actions of its table."""
+"""The watchdog multiplexer: the code for the facts and actions of its table."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import ClassVar
 
-from hacore.daemons.base import StateMachine, evaluates, performs
+from hacore.daemons.base import Evaluators, StateMachine, performs
 from hacore.protocol import watchdog as protocol
 from hacore.protocol.requests import (
     NO_DEADLINE,
@@ -77,61 +78,25 @@ class WatchdogMux(StateMachine):
     def _client(self) -> int:
         return self.message.client if self.message else 0
 
-    @evaluates(protocol.OPEN_REQUESTED)
-    def _open_requested(self) -> bool:
-        return self._has_message("open", admitted=False)
+    evaluators: ClassVar[Evaluators[WatchdogMux]] = {
+        protocol.OPEN_REQUESTED: lambda mux: mux._has_message("open", admitted=False),
+        protocol.RESUME_REQUESTED: lambda mux: mux._has_message("resume", admitted=False),
+        protocol.MOVE_REQUESTED: lambda mux: mux._has_message("keepalive", admitted=True),
+        protocol.CLOSE_REQUESTED: lambda mux: mux._has_message("close", admitted=True),
+        protocol.CLIENT_VANISHED: lambda mux: mux._has_message("gone", admitted=True),
+        protocol.MESSAGE_WAITING: lambda mux: mux.message is not None and mux.message.verb != "gone",
+        protocol.CLIENT_LOST: lambda mux: bool(mux.vanished_clients),
+        protocol.LAST_CLIENT: lambda mux: set(mux.deadlines) == {mux._client},
+        protocol.CLIENTS_LEFT: lambda mux: bool(mux.deadlines),
+        protocol.HARDWARE_OPEN: lambda mux: mux.hardware_open,
+        protocol.DEADLINE_AHEAD: lambda mux: mux.message is not None and mux.message.deadline_s > mux.now_s,
+        protocol.ALL_DEADLINES_AHEAD: lambda mux: mux._all_deadlines_ahead(),
+        protocol.FEED_DUE: lambda mux: mux.now_s >= mux.next_feed_s,
+        protocol.FED_IN_ROUND: lambda mux: mux.fed_in_round,
+    }
 
-    @evaluates(protocol.RESUME_REQUESTED)
-    def _resume_requested(self) -> bool:
-        return self._has_message("resume", admitted=False)
-
-    @evaluates(protocol.MOVE_REQUESTED)
-    def _move_requested(self) -> bool:
-        return self._has_message("keepalive", admitted=True)
-
-    @evaluates(protocol.CLOSE_REQUESTED)
-    def _close_requested(self) -> bool:
-        return self._has_message("close", admitted=True)
-
-    @evaluates(protocol.CLIENT_VANISHED)
-    def _client_vanished(self) -> bool:
-        return self._has_message("gone", admitted=True)
-
-    @evaluates(protocol.MESSAGE_WAITING)
-    def _message_waiting(self) -> bool:
-        return self.message is not None and self.message.verb != "gone"
-
-    @evaluates(protocol.CLIENT_LOST)
-    def _client_lost(self) -> bool:
-        return bool(self.vanished_clients)
-
-    @evaluates(protocol.LAST_CLIENT)
-    def _last_client(self) -> bool:
-        return set(self.deadlines) == {self._client}
-
-    @evaluates(protocol.CLIENTS_LEFT)
-    def _clients_left(self) -> bool:
-        return bool(self.deadlines)
-
-    @evaluates(protocol.HARDWARE_OPEN)
-    def _hardware_open(self) -> bool:
-        return self.hardware_open
-
-    @evaluates(protocol.DEADLINE_AHEAD)
-    def _deadline_ahead(self) -> bool:
-        return self.message is not None and self.message.deadline_s > self.now_s
-
-    @evaluates(protocol.ALL_DEADLINES_AHEAD)
     def _all_deadlines_ahead(self) -> bool:
         return all(deadline_s > self.now_s for deadline_s in self.deadlines.values())
-
-    @evaluates(protocol.FEED_DUE)
-    def _feed_due(self) -> bool:
-        return self.now_s >= self.next_feed_s
-
-    @evaluates(protocol.FED_IN_ROUND)
-    def _fed_in_round(self) -> bool:
-        return self.fed_in_round
 
     @performs(protocol.OPEN_HARDWARE)
     def _open_hardware(self) -> RequestGenerator[None]:

@@ -1,10 +1,11 @@
-"""A worker, which executes one job: methods for the facts and actions of its table."""
+"""A worker, which executes one job: the code for the facts and actions of its table."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import ClassVar
 
-from hacore.daemons.base import StateMachine, evaluates, performs
+from hacore.daemons.base import Evaluators, StateMachine, performs
 from hacore.protocol import worker as protocol
 from hacore.protocol.requests import (
     CanMigrate,
@@ -22,15 +23,6 @@ from hacore.protocol.requests import (
 )
 from hacore.protocol.table import Fact, Table
 
-_STATES_BY_FACT = {
-    protocol.IN_ERROR: {"error"},
-    protocol.WANT_RUNNING: {"started"},
-    protocol.WANT_STOPPED: {"request_stop", "stopped"},
-    protocol.WANT_MOVED: {"migrate"},
-    protocol.WANT_BALANCED: {"request_start_balance"},
-    protocol.WANT_MONITORED: {"watch"},
-    protocol.WANT_GUARDED: {"new"},
-}
 _END_EVENTS = {
     ("starting", "success"): "service_started",
     ("stopping", "success"): "service_stopped",
@@ -93,49 +85,25 @@ class Worker(StateMachine):
     def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         self.observation = yield from ask(Probe(self.job.sid, self.job.config))
 
-    @evaluates(*_STATES_BY_FACT)
-    def _wants(self, fact: Fact) -> bool:
-        return self.job.state in _STATES_BY_FACT[fact]
-
-    @evaluates(protocol.ASSIGNED_HERE)
-    def _assigned_here(self) -> bool:
-        return self.job.here
-
-    @evaluates(protocol.AT_TARGET)
-    def _at_target(self) -> bool:
-        return self.job.target == self.node
-
-    @evaluates(protocol.RETRIES_LEFT)
-    def _retries_left(self) -> bool:
-        return self.job.retries_left > 0
-
-    @evaluates(protocol.RESTART_DUE)
-    def _restart_due(self) -> bool:
-        return self.job.restart
-
-    @evaluates(protocol.CRASH_LOOPING)
-    def _crash_looping(self) -> bool:
-        return self.job.crash_looping
-
-    @evaluates(protocol.RUNNING)
-    def _running(self) -> bool:
-        return self.observation.state != "stopped"
-
-    @evaluates(protocol.BROKEN)
-    def _broken(self) -> bool:
-        return self.observation.state == "broken"
-
-    @evaluates(protocol.REPAIRABLE)
-    def _repairable(self) -> bool:
-        return self.observation.is_repairable
-
-    @evaluates(protocol.STOP_DONE)
-    def _stop_done(self) -> bool:
-        return self.stopped
-
-    @evaluates(protocol.MOVE_DONE)
-    def _move_done(self) -> bool:
-        return self.moved_away
+    evaluators: ClassVar[Evaluators[Worker]] = {
+        protocol.IN_ERROR: lambda worker: worker.job.state == "error",
+        protocol.WANT_RUNNING: lambda worker: worker.job.state == "started",
+        protocol.WANT_STOPPED: lambda worker: worker.job.state in {"request_stop", "stopped"},
+        protocol.WANT_MOVED: lambda worker: worker.job.state == "migrate",
+        protocol.WANT_BALANCED: lambda worker: worker.job.state == "request_start_balance",
+        protocol.WANT_MONITORED: lambda worker: worker.job.state == "watch",
+        protocol.WANT_GUARDED: lambda worker: worker.job.state == "new",
+        protocol.ASSIGNED_HERE: lambda worker: worker.job.here,
+        protocol.AT_TARGET: lambda worker: worker.job.target == worker.node,
+        protocol.RETRIES_LEFT: lambda worker: worker.job.retries_left > 0,
+        protocol.RESTART_DUE: lambda worker: worker.job.restart,
+        protocol.CRASH_LOOPING: lambda worker: worker.job.crash_looping,
+        protocol.RUNNING: lambda worker: worker.observation.state != "stopped",
+        protocol.BROKEN: lambda worker: worker.observation.state == "broken",
+        protocol.REPAIRABLE: lambda worker: worker.observation.is_repairable,
+        protocol.STOP_DONE: lambda worker: worker.stopped,
+        protocol.MOVE_DONE: lambda worker: worker.moved_away,
+    }
 
     @performs(protocol.START_SERVICE)
     def _start(self) -> RequestGenerator[None]:
@@ -165,6 +133,7 @@ class Worker(StateMachine):
     @performs(protocol.MOVE_SERVICE)
     def _move_service(self) -> RequestGenerator[None]:
         sid, target = self.job.sid, self.job.target
-        self.is_live = self.job.state == "migrate" and (not self._running() or (yield from ask(CanMigrate(sid))))
+        is_stopped = self.observation.state == "stopped"
+        self.is_live = self.job.state == "migrate" and (is_stopped or (yield from ask(CanMigrate(sid))))
         yield from ask(EmitEvent("move_started", {"sid": sid, "how": self._move_command, "target": target}))
         self.moved_away = yield from ask(Migrate(sid, self.job.config, target, live=self.is_live))

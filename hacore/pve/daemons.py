@@ -6,10 +6,10 @@ They start rounds by their timers only, not when documents change.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Any
+from typing import Any, ClassVar
 
 from hacore.daemons.assignments import IDLE_STATES
-from hacore.daemons.base import evaluates, performs
+from hacore.daemons.base import Evaluators, performs
 from hacore.daemons.crm import Crm
 from hacore.daemons.lrm import Lrm
 from hacore.daemons.watchdog_mux import WatchdogMux
@@ -82,21 +82,16 @@ class PveLrm(Lrm):
     wake_on = ()
     job_facts = Lrm.job_facts | {names.ANY_JOB_READY, names.STOP_UNTRIED}
 
-    @evaluates(names.ANY_JOB_READY)
-    def _any_job_ready(self) -> bool:
-        return bool(self.jobs.waiting)
+    evaluators: ClassVar[Evaluators[Any]] = {
+        **Lrm.evaluators,
+        names.ANY_JOB_READY: lambda lrm: bool(lrm.jobs.waiting),
+        names.STOP_UNTRIED: lambda lrm: lrm._stop_untried(),
+        names.BUSY: lambda lrm: any((record.state not in IDLE_STATES | {"error"} for _, record in lrm.duties.records)),
+        names.DISARM_WANTED: lambda lrm: lrm.duties.status.disarm is not None,
+    }
 
-    @evaluates(names.STOP_UNTRIED)
     def _stop_untried(self) -> bool:
         return self.jobs.stop_job is not None and self.jobs.stop_job.sid not in self.jobs.stop_attempted
-
-    @evaluates(names.BUSY)
-    def _busy(self) -> bool:
-        return any(record.state not in IDLE_STATES | {"error"} for _, record in self.duties.records)
-
-    @evaluates(names.DISARM_WANTED)
-    def _disarm_wanted(self) -> bool:
-        return self.duties.status.disarm is not None
 
     @performs(names.CHOOSE_ANY_JOB)
     def _choose_any_job(self) -> None:

@@ -1,7 +1,7 @@
 """``hacore tables --where``: where a fact or an action is declared, computed or carried out, and modelled.
 
-The places are read from the source: a declaration is a call of ``Fact`` or ``Action``; the daemons bind names with
-decorators, the manager and the model with dictionaries. So there is no list of places that could be out of date.
+The places are read from the source: a declaration is a call of ``Fact`` or ``Action``; names are bound with
+dictionaries or with decorators. So there is no list of places that could be out of date.
 """
 
 from __future__ import annotations

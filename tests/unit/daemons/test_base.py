@@ -1,10 +1,10 @@
 """A daemon binds every fact and action of its table, and its state changes before effects happen."""
 
-from typing import Any
+from typing import Any, ClassVar
 
 import pytest
 
-from hacore.daemons.base import Daemon, evaluates, performs, store_checks
+from hacore.daemons.base import Daemon, performs, store_checks
 from hacore.daemons.crm import Crm
 from hacore.daemons.lrm import Lrm
 from hacore.daemons.watchdog_mux import WatchdogMux
@@ -76,9 +76,7 @@ class LampBase(Daemon):
         self.facts_read.append(tuple(fact.name for fact in facts))
         yield from ()
 
-    @evaluates(DARK, LOCKED)
-    def _seen(self, fact: Fact) -> bool:
-        return self.dark if fact == DARK else self.locked
+    evaluators: ClassVar = {**Daemon.evaluators, DARK: lambda lamp: lamp.dark, LOCKED: lambda lamp: lamp.locked}
 
     @store_checks(MINE)
     def _mine(self) -> dict[str, int] | None:
@@ -128,7 +126,8 @@ def test_unbound_fact_or_action_is_refused_when_the_class_is_defined(row: Row, n
 
 def test_store_fact_must_be_bound_with_store_checks() -> None:
     class OnlySeen(LampBase):
-        @evaluates(MINE)
+        evaluators: ClassVar = {**LampBase.evaluators, MINE: lambda _: True}
+
         def _mine(self) -> dict[str, int] | None:
             return {}
 

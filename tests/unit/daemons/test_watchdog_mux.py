@@ -2,13 +2,12 @@
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, ClassVar
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from hacore.daemons.base import evaluates
 from hacore.daemons.watchdog_mux import WatchdogMux
 from hacore.protocol.requests import (
     Accepted,
@@ -386,9 +385,7 @@ def test_hardware_is_never_fed_after_a_passed_deadline(script: list[ClientEvent]
 class IgnoresExpiryMux(WatchdogMux):
     """Treats every deadline as if it lay in the future."""
 
-    @evaluates(ALL_DEADLINES_AHEAD)
-    def _all_deadlines_ahead(self) -> bool:
-        return True
+    evaluators: ClassVar = {**WatchdogMux.evaluators, ALL_DEADLINES_AHEAD: lambda _: True}
 
 
 def test_feeding_after_a_passed_deadline_is_detected() -> None:
