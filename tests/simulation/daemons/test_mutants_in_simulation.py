@@ -92,13 +92,16 @@ KILLED_MUTANTS = {
 
 @contextmanager
 def limit_cpu_time() -> Iterator[None]:
-    """Raise TimeoutError in an endless round, which a mutated table can cause."""
+    """Raise TimeoutError in an endless round, which a mutated table can cause.
+
+    The timer repeats, because Python discards an exception in a callback of the garbage collector; Hypothesis has one.
+    """
 
     def abort(*_: object) -> None:
         raise TimeoutError("endless round")
 
     before = signal.signal(signal.SIGVTALRM, abort)
-    signal.setitimer(signal.ITIMER_VIRTUAL, RUN_TIMEOUT_S)
+    signal.setitimer(signal.ITIMER_VIRTUAL, RUN_TIMEOUT_S, RUN_TIMEOUT_S)
     try:
         yield
     finally:
