@@ -19,6 +19,7 @@ import sys
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from functools import partial
+from math import isnan, nan
 from pathlib import Path
 from random import Random
 from statistics import mean
@@ -28,7 +29,7 @@ from hacore.config.directory import timing_of
 from hacore.config.store_backends import EtcdBackend
 from hacore.documents.schema import RULES, Settings
 from hacore.protocol import properties
-from hacore.protocol.timing import Timing
+from hacore.protocol.timing import PRESETS, Timing
 from hacore.pve.daemons import SIMULATOR_OPTIONS
 from hacore.pve.tables import pve_timing
 from hacore.sim.faults.fault_injection import assign_round_robin
@@ -126,6 +127,16 @@ def lose_network(target: Target, duration_s: float) -> None:
     target.sim.schedule(duration_s, lambda: target.sim.heal(target.node.name))
 
 
+def lose_whole_network(target: Target, duration_s: float) -> None:
+    for node in target.sim.nodes.values():
+        lose_network(target._replace(node=node), duration_s)
+
+
+def lose_power_on_slow_store(target: Target, delay_s: float) -> None:
+    target.sim.store_delay_s = delay_s
+    lose_power(target)
+
+
 def stop_store(target: Target, duration_s: float) -> None:
     """Let the store answer no node. The nodes still reach each other."""
     for node in target.sim.nodes.values():
@@ -192,7 +203,15 @@ LASTING_FAULTS: FaultTable = {
     "crash-loop": ("a service keeps crashing on its node", partial(crash_repeatedly, interval_s=3)),
     "flapping": ("a preferred node crashes three times", partial(flap_preferred_node, crashes=3)),
 }
-FAULTS: FaultTable = {**SINGLE_FAULTS, **LASTING_FAULTS}
+ROUGH_CONDITIONS: FaultTable = {
+    "all-network-8": ("whole network out for 8 s", partial(lose_whole_network, duration_s=8)),
+    "all-network-60": ("whole network out for 60 s", partial(lose_whole_network, duration_s=60)),
+    "node-frozen-3": ("all daemons of a node frozen for 3 s", partial(freeze_daemons, duration_s=3)),
+    "slow-store": ("each call takes 0.5 s, and a node loses power", partial(lose_power_on_slow_store, delay_s=0.5)),
+}
+"""These are newer than the baseline."""
+GROUPS = {"single faults": SINGLE_FAULTS, "lasting faults": LASTING_FAULTS, "rough conditions": ROUGH_CONDITIONS}
+FAULTS: FaultTable = {**SINGLE_FAULTS, **LASTING_FAULTS, **ROUGH_CONDITIONS}
 
 
 # ------------------------------------------------------------------------------------------------------ measurement
@@ -239,7 +258,7 @@ class DowntimeMeter:
 def start_healthy_cluster(seed: int, profile: str) -> Simulator:
     """Return a cluster whose services all run, at a random moment of a round."""
     sim = Simulator(seed, nodes=NODES, timing=TIMINGS[profile], **(SIMULATOR_OPTIONS if profile == "pve" else {}))
-    sim.boot_s = BOOT_S
+    sim.boot_s, sim.adapts_timeouts = BOOT_S, True
     if profile == "pve":
         sim.checker.disabled_properties = PVE_VIOLATIONS
     sim.start_cluster(assign_round_robin(SERVICES, NODES))
@@ -305,7 +324,9 @@ def add_results(results: Sequence[Result]) -> Result:
 
 
 def format_number(number: float) -> str:
-    """Return a number with one decimal, or with none if it is large or whole."""
+    """Return a number with one decimal, or with none if it is large or whole; "" for one that is missing."""
+    if isnan(number):
+        return ""
     return f"{number:,.0f}" if number >= 100 or number == int(number) else f"{number:.1f}"  # noqa: PLR2004
 
 
@@ -336,14 +357,14 @@ def print_table(names: Collection[str], seeds: int) -> None:
     """Measure the faults, and print each row as soon as it is known."""
     baseline = read_results(BASELINE)
     print(f"| {' | '.join(TITLES)} |\n|{'---|' + '--:|' * (len(TITLES) - 1)}", flush=True)
-    for group, faults in {"total, single faults": SINGLE_FAULTS, "total, lasting faults": LASTING_FAULTS}.items():
+    for group, faults in GROUPS.items():
         before, now = list[Result](), list[Results]()
         for name in (name for name in faults if name in names):
-            before.append(baseline[name]["hacore"])
+            before.append(baseline[name]["hacore"] if name in baseline else Result(nan, nan, nan, nan))
             now.append(measure_profiles(name, seeds))
             print(format_row(faults[name][0], before[-1], now[-1]), flush=True)
         if len(now) > 1:
-            print(format_total(group, before, now), flush=True)
+            print(format_total(f"total, {group}", before, now), flush=True)
 
 
 def print_json(names: Collection[str], seeds: int) -> None:
@@ -371,6 +392,7 @@ def parse_options() -> argparse.Namespace:
         metavar="SECONDS",
         help="hacore's reboot_s: how long services wait for a node that reboots (default: %(default)g)",
     )
+    parser.add_argument("--preset", choices=PRESETS, default="default", help="hacore's timing (default: %(default)s)")
     parser.add_argument("--json", action="store_true", help="print JSON")
     options = parser.parse_args()
     if options.seeds < 1:
@@ -380,7 +402,9 @@ def parse_options() -> argparse.Namespace:
 
 def main() -> None:
     options = parse_options()
-    TIMINGS["hacore"] = replace(TIMINGS["hacore"], reboot_s=options.reboot)
+    TIMINGS["hacore"] = Timing.from_settings(
+        {**EtcdBackend.timing, **PRESETS[options.preset], "reboot_s": options.reboot}
+    )
     (print_json if options.json else print_table)(options.fault or list(FAULTS), options.seeds)
 
 

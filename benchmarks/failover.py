@@ -2,7 +2,7 @@
 
 Each of the three nodes has its own network and PID namespace with an etcd member, the daemons, an emulated watchdog
 that resets it, and a service with an overlap detector. A second network connects the nodes, but not their etcd members.
-Each row has a new cluster with the default timing of its build.
+Each row has a new cluster: of this build with ``--preset``, and of the older one with its default timing.
 
 A failover lasts from the fault to the start of the last service elsewhere. Faults in turn: all cables unplugged, every
 process stopped, `hacore node` killed, power loss; every third on the master's node. Any may hit etcd's leader.
@@ -22,12 +22,14 @@ import tempfile
 from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from statistics import median
 
+from hacore.protocol.timing import PRESETS
 from tests.support.bmc import attach_bmcs
 from tests.support.clusters import outages
-from tests.support.clusters.namespace_cluster import ELECTION_TIMEOUT_MS, NamespaceCluster
+from tests.support.clusters.namespace_cluster import BOOT_S, ELECTION_TIMEOUT_MS, NamespaceCluster
 from tests.support.clusters.process_cluster import ROOT
 
 FAULTS = ("unplug", "suspend", "kill_node", "power_off")
@@ -46,6 +48,12 @@ class Measurement:
 
     def unplug_briefly(self) -> str:
         return _format_impact(outages.unplug_store_cable(self.cluster, "node2", 5.0))
+
+    def unplug_all(self) -> str:
+        return _format_impact(outages.unplug_all_nodes(self.cluster, 8.0))
+
+    def pause_node(self) -> str:
+        return _format_impact(outages.pause_node(self.cluster, "node2", 3.0))
 
     def unplug_for_long(self) -> str:
         impact = outages.unplug_until_failover(self.cluster, "node2", self.options.unplug_s, all_cables=True)
@@ -80,6 +88,7 @@ class Measurement:
             leader, master, fault = cluster.etcd_leader()[0], cluster.master().owner, FAULTS[number % len(FAULTS)]
             node = leader if of_leader else cluster.nodes[(cluster.nodes.index(master) + 1 + number) % 3]
             with outages.measure_impact(cluster) as impact:
+                cluster.net.lose_packets(self.options.loss_percent)
                 times_s.append(cluster.time_failover(node, getattr(cluster, fault)))
                 cluster.heal()
             healthy.reset += [other for other in impact.reset if other != node]
@@ -95,17 +104,27 @@ UNDISTURBED = "no reset, no interruption"
 ROWS: dict[str, tuple[str, str, Callable[[Measurement], str]]] = {
     "pause": ("all etcd members paused for {pause_s:g} s", UNDISTURBED, Measurement.pause_etcd),
     "short-unplug": ("cable unplugged for 5 s, peers on another path", UNDISTURBED, Measurement.unplug_briefly),
+    "network": ("whole network out for 8 s", UNDISTURBED, Measurement.unplug_all),
+    "node-pause": ("one node paused for 3 s", UNDISTURBED, Measurement.pause_node),
     "long-unplug": (
         "all cables unplugged for {unplug_s:g} s",
         "no reset; services run elsewhere; rejoins within 5 s",
         Measurement.unplug_for_long,
     ),
     "kill": ("LRM, CRM or multiplexer killed once", UNDISTURBED, Measurement.kill_daemons),
-    "bound": ("`hacore timing`, worst-case failover", "10 s", Measurement.read_bound),
-    "failover": ("median failover, {runs} runs", "7 s", Measurement.fail_over),
-    "power": ("median failover with power fencing, {runs} runs", "4 s", Measurement.fail_over_with_power_fencing),
+    "bound": ("`hacore timing`, worst-case failover", "10 s with `fast`", Measurement.read_bound),
+    "failover": ("median failover, {runs} runs", "7 s with `fast`", Measurement.fail_over),
+    "power": (
+        "median failover with power fencing, {runs} runs",
+        "4 s with `fast`",
+        Measurement.fail_over_with_power_fencing,
+    ),
     "maintenance": ("etcd: rolling restart, new leader, compaction, under load", "no reset", Measurement.maintain_etcd),
-    "leader": ("median failover of the node with etcd's leader, {runs} runs", "7 s", Measurement.lose_etcd_leader),
+    "leader": (
+        "median failover of the node with etcd's leader, {runs} runs",
+        "7 s with `fast`",
+        Measurement.lose_etcd_leader,
+    ),
 }
 """By name: the title, the target, and how it is measured."""
 
@@ -124,10 +143,15 @@ def export_build(revision: str, directory: Path) -> Path:
 def measure(row: str, build: Path, options: argparse.Namespace) -> tuple[str, bool]:
     """Return a cell of the table, and whether its check has failed."""
     compileall.compile_dir(build / "hacore", quiet=1)  # as in an installation
-    with (
-        tempfile.TemporaryDirectory() as directory,
-        closing(NamespaceCluster(Path(directory), build=build, election_timeout_ms=options.election_ms)) as cluster,
-    ):
+    make_cluster = partial(
+        NamespaceCluster,
+        timing=PRESETS[options.preset] if build == ROOT else {},
+        boot_s=BOOT_S + 2 * PRESETS[options.preset]["outage_s"],  # so that the lock expires first
+        build=build,
+        election_timeout_ms=options.election_ms,
+        fsync_delay_s=options.fsync_ms / 1000,
+    )
+    with tempfile.TemporaryDirectory() as directory, closing(make_cluster(Path(directory))) as cluster:
         cluster.start()
         measurement = Measurement(cluster, options)
         text = ROWS[row][2](measurement)
@@ -143,6 +167,9 @@ def main() -> None:
     parser.add_argument("--pause-s", type=float, default=600.0, help="duration of the row pause")
     parser.add_argument("--unplug-s", type=float, default=300.0, help="duration of the row long-unplug")
     parser.add_argument("--election-ms", type=int, default=ELECTION_TIMEOUT_MS, help="etcd's election timeout")
+    parser.add_argument("--preset", choices=PRESETS, default="default", help="the timing of this build")
+    parser.add_argument("--fsync-ms", type=int, default=0, help="delay of each of etcd's flushes; needs strace")
+    parser.add_argument("--loss-percent", type=int, default=0, help="packets that are lost during a failover")
     parser.add_argument("--json", action="store_true", help="print one line of JSON per row")
     options, has_failed = parser.parse_args(), False
     with tempfile.TemporaryDirectory() as directory:

@@ -15,6 +15,7 @@ openssl         # certificates for the TLS of etcd
 curl            # docs/howto/upgrade-etcd.md
 iproute2        # network namespaces, their bridge and links
 nftables        # one-way cuts between them
+strace          # a slow disk for etcd
 fuse3           # fake pmxcfs and watchdog drivers
 corosync        # its timeouts, and docs/proxmox.md
 resource-agents # services of type ocf: Dummy, anything, IPaddr2

@@ -35,10 +35,13 @@ def change_settings(cluster: Connection, changes: Mapping[str, JSON]) -> Operati
     RefusedError for a timing that is too short for corosync's timeouts.
     """
     from hacore.api.doctor.stores import check_corosync
+    from hacore.config.machine import load_config
 
     for name, value in changes.items():
         _check_setting(name, value)
     timing = {name.removeprefix("timing."): value for name, value in changes.items() if name.startswith("timing.")}
+    store_defaults = load_config(cluster.directory).store.timing
+    timing = {name: store_defaults.get(name) if value is None else value for name, value in timing.items()}
     plain = {name: value for name, value in changes.items() if not name.startswith("timing.")}
     warnings: list[StatusWarning] = []
 

@@ -8,7 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from hacore.api.store_access import has_cluster
-from hacore.config.directory import TIMING_NAMES, check_timing_names, read_settings
+from hacore.config.directory import TIMING_NAMES, check_timing_names, read_members, read_settings
+from hacore.config.machine import load_config
 from hacore.protocol.timing import DERIVABLE_NAMES, SAFETY_INEQUALITY, Timing
 
 DERIVED_NAMES = tuple(field.name for field in fields(Timing) if not field.init)
@@ -54,10 +55,12 @@ class TimingReport:
 
 
 def preview_timing(directory: Path, changes: Mapping[str, Any]) -> TimingReport:
-    """Report the timing of the cluster in ``directory`` as it would be with ``changes``; without one, the defaults.
+    """Report the timing of the cluster in ``directory`` as it would be with ``changes``.
 
-    Raises StoreError, and TimingError if a setting is unknown or unsafe.
+    Without a cluster, the defaults for the configured store are changed. Raises StoreError, and TimingError if a
+    setting is unknown or unsafe.
     """
-    configured = read_settings(directory).timing if has_cluster(directory) else {}
+    is_created = has_cluster(directory) and read_members(directory)
+    configured = read_settings(directory).timing if is_created else load_config(directory).store.timing
     check_timing_names(changes)
     return TimingReport.of({**configured, **changes})

@@ -10,12 +10,18 @@ from typing import Any
 
 import click
 
+from hacore.protocol.timing import PRESETS
+
 json_option = click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
 yes_option = click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
 
 
-def _parse_settings(_: click.Context, __: click.Parameter, values: tuple[str, ...]) -> dict[str, Any]:
-    settings: dict[str, Any] = {}
+def _remember_preset(ctx: click.Context, _: click.Parameter, name: str | None) -> None:
+    ctx.meta["timing preset"] = PRESETS[name] if name else {}
+
+
+def _parse_settings(ctx: click.Context, _: click.Parameter, values: tuple[str, ...]) -> dict[str, Any]:
+    settings: dict[str, Any] = {**ctx.meta.get("timing preset", {})}
     for text in values:
         name, equals, value = text.partition("=")
         try:
@@ -27,6 +33,16 @@ def _parse_settings(_: click.Context, __: click.Parameter, values: tuple[str, ..
     return settings
 
 
+preset_option = click.option(
+    "--preset",
+    type=click.Choice(list(PRESETS)),
+    is_eager=True,
+    expose_value=False,
+    callback=_remember_preset,
+    help="Set outage_s and pause_s: "
+    + ", ".join("{} {outage_s:g} and {pause_s:g}".format(name, **preset) for name, preset in PRESETS.items())
+    + ".",
+)
 timing_option = click.option(
     "--set",
     "timing",

@@ -9,7 +9,7 @@ import click
 
 from hacore.api.store_access import has_cluster
 from hacore.cli.extras import needs_extra
-from hacore.cli.options import json_option, timing_option
+from hacore.cli.options import json_option, preset_option, timing_option
 from hacore.cli.output import field_docs, format_columns, print_json
 from hacore.protocol.timing import SAFETY_INEQUALITY, Timing
 
@@ -19,11 +19,13 @@ if TYPE_CHECKING:
 
 HELP = """Show all timeouts, whether they are safe together, and how long a failover takes.
 
-Uses the settings of the cluster in DIR if there is one, otherwise the defaults. --set previews other values without
-changing the cluster. Derived values are computed from the others; if you set one yourself, it can only become longer,
+Uses the settings of the cluster in DIR if there is one, otherwise the defaults for its store; without hacore.toml,
+those of a local cluster. --set previews other values without changing the cluster.
+Derived values are computed from the others; if you set one yourself, it can only become longer,
 because unsafe configurations are refused.
 
-For a slow network or store, raise call_timeout_s to ten times the latency of a write, which `hacore doctor` measures.
+Two settings state what the cluster must survive: outage_s, an outage of the network, and pause_s, a pause of a node.
+The timeouts follow from them. --preset chooses both.
 
 --synthesise computes the shortest safe timeouts with a solver (Z3). Values given with --set are kept. It also shows
 what goes wrong if a lock expires slightly earlier.
@@ -34,15 +36,17 @@ it. The master never waits longer for a device than for the lock to expire.
 \b
 Examples:
   hacore timing
+  hacore timing --preset switch-reboot            failover time if services must survive 60 s without a network
   hacore timing --set hardware_s=10               failover time with a watchdog of 10 s
   hacore timing --set round_s=0.2 --set call_timeout_s=0.1
   hacore timing --set hardware_s=10 --power 4     the same with IPMI fencing
   hacore timing --synthesise --set watchdog_s=20  shortest safe lock for this watchdog
-  hacore settings set timing.missed_rounds=3      change them, also on a running cluster
+  hacore settings set timing.outage_s=20          change them, also on a running cluster
 """
 
 
 @click.command(help=HELP, short_help="Show timeouts and how long a failover takes.")
+@preset_option
 @timing_option
 @click.option(
     "--synthesise", is_flag=True, help="Compute the shortest safe timeouts, and show what goes wrong below them."
@@ -79,6 +83,8 @@ def timing(directory: Path, timing: dict[str, Any], synthesise: bool, power_s: f
 
 def _format_report(report: TimingReport) -> list[str]:
     timing, (left_s, right_s), sentences = report.timing, report.inequality_s, field_docs(Timing)
+    pause = f", and a pause of their node of {timing.pause_s:g} s" if timing.pause_s else ""
+    tolerance = f"Services survive a network outage of {timing.outage_s:g} s{pause}."
     return [
         *format_columns(
             ("", name, f"{value:g}", "derived" if name in report.derived else "", sentences.get(name, ""))
@@ -93,6 +99,7 @@ def _format_report(report: TimingReport) -> list[str]:
         "A failover in the worst case, in seconds from the node's failure:",
         *(f"  {at_s:7.2f}  {what}" for at_s, what in timing.timeline()),
         "",
+        *([tolerance] if timing.outage_s else []),
         f"At most {timing.failover_s:.2f} s until its services start elsewhere; "
         f"{timing.failover_with_master_s:.2f} s if the master was on that node.",
     ]
@@ -132,7 +139,7 @@ def _format_minimum(timing: Timing, synthesis: Synthesis) -> list[str]:
         "The shortest safe timeouts for these settings, as proved by Z3:",
         *format_columns([("", "", "minimum", "used by hacore"), *rows]),
         "",
-        f"A node that hangs or is disconnected for up to {float(synthesis.pause_s):g} s is not reset.",
+        f"An LRM that hangs for up to {float(synthesis.pause_s):g} s does not cause a reset.",
         "Shorter timeouts are unsafe. If a lock expired a thousandth earlier, after "
         f"{float(synthesis.early_takeover.lock_ttl_s):.6g} s, this could happen, in seconds from the last renewal:",
         *(f"  {float(at_s):9.4f}  {what}" for at_s, what in synthesis.early_takeover.moments()),

@@ -14,6 +14,8 @@ from hacore.config.corosync import THREE_NODE_TIMEOUTS
 from hacore.drivers.plugins import Plugins
 from hacore.drivers.stores import Store, StoreError
 from hacore.linux.file_access import make_private_directory
+from hacore.protocol.call_timeout import CallTimeout
+from hacore.protocol.timing import PRESETS
 
 MAKE_TIMEOUT_S = 10.0
 
@@ -30,6 +32,10 @@ class StoreBackend(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     @abstractmethod
     def open(self, directory: Path, timeout_s: float) -> Store:
         """Open the store; each of its calls waits at most ``timeout_s``. Raises StoreError."""
+
+    def open_for_daemon(self, directory: Path, timeout: CallTimeout) -> Store:
+        """Open the store with a timeout that may grow while the store is slow. By default it does not."""
+        return self.open(directory, timeout.shortest_s)
 
     def make(self, directory: Path) -> None:
         """Create the store if it does not exist, unless it is set up separately. Raises StoreError."""
@@ -91,9 +97,10 @@ class EtcdBackend(StoreBackend, frozen=True):
         "call_timeout_s": 0.2,
         "hardware_s": 1.0,
         "election_s": 2.45,
+        **PRESETS["default"],
     }
-    """A call takes some milliseconds on a healthy network and healthy disks; while calls time out, peers extend the
-    leases. With etcd's defaults an election takes 1 to 2 s, and then a call must find the new leader. Hardware
+    """A call takes some milliseconds on a healthy network and healthy disks; while calls are slower, their
+    timeout grows. With etcd's defaults an election takes 1 to 2 s, and then a call must find the new leader. Hardware
     watchdogs count whole seconds."""
 
     def __post_init__(self) -> None:
@@ -111,7 +118,10 @@ class EtcdBackend(StoreBackend, frozen=True):
         if not self.prefix.endswith("/"):
             raise ValueError("prefix: must end with a slash")
 
-    def open(self, directory: Path, timeout_s: float) -> Store:
+    def open_for_daemon(self, directory: Path, timeout: CallTimeout) -> Store:
+        return self.open(directory, timeout.shortest_s, timeout)
+
+    def open(self, directory: Path, timeout_s: float, adaptive: CallTimeout | None = None) -> Store:
         from hacore.drivers.stores.etcd import EtcdStore
         from hacore.drivers.stores.tls_files import TlsFiles
 
@@ -119,7 +129,7 @@ class EtcdBackend(StoreBackend, frozen=True):
         ca, cert, key = (directory / name if name else None for name in (self.ca, self.cert, self.key))
         tls = TlsFiles(ca, cert, key) if ca else None
         try:
-            return EtcdStore(self.endpoints, timeout_s, prefix=self.prefix, tls=tls, login=login)
+            return EtcdStore(self.endpoints, timeout_s, prefix=self.prefix, tls=tls, login=login, adaptive=adaptive)
         except ValueError as problem:
             raise StoreError(str(problem)) from None
 

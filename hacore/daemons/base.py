@@ -9,11 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from functools import partial
+from math import inf
 from types import MethodType
 from typing import Any, ClassVar, NamedTuple, TypeVar
 
 from hacore.daemons.stepper import Stepper, TableStepper
 from hacore.documents.validation import DocumentFilter
+from hacore.protocol.call_timeout import CallTimeout
 from hacore.protocol.locks import EXTENDS_LEASES, heartbeat_key
 from hacore.protocol.requests import (
     JSON,
@@ -214,6 +216,12 @@ class Daemon(StateMachine):
         self.has_written_heartbeat = False
         """Whether another transaction of this round has included the heartbeat."""
         self.documents = DocumentFilter()
+        self.call_timeout = CallTimeout(timing, self.get_call_limit_s)
+        """For the host, which calls the store."""
+
+    def get_call_limit_s(self) -> float:
+        """Return the time of the clock after which a slow store is no reason to wait for longer than usual."""
+        return inf
 
     def run_round(self) -> RequestGenerator[Sleep | None]:
         """Run one round. Returns when the next one is due, or None if the daemon has exited."""

@@ -329,8 +329,9 @@ class Crm(Daemon):
 
     def _requester_isolated(self) -> bool:
         """With invalid documents, no LRM retakes its lock and no master recovers services."""
+        limit_s = self.timing.outage_s + self.timing.isolation_s
         return not self.documents.is_blocked and any(
-            self.tracker.silent_s(agent_lock_key(request.node), self.now_s) >= self.timing.isolation_s
+            self.tracker.silent_s(agent_lock_key(request.node), self.now_s) >= limit_s
             for request in self.lease_requests[:1]
         )
 

@@ -134,6 +134,8 @@ class Lrm(Daemon):
         """When the next round must begin, if this one has tried to keep the lease without the store."""
         self.is_retrying = False
         """Whether the round before has tried that."""
+        self.has_worked = False
+        """Whether this round has published, or started a worker."""
 
     # -------------------------------------------------------------------------------------------------- facts
 
@@ -167,6 +169,10 @@ class Lrm(Daemon):
         if self.jobs.running or self.duties.records:
             self.last_busy_s = self.now_s
 
+    def get_call_limit_s(self) -> float:
+        is_guarding = self._holds_lock() or self.public_state == "lost_agent_lock"
+        return self.deadline_s - self.timing.kill_s if is_guarding else inf
+
     def _is_out_of_time(self) -> bool:
         """Whether another wait for the store would use up the time for killing the services."""
         is_late = self.round_start_s >= self.deadline_s - self.timing.kill_s
@@ -187,7 +193,7 @@ class Lrm(Daemon):
 
     def run_round(self) -> RequestGenerator[Sleep | None]:
         self.is_recovering, self.was_interrupted = self.was_interrupted, False
-        self.is_retrying = self.retry_s < inf
+        self.is_retrying, self.has_worked = self.retry_s < inf, False
         self.resume_due, self.retry_s = self.may_have_orphan, inf
         sleep = yield from super().run_round()
         if self.state == "lost.killing":  # reads nothing, so one changed document would end every sleep at once
@@ -245,7 +251,7 @@ class Lrm(Daemon):
         protocol.NO_FREEZE_PENDING: lambda lrm: lrm.duties.is_settled(),
         protocol.LOCK_LEFT_BEHIND: lambda lrm: lrm._lock_left_behind(),
         protocol.RELEASE_PUBLISHED: lambda lrm: lrm.release_published,
-        protocol.ROUND_LATE: lambda lrm: lrm.now_s - lrm.round_start_s > lrm.timing.round_s,
+        protocol.ROUND_LATE: lambda lrm: lrm.has_worked and lrm.now_s - lrm.round_start_s > lrm.timing.round_s,
         protocol.RELEASABLE: lambda lrm: lrm.duties.is_idle(),
         protocol.NOTHING_GUARDED: lambda lrm: lrm._nothing_guarded(),
         MAINTENANCE_REQUESTED: lambda lrm: lrm.node in lrm.duties.status.maintenance,
@@ -436,7 +442,7 @@ class Lrm(Daemon):
 
     @performs(protocol.PUBLISH)
     def _publish(self) -> RequestGenerator[None]:
-        self.release_published = False
+        self.release_published, self.has_worked = False, True
         status = replace(
             self.status_to_publish,
             results=self.jobs.results_to_publish(self.duties),
@@ -479,6 +485,7 @@ class Lrm(Daemon):
 
     @performs(protocol.SPAWN_WORKER)
     def _spawn_worker(self) -> RequestGenerator[None]:
+        self.has_worked = True
         if self.jobs.chosen_job is None:
             return  # an exception has interrupted the round before the choice
         job = self.jobs.start_chosen(self.round_start_s)

@@ -47,7 +47,7 @@ def make_bridge(target: Timing, others: Collection[Timing]) -> Timing:
         round_s=min(timing.round_s for timing in timings),
         watchdog_s=max(min_watchdog_s(slowest), *(timing.watchdog_s for timing in timings)),
         offline_s=offline_s,
-        offline_delay_s=max(offline_s, *(timing.offline_delay_s for timing in timings)),
+        offline_delay_s=max(offline_s + target.outage_s, *(timing.offline_delay_s for timing in timings)),
         lock_ttl_s=0.0,
     )
 

@@ -82,7 +82,8 @@ REQUESTER_MARKED = Fact(
 REQUESTER_ISOLATED = Fact(
     "REQUESTER_ISOLATED",
     FactSource.LOCAL,
-    "That LRM has not renewed its lock for isolation_s, not counting the time in which this CRM could not write. "
+    "That LRM has not renewed its lock for outage_s + isolation_s, not counting the time in which this CRM could "
+    "not write. "
     "The documents are valid.",
 )
 

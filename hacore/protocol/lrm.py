@@ -105,7 +105,11 @@ RELEASE_PUBLISHED = Fact(
     FactSource.LOCAL,
     "This LRM's last attempt to publish was a request for release, and the store has confirmed it.",
 )
-ROUND_LATE = Fact("ROUND_LATE", FactSource.LOCAL, "The round has lasted longer than round_s: the lock must be renewed.")
+ROUND_LATE = Fact(
+    "ROUND_LATE",
+    FactSource.LOCAL,
+    "The round has lasted longer than round_s, and has published or started a worker: the lock must be renewed.",
+)
 RESULTS_NEW = Fact(
     "RESULTS_NEW",
     FactSource.LOCAL,

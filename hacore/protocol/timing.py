@@ -29,9 +29,11 @@ from hacore.errors import InvalidInputError
 
 CALLS_PER_ROUND = 6
 """Store calls of an LRM from one renewal to the next, in addition to those within round_s: renew, read, publish, read,
-heartbeat, read. After round_s it begins no further work (row lrm.active.round_late)."""
+heartbeat, read. After round_s it begins work only if it has done none (row lrm.active.round_late)."""
+CALLS_PER_EXTENSION = 3
+"""Store calls that may delay an extension after that: a CRM answers at the end of its round."""
 KILL_SHARE = 0.25
-"""The last part of watchdog_s, which is reserved for killing services."""
+"""The last part of watchdog_s, without outage_s, which is reserved for killing services."""
 CHECKS_PER_SEARCH = 6
 """How many times a node checks its own services between two searches for those of other nodes."""
 MAX_FAILBACK_DOUBLINGS = 6
@@ -40,6 +42,14 @@ COUNTS = frozenset({"missed_rounds", "crash_limit", "idle_rounds", "master_idle_
 """The settings that are whole numbers of at least 1. All others are times in seconds."""
 MAX_VALUE = 1e6
 """Upper limit of every duration and count."""
+PRESETS: Mapping[str, Mapping[str, float]] = {
+    "default": {"outage_s": 8.0, "pause_s": 3.0},
+    "fast": {"outage_s": 0.0, "pause_s": 0.0},
+    "switch-reboot": {"outage_s": 60.0, "pause_s": 3.0},
+}
+"""What a cluster must survive, by name. Each second of an outage adds one to a failover, and of a pause two."""
+MIN_FEED_SLACK_S = 0.5
+"""How much longer than pause_s the hardware's timeout is at least: a pause may begin just before a feeding."""
 
 
 # ------------------------------------------------------------------------------------------------------- formulas
@@ -56,8 +66,8 @@ def guarded_round_s(timing: Any) -> Any:
 
 
 def min_watchdog_s(timing: Any) -> Any:
-    """The duration of one round, plus one for each renewal that may be missed."""
-    return (timing.missed_rounds + 1) * guarded_round_s(timing)
+    """The duration of one round, plus one for each renewal that may be missed, plus an outage."""
+    return timing.outage_s + (timing.missed_rounds + 1) * guarded_round_s(timing)
 
 
 def min_offline_s(timing: Any) -> Any:
@@ -74,11 +84,13 @@ REQUIREMENTS: dict[str, Callable[[Any], Any]] = {
     "lock_ttl_s * (1 - drift) >= (watchdog_s + reset_s) * (1 + drift)": lambda timing: (
         timing.lock_ttl_s * (1 - timing.drift) >= (timing.watchdog_s + timing.reset_s) * (1 + timing.drift)
     ),
-    f"watchdog_s >= (missed_rounds + 1) * (round_s + {CALLS_PER_ROUND} * call_timeout_s)": lambda timing: (
+    f"watchdog_s >= outage_s + (missed_rounds + 1) * (round_s + {CALLS_PER_ROUND} * call_timeout_s)": lambda timing: (
         timing.watchdog_s >= min_watchdog_s(timing)
     ),
     "offline_s >= round_s + call_timeout_s": lambda timing: timing.offline_s >= min_offline_s(timing),
-    "offline_delay_s >= offline_s": lambda timing: timing.offline_delay_s >= timing.offline_s,
+    "offline_delay_s >= offline_s + outage_s": lambda timing: (
+        timing.offline_delay_s >= timing.offline_s + timing.outage_s
+    ),
 }
 """The requirements for any timing, as text and as a formula. The first prevents services from running twice; the
 others prevent healthy nodes from being reset or considered lost."""
@@ -118,7 +130,7 @@ class TimingError(InvalidInputError):
 
 DERIVABLE_NAMES = ("watchdog_s", "lock_ttl_s", "offline_s", "offline_delay_s")
 """The settings that are derived from the others if they are 0."""
-_MAY_BE_ZERO = {*DERIVABLE_NAMES, "election_s", "failback_delay_s", "margin_s", "drift"}
+_MAY_BE_ZERO = {*DERIVABLE_NAMES, "outage_s", "pause_s", "election_s", "failback_delay_s", "margin_s", "drift"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,12 +140,16 @@ class Timing:
     Raises :class:`TimingError` if the settings violate one of :data:`REQUIREMENTS`.
     """
 
+    outage_s: float = 0.0
+    """Services survive an outage of the network that lasts this long, also of one node's; at least pause_s."""
+    pause_s: float = 0.0
+    """A node survives a pause of all its processes that lasts this long, as during a snapshot of a virtual machine."""
     round_s: float = 1.0
     """Time between the rounds of a daemon, at most."""
     call_timeout_s: float = 0.3
-    """Timeout of a call to the store."""
+    """Timeout of a call to the store. While etcd is slow, the timeout grows up to max_call_s."""
     hardware_s: float = 1.5
-    """The hardware watchdog's timeout."""
+    """The hardware watchdog's timeout. It is raised to whole seconds if pause_s requires that."""
     margin_s: float = 0.5
     """Added for the scheduling of the multiplexer and the hardware's own latency."""
     drift: float = 500e-6
@@ -170,7 +186,7 @@ class Timing:
     """After an orderly reboot, a node may take this long to return. Then its services start elsewhere."""
 
     isolation_s: float = 20.0
-    """For how long peers extend the lease of a node that cannot reach the store, while they can."""
+    """For how long after outage_s peers extend the lease of a node that cannot reach the store, while they can."""
 
     kill_s: float = field(init=False)
     """An LRM that can neither renew nor extend its lease kills its services this long before its deadline."""
@@ -178,21 +194,30 @@ class Timing:
     """From a passed deadline to the reset of the node, at most."""
     feed_s: float = field(init=False)
     """Time between two feedings of the hardware watchdog."""
+    max_call_s: float = field(init=False)
+    """The longest timeout of a call, with which a round and an extension end before services are killed."""
 
     def __post_init__(self) -> None:
         for setting in fields(self):
             if setting.init:
                 self._check_setting(setting.name, getattr(self, setting.name))
         put = object.__setattr__
+        if self.pause_s:
+            put(self, "outage_s", max(self.outage_s, self.pause_s))
+            put(self, "hardware_s", max(self.hardware_s, float(math.ceil(self.pause_s + MIN_FEED_SLACK_S))))
         put(self, "reset_s", reset_s(self))
-        put(self, "feed_s", self.hardware_s / 4)
+        put(self, "feed_s", min(self.hardware_s / 4, (self.hardware_s - self.pause_s) / 2))
         # The lost node extends no lease, so the others must renew theirs before they would kill their services.
         after_election_s = round((self.round_s + self.election_s) / (1 - KILL_SHARE), 2) if self.election_s else 0.0
-        put(self, "watchdog_s", self.watchdog_s or max(min_watchdog_s(self), after_election_s))
-        put(self, "kill_s", self.watchdog_s * KILL_SHARE)
+        put(self, "watchdog_s", self.watchdog_s or max(min_watchdog_s(self), self.outage_s + after_election_s))
+        put(self, "kill_s", (self.watchdog_s - self.outage_s) * KILL_SHARE)
+        lease_s, calls = self.watchdog_s - self.kill_s, CALLS_PER_ROUND + CALLS_PER_EXTENSION
+        put(self, "max_call_s", max(self.call_timeout_s, (lease_s - self.round_s) / calls))
         put(self, "lock_ttl_s", self.lock_ttl_s or self.min_lock_ttl_s())
         put(self, "offline_s", self.offline_s or max(2 * self.round_s + self.call_timeout_s, self.election_s))
-        put(self, "offline_delay_s", self.offline_delay_s or self.offline_s)
+        # A node that returns before it would kill its services must not be marked for fencing.
+        delay_s = max(self.offline_s + self.outage_s, lease_s if self.outage_s else 0.0)
+        put(self, "offline_delay_s", self.offline_delay_s or delay_s)
         self._refuse_unsafe()
 
     def _check_setting(self, name: str, value: object) -> None:
@@ -227,8 +252,8 @@ class Timing:
         if not REQUIREMENTS[WATCHDOG_INEQUALITY](self):
             raise TimingError(
                 f"watchdog_s is {self.watchdog_s:g}, but with {self.missed_rounds} missed round(s), rounds of "
-                f"{self.round_s:g} s and calls of {self.call_timeout_s:g} s a renewal may take "
-                f"{min_watchdog_s(self):g} s: healthy nodes would be reset"
+                f"{self.round_s:g} s, calls of {self.call_timeout_s:g} s and an outage of {self.outage_s:g} s a "
+                f"renewal may take {min_watchdog_s(self):g} s: healthy nodes would be reset"
             )
         if not REQUIREMENTS[OFFLINE_INEQUALITY](self):
             raise TimingError(
@@ -236,7 +261,10 @@ class Timing:
                 f"{min_offline_s(self):g} s apart (round_s + call_timeout_s)"
             )
         if not REQUIREMENTS[OFFLINE_DELAY_INEQUALITY](self):
-            raise TimingError(f"offline_delay_s is {self.offline_delay_s:g}, less than offline_s ({self.offline_s:g})")
+            raise TimingError(
+                f"offline_delay_s is {self.offline_delay_s:g}, less than offline_s + outage_s "
+                f"({self.offline_s + self.outage_s:g})"
+            )
 
     def failback_wait_s(self, failures: int) -> float:
         """How long a node must be online after this many failures before services return to it."""

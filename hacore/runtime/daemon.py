@@ -11,10 +11,12 @@ import os
 import signal
 import threading
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
+from typing import TypeVar
 
 from hacore.config.directory import read_settings
-from hacore.config.machine import Config, load_config, open_store, state_path
+from hacore.config.machine import Config, load_config, state_path
 from hacore.daemons.base import Daemon
 from hacore.daemons.crm import Crm
 from hacore.daemons.lrm import Lrm
@@ -36,8 +38,6 @@ from hacore.protocol.requests import (
     CloseWatchdog,
     CollectOutcomes,
     CollectPowerOutcomes,
-    Committed,
-    Conflict,
     DescribeServices,
     EmitEvent,
     EndOrphans,
@@ -73,9 +73,12 @@ from hacore.runtime.presence_probe import ServiceFinder
 from hacore.runtime.registration import NodeStore, identify_machine
 from hacore.runtime.request_loop import Handlers, run_requests
 from hacore.runtime.service_killer import ServiceKiller
+from hacore.runtime.store_health import StoreHealth
 from hacore.runtime.watchdog_mux import run_watchdog_mux
 from hacore.runtime.workers import Workers
 from hacore.trace.recorder import Trace
+
+A = TypeVar("A")
 
 SIGNALS = {signal.SIGHUP: "restart", signal.SIGTERM: "shutdown", signal.SIGUSR1: "reboot"}
 TIMING_VARIABLE = "HACORE_TIMING"
@@ -111,7 +114,9 @@ def run_daemon(
         instance = os.environ.pop(INSTANCE_VARIABLE, "") or identify_machine(directory, node).instance
 
         def connect() -> NodeStore:
-            return NodeStore(open_store(directory, timing.call_timeout_s), node, instance)
+            return NodeStore(
+                load_config(directory).store.open_for_daemon(directory, daemon.call_timeout), node, instance
+            )
 
         _DaemonHost(daemon, connect, home, load_config(directory), watch).run(init_pid)
 
@@ -133,6 +138,7 @@ class _DaemonHost:
         self.log = Log(daemon.name, self.background)
         self.trace = Trace(home / "trace" / f"{daemon.name}.jsonl", daemon.node, daemon.name)
         self.trace.write_start(daemon.timing, self.store.instance)
+        self.store_health = StoreHealth(daemon.timing, self.emit)
         self.wake = threading.Event()
         self.pending_signals: set[str] = set()
         self.watchdog = WatchdogClient(home / "mux.sock", daemon.timing.call_timeout_s)
@@ -200,7 +206,7 @@ class _DaemonHost:
             WallClock: lambda _: time_of_day_s(),
             PendingSignals: lambda _: frozenset(self.pending_signals),
             Read: self._read,
-            Transact: self._transact,
+            Transact: lambda request: self._call_store(partial(self.store.transact, request.checks, request.writes)),
             OpenWatchdog: lambda request: self.watchdog.open(request.deadline_s),
             ResumeWatchdog: lambda _: self.watchdog.resume(),
             KeepAlive: lambda request: self.watchdog.keepalive(request.deadline_s),
@@ -227,10 +233,7 @@ class _DaemonHost:
         self.notifier.notify(event)
 
     def _read(self, request: Read) -> Snapshot | Unavailable:
-        try:
-            answer = self.store.read(request.prefixes)
-        except StoreError as problem:
-            return Unavailable(str(problem))
+        answer = self._call_store(partial(self.store.read, request.prefixes))
         if isinstance(answer, Snapshot):
             self.peers.observe(answer)
             if isinstance(self.daemon, Crm):
@@ -239,8 +242,12 @@ class _DaemonHost:
                     self.timing_watch.observe(answer)
         return answer
 
-    def _transact(self, request: Transact) -> Committed | Conflict | Unavailable:
+    def _call_store(self, call: Callable[[], A]) -> A | Unavailable:
+        answer: A | Unavailable
+        began_s = now_s()
         try:
-            return self.store.transact(request.checks, request.writes)
+            answer = call()
         except StoreError as problem:
-            return Unavailable(str(problem))
+            answer = Unavailable(str(problem))
+        self.store_health.observe(answer, began_s, now_s())
+        return answer

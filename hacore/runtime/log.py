@@ -34,6 +34,9 @@ EVENTS = {
     "document_error": EventType("A part of a document is invalid, and was left out.", "problem", ERROR),
     "round_interrupted": EventType("An unexpected error interrupted a round; the LRM continues.", "problem", ERROR),
     "trace_incomplete": EventType("A request could not be written to the trace.", "request problem", WARNING),
+    "store_unavailable": EventType("Calls to the store have been failing for six rounds.", "reason", WARNING),
+    "store_slow": EventType("Calls to the store have been exceeding call_timeout_s for six rounds.", "took_s", WARNING),
+    "store_recovered": EventType("The store has answered all calls in time for six rounds.", "", NOTICE),
     "watchdog_state": EventType("The watchdog multiplexer changed its state.", "from to"),
     "watchdog_resumed": EventType(
         "The watchdog multiplexer was killed, and a new one continues with its clients.", "clients", WARNING

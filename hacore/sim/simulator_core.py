@@ -73,6 +73,10 @@ class SimulatorCore(EventQueue, ABC):
         self.boot_s = BOOT_S
         """The duration of a boot after a reset or a reboot."""
         self.latency_s = 0.004
+        self.store_delay_s = 0.0
+        """How much longer each call takes, because the store's disks are slow."""
+        self.adapts_timeouts = False
+        """Whether the timeout of calls grows while the store is slow, as with etcd."""
         self.slow_call_probability = 0.0
         """The probability that a call takes up to 0.8 of its time-out."""
         self.late_write_probability = 0.3

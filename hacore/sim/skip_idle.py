@@ -82,7 +82,7 @@ def longest_timer_s(sim: Simulator) -> float:
         timing.failure_memory_s if status.get("failures") else 0.0,
         timing.search_s if any(node.copies for node in sim.nodes.values()) else 0.0,
         timing.reboot_s if is_frozen else 0.0,
-        timing.isolation_s + timing.lock_ttl_s if is_extending else 0.0,
+        timing.outage_s + timing.isolation_s + timing.lock_ttl_s if is_extending else 0.0,
         *(
             wait_s
             for lrm in lrms

@@ -19,7 +19,7 @@ import z3
 from hacore.protocol import timing
 from hacore.protocol.timing import REQUIREMENTS, TimingError
 
-INPUT_SETTINGS = ("round_s", "call_timeout_s", "hardware_s", "margin_s", "drift", "missed_rounds")
+INPUT_SETTINGS = ("outage_s", "round_s", "call_timeout_s", "hardware_s", "margin_s", "drift", "missed_rounds")
 """Settings that are given."""
 MINIMISED_SETTINGS = ("watchdog_s", "lock_ttl_s", "offline_s", "offline_delay_s")
 """Settings to minimise."""
@@ -61,7 +61,7 @@ class Synthesis:
 
     @property
     def pause_s(self) -> Fraction:
-        """How long a healthy node, or its connection to the store, may stall without a watchdog reset."""
+        """How long an LRM, or its connection to the store, may stall without a watchdog reset."""
         return self.minimum["watchdog_s"] - Fraction(timing.guarded_round_s(SimpleNamespace(**self.settings)))
 
 

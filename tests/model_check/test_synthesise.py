@@ -25,6 +25,7 @@ NOISE = 1e-9
 hundredths = st.integers(1, 5000).map(lambda number: number / 100)
 basics = st.fixed_dictionaries(
     {
+        "outage_s": st.just(0.0) | hundredths,
         "round_s": hundredths,
         "call_timeout_s": hundredths,
         "hardware_s": hundredths,
@@ -135,8 +136,8 @@ def test_fixed_settings_are_kept() -> None:
 @pytest.mark.parametrize(
     ("fixed", "named"),
     [
-        ({"lock_ttl_s": 1.0}, ["lock_ttl_s * (1 - drift) >=", "watchdog_s >= (missed", "lock_ttl_s = 1"]),
-        ({"watchdog_s": 5.5}, ["watchdog_s >= (missed_rounds + 1)", "watchdog_s = 5.5"]),
+        ({"lock_ttl_s": 1.0}, ["lock_ttl_s * (1 - drift) >=", "watchdog_s >= outage_s + (missed", "lock_ttl_s = 1"]),
+        ({"watchdog_s": 5.5}, ["watchdog_s >= outage_s + (missed_rounds + 1)", "watchdog_s = 5.5"]),
         (
             {"offline_s": 3, "offline_delay_s": 2},
             ["offline_delay_s >= offline_s", "offline_s = 3", "offline_delay_s = 2"],

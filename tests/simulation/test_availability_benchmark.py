@@ -12,6 +12,7 @@ from benchmarks.availability import (
     BOOT_S,
     FAULTS,
     OBSERVED_S,
+    ROUGH_CONDITIONS,
     SAMPLE_INTERVAL_S,
     TIMINGS,
     DowntimeMeter,
@@ -71,10 +72,10 @@ def test_fenced_node_of_proxmox_returns_when_its_lock_has_expired() -> None:
 
 def test_baseline_and_the_docs_have_all_faults() -> None:
     baseline, docs = read_results(BASELINE), DOCS.read_text()
-    assert baseline.keys() == FAULTS.keys()
+    assert baseline.keys() == FAULTS.keys() - ROUGH_CONDITIONS.keys()
     rows = {cells[0]: cells[1] for line in docs.splitlines() if len(cells := _split_cells(line)) > 1}
     for name, (text, _) in FAULTS.items():
-        assert rows[text] == format_number(baseline[name]["hacore"].downtime_s)
+        assert rows[text] == (format_number(baseline[name]["hacore"].downtime_s) if name in baseline else "")
 
 
 def _split_cells(line: str) -> list[str]:

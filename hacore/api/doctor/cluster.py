@@ -24,7 +24,8 @@ from hacore.api.status import ClusterStatus
 from hacore.api.status_reader import StatusReader, timing_or_default
 from hacore.api.store_access import Connection, connect_store, describe_service, read_unchecked
 from hacore.config.directory import timing_of
-from hacore.config.machine import state_path
+from hacore.config.machine import load_config, state_path
+from hacore.config.store_backends import EtcdBackend
 from hacore.documents.reset_forecast import containment_of, describe_reset, explain_reset, forecast_reset
 from hacore.documents.schema import Settings, members_of, resources_of, settings_of
 from hacore.documents.validation import DocumentFilter
@@ -40,7 +41,7 @@ from hacore.runtime.registration import identify_machine
 
 WRITE_PROBES = 5
 LATENCY_HEADROOM = 3.0
-"""An idle store that takes a third of call_timeout_s may exceed it under load."""
+"""An idle store that takes a third of the limit may exceed it under load."""
 FENCE_STATUS_TIMEOUT_S = 10.0
 
 
@@ -147,7 +148,7 @@ def _check_documents(directory: Path, unchecked: Snapshot, took_s: float) -> Ite
         yield fail(Code.TIMING_INVALID, str(problem), "restore the default: hacore settings set timing.NAME=")
     else:
         yield ok("timing", f"safe; a failover takes at most {timing.failover_with_master_s:.1f} s")
-        yield _check_latency(took_s, timing)
+        yield _check_latency(directory, took_s, timing)
         yield from check_corosync(directory)
         yield from check_pmxcfs_group(directory)
         yield from check_clock_rate(timing)
@@ -162,19 +163,16 @@ def _measure_write_s(store: Store, node: str) -> float:
     return (now_s() - begin_s) / 2
 
 
-def _check_latency(took_s: float, timing: Timing) -> Finding:
-    text = (
-        f"the slowest of {WRITE_PROBES} writes took {took_s * 1000:.0f} ms; call_timeout_s is {timing.call_timeout_s:g}"
-    )
-    if took_s >= timing.call_timeout_s:
+def _check_latency(directory: Path, took_s: float, timing: Timing) -> Finding:
+    is_adaptive = isinstance(load_config(directory).store, EtcdBackend)
+    limit_s = max(timing.call_timeout_s, timing.max_call_s / 2 if is_adaptive else 0.0)  # a read tries two members
+    text = f"the slowest of {WRITE_PROBES} writes took {took_s * 1000:.0f} ms; the limit is {limit_s * 1000:.0f} ms"
+    if took_s >= limit_s:
         fix = "use a faster network or disk, or raise the limit: hacore settings set timing.call_timeout_s=..."
         return fail(Code.LATENCY_TOO_HIGH, text, fix)
-    if took_s * LATENCY_HEADROOM >= timing.call_timeout_s:
-        return warn(
-            Code.LATENCY_LITTLE_HEADROOM,
-            text,
-            "too little headroom under load; see hacore timing --set call_timeout_s=...",
-        )
+    if took_s * LATENCY_HEADROOM >= limit_s:
+        fix = "too little headroom under load; see hacore timing --set call_timeout_s=..."
+        return warn(Code.LATENCY_LITTLE_HEADROOM, text, fix)
     return ok("latency", text)
 
 

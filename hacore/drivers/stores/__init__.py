@@ -24,7 +24,7 @@ class Store(Protocol):
     has an old revision, and an equal revision means an unchanged document.
 
     Every method may be called from any thread, and by many processes that have opened the same store. No method waits
-    longer than the timeout that the store was opened with.
+    longer than the timeout that the store was opened with, which may vary for a daemon.
 
     Raises:
         StoreError: from any method but ``has_changed``, if retrying will not help (see :class:`StoreError`).

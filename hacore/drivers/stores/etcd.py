@@ -25,11 +25,12 @@ from typing import Any, TypeVar
 
 from hacore.drivers.stores.encoding import DocumentDecoder, encode_key, encode_value, prefix_range
 from hacore.drivers.stores.etcd_connection import NoAnswerError, as_no_answer
-from hacore.drivers.stores.etcd_gateway import Gateway
+from hacore.drivers.stores.etcd_gateway import TRANSACTION_PATH, Gateway
 from hacore.drivers.stores.etcd_space import SpaceReport, read_space
 from hacore.drivers.stores.etcd_watch import EtcdWatch
 from hacore.drivers.stores.tls_files import TlsFiles
 from hacore.linux.clock import now_s
+from hacore.protocol.call_timeout import CallTimeout
 from hacore.protocol.requests import JSON, Committed, Conflict, Snapshot, Unavailable
 
 A = TypeVar("A")
@@ -50,7 +51,8 @@ def find_version_risk(version: str) -> str:
 class EtcdStore:
     """A :class:`hacore.drivers.stores.Store` in the etcd cluster with the members ``endpoints``.
 
-    ``tls`` is for https endpoints; ``login`` is a user and a password. It connects at the first call.
+    ``tls`` is for https endpoints; ``login`` is a user and a password. With ``adaptive``, calls may take
+    longer than ``timeout_s`` while etcd is slow. It connects at the first call.
     """
 
     def __init__(
@@ -61,10 +63,12 @@ class EtcdStore:
         prefix: str = "/hacore/",
         tls: TlsFiles | None = None,
         login: tuple[str, str] | None = None,
+        adaptive: CallTimeout | None = None,
     ) -> None:
         """Raises ValueError for an invalid endpoint."""
-        self._gateway = Gateway(endpoints, tls, login, timeout_s)
         self._prefix = encode_key(prefix)
+        probe = {"success": [self._empty_range()]}
+        self._gateway = Gateway(endpoints, timeout_s, tls=tls, login=login, probe=probe, adaptive=adaptive)
         self._decoder = DocumentDecoder()
         self._watch = EtcdWatch(self._gateway, self._prefix)
         self._backoff_until_s = 0.0
@@ -135,7 +139,7 @@ class EtcdStore:
             return self._data_loss
         confirmed = self._highest_revision  # read before the call, because calls of other threads may overtake it
         try:
-            answer = self._gateway.call("/v3/kv/txn", request, idempotent=idempotent)
+            answer = self._gateway.call(TRANSACTION_PATH, request, idempotent=idempotent)
         except NoAnswerError as problem:
             self._backoff_until_s = now_s() + self._gateway.timeout_s
             return Unavailable(str(problem))

@@ -11,16 +11,17 @@ from __future__ import annotations
 import http.client
 import io
 import json
-import select
 import socket
-import threading
+import ssl
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Any, TypeAlias
 from urllib.parse import urlsplit
 
 from hacore.drivers.stores.tls_files import TlsFiles
 from hacore.errors import HacoreError
+from hacore.linux.background_task import BackgroundTask
 from hacore.linux.clock import now_s
 
 Message: TypeAlias = Mapping[str, Any]
@@ -51,32 +52,34 @@ class Member:
             )
         self.url, self.secure = url, parts.scheme == "https"
         self.host, self.port = parts.hostname, parts.port or DEFAULT_PORT
+        self.is_local = False
+        """Whether the member is known to run on this machine."""
         self._addresses: list[Any] = []
-        self._problem: OSError | None = None
-        self._lookup = threading.Thread()
+        self._lookup = BackgroundTask(partial(self._resolve, 0))
         with suppress(OSError):  # an IP address needs no lookup
-            self._addresses = self._resolve(socket.AI_NUMERICHOST)
+            self._resolve(socket.AI_NUMERICHOST)
         self._is_name = not self._addresses
 
     def addresses(self, until_s: float) -> list[Any]:
         """Return the addresses from ``getaddrinfo``. Raises OSError."""
-        if self._is_name and not self._lookup.is_alive():
-            self._lookup = threading.Thread(target=self._refresh_addresses, daemon=True)
+        if not self._addresses:
+            if not self._lookup.finish(until_s):
+                raise TimeoutError(f"resolving the name {self.host} timed out")
+        elif self._is_name:
             self._lookup.start()
-        if not self._addresses:
-            self._lookup.join(max(until_s - now_s(), 0.0))
-        if not self._addresses:
-            raise self._problem or TimeoutError(f"resolving the name {self.host} timed out")
         return self._addresses
 
-    def _refresh_addresses(self) -> None:
-        try:
-            self._addresses = self._resolve(0)
-        except OSError as problem:
-            self._problem = problem
+    def _resolve(self, flags: int) -> None:
+        self._addresses = socket.getaddrinfo(self.host, self.port, type=socket.SOCK_STREAM, flags=flags)
+        self.is_local = any(_is_own_address(family, address) for family, *_, address in self._addresses)
 
-    def _resolve(self, flags: int) -> list[Any]:
-        return socket.getaddrinfo(self.host, self.port, type=socket.SOCK_STREAM, flags=flags)
+
+def _is_own_address(family: int, address: Any) -> bool:
+    """Whether the kernel would send to an address from the same one. Connecting a UDP socket sends nothing."""
+    with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as sock:
+        sock.connect(address)
+        return bool(sock.getsockname()[0] == address[0])
+    return False
 
 
 class _DeadlineSocket(io.RawIOBase):
@@ -140,10 +143,16 @@ class EtcdConnection:
         self._sock.until_s = until_s
 
     def is_disconnected(self) -> bool:
-        """Whether the member has closed the connection: an idle one has nothing to read."""
-        poll = select.poll()
-        poll.register(self._sock.sock, select.POLLIN)
-        return bool(poll.poll(0))
+        """Whether the member has closed the connection: an idle one has no data to read.
+
+        Polling would not show that, because with TLS 1.3 session tickets arrive after the handshake.
+        """
+        try:
+            self._sock.sock.setblocking(False)
+            self._sock.sock.recv(1)
+        except OSError as problem:
+            return not isinstance(problem, BlockingIOError | ssl.SSLWantReadError)
+        return True
 
     def abort(self) -> None:
         """Interrupt another thread that is waiting on this connection."""

@@ -1,24 +1,31 @@
 """Calls to an etcd cluster, over the JSON gateway of its members (``/v3/...``, HTTP/1.1).
 
-If a member fails, the next one is used, and preferred from then on. Within one call that happens only if it is safe: a
-request that may have been received is sent again only if the caller has marked it as idempotent.
+A member on this machine is asked first. If a member fails, the next one is used. Within one call that happens only if
+it is safe: a request that may have been received is sent again only if the caller has marked it as idempotent. A member
+that has failed is asked last, until it has answered a probe in the background quickly.
 """
 
 from __future__ import annotations
 
 import http.client
 import json
-import threading
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
+from functools import partial
 from typing import Any
 
 from hacore.drivers.stores import StoreError
 from hacore.drivers.stores.etcd_connection import EtcdConnection, Member, Message, NoAnswerError, as_no_answer
+from hacore.drivers.stores.etcd_pool import ConnectionPool
 from hacore.drivers.stores.tls_files import TlsFiles
+from hacore.linux.background_task import BackgroundTask
 from hacore.linux.clock import now_s
+from hacore.protocol.call_timeout import CallTimeout
 
+TRANSACTION_PATH = "/v3/kv/txn"
 UNAUTHENTICATED = 401
+PROBE_INTERVAL_S = 1.0
+PROBE_TIMEOUT_S = 3.0
 LOGIN_TIMEOUT_S = 10.0
 """How long a login may take, in the background."""
 
@@ -30,6 +37,9 @@ for ``_NO_SPACE``."""
 _NO_SPACE = "space exceeded"
 """A part of the error at etcd's quota. The write may have been carried out nevertheless:
 findings/etcd-applies-writes-that-it-rejects-for-quota.sh."""
+
+_LEARNER = "not supported for learner"
+"""A part of the error with which a member that does not vote yet refuses a request, before it is carried out."""
 
 _ADVICE = {
     "too large": "raise --max-request-bytes on all members",
@@ -46,47 +56,72 @@ _ADVICE = {
 
 
 class Gateway:
-    """Sends requests to whichever member of an etcd cluster answers.
+    """Sends requests to whichever member of an etcd cluster answers. Its methods may be called from any thread.
 
-    Its methods may be called from any thread. ``login`` is a user and a password, or None.
+    ``login`` is a user and a password, or None. ``probe`` is a transaction that writes nothing, and that only a member
+    of the quorum answers. With ``adaptive``, calls have its timeout instead of ``timeout_s``.
     """
 
     def __init__(
-        self, endpoints: tuple[str, ...], tls: TlsFiles | None, login: tuple[str, str] | None, timeout_s: float
+        self,
+        endpoints: tuple[str, ...],
+        timeout_s: float,
+        *,
+        tls: TlsFiles | None,
+        login: tuple[str, str] | None,
+        probe: Message,
+        adaptive: CallTimeout | None,
     ) -> None:
         """Raises ValueError for an invalid endpoint."""
         self.members = [Member(url) for url in endpoints]
         self.timeout_s = timeout_s
-        self._tls, self._login = tls, login
-        self._preferred_member = 0
+        self._tls, self._login, self._adaptive = tls, login, adaptive
         self._token = ""
-        self._logins: dict[Member, threading.Thread] = {}
-        self._login_error: NoAnswerError | StoreError | None = None
-        self._idle_connections: list[EtcdConnection] = []
-        self._closed = threading.Event()
+        self._pools = {member: ConnectionPool(member, tls) for member in self.members}
+        self._logins = {member: BackgroundTask(partial(self._log_in, member)) for member in self.members}
+        self._probes = {member: BackgroundTask(partial(self._probe, member, probe)) for member in self.members}
+        self._next_probe_s = now_s() + PROBE_INTERVAL_S  # so a short command connects to one member only
+        self._failed_s = dict.fromkeys(self.members, 0.0)
+        """When each member has last failed; 0 if it has answered since."""
+        self._unproven = set(self.members)
+        """The members that have not answered yet, or not since they failed."""
+
+    def rank_members(self) -> list[Member]:
+        """Return the members in the order in which they are asked. Those that have failed take turns."""
+        return sorted(self.members, key=lambda member: (self._failed_s[member], not member.is_local))
 
     def call(self, path: str, message: Message, *, idempotent: bool) -> dict[str, Any]:
         """Return the answer to ``message``. An ``idempotent`` request may be sent to several members.
 
-        Raises NoAnswerError, at the latest ``timeout_s`` after the call, or StoreError if the request was rejected.
+        Raises NoAnswerError, at the latest when the timeout has passed, or StoreError if the request was rejected.
         """
-        until_s = now_s() + self.timeout_s
-        first, count = self._preferred_member, len(self.members)
-        problem = NoAnswerError("timed out", sent=False)
-        for index in range(first, first + count):
+        self._start_probes()
+        began_s, is_answered = now_s(), False
+        timeout_s = self._adaptive.choose_s(began_s) if self._adaptive else self.timeout_s
+        try:
+            answer, is_answered = self._ask_in_turn(path, message, began_s + timeout_s, idempotent=idempotent), True
+        finally:
+            self._record_duration(began_s, is_answered=is_answered)
+        return answer
+
+    def _ask_in_turn(self, path: str, message: Message, until_s: float, *, idempotent: bool) -> dict[str, Any]:
+        """Each member but the last may use half of the remaining time, so that all are tried."""
+        members, problem = self.rank_members(), NoAnswerError("timed out", sent=False)
+        for member in members:
             began_s = now_s()
             if began_s >= until_s:
                 break
-            share_s = (began_s + until_s) / 2 if index == first and count > 1 else until_s
+            share_s = until_s if member is members[-1] else (began_s + until_s) / 2
             try:
-                return self._ask(
-                    self.members[index % count], path, message, share_s, share_s if idempotent else until_s
-                )
+                answer = self._ask(member, path, message, share_s, share_s if idempotent else until_s)
             except NoAnswerError as error:
                 problem = error
-                self._preferred_member = (index + 1) % count
+                self._mark_failed(member)
                 if error.sent and not idempotent:
                     break
+            else:
+                self._mark_working(member)
+                return answer
         raise problem
 
     def fetch(self, member: Member, path: str) -> str:
@@ -100,14 +135,13 @@ class Gateway:
 
     @contextmanager
     def stream(
-        self, index: int, path: str, message: Message, silence_limit_s: float
+        self, member: Member, path: str, message: Message, silence_limit_s: float
     ) -> Iterator[tuple[EtcdConnection, Any]]:
         """Yield a new connection and an iterator over the messages of its response.
 
         Raises StoreError, and NoAnswerError: the iterator does after ``silence_limit_s`` without a message.
         """
-        member = self.members[index % len(self.members)]
-        until_s = now_s() + self.timeout_s
+        until_s = now_s() + silence_limit_s
         with as_no_answer(member, sent=True), closing(EtcdConnection(member, self._tls, until_s)) as connection:
             response = connection.ask(path, message, self._token, until_s)
             if response.status != http.client.OK:
@@ -116,13 +150,44 @@ class Gateway:
 
     def close(self) -> None:
         """Close idle connections. Calls in progress finish first; later ones raise NoAnswerError."""
-        self._closed.set()
-        while self._idle_connections:
-            with suppress(IndexError):
-                self._idle_connections.pop().close()
+        for pool in self._pools.values():
+            pool.close()
+
+    def _record_duration(self, began_s: float, *, is_answered: bool) -> None:
+        if self._adaptive:
+            self._adaptive.record(began_s, now_s(), is_answered=is_answered)
+
+    def _start_probes(self) -> None:
+        """Each answered probe leaves a connection, so that a change of the member costs no time."""
+        if self._unproven and now_s() >= self._next_probe_s:
+            self._next_probe_s = now_s() + PROBE_INTERVAL_S
+            for member in self._unproven.copy():
+                self._probes[member].start()
+
+    def _probe(self, member: Member, request: Message) -> None:
+        """A slow answer counts only if no member works: then the store is slow, and not down."""
+        began_s = now_s()
+        try:
+            self._ask(member, TRANSACTION_PATH, request, began_s + PROBE_TIMEOUT_S, began_s + PROBE_TIMEOUT_S)
+        except NoAnswerError:
+            self._mark_failed(member)
+            return
+        if len(self._unproven) == len(self.members):
+            self._record_duration(began_s, is_answered=True)
+        elif self._failed_s[member] and now_s() - began_s > self.timeout_s / 2:
+            return
+        self._mark_working(member)
+
+    def _mark_failed(self, member: Member) -> None:
+        self._failed_s[member] = now_s()
+        self._unproven.add(member)
+
+    def _mark_working(self, member: Member) -> None:
+        self._failed_s[member] = 0.0
+        self._unproven.discard(member)
 
     def _ask(self, member: Member, path: str, message: Message, connect_s: float, until_s: float) -> dict[str, Any]:
-        with self._connection(member, connect_s) as connection:
+        with self._pools[member].lend(connect_s) as connection:
             token = self._get_token(member, "", until_s)
             status, body = self._exchange(connection, path, message, token, until_s)
             if status == UNAUTHENTICATED and self._login:  # the token has expired, and the request was not carried out
@@ -150,63 +215,23 @@ class Gateway:
         if not self._login:
             return ""
         if self._token == old_token:
-            login = self._logins.get(member)
-            if login is None or not login.is_alive():
-                self._login_error = None
-                login = self._logins[member] = threading.Thread(
-                    target=self._log_in, args=(member, *self._login), daemon=True
-                )
-                login.start()
-            login.join(max(until_s - now_s(), 0.0))
+            with as_no_answer(member, sent=False):
+                self._logins[member].finish(until_s)
         if self._token == old_token:
-            raise self._login_error or NoAnswerError(f"{member.url}: the login is still in progress", sent=False)
+            raise NoAnswerError(f"{member.url}: the login is still in progress", sent=False)
         return self._token
 
-    def _log_in(self, member: Member, user: str, password: str) -> None:
-        until_s = now_s() + LOGIN_TIMEOUT_S
+    def _log_in(self, member: Member) -> None:
+        assert self._login
+        until_s, credentials = now_s() + LOGIN_TIMEOUT_S, dict(zip(("name", "password"), self._login, strict=True))
         try:
-            with self._connection(member, until_s) as connection, as_no_answer(member, sent=False):
-                credentials = {"name": user, "password": password}
+            with self._pools[member].lend(until_s) as connection, as_no_answer(member, sent=False):
                 status, body = self._exchange(connection, "/v3/auth/authenticate", credentials, "", until_s)
                 if status != http.client.OK:
                     raise _refusal_error(member, status, body)
                 self._token = json.loads(body)["token"]
-        except NoAnswerError as problem:
-            self._login_error = NoAnswerError(str(problem), sent=False)
-        except StoreError as problem:
-            self._login_error = problem
-
-    @contextmanager
-    def _connection(self, member: Member, until_s: float) -> Iterator[EtcdConnection]:
-        """Yield a connection for one request, and keep it for the next one unless it failed."""
-        if self._closed.is_set():
-            raise NoAnswerError("this process has closed the store", sent=False)
-        with as_no_answer(member, sent=False):
-            connection = self._take_idle(member) or EtcdConnection(member, self._tls, until_s)
-        try:
-            yield connection
-        except StoreError:  # the member has answered: the connection is fine
-            self._keep_idle(connection)
-            raise
-        except BaseException:
-            connection.close()
-            raise
-        self._keep_idle(connection)
-
-    def _take_idle(self, member: Member) -> EtcdConnection | None:
-        while self._idle_connections:
-            with suppress(IndexError):  # another thread was faster
-                connection = self._idle_connections.pop()
-                if connection.member is member and not connection.is_disconnected():
-                    return connection
-                connection.close()
-        return None
-
-    def _keep_idle(self, connection: EtcdConnection) -> None:
-        if connection.reusable and not self._closed.is_set():
-            self._idle_connections.append(connection)
-        else:
-            connection.close()
+        except NoAnswerError as problem:  # the caller's own request was not sent
+            raise NoAnswerError(str(problem), sent=False) from problem
 
 
 def _refusal_error(member: Member, status: int, body: bytes) -> NoAnswerError | StoreError:
@@ -221,6 +246,8 @@ def _refusal_error(member: Member, status: int, body: bytes) -> NoAnswerError | 
             f"{member.url} does not answer like etcd's gateway (HTTP {status}); "
             "check that this is the client port, and that etcd runs with --enable-grpc-gateway"
         )
+    if _LEARNER in message:
+        return NoAnswerError(f"{member.url}: {message}", sent=False)
     if code in _TRANSIENT_CODES or "too many requests" in message:
         return NoAnswerError(f"{member.url}: {message}", sent=True)
     advice = next((advice for part, advice in _ADVICE.items() if part in message), "see etcd's log")

@@ -15,7 +15,7 @@ from typing import Any
 from hacore.drivers.stores import StoreError
 from hacore.drivers.stores.encoding import prefix_range
 from hacore.drivers.stores.etcd_connection import EtcdConnection, NoAnswerError
-from hacore.drivers.stores.etcd_gateway import Gateway
+from hacore.drivers.stores.etcd_gateway import TRANSACTION_PATH, Gateway
 
 SILENCE_LIMIT_S = 3.0
 """A member without messages for this long has failed: while daemons run, each writes once per round."""
@@ -74,7 +74,9 @@ class EtcdWatch:
             "range_end": b64encode(self._high).decode(),
             "start_revision": str(self._last_revision + 1),
         }
-        with self._gateway.stream(attempt, "/v3/watch", {"create_request": request}, SILENCE_LIMIT_S) as (
+        members = self._gateway.rank_members()
+        member = members[attempt % len(members)]
+        with self._gateway.stream(member, "/v3/watch", {"create_request": request}, SILENCE_LIMIT_S) as (
             self._connection,
             answers,
         ):
@@ -85,7 +87,7 @@ class EtcdWatch:
     def _current_revision(self) -> int:
         """Return the cluster's revision, by an ordinary call, which also logs in."""
         empty_range = {"request_range": {"key": b64encode(self._prefix).decode(), "count_only": True}}
-        answer = self._gateway.call("/v3/kv/txn", {"success": [empty_range]}, idempotent=True)
+        answer = self._gateway.call(TRANSACTION_PATH, {"success": [empty_range]}, idempotent=True)
         return int(answer["header"]["revision"])
 
     def _apply(self, result: dict[str, Any]) -> bool:

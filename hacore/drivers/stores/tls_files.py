@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import socket
 import ssl
-import threading
 from contextlib import suppress
 from pathlib import Path
 
 from hacore.drivers.stores import StoreError
+from hacore.linux.background_task import BackgroundTask
 
 
 class TlsFiles:
@@ -22,18 +22,15 @@ class TlsFiles:
     def __init__(self, ca: Path, cert: Path | None = None, key: Path | None = None) -> None:
         self._paths = ca, cert, key
         self._context = _make_context(ca, cert, key)
-        self._reading = threading.Thread()
+        self._reading = BackgroundTask(self._read_again)
 
     def wrap_socket(self, sock: socket.socket, host: str) -> ssl.SSLSocket:
         """Return an encrypted connection to the member at ``host``. Raises OSError."""
-        if not self._reading.is_alive():
-            self._reading = threading.Thread(target=self._read_again, daemon=True)
-            self._reading.start()
+        self._reading.start()
         return self._context.wrap_socket(sock, server_hostname=host)
 
     def _read_again(self) -> None:
-        with suppress(StoreError):
-            self._context = _make_context(*self._paths)
+        self._context = _make_context(*self._paths)
 
 
 def _make_context(ca: Path, cert: Path | None, key: Path | None) -> ssl.SSLContext:

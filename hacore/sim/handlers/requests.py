@@ -51,6 +51,7 @@ from hacore.protocol.requests import (
     SaveDeadlines,
     SendAgreement,
     ShortenTimeout,
+    Snapshot,
     Spawn,
     Start,
     Stop,
@@ -196,14 +197,30 @@ class RequestHandler:
 
     # ------------------------------------------------------------------------------------------------------- calls
 
-    def _start_call(self, process: Process, default_answer: Any, on_timeout: Callable[[], None] = lambda: None) -> Call:
-        call = Call(process, default_answer, on_timeout)
+    def _start_mux_call(self, process: Process, on_timeout: Callable[[], None]) -> Call:
+        call = Call(process, NO_ANSWER, on_timeout)
         self.sim.schedule(self.sim.timing.call_timeout_s, partial(self._resume_caller, call))
         return call
 
+    def _start_store_call(self, process: Process) -> Call:
+        sim, timeout = self.sim, process.machine.call_timeout
+        call = Call(process, STORE_TIMEOUT, partial(self._record_failed_call, process.node))
+        if sim.adapts_timeouts:
+            call.record_duration = partial(self._record_duration, process, sim.read_clock(process.node))
+        sim.schedule(timeout.choose_s(sim.read_clock(process.node)), partial(self._resume_caller, call))
+        return call
+
+    def _record_duration(self, process: Process, began_s: float, is_answered: bool) -> None:
+        process.machine.call_timeout.record(began_s, self.sim.read_clock(process.node), is_answered=is_answered)
+
     def _deliver_answer(self, call: Call, answer: Any, via: Node | None = None) -> None:
         """Deliver an answer, unless the call has timed out or the store's answers do not reach the node ``via``."""
-        if not call.finished and (via is None or (self.sim.can_reach_store(via) and not via.loses_answers)):
+        if via and (not self.sim.can_reach_store(via) or via.loses_answers):
+            return
+        if call.finished:
+            if isinstance(answer, Snapshot):  # like the answer to a probe of etcd's driver
+                call.record_duration(True)
+        else:
             call.answer, call.arrived = answer, True
             self._resume_caller(call)
 
@@ -216,6 +233,7 @@ class RequestHandler:
     def _complete_call(self, call: Call) -> None:
         if not call.finished:
             call.finished = True
+            call.record_duration(call.arrived)
             if not call.arrived:
                 call.on_timeout()
             self.sim.answer(call.process, call.answer)
@@ -225,7 +243,7 @@ class RequestHandler:
         rng = self.sim.rng
         if self.sim.slow_call_probability and rng.random() < self.sim.slow_call_probability:
             return rng.uniform(0, 0.4) * self.sim.timing.call_timeout_s
-        return rng.expovariate(1 / self.sim.latency_s)
+        return rng.expovariate(1 / self.sim.latency_s) + self.sim.store_delay_s / 2
 
     def _record_failed_call(self, node: Node) -> None:
         node.failed_call_s = self.sim.now
@@ -237,7 +255,7 @@ class RequestHandler:
 
     def _read(self, process: Process, request: Read) -> tuple[bool, Any]:
         node = process.node
-        call = self._start_call(process, STORE_TIMEOUT, lambda: self._record_failed_call(node))
+        call = self._start_store_call(process)
         if not self.sim.can_reach_store(node):
             return ANSWER_LATER
         if node.store_refuses:
@@ -253,7 +271,7 @@ class RequestHandler:
 
     def _transact(self, process: Process, request: Transact) -> tuple[bool, Any]:
         sim, node, boot = self.sim, process.node, process.node.boot_number
-        call = self._start_call(process, STORE_TIMEOUT, lambda: self._record_failed_call(node))
+        call = self._start_store_call(process)
         if (node.store_refuses or node.store_is_full) and sim.can_reach_store(node):
             return self._refuse(call, NO_LEADER if node.store_refuses else NO_SPACE)
         token = Lock.from_document(process.machine.lock)
@@ -302,7 +320,7 @@ class RequestHandler:
             if verb != "keepalive" and process.connection is client:
                 self._disconnect(process)
 
-        call = self._start_call(process, NO_ANSWER, hang_up)
+        call = self._start_mux_call(process, hang_up)
         message = Message(client.number, verb, deadline_s)
         client.pending_calls.append((call, message))
         self._post(client.mux, message)

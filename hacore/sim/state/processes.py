@@ -84,6 +84,8 @@ class Call:
     on_timeout: Callable[[], None] = lambda: None
     arrived: bool = False
     finished: bool = False
+    record_duration: Callable[[bool], None] = lambda _: None
+    """Called when the caller continues, with whether the answer has arrived."""
 
 
 @dataclass(eq=False)

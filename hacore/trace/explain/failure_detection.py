@@ -1,8 +1,8 @@
 """Find failures of a node in a trace: which assumption of a healthy node failed, and when.
 
 On a healthy node, each daemon runs a round at least every ``round_s``, the store and the multiplexer answer within
-``call_timeout_s``, and processes end only on request. A gap between two lines of one process that is longer than this
-by more than ``call_timeout_s`` is a pause.
+``call_timeout_s``, and processes end only on request. A call to a slow store may take ``max_call_s``. A gap between two
+lines of one process that is longer than this by more than ``call_timeout_s`` is a pause.
 """
 
 from __future__ import annotations
@@ -127,10 +127,11 @@ def _failed_calls(history: History, node: str, pairs: list[tuple[TimedLine, Time
     run: list[_Call] = []
     for one, other in sorted(pairs, key=lambda pair: pair[1].at):
         if other.line.request in {"Read", "Transact"}:
-            timeout_s = _timing_at(history, other).call_timeout_s
+            timing = _timing_at(history, other)
+            timeout_s, longest_s = timing.call_timeout_s, timing.max_call_s + timing.call_timeout_s
             refused = other.line.answer("Unavailable")
             call = _Call(one, other, "" if refused is None else refused["reason"] or "for no reason")
-            if call.error or SLOW_CALL_FRACTION * timeout_s < call.took_s <= 2 * timeout_s:
+            if call.error or SLOW_CALL_FRACTION * timeout_s < call.took_s <= longest_s:
                 run.append(call)
             elif call.took_s <= timeout_s and call.request in {earlier.request for earlier in run}:
                 yield _describe_calls(history, node, run)
@@ -235,13 +236,8 @@ def _is_gap(history: History, one: TimedLine, other: TimedLine) -> bool:
     if other.line.request in {"FindResetReasons", "KillServices", "EndOrphans"}:  # they wait for other processes
         return False
     timing = _timing_at(history, other)
-    max_wait_s = (
-        timing.round_s
-        if other.line.request == "PendingSignals"
-        else timing.call_timeout_s
-        if other.line.request
-        else 0.0
-    )
+    waits_s = {"PendingSignals": timing.round_s, "Read": timing.max_call_s, "Transact": timing.max_call_s}
+    max_wait_s = waits_s.get(other.line.request, timing.call_timeout_s) if other.line.request else 0.0
     return other.at - one.at - max_wait_s > timing.call_timeout_s
 
 
@@ -303,7 +299,7 @@ def _has_stopped_responding(history: History, one: TimedLine, other: TimedLine |
 def silence_limit_s(history: History, moment: TimedLine) -> float:
     """Return how long a healthy process may write no line."""
     timing = _timing_at(history, moment)
-    return 2 * (timing.round_s + timing.call_timeout_s)
+    return 2 * timing.round_s + timing.call_timeout_s + timing.max_call_s
 
 
 def has_exited_cleanly(history: History, line: Line) -> bool:

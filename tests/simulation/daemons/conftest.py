@@ -5,12 +5,15 @@ from __future__ import annotations
 import pytest
 
 from hacore.config.store_backends import EtcdBackend
-from hacore.protocol.timing import Timing
+from hacore.protocol.timing import PRESETS, Timing
 
 
 @pytest.fixture(
-    params=[pytest.param({}, id="default"), pytest.param(EtcdBackend.timing, id="etcd", marks=pytest.mark.slow)]
+    params=[
+        pytest.param({}, id="default"),
+        pytest.param({**EtcdBackend.timing, **PRESETS["fast"]}, id="etcd", marks=pytest.mark.slow),
+    ]
 )
 def timing(request: pytest.FixtureRequest) -> Timing:
-    """The default durations, and the shorter ones of a new cluster on etcd."""
+    """The default durations, and the shortest ones of a cluster on etcd."""
     return Timing(**request.param)

@@ -12,6 +12,7 @@ import shlex
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -23,7 +24,7 @@ from hacore.drivers.stores.etcd import EtcdStore
 from hacore.linux.clock import now_s
 from hacore.linux.process_tree import descendants
 from hacore.linux.procfs import read_process
-from hacore.protocol.timing import Timing
+from hacore.protocol.timing import PRESETS, Timing
 from tests.support.clusters.fake_clocks import NodeClocks
 from tests.support.clusters.process_cluster import ROOT, ProcessCluster
 from tests.support.etcd.cluster import call_member
@@ -42,7 +43,9 @@ create(pathlib.Path(sys.argv[1]), *json.loads(sys.argv[2]))"""
 
 
 class NamespaceCluster(ProcessCluster):
-    """Three nodes in ``path``, each with a service. They use the default timing for etcd, changed by ``timing``.
+    """Three nodes in ``path``, each with a service. They use etcd's timing, changed by ``timing``.
+
+    With ``fsync_delay_s``, each of etcd's flushes takes that much longer, as on a busy disk; that needs strace.
 
     They run the package hacore in the directory ``build``. Of their two networks, etcd uses only the first.
     """
@@ -50,13 +53,14 @@ class NamespaceCluster(ProcessCluster):
     def __init__(
         self,
         path: Path,
-        timing: Mapping[str, Any] | None = None,
+        timing: Mapping[str, Any] = PRESETS["fast"],
         *,
         boot_s: float = BOOT_S,
         build: Path = ROOT,
         election_timeout_ms: int = ELECTION_TIMEOUT_MS,
+        fsync_delay_s: float = 0.0,
     ) -> None:
-        self.build, self.election_timeout_ms = build, election_timeout_ms
+        self.build, self.election_timeout_ms, self.fsync_delay_s = build, election_timeout_ms, fsync_delay_s
         self._python = ["env", f"PYTHONPATH={build}", sys.executable, "-P"]
         self.directory, self.boot_s = (path / "cluster").resolve(), boot_s
         self.nodes = ["node1", "node2", "node3"]
@@ -68,7 +72,7 @@ class NamespaceCluster(ProcessCluster):
         self.net.add_second_network()
         self.urls = tuple(f"http://{self.net.address(number)}:{CLIENT_PORT}" for number in range(len(self.nodes)))
         self.store = EtcdStore(self.urls, 5.0)
-        self.settings = timing or {}
+        self.settings = dict(timing)
         self.clocks = NodeClocks(path, self.nodes)
 
     # ---------------------------------------------------------------------------------------- start and stop
@@ -113,7 +117,10 @@ class NamespaceCluster(ProcessCluster):
     def _etcd_command(self, number: int, node: str) -> list[str]:
         address = self.net.address(number)
         peers = [f"{name}=http://{self.net.address(other)}:{PEER_PORT}" for other, name in enumerate(self.nodes)]
+        delay = f"--inject=fsync,fdatasync:delay_exit={self.fsync_delay_s}s"
+        slow_disk = ["strace", "-f", "--seccomp-bpf", "-o", os.devnull, "--trace=fsync,fdatasync", delay]
         return [
+            *(slow_disk if self.fsync_delay_s else ()),
             *(ETCD, "--name", node, "--data-dir", str(self.config_dir(node) / "etcd"), "--pre-vote=true"),
             *("--listen-client-urls", f"http://{address}:{CLIENT_PORT}", "--advertise-client-urls", self.urls[number]),
             *("--listen-peer-urls", f"http://{address}:{PEER_PORT}"),
@@ -175,6 +182,15 @@ class NamespaceCluster(ProcessCluster):
         for pid in self._node_pids(node):
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGSTOP)
+
+    def suspend_briefly(self, node: str, duration_s: float) -> None:
+        """Stop every process of the node for a while, as a hypervisor may. The watchdog keeps running."""
+        pids = self._node_pids(node)
+        self.suspend(node)
+        time.sleep(duration_s)
+        for pid in pids:
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGCONT)
 
     def power_off(self, node: str) -> None:
         """Cut the node's power; it stays off until it is powered on."""

@@ -75,6 +75,23 @@ def unplug_store_cable(cluster: NamespaceCluster, node: str, duration_s: float) 
     return impact
 
 
+def unplug_all_nodes(cluster: NamespaceCluster, duration_s: float) -> Impact:
+    """Unplug every cable, as when the switch restarts."""
+    with measure_impact(cluster) as impact:
+        for node in cluster.nodes:
+            cluster.unplug(node)
+        time.sleep(duration_s)
+        cluster.heal()
+    return impact
+
+
+def pause_node(cluster: NamespaceCluster, node: str, duration_s: float) -> Impact:
+    """Pause all processes of the node, also its etcd member and its service."""
+    with measure_impact(cluster) as impact:
+        cluster.suspend_briefly(node, duration_s)
+    return impact
+
+
 def unplug_until_failover(cluster: NamespaceCluster, node: str, duration_s: float, *, all_cables: bool) -> Impact:
     """Unplug the node until its services run elsewhere, and for at least ``duration_s``."""
     with measure_impact(cluster) as impact:

@@ -64,7 +64,15 @@ class Network:
 
     def drop(self, receiver: int, sources: Collection[int]) -> None:
         """Drop all packets from ``sources`` to ``at``."""
-        rules = "\n".join(f"ip saddr {self.address(source)} drop" for source in sources)
+        self._filter(receiver, [f"ip saddr {self.address(source)} drop" for source in sources])
+
+    def lose_packets(self, percent: int) -> None:
+        """Drop that share of the packets between the namespaces, at random."""
+        for receiver in range(len(self.names)):
+            self._filter(receiver, [f"ip saddr != {self.outside} numgen random mod 100 < {percent} drop"])
+
+    def _filter(self, receiver: int, lines: list[str]) -> None:
+        rules = "\n".join(lines)
         chain = f"chain in {{\ntype filter hook ingress device eth0 priority 0;\n{rules}\n}}"
         self._nft(receiver, f"table netdev parted {{\n{chain}\n}}\n")
 

@@ -14,6 +14,7 @@ from click.testing import CliRunner
 
 from hacore.cli import main
 from hacore.linux.clock import now_s
+from hacore.protocol.timing import PRESETS
 from tests.support.bmc import attach_bmcs, needs_ipmi
 from tests.support.clusters import outages
 from tests.support.clusters.fake_clocks import needs_compiler
@@ -121,7 +122,7 @@ def test_node_that_receives_nothing_kills_its_services(cluster: NamespaceCluster
 @pytest.mark.slow
 def test_changes_start_the_next_round_at_once(tmp_path: Path) -> None:
     """A migration takes four rounds: of the master, the source LRM, the master again, and the target LRM."""
-    with closing(NamespaceCluster(tmp_path, {"round_s": 30.0})) as cluster:
+    with closing(NamespaceCluster(tmp_path, {**PRESETS["fast"], "round_s": 30.0})) as cluster:
         cluster.start()
         began_s = now_s()
         cluster.run_ok("relocate", "proc:service1", "node2", "--wait", "60")
@@ -132,7 +133,7 @@ def test_changes_start_the_next_round_at_once(tmp_path: Path) -> None:
 @needs_ipmi
 def test_partitioned_node_is_fenced_over_another_network(tmp_path: Path) -> None:
     """It is powered off long before its watchdog would expire."""
-    with closing(NamespaceCluster(tmp_path, {"watchdog_s": 40.0})) as cluster:
+    with closing(NamespaceCluster(tmp_path, {**PRESETS["fast"], "watchdog_s": 40.0})) as cluster:
         cluster.start()
         node = find_standby_node(cluster)
         with attach_bmcs(cluster, cluster.net.outside) as switches:

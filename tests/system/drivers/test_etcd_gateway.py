@@ -12,7 +12,10 @@ import pytest
 
 from hacore.drivers.stores import StoreError
 from hacore.drivers.stores.etcd import EtcdStore
+from hacore.protocol.call_timeout import CallTimeout
 from hacore.protocol.requests import Committed, Snapshot, Unavailable
+from hacore.protocol.timing import Timing
+from tests.support.etcd.cluster import wait_for
 
 pytestmark = pytest.mark.timed
 
@@ -84,10 +87,10 @@ FAULTY_BEHAVIOURS = [
 class FakeMember:
     """A fake member: counts complete requests, and answers them with ``behave``."""
 
-    def __init__(self, behave: Callable[[socket.socket], None]) -> None:
+    def __init__(self, behave: Callable[[socket.socket], None], host: str = "127.0.0.1") -> None:
         self.behave, self.request_count = behave, 0
-        self.listener = socket.create_server(("127.0.0.1", 0))
-        self.url = f"http://127.0.0.1:{self.listener.getsockname()[1]}"
+        self.listener = socket.create_server((host, 0))
+        self.url = f"http://{host}:{self.listener.getsockname()[1]}"
         threading.Thread(target=self._serve, daemon=True).start()
 
     def _serve(self) -> None:
@@ -165,6 +168,62 @@ def test_unsent_transaction_is_sent_to_another_member(start_member: Any) -> None
     dead.close()
     with closing(EtcdStore((dead.url, other.url), TIMEOUT_S)) as store:
         assert call_in_time(lambda: store.transact({}, {"a": 1})) == Committed(7)
+
+
+def test_all_members_are_tried(start_member: Any) -> None:
+    members = [start_member(behave) for behave in (stay_silent, stay_silent, answer_well)]
+    with closing(EtcdStore(tuple(member.url for member in members), TIMEOUT_S)) as store:
+        assert call_in_time(lambda: store.read(("",))) == Snapshot({}, 7)
+
+
+def test_member_on_this_machine_is_asked_first(start_member: Any) -> None:
+    """The kernel sends to 127.0.0.2 from 127.0.0.1, so that address counts as another machine's."""
+    local = start_member(answer_well)
+    with closing(FakeMember(answer_well, "127.0.0.2")) as remote:
+        with closing(EtcdStore((remote.url, local.url), TIMEOUT_S)) as store:
+            assert store.transact({}, {"a": 1}) == Committed(7)
+        assert (remote.request_count, local.request_count) == (0, 1)
+
+
+def test_failed_member_is_used_again_after_it_has_answered_a_probe(start_member: Any) -> None:
+    def answer_with_another_revision(link: socket.socket) -> None:
+        link.sendall(http_response("200 OK", {**HEADER, "header": {"revision": "8"}}))
+
+    first, second = start_member(stay_silent), start_member(answer_well)
+    with closing(EtcdStore((first.url, second.url), TIMEOUT_S)) as store:
+        assert store.read(("",)) == Snapshot({}, 7)
+        while first.request_count < 3:  # probes
+            assert store.transact({}, {"a": 1}) == Committed(7)
+            time.sleep(0.05)
+        first.behave = answer_with_another_revision
+        wait_for("the first member", lambda: store.transact({}, {"a": 1}) == Committed(8))
+
+
+def test_slow_member_is_not_used_again_while_another_is_fast(start_member: Any) -> None:
+    def answer_late(link: socket.socket) -> None:
+        time.sleep(1.2 * TIMEOUT_S)
+        answer_well(link)
+
+    slow, fast = start_member(answer_late), start_member(answer_well)
+    with closing(EtcdStore((slow.url, fast.url), TIMEOUT_S)) as store:
+        assert store.read(("",)) == Snapshot({}, 7)
+        while slow.request_count < 3:  # probes
+            assert store.transact({}, {"a": 1}) == Committed(7)
+            time.sleep(0.05)
+
+
+@pytest.mark.parametrize("is_adaptive", [True, False])
+def test_timeout_grows_if_every_answer_is_late(start_member: Any, is_adaptive: bool) -> None:
+    def answer_late(link: socket.socket) -> None:
+        time.sleep(TIMEOUT_S / 2)
+        answer_well(link)
+
+    member, timing = start_member(answer_late), Timing(call_timeout_s=TIMEOUT_S / 4, outage_s=8)
+    adaptive = CallTimeout(timing) if is_adaptive else None
+    with closing(EtcdStore((member.url,), timing.call_timeout_s, adaptive=adaptive)) as store:
+        answers = [store.transact({}, {"a": 1}) for _ in range(20)]
+    assert isinstance(answers[0], Unavailable)
+    assert (Committed(7) in answers) == is_adaptive
 
 
 def test_closed_idle_connection_is_replaced(start_member: Any) -> None:

@@ -126,7 +126,8 @@ class EngineCluster:
         risks = 'accepted_risks = ["plain-http", "no-authentication"]'
         for machine in self.machines:
             machine.run_ok(f"hacore init --endpoint {etcd.url}; sed -i '1i {risks}' /etc/hacore/hacore.toml")
-        self.b.run_ok(f"hacore create --node a --node b --set watchdog_s={WATCHDOG_S} --set call_timeout_s=1")
+        timing = f"--preset fast --set watchdog_s={WATCHDOG_S} --set call_timeout_s=1"
+        self.b.run_ok(f"hacore create --node a --node b {timing}")
         for machine in self.machines:
             machine.run_ok("systemctl enable --now hacore || ! journalctl -u hacore")
         self.wait_for(

@@ -173,6 +173,7 @@ def test_cluster_is_created_once(directory: Path, member: EtcdMember) -> None:
     with closing(open_store(place, TIMEOUT_S)) as store:
         assert isinstance(store, EtcdStore)
         assert read_snapshot(store)[MEMBERS].revision == 0
+    assert "At most 9.94 s" in run_hacore(directory, "timing", "--preset", "fast").stdout, "with etcd's defaults"
     made = run_hacore(directory, "create", *nodes, "--set", "missed_rounds=1")
     assert (made.exit_code, made.stdout) == (0, "cluster nodes: alpha, beta, gamma\n")
     again = run_hacore(directory, "create", "--node", "delta")
@@ -180,7 +181,10 @@ def test_cluster_is_created_once(directory: Path, member: EtcdMember) -> None:
     assert "already has a cluster, with the nodes alpha, beta, gamma" in again.stderr
     settings = read_settings(place)
     assert settings.timing == {**load_config(place).store.timing, "missed_rounds": 1}
-    assert timing_of(settings).failover_with_master_s <= 20
+    assert (timing_of(settings).outage_s, timing_of(settings).hardware_s) == (8, 4)
+    for change in ("timing.outage_s=60", "timing.outage_s="):
+        run_hacore(directory, "settings", "set", change)
+    assert read_settings(place) == settings, "etcd's default is restored"
     assert "At most" in run_hacore(directory, "timing").stdout
     status = run_hacore(directory, "status").stdout
     assert "alpha" in status

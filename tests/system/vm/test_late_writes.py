@@ -22,6 +22,7 @@ from hacore.config.machine import open_store
 from hacore.documents.schema import RESOURCES, STATUS, Status, lrm_key, lrm_of, status_of
 from hacore.linux.clock import now_s
 from hacore.protocol.requests import Committed
+from hacore.protocol.timing import PRESETS
 from tests.support.etcd.member import EtcdMember
 from tests.support.etcd.network import Network, needs_namespaces
 from tests.support.etcd.releases import ETCD
@@ -36,7 +37,7 @@ pytestmark = [
 
 ALPHA, BETA = 0, 1
 SID = "proc:writer"
-TIMING = {"round_s": 5, "call_timeout_s": 4, "hardware_s": 10, "watchdog_s": 64}
+TIMING = {**PRESETS["fast"], "round_s": 5, "call_timeout_s": 4, "hardware_s": 10, "watchdog_s": 64}
 """Wide enough for an emulated processor in real time."""
 GANESHA_CONFIG = """
 NFS_CORE_PARAM {{ Protocols = 4; Enable_NLM = false; Enable_RQUOTA = false; Enable_UDP = false; }}

@@ -26,6 +26,12 @@ def test_existing_cluster_is_not_changed(tmp_path: Path) -> None:
     assert read_settings(tmp_path / "c").timing == {"round_s": 0.5}
 
 
+def test_setting_overrides_the_preset_in_any_order(tmp_path: Path) -> None:
+    run_hacore(tmp_path, "create", "--node", "alpha", "--set", "pause_s=5", "--preset", "switch-reboot")
+    assert read_settings(tmp_path).timing == {"outage_s": 60, "pause_s": 5}
+    assert "outage of 60 s, and a pause of their node of 5 s" in run_hacore(tmp_path, "timing").stdout
+
+
 @pytest.mark.parametrize(
     ("words", "code", "error"),
     [

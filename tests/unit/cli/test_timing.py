@@ -60,7 +60,7 @@ def test_text_shows_each_setting_and_the_timeline(cluster: FakeCluster) -> None:
     ("setting", "reason"),
     [
         ("lock_ttl_s=1", "1 * 0.9995 < (5.6 + 3.5) * 1.0005"),
-        ("lock_ttl=1", "unknown timing setting 'lock_ttl'; known settings: round_s,"),
+        ("lock_ttl=1", "unknown timing setting 'lock_ttl'; known settings: outage_s,"),
         ("drift=0.5", "a clock that runs wrong by a tenth"),
         ('round_s="1"', "must be a number"),
         ("round_s=0", "must be more than 0"),
@@ -105,7 +105,7 @@ def test_synthesised_minimum_as_text(cluster: FakeCluster) -> None:
     lines = [line.split() for line in text.splitlines()]
     assert ["watchdog_s", "20", "20"] in lines
     assert ["lock_ttl_s", "23.5235", "23.53"] in lines
-    assert "for up to 17.2 s is not reset" in text
+    assert "for up to 17.2 s does not cause a reset" in text
     assert text.splitlines()[-1].endswith("after its lock was taken")
 
 

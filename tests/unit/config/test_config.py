@@ -16,7 +16,7 @@ from hacore.config.store_backends import EtcdBackend, PmxcfsBackend
 from hacore.documents.schema import Settings
 from hacore.drivers.stores import StoreError
 from hacore.drivers.watchdogs import sysfs
-from hacore.protocol.timing import Timing, guarded_round_s, min_offline_s
+from hacore.protocol.timing import PRESETS, Timing, guarded_round_s, min_offline_s
 from tests.support.etcd.member import MAX_WAIT_S, needs_etcd, one_member
 
 
@@ -125,9 +125,10 @@ def test_create_waits_for_a_starting_store(tmp_path: Path) -> None:
         assert create(tmp_path, ["n1"], {}, store_timeout_s=MAX_WAIT_S)
 
 
-def test_failover_on_etcd_takes_at_most_twenty_seconds() -> None:
-    timing = timing_of(Settings(timing=dict(EtcdBackend.timing)))
-    assert timing.failover_s < timing.failover_with_master_s <= 20.0
+@pytest.mark.parametrize(("preset", "bound_s"), [("fast", 11.3), ("default", 25.3), ("switch-reboot", 77.4)])
+def test_failover_on_etcd_is_bounded(preset: str, bound_s: float) -> None:
+    timing = timing_of(Settings(timing={**EtcdBackend.timing, **PRESETS[preset]}))
+    assert timing.failover_s < timing.failover_with_master_s <= bound_s
 
 
 def test_etcd_election_kills_no_healthy_service() -> None:
@@ -135,7 +136,7 @@ def test_etcd_election_kills_no_healthy_service() -> None:
 
     With the election timeout of docs/deploy.md, a split vote and its repetition take up to twice 1 s.
     """
-    timing = timing_of(Settings(timing=dict(EtcdBackend.timing)))
+    timing = timing_of(Settings(timing={**EtcdBackend.timing, **PRESETS["fast"]}))
     election_s = 2.0
     assert election_s + timing.round_s + 2 * timing.call_timeout_s + timing.kill_s < timing.watchdog_s
 

@@ -17,12 +17,14 @@ ROUNDING_ERROR = 1e-9
 """Largest relative error of floating-point arithmetic."""
 SETTINGS = [setting.name for setting in fields(Timing) if setting.init]
 DERIVED = {"watchdog_s", "lock_ttl_s", "offline_s", "offline_delay_s"}
-MAY_BE_ZERO = DERIVED | {"election_s", "margin_s", "drift", "failback_delay_s"}
+MAY_BE_ZERO = DERIVED | {"outage_s", "pause_s", "election_s", "margin_s", "drift", "failback_delay_s"}
 INTEGER_SETTINGS = {"missed_rounds", "idle_rounds"}
 
 seconds = st.floats(0.01, 100.0)
 basics = st.fixed_dictionaries(
     {
+        "outage_s": st.just(0.0) | seconds,
+        "pause_s": st.just(0.0) | seconds,
         "round_s": seconds,
         "call_timeout_s": seconds,
         "hardware_s": seconds,
@@ -179,7 +181,15 @@ def test_rounds_must_be_whole_numbers(name: str) -> None:
 @pytest.mark.parametrize("name", ["round", "reset_s", "feed_s", ""])
 def test_unknown_setting_is_refused_by_name(name: str) -> None:
     message = refusal_message(check_timing_names, [name])
-    assert message.startswith(f"unknown timing setting '{name}'; known settings: round_s, ")
+    assert message.startswith(f"unknown timing setting '{name}'; known settings: outage_s, ")
+
+
+@given(basics)
+def test_pause_fits_between_two_feedings_and_into_the_lease(settings: dict[str, Any]) -> None:
+    timing = Timing(**settings)
+    assert timing.feed_s + timing.pause_s < timing.hardware_s
+    assert timing.round_s + max(timing.pause_s, timing.outage_s) < timing.watchdog_s - timing.kill_s
+    assert Timing.from_settings(timing.settings()) == timing
 
 
 def test_clock_error_of_a_tenth_is_refused() -> None:
@@ -194,9 +204,10 @@ def test_clock_error_of_a_tenth_is_refused() -> None:
             ("watchdog_s is 5.5", "may take 5.6 s", "healthy nodes would be reset"),
         ),
         ({"offline_s": 1.2}, ("offline_s is 1.2", "1.3 s apart")),
-        ({"offline_delay_s": 2.0}, ("offline_delay_s is 2", "offline_s (2.3)")),
+        ({"offline_delay_s": 2.0}, ("offline_delay_s is 2", "offline_s + outage_s (2.3)")),
+        ({"outage_s": 8.0, "watchdog_s": 10.0}, ("an outage of 8 s", "may take 13.6 s")),
     ],
-    ids=["watchdog", "offline", "delay"],
+    ids=["watchdog", "offline", "delay", "outage"],
 )
 def test_settings_that_harm_healthy_nodes_are_refused(settings: dict[str, float], words: tuple[str, ...]) -> None:
     message = refusal_message(Timing, **settings)

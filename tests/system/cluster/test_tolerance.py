@@ -1,0 +1,49 @@
+"""Real nodes with etcd's default timing survive an outage of the network, a pause, and slow disks."""
+
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from hacore.protocol.timing import PRESETS
+from tests.support.clusters import outages
+from tests.support.clusters.namespace_cluster import NamespaceCluster
+from tests.support.etcd.member import needs_etcd
+from tests.support.etcd.network import needs_namespaces
+from tests.support.needs import needs
+
+pytestmark = [needs_etcd, needs_namespaces, pytest.mark.timed, pytest.mark.slow]
+DEFAULT = PRESETS["default"]
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NamespaceCluster]:
+    with closing(NamespaceCluster(tmp_path_factory.mktemp("tolerant"), DEFAULT)) as started:
+        started.start()
+        yield started
+
+
+def test_outage_of_the_whole_network(cluster: NamespaceCluster) -> None:
+    assert outages.unplug_all_nodes(cluster, DEFAULT["outage_s"]) == outages.Impact()
+    for node in cluster.nodes:
+        log = (cluster.home(node) / "console.log").read_text()
+        assert "lrm: store_unavailable reason=http://" in log
+        assert "lrm: store_recovered" in log
+
+
+def test_pause_of_the_node_with_the_etcd_leader(cluster: NamespaceCluster) -> None:
+    assert outages.pause_node(cluster, cluster.etcd_leader()[0], DEFAULT["pause_s"]) == outages.Impact()
+
+
+def test_failover_of_the_etcd_leader_while_packets_are_lost(cluster: NamespaceCluster) -> None:
+    leader, _ = cluster.etcd_leader()
+    cluster.net.lose_packets(5)
+    cluster.fail_over(leader, cluster.power_off)
+
+
+@needs("strace")
+def test_failover_of_the_etcd_leader_on_slow_disks(tmp_path: Path) -> None:
+    with closing(NamespaceCluster(tmp_path, DEFAULT, fsync_delay_s=0.1)) as slow:
+        slow.start()
+        slow.fail_over(slow.etcd_leader()[0], slow.power_off)

@@ -1,0 +1,43 @@
+"""A function in the background, which several threads start."""
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from hacore.linux.background_task import BackgroundTask
+from hacore.linux.clock import now_s
+
+
+def test_threads_that_start_it_together_share_one_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each start of a thread is delayed, so that without the lock all callers would find none running."""
+    runs, may_end, start = list[None](), threading.Event(), threading.Thread.start
+    together = threading.Barrier(4)
+
+    def run() -> None:
+        runs.append(None)
+        may_end.wait()
+
+    task = BackgroundTask(run)
+
+    def start_late(thread: threading.Thread) -> None:
+        may_end.wait(0.02)
+        start(thread)
+
+    def start_task(_: int) -> bool:
+        together.wait()
+        return task.finish(now_s() + 0.1)
+
+    monkeypatch.setattr(threading.Thread, "start", start_late)
+    with ThreadPoolExecutor(4) as pool:
+        assert list(pool.map(start_task, range(4))) == [False] * 4
+    may_end.set()
+    assert len(runs) == 1
+
+
+def test_exception_is_raised_in_the_caller_and_the_next_call_runs_again() -> None:
+    items = [1]
+    task = BackgroundTask(items.pop)
+    assert task.finish(now_s() + 30)
+    with pytest.raises(IndexError):
+        task.finish(now_s() + 30)
