@@ -20,9 +20,8 @@ if TYPE_CHECKING:
 HELP = """Show all timeouts, whether they are safe together, and how long a failover takes.
 
 Uses the settings of the cluster in DIR if there is one, otherwise the defaults for its store; without hacore.toml,
-those of a local cluster. --set previews other values without changing the cluster.
-Derived values are computed from the others; if you set one yourself, it can only become longer,
-because unsafe configurations are refused.
+those of a local cluster. --set previews other values without changing the cluster. Derived values are computed from
+the others; if you set one yourself, it can only become longer, because unsafe configurations are refused.
 
 Two settings state what the cluster must survive: outage_s, an outage of the network, and pause_s, a pause of a node.
 The timeouts follow from them. --preset chooses both.

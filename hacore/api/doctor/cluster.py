@@ -13,6 +13,7 @@ from hacore.api.doctor.machine import (
 )
 from hacore.api.doctor.stores import (
     check_corosync,
+    check_document_sizes,
     check_endpoints,
     check_pmxcfs_group,
 )
@@ -58,6 +59,7 @@ def check_store(directory: Path, node: str) -> Iterator[Finding]:
         yield from _check_peers(directory, None)
         return
     yield from check_endpoints(directory)
+    yield from check_document_sizes(directory, unchecked)
     seen = DocumentFilter().apply(unchecked)
     if not seen["members"].value:
         yield fail(

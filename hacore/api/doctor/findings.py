@@ -31,6 +31,7 @@ class FindingCode(StrEnum):
     COROSYNC_UNCHECKED = auto()
     DISK_LOW = auto()
     DOCUMENT_INVALID = auto()
+    DOCUMENT_LARGE = auto()
     ETCD_MEMBER_DOWN = auto()
     ETCD_NO_AUTHENTICATION = auto()
     ETCD_PLAIN_HTTP = auto()

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
+import msgspec
 from msgspec.structs import replace
 
 from hacore.api.doctor.findings import Finding, fail, ok, unless_accepted, warn
@@ -22,10 +23,11 @@ from hacore.drivers.stores.etcd_space import MemberSpace
 from hacore.drivers.stores.pmxcfs import PmxcfsStore
 from hacore.drivers.stores.tls_files import read_expiry_s
 from hacore.linux.clock import time_of_day_s
-from hacore.protocol.requests import Unavailable
+from hacore.protocol.requests import Snapshot, Unavailable
 from hacore.protocol.timing import TimingError
 
 EXPIRY_WARNING_DAYS = 60
+LARGE_DOCUMENT_MIB = 1.0
 MAKE_ROOM_ADVICE = 'compact and defragment etcd, or raise its quota: see "Quota and compaction" in docs/etcd.md'
 
 
@@ -69,6 +71,17 @@ def check_endpoints(directory: Path) -> Iterator[Finding]:
                 yield fail(
                     Code.ETCD_UNSAFE_VERSION, f"{url}: {risk}", "upgrade this member: docs/etcd.md has the versions"
                 )
+
+
+def check_document_sizes(directory: Path, snapshot: Snapshot) -> Iterator[Finding]:
+    """Warn before a document outgrows a request to etcd. Members do not report their limit, so the default counts."""
+    if not isinstance(load_config(directory).store, EtcdBackend):
+        return
+    for key, document in snapshot.documents.items():
+        size_mib = len(msgspec.json.encode(document.value)) / 2**20
+        if size_mib > LARGE_DOCUMENT_MIB:
+            text = f"the document {key} has {size_mib:.1f} MiB; by default etcd rejects requests of more than 1.5 MiB"
+            yield warn(Code.DOCUMENT_LARGE, text, "raise --max-request-bytes on all members, unless you have done so")
 
 
 def check_etcd_space(directory: Path) -> Iterator[Finding]:

@@ -113,6 +113,12 @@ def test_member_without_a_quota_is_never_near_it(tmp_path: Path) -> None:
         assert not store.read_space().members[member.url].is_near_quota()
 
 
+def test_large_document_is_a_warning_while_it_can_be_written(etcd: SmallEtcd) -> None:
+    for size_bytes, levels in ((900_000, []), (1_100_000, ["warn"])):
+        assert isinstance(etcd.store.transact({}, {"filler": "x" * size_bytes}), Committed)
+        assert etcd.read_levels("document") == levels
+
+
 def test_large_requests_are_rejected_with_the_setting_to_raise(etcd: SmallEtcd) -> None:
     before = read_snapshot(etcd.store)
     for size_bytes in (1_600_000, 2_600_000):  # above the limit of etcd, and above that of gRPC
