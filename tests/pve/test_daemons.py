@@ -28,6 +28,6 @@ def test_restarted_timers_count_from_now_until_a_change_is_seen() -> None:
 def test_pve_tables_fail_as_documented() -> None:
     runs = [find_failure(FaultRun(seed, assign_round_robin(4, 3), 60.0, **SIMULATOR_OPTIONS)) for seed in range(40)]
     found = Counter(failure.name for failure in runs if failure)
-    assert set(found) == {"ServicesGuarded", "OneMaster"}
+    assert set(found) == {"ServicesGuarded", "OneMaster", "Converges"}
     counts = ", ".join(f"{number} by `{name}`" for name, number in sorted(found.items()))
     assert f"of the seeds 0 to 39, {found.total()} fail: {counts}." in " ".join(PAGE.read_text().split())
