@@ -48,7 +48,7 @@ test-system: setup ## Test real processes, stores, agents and clusters; tests wi
 	@$(PYTEST) tests/system -m "not slow and timed"
 
 test-long: setup ## Run the tests that take minutes, and random tests with new examples
-	@$(PYTEST) -n 2 -m "(slow or hypothesis) and not timed" --hypothesis-profile new --timeout 3600
+	@$(PYTEST) -n 3 -m "(slow or hypothesis) and not timed" --hypothesis-profile new --timeout 3600
 	@$(PYTEST) -m "slow and timed" --timeout 3600
 
 coverage: setup ## Measure which lines and branches the quick tests run: build/coverage/
