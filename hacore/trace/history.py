@@ -65,7 +65,7 @@ class History:
                     history.documents[key] = document["value"], moment
             elif line.commit_revision:
                 if STATUS in line.fields["writes"] and line.node in decisions:
-                    history.changes += history._state_changes(moment, decisions[line.node])
+                    history.changes += history._state_changes(moment, decisions.pop(line.node))
                 for key, value in line.fields["writes"].items():
                     history.documents[key] = value, moment
                     history.by_document.setdefault(key, []).append(moment)

@@ -338,8 +338,8 @@ class _SpecTraceBuilder:
     def _master_steps(self, line: Line) -> Iterator[SpecStep]:
         if line.read_revision >= 0 and self.record and not self.record.get("is_reported"):
             self._reject_unlogged_answer(line)
-        if "decided" in line.fields:
-            self.decisions[line.node] = line.fields["decided"]
+        if line.row == "crm.master.choose_changes":  # also without decisions, so that no earlier ones count again
+            self.decisions[line.node] = line.fields.get("decided", [])
         if not line.commit_revision:
             return
         writes = line.fields["writes"]
