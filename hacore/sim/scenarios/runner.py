@@ -69,8 +69,9 @@ class ScenarioRun:
     def _await_convergence(self) -> None:
         for _ in range(2):
             self.sim.run(2 * self.sim.timing.failover_with_master_s)
-            if not self.sim.run(CONVERGENCE_TIMEOUT_S, lambda: not self.convergence.find_problems()):
-                raise ConvergenceError("; ".join(self.convergence.find_problems()) + f" (at {self.sim.now:.0f} s)")
+            self.sim.run(CONVERGENCE_TIMEOUT_S, lambda: not self.convergence.find_problems())
+            if problems := self.convergence.find_problems():  # with all nodes off, the run has no event to end at
+                raise ConvergenceError("; ".join(problems) + f" (at {self.sim.now:.0f} s)")
 
     def _write_stats(self) -> None:
         store, stats = self.sim.store, self.sim.stats

@@ -3,14 +3,20 @@
 import pytest
 from hypothesis import HealthCheck, given, settings
 
-from hacore.sim.scenarios.format import Scenario
-from tests.simulation.simulator.scenarios import random_scenarios, run_with_hacore
+from hacore.sim.scenarios.format import NodeAtStart, Scenario, ServiceAtStart
+from tests.simulation.simulator.scenarios import NODES, random_scenarios, run_with_hacore
 
 
 @settings(max_examples=2, suppress_health_check=[*HealthCheck])
 @given(random_scenarios())
 def test_random_scenario_is_safe_and_converges(scenario: Scenario) -> None:
     run_with_hacore(scenario)
+
+
+def test_cluster_without_power_has_converged() -> None:
+    commands = [[f"power {node} {power}" for node in NODES] for power in ("on", "off")]
+    services = {"vm:1": ServiceAtStart("n1", "started")}
+    run_with_hacore(Scenario(dict.fromkeys(NODES, NodeAtStart()), commands, services=services))
 
 
 @pytest.mark.slow
