@@ -51,7 +51,7 @@ def test_web_server(cluster: GuideCluster) -> None:
         "hacore add proc:app --node node2 --command 'exec sleep 1000'",
     )
     why = "hacore why waiting proc:app"
-    cluster.wait_for("the start to wait", lambda: "starts after group:web" in cluster.run_on("node2", why))
+    cluster.wait_for("the wait", lambda: "starts after group:web" in " ".join(cluster.run_on("node2", why).split()))
     cluster.run_on("node2", "hacore start group:web")
     cluster.settle()
     cluster.power_off("node2")
@@ -95,7 +95,7 @@ def test_postgresql(cluster: GuideCluster) -> None:
 @needs_postgresql
 def test_isolated_node_kills_its_group_without_a_reset(tmp_path: Path) -> None:
     with closing(GuideCluster(tmp_path)) as cluster:
-        cluster.settings = {"watchdog_s": 16}
+        cluster.settings["watchdog_s"] = 16
         cluster.start()
         cluster.follow("postgresql.md")
         workload = Workload(cluster)
