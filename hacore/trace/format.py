@@ -5,7 +5,7 @@ also have ``worker`` (the service) and ``request_id``. In addition, each line ha
 
 ``begin``    the start of a process: its ``boot`` (lines with the same boot have the same clock), its ``version``, the
              digest of its ``tables``, and its ``timing``. With ``again`` it is repeated, at the head of a file or after
-             ``lost`` lines, which could not be written because the disk was full or did not answer. A real CRM
+             ``lost`` lines, which could not be written because the disk or the writing process failed. A real CRM
              or LRM also records the ``instance`` of its machine
 ``row``      a row that fired: the states ``from`` and ``to``, and the ``facts`` that held. If the row chooses changes
              of the documents, ``decided`` lists the rows behind these changes

@@ -8,18 +8,19 @@ skip invalid JSON.
 from __future__ import annotations
 
 import os
-import select
 import subprocess
 import sys
 import threading
+import time
 from contextlib import suppress
 from copy import copy
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 import msgspec
 
 from hacore.documents.redaction import SnapshotHider, hide_request
+from hacore.linux.background_task import BackgroundTask
 from hacore.linux.clock import boot_id, now_s
 from hacore.protocol.requests import EmitEvent, Job, Request, Snapshot
 from hacore.protocol.timing import Timing
@@ -32,6 +33,9 @@ MAX_UNSENT_BYTES = 16 * 1024 * 1024
 """How much is kept in memory while the disk is full or does not answer. Further lines are lost."""
 CLOSE_TIMEOUT_S = 5.0
 """How long an orderly exit waits for the disk."""
+CLOSE_POLL_S = 0.002
+RESTART_DELAY_S = 0.2
+"""How long after its end the writing process is replaced, so that one that cannot start takes little CPU."""
 
 _encode = msgspec.json.Encoder().encode
 
@@ -82,11 +86,28 @@ class _TraceWriter:
         """The line that starts the process run. It is repeated after lost lines."""
         self._lock = threading.Lock()
         self._unsent, self._lost = bytearray(), 0
-        command = [sys.executable, "-I", "-S", trace_file.__file__, str(path), str(MAX_FILE_BYTES)]
-        self._process = subprocess.Popen(command, stdin=subprocess.PIPE, start_new_session=True)
+        self._command = [sys.executable, "-I", "-S", trace_file.__file__, str(path), str(MAX_FILE_BYTES)]
+        self._process, self._is_broken = self._start_process(), False
+        self._replacement = BackgroundTask(self._replace_process)  # starting a program may wait for the disk
+
+    @property
+    def _pipe(self) -> IO[bytes]:
         assert self._process.stdin
-        self._pipe = self._process.stdin.fileno()
-        os.set_blocking(self._pipe, False)
+        return self._process.stdin
+
+    def _start_process(self) -> subprocess.Popen[bytes]:
+        process = subprocess.Popen(self._command, stdin=subprocess.PIPE, start_new_session=True)
+        assert process.stdin
+        os.set_blocking(process.stdin.fileno(), False)
+        return process
+
+    def _replace_process(self) -> None:
+        time.sleep(RESTART_DELAY_S)
+        self._process.wait()
+        process = self._start_process()
+        with self._lock:
+            self._pipe.close()
+            self._process, self._is_broken = process, False
 
     def write(self, line: bytes) -> None:
         """Send a line. It is lost if the disk has not answered for too long; the next line that is sent says so."""
@@ -103,21 +124,24 @@ class _TraceWriter:
 
     def _send(self) -> None:
         try:
-            while self._unsent:
-                del self._unsent[: os.write(self._pipe, self._unsent)]
+            while self._unsent and not (self._is_broken or self._pipe.closed):
+                del self._unsent[: os.write(self._pipe.fileno(), self._unsent)]
         except BlockingIOError:
             pass
-        except BrokenPipeError:  # the writer was killed; the daemon goes on without a trace
-            self._unsent.clear()
+        except BrokenPipeError:  # the process was killed, with the lines that it had not written yet
+            self._is_broken, lost = True, self._unsent.count(b"\n")
+            self._unsent[:] = _encode({**self.header, "again": True, "lost": lost}) + b"\n"
+        if self._is_broken:
+            self._replacement.start()
 
     def close(self, timeout_s: float) -> None:
         """Wait until everything is written, but not longer than ``timeout_s``."""
-        until_s, room = now_s() + timeout_s, select.poll()
-        room.register(self._pipe, select.POLLOUT)
+        until_s = now_s() + timeout_s
         while self._unsent and now_s() < until_s:
-            room.poll(max(0.0, until_s - now_s()) * 1000)
-            self._send()
-        assert self._process.stdin
-        self._process.stdin.close()
+            time.sleep(CLOSE_POLL_S)
+            with self._lock:
+                self._send()
+        with self._lock:
+            self._pipe.close()
         with suppress(subprocess.TimeoutExpired):
             self._process.wait(max(0.0, until_s - now_s()))

@@ -224,6 +224,20 @@ def test_threads_may_write_to_one_trace(
     assert capfd.readouterr().err == ""
 
 
+def test_killed_writer_is_replaced_and_the_loss_is_recorded(tmp_path: Path) -> None:
+    path, others = tmp_path / "crm.jsonl", set(descendants(os.getpid()))
+    writer = Trace(path, "node1", "crm")
+    writer.write_start(Timing())
+    (pid,) = set(descendants(os.getpid())) - others
+    os.kill(pid, signal.SIGKILL)
+    os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT)
+    for number in range(3):
+        write_note(writer, number=number)
+    writer.close()
+    header, *notes = map(json.loads, path.read_text().splitlines()[-3:])
+    assert (header["lost"], [note["about"]["number"] for note in notes]) == (1, [1, 2])
+
+
 def test_only_the_incomplete_line_is_lost(tmp_path: Path) -> None:
     """The writer was killed while it wrote the line."""
     path = tmp_path / "crm.jsonl"
