@@ -86,7 +86,7 @@ TIMING_VARIABLE = "HACORE_TIMING"
 INSTANCE_VARIABLE = "HACORE_INSTANCE"
 """The instance of the machine that the node's main process has registered."""
 POLL_INTERVAL_S = 0.05
-"""How often a sleeping daemon checks the store for changes, and the workers for outcomes."""
+"""How often a sleeping daemon checks the store for changes, the workers for outcomes, and its signals."""
 
 
 def run_daemon(
@@ -159,8 +159,8 @@ class _DaemonHost:
             signal.signal(number, self._on_signal)
 
     def _on_signal(self, number: int, _: object) -> None:
+        """This must not set ``wake``: the interrupted code may hold the lock of that event."""
         self.pending_signals.add(SIGNALS[signal.Signals(number)])
-        self.wake.set()
 
     def run(self, init_pid: int) -> None:
         """Run rounds until the daemon ends."""
@@ -195,7 +195,11 @@ class _DaemonHost:
     def _sleep(self, sleep: Sleep) -> None:
         while not self.wake.is_set() and not any(map(sleep.is_ended_by, self.workers.peek_outcomes())):
             left_s = sleep.until_s - now_s()
-            if left_s <= 0 or self.store.has_changed(sleep.since, sleep.wake_on):
+            if (
+                left_s <= 0
+                or self.pending_signals != self.daemon.signals
+                or self.store.has_changed(sleep.since, sleep.wake_on)
+            ):
                 break
             self.wake.wait(min(POLL_INTERVAL_S, left_s))
         self.wake.clear()
