@@ -14,6 +14,7 @@ PVE_CHANGES_PER_MINUTE = 96
 
 
 @pytest.mark.slow
+@pytest.mark.timed
 @pytest.mark.timeout(600)
 @needs_fuse
 def test_idle_cluster_makes_no_more_changes_than_proxmox_ha() -> None:
