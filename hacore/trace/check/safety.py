@@ -52,6 +52,13 @@ class _Process:
     """The last attempt to kill the services, unless it was verified."""
     has_ended_orphans: bool = False
 
+    def is_same(self, other: _Process | None) -> bool:
+        """Whether both are parts of one process run: after lost lines, its first line is repeated with its time."""
+        if other is None:
+            return False
+        own, others = self.process_run.lines[0], other.process_run.lines[0]
+        return (own.node, own.daemon, own.boot, own.t) == (others.node, others.daemon, others.boot, others.t)
+
     def get_value(self, key: str) -> Any:
         """Return the valid parts of a document as the process read it last."""
         return valid_value(key, self.documents.get(key, {}).get("value"))
@@ -157,7 +164,7 @@ class SafetyChecker:
         )
         before = (self.documents.get(key) or (0, None, line))[1] or {"owner": "", "token": 0, "renewals": 0}
         owner = self.token_owners.setdefault((key, lock["token"]), process)
-        if owner is not process and (lock["owner"] or before["token"] != lock["token"]):
+        if not process.is_same(owner) and (lock["owner"] or before["token"] != lock["token"]):
             text = f"the token {lock['token']} of '{key}' belongs to another process"
             yield Problem.at(broken, text, line, owner.process_run.lines[0])
         if lock["token"] < before["token"]:
@@ -172,7 +179,9 @@ class SafetyChecker:
         lock = lock or {"owner": "", "token": 0}
         if line.daemon != "crm" or MANAGER_LOCK_KEY not in line.fields["checks"]:
             yield Problem.at(properties.ONE_MASTER, "the manager status is written without the manager lock", line)
-        elif lock["owner"] != line.node or self.token_owners.get((MANAGER_LOCK_KEY, lock["token"])) is not process:
+        elif lock["owner"] != line.node or not process.is_same(
+            self.token_owners.get((MANAGER_LOCK_KEY, lock["token"]))
+        ):
             owner = f"owned by {lock['owner']}" if lock["owner"] else "free"
             text = f"{line.node} writes as master, but the manager lock is {owner} (revision {revision})"
             yield Problem.at(properties.ONE_MASTER, text, line, shown)
