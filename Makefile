@@ -48,8 +48,8 @@ test-system: setup ## Test real processes, stores, agents and clusters; tests wi
 	@$(PYTEST) tests/system -m "not slow and timed"
 
 test-long: setup ## Run the tests that take minutes, and random tests with new examples
-	@$(PYTEST) -n 3 -m "(slow or hypothesis) and not timed" --hypothesis-profile new --timeout 3600
-	@$(PYTEST) -m "slow and timed" --timeout 3600
+	@$(PYTEST) -m "slow and timed" --timeout 3600; timed=$$?; \
+	$(PYTEST) -n 3 -m "(slow or hypothesis) and not timed" --hypothesis-profile new --timeout 3600 && exit $$timed
 
 coverage: setup ## Measure which lines and branches the quick tests run: build/coverage/
 	@$(PYTEST) -n 2 --ignore tests/system -m "not slow and not timed" --timeout 900 --cov --cov-report term --cov-report html

@@ -12,7 +12,8 @@ Details that the sentences of the properties leave open:
 Whether a service runs on a node follows from what its workers found or did, until a verified kill or until the node
 goes down. The log of the local cluster's emulated hardware records that time; without such a log, a node counts as down
 once its lock is held for fencing. No trace shows an operator's manual move, so a service counts as gone from its node
-once its configuration names another one during a disarm in mode ignore.
+once its configuration names another one during a disarm in mode ignore. If an LRM's lines were lost, the stops that it
+published meanwhile count instead.
 """
 
 from __future__ import annotations
@@ -35,6 +36,8 @@ from hacore.trace.reader import NODE_DOWN_EVENTS, Line, ProcessRun, Traces
 
 UNGUARDED_STATES = frozenset({"freeze", "new"})
 """States in which a service may run without a watchdog."""
+STOPPING_STATES = frozenset({"request_stop", "migrate", "relocate"})
+"""States in which an LRM's success means that the service has left its node."""
 
 
 @dataclass(slots=True)
@@ -111,6 +114,7 @@ class SafetyChecker:
             before = self.documents.get(key, (0, None, line))
             if revision > before[0]:
                 self.documents[key] = revision, value, line
+                self._record_untraced_stops(key)
             elif revision < before[0] <= seen["revision"]:
                 text = f"'{key}' is shown as of revision {revision}, though {before[0]} had been written"
                 yield Problem.at(properties.STORE_CONSISTENCY, text, line, before[2])
@@ -244,6 +248,16 @@ class SafetyChecker:
         for sid, resource in master.get_value(RESOURCES).items():
             record = status.get("services", {}).get(sid)
             if record and record["node"] != resource["node"]:
+                self.running_on.get(sid, {}).pop(record["node"], None)
+
+    def _record_untraced_stops(self, key: str) -> None:
+        """Record the stops that an LRM has published in a write that no trace shows, because its lines were lost."""
+        if not key.startswith(lrm_key("")):
+            return
+        results = valid_value(key, self.documents[key][1]).get("results", {})
+        for sid, record in self._status().get("services", {}).items():
+            is_stopping = record["state"] in STOPPING_STATES and key == lrm_key(record["node"])
+            if is_stopping and results.get(record["request_id"]) == "success":
                 self.running_on.get(sid, {}).pop(record["node"], None)
 
     def _clear_node(self, node: str) -> None:
