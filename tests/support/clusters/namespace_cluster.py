@@ -42,6 +42,15 @@ from hacore.config.directory import create
 create(pathlib.Path(sys.argv[1]), *json.loads(sys.argv[2]))"""
 
 
+def _is_retransmitting(pid: int, port: int) -> bool:
+    """Whether an established connection from or to the port waits for an acknowledgement, in the process's network."""
+    sockets = (line.split() for line in Path(f"/proc/{pid}/net/tcp").read_text().splitlines()[1:])
+    return any(
+        state == "01" and f"{port:04X}" in {local[-4:], remote[-4:]} and int(retransmissions, 16)
+        for _, local, remote, state, _, _, retransmissions, *_ in sockets
+    )
+
+
 class NamespaceCluster(ProcessCluster):
     """Three nodes in ``path``, each with a service. They use etcd's timing, changed by ``timing``.
 
@@ -232,6 +241,20 @@ class NamespaceCluster(ProcessCluster):
             if self.running_services()[sid][0] != node:
                 self.run_ok("relocate", sid, node, "--wait", "30")
         self.settle()
+        self.wait_for("etcd to be redundant", self.is_etcd_redundant)
+
+    def is_etcd_redundant(self) -> bool:
+        """Whether every member follows the leader, and reaches every other.
+
+        A node's daemons rejoin through other members, while TCP may delay its own member for seconds after an outage.
+        A fault in that time would be a second one.
+        """
+        try:
+            for url in self.urls:
+                call_member(url, "kv/range", {"key": "AA=="})
+        except OSError:
+            return False
+        return not any(_is_retransmitting(self.etcd_pid(node), PEER_PORT) for node in self.nodes)
 
     def has_failed_over(self, node: str) -> bool:
         running = self.running_services()
