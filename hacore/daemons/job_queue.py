@@ -5,15 +5,18 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import replace
+from math import inf
 
 from hacore.daemons.assignments import MAX_CHECKS, MAX_WORKERS, NodeDuties, needs_monitoring
 from hacore.daemons.start_gate import StartGate
 from hacore.documents.schema import LrmStatus, member_key
-from hacore.protocol.requests import Job, Outcome, Problem
+from hacore.protocol.requests import EXIT_NOTICE, Job, Outcome, Problem
 from hacore.protocol.timing import Timing, start_pause_s
 
 UPKEEP_PREFIX = "upkeep "
 """Begins the request id of a job that keeps a service running while the master cannot be reached."""
+MAX_EARLY_CHECKS = 2
+"""Per service and ``monitor_s``. Otherwise a crash loop, or false notices, would keep the LRM and the store busy."""
 
 
 def is_check(job: Job) -> bool:
@@ -71,7 +74,9 @@ class JobQueue:
         self._waiting_since_s: dict[tuple[str, str], float] = {}
         """By service and request id: since when the job has waited for a worker."""
         self._last_started_s: dict[str, float] = {}
-        """By service: when the round began that started its last worker."""
+        """By service: when the round began that started its last worker; -inf if it may have ended since."""
+        self._notices_s: dict[str, list[float]] = {}
+        """By service: when notices of its exit have made a check due."""
         self._exits_s: dict[str, list[float]] = {}
         """By service: when it was found to have exited unexpectedly, within the last ``crash_window_s``."""
         self._new_exits: Counter[str] = Counter()
@@ -85,8 +90,11 @@ class JobQueue:
         return bool(self.unpublished or self._new_exits or self._new_problems or self.start_gate.unpublished)
 
     def record_outcomes(self, outcomes: tuple[Outcome, ...], duties: NodeDuties, now_s: float) -> None:
-        """Process the outcomes of finished workers."""
+        """Process the outcomes of finished workers, and exit notices."""
         for outcome in outcomes:
+            if outcome.code == EXIT_NOTICE:
+                self._record_notice(outcome.sid, now_s)
+                continue
             job = self.running.pop(outcome.sid)
             self._record_problem(job, outcome, duties)
             self.start_gate.record_outcome(job, outcome, duties)
@@ -146,6 +154,11 @@ class JobQueue:
         self._new_exits[job.sid] += 1
         self._exits_s[job.sid] = [] if job.crash_looping else [*self._recent_exits_s(job.sid, now_s), now_s]
 
+    def _record_notice(self, sid: str, now_s: float) -> None:
+        recent_s = [at_s for at_s in self._notices_s.get(sid, ()) if now_s - at_s < self.timing.monitor_s]
+        if sid in self._kept_services and len(recent_s) < MAX_EARLY_CHECKS:
+            self._notices_s[sid], self._last_started_s[sid] = [*recent_s, now_s], -inf
+
     def remembers_exits(self, now_s: float) -> bool:
         """Whether an unexpected exit still counts for any service."""
         return any(self._recent_exits_s(sid, now_s) for sid in self._exits_s)
@@ -195,6 +208,7 @@ class JobQueue:
             and job.request_id == record.request_id
             and duties.lrm_status.results.get(job.request_id) == "success"
             and sid not in duties.lrm_status.problems
+            and self._last_started_s[sid] > -inf
             and not self.start_gate.is_check_due(sid, duties)
             and not (job.state == "watch" and self._is_restart_due(sid, duties))
         )

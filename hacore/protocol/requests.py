@@ -313,6 +313,12 @@ class Outcome:
     """Added by the host, if nothing of the service is left here: the node to which it was moved without hacore."""
 
 
+EXIT_NOTICE = "may_have_ended"
+"""The code of an outcome without a job or a request id, by which the host reports that a service may have ended.
+
+Such a notice may be missing or false, so it only makes the next check of the service due at once."""
+
+
 @dataclass(frozen=True, slots=True)
 class Spawn(Request[None]):
     """Start a worker for a job; it runs in parallel with the daemon's rounds."""
@@ -322,7 +328,7 @@ class Spawn(Request[None]):
 
 @dataclass(frozen=True, slots=True)
 class CollectOutcomes(Request[tuple[Outcome, ...]]):
-    """The outcomes of the workers that have finished since the last request, each once."""
+    """The outcomes of the workers that have finished since the last request, and exit notices; each once."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -143,7 +143,7 @@ class _DaemonHost:
         self.pending_signals: set[str] = set()
         self.watchdog = WatchdogClient(home / "mux.sock", daemon.timing.call_timeout_s)
         self.fencing = FencingWorkers(self.wake)
-        self.workers = Workers(daemon.node, home, self.trace, self.emit)
+        self.workers = Workers(daemon.node, home, self.trace, self.emit, self.wake.set)
         self.service_killer = ServiceKiller(self.workers)
         self.containment = ContainmentReporter(self.service_killer.examiner, connect)
         self.service_finder = ServiceFinder(self.workers, self.wake)

@@ -31,6 +31,7 @@ from hacore.drivers.services.execution.operation import OperationThread, pause, 
 from hacore.drivers.services.started_configs import StartedConfigs, possible_configs, with_timeouts_of
 from hacore.linux.clock import time_of_day_s
 from hacore.protocol.requests import (
+    EXIT_NOTICE,
     CanMigrate,
     CollectOutcomes,
     EmitEvent,
@@ -47,6 +48,7 @@ from hacore.protocol.requests import (
     Start,
     Stop,
 )
+from hacore.runtime.exit_watcher import ExitWatcher
 from hacore.runtime.request_loop import Handlers, drain, run_requests
 from hacore.trace.recorder import Trace
 
@@ -59,11 +61,20 @@ MAX_REASON_LENGTH = 300
 class Workers:
     """Starts workers and collects their outcomes. At most MAX_WORKERS checks run at a time; the others wait.
 
-    The LRM limits all other jobs. They do not wait here, because the queue of checks may be long.
+    The LRM limits all other jobs. They do not wait here, because the queue of checks may be long. ``wake`` is
+    called when a job has failed, or a service may have ended.
     """
 
-    def __init__(self, node: str, home: Path, trace: Trace, emit: Callable[[EmitEvent], None] = lambda _: None) -> None:
+    def __init__(
+        self,
+        node: str,
+        home: Path,
+        trace: Trace,
+        emit: Callable[[EmitEvent], None] = lambda _: None,
+        wake: Callable[[], None] = lambda: None,
+    ) -> None:
         self.node, self.home, self.trace, self.emit = node, home.resolve(), trace, emit
+        self._wake, self._exits = wake, ExitWatcher(self._give_notice)
         self._check_turns = threading.Semaphore(MAX_WORKERS)
         self.started = StartedConfigs(home)
         self._outcomes: deque[Outcome] = deque()
@@ -88,6 +99,7 @@ class Workers:
 
     def cancel(self) -> list[OperationThread]:
         """Cancel all workers, discard their outcomes, and return their threads, which may not have ended yet."""
+        self._exits.forget_all()
         self._outcomes = deque()  # the workers keep the old queue
         threads = [*self._threads, *self.copy_threads.copy().values()]
         for thread in threads:
@@ -115,9 +127,25 @@ class Workers:
         except Exception as problem:  # the service's state is unknown, so nothing may be assumed about it
             self.report_problem(job.sid, problem)
             outcome = undetermined_outcome(job)
+        if outcome.code == "success" and job.state in {"started", "watch"}:
+            self._watch_exit(job)
         outcomes.append(
             replace(outcome, problem=self._problems.pop(job.sid, None), holder=self._find_holder(job, outcome))
         )
+        if outcome.code != "success":
+            self._wake()
+
+    def _watch_exit(self, job: Job) -> None:
+        def list_pids() -> list[int]:
+            config = with_timeouts_of(job.config, self.started.read(job.sid))
+            return self._driver(job.sid).list_main_pids(job.sid, config)
+
+        with suppress(Exception):  # the regular checks remain
+            self._exits.watch(job.sid, list_pids)
+
+    def _give_notice(self, sid: str) -> None:
+        self._outcomes.append(Outcome("", sid, EXIT_NOTICE))
+        self._wake()
 
     def _find_holder(self, job: Job, outcome: Outcome) -> str:
         """See :attr:`Outcome.holder`. An error may be ignored, because each start checks again."""
@@ -143,6 +171,8 @@ class Workers:
     def _answer(self, sid: str, handler: Callable[[Any], object], request: Request[Any]) -> object:
         """Answer a worker's request, unless the worker is cancelled before the answer is ready."""
         raise_if_cancelled()
+        if isinstance(request, Start | Stop | Migrate):
+            self._exits.forget(sid)
         if isinstance(request, Start | Migrate):
             self.unfinished[sid] = request
         try:

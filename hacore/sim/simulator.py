@@ -28,7 +28,7 @@ from hacore.daemons.watchdog_mux import WatchdogMux
 from hacore.daemons.worker import Worker
 from hacore.documents.schema import MEMBERS, RESOURCES, SETTINGS
 from hacore.protocol.locks import MANAGER_LOCK_KEY
-from hacore.protocol.requests import JSON, Committed, Conflict, Job, Request, Sleep, Transact
+from hacore.protocol.requests import EXIT_NOTICE, JSON, Committed, Conflict, Job, Outcome, Request, Sleep, Transact
 from hacore.protocol.table import Table
 from hacore.protocol.timing import Timing
 from hacore.sim.checks.safety import SafetyChecker
@@ -281,6 +281,12 @@ class Simulator(SimulatorCore):
             self.log(process, f"receives the signal {signal}")
             process.signals.add(signal)
             self.wake(process)
+
+    def notify_exit(self, node: Node, sid: str) -> None:
+        """Give the node's LRM a notice that the service may have ended."""
+        if lrm := node.daemons.get("lrm"):
+            lrm.outcomes.append(Outcome("", sid, EXIT_NOTICE))
+            self.wake(lrm)
 
     # --------------------------------------------------------------------------------------------------- processes
 

@@ -91,6 +91,7 @@ def _check_observers(service: ExampleService, call: DriverCall) -> None:
     before = service.observe()
     assert call("check_containment").reason
     assert not call("check_starters").found
+    assert not before or all(pid > 0 for pid in call("list_main_pids"))
     with suppress(ServiceError):  # it is broken
         assert call("probe") or not before
     with suppress(ServiceError):

@@ -205,6 +205,13 @@ class ServiceDriver(ABC):
         stop.
         """
 
+    def list_main_pids(self, sid: str, config: Config) -> list[int]:
+        """Return processes of a running service whose exit makes a :meth:`probe` due at once. Changes nothing.
+
+        Without any, a crash is found within ``monitor_s``. Raises :class:`ServiceError`.
+        """
+        return []
+
     def probe_copy(self, sid: str, config: Config) -> bool:
         """A cheap :meth:`probe` where the service does not belong. True leads to :meth:`stop`; False proves nothing."""
         return self.probe(sid, config)

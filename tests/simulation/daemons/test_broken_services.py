@@ -8,6 +8,7 @@ from hacore.documents.schema import SETTINGS, lrm_key, member_key
 from hacore.protocol.locks import agent_lock_key
 from hacore.protocol.table import Table
 from hacore.protocol.tables import TABLES
+from hacore.protocol.timing import Timing
 from hacore.protocol.worker import BROKEN, RUNNING, WORKER
 from hacore.sim.checks.safety import ViolationError
 from hacore.sim.faults.fault_injection import FaultRun
@@ -31,6 +32,26 @@ def test_members_before_a_failed_one_keep_running(position: int) -> None:
     cluster.assert_never(20, lambda: list_running(cluster)[:position] != MEMBERS[:position])
     assert list_running(cluster) == MEMBERS
     assert cluster.sim.store[lrm_key("n1")].value["exits"] == {GROUP: 1, member_key(GROUP, MEMBERS[position]): 1}
+
+
+def test_exit_notices_hasten_restarts_but_not_a_crash_loop() -> None:
+    cluster = SimulatedCluster("ct:1", timing=Timing(monitor_s=60))
+    sim, node = cluster.sim, cluster.sim.nodes["n1"]
+    sim.run(5)
+    for is_restarted in (True, True, False):
+        sim.services.crash("n1", "ct:1", "ct:1")
+        sim.notify_exit(node, "ct:1")
+        sim.run(10)
+        assert cluster.operator.is_running("ct:1") == is_restarted
+    cluster.wait_until(60, lambda: cluster.operator.is_running("ct:1"))
+    assert "ct:1" not in node.running
+
+
+def test_false_exit_notice_leaves_the_service_alone() -> None:
+    cluster = SimulatedCluster()
+    for node in cluster.sim.nodes.values():
+        cluster.sim.notify_exit(node, "ct:1")
+    cluster.assert_never(20, lambda: not cluster.operator.is_running("ct:1"))
 
 
 def test_group_stays_while_one_member_cannot_be_stopped() -> None:

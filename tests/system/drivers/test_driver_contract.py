@@ -83,3 +83,8 @@ class TestBuiltInTypes(DriverContract):
 
         yield call
         call("kill")
+
+    @pytest.mark.parametrize(("service", "count"), [("proc", 1), ("unit", 1), ("group", 2)], indirect=["service"])
+    def test_main_processes(self, service: ExampleService, call: DriverCall, count: int) -> None:
+        call("start")
+        assert call("list_main_pids") == [*map(int, str(service.observe()).split())][:count]

@@ -5,6 +5,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -46,6 +47,18 @@ def test_killed_service_is_restarted_on_its_node(cluster: ProcessCluster) -> Non
     cluster.wait_for("that to be noted", cluster.is_settled)
     assert cluster.running_services()[WEB][0] == node
     assert {sid: where for sid, where in cluster.running_services().items() if sid != WEB} == others
+
+
+def test_killed_service_is_restarted_without_polling(tmp_path: Path) -> None:
+    def kill_and_wait(cluster: ProcessCluster) -> None:
+        _, pid = cluster.running_services()[WEB]
+        os.kill(pid, signal.SIGKILL)
+        cluster.wait_for("the restart", lambda: cluster.running_services().get(WEB, ("", pid))[1] != pid)
+
+    with closing(ProcessCluster(tmp_path, timing={**PATIENT_TIMING, "monitor_s": 1e5})) as cluster:
+        for _ in range(2):  # the new process is watched, too
+            cluster.settle()
+            kill_and_wait(cluster)
 
 
 def test_service_is_restarted_by_command(cluster: ProcessCluster) -> None:

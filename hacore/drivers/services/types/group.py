@@ -142,6 +142,10 @@ class GroupDriver(ServiceDriver):
         failed = members[position].sid
         raise MemberFailedError(str(state or f"{failed}: it is not running"), failed, position)
 
+    def list_main_pids(self, sid: str, config: Config) -> list[int]:
+        """Return those of all members."""
+        return [pid for member in list_members(sid, config) for pid in self._driver(member).list_main_pids(*member)]
+
     def find_holder(self, sid: str, config: Config, released_by: Collection[str]) -> str:
         """Return the holder of the first member that has one."""
         holders = (self._driver(member).find_holder(*member, released_by) for member in list_members(sid, config))

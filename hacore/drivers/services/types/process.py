@@ -25,6 +25,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
+from operator import attrgetter
 from pathlib import Path
 from typing import ClassVar
 
@@ -36,7 +37,7 @@ from hacore.drivers.services.execution.helper_process import clean_environment
 from hacore.drivers.services.execution.operation import raise_if_cancelled, wait_until
 from hacore.drivers.services.execution.service_processes import KILL_WAIT_S, LAUNCH_BYTE, ServiceProcesses
 from hacore.drivers.services.settings import ProcConfig, get_duration_s, read_text
-from hacore.linux import ofd_locks
+from hacore.linux import ofd_locks, procfs
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory, open_lock_file
 
@@ -108,6 +109,13 @@ class ProcessDriver(ServiceDriver):
         with as_service_error(sid):
             self._footprint(sid, config).require_no_remains()
         return False
+
+    def list_main_pids(self, sid: str, config: Config) -> list[int]:
+        """Return the oldest process. The others may be workers that come and go."""
+        with as_service_error(sid):
+            processes = ServiceProcesses(self.home, sid)
+            members = filter(None, map(procfs.read_process, processes.group.pids() or processes.find_pids()))
+            return [process.pid for process in sorted(members, key=attrgetter("start_ticks", "pid"))[:1]]
 
     def probe_copy(self, sid: str, config: Config) -> bool:
         """Only what hacore has left running here can be found. Without a mark, the scan of all processes is saved."""

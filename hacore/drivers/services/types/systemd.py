@@ -166,6 +166,11 @@ class SystemdDriver(ServiceDriver):
             footprint.require_no_remains()
             return False
 
+    def list_main_pids(self, sid: str, config: Config) -> list[int]:
+        """Return the unit's main process, if it has one."""
+        (properties,) = systemctl.show(sid, [unit_name(sid, config)], ["MainPID"])
+        return [pid] if (pid := int(properties["MainPID"] or 0)) else []
+
     def start(self, sid: str, config: Config) -> None:
         """Start the unit; returns once it has been up for MIN_UPTIME_S, or after START_WAIT_S."""
         unit = unit_name(sid, config)
