@@ -6,7 +6,7 @@
 set -eu
 if [ "${1:-}" = engines ]; then
     apt-get install -y --no-install-recommends mmdebstrap debian-archive-keyring
-    exec "$(dirname "$0")/build-engine-root.sh"
+    exec "$(dirname "$0")/build-debian-root.sh" engines
 fi
 packages="
 etcd-server     # the etcd store: real members
