@@ -13,6 +13,7 @@ import signal
 import subprocess
 import sys
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -23,10 +24,10 @@ from hacore.config.machine import CONFIG_NAME
 from hacore.drivers.stores.etcd import EtcdStore
 from hacore.linux.clock import now_s
 from hacore.linux.process_tree import descendants
-from hacore.linux.procfs import read_process
+from hacore.linux.procfs import read_file, read_process
 from hacore.protocol.timing import PRESETS, Timing
 from tests.support.clusters.fake_clocks import NodeClocks
-from tests.support.clusters.process_cluster import ROOT, ProcessCluster
+from tests.support.clusters.process_cluster import ROOT, Machines, ProcessCluster
 from tests.support.etcd.cluster import call_member
 from tests.support.etcd.network import Network
 from tests.support.etcd.releases import ETCD
@@ -36,10 +37,6 @@ BOOT_S = 14.0
 """Longer than a lock's lifetime: a node that reboots faster keeps its lock and its service, without a failover."""
 ELECTION_TIMEOUT_MS = 500
 """As in docs/deploy.md."""
-
-_CREATE = """import json, pathlib, sys
-from hacore.config.directory import create
-create(pathlib.Path(sys.argv[1]), *json.loads(sys.argv[2]))"""
 
 
 def _is_retransmitting(pid: int, port: int) -> bool:
@@ -51,49 +48,13 @@ def _is_retransmitting(pid: int, port: int) -> bool:
     )
 
 
-class NamespaceCluster(ProcessCluster):
-    """Three nodes in ``path``, each with a service. They use etcd's timing, changed by ``timing``.
+class NamespaceMachines(Machines, ABC):
+    """Machines with a network and a PID namespace each, and their faults. Each is the home of one service."""
 
-    With ``fsync_delay_s``, each of etcd's flushes takes that much longer, as on a busy disk; that needs strace.
-
-    They run the package hacore in the directory ``build``. Of their two networks, etcd uses only the first.
-    """
-
-    def __init__(
-        self,
-        path: Path,
-        timing: Mapping[str, Any] = PRESETS["fast"],
-        *,
-        boot_s: float = BOOT_S,
-        build: Path = ROOT,
-        election_timeout_ms: int = ELECTION_TIMEOUT_MS,
-        fsync_delay_s: float = 0.0,
-    ) -> None:
-        self.build, self.election_timeout_ms, self.fsync_delay_s = build, election_timeout_ms, fsync_delay_s
-        self._python = ["env", f"PYTHONPATH={build}", sys.executable, "-P"]
-        self.directory, self.boot_s = (path / "cluster").resolve(), boot_s
-        self.nodes = ["node1", "node2", "node3"]
+    def __init__(self, path: Path, boot_s: float, node_count: int = 3) -> None:
+        Machines.__init__(self, path, boot_s, node_count)  # not ProcessCluster's, which creates a store in SQLite
         self.services = {f"proc:service{number}": node for number, node in enumerate(self.nodes, 1)}
-        self.detector_dir, self.stderr_path = path / "overlap_detector", path / "errors"
-        self.detector_dir.mkdir()
-        self.up_processes = []
-        self.net = Network(len(self.nodes))
-        self.net.add_second_network()
-        self.urls = tuple(f"http://{self.net.address(number)}:{CLIENT_PORT}" for number in range(len(self.nodes)))
-        self.store = EtcdStore(self.urls, 5.0)
-        self.settings = dict(timing)
-        self.clocks = NodeClocks(path, self.nodes)
-
-    # ---------------------------------------------------------------------------------------- start and stop
-
-    def start(self) -> None:
-        """Power on all nodes, create a cluster, and wait until every service runs."""
-        for node in self.nodes:
-            self._configure(node)
-        self.bring_up()
-        self.wait_for("etcd to answer", self._try_create)
-        self.configure({sid: self.make_service(sid, node) for sid, node in self.services.items()})
-        self.settle()
+        self.net = Network(node_count)
 
     def close(self) -> None:
         try:
@@ -103,79 +64,20 @@ class NamespaceCluster(ProcessCluster):
 
     def bring_up(self) -> None:
         plan = self.directory / "plan.json"
-        commands = {node: self._host_command(number, node) for number, node in enumerate(self.nodes)}
+        space = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc", "--propagation", "private"]
+        commands = {
+            node: [*self.net.command_prefix(number), *space, *self._boot_command(node)]
+            for number, node in enumerate(self.nodes)
+        }
         plan.write_text(json.dumps({"directory": str(self.directory), "boot_s": self.boot_s, "commands": commands}))
         with self.stderr_path.open("ab") as errors:
             command = [sys.executable, "-m", "tests.support.clusters.local_cluster", str(plan)]
             self.up_processes.append(subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=errors, cwd=ROOT))
         self.wait_for("the emulated hardware to start", self.is_up)
 
-    def _host_command(self, number: int, node: str) -> list[str]:
-        """Return the command that starts the node's machine: namespaces, and the boot script in them."""
-        space = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc", "--propagation", "private"]
-        run = [*self.clocks.command_prefix(node), *self._python, "-m", "hacore"]
-        daemons = shlex.join([*run, "-C", str(self.config_dir(node)), "node", node])
-        etcd = shlex.join(self._etcd_command(number, node))
-        boot = f"cd {shlex.quote(str(ROOT))}; while :; do {etcd}; sleep 1; done & until {daemons}; do sleep 1; done"
-        return [*self.net.command_prefix(number), *space, *self._boot_prefix(node), "sh", "-c", boot]
-
-    def _boot_prefix(self, node: str) -> list[str]:
-        """Return the prefix of the boot command, which can prepare the machine."""
-        return []
-
-    def _etcd_command(self, number: int, node: str) -> list[str]:
-        address = self.net.address(number)
-        peers = [f"{name}=http://{self.net.address(other)}:{PEER_PORT}" for other, name in enumerate(self.nodes)]
-        delay = f"--inject=fsync,fdatasync:delay_exit={self.fsync_delay_s}s"
-        slow_disk = ["strace", "-f", "--seccomp-bpf", "-o", os.devnull, "--trace=fsync,fdatasync", delay]
-        return [
-            *(slow_disk if self.fsync_delay_s else ()),
-            *(ETCD, "--name", node, "--data-dir", str(self.config_dir(node) / "etcd"), "--pre-vote=true"),
-            *("--listen-client-urls", f"http://{address}:{CLIENT_PORT}", "--advertise-client-urls", self.urls[number]),
-            *("--listen-peer-urls", f"http://{address}:{PEER_PORT}"),
-            *("--initial-advertise-peer-urls", f"http://{address}:{PEER_PORT}", "--initial-cluster", ",".join(peers)),
-            f"--election-timeout={self.election_timeout_ms}",
-            f"--heartbeat-interval={self.election_timeout_ms // 10}",
-            *("--logger", "zap", "--log-outputs", str(self.config_dir(node) / "etcd.log")),
-        ]
-
-    def _configure(self, node: str) -> None:
-        """Write a configuration in which each node prefers its own etcd member."""
-        own = self.urls[self.nodes.index(node)]
-        endpoints = json.dumps([own, *(url for url in self.urls if url != own)])
-        self.config_dir(node).mkdir(parents=True)
-        (self.config_dir(node) / CONFIG_NAME).write_text(
-            f'node = "{node}"\nstate = "{self.home(node)}"\n[store]\nengine = "etcd"\nendpoints = {endpoints}\n'
-        )
-
-    def _try_create(self) -> bool:
-        """Create the cluster with the defaults of its build. That fails until etcd has a leader."""
-        arguments = str(self.config_dir("node1")), json.dumps([self.nodes, self.settings])
-        return self._run_python("-c", _CREATE, *arguments).returncode == 0
-
-    def _run_python(self, *args: str) -> subprocess.CompletedProcess[str]:
-        return subprocess.run([*self._python, *args], capture_output=True, text=True, check=False)
-
-    def check_traces(self) -> None:
-        """Check the traces against the tables of the build that wrote them."""
-        if self.build == ROOT:
-            super().check_traces()
-        else:
-            self.run_ok("trace", "check", str(self.directory))
-
-    # -------------------------------------------------------------------------------------------- operating it
-
-    def config_dir(self, node: str) -> Path:
-        """Return the configuration directory of a node."""
-        return self.directory / "etc" / node
-
-    def run_hacore(self, *args: str) -> subprocess.CompletedProcess[str]:
-        return self._run_python("-m", "hacore", "-C", str(self.config_dir("node1")), *args)
-
-    def timing(self) -> Timing:
-        return timing_of(read_settings(self.config_dir("node1")))
-
-    # ---------------------------------------------------------------------------------------------------- faults
+    @abstractmethod
+    def _boot_command(self, node: str) -> list[str]:
+        """Return the command of the node's first process."""
 
     def unplug(self, node: str, *, all_cables: bool = True) -> None:
         """Unplug the node's network cables, or only that of etcd's network, until :meth:`heal`."""
@@ -183,18 +85,25 @@ class NamespaceCluster(ProcessCluster):
             self.net.unplug_second(self.nodes.index(node))
         self.net.unplug(self.nodes.index(node))
 
+    def unplug_all_briefly(self, duration_s: float) -> None:
+        """Unplug every cable for a while, as when the switch restarts."""
+        for node in self.nodes:
+            self.unplug(node)
+        time.sleep(duration_s)
+        self.heal()
+
     def heal(self) -> None:
         self.net.heal()
 
     def suspend(self, node: str) -> None:
         """Stop every process of the node, while its watchdog keeps running."""
-        for pid in self._node_pids(node):
+        for pid in self.list_pids(node):
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGSTOP)
 
     def suspend_briefly(self, node: str, duration_s: float) -> None:
         """Stop every process of the node for a while, as a hypervisor may. The watchdog keeps running."""
-        pids = self._node_pids(node)
+        pids = self.list_pids(node)
         self.suspend(node)
         time.sleep(duration_s)
         for pid in pids:
@@ -204,12 +113,6 @@ class NamespaceCluster(ProcessCluster):
     def power_off(self, node: str) -> None:
         """Cut the node's power; it stays off until it is powered on."""
         self.set_power(node, "off")
-
-    def kill_node(self, node: str) -> None:
-        """Kill `hacore node`, and so every daemon; its service keeps running until the watchdog resets the node."""
-        lrm = read_process(self.daemon_pid(node, "lrm"))
-        assert lrm
-        os.kill(lrm.parent, signal.SIGKILL)
 
     def time_failover(self, node: str, fault: Callable[[str], None]) -> float:
         """Inject a fault, wait until all services run elsewhere, and return after how many seconds the last was up."""
@@ -233,6 +136,138 @@ class NamespaceCluster(ProcessCluster):
         )
         return took_s
 
+    def has_failed_over(self, node: str) -> bool:
+        running = self.running_services()
+        return running.keys() == self.services.keys() and node not in {where for where, _ in running.values()}
+
+    def list_pids(self, node: str) -> list[int]:
+        init = self.host_status()[node]["pid"]
+        return descendants(init) if init else []
+
+    def find_pid(self, node: str, name: str) -> int:
+        """Return the node's process with this name."""
+        for pid in self.list_pids(node):
+            if read_file(f"/proc/{pid}/comm") == f"{name}\n".encode():
+                return pid
+        raise AssertionError(f"{node} has no {name}")
+
+
+class NamespaceCluster(NamespaceMachines, ProcessCluster):
+    """Nodes in ``path``, of which the first three have an etcd member. They use etcd's timing, changed by ``timing``.
+
+    With ``fsync_delay_s``, each of etcd's flushes takes that much longer, as on a busy disk; that needs strace.
+
+    They run the package hacore in the directory ``build``. Of their two networks, etcd uses only the first.
+    """
+
+    def __init__(
+        self,
+        path: Path,
+        timing: Mapping[str, Any] = PRESETS["fast"],
+        *,
+        boot_s: float = BOOT_S,
+        build: Path = ROOT,
+        election_timeout_ms: int = ELECTION_TIMEOUT_MS,
+        fsync_delay_s: float = 0.0,
+        node_count: int = 3,
+        has_second_network: bool = True,
+    ) -> None:
+        self.build, self.election_timeout_ms, self.fsync_delay_s = build, election_timeout_ms, fsync_delay_s
+        self._python = ["env", f"PYTHONPATH={build}", sys.executable, "-P"]
+        super().__init__(path, boot_s, node_count)
+        if has_second_network:
+            self.net.add_second_network()
+        self.members = self.nodes[:3]
+        self.urls = tuple(f"http://{self.net.address(number)}:{CLIENT_PORT}" for number in range(len(self.members)))
+        self.store = EtcdStore(self.urls, 5.0)
+        self.settings = dict(timing)
+        self.clocks = NodeClocks(path, self.nodes)
+
+    # ---------------------------------------------------------------------------------------- start and stop
+
+    def start(self) -> None:
+        """Power on all nodes, create a cluster, and wait until every service runs."""
+        for node in self.nodes:
+            self._configure(node)
+        self.bring_up()
+        self.wait_for("etcd to answer", self._try_create)
+        self.configure({sid: self.make_service(sid, node) for sid, node in self.services.items()})
+        self.settle()
+
+    def _boot_command(self, node: str) -> list[str]:
+        run = [*self._clock_prefix(node), *self._python, "-m", "hacore"]
+        boot = f"until {shlex.join([*run, '-C', str(self.config_dir(node)), 'node', node])}; do sleep 1; done"
+        if node in self.members:
+            boot = f"while :; do {shlex.join(self._etcd_command(self.nodes.index(node), node))}; sleep 1; done & {boot}"
+        return [*self._boot_prefix(node), "sh", "-c", f"cd {shlex.quote(str(ROOT))}; {boot}"]
+
+    def _clock_prefix(self, node: str) -> list[str]:
+        """Return the prefix of the daemons' command that lets a test set their clocks."""
+        return self.clocks.command_prefix(node)
+
+    def _boot_prefix(self, node: str) -> list[str]:
+        """Return the prefix of the boot command, which can prepare the machine."""
+        return []
+
+    def _etcd_command(self, number: int, node: str) -> list[str]:
+        address = self.net.address(number)
+        peers = [f"{name}=http://{self.net.address(other)}:{PEER_PORT}" for other, name in enumerate(self.members)]
+        delay = f"--inject=fsync,fdatasync:delay_exit={self.fsync_delay_s}s"
+        slow_disk = ["strace", "-f", "--seccomp-bpf", "-o", os.devnull, "--trace=fsync,fdatasync", delay]
+        return [
+            *(slow_disk if self.fsync_delay_s else ()),
+            *(ETCD, "--name", node, "--data-dir", str(self.config_dir(node) / "etcd"), "--pre-vote=true"),
+            *("--listen-client-urls", f"http://{address}:{CLIENT_PORT}", "--advertise-client-urls", self.urls[number]),
+            *("--listen-peer-urls", f"http://{address}:{PEER_PORT}"),
+            *("--initial-advertise-peer-urls", f"http://{address}:{PEER_PORT}", "--initial-cluster", ",".join(peers)),
+            f"--election-timeout={self.election_timeout_ms}",
+            f"--heartbeat-interval={self.election_timeout_ms // 10}",
+            *("--logger", "zap", "--log-outputs", str(self.config_dir(node) / "etcd.log")),
+        ]
+
+    def _configure(self, node: str) -> None:
+        """Write a configuration in which each node prefers its own etcd member, if it has one."""
+        own = self.urls[self.nodes.index(node) % len(self.urls)]
+        endpoints = json.dumps([own, *(url for url in self.urls if url != own)])
+        self.config_dir(node).mkdir(parents=True)
+        (self.config_dir(node) / CONFIG_NAME).write_text(
+            f'node = "{node}"\nstate = "{self.home(node)}"\naccepted_risks = ["plain-http", "no-authentication"]\n'
+            f'[store]\nengine = "etcd"\nendpoints = {endpoints}\n'
+        )
+
+    def _try_create(self) -> bool:
+        """Create the cluster with the defaults of its build. That fails until etcd has a leader."""
+        settings = (f"--set={name}={value}" for name, value in self.settings.items())
+        return self.run_hacore("create", *(f"--node={node}" for node in self.nodes), *settings).returncode == 0
+
+    def check_traces(self) -> None:
+        """Check the traces against the tables of the build that wrote them."""
+        if self.build == ROOT:
+            super().check_traces()
+        else:
+            self.run_ok("trace", "check", str(self.directory))
+
+    # -------------------------------------------------------------------------------------------- operating it
+
+    def config_dir(self, node: str) -> Path:
+        """Return the configuration directory of a node."""
+        return self.directory / "etc" / node
+
+    def run_hacore(self, *args: str) -> subprocess.CompletedProcess[str]:
+        command = [*self._python, "-m", "hacore", "-C", str(self.config_dir("node1")), *args]
+        return subprocess.run(command, capture_output=True, text=True, check=False)
+
+    def timing(self) -> Timing:
+        return timing_of(read_settings(self.config_dir("node1")))
+
+    # ---------------------------------------------------------------------------------------------------- faults
+
+    def kill_node(self, node: str) -> None:
+        """Kill `hacore node`, and so every daemon; its service keeps running until the watchdog resets the node."""
+        lrm = read_process(self.daemon_pid(node, "lrm"))
+        assert lrm
+        os.kill(lrm.parent, signal.SIGKILL)
+
     def restore_placement(self) -> None:
         """End all faults, and move each service back to its own node."""
         self.heal()
@@ -254,27 +289,15 @@ class NamespaceCluster(ProcessCluster):
                 call_member(url, "kv/range", {"key": "AA=="})
         except OSError:
             return False
-        return not any(_is_retransmitting(self.etcd_pid(node), PEER_PORT) for node in self.nodes)
-
-    def has_failed_over(self, node: str) -> bool:
-        running = self.running_services()
-        return running.keys() == self.services.keys() and node not in {where for where, _ in running.values()}
+        return not any(_is_retransmitting(self.etcd_pid(node), PEER_PORT) for node in self.members)
 
     def etcd_leader(self) -> tuple[str, int]:
         """Return the node with the leading etcd member, and its pid; all members must be healthy."""
-        for node, url in zip(self.nodes, self.urls, strict=True):
+        for node, url in zip(self.members, self.urls, strict=True):
             status = call_member(url, "maintenance/status", {})
             if status["leader"] == status["header"]["member_id"]:
                 return node, self.etcd_pid(node)
         raise AssertionError("etcd has no leader")
 
     def etcd_pid(self, node: str) -> int:
-        for pid in self._node_pids(node):
-            with suppress(OSError):
-                if Path(f"/proc/{pid}/comm").read_text() == "etcd\n":
-                    return pid
-        raise AssertionError(f"{node} has no etcd")
-
-    def _node_pids(self, node: str) -> list[int]:
-        init = self.host_status()[node]["pid"]
-        return descendants(init) if init else []
+        return self.find_pid(node, "etcd")

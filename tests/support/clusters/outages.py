@@ -78,10 +78,7 @@ def unplug_store_cable(cluster: NamespaceCluster, node: str, duration_s: float) 
 def unplug_all_nodes(cluster: NamespaceCluster, duration_s: float) -> Impact:
     """Unplug every cable, as when the switch restarts."""
     with measure_impact(cluster) as impact:
-        for node in cluster.nodes:
-            cluster.unplug(node)
-        time.sleep(duration_s)
-        cluster.heal()
+        cluster.unplug_all_briefly(duration_s)
     return impact
 
 

@@ -86,19 +86,85 @@ def kill_processes(directory: Path) -> list[int]:
     return found
 
 
-class ProcessCluster:
+class Machines:
+    """Emulated machines in ``tmp_path/cluster``, whose services have an overlap detector."""
+
+    def __init__(self, tmp_path: Path, boot_s: float, node_count: int = 3) -> None:
+        self.directory, self.boot_s = (tmp_path / "cluster").resolve(), boot_s
+        self.nodes = [f"node{number + 1}" for number in range(node_count)]
+        self.detector_dir, self.stderr_path = tmp_path / "overlap_detector", tmp_path / "complaints"
+        self.detector_dir.mkdir()
+        self.up_processes: list[subprocess.Popen[bytes]] = []
+
+    def close(self) -> None:
+        """Kill all processes, and check that none is left."""
+        for site in self.up_processes:
+            site.kill()
+            site.wait()
+        kill_processes(self.directory)
+        assert self.find_processes() == []
+
+    def is_up(self) -> bool:
+        try:
+            return bool(call_cluster(self.directory, {"do": "status"}))
+        except LocalClusterError:
+            return False
+
+    def set_power(self, node: str, to: str) -> None:
+        call_cluster(self.directory, {"do": "power", "node": node, "to": to}, MAX_WAIT_S)
+
+    def host_status(self) -> dict[str, dict[str, Any]]:
+        """Return the local cluster's status of each node: power, pid, watchdog_s."""
+        answer: dict[str, dict[str, Any]] = call_cluster(self.directory, {"do": "status"})["nodes"]
+        return answer
+
+    def home(self, node: str) -> Path:
+        return self.directory / "nodes" / node
+
+    def hardware_events(self, name: str) -> list[Event]:
+        """Return the events of the emulated hardware."""
+        lines = (self.directory / "events.jsonl").read_text().split("\n")[:-1]
+        return [event for event in map(json.loads, lines) if event["event"] == name]
+
+    def find_processes(self) -> list[int]:
+        """Return the living processes of this cluster."""
+        return find_processes(self.directory)
+
+    def running_services(self) -> dict[str, tuple[str, int]]:
+        """Return node and pid of each running service, from the kernel's locks."""
+        return overlap_detector.running_services(self.detector_dir)
+
+    def detector_events(self, event: str) -> list[Event]:
+        """Return the overlap detector's events."""
+        return [each for each in overlap_detector.read_events(self.detector_dir) if each["event"] == event]
+
+    def wait_for(self, what: str, condition: Callable[[], object], within_s: float = MAX_WAIT_S) -> None:
+        """Wait until the condition is true; fail with the cluster's timeline on timeout."""
+        until_s = time.monotonic() + within_s
+        while not condition():
+            assert time.monotonic() < until_s, (
+                f"timed out after {within_s:g} s waiting for {what}{self.format_timeline()}"
+            )
+            time.sleep(0.1)
+
+    def format_timeline(self) -> str:
+        """Return the latest events as text."""
+        moments: list[Event] = []
+        Timeline(self.directory, self.detector_dir, moments.append).show()
+        lines = [
+            f"{row['t']:9.3f} {row['actor']} {row['event']} {row['about']}" for row in moments[-MAX_TIMELINE_EVENTS:]
+        ]
+        stderr = self.stderr_path.read_text() if self.stderr_path.exists() else ""
+        return "\n".join(["", *lines, str(self.running_services()), stderr])
+
+
+class ProcessCluster(Machines):
     """A cluster in ``tmp_path/cluster``: three nodes and, once :meth:`up`, the four services of the demo."""
 
     def __init__(
         self, tmp_path: Path, *, boot_s: float = 1.0, timing: Mapping[str, Any] = PATIENT_TIMING, **limits: int
     ) -> None:
-        self.directory = (tmp_path / "cluster").resolve()
-        self.boot_s = boot_s
-        self.nodes = ["node1", "node2", "node3"]
-        self.detector_dir = tmp_path / "overlap_detector"
-        self.detector_dir.mkdir()
-        self.stderr_path = tmp_path / "complaints"
-        self.up_processes: list[subprocess.Popen[bytes]] = []
+        super().__init__(tmp_path, boot_s)
         create(self.directory, self.nodes, timing)
         self.store: Store = open_store(self.directory, 5.0)
         self.configure({sid: self.make_service(sid, node, **limits) for sid, node in SERVICES.items()})
@@ -116,12 +182,6 @@ class ProcessCluster:
             )
         self.up_processes.append(site)
         self.wait_for("the local cluster to start", self.is_up)
-
-    def is_up(self) -> bool:
-        try:
-            return bool(call_cluster(self.directory, {"do": "status"}))
-        except LocalClusterError:
-            return False
 
     def settle(self) -> None:
         """Start the cluster if it is down, and wait until it has converged."""
@@ -141,12 +201,8 @@ class ProcessCluster:
 
     def close(self) -> None:
         """Kill all processes, check that none is left, and check the daemons' traces against the protocol."""
-        for site in self.up_processes:
-            site.kill()
-            site.wait()
-        kill_processes(self.directory)
+        super().close()
         self.store.close()
-        assert self.find_processes() == []
         assert not [file for file in self.directory.rglob("trace/*") if SECRET in file.read_text()]
         self.check_traces()
 
@@ -191,14 +247,6 @@ class ProcessCluster:
         """Return the manager lock, whose owner is the master."""
         return Lock.from_document(self.read()[MANAGER_LOCK_KEY])
 
-    def running_services(self) -> dict[str, tuple[str, int]]:
-        """Return node and pid of each running service, from the kernel's locks."""
-        return overlap_detector.running_services(self.detector_dir)
-
-    def detector_events(self, event: str) -> list[Event]:
-        """Return the overlap detector's events."""
-        return [each for each in overlap_detector.read_events(self.detector_dir) if each["event"] == event]
-
     def is_settled(self) -> bool:
         """Whether every node is up, and every service as requested: in its record, its LRM's report, and in fact."""
         seen, running = self.read(), self.running_services()
@@ -227,11 +275,6 @@ class ProcessCluster:
         record = self.status().services.get(sid)
         return record is not None and record.state == "started" and record.running
 
-    def host_status(self) -> dict[str, dict[str, Any]]:
-        """Return the local cluster's status of each node: power, pid, watchdog_s."""
-        answer: dict[str, dict[str, Any]] = call_cluster(self.directory, {"do": "status"})["nodes"]
-        return answer
-
     def daemon_pids(self, node: str, kind: str = "") -> list[int]:
         """Return the pids of a node's daemons, or of one of them, found through the process tree."""
         init = self.host_status()[node]["pid"]
@@ -242,9 +285,6 @@ class ProcessCluster:
         (pid,) = self.daemon_pids(node, kind)
         return pid
 
-    def home(self, node: str) -> Path:
-        return self.directory / "nodes" / node
-
     def trace(self, node: str, daemon: str) -> list[Event]:
         """Return the lines of a trace, without incomplete ones: the last, and those of killed writers."""
         text = (self.home(node) / "trace" / f"{daemon}.jsonl").read_text()
@@ -254,38 +294,10 @@ class ProcessCluster:
                 lines.append(json.loads(line))
         return lines
 
-    def hardware_events(self, name: str) -> list[Event]:
-        """Return the events of the emulated hardware."""
-        lines = (self.directory / "events.jsonl").read_text().split("\n")[:-1]
-        return [event for event in map(json.loads, lines) if event["event"] == name]
-
-    def find_processes(self) -> list[int]:
-        """Return the living processes of this cluster."""
-        return find_processes(self.directory)
-
-    def wait_for(self, what: str, condition: Callable[[], object], within_s: float = MAX_WAIT_S) -> None:
-        """Wait until the condition is true; fail with the cluster's timeline on timeout."""
-        until_s = time.monotonic() + within_s
-        while not condition():
-            assert time.monotonic() < until_s, (
-                f"timed out after {within_s:g} s waiting for {what}{self.format_timeline()}"
-            )
-            time.sleep(0.1)
-
     def format_timeline(self) -> str:
-        """Return the latest events as text."""
-        moments: list[Event] = []
-        Timeline(self.directory, self.detector_dir, moments.append).show()
-        lines = [
-            f"{row['t']:9.3f} {row['actor']} {row['event']} {row['about']}" for row in moments[-MAX_TIMELINE_EVENTS:]
-        ]
-        stderr = self.stderr_path.read_text() if self.stderr_path.exists() else ""
-        return "\n".join(["", *lines, str(self.status()), str(self.running_services()), stderr])
+        return f"{super().format_timeline()}\n{self.status()}"
 
     # ---------------------------------------------------------------------------------------------------- faults
-
-    def set_power(self, node: str, to: str) -> None:
-        call_cluster(self.directory, {"do": "power", "node": node, "to": to}, MAX_WAIT_S)
 
     def pause(self, pid: int) -> None:
         """Stop a process outside of transactions: inside one, it would block all writers of SQLite (rule 3 there)."""

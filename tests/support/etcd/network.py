@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import os
 import subprocess
+import sys
 from collections.abc import Collection
 from itertools import count
 
+from tests.support.etcd import packet_delay
 from tests.support.needs import needs
 
 needs_namespaces = needs("ip", "nft", namespaces=True)
@@ -27,6 +29,7 @@ class Network:
         self._cables = [f"hv{pid}n{made}x{number}" for number in range(size)]
         _ip(f"link add {self.bridge} type bridge", f"link set {self.bridge} up")
         self._switch = ""
+        self._relays: list[subprocess.Popen[bytes]] = []
         self.outside = f"{self.subnet}.254"
         """The address of this process for all of them."""
         _ip(f"addr add {self.outside}/24 dev {self.bridge}")
@@ -71,6 +74,21 @@ class Network:
         for receiver in range(len(self.names)):
             self._filter(receiver, [f"ip saddr != {self.outside} numgen random mod 100 < {percent} drop"])
 
+    def delay_packets(self, round_trip_s: float) -> None:
+        """Delay the packets between the namespaces, by half of the round trip in each direction."""
+        addresses = [self.address(number) for number in range(len(self.names))]
+        for number, own in enumerate(addresses):
+            command = [*self.command_prefix(number), sys.executable, "-I", "-S", packet_delay.__file__]
+            arguments = [str(round_trip_s / 2), own, *(address for address in addresses if address != own)]
+            relay = subprocess.Popen([*command, *arguments], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+            self._relays.append(relay)
+            assert relay.stdout
+            assert relay.stdout.readline(), "cannot delay packets"
+
+    def _end_delay(self) -> None:
+        while self._relays:
+            self._relays.pop().communicate()
+
     def _filter(self, receiver: int, lines: list[str]) -> None:
         rules = "\n".join(lines)
         chain = f"chain in {{\ntype filter hook ingress device eth0 priority 0;\n{rules}\n}}"
@@ -89,6 +107,7 @@ class Network:
 
     def heal(self) -> None:
         """End all faults."""
+        self._end_delay()
         for number, cable in enumerate(self._cables):
             for namespace in {"", self._switch}:
                 _ip(f"link set {cable} up", namespace=namespace)
@@ -96,6 +115,7 @@ class Network:
 
     def close(self) -> None:
         """Remove the network."""
+        self._end_delay()
         for name in filter(None, (*self.names, self._switch)):
             _ip(f"netns del {name}")
         _ip(f"link del {self.bridge}")

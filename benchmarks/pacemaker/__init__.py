@@ -1,0 +1,1 @@
+"""The benchmark beside Pacemaker: ``python -m benchmarks.pacemaker --help``."""

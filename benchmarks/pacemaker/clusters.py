@@ -1,0 +1,147 @@
+"""The two kinds of cluster that are compared. They have the same machines, network, watchdogs and services."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import subprocess
+import urllib.request
+from pathlib import Path
+from typing import TypeAlias
+from xml.etree import ElementTree
+from xml.sax.saxutils import quoteattr
+
+from hacore.local import overlap_detector
+from tests.support.clusters.namespace_cluster import NamespaceCluster, NamespaceMachines
+from tests.support.clusters.process_cluster import MAX_WAIT_S
+
+FILES = Path(__file__).parent
+PACEMAKER_ROOT = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "hacore/pacemaker"
+"""Made by tools/build-debian-root.sh."""
+MONITOR_S = 5
+WATCHDOG_S = 5
+"""sbd's default. Pacemaker waits twice as long for a lost node, as its manual recommends."""
+
+_COROSYNC_CONF = """
+totem {{
+    version: 2
+    cluster_name: benchmark
+    crypto_cipher: aes256
+    crypto_hash: sha256
+}}
+logging {{
+    to_stderr: yes
+}}
+quorum {{
+    provider: corosync_votequorum
+}}
+nodelist {{
+{nodes}}}
+"""
+
+
+class HacoreCluster(NamespaceCluster):
+    """A build of hacore on etcd."""
+
+    def _clock_prefix(self, node: str) -> list[str]:
+        return []  # clocks that can be set take processor time
+
+    def add_service(self, sid: str, node: str, prelude: str = "") -> None:
+        """Add a service, which runs the shell commands ``prelude`` when it starts."""
+        service = self.make_service(sid, node)
+        service.config["command"] = f"{prelude}\n{service.config['command']}"
+        self.services[sid] = node
+        self.configure({sid: service})
+
+    def find_leader(self) -> str:
+        """Return the node with etcd's leader."""
+        return self.etcd_leader()[0]
+
+    def count_store_bytes(self) -> int:
+        """Return the size of all requests to etcd and of its answers so far, without the encoding as JSON and HTTP."""
+        total = 0.0
+        for url in self.urls:
+            with urllib.request.urlopen(f"{url}/metrics", timeout=MAX_WAIT_S) as answer:  # noqa: S310 - it is HTTP
+                total += sum(
+                    map(float, re.findall(rb"\netcd_network_client_grpc_\w+_bytes_total (\S+)", answer.read()))
+                )
+        return round(total)
+
+
+class PacemakerCluster(NamespaceMachines):
+    """Pacemaker, corosync and diskless sbd. Each node has an overlay of PACEMAKER_ROOT as its disk."""
+
+    def start(self) -> None:
+        """Power on all nodes, configure the cluster, and wait until every service runs."""
+        self.directory.mkdir()
+        nodes = "".join(
+            f"node {{\nname: {node}\nnodeid: {number + 1}\nring0_addr: {self.net.address(number)}\n}}\n"
+            for number, node in enumerate(self.nodes)
+        )
+        (self.directory / "corosync.conf").write_text(_COROSYNC_CONF.format(nodes=nodes))
+        (self.directory / "authkey").write_bytes(os.urandom(256))
+        library = self.directory / "emulated_hardware.so"
+        compiler = ["cc", "-shared", "-fPIC", f"-DTIMEOUT_S={WATCHDOG_S}"]
+        subprocess.run([*compiler, "-o", library, FILES / "emulated_hardware.c"], check=True)
+        self.bring_up()
+        self.wait_for("Pacemaker to elect a DC", self.find_leader)
+        self._run("crm_attribute", "--name=stonith-watchdog-timeout", f"--update={2 * WATCHDOG_S}").check_returncode()
+        for sid, node in self.services.items():
+            self.add_service(sid, node)
+        self.restore_placement()
+
+    def _boot_command(self, node: str) -> list[str]:
+        values = {"node": node, "root": PACEMAKER_ROOT, "cluster": self.directory, "files": FILES}
+        values |= {"detector": overlap_detector.__file__, "locks": self.detector_dir, "watchdog_s": WATCHDOG_S}
+        variables = (f"{name}={value}" for name, value in values.items())
+        return ["unshare", "--ipc", "--uts", "env", *variables, "sh", str(FILES / "boot.sh")]
+
+    def add_service(self, sid: str, node: str, prelude: str = "") -> None:
+        """Add a service that prefers ``node``, and runs the shell commands ``prelude`` when it starts."""
+        name = sid.partition(":")[2]
+        serve = shlex.join(["python3", "-I", "-S", "/opt/overlap_detector.py", "serve", str(self.detector_dir), sid])
+        command = quoteattr(f"{prelude}\nexec {serve} $(uname -n)")
+        configuration = f"""<configuration>
+            <resources><primitive id="{name}" class="ocf" provider="benchmark" type="command">
+                <instance_attributes id="{name}-a"><nvpair id="{name}-c" name="command" value={command}/>
+                </instance_attributes>
+                <operations><op id="{name}-m" name="monitor" interval="{MONITOR_S}s"/></operations>
+            </primitive></resources>
+            <constraints><rsc_location id="{name}-l" rsc="{name}" node="{node}" score="100"/></constraints>
+        </configuration>"""
+        self.services[sid] = node
+        modify = "cibadmin", "--modify", "--allow-create", "--scope=configuration", "--xml-text", configuration
+        self._run(*modify).check_returncode()
+
+    def find_leader(self) -> str:
+        """Return the designated controller (DC) of a cluster with a quorum, or "" if there is none."""
+        leader = self._read_status().find("summary/current_dc[@with_quorum='true']")
+        return "" if leader is None else leader.attrib["name"]
+
+    def restore_placement(self) -> None:
+        """End all faults, and wait until each service is back on its own node."""
+        self.heal()
+        self.wait_for("everything to settle", self._is_settled)
+
+    def _is_settled(self) -> bool:
+        if {sid: node for sid, (node, _) in self.running_services().items()} != self.services:
+            return False
+        status = self._read_status()
+        online = status.findall("nodes/node[@online='true'][@unclean='false'][@pending='false']")
+        started = status.findall("resources/resource[@role='Started'][@failed='false']")
+        return (len(online), len(started)) == (len(self.nodes), len(self.services))
+
+    def _read_status(self) -> ElementTree.Element:
+        """Return the status according to the first node; it is empty while that node boots."""
+        try:
+            return ElementTree.fromstring(self._run("crm_mon", "--output-as=xml").stdout)  # noqa: S314 - our own node
+        except (AssertionError, ElementTree.ParseError):
+            return ElementTree.Element("status")
+
+    def _run(self, *command: str) -> subprocess.CompletedProcess[bytes]:
+        enter = ["nsenter", "--all", "--root", "--wd", f"--target={self.find_pid(self.nodes[0], 'pacemakerd')}"]
+        return subprocess.run([*enter, *command], capture_output=True, timeout=MAX_WAIT_S, check=False)
+
+
+Cluster: TypeAlias = HacoreCluster | PacemakerCluster
