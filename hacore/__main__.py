@@ -1,6 +1,9 @@
-"""``python -m hacore`` is ``hacore``."""
+"""``python -m hacore`` is ``hacore``, or one of the processes that a node starts for itself."""
 
-from hacore.cli import main
+import sys
+from importlib import import_module
 
-if __name__ == "__main__":
-    main()
+from hacore.runtime.programs import run_program
+
+if __name__ == "__main__" and not run_program(sys.argv[1:]):
+    import_module("hacore.cli").main()

@@ -62,9 +62,8 @@ SECTIONS = {
 }
 """The commands as `hacore --help` lists them, each with its location in this package, as ``module:name``."""
 
-HIDDEN = {"daemon": "node:daemon", "document": "document:document", "completion": "completion:completion"}
-"""Commands that are not listed: hacore itself runs `daemon`, `hacore status` shows when `document` is needed, and
-`completion` is run by a shell."""
+HIDDEN = {"document": "document:document", "completion": "completion:completion"}
+"""Commands that are not listed: `hacore status` shows when `document` is needed, and a shell runs `completion`."""
 
 COMMANDS = {name: place for section in (*SECTIONS.values(), HIDDEN) for name, place in section.items()}
 

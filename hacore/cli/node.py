@@ -25,13 +25,16 @@ def node(directory: Path, name: str | None, check: bool, lock: int | None) -> No
     from hacore.config.directory import read_members
     from hacore.config.machine import CONFIG_NAME, load_config
     from hacore.drivers.services.registry import SERVICE_TYPES
-    from hacore.runtime.node import NodeSupervisor
+    from hacore.runtime.joining import JoiningSupervisor
+    from hacore.runtime.programs import PROGRAMS, load_program
 
     config = load_config(directory)
     name = name or config.node
     if not name:
         raise click.ClickException(f"no node name in {directory / CONFIG_NAME}; run `hacore node NAME`")
     if check:
+        for program in PROGRAMS:
+            load_program(program)
         for problem in SERVICE_TYPES.load_all()[1]:  # the daemons run all the same, so the exit code is 0
             click.echo(problem)
         return
@@ -41,22 +44,4 @@ def node(directory: Path, name: str | None, check: bool, lock: int | None) -> No
     if lock is None:
         # A timing that is too short may interrupt services; a node that refuses to start would run none at all.
         print_warnings(check_corosync(directory))
-    NodeSupervisor(directory, name).run(lock)
-
-
-@click.command(hidden=True)
-@click.argument("kind", type=click.Choice(["watchdog", "crm", "lrm"]))
-@click.argument("name")
-@click.option("--init", "init_pid", default=0, help="PID of the parent; this process exits with it.")
-@click.option("--record", type=(int, int), help="The descriptors of the multiplexer's record, which the parent keeps.")
-@click.option("--spare", is_flag=True, help="Load the program, and start only when a byte arrives on standard input.")
-@click.pass_obj
-def daemon(
-    directory: Path, kind: str, name: str, *, init_pid: int, record: tuple[int, int] | None, spare: bool
-) -> None:
-    """Run one daemon of a node; `hacore node` starts all of them."""
-    from hacore.runtime.daemon import run_daemon
-    from hacore.runtime.standby_mux import wait_until_needed
-
-    if not spare or wait_until_needed():
-        run_daemon(kind, directory, name, init_pid, record)
+    JoiningSupervisor(directory, name, is_reload=lock is not None).run(lock)

@@ -36,6 +36,7 @@ from __future__ import annotations
 
 import errno
 import os
+import tomllib
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Annotated, Literal, TypeAlias
@@ -125,13 +126,21 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 def load_config(directory: Path) -> Config:
     """Load the configuration of ``directory``. Raises ConfigError."""
-    path = directory / CONFIG_NAME
+    return parse_config(_read_file(directory), directory / CONFIG_NAME)
+
+
+def load_watchdog(directory: Path) -> WatchdogDevice:
+    """Load the watchdog's configuration, without the store's plug-in. Raises ConfigError."""
+    return _parse_without_store(_read_file(directory), directory / CONFIG_NAME)[0].watchdog
+
+
+def _read_file(directory: Path) -> bytes:
     if os.geteuid() == 0 and (exposure := find_exposure(directory)):
         raise ConfigError("; ".join(exposure))
     try:
-        return parse_config(path.read_bytes(), path)
+        return (directory / CONFIG_NAME).read_bytes()
     except (FileNotFoundError, NotADirectoryError):
-        return Config()
+        return b""
 
 
 def find_exposure(directory: Path) -> tuple[str, str] | None:
@@ -150,12 +159,7 @@ def find_exposure(directory: Path) -> tuple[str, str] | None:
 
 def parse_config(text: bytes | str, path: Path) -> Config:
     """Parse ``text``, the current or future content of the file ``path``. Raises ConfigError."""
-    try:
-        content = msgspec.toml.decode(text)
-        store = content.pop("store", None)
-        config = msgspec.convert(content, Config)
-    except msgspec.DecodeError as problem:
-        raise ConfigError(f"{path}: {problem}") from None
+    config, store = _parse_without_store(text, path)
     if store is None:
         return config
     if not isinstance(store, dict) or not isinstance(engine := store.pop("engine", None), str):
@@ -166,6 +170,16 @@ def parse_config(text: bytes | str, path: Path) -> Config:
         raise ConfigError(f"{path}: [store]: {problem}") from None
 
 
+def _parse_without_store(text: bytes | str, path: Path) -> tuple[Config, object]:
+    """Return the configuration with the default store, and the unchecked section ``[store]``."""
+    try:  # not with msgspec.toml, which imports the parser on first use: a spare multiplexer must have it before
+        content = tomllib.loads(text if isinstance(text, str) else text.decode())
+        store = content.pop("store", None)
+        return msgspec.convert(content, Config), store
+    except (tomllib.TOMLDecodeError, UnicodeDecodeError, msgspec.ValidationError) as problem:
+        raise ConfigError(f"{path}: {problem}") from None
+
+
 def open_store(directory: Path, timeout_s: float) -> Store:
     """Open the store of the cluster in ``directory``; each call waits ``timeout_s`` at most. Raises StoreError,
     ConfigError."""
@@ -174,5 +188,5 @@ def open_store(directory: Path, timeout_s: float) -> Store:
 
 def state_path(directory: Path, node: str) -> Path:
     """Return the directory where the daemons of ``node`` keep sockets, locks and traces."""
-    state = load_config(directory).state
+    state = _parse_without_store(_read_file(directory), directory / CONFIG_NAME)[0].state
     return Path(state) if state else directory / "nodes" / node

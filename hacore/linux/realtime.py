@@ -44,7 +44,7 @@ def _can_lock_memory() -> bool:
 
 def lower_oom_score() -> None:
     """Exempt this process from the OOM killer (man 5 proc). Raises OSError if not permitted."""
-    Path("/proc/self/oom_score_adj").write_text("-1000", encoding="ascii")
+    Path("/proc/self/oom_score_adj").write_bytes(b"-1000")
 
 
 PROTECTIONS: dict[str, Callable[[], None]] = {

@@ -1,4 +1,4 @@
-"""The process of one daemon on a real node: its devices, signals, trace and main loop.
+"""The process of a CRM or an LRM on a real node: its devices, signals, trace and main loop.
 
 Signals: SIGHUP requests a restart that leaves services running (package update), SIGTERM a shutdown, SIGUSR1 a shutdown
 that will be followed by a start (reboot).
@@ -6,7 +6,6 @@ that will be followed by a start (reboot).
 
 from __future__ import annotations
 
-import json
 import os
 import signal
 import threading
@@ -15,7 +14,6 @@ from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
-from hacore.config.directory import read_settings
 from hacore.config.machine import Config, load_config, state_path
 from hacore.daemons.base import Daemon
 from hacore.daemons.crm import Crm
@@ -25,11 +23,9 @@ from hacore.drivers.services import describe_service
 from hacore.drivers.services.registry import SERVICE_TYPES
 from hacore.drivers.stores import StoreError
 from hacore.drivers.watchdogs.client import WatchdogClient
-from hacore.drivers.watchdogs.multiplexer_record import MultiplexerRecord
 from hacore.linux.background_writer import BackgroundWriter
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.file_access import make_private_directory
-from hacore.linux.handover import SurvivingRecord
 from hacore.linux.process_lock import ProcessLock
 from hacore.linux.process_tree import die_with_parent
 from hacore.linux.sd_notify import SystemdNotifier
@@ -61,12 +57,12 @@ from hacore.protocol.requests import (
     Unavailable,
     WallClock,
 )
-from hacore.protocol.timing import Timing
 from hacore.runtime.containment import ContainmentReporter
 from hacore.runtime.copy_finder import CopyFinder
 from hacore.runtime.fencing import FencingWorkers
 from hacore.runtime.log import Log
-from hacore.runtime.node_timing import TimingWatch
+from hacore.runtime.node import INSTANCE_VARIABLE, SIGNALS
+from hacore.runtime.node_timing import TimingWatch, read_timing
 from hacore.runtime.notify import Notifier
 from hacore.runtime.peers import LeaseClient, LeaseServer
 from hacore.runtime.presence_probe import ServiceFinder
@@ -74,40 +70,23 @@ from hacore.runtime.registration import NodeStore, identify_machine
 from hacore.runtime.request_loop import Handlers, run_requests
 from hacore.runtime.service_killer import ServiceKiller
 from hacore.runtime.store_health import StoreHealth
-from hacore.runtime.watchdog_mux import run_watchdog_mux
 from hacore.runtime.workers import Workers
 from hacore.trace.recorder import Trace
 
 A = TypeVar("A")
 
-SIGNALS = {signal.SIGHUP: "restart", signal.SIGTERM: "shutdown", signal.SIGUSR1: "reboot"}
-TIMING_VARIABLE = "HACORE_TIMING"
-"""The timing that the node's main process has read. With it, a daemon restarts even while the store is unavailable."""
-INSTANCE_VARIABLE = "HACORE_INSTANCE"
-"""The instance of the machine that the node's main process has registered."""
 POLL_INTERVAL_S = 0.05
 """How often a sleeping daemon checks the store for changes, the workers for outcomes, and its signals."""
 
 
-def run_daemon(
-    daemon_name: str, directory: Path, node: str, init_pid: int, record: tuple[int, int] | None = None
-) -> None:
-    """Run a node's daemon (``crm``, ``lrm`` or ``watchdog``) until it exits. It dies with ``init_pid``, unless that is
-    0. ``record`` has the descriptors of the multiplexer's record."""
+def run_daemon(daemon_name: str, directory: Path, node: str, init_pid: int = 0) -> None:
+    """Run a node's ``crm`` or ``lrm`` until it exits. It dies with ``init_pid``, unless that is 0."""
     if init_pid:
         die_with_parent(init_pid)
     home = state_path(directory, node)
     make_private_directory(home)
-    if daemon_name == "watchdog":
-        saved = MultiplexerRecord(SurvivingRecord.inherit(record) if record else SurvivingRecord.create())
-        # With clients left, the watchdog must be fed soon, and the store may not answer in time.
-        timing = saved.left.timing if saved.left else _read_timing(directory)
-        with ProcessLock(home / "watchdog.lock"):
-            watchdog = load_config(directory).watchdog
-            run_watchdog_mux(home, node, timing, lambda: watchdog.open(home, timing.hardware_s), saved)
-        return
     SERVICE_TYPES.load_all()  # a broken type is reported for each service that has it
-    timing = _read_timing(directory)
+    timing = read_timing(directory)
     with ProcessLock(home / f"{daemon_name}.lock"):
         daemon: Daemon = Crm(node, timing) if daemon_name == "crm" else Lrm(node, timing)
         watch = TimingWatch(directory, node, timing, init_pid) if init_pid else None
@@ -119,12 +98,6 @@ def run_daemon(
             )
 
         _DaemonHost(daemon, connect, home, load_config(directory), watch).run(init_pid)
-
-
-def _read_timing(directory: Path) -> Timing:
-    """Return the timing of this node's daemons; the configured one for a daemon that was started by hand."""
-    inherited = os.environ.pop(TIMING_VARIABLE, "")
-    return Timing.from_settings(json.loads(inherited) if inherited else read_settings(directory).timing)
 
 
 class _DaemonHost:

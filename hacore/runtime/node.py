@@ -10,11 +10,12 @@ The CRM sends that signal to apply a new timing.
 
 After an orderly exit, a daemon stays down while another process holds the lock ``DAEMON.hold``; an update does that for
 the LRM. A daemon that has crashed is always restarted: it may have been guarding services.
+
+The process starts as :mod:`hacore.runtime.joining`. This module uses neither the store nor the configuration.
 """
 
 from __future__ import annotations
 
-import json
 import os
 import signal
 import subprocess
@@ -27,9 +28,6 @@ from pathlib import Path
 from typing import NoReturn
 
 from hacore import __version__
-from hacore.config.machine import ConfigError, state_path
-from hacore.drivers.services.execution.service_logs import cap_logs
-from hacore.drivers.stores import StoreError
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory
 from hacore.linux.handover import SurvivingRecord
@@ -38,15 +36,17 @@ from hacore.linux.process_tree import become_subreaper, reap
 from hacore.linux.realtime import set_realtime_priority
 from hacore.linux.sd_notify import SystemdNotifier
 from hacore.linux.self_exec import own_command
-from hacore.manager.registration import Registration
-from hacore.protocol.timing import TimingError
-from hacore.runtime.daemon import INSTANCE_VARIABLE, SIGNALS, TIMING_VARIABLE
-from hacore.runtime.node_timing import choose_timing
-from hacore.runtime.registration import identify_machine, try_to_register
+from hacore.runtime.service_logs import cap_logs
 from hacore.runtime.standby_mux import SpareProcess
 
 DAEMONS = ("watchdog", "crm", "lrm")
 """The daemons in the order in which they are started; they are stopped in reverse order."""
+SIGNALS = {signal.SIGHUP: "restart", signal.SIGTERM: "shutdown", signal.SIGUSR1: "reboot"}
+"""What each signal requests of a daemon."""
+TIMING_VARIABLE = "HACORE_TIMING"
+"""The timing that the node's main process has read. With it, a daemon restarts even while the store is unavailable."""
+INSTANCE_VARIABLE = "HACORE_INSTANCE"
+"""The instance of the machine that the node's main process has registered."""
 HANDLED_SIGNALS = {signal.SIGTERM, signal.SIGINT, signal.SIGUSR1, signal.SIGUSR2, signal.SIGHUP, signal.SIGCHLD}
 RESTART_INTERVAL_S = 1.0
 """The shortest time between two starts of a daemon that crashes."""
@@ -66,11 +66,12 @@ def _prepare_daemon(*, is_urgent: bool) -> None:
 
 
 class NodeSupervisor:
-    """Runs the daemons of one node."""
+    """Runs the daemons of one node, which keep their state in ``home``."""
 
-    def __init__(self, directory: Path, node: str) -> None:
-        self.directory, self.node = directory, node
-        self.home = state_path(directory, node)
+    def __init__(self, directory: Path, node: str, home: Path) -> None:
+        self.directory, self.node, self.home = directory, node, home
+        self.environment = dict(os.environ)
+        """For the next program of this process; it still has systemd's variables."""
         self.pids: dict[str, int] = {}
         self.start_at_s: dict[str, float] = dict.fromkeys(DAEMONS, 0.0)
         self.exit_codes: dict[str, int] = {}
@@ -83,37 +84,32 @@ class NodeSupervisor:
         self.started_s: dict[str, float] = {}
         self.spare: SpareProcess | None = None
         """Replaces a killed multiplexer."""
-        self._reported_problem = ""
 
     def run(self, lock: int | None = None) -> None:
-        """Run until the node has been shut down. Raises AlreadyRunningError or MachineRefusedError.
+        """Run until the node has been shut down. Raises AlreadyRunningError.
 
         ``lock`` is the descriptor of the node's lock, if this process held it before it executed itself again.
         """
         make_private_directory(self.home)
         signal.pthread_sigmask(signal.SIG_BLOCK, HANDLED_SIGNALS)  # before others can find this process by its lock
-        environment = dict(os.environ)
         with ProcessLock(self.home / "node.lock", lock) as lock_held:
-            machine = identify_machine(self.directory, self.node)
-            os.environ[INSTANCE_VARIABLE] = machine.instance
-            self._supervise(Registration(self.node, machine, is_reload=lock is not None))
+            self._supervise(lock_held)
             if self.stop_request == "restart":
-                self._reexec(lock_held, environment)
+                self._execute(lock_held, "--lock", str(lock_held.fd))
 
-    def _reexec(self, lock: ProcessLock, environment: dict[str, str]) -> NoReturn:
+    def _execute(self, lock: ProcessLock, *options: str) -> NoReturn:
+        """Continue as `hacore node` of the installed version. The lock, the children and pending signals stay."""
         os.set_inheritable(lock.fd, True)
-        os.execve(sys.executable, own_command(self.directory, "node", self.node, "--lock", str(lock.fd)), environment)
+        os.execve(sys.executable, own_command(self.directory, "node", self.node, *options), self.environment)
 
-    def _supervise(self, registration: Registration) -> None:
+    def _supervise(self, lock: ProcessLock) -> None:
         become_subreaper()
         signal.signal(signal.SIGCHLD, lambda *_: None)  # sigtimedwait does not return ignored signals
         signal.signal(signal.SIGHUP, signal.SIG_DFL)  # the parent may have set it to be ignored
         threading.Thread(target=self._cap_service_logs, name="service logs", daemon=True).start()
         systemd = SystemdNotifier()  # before any daemon starts, because it removes systemd's variables
         while not self.stop_request or self.pids:
-            if self.started_s or self._join(registration):
-                self._start_due()
-                self._start_spare()
+            self._start_daemons(lock)
             systemd.notify(READY=1, STATUS=f"hacore {__version__} runs {', '.join(self.pids)}.")
             systemd.feed_watchdog()
             arrived = signal.sigtimedwait(HANDLED_SIGNALS, self._wait_s())
@@ -125,24 +121,9 @@ class NodeSupervisor:
             os.kill(self.spare.pid, signal.SIGKILL)
             os.waitpid(self.spare.pid, 0)
 
-    def _join(self, registration: Registration) -> bool:
-        """Register this machine, and choose the timing of all daemons; False if that must be tried again.
-
-        If the daemons read the timing themselves, the LRM's lock could be too short for the multiplexer's watchdog.
-        """
-        try:
-            if try_to_register(self.directory, registration):
-                os.environ[TIMING_VARIABLE] = json.dumps(choose_timing(self.directory, self.node).settings())
-                self.start_at_s = dict.fromkeys(DAEMONS, 0.0)
-                return True
-            problem = f"checking that no other machine is running as {self.node}"
-        except (StoreError, ConfigError, TimingError) as error:
-            problem = f"the daemons wait for their timing: {error}; see `hacore doctor`"
-        if problem != self._reported_problem:
-            self._reported_problem = problem
-            print(problem, file=sys.stderr)
-        self.start_at_s = dict.fromkeys(DAEMONS, now_s() + RESTART_INTERVAL_S)
-        return False
+    def _start_daemons(self, lock: ProcessLock) -> None:
+        self._start_due()
+        self._start_spare()
 
     def _cap_service_logs(self) -> None:
         """Limit the logs from this process, because it runs as long as the services. The thread may wait for the

@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
+import json
 import os
 import signal
 import subprocess
 from contextlib import closing, suppress
 from pathlib import Path
 
-from hacore.config.directory import OPERATOR_TIMEOUT_S, read_documents, require_readable_timing, timing_of
+from hacore.config.directory import (
+    OPERATOR_TIMEOUT_S,
+    read_documents,
+    read_settings,
+    require_readable_timing,
+    timing_of,
+)
 from hacore.config.machine import open_store
 from hacore.documents.schema import SETTINGS, settings_of
 from hacore.documents.validation import DocumentFilter
@@ -18,6 +25,7 @@ from hacore.linux.self_exec import own_command
 from hacore.manager.timing_change import TimingChange, timing_key
 from hacore.protocol.requests import Snapshot, Unavailable
 from hacore.protocol.timing import Timing, TimingError
+from hacore.runtime.node import TIMING_VARIABLE
 
 CHECK_RETRY_S = 10.0
 """After this time an installation or configuration that has failed its check is checked again."""
@@ -36,6 +44,12 @@ def choose_timing(directory: Path, node: str) -> Timing:
         if isinstance(answer, Unavailable):
             raise StoreError(f"cannot record the timing of {node}: {answer.reason}")
     return timing
+
+
+def read_timing(directory: Path) -> Timing:
+    """Return the timing of this node's daemons; the configured one for a daemon that was started by hand."""
+    inherited = os.environ.pop(TIMING_VARIABLE, "")
+    return Timing.from_settings(json.loads(inherited) if inherited else read_settings(directory).timing)
 
 
 class TimingWatch:

@@ -10,7 +10,6 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 
-from hacore.config.store_backends import STORE_ENGINES
 from hacore.linux import procfs
 from hacore.linux.clock import now_s
 from hacore.linux.realtime import protect_process
@@ -45,7 +44,6 @@ class SpareProcess:
 
 def wait_until_needed() -> bool:
     """In the spare: wait for the activation; False if the parent has closed its end instead."""
-    STORE_ENGINES.load_all()  # for hacore.toml: at the activation there is no time, and pip may be replacing the files
     list(protect_process())  # the multiplexer reports what is not permitted
     is_needed = bool(os.read(0, 1))
     with Path(os.devnull).open("rb") as nothing:

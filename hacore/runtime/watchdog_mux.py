@@ -8,17 +8,23 @@ the reader of its output (:mod:`hacore.linux.background_writer`). Only this loop
 from __future__ import annotations
 
 import signal
+import threading
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from hacore.config.machine import load_watchdog, state_path
 from hacore.daemons.watchdog_mux import WatchdogMux
 from hacore.drivers.watchdogs import HardwareWatchdog
 from hacore.drivers.watchdogs.multiplexer_record import MultiplexerRecord
 from hacore.drivers.watchdogs.server import WatchdogServer
 from hacore.linux.background_writer import BackgroundWriter
 from hacore.linux.clock import now_s
+from hacore.linux.file_access import make_private_directory
+from hacore.linux.handover import SurvivingRecord
+from hacore.linux.process_lock import ProcessLock
+from hacore.linux.process_tree import die_with_parent
 from hacore.linux.realtime import protect_process
 from hacore.linux.sd_notify import SystemdNotifier
 from hacore.protocol.requests import (
@@ -36,9 +42,14 @@ from hacore.protocol.requests import (
 )
 from hacore.protocol.timing import Timing
 from hacore.runtime.log import ERROR, INFO, WARNING, Log
+from hacore.runtime.node_timing import read_timing
 from hacore.runtime.request_loop import Handlers, run_requests
+from hacore.runtime.standby_mux import wait_until_needed
 from hacore.trace.format import is_routine
 from hacore.trace.recorder import Trace
+
+STACK_BYTES = 512 * 1024
+"""The stack of each further thread. Locked memory is resident even if it is never used, and the default is 8 MiB."""
 
 
 class _FilteredTrace(Trace):
@@ -101,12 +112,34 @@ class _Hardware:
 
 
 def run_watchdog_mux(
-    home: Path, node: str, timing: Timing, open_watchdog: Callable[[], HardwareWatchdog], record: MultiplexerRecord
+    directory: Path, node: str, init_pid: int = 0, *, descriptors: tuple[int, int] | None = None, is_spare: bool = False
 ) -> None:
     """Run the node's multiplexer until SIGTERM, which stops it only while no client is registered.
 
-    ``open_watchdog`` opens the hardware watchdog with the timeout ``timing.hardware_s``, or raises OSError. If
-    a killed multiplexer has left clients in ``record``, this one continues with them.
+    It dies with ``init_pid``, unless that is 0. ``descriptors`` are those of the record that the parent keeps. A spare
+    first waits until it is needed. By then pip may be replacing the files, so nothing may be imported from here on.
+    """
+    if is_spare and not wait_until_needed():
+        return
+    if init_pid:
+        die_with_parent(init_pid)
+    threading.stack_size(STACK_BYTES)
+    home = state_path(directory, node)
+    make_private_directory(home)
+    record = MultiplexerRecord(SurvivingRecord.inherit(descriptors) if descriptors else SurvivingRecord.create())
+    # With clients left, the watchdog must be fed soon, and the store may not answer in time.
+    timing = record.left.timing if record.left else read_timing(directory)
+    with ProcessLock(home / "watchdog.lock"):
+        watchdog = load_watchdog(directory)
+        _serve_clients(home, node, timing, lambda: watchdog.open(home, timing.hardware_s), record)
+
+
+def _serve_clients(
+    home: Path, node: str, timing: Timing, open_watchdog: Callable[[], HardwareWatchdog], record: MultiplexerRecord
+) -> None:
+    """Run the multiplexer's loop. If a killed multiplexer has left clients in ``record``, it continues with them.
+
+    ``open_watchdog`` opens the hardware watchdog with the timeout ``timing.hardware_s``, or raises OSError.
     """
     warnings = list(protect_process())
     background, systemd = BackgroundWriter(), SystemdNotifier()

@@ -51,8 +51,7 @@ class Trace:
     def write_start(self, timing: Timing, instance: str = "") -> None:
         """Write the line that starts a process run; it is repeated at the beginning of each rotated file."""
         line = {"t": round(now_s(), 6), **self.source, **process_start(boot_id(), timing, instance)}
-        self._writer.header = line
-        self._write_line(line)
+        self._writer.start_run(line)
 
     def for_job(self, job: Job) -> Trace:
         """Return this trace for a worker: its lines identify the job."""
@@ -82,7 +81,7 @@ class _TraceWriter:
     """Sends lines to the process that writes them to the disk. Never waits for it."""
 
     def __init__(self, path: Path) -> None:
-        self.header: dict[str, Any] = {}
+        self._header: dict[str, Any] = {}
         """The line that starts the process run. It is repeated after lost lines."""
         self._lock = threading.Lock()
         self._unsent, self._lost = bytearray(), 0
@@ -109,6 +108,16 @@ class _TraceWriter:
             self._pipe.close()
             self._process, self._is_broken = process, False
 
+    def start_run(self, header: dict[str, Any]) -> None:
+        """Send the first line of the process run."""
+        with self._lock:
+            self._header = header
+            self._unsent += trace_file.HEADER_MARK + self._repeat_header(lost=0)
+        self.write(_encode(header))
+
+    def _repeat_header(self, lost: int) -> bytes:
+        return _encode({**self._header, "again": True, "lost": lost}) + b"\n"
+
     def write(self, line: bytes) -> None:
         """Send a line. It is lost if the disk has not answered for too long; the next line that is sent says so."""
         with self._lock:
@@ -117,7 +126,7 @@ class _TraceWriter:
                 self._lost += 1
                 return
             if self._lost:
-                self._unsent += _encode({**self.header, "again": True, "lost": self._lost}) + b"\n"
+                self._unsent += self._repeat_header(self._lost)
                 self._lost = 0
             self._unsent += line + b"\n"
             self._send()
@@ -130,7 +139,7 @@ class _TraceWriter:
             pass
         except BrokenPipeError:  # the process was killed, with the lines that it had not written yet
             self._is_broken, lost = True, self._unsent.count(b"\n")
-            self._unsent[:] = _encode({**self.header, "again": True, "lost": lost}) + b"\n"
+            self._unsent[:] = trace_file.HEADER_MARK + self._repeat_header(lost=0) + self._repeat_header(lost)
         if self._is_broken:
             self._replacement.start()
 

@@ -6,27 +6,33 @@ Run as a plain file by :mod:`hacore.trace.recorder`, so it imports the standard 
 
 A process that waits for a disk which does not answer cannot end, not even by SIGKILL, and keeps its locks meanwhile. So
 daemons leave the disk to this process. It writes what a killed daemon has sent, and ends when it has read everything.
+
+A line that begins with ``#`` is not written, but is the header of the files after the next rotations.
 """
 
-# ruff: noqa: PTH103, PTH110, PTH116, PTH120 -- every daemon starts this program; pathlib would double its time
+# ruff: noqa: PTH103, PTH110, PTH116, PTH120 -- see the imports
 
 from __future__ import annotations
 
+# A node runs this program three times. Each of json, pathlib and typing would add a third to its memory.
 import fcntl
-import json
 import os
 import select
 import sys
 import time
-from collections.abc import Callable
-from contextlib import suppress
-from functools import cache
-from typing import TypeVar
 
-A = TypeVar("A")
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import TypeVar
 
+    A = TypeVar("A")
+
+HEADER_MARK = b"#"
 RETRY_S = 1.0
 """How often to try again while the disk is full or read-only."""
+
+_logged: set[str] = set()
 
 
 def retry(action: Callable[..., A], *arguments: object) -> A:
@@ -42,11 +48,14 @@ def retry(action: Callable[..., A], *arguments: object) -> A:
             time.sleep(RETRY_S)
 
 
-@cache
 def log_once(message: str) -> None:
     """Write to the daemon's log, which may be on the same full disk."""
-    with suppress(OSError):
-        os.write(2, os.fsencode(f"trace: {message}\n"))
+    if message not in _logged:
+        _logged.add(message)
+        try:
+            os.write(2, os.fsencode(f"trace: {message}\n"))
+        except OSError:
+            return
 
 
 def open_file(path: str) -> int:
@@ -91,8 +100,9 @@ def main(path: str, max_bytes: int) -> None:
         os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))  # the multiplexer runs in real time
     fd, header = open_after_predecessor(path), b""
     for line in sys.stdin.buffer:
-        if b'"begin":' in line and "begin" in (fields := json.loads(line)):
-            header = json.dumps({**fields, "lost": 0, "again": True}, separators=(",", ":")).encode() + b"\n"
+        if line.startswith(HEADER_MARK):
+            header = line.removeprefix(HEADER_MARK)
+            continue
         if (size := os.fstat(fd).st_size) and size + len(line) > max_bytes:
             os.close(fd)
             retry(os.replace, path, path + ".1")

@@ -10,8 +10,8 @@ from contextlib import suppress
 from importlib.metadata import entry_points
 from hacore.cli import main
 
-for words in (["node", "n1"], ["daemon", "lrm", "n1", "--spare"], *map(str.split, sys.argv[1:])):
-    with suppress(SystemExit):  # each ends after its imports: there is no cluster, and no input
+for words in (["node", "n1", "--check"], *map(str.split, sys.argv[1:])):
+    with suppress(SystemExit):  # each ends after its imports: there is no cluster
         main(words)
 for entry in (*entry_points(group="hacore.services"), *entry_points(group="hacore.stores")):
     entry.load()

@@ -9,11 +9,12 @@ from typing import Any
 import pytest
 
 from hacore.drivers.services import ServiceError
-from hacore.drivers.services.execution import service_logs, service_processes
-from hacore.drivers.services.execution.service_logs import cap_logs
+from hacore.drivers.services.execution import service_processes
 from hacore.drivers.services.types.process import ProcessDriver
 from hacore.linux import process_search, procfs
 from hacore.linux.control_group import ControlGroup
+from hacore.runtime import service_logs
+from hacore.runtime.service_logs import cap_logs
 from tests.support.needs import needs
 from tests.support.read_only_directory import make_read_only
 from tests.system.drivers.proc_services import (

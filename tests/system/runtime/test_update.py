@@ -47,10 +47,14 @@ def start_update(cluster: ProcessCluster, node: str, *words: str) -> "subprocess
     return subprocess.Popen(wanted, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, cwd=ROOT)
 
 
+def list_threads(pid: int) -> set[str]:
+    return {thread.name for thread in Path(f"/proc/{pid}/task").iterdir()}
+
+
 def test_command_runs_while_the_lrm_is_down_and_no_service_is_touched(cluster: ProcessCluster, tmp_path: Path) -> None:
     node = cluster.master().owner  # the master's node can be updated, too
     running, daemons, init = cluster.running_services(), cluster.daemon_pids(node), cluster.host_status()[node]["pid"]
-    looked = tmp_path / "looked"
+    looked, threads = tmp_path / "looked", list_threads(init)
     look = f"sleep 1; for each in lrm crm; do flock -n {cluster.home(node)}/$each.lock echo $each is down || true; done"
     answer = cluster.run_hacore("update", node, "--", "sh", "-c", f"{{ {look}; }} > {looked}")
     assert answer.returncode == 0, answer.stderr + cluster.format_timeline()
@@ -59,9 +63,7 @@ def test_command_runs_while_the_lrm_is_down_and_no_service_is_touched(cluster: P
     assert cluster.is_settled()
     assert not set(cluster.daemon_pids(node)) & set(daemons), "all three daemons are new"
     assert cluster.host_status()[node]["pid"] == init
-    assert b"--lock" in Path(f"/proc/{init}/cmdline").read_bytes(), (
-        "their parent is the same process, and a new program"
-    )
+    assert list_threads(init) != threads, "their parent is the same process, and a new program: exec ends other threads"
     assert update_of(cluster.read()).node == ""
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import select
 import signal
 import socket
@@ -25,6 +26,7 @@ from hacore.linux.clock import now_s
 from hacore.linux.handover import SurvivingRecord
 from hacore.linux.sd_notify import SystemdNotifier
 from hacore.protocol.requests import NO_ANSWER, NO_DEADLINE, Accepted, Refused
+from hacore.runtime.node import TIMING_VARIABLE
 from tests.support.needs import needs_fuse
 from tests.support.other_user import needs_root
 from tests.support.watchdog_machine import ROOT, WatchdogMachine, wait_until, watchdog_machine
@@ -101,6 +103,24 @@ def start(tmp_path: Path) -> Iterator[Start]:
             return node
 
         yield start
+
+
+@needs_fuse
+def test_multiplexer_imports_only_its_program_and_nothing_later(start: Start) -> None:
+    """A spare has no time for imports when it takes over, and pip may be replacing the files."""
+    timing = {TIMING_VARIABLE: json.dumps({"hardware_s": LONG_HARDWARE_S})}
+    node = start(LONG_HARDWARE_S, PYTHONVERBOSE="1", **timing)
+    node.open()
+    node.kill()
+    with (node.directory / "hacore.toml").open("a") as config:
+        config.write('[store]\nengine = "pmxcfs"\n')
+    node.start()
+    wait_until(lambda: node.client.keepalive(now_s() + 100) == Accepted())
+    assert node.client.close() == Accepted()
+    for output in node.stderr_path.read_text().split("import _frozen_importlib # frozen")[1:]:
+        modules = re.findall(r"^import '([\w.]+)'", output, re.MULTILINE)
+        assert modules[-1] == "hacore.runtime.watchdog_mux"
+        assert not {"click", "importlib.metadata", "ssl"} & set(modules)
 
 
 @needs_fuse

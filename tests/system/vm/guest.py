@@ -45,7 +45,7 @@ import os, signal, sys
 from pathlib import Path
 from hacore.linux.clock import now_s
 from hacore.drivers.watchdogs.linux import LinuxWatchdog
-from hacore.runtime.daemon import run_daemon
+from hacore.runtime.watchdog_mux import run_watchdog_mux
 
 feed, pause_at = LinuxWatchdog.feed, Path("/tmp/pause_at")
 
@@ -58,7 +58,7 @@ def feed_after_pause(watchdog):
     Path("/tmp/fed").write_text(str(now_s()))
 
 LinuxWatchdog.feed = feed_after_pause
-run_daemon("watchdog", Path(sys.argv[1]), "alpha", 0)
+run_watchdog_mux(Path(sys.argv[1]), "alpha")
 """
 """The real multiplexer, which can be paused between reading the clock and feeding the watchdog."""
 

@@ -51,10 +51,9 @@ Plugin = type("Plugin", (ServiceDriver,), others)
 UNINSTALLED = """
 import sys
 from contextlib import suppress
-from hacore.cli import main
-with suppress(SystemExit):  # it ends after its imports: there is no cluster, and no input
-    main(sys.argv[1:])
-from hacore.config.store_backends import STORE_ENGINES
+from hacore.runtime.programs import run_program
+with suppress(SystemExit):  # it ends after its imports: there is no cluster
+    run_program(["-C", "absent", *sys.argv[1:]])
 from hacore.drivers.services import find_driver
 sys.meta_path.clear()  # as in the middle of `pip install --upgrade`, neither modules nor metadata are found
 """
@@ -98,11 +97,10 @@ def test_process_imports_only_the_drivers_that_it_uses() -> None:
     [
         ("daemon lrm n1", "find_driver('unit:a')"),
         ("daemon crm n1", "find_driver('vm:100')"),
-        ("daemon watchdog n1 --spare", "STORE_ENGINES.load('etcd')"),
     ],
 )
 def test_daemon_needs_no_installed_files_after_its_start(tmp_path: Path, words: str, use: str) -> None:
-    subprocess.run([sys.executable, "-c", UNINSTALLED + use, *words.split()], cwd=tmp_path, input=b"", check=True)
+    subprocess.run([sys.executable, "-c", UNINSTALLED + use, *words.split()], cwd=tmp_path, check=True)
 
 
 def test_metadata_that_an_interrupted_pip_has_left_is_no_second_package(install: Install, tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from hacore.runtime.node import DAEMONS, HOLD_POLL_INTERVAL_S, NodeSupervisor
 @pytest.fixture
 def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[NodeSupervisor]:
     """A node with fake daemons. Its signal mask is restored, because processes of later tests would inherit it."""
-    node = NodeSupervisor(tmp_path, "node1")
+    node = NodeSupervisor(tmp_path, "node1", tmp_path / "home")
     node.home.mkdir(parents=True)
     monkeypatch.setattr(node, "_start", lambda daemon: 1000 + DAEMONS.index(daemon))
     blocked = signal.pthread_sigmask(signal.SIG_BLOCK, ())
