@@ -2,7 +2,7 @@
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
 unexport PYTHONDONTWRITEBYTECODE # otherwise each process that the tests start compiles hacore again
-.PHONY: help setup run check check-long faults test lint types tests test-system test-long coverage test-deploy test-guides test-engines test-etcd test-vm diagrams pages docs recording screenshots format audit clean constraints
+.PHONY: help setup run check check-long faults test lint types tests test-system test-long coverage test-deploy test-guides test-engines test-etcd test-vm benchmark diagrams pages docs recording screenshots format audit clean constraints
 
 BIN := .venv/bin
 PYTEST := $(BIN)/pytest --dist loadfile --no-loadscope-reorder
@@ -72,6 +72,9 @@ test-etcd: setup ## Test with the system's etcd, 3.5, 3.6 and 3.7, and the upgra
 
 test-vm: setup ## Test watchdogs and late writes in virtual machines: see docs/watchdog.md
 	@$(BIN)/pytest -m vm --timeout 3600 tests/system/vm
+
+benchmark: setup ## Measure this build beside an older one and Pacemaker, as root; takes hours: see docs/comparison.md
+	@$(BIN)/python -m benchmarks.pacemaker --old 86c897d $(OPTIONS)
 
 diagrams: setup ## Draw the tables into diagrams/
 	@$(BIN)/hacore protocol diagram

@@ -29,7 +29,7 @@ from statistics import median
 from hacore.protocol.timing import PRESETS
 from tests.support.bmc import attach_bmcs
 from tests.support.clusters import outages
-from tests.support.clusters.namespace_cluster import BOOT_S, ELECTION_TIMEOUT_MS, NamespaceCluster
+from tests.support.clusters.namespace_cluster import BOOT_S, NamespaceCluster
 from tests.support.clusters.process_cluster import ROOT
 
 FAULTS = ("unplug", "suspend", "kill_node", "power_off")
@@ -48,12 +48,6 @@ class Measurement:
 
     def unplug_briefly(self) -> str:
         return _format_impact(outages.unplug_store_cable(self.cluster, "node2", 5.0))
-
-    def unplug_all(self) -> str:
-        return _format_impact(outages.unplug_all_nodes(self.cluster, 8.0))
-
-    def pause_node(self) -> str:
-        return _format_impact(outages.pause_node(self.cluster, "node2", 3.0))
 
     def unplug_for_long(self) -> str:
         impact = outages.unplug_until_failover(self.cluster, "node2", self.options.unplug_s, all_cables=True)
@@ -78,17 +72,13 @@ class Measurement:
         with attach_bmcs(self.cluster, self.cluster.net.outside):
             return self.fail_over()
 
-    def lose_etcd_leader(self) -> str:
-        return self.fail_over(of_leader=True)
-
-    def fail_over(self, *, of_leader: bool = False) -> str:
+    def fail_over(self) -> str:
         cluster, times_s, healthy = self.cluster, [], outages.Impact()
         for number in range(self.options.runs):
             cluster.restore_placement()
             leader, master, fault = cluster.etcd_leader()[0], cluster.master().owner, FAULTS[number % len(FAULTS)]
-            node = leader if of_leader else cluster.nodes[(cluster.nodes.index(master) + 1 + number) % 3]
+            node = cluster.nodes[(cluster.nodes.index(master) + 1 + number) % 3]
             with outages.measure_impact(cluster) as impact:
-                cluster.net.lose_packets(self.options.loss_percent)
                 times_s.append(cluster.time_failover(node, getattr(cluster, fault)))
                 cluster.heal()
             healthy.reset += [other for other in impact.reset if other != node]
@@ -104,8 +94,6 @@ UNDISTURBED = "no reset, no interruption"
 ROWS: dict[str, tuple[str, str, Callable[[Measurement], str]]] = {
     "pause": ("all etcd members paused for {pause_s:g} s", UNDISTURBED, Measurement.pause_etcd),
     "short-unplug": ("cable unplugged for 5 s, peers on another path", UNDISTURBED, Measurement.unplug_briefly),
-    "network": ("whole network out for 8 s", UNDISTURBED, Measurement.unplug_all),
-    "node-pause": ("one node paused for 3 s", UNDISTURBED, Measurement.pause_node),
     "long-unplug": (
         "all cables unplugged for {unplug_s:g} s",
         "no reset; services run elsewhere; rejoins within 5 s",
@@ -120,11 +108,6 @@ ROWS: dict[str, tuple[str, str, Callable[[Measurement], str]]] = {
         Measurement.fail_over_with_power_fencing,
     ),
     "maintenance": ("etcd: rolling restart, new leader, compaction, under load", "no reset", Measurement.maintain_etcd),
-    "leader": (
-        "median failover of the node with etcd's leader, {runs} runs",
-        "7 s with `fast`",
-        Measurement.lose_etcd_leader,
-    ),
 }
 """By name: the title, the target, and how it is measured."""
 
@@ -148,8 +131,6 @@ def measure(row: str, build: Path, options: argparse.Namespace) -> tuple[str, bo
         timing=PRESETS[options.preset] if build == ROOT else {},
         boot_s=BOOT_S + 2 * PRESETS[options.preset]["outage_s"],  # so that the lock expires first
         build=build,
-        election_timeout_ms=options.election_ms,
-        fsync_delay_s=options.fsync_ms / 1000,
     )
     with tempfile.TemporaryDirectory() as directory, closing(make_cluster(Path(directory))) as cluster:
         cluster.start()
@@ -162,14 +143,11 @@ def measure(row: str, build: Path, options: argparse.Namespace) -> tuple[str, bo
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--old", metavar="REVISION", help="also measure this git revision")
-    parser.add_argument("--rows", nargs="+", choices=ROWS, help="default: all but leader")
+    parser.add_argument("--rows", nargs="+", choices=ROWS, default=list(ROWS), help="default: all")
     parser.add_argument("--runs", type=int, default=20, help="failovers per row and build")
     parser.add_argument("--pause-s", type=float, default=600.0, help="duration of the row pause")
     parser.add_argument("--unplug-s", type=float, default=300.0, help="duration of the row long-unplug")
-    parser.add_argument("--election-ms", type=int, default=ELECTION_TIMEOUT_MS, help="etcd's election timeout")
     parser.add_argument("--preset", choices=PRESETS, default="default", help="the timing of this build")
-    parser.add_argument("--fsync-ms", type=int, default=0, help="delay of each of etcd's flushes; needs strace")
-    parser.add_argument("--loss-percent", type=int, default=0, help="packets that are lost during a failover")
     parser.add_argument("--json", action="store_true", help="print one line of JSON per row")
     options, has_failed = parser.parse_args(), False
     with tempfile.TemporaryDirectory() as directory:
@@ -177,7 +155,7 @@ def main() -> None:
         builds["this build"] = ROOT
         if not options.json:
             print(f"| | {' | '.join(builds)} | target |\n{'|---' * (len(builds) + 2)}|", flush=True)
-        for row in options.rows or [row for row in ROWS if row != "leader"]:
+        for row in options.rows:
             title, target, _ = ROWS[row]
             results = {name: measure(row, build, options) for name, build in builds.items()}
             has_failed |= results["this build"][1]

@@ -3,10 +3,11 @@
 # As root: tools/test-packages.sh, and for `make test-vm`: tools/test-packages.sh vm
 # With Go, it also builds the current etcd, which the tests then prefer to Debian's. `make test-etcd` builds older ones.
 # For `make test-engines`, also: tools/test-packages.sh engines
+# For `make benchmark`, also: tools/test-packages.sh pacemaker
 set -eu
-if [ "${1:-}" = engines ]; then
+if [ "${1:-}" = engines ] || [ "${1:-}" = pacemaker ]; then
     apt-get install -y --no-install-recommends mmdebstrap debian-archive-keyring
-    exec "$(dirname "$0")/build-debian-root.sh" engines
+    exec "$(dirname "$0")/build-debian-root.sh" "$1"
 fi
 packages="
 etcd-server     # the etcd store: real members

@@ -34,5 +34,6 @@ jobs:
           apt-get update -qq
           tools/test-packages.sh
           tools/test-packages.sh engines
+          tools/test-packages.sh pacemaker
           tools/build-etcd.sh
       - run: make ${{ matrix.target }}

@@ -12,10 +12,10 @@ from __future__ import annotations
 import argparse
 import compileall
 import json
+import signal
 import subprocess
 import sys
 import tempfile
-import threading
 import traceback
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -39,7 +39,7 @@ class Benchmark:
 
     def __init__(self, builds: dict[str, Path], run_count: int) -> None:
         self.results: dict[Cell, Result] = {}
-        self.double_run = threading.Event()
+        self.has_double_run = self._is_stopped = False
         self._builds, self._run_count, self._began_s = builds, run_count, now_s()
 
     def measure_all(self, cells: Sequence[Cell], job_count: int) -> None:
@@ -51,12 +51,15 @@ class Benchmark:
         for group in exclusive.values():
             self._measure(group)
         with ThreadPoolExecutor(job_count) as pool:
-            list(pool.map(self._measure, ([cell] for cell in cells if not TRIALS[cell[0]].is_exclusive)))
+            try:
+                list(pool.map(self._measure, ([cell] for cell in cells if not TRIALS[cell[0]].is_exclusive)))
+            finally:
+                self._is_stopped = True  # after an interrupt, each cluster ends with its current run
 
     def _measure(self, cells: Sequence[Cell]) -> None:
         """Run trials on one new cluster. If that fails, the current trial gets a problem, and the others go on."""
         left = list(cells)
-        while left and not self.double_run.is_set():
+        while left and not self._is_stopped:
             cell = left[0]
             try:
                 with tempfile.TemporaryDirectory() as path, closing(self._make_cluster(cell, Path(path))) as cluster:
@@ -83,7 +86,7 @@ class Benchmark:
         trial = TRIALS[cell[0]]
         count = self._run_count if trial.is_repeated else 1
         for number in range(count):
-            if self.double_run.is_set():
+            if self._is_stopped:
                 return
             cluster.restore_placement()
             figures = trial.measure(Run(cluster, number, count))
@@ -94,7 +97,7 @@ class Benchmark:
 
     def _check_overlaps(self, cell: Cell, cluster: Cluster) -> None:
         if overlaps := cluster.detector_events("overlap"):
-            self.double_run.set()
+            self.has_double_run = self._is_stopped = True
             raise AssertionError(f"{overlaps[0]['sid']} ran twice{cluster.format_timeline()}")
 
     def _report(self, cell: Cell, text: str) -> None:
@@ -120,6 +123,7 @@ def _parse_options() -> argparse.Namespace:
 
 def main() -> int:
     options = _parse_options()
+    names = {THIS: "this build", OLD: options.old or "the old build", PACEMAKER: "Pacemaker"}
     rows = [row for row in ROWS if row.trial in options.rows]
     needed = {cell for row in rows for cell in row.list_cells().values()}
     cells = [
@@ -135,16 +139,18 @@ def main() -> int:
         for build in builds.values():
             compileall.compile_dir(build / "hacore", quiet=1)  # as in an installation
         benchmark = Benchmark(builds, options.runs)
-        benchmark.measure_all(cells, options.jobs)
-    names = {THIS: "this build", OLD: options.old or "the old build", PACEMAKER: "Pacemaker"}
-    table = [evaluate(row, benchmark.results, names) for row in rows]
-    headings = {system: names[system] for system in SYSTEMS if system in options.systems}
-    print("\n".join(map(json.dumps, table)) if options.json else format_markdown(table, headings))
-    if benchmark.double_run.is_set():
+        try:
+            benchmark.measure_all(cells, options.jobs)
+        finally:  # an interrupted run shows what it has measured
+            table = [evaluate(row, benchmark.results, names) for row in rows]
+            headings = {system: names[system] for system in SYSTEMS if system in options.systems}
+            print("\n".join(map(json.dumps, table)) if options.json else format_markdown(table, headings))
+    if benchmark.has_double_run:
         return DOUBLE_RUN_EXIT_CODE
     has_failed = any(result.problem for (_, system), result in benchmark.results.items() if system == THIS)
     return MISSED_EXIT_CODE if has_failed or any(row["is_met"] is False for row in table) else 0
 
 
 if __name__ == "__main__":
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the clusters are removed
     sys.exit(main())

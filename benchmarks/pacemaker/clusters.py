@@ -14,7 +14,7 @@ from xml.sax.saxutils import quoteattr
 
 from hacore.local import overlap_detector
 from tests.support.clusters.namespace_cluster import NamespaceCluster, NamespaceMachines
-from tests.support.clusters.process_cluster import MAX_WAIT_S
+from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT
 
 FILES = Path(__file__).parent
 PACEMAKER_ROOT = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "hacore/pacemaker"
@@ -46,6 +46,10 @@ class HacoreCluster(NamespaceCluster):
 
     def _clock_prefix(self, node: str) -> list[str]:
         return []  # clocks that can be set take processor time
+
+    def check_traces(self) -> None:
+        if self.build == ROOT:  # a known defect of an old build must not void its figures
+            super().check_traces()
 
     def add_service(self, sid: str, node: str, prelude: str = "") -> None:
         """Add a service, which runs the shell commands ``prelude`` when it starts."""

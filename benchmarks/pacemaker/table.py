@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from statistics import median
 from typing import Any, TypeAlias
 
@@ -25,6 +25,16 @@ class Result:
 Cell: TypeAlias = tuple[str, str]
 """A trial and a system."""
 Results: TypeAlias = Mapping[Cell, Result]
+
+
+@dataclass(frozen=True)
+class Verdict:
+    """How this build compares with a row's target."""
+
+    target: str = ""
+    ratio: float | None = None
+    is_met: bool | None = None
+    """None if the row has no target, or if a figure of another system is missing."""
 
 
 def _format_number(value: float) -> str:
@@ -51,17 +61,19 @@ class FaultRow:
         return len(bad) / len(result.runs)
 
     def describe(self, result: Result) -> str:
-        text = f"{sum(map(bool, result.collect('interrupted')))} of {len(result.runs)}"
-        if not self.needs_failover:
-            return text
-        times_s = result.collect("time_s")
-        parts = [text, *[f"failover {_format_number(median(times_s or [0]))} s"] * bool(times_s)]
-        missing = len(result.runs) - len(times_s)
-        return "; ".join([*parts, f"no failover in {missing}"] if missing else parts)
+        parts, times_s = (
+            [f"{sum(map(bool, result.collect('interrupted')))} of {len(result.runs)}"],
+            result.collect("time_s"),
+        )
+        if times_s:
+            parts.append(f"failover {_format_number(median(times_s))} s")
+        if self.needs_failover and len(times_s) < len(result.runs):
+            parts.append(f"no failover in {len(result.runs) - len(times_s)}")
+        return "; ".join(parts)
 
-    def judge(self, results: Results) -> dict[str, Any]:
+    def judge(self, results: Results, names: Mapping[str, str]) -> Verdict:
         own = results.get((self.trial, THIS))
-        return {"ratio": None, "target": "0", "is_met": self.score(own) == 0 if own else None}
+        return Verdict("0", is_met=self.score(own) == 0 if own else None)
 
 
 @dataclass(frozen=True)
@@ -77,10 +89,12 @@ class FigureRow:
     baseline: Cell | None = None
     others_trial: str = ""
     """The trial of the other systems, if it is not ``trial``."""
+    systems: Sequence[str] = SYSTEMS
 
     def list_cells(self) -> dict[str, Cell]:
         """Return what the row needs, by column."""
-        cells = {system: (self.others_trial or self.trial, system) for system in SYSTEMS} | {THIS: (self.trial, THIS)}
+        cells = {system: (self.others_trial or self.trial, system) for system in self.systems}
+        cells[THIS] = self.trial, THIS
         return cells | ({"baseline": self.baseline} if self.baseline else {})
 
     def score(self, result: Result) -> float | None:
@@ -94,18 +108,16 @@ class FigureRow:
         missing = len(result.runs) - len(values)
         return "; ".join([*parts, f"never in {missing} of {len(result.runs)}"] if missing else parts)
 
-    def judge(self, results: Results) -> dict[str, Any]:
-        verdict: dict[str, Any] = {"ratio": None, "target": "", "is_met": None}
+    def judge(self, results: Results, names: Mapping[str, str]) -> Verdict:
         if self.baseline is None or self.max_ratio is None:
-            return verdict
-        own, baseline = results.get((self.trial, THIS)), self.score(results.get(self.baseline, Result()))
-        name = "3 nodes" if self.baseline[1] == THIS else f"{{{self.baseline[1]}}}"
-        verdict["target"] = f"{self.max_ratio:g} × {name}"
-        if own and (score := self.score(own)) is None:
-            verdict["is_met"] = False
-        elif own and score is not None and baseline:
-            verdict |= {"ratio": score / baseline, "is_met": score / baseline <= self.max_ratio}
-        return verdict
+            return Verdict()
+        target = f"{self.max_ratio:g} × {'3 nodes' if self.baseline[1] == THIS else names[self.baseline[1]]}"
+        if (self.trial, THIS) not in results:
+            return Verdict(target)
+        own, baseline = self.score(results[self.trial, THIS]), self.score(results.get(self.baseline, Result()))
+        if own is None:
+            return Verdict(target, is_met=False)
+        return Verdict(target, own / baseline, own / baseline <= self.max_ratio) if baseline else Verdict(target)
 
 
 Row: TypeAlias = FaultRow | FigureRow
@@ -129,16 +141,16 @@ ROWS: tuple[Row, ...] = (
     FigureRow("idle", "memory (PSS), without etcd", "pss", "MiB", 0.6, _OLD_IDLE),
     FigureRow("idle", "anonymous memory, without etcd", "anonymous", "MiB", 0.6, _OLD_IDLE),
     FigureRow("idle", "memory (PSS), with etcd", "pss_with_etcd", "MiB"),
+    FigureRow("idle", "store traffic with 3 nodes", "store", "kB/s", systems=(THIS, OLD)),
     FigureRow("scale", "store traffic with 16 nodes", "store", "kB/s", 2, ("idle", THIS)),
 )
 
 
 def evaluate(row: Row, results: Results, names: Mapping[str, str]) -> dict[str, Any]:
-    """Return a row with its figures and its verdict. ``names`` has the heading of each system.
-
-    ``is_met`` is None if the row has no target, or if a system that the target needs was not measured.
-    """
-    measured = {system: results[cell] for system in SYSTEMS if (cell := row.list_cells()[system]) in results}
+    """Return a row with its figures and its verdict. ``names`` has the heading of each system."""
+    measured = {
+        system: results[cell] for system, cell in row.list_cells().items() if system in names and cell in results
+    }
     cells = {
         system: {
             "text": "; ".join(filter(None, [row.describe(result) if result.runs else "", result.problem])),
@@ -149,9 +161,9 @@ def evaluate(row: Row, results: Results, names: Mapping[str, str]) -> dict[str, 
     }
     scores = {system: score for system, result in measured.items() if (score := row.score(result)) is not None}
     best = [names[system] for system, score in scores.items() if score == min(scores.values())]
-    verdict = row.judge(results)
-    verdict["target"] = verdict["target"].format_map(names)
-    return {"row": row.title, "cells": cells, "best": best if len(measured) > 1 else [], **verdict}
+    if len(best) == len(measured):  # none is better than another
+        best = []
+    return {"row": row.title, "cells": cells, "best": best, **asdict(row.judge(results, names))}
 
 
 def format_markdown(rows: Sequence[Mapping[str, Any]], headings: Mapping[str, str]) -> str:

@@ -157,7 +157,7 @@ def cut_power(run: Run, *, of_leader: bool = True, loss_percent: int = 0, round_
 
 def crash_service(run: Run) -> Figures:
     sid = run.add_service("crash")  # a new one, because both systems treat repeated crashes differently
-    time.sleep(MONITOR_S)
+    run.cluster.restore_placement()
     run.wait_for_phase()
     _, pid = run.cluster.running_services()[sid]
     began_s = now_s()

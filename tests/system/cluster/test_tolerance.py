@@ -1,4 +1,4 @@
-"""Real nodes with etcd's default timing survive an outage of the network, a pause, and slow disks."""
+"""Real nodes with etcd's default timing survive an outage of the network, a pause, and slow networks and disks."""
 
 from collections.abc import Iterator
 from contextlib import closing
@@ -40,6 +40,13 @@ def test_failover_of_the_etcd_leader_while_packets_are_lost(cluster: NamespaceCl
     leader, _ = cluster.etcd_leader()
     cluster.net.lose_packets(5)
     cluster.fail_over(leader, cluster.power_off)
+
+
+def test_failover_of_the_etcd_leader_with_a_long_round_trip(tmp_path: Path) -> None:
+    with closing(NamespaceCluster(tmp_path, DEFAULT, has_second_network=False)) as distant:
+        distant.start()
+        distant.net.delay_packets(0.12)
+        distant.fail_over(distant.etcd_leader()[0], distant.power_off)
 
 
 @needs("strace")

@@ -1,0 +1,45 @@
+"""The benchmark beside Pacemaker measures all three systems, and ends at a double run."""
+
+import json
+import subprocess
+import sys
+
+import pytest
+
+from benchmarks.pacemaker.__main__ import DOUBLE_RUN_EXIT_CODE, MISSED_EXIT_CODE, main
+from benchmarks.pacemaker.clusters import PACEMAKER_ROOT
+from benchmarks.pacemaker.table import SYSTEMS
+from benchmarks.pacemaker.trials import TRIALS, Figures, Run, Trial
+from hacore.local import overlap_detector
+from tests.support.clusters.process_cluster import ROOT
+from tests.support.etcd.member import needs_etcd
+from tests.support.etcd.network import needs_namespaces
+from tests.support.needs import needs
+
+pytestmark = [needs_etcd, needs_namespaces, pytest.mark.slow, pytest.mark.timed, pytest.mark.timeout(600)]
+
+
+@needs("cc", str(PACEMAKER_ROOT))
+def test_each_system_fails_over() -> None:
+    options = ["--old", "HEAD", "--rows", "failover", "--runs", "1", "--json"]
+    command = [sys.executable, "-m", "benchmarks.pacemaker", *options]
+    run = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=False)
+    row = json.loads(run.stdout)
+    assert all(row["cells"][system]["score"] for system in SYSTEMS), row
+    assert run.returncode == (0 if row["is_met"] else MISSED_EXIT_CODE)
+
+
+def test_double_run_ends_the_benchmark(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+    def start_second_copy(run: Run) -> Figures:
+        serve = [sys.executable, overlap_detector.__file__, "serve", str(run.cluster.detector_dir), "proc:service1"]
+        with subprocess.Popen([*serve, "node2"]) as copy:
+            run.cluster.wait_for("the second copy", lambda: run.cluster.detector_events("overlap"))
+            copy.kill()
+        return {"interrupted": 0}
+
+    monkeypatch.setitem(TRIALS, "network", Trial(start_second_copy))
+    monkeypatch.setattr(sys, "argv", ["", "--systems", "this", "--rows", "network", "pause", "--jobs", "1", "--json"])
+    assert main() == DOUBLE_RUN_EXIT_CODE
+    network, pause = map(json.loads, capsys.readouterr().out.splitlines())
+    assert (network["cells"]["this"]["text"], network["is_met"]) == ("0 of 1; proc:service1 ran twice", False)
+    assert pause["cells"] == {}
