@@ -17,7 +17,7 @@ from typing import Any, TypeAlias
 from benchmarks.pacemaker.clusters import MONITOR_S, Cluster, HacoreCluster
 from benchmarks.pacemaker.usage import count_memory, count_work
 from hacore.linux.clock import now_s
-from hacore.linux.procfs import thread_dirs
+from hacore.linux.procfs import is_idle, thread_dirs
 from hacore.protocol.timing import PRESETS
 
 Figures: TypeAlias = dict[str, float]
@@ -27,7 +27,7 @@ AFTERMATH_S = 15.0
 MAX_FAILOVER_S = 60.0
 WARM_UP_S = 10.0
 IDLE_S = 30.0
-LOAD_S = 25.0
+LOAD_S = 20.0
 BUSY_PROCESSES = 256
 CPU_GROUPS = Path("/sys/fs/cgroup/cpu")
 """The CPU controller of cgroups v1."""
@@ -46,9 +46,9 @@ class Run:
         """The node to disturb; each has its turn."""
         return self.cluster.nodes[self.number % len(self.cluster.nodes)]
 
-    def wait_for_phase(self) -> None:
+    def wait_for_phase(self, elapsed_s: float = 0.0) -> None:
         """Spread the runs evenly over Pacemaker's monitor interval, so that even a few have a fair median."""
-        time.sleep(MONITOR_S * (self.number + 0.5) / self.count)
+        time.sleep(max(0.0, MONITOR_S * (self.number + 0.5) / self.count - elapsed_s))
 
     def add_service(self, name: str, prelude: str = "") -> str:
         """Start a new service on the node, and return its id."""
@@ -120,18 +120,20 @@ def _share_one_core(cluster: Cluster, node: str) -> Iterator[None]:
 
 
 def take_all_cpu(run: Run) -> Figures:
-    flag = run.cluster.detector_dir / f"busy{run.number}"
+    cluster, flag = run.cluster, run.cluster.detector_dir / f"busy{run.number}"
+    path, start_s = shlex.quote(str(flag)), 3
+    spin = f"for _ in $(seq {BUSY_PROCESSES}); do (sleep {start_s}; while [ -e {path} ]; do :; done) & done"
     flag.touch()
-    path = shlex.quote(str(flag))
-    spin = f"for _ in $(seq {BUSY_PROCESSES}); do (sleep 3; while [ -e {path} ]; do :; done) & done"
-    with _watch_services(run.cluster) as figures:
-        with _share_one_core(run.cluster, run.node):
-            run.add_service("busy", f"mkdir {path}.once && {spin}")  # not again after a failover
-            with _watch_services(run.cluster) as with_new_service:
-                time.sleep(3 + LOAD_S)
-                flag.unlink()
-        time.sleep(MONITOR_S)
-    return max(figures, with_new_service, key=lambda each: each["interrupted"])
+    with _share_one_core(cluster, run.node):
+        run.add_service("busy", f"mkdir {path}.once && {spin}")  # not again after a failover
+        with _watch_services(cluster) as figures:
+            time.sleep(start_s + 1)
+            busy_count = sum(not is_idle(pid) for pid in cluster.list_pids(run.node))
+            time.sleep(LOAD_S)
+            flag.unlink()
+            time.sleep(MONITOR_S)
+    assert figures["interrupted"] or busy_count > BUSY_PROCESSES / 2, f"only {busy_count} processes were busy"
+    return figures
 
 
 def cut_power(run: Run, *, of_leader: bool = True, loss_percent: int = 0, round_trip_s: float = 0.0) -> Figures:
@@ -158,7 +160,7 @@ def cut_power(run: Run, *, of_leader: bool = True, loss_percent: int = 0, round_
 def crash_service(run: Run) -> Figures:
     sid = run.add_service("crash")  # a new one, because both systems treat repeated crashes differently
     run.cluster.restore_placement()
-    run.wait_for_phase()
+    run.wait_for_phase(now_s() - run.cluster.detector_events("up")[-1]["t"])  # its monitor began with its start
     _, pid = run.cluster.running_services()[sid]
     began_s = now_s()
     os.kill(pid, signal.SIGKILL)
