@@ -94,6 +94,8 @@ class Benchmark:
             text = ", ".join(f"{name} {value:.4g}" for name, value in figures.items())
             self._report(cell, f"run {number + 1} of {count}: {text}")
             self._check_overlaps(cell, cluster)
+            if cell[1] == THIS and figures.get("interrupted"):
+                self._report(cell, cluster.format_timeline())
 
     def _check_overlaps(self, cell: Cell, cluster: Cluster) -> None:
         if overlaps := cluster.detector_events("overlap"):

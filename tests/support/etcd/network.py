@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
+import socket
+import struct
 import subprocess
 import sys
 from collections.abc import Collection
@@ -13,6 +16,7 @@ from tests.support.needs import needs
 
 needs_namespaces = needs("ip", "nft", namespaces=True)
 
+SIOCGIFFLAGS, SIOCSIFFLAGS, IFF_UP = 0x8913, 0x8914, 1  # man 7 netdevice
 _net_numbers = count()
 """How many networks this process has created."""
 
@@ -55,8 +59,9 @@ class Network:
         _ip("addr flush dev eth0", *devices, *plugs, namespace=self.names[number])
 
     def unplug_second(self, number: int) -> None:
-        """Unplug its cable of the second network."""
-        _ip(f"link set {self._cables[number]} down", namespace=self._switch)
+        """Unplug its cable of the second network, if there is one."""
+        if self._switch:
+            _ip(f"link set {self._cables[number]} down", namespace=self._switch)
 
     def address(self, number: int) -> str:
         return f"{self.subnet}.{number + 1}"
@@ -103,14 +108,16 @@ class Network:
 
     def unplug(self, number: int) -> None:
         """Unplug its network cable."""
-        _ip(f"link set {self._cables[number]} down")
+        _set_link(self._cables[number], is_up=False)
 
     def heal(self) -> None:
         """End all faults."""
+        for cable in self._cables:
+            _set_link(cable, is_up=True)
+        if self._switch:
+            _ip(*(f"link set {cable} up" for cable in self._cables), namespace=self._switch)
         self._end_delay()
-        for number, cable in enumerate(self._cables):
-            for namespace in {"", self._switch}:
-                _ip(f"link set {cable} up", namespace=namespace)
+        for number in range(len(self.names)):
             self._nft(number, "table netdev parted {}\ndelete table netdev parted\n")
 
     def close(self) -> None:
@@ -122,6 +129,13 @@ class Network:
 
     def _nft(self, number: int, script: str) -> None:
         subprocess.run([*self.command_prefix(number), "nft", "-f", "-"], input=script, text=True, check=True)
+
+
+def _set_link(device: str, *, is_up: bool) -> None:
+    """Start no program, because on a busy machine that would lengthen an outage by seconds."""
+    with socket.socket() as control:
+        name, flags = struct.unpack("16sH22x", fcntl.ioctl(control, SIOCGIFFLAGS, struct.pack("40s", device.encode())))
+        fcntl.ioctl(control, SIOCSIFFLAGS, struct.pack("16sH22x", name, flags | IFF_UP if is_up else flags & ~IFF_UP))
 
 
 def _ip(*lines: str, namespace: str = "") -> None:

@@ -1,5 +1,7 @@
 """Real nodes with etcd's default timing survive an outage of the network, a pause, and slow networks and disks."""
 
+import os
+import subprocess
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -42,10 +44,13 @@ def test_failover_of_the_etcd_leader_while_packets_are_lost(cluster: NamespaceCl
     cluster.fail_over(leader, cluster.power_off)
 
 
+@needs("curl", "/dev/net/tun")
 def test_failover_of_the_etcd_leader_with_a_long_round_trip(tmp_path: Path) -> None:
     with closing(NamespaceCluster(tmp_path, DEFAULT, has_second_network=False)) as distant:
         distant.start()
         distant.net.delay_packets(0.12)
+        request = ["curl", "-s", "--noproxy", "*", "-o", os.devnull, "-w", "%{time_connect}", distant.urls[1]]
+        assert float(subprocess.check_output([*distant.net.command_prefix(0), *request])) >= 0.12
         distant.fail_over(distant.etcd_leader()[0], distant.power_off)
 
 
