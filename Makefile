@@ -73,8 +73,8 @@ test-etcd: setup ## Test with the system's etcd, 3.5, 3.6 and 3.7, and the upgra
 test-vm: setup ## Test watchdogs and late writes in virtual machines: see docs/watchdog.md
 	@$(BIN)/pytest -m vm --timeout 3600 tests/system/vm
 
-benchmark: setup ## Measure this build beside an older one and Pacemaker, as root; takes hours: see docs/comparison.md
-	@$(BIN)/python -m benchmarks.pacemaker --old 86c897d $(OPTIONS)
+benchmark: setup ## Measure this build beside an older one and Pacemaker, as root; see docs/comparison.md
+	@$(BIN)/python -m benchmarks.pacemaker --old 86c897d
 
 diagrams: setup ## Draw the tables into diagrams/
 	@$(BIN)/hacore protocol diagram

@@ -2,7 +2,7 @@
 # Installs Debian 13 into ~/.cache/hacore/NAME, from this machine's Debian mirror. Needs root and mmdebstrap.
 # The programs get a root of their own, so that they neither start nor change anything on this machine.
 #   tools/build-debian-root.sh engines      Docker, Podman and libvirt, for `make test-engines`; 1 GB
-#   tools/build-debian-root.sh pacemaker    Pacemaker, corosync and sbd, for `make benchmark`; 400 MB
+#   tools/build-debian-root.sh pacemaker    Pacemaker, corosync and sbd, for `make benchmark`; 300 MB
 set -eu
 case ${1:-} in
 engines) packages="systemd systemd-sysv systemd-container dbus iproute2 procps psmisc gawk busybox-static resource-agents
