@@ -233,6 +233,33 @@ def test_forged_violation_is_detected(
     assert violated in {problem.name for problem in check([tmp_path / path.name]).problems}
 
 
+@untraced
+@pytest.mark.parametrize("loses_write", [True, False])
+def test_stop_that_was_published_counts_only_if_the_write_is_lost_with_it(tmp_path: Path, loses_write: bool) -> None:
+    """The lines of a worker that stops a service are lost, with or without the rest of its LRM's trace."""
+    run = ScenarioRun(make_scenario(tmp_path, ("service vm:1 relocate node2",)))
+    with write_traces(run.sim, tmp_path / "all"):
+        run.run()
+    traces = load(tmp_path / "all")
+    for lines in traces.values():
+        if (lines[0]["node"], lines[0]["daemon"]) == ("node1", "lrm"):
+            at = find_line(lines, request="Stop")
+            lines[at:] = [] if loses_write else [line for line in lines[at:] if "worker" not in line]
+    save(traces, tmp_path / "rest")
+    violated = {problem.name for problem in check([tmp_path / "rest"]).problems}
+    assert ("SingleOwner" in violated) != loses_write
+
+
+def test_process_keeps_its_tokens_after_lost_lines(valid_traces: TraceFiles, tmp_path: Path) -> None:
+    changed = deepcopy(valid_traces)
+    for lines in changed.values():
+        rounds = [at for at, line in enumerate(lines) if line.get("request") == "PendingSignals"]
+        if rounds:
+            lines.insert(rounds[-2], {**lines[0], "again": True, "lost": 1})
+    save(changed, tmp_path)
+    assert find_problems(tmp_path) == []
+
+
 # ------------------------------------------------------------------------------------------------ files and commands
 
 
