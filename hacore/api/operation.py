@@ -18,6 +18,8 @@ from hacore.linux.clock import now_s, time_of_day_s
 from hacore.manager import commands
 from hacore.protocol.requests import Snapshot, Unavailable
 
+READ_INTERVAL_S = 3.0
+"""The store is read at least this often, because only a call shows that it, or one of its members, has failed."""
 POLL_INTERVAL_S = 0.05
 
 
@@ -76,5 +78,6 @@ def follow(cluster: Connection, goal: Goal, timeout_s: float) -> Progress:
         shown = progress.text
         if progress.done is not None or now_s() >= deadline_s:
             return progress
-        while now_s() < deadline_s and not cluster.store.has_changed(since, ("",)):
+        until_s = min(deadline_s, now_s() + READ_INTERVAL_S)
+        while now_s() < until_s and not cluster.store.has_changed(since, ("",)):
             time.sleep(POLL_INTERVAL_S)

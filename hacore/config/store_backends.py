@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import ClassVar
+from typing import Any, ClassVar
 
 import msgspec
 from msgspec.structs import replace
@@ -28,13 +28,18 @@ class StoreBackend(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     timing: ClassVar[Mapping[str, float]] = {}
     """The timing settings of a new cluster that differ from the defaults."""
+    reports_changes: ClassVar[bool] = False
+    """Whether a daemon's store calls ``on_change``, so that the daemon need not poll ``has_changed``."""
 
     @abstractmethod
     def open(self, directory: Path, timeout_s: float) -> Store:
         """Open the store; each of its calls waits at most ``timeout_s``. Raises StoreError."""
 
-    def open_for_daemon(self, directory: Path, timeout: CallTimeout) -> Store:
-        """Open the store with a timeout that may grow while the store is slow. By default it does not."""
+    def open_for_daemon(self, directory: Path, timeout: CallTimeout, on_change: Callable[[], None]) -> Store:
+        """Open the store with a timeout that may grow while the store is slow. By default it does not.
+
+        With ``reports_changes``, a thread calls ``on_change`` whenever ``has_changed`` may have become true.
+        """
         return self.open(directory, timeout.shortest_s)
 
     def make(self, directory: Path) -> None:
@@ -102,6 +107,7 @@ class EtcdBackend(StoreBackend, frozen=True):
     """A call takes some milliseconds on a healthy network and healthy disks; while calls are slower, their
     timeout grows. With etcd's defaults an election takes 1 to 2 s, and then a call must find the new leader. Hardware
     watchdogs count whole seconds."""
+    reports_changes: ClassVar[bool] = True
 
     def __post_init__(self) -> None:
         secure = {url.startswith("https://") for url in self.endpoints}
@@ -118,10 +124,10 @@ class EtcdBackend(StoreBackend, frozen=True):
         if not self.prefix.endswith("/"):
             raise ValueError("prefix: must end with a slash")
 
-    def open_for_daemon(self, directory: Path, timeout: CallTimeout) -> Store:
-        return self.open(directory, timeout.shortest_s, timeout)
+    def open_for_daemon(self, directory: Path, timeout: CallTimeout, on_change: Callable[[], None]) -> Store:
+        return self.open(directory, timeout.shortest_s, adaptive=timeout, on_change=on_change)
 
-    def open(self, directory: Path, timeout_s: float, adaptive: CallTimeout | None = None) -> Store:
+    def open(self, directory: Path, timeout_s: float, **options: Any) -> Store:
         from hacore.drivers.stores.etcd import EtcdStore
         from hacore.drivers.stores.tls_files import TlsFiles
 
@@ -129,7 +135,7 @@ class EtcdBackend(StoreBackend, frozen=True):
         ca, cert, key = (directory / name if name else None for name in (self.ca, self.cert, self.key))
         tls = TlsFiles(ca, cert, key) if ca else None
         try:
-            return EtcdStore(self.endpoints, timeout_s, prefix=self.prefix, tls=tls, login=login, adaptive=adaptive)
+            return EtcdStore(self.endpoints, timeout_s, prefix=self.prefix, tls=tls, login=login, **options)
         except ValueError as problem:
             raise StoreError(str(problem)) from None
 

@@ -76,7 +76,9 @@ from hacore.trace.recorder import Trace
 A = TypeVar("A")
 
 POLL_INTERVAL_S = 0.05
-"""How often a sleeping daemon checks the store for changes, the workers for outcomes, and its signals."""
+"""How often a sleeping daemon checks for signals, and a store for changes that it does not report."""
+SIGNAL_POLL_INTERVAL_S = 0.5
+"""The same with a store that reports them."""
 
 
 def run_daemon(daemon_name: str, directory: Path, node: str, init_pid: int = 0) -> None:
@@ -92,10 +94,9 @@ def run_daemon(daemon_name: str, directory: Path, node: str, init_pid: int = 0) 
         watch = TimingWatch(directory, node, timing, init_pid) if init_pid else None
         instance = os.environ.pop(INSTANCE_VARIABLE, "") or identify_machine(directory, node).instance
 
-        def connect() -> NodeStore:
-            return NodeStore(
-                load_config(directory).store.open_for_daemon(directory, daemon.call_timeout), node, instance
-            )
+        def connect(on_change: Callable[[], None] = lambda: None) -> NodeStore:
+            store = load_config(directory).store.open_for_daemon(directory, daemon.call_timeout, on_change)
+            return NodeStore(store, node, instance)
 
         _DaemonHost(daemon, connect, home, load_config(directory), watch).run(init_pid)
 
@@ -104,9 +105,11 @@ class _DaemonHost:
     """Runs a daemon on real devices."""
 
     def __init__(
-        self, daemon: Daemon, connect: Callable[[], NodeStore], home: Path, config: Config, watch: TimingWatch | None
+        self, daemon: Daemon, connect: Callable[..., NodeStore], home: Path, config: Config, watch: TimingWatch | None
     ) -> None:
-        self.daemon, self.store, self.background = daemon, connect(), BackgroundWriter()
+        self.daemon, self.store, self.background = daemon, connect(self._check_sleep), BackgroundWriter()
+        self.poll_interval_s = SIGNAL_POLL_INTERVAL_S if config.store.reports_changes else POLL_INTERVAL_S
+        self.current_sleep: Sleep | None = None
         self.notifier = Notifier(config.notify, daemon.node, daemon.name)
         self.log = Log(daemon.name, self.background)
         self.trace = Trace(home / "trace" / f"{daemon.name}.jsonl", daemon.node, daemon.name)
@@ -116,7 +119,7 @@ class _DaemonHost:
         self.pending_signals: set[str] = set()
         self.watchdog = WatchdogClient(home / "mux.sock", daemon.timing.call_timeout_s)
         self.fencing = FencingWorkers(self.wake)
-        self.workers = Workers(daemon.node, home, self.trace, self.emit, self.wake.set)
+        self.workers = Workers(daemon.node, home, self.trace, self.emit, self._check_sleep)
         self.service_killer = ServiceKiller(self.workers)
         self.containment = ContainmentReporter(self.service_killer.examiner, connect)
         self.service_finder = ServiceFinder(self.workers, self.wake)
@@ -166,16 +169,21 @@ class _DaemonHost:
             return run_requests(self.daemon.abandon_round(problem), self.handlers, self.trace)
 
     def _sleep(self, sleep: Sleep) -> None:
-        while not self.wake.is_set() and not any(map(sleep.is_ended_by, self.workers.peek_outcomes())):
-            left_s = sleep.until_s - now_s()
-            if (
-                left_s <= 0
-                or self.pending_signals != self.daemon.signals
-                or self.store.has_changed(sleep.since, sleep.wake_on)
-            ):
+        self.current_sleep = sleep
+        while (left_s := sleep.until_s - now_s()) > 0 and self.pending_signals == self.daemon.signals:
+            self._check_sleep()
+            if self.wake.wait(min(self.poll_interval_s, left_s)):
                 break
-            self.wake.wait(min(POLL_INTERVAL_S, left_s))
+        self.current_sleep = None
         self.wake.clear()
+
+    def _check_sleep(self) -> None:
+        """Wake the daemon if it sleeps, and a worker or the store has something new. Any thread may call this."""
+        if (sleep := self.current_sleep) and (
+            any(map(sleep.is_ended_by, self.workers.peek_outcomes()))
+            or self.store.has_changed(sleep.since, sleep.wake_on)
+        ):
+            self.wake.set()
 
     def _handlers(self) -> Handlers:
         return {

@@ -62,7 +62,7 @@ class Workers:
     """Starts workers and collects their outcomes. At most MAX_WORKERS checks run at a time; the others wait.
 
     The LRM limits all other jobs. They do not wait here, because the queue of checks may be long. ``wake`` is
-    called when a job has failed, or a service may have ended.
+    called after each outcome, also the notice that a service may have ended.
     """
 
     def __init__(
@@ -132,8 +132,7 @@ class Workers:
         outcomes.append(
             replace(outcome, problem=self._problems.pop(job.sid, None), holder=self._find_holder(job, outcome))
         )
-        if outcome.code != "success":
-            self._wake()
+        self._wake()
 
     def _watch_exit(self, job: Job) -> None:
         def list_pids() -> list[int]:

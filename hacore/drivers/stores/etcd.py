@@ -13,6 +13,9 @@
 5. Every key begins with ``prefix``; keys outside it are never read. Values are JSON in ASCII.
 6. **A revision that decreases shows that etcd has lost writes**, as after a restore. Revisions are then used a second
    time, so conditions on them prove nothing. The store is Unavailable to this process from then on.
+7. **A read fetches only what has changed** since the same read just before. It also counts the keys, so it notices a
+   removal, and then fetches everything. A restore can raise the revision and keep old documents, so a read relies on no
+   earlier one across an outage or a conflict, or for longer than ``MAX_BASIS_AGE_S``.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ import json
 import os
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from hacore.drivers.stores.encoding import DocumentDecoder, encode_key, encode_value, prefix_range
 from hacore.drivers.stores.etcd_connection import NoAnswerError, as_no_answer
@@ -31,10 +34,12 @@ from hacore.drivers.stores.etcd_watch import EtcdWatch
 from hacore.drivers.stores.tls_files import TlsFiles
 from hacore.linux.clock import now_s
 from hacore.protocol.call_timeout import CallTimeout
-from hacore.protocol.requests import JSON, Committed, Conflict, Snapshot, Unavailable
+from hacore.protocol.requests import JSON, Committed, Conflict, Document, Snapshot, Unavailable
 
-A = TypeVar("A")
+_NOTHING = Snapshot({}, 0)
 
+MAX_BASIS_AGE_S = 5.0
+"""Longer than the time between the rounds of a daemon, and shorter than a restore."""
 FIRST_CONSISTENT = {(3, 4): 22, (3, 5): 6}
 """The first release of each series in which members do not come to disagree after crashes or when members join.
 Source: https://github.com/kubernetes/website/pull/40816, by a maintainer of etcd."""
@@ -52,7 +57,8 @@ class EtcdStore:
     """A :class:`hacore.drivers.stores.Store` in the etcd cluster with the members ``endpoints``.
 
     ``tls`` is for https endpoints; ``login`` is a user and a password. With ``adaptive``, calls may take
-    longer than ``timeout_s`` while etcd is slow. It connects at the first call.
+    longer than ``timeout_s`` while etcd is slow. A thread calls ``on_change`` whenever :meth:`has_changed` may have
+    become true. It connects at the first call.
     """
 
     def __init__(
@@ -64,25 +70,46 @@ class EtcdStore:
         tls: TlsFiles | None = None,
         login: tuple[str, str] | None = None,
         adaptive: CallTimeout | None = None,
+        on_change: Callable[[], None] = lambda: None,
     ) -> None:
         """Raises ValueError for an invalid endpoint."""
         self._prefix = encode_key(prefix)
         probe = {"success": [self._empty_range()]}
         self._gateway = Gateway(endpoints, timeout_s, tls=tls, login=login, probe=probe, adaptive=adaptive)
         self._decoder = DocumentDecoder()
-        self._watch = EtcdWatch(self._gateway, self._prefix)
+        self._watch = EtcdWatch(self._gateway, self._prefix, on_change)
         self._backoff_until_s = 0.0
         """Until when ``has_changed`` returns False, because the last call had no answer."""
         self._pid = os.getpid()
         self._highest_revision = 0
+        self._bases: dict[tuple[str, ...], tuple[float, Snapshot]] = {}
+        """By prefixes: when the last read began, and its answer (rule 7)."""
         self._data_loss: Unavailable | None = None
         """The answer to all calls once the revision has decreased (rule 6)."""
 
     def read(self, prefixes: tuple[str, ...]) -> Snapshot | Unavailable:
         """See :meth:`hacore.drivers.stores.Store.read`."""
+        began_s = now_s()
+        basis_s, basis = self._bases.get(prefixes, (began_s, _NOTHING))
+        answer, is_complete = self._read_since(basis if began_s - basis_s < MAX_BASIS_AGE_S else _NOTHING, prefixes)
+        if not is_complete:
+            answer, _ = self._read_since(_NOTHING, prefixes)
+        if isinstance(answer, Snapshot):
+            self._bases[prefixes] = began_s, answer
+        return answer
+
+    def _read_since(self, basis: Snapshot, prefixes: tuple[str, ...]) -> tuple[Snapshot | Unavailable, bool]:
+        """Return ``basis`` with the documents that were written after it, and whether none of it was removed."""
         ranges = [prefix_range(self._prefix + prefix.encode()) for prefix in prefixes]
-        requests = [_range_request(start, range_end=_to_base64(end)) for start, end in ranges]
-        return self._call({"success": [self._empty_range(), *requests]}, self._parse_snapshot, idempotent=True)
+        newer = {"min_mod_revision": basis.revision + 1}
+        requests = [_range_request(start, range_end=_to_base64(end), **newer) for start, end in ranges]
+        answer = self._call({"success": [self._empty_range(), *requests]}, idempotent=True)
+        if isinstance(answer, Unavailable):
+            return answer, True
+        documents = {**basis.documents, **dict(map(self._decode, _found_keys(answer)))}
+        counts = [int(response["response_range"].get("count", 0)) for response in answer["responses"][1:]]
+        is_complete = counts == [sum(key.startswith(prefix) for key in documents) for prefix in prefixes]
+        return Snapshot(dict(sorted(documents.items())), int(answer["header"]["revision"])), is_complete
 
     def transact(self, checks: Mapping[str, int], writes: Mapping[str, JSON]) -> Committed | Conflict | Unavailable:
         """See :meth:`hacore.drivers.stores.Store.transact`."""
@@ -93,14 +120,14 @@ class EtcdStore:
             or [self._empty_range()],
             "failure": [self._empty_range(), *(_range_request(keys[key], keys_only=True) for key in checks)],
         }
-
-        def parse(answer: dict[str, Any]) -> Committed | Conflict:
-            if answer.get("succeeded"):
-                return Committed(int(answer["header"]["revision"]))
-            found = {b64decode(kv["key"]): int(kv["mod_revision"]) for kv in _found_keys(answer)}
-            return Conflict(next(key for key, revision in checks.items() if found.get(keys[key], 0) != revision))
-
-        return self._call(request, parse, idempotent=not writes)
+        answer = self._call(request, idempotent=not writes)
+        if isinstance(answer, Unavailable):
+            return answer
+        if answer.get("succeeded"):
+            return Committed(int(answer["header"]["revision"]))
+        self._bases.clear()
+        found = {b64decode(kv["key"]): int(kv["mod_revision"]) for kv in _found_keys(answer)}
+        return Conflict(next(key for key, revision in checks.items() if found.get(keys[key], 0) != revision))
 
     def has_changed(self, since: int, prefixes: tuple[str, ...]) -> bool:
         """See :meth:`hacore.drivers.stores.Store.has_changed`. Sends no request: a thread watches etcd.
@@ -130,9 +157,7 @@ class EtcdStore:
         self._watch.close()
         self._gateway.close()
 
-    def _call(
-        self, request: dict[str, Any], parse: Callable[[dict[str, Any]], A], *, idempotent: bool
-    ) -> A | Unavailable:
+    def _call(self, request: dict[str, Any], *, idempotent: bool) -> dict[str, Any] | Unavailable:
         if os.getpid() != self._pid:
             raise RuntimeError("a store cannot be used across a fork: open it in the new process")
         if self._data_loss is not None:
@@ -142,7 +167,10 @@ class EtcdStore:
             answer = self._gateway.call(TRANSACTION_PATH, request, idempotent=idempotent)
         except NoAnswerError as problem:
             self._backoff_until_s = now_s() + self._gateway.timeout_s
+            self._bases.clear()
+            self._watch.follow_call(is_answered=False)
             return Unavailable(str(problem))
+        self._watch.follow_call(is_answered=True)
         revision = int(answer["header"]["revision"])
         if revision < confirmed:
             self._data_loss = Unavailable(
@@ -151,14 +179,11 @@ class EtcdStore:
             )
             return self._data_loss
         self._highest_revision = max(self._highest_revision, revision)
-        return parse(answer)
+        return answer
 
-    def _parse_snapshot(self, answer: dict[str, Any]) -> Snapshot:
-        found = (
-            (b64decode(kv["key"]), b64decode(kv.get("value", "")), kv["mod_revision"]) for kv in _found_keys(answer)
-        )
-        documents = (self._decoder.decode(key[len(self._prefix) :], text, int(number)) for key, text, number in found)
-        return Snapshot(dict(documents), int(answer["header"]["revision"]))
+    def _decode(self, found: dict[str, Any]) -> tuple[str, Document]:
+        key, text = b64decode(found["key"])[len(self._prefix) :], b64decode(found.get("value", ""))
+        return self._decoder.decode(key, text, int(found["mod_revision"]))
 
     def _empty_range(self) -> dict[str, Any]:
         """Return a range that matches no document; it makes a transaction linearizable (rule 2)."""

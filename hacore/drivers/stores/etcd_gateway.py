@@ -141,7 +141,7 @@ class Gateway:
 
         Raises StoreError, and NoAnswerError: the iterator does after ``silence_limit_s`` without a message.
         """
-        until_s = now_s() + silence_limit_s
+        until_s = now_s() + PROBE_TIMEOUT_S
         with as_no_answer(member, sent=True), closing(EtcdConnection(member, self._tls, until_s)) as connection:
             response = connection.ask(path, message, self._token, until_s)
             if response.status != http.client.OK:

@@ -1,15 +1,17 @@
-"""Changes in an etcd cluster, received by a thread that listens to ``/v3/watch``.
+"""Changes in an etcd cluster, received by threads that listen to ``/v3/watch``.
 
 The watch only wakes daemons early. No decision depends on it, so it may be late, and treats whatever it does not know
-as changed. It is late when its member is partitioned or stopped, which shows as silence. After ``SILENCE_LIMIT_S``
-without a message it continues at another member, from the last revision received, so nothing is missed.
+as changed. A member that is partitioned or stopped sends nothing, like one that has no changes. So the watch follows
+the member that answers the calls, and continues there from the last revision received: nothing is missed.
 """
 
 from __future__ import annotations
 
 import threading
 from base64 import b64decode, b64encode
+from collections.abc import Callable
 from contextlib import suppress
+from itertools import pairwise
 from typing import Any
 
 from hacore.drivers.stores import StoreError
@@ -17,55 +19,88 @@ from hacore.drivers.stores.encoding import prefix_range
 from hacore.drivers.stores.etcd_connection import EtcdConnection, NoAnswerError
 from hacore.drivers.stores.etcd_gateway import TRANSACTION_PATH, Gateway
 
-SILENCE_LIMIT_S = 3.0
-"""A member without messages for this long has failed: while daemons run, each writes once per round."""
+SILENCE_LIMIT_S = 60.0
+"""A connection without messages for this long is replaced, because it may have broken unnoticed."""
+BUSY_KEYS = (b"heartbeat/", b"lock0")
+"""The range of the heartbeats and locks. Every node writes there all the time, and daemons do not wake up for that."""
 
 
 class EtcdWatch:
-    """Tracks all changes of keys that begin with ``prefix``; starts at the first call of :meth:`has_changed`."""
+    """Tracks the changes of keys that begin with ``prefix``: in those of three ranges for which it was asked."""
 
-    def __init__(self, gateway: Gateway, prefix: bytes) -> None:
+    def __init__(self, gateway: Gateway, prefix: bytes, on_change: Callable[[], None]) -> None:
         self._gateway, self._prefix = gateway, prefix
-        self._low, self._high = prefix_range(prefix)
+        low, high = prefix_range(prefix)
+        bounds = (low, *(prefix + key for key in BUSY_KEYS), high)
+        self._ranges = [_RangeWatch(gateway, prefix, keys, on_change) for keys in pairwise(bounds)]
+
+    def has_changed(self, since: int, prefixes: tuple[bytes, ...]) -> bool:
+        """Whether a key below ``prefixes`` has, or may have, changed after revision ``since``."""
+        keys = tuple(self._prefix + prefix for prefix in prefixes)
+        answers = [watch.has_changed(since, keys) for watch in self._ranges if watch.overlaps(keys)]  # each one starts
+        return any(answers)
+
+    def follow_call(self, *, is_answered: bool) -> None:
+        """Connect anew unless the member of the watch has just answered a call."""
+        member = self._gateway.rank_members()[0] if is_answered else None
+        for watch in self._ranges:
+            if (connection := watch.connection) and connection.member is not member:
+                watch.connection = None
+                connection.abort()
+
+    def close(self) -> None:
+        """Stop listening."""
+        for watch in self._ranges:
+            watch.closed.set()
+        self.follow_call(is_answered=False)
+
+
+class _RangeWatch:
+    """Tracks the changes of a range of keys, without its end; starts at the first call of :meth:`has_changed`."""
+
+    def __init__(
+        self, gateway: Gateway, prefix: bytes, keys: tuple[bytes, bytes], on_change: Callable[[], None]
+    ) -> None:
+        self._gateway, self._prefix, self._on_change = gateway, prefix, on_change
+        self._low, self._high = keys
         self._revisions: dict[bytes, int] = {}
         """The revision of each key's last known change."""
         self._last_revision = 0
         """All changes up to this revision were received. 0: the revision to start from is unknown."""
         self._first_revision = 0
         """All changes since this revision were received. 0: none were."""
+        self._read_revision = 0
+        """The caller knows the changes up to this revision."""
         self._thread: threading.Thread | None = None
         self._starting = threading.Lock()
-        self._connection: EtcdConnection | None = None
-        self._closed = threading.Event()
+        self.connection: EtcdConnection | None = None
+        self.closed = threading.Event()
+
+    def overlaps(self, prefixes: tuple[bytes, ...]) -> bool:
+        return any(self._low <= prefix < self._high or self._low.startswith(prefix) for prefix in prefixes)
 
     def has_changed(self, since: int, prefixes: tuple[bytes, ...]) -> bool:
-        """Whether a key below ``prefixes`` has, or may have, changed after revision ``since``."""
         with self._starting:
-            if self._thread is None and not self._closed.is_set():
+            self._read_revision = since
+            if self._thread is None and not self.closed.is_set():
                 self._last_revision = since
                 self._thread = threading.Thread(target=self._run, name="watch", daemon=True)
                 self._thread.start()
         if since < self._first_revision:
-            return bool(prefixes)
+            return True
         revisions = dict(self._revisions)  # copied in one step, because the thread goes on changing it
         return any(revision > since and key.startswith(prefixes) for key, revision in revisions.items())
 
-    def close(self) -> None:
-        """Stop listening."""
-        self._closed.set()
-        if self._connection:
-            self._connection.abort()
-
     def _run(self) -> None:
-        attempt = 0
-        while not self._closed.is_set():
+        while not self.closed.is_set():
             with suppress(NoAnswerError, StoreError):  # the next read or transaction reports the error
-                self._listen(attempt)
-            self._closed.wait(self._gateway.timeout_s)
-            attempt += 1
+                self._listen()
+            self.closed.wait(self._gateway.timeout_s)
+            if 0 < self._last_revision < self._read_revision:  # spares etcd a search through its history
+                self._first_revision = self._last_revision = self._read_revision
 
-    def _listen(self, attempt: int) -> None:
-        """Receive changes from one member until it is silent."""
+    def _listen(self) -> None:
+        """Receive changes from one member until the connection ends."""
         if not self._last_revision:
             self._last_revision = self._current_revision()
             self._first_revision = 0
@@ -74,15 +109,15 @@ class EtcdWatch:
             "range_end": b64encode(self._high).decode(),
             "start_revision": str(self._last_revision + 1),
         }
-        members = self._gateway.rank_members()
-        member = members[attempt % len(members)]
+        member = self._gateway.rank_members()[0]
         with self._gateway.stream(member, "/v3/watch", {"create_request": request}, SILENCE_LIMIT_S) as (
-            self._connection,
+            self.connection,
             answers,
         ):
             for answer in answers:
-                if self._closed.is_set() or not self._apply(answer["result"]):
+                if self.closed.is_set() or not self._apply(answer["result"]):
                     return
+                self._on_change()
 
     def _current_revision(self) -> int:
         """Return the cluster's revision, by an ordinary call, which also logs in."""
@@ -98,7 +133,7 @@ class EtcdWatch:
             return False
         for event in result.get("events", ()):
             key, revision = event["kv"]["key"], int(event["kv"]["mod_revision"])
-            self._revisions[b64decode(key)[len(self._prefix) :]] = revision
+            self._revisions[b64decode(key)] = revision
             self._last_revision = max(self._last_revision, revision)
         self._first_revision = self._first_revision or self._last_revision
         return True

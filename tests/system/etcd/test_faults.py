@@ -8,7 +8,6 @@ from typing import TypeVar
 import pytest
 
 from hacore.drivers.stores.etcd import EtcdStore
-from hacore.drivers.stores.etcd_watch import SILENCE_LIMIT_S
 from hacore.protocol.requests import Committed, Snapshot, Unavailable
 from tests.support.etcd.cluster import EtcdCluster, call_member, read_snapshot, wait_for
 from tests.support.etcd.member import needs_etcd
@@ -159,6 +158,5 @@ def test_changes_are_reported_by_another_member_when_one_is_silent(
     assert not watcher.has_changed(since, ("a",))
     cluster.members[0].pause()
     wait_for("the others to go on", make_write(writer, "two"), ELECTION_S)
-    wait_for(
-        "another member to report the change", lambda: watcher.has_changed(since, ("a",)), SILENCE_LIMIT_S + ELECTION_S
-    )
+    watcher.read(("b",))  # as a daemon does in each round
+    wait_for("another member to report the change", lambda: watcher.has_changed(since, ("a",)), ELECTION_S)

@@ -1,0 +1,94 @@
+"""etcd sends a process only what is new to it, and the process still sees every change."""
+
+import shutil
+from base64 import b64encode
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from urllib.request import urlopen
+
+import pytest
+
+from hacore.daemons.crm import Crm
+from hacore.drivers.stores import etcd
+from hacore.drivers.stores.etcd import EtcdStore
+from hacore.protocol.requests import Committed, Conflict, Unavailable
+from tests.support.etcd.cluster import call_member, wait_for
+from tests.support.etcd.member import MAX_WAIT_S, EtcdMember, needs_etcd, one_member, wait_for_answer
+
+pytestmark = needs_etcd
+
+LARGE = "x" * 100_000
+
+
+@pytest.fixture
+def member(tmp_path: Path) -> Iterator[EtcdMember]:
+    with one_member(tmp_path) as member:
+        yield member
+
+
+@pytest.fixture
+def store(member: EtcdMember, monkeypatch: pytest.MonkeyPatch) -> Iterator[EtcdStore]:
+    monkeypatch.setattr(etcd, "MAX_BASIS_AGE_S", MAX_WAIT_S)
+    with closing(EtcdStore((member.url,), MAX_WAIT_S)) as store:
+        wait_for_answer(store)
+        yield store
+
+
+def count_sent_bytes(member: EtcdMember) -> float:
+    with urlopen(f"{member.url}/metrics") as page:
+        return next(float(line.split()[1]) for line in page if line.startswith(b"etcd_network_client_grpc_sent_bytes"))
+
+
+def read_values(store: EtcdStore) -> dict[str, object]:
+    return {key: document.value for key, document in wait_for_answer(store).documents.items()}
+
+
+def test_unchanged_document_is_sent_once(member: EtcdMember, store: EtcdStore) -> None:
+    store.transact({}, {"large": LARGE, "old": 1})
+    read_values(store)
+    before = count_sent_bytes(member)
+    store.transact({}, {"new": 2})
+    assert read_values(store) == {"large": LARGE, "new": 2, "old": 1}
+    assert count_sent_bytes(member) - before < len(LARGE)
+    store.transact({}, {"old": None, "newer": 3})
+    assert read_values(store) == {"large": LARGE, "new": 2, "newer": 3}
+
+
+def test_heartbeats_and_locks_are_not_sent_to_a_sleeping_daemon(member: EtcdMember, store: EtcdStore) -> None:
+    since, before = wait_for_answer(store).revision, count_sent_bytes(member)
+    assert not store.has_changed(since, Crm.wake_on)
+    store.transact({}, {"heartbeat/node1": LARGE, "lock/agent/node1": LARGE, "commands": 1, "lrm/node1": 1})
+    for prefix in ("commands", "lrm/"):
+        wait_for("the change to be reported", lambda prefix=prefix: store.has_changed(since, (prefix,)))  # type: ignore[misc]
+    assert count_sent_bytes(member) - before < len(LARGE)
+    wait_for("the change to be reported on request", lambda: store.has_changed(since, ("lock/",)))
+
+
+@pytest.mark.parametrize("sign", ["outage", "conflict", "time"])
+def test_restored_document_is_seen_although_the_revision_has_grown(
+    member: EtcdMember, store: EtcdStore, tmp_path: Path, sign: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    data, backup = tmp_path / "only", tmp_path / "backup"
+    store.transact({}, {"lock": "old"})
+    member.kill()
+    shutil.copytree(data, backup)
+    member.start()
+    wait_for_answer(store)
+    written = store.transact({}, {"lock": "new"})
+    assert isinstance(written, Committed)
+    assert read_values(store) == {"lock": "new"}
+    member.kill()
+    if sign == "outage":
+        assert isinstance(store.read(("other",)), Unavailable)
+    shutil.rmtree(data)
+    backup.rename(data)
+    member.start()
+    with closing(EtcdStore((member.url,), MAX_WAIT_S)) as other:
+        wait_for_answer(other)
+    call_member(member.url, "kv/put", {"key": b64encode(b"outside the prefix").decode()})
+    if sign == "conflict":
+        assert store.transact({"lock": written.revision}, {}) == Conflict("lock")
+    if sign == "time":
+        monkeypatch.setattr(etcd, "MAX_BASIS_AGE_S", 0.0)
+    assert read_values(store) == {"lock": "old"}
