@@ -417,6 +417,8 @@ WatchdogRows == {
   <<"watchdog.opening.fail", "opening", "closed", "REFUSE">>,
   <<"watchdog.armed.fed_late", "armed", "expired", "SHORTEN_TIMEOUT">>,
   <<"watchdog.armed.expire", "armed", "expired", "">>,
+  <<"watchdog.armed.end_long_timeout", "armed", "armed", "FEED_HARDWARE">>,
+  <<"watchdog.armed.feed_long", "armed", "armed", "FEED_LONG">>,
   <<"watchdog.armed.feed", "armed", "armed", "FEED_HARDWARE">>,
   <<"watchdog.armed.admit", "armed", "armed", "ACCEPT">>,
   <<"watchdog.armed.replace_client", "armed", "armed", "ACCEPT">>,

@@ -47,7 +47,7 @@ class CorosyncTimeouts:
 
         The last renewal may be a round old when the outage begins, and the next may take a round after the pause.
         """
-        return timing.watchdog_s - timing.kill_s - 2 * timing.round_s - self.pause_s
+        return timing.watchdog_s - timing.kill_s - 2 * timing.heartbeat_s - self.pause_s
 
 
 THREE_NODE_TIMEOUTS = CorosyncTimeouts(token_s=3.65, consensus_s=4.38)

@@ -231,7 +231,8 @@ class Daemon(StateMachine):
         yield from self.run_steps()
         if self.is_finished:
             return None
-        return Sleep(self.round_start_s + self.timing.round_s, self.read_revision, self.wake_on)
+        interval_s = self.timing.heartbeat_s if self.quorate and self.granted else self.timing.round_s
+        return Sleep(self.round_start_s + interval_s, self.read_revision, self.wake_on)
 
     def leave_out_invalid(self, snapshot: Snapshot) -> RequestGenerator[Snapshot]:
         """Return the snapshot without the invalid parts of its documents, and report each of these once."""

@@ -24,7 +24,7 @@ from hacore.protocol.requests import (
     ShortenTimeout,
     ask,
 )
-from hacore.protocol.table import Fact
+from hacore.protocol.table import Action, Fact
 from hacore.protocol.timing import Timing
 
 
@@ -49,6 +49,7 @@ class WatchdogMux(StateMachine):
         """When the next feeding is due."""
         self.hardware_open = False
         self.fed_in_round = False
+        self.is_timeout_long = False
 
     def run_round(self) -> RequestGenerator[None]:
         """Run one round. In the final state the process must stay alive and idle, because the hardware is armed."""
@@ -91,6 +92,8 @@ class WatchdogMux(StateMachine):
         protocol.HARDWARE_OPEN: lambda mux: mux.hardware_open,
         protocol.DEADLINE_AHEAD: lambda mux: mux.message is not None and mux.message.deadline_s > mux.now_s,
         protocol.ALL_DEADLINES_AHEAD: lambda mux: mux._all_deadlines_ahead(),
+        protocol.ALL_DEADLINES_FAR: lambda mux: mux._all_deadlines_far(),
+        protocol.TIMEOUT_LONG: lambda mux: mux.is_timeout_long,
         protocol.FEED_DUE: lambda mux: mux.now_s >= mux.next_feed_s,
         protocol.FED_IN_ROUND: lambda mux: mux.fed_in_round,
     }
@@ -98,16 +101,22 @@ class WatchdogMux(StateMachine):
     def _all_deadlines_ahead(self) -> bool:
         return all(deadline_s > self.now_s for deadline_s in self.deadlines.values())
 
+    def _all_deadlines_far(self) -> bool:
+        requested = [self.message.deadline_s] if self.message and self.message.verb in {"open", "keepalive"} else []
+        lead_s = self.timing.long_lead_s
+        return lead_s > 0 and all(at_s > self.now_s + lead_s for at_s in (*self.deadlines.values(), *requested))
+
     @performs(protocol.OPEN_HARDWARE)
     def _open_hardware(self) -> RequestGenerator[None]:
-        self.next_feed_s = self.now_s + self.timing.feed_s
+        self.next_feed_s, self.is_timeout_long = self.now_s + self.timing.feed_s, False
         self.hardware_open = yield from ask(OpenHardware())
 
-    @performs(protocol.FEED_HARDWARE)
-    def _feed_hardware(self) -> RequestGenerator[None]:
-        self.next_feed_s = self.now_s + self.timing.feed_s
-        self.fed_in_round = True
-        yield from ask(FeedHardware())
+    @performs(protocol.FEED_HARDWARE, protocol.FEED_LONG)
+    def _feed_hardware(self, action: Action) -> RequestGenerator[None]:
+        self.fed_in_round, self.is_timeout_long = True, action == protocol.FEED_LONG
+        timeout_s = self.timing.long_hardware_s if self.is_timeout_long else self.timing.hardware_s
+        self.next_feed_s = self.now_s + self.timing.feed_interval_s(timeout_s)
+        yield from ask(FeedHardware(timeout_s))
 
     @performs(protocol.SHORTEN_TIMEOUT)
     def _shorten_timeout(self) -> RequestGenerator[None]:

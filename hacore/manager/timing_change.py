@@ -17,7 +17,14 @@ from types import SimpleNamespace
 from hacore.documents.schema import members_of, settings_of, status_of, update_of
 from hacore.manager.update_checks import HEALTHY_NODE_STATES, refusal_reason
 from hacore.protocol.requests import Snapshot
-from hacore.protocol.timing import REQUIREMENTS, Timing, TimingError, min_offline_s, min_watchdog_s
+from hacore.protocol.timing import (
+    REQUIREMENTS,
+    Timing,
+    TimingError,
+    min_offline_s,
+    min_pause_watchdog_s,
+    min_watchdog_s,
+)
 
 
 def timing_key(node: str) -> str:
@@ -25,10 +32,14 @@ def timing_key(node: str) -> str:
     return f"timing/{node}"
 
 
+def _find_slowest_rounds(timings: Collection[Timing]) -> dict[str, float]:
+    return {name: max(getattr(timing, name) for timing in timings) for name in ("round_s", "heartbeat_s")}
+
+
 def can_coexist(one: Timing, other: Timing) -> bool:
     """Whether each of two timings meets all requirements with the rounds of the other."""
     return all(
-        holds(SimpleNamespace(**asdict(own) | {"round_s": peer.round_s}))
+        holds(SimpleNamespace(**asdict(own) | _find_slowest_rounds([peer])))
         for own, peer in ((one, other), (other, one))
         for holds in REQUIREMENTS.values()
     )
@@ -40,12 +51,15 @@ def make_bridge(target: Timing, others: Collection[Timing]) -> Timing:
     It has the target's ``call_timeout_s``, because the old one may be too short to reach the store at all.
     """
     timings = (target, *others)
-    slowest = SimpleNamespace(**asdict(target) | {"round_s": max(timing.round_s for timing in timings)})
+    slowest = SimpleNamespace(**asdict(target) | _find_slowest_rounds(timings))
     offline_s = max(min_offline_s(slowest), *(timing.offline_s for timing in timings))
     return replace(
         target,
         round_s=min(timing.round_s for timing in timings),
-        watchdog_s=max(min_watchdog_s(slowest), *(timing.watchdog_s for timing in timings)),
+        heartbeat_s=min(timing.heartbeat_s for timing in timings),
+        watchdog_s=max(
+            min_watchdog_s(slowest), min_pause_watchdog_s(slowest), *(timing.watchdog_s for timing in timings)
+        ),
         offline_s=offline_s,
         offline_delay_s=max(offline_s + target.outage_s, *(timing.offline_delay_s for timing in timings)),
         lock_ttl_s=0.0,

@@ -590,7 +590,9 @@ class OpenHardware(Request[bool]):
 
 @dataclass(frozen=True, slots=True)
 class FeedHardware(Request[None]):
-    """Feed the hardware watchdog."""
+    """Feed the hardware watchdog, which then resets the node after ``timeout_s``."""
+
+    timeout_s: float
 
 
 @dataclass(frozen=True, slots=True)

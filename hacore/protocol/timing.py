@@ -33,7 +33,7 @@ heartbeat, read. After round_s it begins work only if it has done none (row lrm.
 CALLS_PER_EXTENSION = 3
 """Store calls that may delay an extension after that: a CRM answers at the end of its round."""
 KILL_SHARE = 0.25
-"""The last part of watchdog_s, without outage_s, which is reserved for killing services."""
+"""The last part of watchdog_s, without what it has for outage_s, which is reserved for killing services."""
 CHECKS_PER_SEARCH = 6
 """How many times a node checks its own services between two searches for those of other nodes."""
 MAX_FAILBACK_DOUBLINGS = 6
@@ -47,9 +47,12 @@ PRESETS: Mapping[str, Mapping[str, float]] = {
     "fast": {"outage_s": 0.0, "pause_s": 0.0},
     "switch-reboot": {"outage_s": 60.0, "pause_s": 3.0},
 }
-"""What a cluster must survive, by name. Each second of an outage adds one to a failover, and of a pause two."""
+"""What a cluster must survive, by name. Each second of an outage adds one to a failover."""
 MIN_FEED_SLACK_S = 0.5
-"""How much longer than pause_s the hardware's timeout is at least: a pause may begin just before a feeding."""
+"""How much longer than pause_s the hardware's long timeout is at least: a pause may begin just before a feeding."""
+HEARTBEATS_PER_OUTAGE = 4
+MAX_DERIVED_HEARTBEAT_S = 2.0
+"""A cluster that tolerates outages can afford fewer heartbeats, up to this interval. They make up its idle cost."""
 
 
 # ------------------------------------------------------------------------------------------------------- formulas
@@ -60,19 +63,33 @@ def reset_s(timing: Any) -> Any:
     return 2 * timing.hardware_s + timing.margin_s
 
 
+def long_lead_s(timing: Any) -> Any:
+    """How far ahead all deadlines must lie for a feeding with the long timeout; 0 if there is no such timeout.
+
+    That feeding may be late by one long timeout, and then lasts for another. Both end in time for the short timeout.
+    """
+    return 2 * timing.long_hardware_s - timing.hardware_s if timing.long_hardware_s > timing.hardware_s else 0
+
+
 def guarded_round_s(timing: Any) -> Any:
     """From sending one renewal to sending the next, at most."""
-    return timing.round_s + CALLS_PER_ROUND * timing.call_timeout_s
+    return timing.heartbeat_s + CALLS_PER_ROUND * timing.call_timeout_s
 
 
 def min_watchdog_s(timing: Any) -> Any:
     """The duration of one round, plus one for each renewal that may be missed, plus an outage."""
-    return timing.outage_s + (timing.missed_rounds + 1) * guarded_round_s(timing)
+    retry_s = timing.round_s + CALLS_PER_ROUND * timing.call_timeout_s
+    return timing.outage_s + guarded_round_s(timing) + timing.missed_rounds * retry_s
+
+
+def min_pause_watchdog_s(timing: Any) -> Any:
+    """The shortest watchdog_s with which a healthy node always has the hardware's long timeout."""
+    return timing.long_lead_s + guarded_round_s(timing)
 
 
 def min_offline_s(timing: Any) -> Any:
     """The longest time between two heartbeats of a healthy node."""
-    return timing.round_s + timing.call_timeout_s
+    return timing.heartbeat_s + timing.call_timeout_s
 
 
 def start_pause_s(timing: Any, failures: int) -> float:
@@ -84,22 +101,26 @@ REQUIREMENTS: dict[str, Callable[[Any], Any]] = {
     "lock_ttl_s * (1 - drift) >= (watchdog_s + reset_s) * (1 + drift)": lambda timing: (
         timing.lock_ttl_s * (1 - timing.drift) >= (timing.watchdog_s + timing.reset_s) * (1 + timing.drift)
     ),
-    f"watchdog_s >= outage_s + (missed_rounds + 1) * (round_s + {CALLS_PER_ROUND} * call_timeout_s)": lambda timing: (
+    "watchdog_s >= outage_s + heartbeat_s + missed_rounds * round_s + "
+    f"(missed_rounds + 1) * {CALLS_PER_ROUND} * call_timeout_s": lambda timing: (
         timing.watchdog_s >= min_watchdog_s(timing)
     ),
-    "offline_s >= round_s + call_timeout_s": lambda timing: timing.offline_s >= min_offline_s(timing),
+    f"watchdog_s >= long_lead_s + heartbeat_s + {CALLS_PER_ROUND} * call_timeout_s": lambda timing: (
+        timing.watchdog_s >= min_pause_watchdog_s(timing)
+    ),
+    "offline_s >= heartbeat_s + call_timeout_s": lambda timing: timing.offline_s >= min_offline_s(timing),
     "offline_delay_s >= offline_s + outage_s": lambda timing: (
         timing.offline_delay_s >= timing.offline_s + timing.outage_s
     ),
 }
 """The requirements for any timing, as text and as a formula. The first prevents services from running twice; the
 others prevent healthy nodes from being reset or considered lost."""
-SAFETY_INEQUALITY, WATCHDOG_INEQUALITY, OFFLINE_INEQUALITY, OFFLINE_DELAY_INEQUALITY = REQUIREMENTS
+SAFETY_INEQUALITY, WATCHDOG_INEQUALITY, PAUSE_INEQUALITY, OFFLINE_INEQUALITY, OFFLINE_DELAY_INEQUALITY = REQUIREMENTS
 
 
 def failover_waits_s(timing: Any) -> tuple[Any, Any]:
     """The two waits of a failover, counted from when every CRM has seen the last renewal; the longer one counts."""
-    return timing.lock_ttl_s, timing.offline_delay_s + timing.round_s
+    return timing.lock_ttl_s, timing.offline_delay_s + timing.heartbeat_s
 
 
 def power_fencing_wait_s(timing: Any, power_s: Any) -> Any:
@@ -107,18 +128,21 @@ def power_fencing_wait_s(timing: Any, power_s: Any) -> Any:
 
     Before that the mark is written, with four calls: renew, read, write, read.
     """
-    return timing.offline_delay_s + timing.round_s + 4 * timing.call_timeout_s + power_s
+    return timing.offline_delay_s + timing.heartbeat_s + 4 * timing.call_timeout_s + power_s
 
 
 def failover_s(timing: Any, wait_s: Any) -> Any:
-    """From a node's failure to the start of its services elsewhere: worst case, if the master runs on another node."""
-    begin = timing.round_s + timing.call_timeout_s + wait_s
-    return begin + timing.round_s + 4 * timing.call_timeout_s + timing.round_s + 5 * timing.call_timeout_s
+    """From a node's failure to the start of its services elsewhere: worst case, if the master runs on another node.
+
+    The master wakes up when the lock expires. The new node's LRM may notice the decision only at its next heartbeat.
+    """
+    begin = timing.heartbeat_s + timing.call_timeout_s + wait_s
+    return begin + timing.round_s + 4 * timing.call_timeout_s + timing.heartbeat_s + 5 * timing.call_timeout_s
 
 
 def failover_with_master_s(timing: Any, wait_s: Any) -> Any:
     """The same if the failed node's CRM was master. Only the election is added, as all CRMs watch both locks."""
-    return failover_s(timing, wait_s) + timing.round_s + 4 * timing.call_timeout_s
+    return failover_s(timing, wait_s) + timing.heartbeat_s + 4 * timing.call_timeout_s
 
 
 # ------------------------------------------------------------------------------------------------------- settings
@@ -128,7 +152,7 @@ class TimingError(InvalidInputError):
     """A configuration that is unsafe or cannot work; the message has the numbers."""
 
 
-DERIVABLE_NAMES = ("watchdog_s", "lock_ttl_s", "offline_s", "offline_delay_s")
+DERIVABLE_NAMES = ("heartbeat_s", "watchdog_s", "lock_ttl_s", "offline_s", "offline_delay_s")
 """The settings that are derived from the others if they are 0."""
 _MAY_BE_ZERO = {*DERIVABLE_NAMES, "outage_s", "pause_s", "election_s", "failback_delay_s", "margin_s", "drift"}
 
@@ -145,11 +169,13 @@ class Timing:
     pause_s: float = 0.0
     """A node survives a pause of all its processes that lasts this long, as during a snapshot of a virtual machine."""
     round_s: float = 1.0
-    """Time between the rounds of a daemon, at most."""
+    """Time between the rounds of a daemon while the store does not answer, and the length of a busy round."""
+    heartbeat_s: float = 0.0
+    """Time between the rounds of an idle daemon; at least round_s. 0: derived, a quarter of outage_s, up to 2."""
     call_timeout_s: float = 0.3
     """Timeout of a call to the store. While etcd is slow, the timeout grows up to max_call_s."""
     hardware_s: float = 1.5
-    """The hardware watchdog's timeout. It is raised to whole seconds if pause_s requires that."""
+    """The hardware watchdog's timeout. While all deadlines are far, a longer one is used if pause_s requires that."""
     margin_s: float = 0.5
     """Added for the scheduling of the multiplexer and the hardware's own latency."""
     drift: float = 500e-6
@@ -193,7 +219,11 @@ class Timing:
     reset_s: float = field(init=False)
     """From a passed deadline to the reset of the node, at most."""
     feed_s: float = field(init=False)
-    """Time between two feedings of the hardware watchdog."""
+    """Time between two feedings of the hardware watchdog, with the timeout hardware_s."""
+    long_hardware_s: float = field(init=False)
+    """The timeout of the hardware watchdog that outlasts pause_s: hardware_s, or a whole number of seconds."""
+    long_lead_s: float = field(init=False)
+    """The long timeout is used while all deadlines lie further ahead than this; 0 if it equals hardware_s."""
     max_call_s: float = field(init=False)
     """The longest timeout of a call, with which a round and an extension end before services are killed."""
 
@@ -202,19 +232,24 @@ class Timing:
             if setting.init:
                 self._check_setting(setting.name, getattr(self, setting.name))
         put = object.__setattr__
-        if self.pause_s:
-            put(self, "outage_s", max(self.outage_s, self.pause_s))
-            put(self, "hardware_s", max(self.hardware_s, float(math.ceil(self.pause_s + MIN_FEED_SLACK_S))))
+        put(self, "outage_s", max(self.outage_s, self.pause_s))
+        heartbeat_s = self.heartbeat_s or min(self.outage_s / HEARTBEATS_PER_OUTAGE, MAX_DERIVED_HEARTBEAT_S)
+        put(self, "heartbeat_s", max(self.round_s, heartbeat_s))
+        pause_timeout_s = float(math.ceil(self.pause_s + MIN_FEED_SLACK_S)) if self.pause_s else 0.0
+        put(self, "long_hardware_s", max(self.hardware_s, pause_timeout_s))
+        put(self, "long_lead_s", float(long_lead_s(self)))
         put(self, "reset_s", reset_s(self))
-        put(self, "feed_s", min(self.hardware_s / 4, (self.hardware_s - self.pause_s) / 2))
+        put(self, "feed_s", self.feed_interval_s(self.hardware_s))
+        tolerance_s = self.outage_s + (self.heartbeat_s - self.round_s)
         # The lost node extends no lease, so the others must renew theirs before they would kill their services.
         after_election_s = round((self.round_s + self.election_s) / (1 - KILL_SHARE), 2) if self.election_s else 0.0
-        put(self, "watchdog_s", self.watchdog_s or max(min_watchdog_s(self), self.outage_s + after_election_s))
-        put(self, "kill_s", (self.watchdog_s - self.outage_s) * KILL_SHARE)
+        least_s = max(min_watchdog_s(self), min_pause_watchdog_s(self), tolerance_s + after_election_s)
+        put(self, "watchdog_s", self.watchdog_s or least_s)
+        put(self, "kill_s", (self.watchdog_s - tolerance_s) * KILL_SHARE)
         lease_s, calls = self.watchdog_s - self.kill_s, CALLS_PER_ROUND + CALLS_PER_EXTENSION
-        put(self, "max_call_s", max(self.call_timeout_s, (lease_s - self.round_s) / calls))
+        put(self, "max_call_s", max(self.call_timeout_s, (lease_s - self.heartbeat_s) / calls))
         put(self, "lock_ttl_s", self.lock_ttl_s or self.min_lock_ttl_s())
-        put(self, "offline_s", self.offline_s or max(2 * self.round_s + self.call_timeout_s, self.election_s))
+        put(self, "offline_s", self.offline_s or max(2 * self.heartbeat_s + self.call_timeout_s, self.election_s))
         # A node that returns before it would kill its services must not be marked for fencing.
         delay_s = max(self.offline_s + self.outage_s, lease_s if self.outage_s else 0.0)
         put(self, "offline_delay_s", self.offline_delay_s or delay_s)
@@ -252,19 +287,28 @@ class Timing:
         if not REQUIREMENTS[WATCHDOG_INEQUALITY](self):
             raise TimingError(
                 f"watchdog_s is {self.watchdog_s:g}, but with {self.missed_rounds} missed round(s), rounds of "
-                f"{self.round_s:g} s, calls of {self.call_timeout_s:g} s and an outage of {self.outage_s:g} s a "
+                f"{self.heartbeat_s:g} s, calls of {self.call_timeout_s:g} s and an outage of {self.outage_s:g} s a "
                 f"renewal may take {min_watchdog_s(self):g} s: healthy nodes would be reset"
+            )
+        if not REQUIREMENTS[PAUSE_INEQUALITY](self):
+            raise TimingError(
+                f"watchdog_s is {self.watchdog_s:g}, but must be at least {min_pause_watchdog_s(self):g}: "
+                f"otherwise a pause of {self.pause_s:g} s could reset a healthy node"
             )
         if not REQUIREMENTS[OFFLINE_INEQUALITY](self):
             raise TimingError(
                 f"offline_s is {self.offline_s:g}, but a healthy node's heartbeats may lie "
-                f"{min_offline_s(self):g} s apart (round_s + call_timeout_s)"
+                f"{min_offline_s(self):g} s apart (heartbeat_s + call_timeout_s)"
             )
         if not REQUIREMENTS[OFFLINE_DELAY_INEQUALITY](self):
             raise TimingError(
                 f"offline_delay_s is {self.offline_delay_s:g}, less than offline_s + outage_s "
                 f"({self.offline_s + self.outage_s:g})"
             )
+
+    def feed_interval_s(self, timeout_s: float) -> float:
+        """Return the time between two feedings with this timeout. The long one must outlast a pause after that time."""
+        return min(timeout_s / 4, (timeout_s - self.pause_s) / 2 if timeout_s == self.long_hardware_s else math.inf)
 
     def failback_wait_s(self, failures: int) -> float:
         """How long a node must be online after this many failures before services return to it."""
@@ -291,7 +335,7 @@ class Timing:
 
     def timeline(self) -> list[tuple[float, str]]:
         """The worst case of a failover, moment by moment: (seconds since the node failed, what happens)."""
-        seen = self.round_s + self.call_timeout_s
+        seen = self.heartbeat_s + self.call_timeout_s
         expires = seen + self.lock_ttl_s
         decide = expires + self.round_s
         return sorted(
@@ -302,7 +346,7 @@ class Timing:
                 (self.watchdog_s - self.kill_s, "a node that is alive but cut off kills its services, and stays up"),
                 (self.watchdog_s, "the watchdog's deadline passes, if the node or one of its services is stuck"),
                 (self.watchdog_s + self.reset_s, "the watchdog has reset the node: none of its services runs any more"),
-                (seen + self.offline_delay_s + self.round_s, "its services enter state fence"),
+                (seen + self.offline_delay_s + self.heartbeat_s, "its services enter state fence"),
                 (expires, "the node's lock has expired"),
                 (decide, "the master notices, in its next round at the latest"),
                 (decide + 4 * self.call_timeout_s, "lock taken, recovery decided and written: at most four calls"),

@@ -29,6 +29,9 @@ The multiplexer owns the node's one hardware watchdog and shares it among client
    that has passed meanwhile is final as always. If no new multiplexer feeds the hardware in time, it resets the node.
 7. If all processes of the node are killed, the hardware resets the node. It cannot be opened again before: opening and
    closing it would disarm what services still rely on.
+8. A node survives a pause only with a long timeout, which would count twice in every failover. So the long timeout is
+   used only while all deadlines are so far ahead that two of them end in time (``long_lead_s`` in the timing). Closer
+   to a deadline, the multiplexer feeds with the ordinary timeout.
 """
 
 OPEN_REQUESTED = Fact(
@@ -51,11 +54,18 @@ DEADLINE_AHEAD = Fact("DEADLINE_AHEAD", FactSource.DEVICE, "The deadline in the 
 ALL_DEADLINES_AHEAD = Fact(
     "ALL_DEADLINES_AHEAD", FactSource.DEVICE, "Every admitted client's deadline lies in the future."
 )
+ALL_DEADLINES_FAR = Fact(
+    "ALL_DEADLINES_FAR",
+    FactSource.DEVICE,
+    "There is a long timeout, and every deadline, also a requested one, lies far enough ahead for it.",
+)
+TIMEOUT_LONG = Fact("TIMEOUT_LONG", FactSource.LOCAL, "The last feeding has set the long timeout.")
 FEED_DUE = Fact("FEED_DUE", FactSource.DEVICE, "The next feeding is due.")
 FED_IN_ROUND = Fact("FED_IN_ROUND", FactSource.LOCAL, "The hardware was fed earlier in this round.")
 
 OPEN_HARDWARE = Action("OPEN_HARDWARE", Scope.DEVICE, "Open the hardware watchdog, which arms it.")
-FEED_HARDWARE = Action("FEED_HARDWARE", Scope.DEVICE, "Feed the hardware watchdog.")
+FEED_HARDWARE = Action("FEED_HARDWARE", Scope.DEVICE, "Feed the hardware watchdog, with its ordinary timeout.")
+FEED_LONG = Action("FEED_LONG", Scope.DEVICE, "Feed the hardware watchdog, with the timeout that outlasts a pause.")
 SHORTEN_TIMEOUT = Action("SHORTEN_TIMEOUT", Scope.DEVICE, "Set the hardware watchdog's shortest timeout.")
 CLOSE_HARDWARE = Action("CLOSE_HARDWARE", Scope.DEVICE, "Disarm and close the hardware watchdog.")
 ACCEPT = Action("ACCEPT", Scope.DEVICE, "Save all deadlines for a next multiplexer, and confirm the client's request.")
@@ -127,6 +137,15 @@ WATCHDOG = Table(
             ends_round=True,
             why="from here on the hardware is not fed",
         ),
+        Row(
+            "watchdog.armed.end_long_timeout",
+            "armed",
+            TIMEOUT_LONG & ~ALL_DEADLINES_FAR,
+            "armed",
+            do=(FEED_HARDWARE,),
+            why="with the long timeout, the reset could come too late",
+        ),
+        Row("watchdog.armed.feed_long", "armed", FEED_DUE & ALL_DEADLINES_FAR, "armed", do=(FEED_LONG,)),
         Row("watchdog.armed.feed", "armed", FEED_DUE, "armed", do=(FEED_HARDWARE,)),
         Row(
             "watchdog.armed.admit",

@@ -70,20 +70,37 @@ class _Hardware:
         self._open_watchdog, self._record, self._log = open_watchdog, record, log
         self._last_message = ""
         self.device: HardwareWatchdog | None = None
+        self._timeout_s: float | None = None
+        """The timeout that the device has; None if it is unknown."""
 
-    def open(self) -> bool:
+    def open(self, timing: Timing) -> bool:
+        self._timeout_s = timing.hardware_s
         try:
             self.device = self._open_watchdog()
+            for timeout_s in (timing.long_hardware_s, timing.hardware_s):  # a later refusal would reset the node
+                self._set_timeout(self.device, timeout_s)
         except OSError as problem:
+            with suppress(OSError):
+                self.close()
             self._log_once(f"cannot open the watchdog {problem.filename}: {problem.strerror}", ERROR)
             return False
         self._log_once(f"the watchdog is {self.device.description}", INFO)
         return True
 
-    def feed(self) -> None:
+    def feed(self, timeout_s: float) -> None:
         if self.device:
             with suppress(OSError):  # it then resets the node, which is the safe outcome
-                self.device.feed()
+                if not self._set_timeout(self.device, timeout_s):
+                    self.device.feed()
+
+    def _set_timeout(self, device: HardwareWatchdog, timeout_s: float) -> bool:
+        """Set the timeout unless the device has it, and return whether that has fed the device."""
+        if timeout_s == self._timeout_s:
+            return False
+        self._timeout_s = None
+        device.set_timeout(timeout_s)
+        self._timeout_s = timeout_s
+        return True
 
     def save(self, timing: Timing, deadlines: Mapping[int, float], connections: Mapping[int, int]) -> None:
         """Save what the next multiplexer needs to continue with these clients."""
@@ -101,8 +118,8 @@ class _Hardware:
     def close(self) -> None:
         if self.device:
             self._record.clear()
-            self.device.close()
-            self.device = None
+            device, self.device = self.device, None
+            device.close()
 
     def _log_once(self, message: str, level: int) -> None:
         """Log a message unless it repeats the last one: an LRM tries to open the watchdog every second."""
@@ -165,8 +182,8 @@ def _serve_clients(
         Receive: lambda request: server.receive(request.until_s),
         Reply: lambda request: server.reply(request.client, request.answer),
         SaveDeadlines: lambda request: hardware.save(timing, request.deadlines, server.connections),
-        OpenHardware: lambda _: hardware.open(),
-        FeedHardware: lambda _: hardware.feed(),
+        OpenHardware: lambda _: hardware.open(timing),
+        FeedHardware: lambda request: hardware.feed(request.timeout_s),
         ShortenTimeout: lambda _: hardware.shorten_timeout(),
         CloseHardware: lambda _: hardware.close(),
         RowFired: lambda _: None,

@@ -96,4 +96,4 @@ def longest_timer_s(sim: Simulator) -> float:
 
 def _longest_cycle_s(timing: Timing) -> float:
     """Return the longest period of an event that recurs in an idle cluster."""
-    return max(timing.round_s, timing.hardware_s) + timing.call_timeout_s
+    return max(timing.heartbeat_s, timing.long_hardware_s) + timing.call_timeout_s

@@ -89,7 +89,9 @@ def request_line(request: Request[Any], answer: object) -> dict[str, Any]:
     return recorded
 
 
-ROUTINE_ROWS = frozenset({"watchdog.armed.feed", "watchdog.armed.wait", "watchdog.closed.wait"})
+ROUTINE_ROWS = frozenset(
+    {"watchdog.armed.feed", "watchdog.armed.feed_long", "watchdog.armed.wait", "watchdog.closed.wait"}
+)
 """Rows that fire in every round of an idle multiplexer."""
 _RECORDED_BY_MUX = (EmitEvent, Reply, OpenHardware, ShortenTimeout, CloseHardware)
 

@@ -42,7 +42,7 @@ def play_failover(summary: TraceSummary, event: Event) -> Playback:
     node, (history, at, answer) = event.subject_node, load_fencing(summary, event)
     evidence = answer.then if answer else ()
     # One round earlier, because the LRM may have read the mark first.
-    begin = min([at - summary.timing.round_s, *(cause.at for cause in evidence)])
+    begin = min([at - summary.timing.heartbeat_s, *(cause.at for cause in evidence)])
     frames = _FailoverRecorder(node, begin).record(history, evidence, at)
     return Playback(f"Failover of {node}", answer.short if answer else f"As {event.node} read it in the store.", frames)
 

@@ -81,7 +81,9 @@ def explore_watchdog_mux(
     tables: Mapping[str, Table], on_progress: ProgressCallback | None = None, config: MultiplexerConfig = SMALL_CONFIG
 ) -> Check:
     """Explore one node's watchdog multiplexer with its clients and its hardware."""
-    durations = ", ".join(f"{name} {getattr(config, name)}" for name in ("watchdog_s", "hardware_s", "reset_s"))
+    durations = ", ".join(
+        f"{name} {getattr(config, name)}" for name in ("watchdog_s", "hardware_s", "long_hardware_s", "reset_s")
+    )
     figures: dict[str, Figure] = {"clients": config.clients, "ticks": durations}
     return explore_model(
         build_multiplexer_model(tables, config),

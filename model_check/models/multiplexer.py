@@ -10,7 +10,8 @@ node are killed, the kernel feeds it once more.
 
 One combination of faults is excluded, because it exceeds ``reset_s`` (docs/assumptions.md): a pause makes the
 multiplexer feed the hardware after a deadline, and before its next step it is paused again, or killed together with the
-node's main process. Left out is the margin in ``reset_s``, which allows for hardware that fires late.
+node's main process. Likewise, all processes are not killed while the hardware runs on a feeding with the long timeout
+that a pause has made late. Left out is the margin in ``reset_s``, which allows for hardware that fires late.
 """
 
 from __future__ import annotations
@@ -51,6 +52,8 @@ from model_check.language.model import (
 from model_check.models.rows import enabling_conditions
 
 VERBS = ("none", "open", "resume", "keepalive", "close", "gone")
+TIMEOUTS = ("ordinary", "long", "shortest")
+FEED_ACTIONS = frozenset({protocol.FEED_HARDWARE, protocol.FEED_LONG})
 REPLY_ACTIONS = frozenset({protocol.ACCEPT, protocol.REFUSE})
 
 
@@ -61,6 +64,8 @@ class MultiplexerConfig:
     clients: int = 2
     watchdog_s: int = 3
     hardware_s: int = 3
+    long_hardware_s: int = 0
+    """Without effect unless it is longer than hardware_s."""
     shortest_s: int = 1
     """The shortest timeout of the hardware."""
     feed_s: int = 1
@@ -70,8 +75,12 @@ class MultiplexerConfig:
     def reset_s(self) -> int:
         return int(timing.reset_s(self))
 
+    @property
+    def long_lead_s(self) -> int:
+        return int(timing.long_lead_s(self))
 
-SMALL_CONFIG = MultiplexerConfig()
+
+SMALL_CONFIG = MultiplexerConfig(watchdog_s=6, hardware_s=2, long_hardware_s=3)
 
 
 class MultiplexerModel:
@@ -83,6 +92,8 @@ class MultiplexerModel:
             Duration(name, getattr(config, name))
             for name in ("watchdog_s", "hardware_s", "shortest_s", "feed_s", "reset_s")
         )
+        self.long_hardware = Duration("long_hardware_s", max(config.hardware_s, config.long_hardware_s))
+        self.long_lead = Duration("long_lead_s", config.long_lead_s)
         self.table = table
         self.model = Model("watchdog", self._fields())
         self._add_rows()
@@ -107,6 +118,7 @@ class MultiplexerModel:
             Field("pending_row", chosen, (), "none", "The chosen row whose effect is still to come."),
             Field("hardware_opened", BOOL, (), False, "The multiplexer has opened the hardware."),
             Field("fed_in_round", BOOL, (), False, "The multiplexer has fed the hardware in this round."),
+            Field("chose_long", BOOL, (), False, "The last feeding of this multiplexer has set the long timeout."),
             Field("next_feed", Timer(self.feed.ticks), (), 0, "When the hardware must be fed next."),
             Field("admitted", BOOL, one, False, "The multiplexer has the client on its list."),
             Field("deadline", until, one, 0, "The client's deadline on that list."),
@@ -142,9 +154,10 @@ class MultiplexerModel:
     def _hardware_fields(self) -> list[Field]:
         return [
             Field("hardware_armed", BOOL, (), False, "The hardware watchdog is running."),
-            Field("hardware_expiry", Timer(self.hardware.ticks), (), 0, "When the hardware resets the node."),
+            Field("hardware_expiry", Timer(self.long_hardware.ticks), (), 0, "When the hardware resets the node."),
             Field("hardware_held", BOOL, (), False, "A process has the hardware open."),
-            Field("timeout_shortened", BOOL, (), False, "The hardware has its shortest timeout."),
+            Field("timeout", Enum("timeout", TIMEOUTS), (), "ordinary", "The timeout that the hardware has."),
+            Field("fed_long_late", BOOL, (), False, "The last feeding was too near a deadline for its long timeout."),
             Field(
                 "fed_late",
                 BOOL,
@@ -183,9 +196,23 @@ class MultiplexerModel:
             protocol.HARDWARE_OPEN: c.hardware_opened,
             protocol.DEADLINE_AHEAD: is_ahead(c.requested_deadline[c.message_from]),
             protocol.ALL_DEADLINES_AHEAD: every(self.client, lambda k: ~c.admitted[k] | is_ahead(c.deadline[k])),
+            protocol.ALL_DEADLINES_FAR: self._are_deadlines_far(c),
+            protocol.TIMEOUT_LONG: c.chose_long,
             protocol.FEED_DUE: has_passed(c.next_feed),
             protocol.FED_IN_ROUND: c.fed_in_round,
         }
+
+    def _are_deadlines_far(self, c: Context) -> Expr:
+        if not self.long_lead.ticks:
+            return FALSE
+
+        def is_far(k: Expr) -> Expr:
+            is_requested = (c.message_from == k) & c.request[k].isin("open", "keepalive")
+            return implies(c.admitted[k], is_ahead(c.deadline[k], self.long_lead)) & implies(
+                is_requested, is_ahead(c.requested_deadline[k], self.long_lead)
+            )
+
+        return every(self.client, is_far)
 
     def _add_rows(self) -> None:
         c = self.model.state()
@@ -203,7 +230,7 @@ class MultiplexerModel:
                 return
             c.pending_row = row.id
             self._update_guarantee(c, row)
-            if {protocol.OPEN_HARDWARE, protocol.FEED_HARDWARE} & set(row.do):
+            if {protocol.OPEN_HARDWARE, *FEED_ACTIONS} & set(row.do):
                 c.next_feed = now_plus(self.feed)
 
         def effect(c: Context) -> None:
@@ -234,14 +261,14 @@ class MultiplexerModel:
     def _perform(self, c: Context, row: Row) -> None:
         for action in row.do:
             self._effects[action](self, c)
-        if {protocol.FEED_HARDWARE, protocol.CLOSE_HARDWARE}.isdisjoint(row.do):
+        if {*FEED_ACTIONS, protocol.CLOSE_HARDWARE}.isdisjoint(row.do):
             c.fed_late = c.fed_late & ~c.fed_in_round
         if row.target != row.state:
             c.watchdog = row.target
         if row.ends_round:
             c.listening = True
             c.round_completed = True
-            if protocol.FEED_HARDWARE not in row.do:
+            if FEED_ACTIONS.isdisjoint(row.do):
                 c.fed_in_round = False
             c.message_from = None
             if REPLY_ACTIONS.isdisjoint(row.do):
@@ -256,20 +283,29 @@ class MultiplexerModel:
 
     def _feed(self, c: Context) -> None:
         c.hardware_expiry = now_plus(self.hardware)
+        c.timeout, c.chose_long, c.fed_long_late = "ordinary", False, False
+        c.fed_in_round = True
+        c.fed_late = self.has_passed_deadline(c)
+
+    def _feed_long(self, c: Context) -> None:
+        c.hardware_expiry = now_plus(self.long_hardware)
+        c.timeout, c.chose_long = "long", True
+        c.fed_long_late = some(self.client, lambda k: c.admitted[k] & ~is_ahead(c.deadline[k], self.long_lead))
         c.fed_in_round = True
         c.fed_late = self.has_passed_deadline(c)
 
     def _shorten(self, c: Context) -> None:
         c.hardware_expiry = now_plus(self.shortest)
-        c.timeout_shortened = True
+        c.timeout, c.fed_long_late = "shortest", False
 
     def _close(self, c: Context) -> None:
         self._disarm(c)
-        c.hardware_opened = False
+        c.hardware_opened, c.chose_long = False, False
 
     def _disarm(self, c: Context) -> None:
-        for field in ("hardware_armed", "hardware_held", "timeout_shortened", "fed_late", "was_late"):
+        for field in ("hardware_armed", "hardware_held", "fed_long_late", "fed_late", "was_late"):
             setattr(c, field, False)
+        c.timeout = "ordinary"
         c.hardware_expiry = TIMER_OFF
 
     def has_passed_deadline(self, c: Context) -> Expr:
@@ -317,6 +353,7 @@ class MultiplexerModel:
         protocol.REPORT_CLIENTS: _report_clients,
         protocol.OPEN_HARDWARE: _open,
         protocol.FEED_HARDWARE: _feed,
+        protocol.FEED_LONG: _feed_long,
         protocol.SHORTEN_TIMEOUT: _shorten,
         protocol.CLOSE_HARDWARE: _close,
         protocol.ACCEPT: _accept,
@@ -387,13 +424,14 @@ class MultiplexerModel:
 
         def all_die(c: Context) -> None:
             """Kill all processes of the node: the kernel closes the hardware, and feeds it once more."""
-            c.when(c.hardware_held, ~c.fed_late)
+            c.when(c.hardware_held, ~c.fed_late, ~c.fed_long_late)
             self._restart(c)
             self._withdraw_answer(c)
             self._forget_clients(c)
             c.was_late = True
             c.hardware_held = False
-            c.hardware_expiry = ite(c.timeout_shortened, now_plus(self.shortest), now_plus(self.hardware))
+            unless_shortest = ite(c.timeout == "long", now_plus(self.long_hardware), now_plus(self.hardware))
+            c.hardware_expiry = ite(c.timeout == "shortest", now_plus(self.shortest), unless_shortest)
 
         self.model.add_action("world.time_passes", time_passes, {}, passes_time=True)
         self.model.add_action("world.hardware_resets", ends, {})
@@ -408,7 +446,7 @@ class MultiplexerModel:
         c.message_from = None
         c.pending_row = "none"
         c.hardware_opened = False
-        c.fed_in_round = False
+        c.fed_in_round, c.chose_long = False, False
         c.next_feed = TIMER_OFF
         c.was_guaranteed = False
         c.earlier_end = TIMER_OFF

@@ -19,7 +19,10 @@ import z3
 from hacore.protocol import timing
 from hacore.protocol.timing import REQUIREMENTS, TimingError
 
-INPUT_SETTINGS = ("outage_s", "round_s", "call_timeout_s", "hardware_s", "margin_s", "drift", "missed_rounds")
+INPUT_SETTINGS = (
+    *("outage_s", "round_s", "heartbeat_s", "call_timeout_s", "missed_rounds"),
+    *("hardware_s", "long_lead_s", "margin_s", "drift"),
+)
 """Settings that are given."""
 MINIMISED_SETTINGS = ("watchdog_s", "lock_ttl_s", "offline_s", "offline_delay_s")
 """Settings to minimise."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import asdict, replace
 
 import pytest
 
@@ -12,7 +12,12 @@ from hacore.protocol.tables import TABLES
 from model_check.checks.safety import explore_watchdog_mux
 from model_check.explore import explore
 from model_check.language.ground import GroundModel
-from model_check.models.multiplexer import MULTIPLEXER_PROPERTIES, MultiplexerConfig, build_multiplexer_model
+from model_check.models.multiplexer import (
+    MULTIPLEXER_PROPERTIES,
+    SMALL_CONFIG,
+    MultiplexerConfig,
+    build_multiplexer_model,
+)
 from model_check.models.weakened_protocols import substitute_rows
 from model_check.report.outcome import Verdict
 from model_check.tla.cross_check import compare_with_tlc
@@ -113,6 +118,27 @@ def test_weakened_table_is_found(name: str) -> None:
     ground = GroundModel(build_multiplexer_model({TABLE.name: table}, config))
     found = explore(ground, invariants=[property_name])
     assert found.violated is not None
+
+
+class ShortLeadConfig(MultiplexerConfig):
+    @property
+    def long_lead_s(self) -> int:
+        return super().long_lead_s - 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("table", "config"),
+    [
+        (without_rows("watchdog.armed.end_long_timeout"), SMALL_CONFIG),
+        (change_row("watchdog.armed.feed_long", guard=watchdog.FEED_DUE), SMALL_CONFIG),
+        (TABLE, ShortLeadConfig(**asdict(SMALL_CONFIG))),
+    ],
+    ids=["keeps it until the next feeding", "always uses it", "uses it for a tick longer"],
+)
+def test_long_timeout_too_near_a_deadline_is_found(table: Table, config: MultiplexerConfig) -> None:
+    check = explore_watchdog_mux({TABLE.name: table}, config=config)
+    assert [violation.property for violation in check.violations] == ["ResetInTime"]
 
 
 def test_violation_comes_with_a_counterexample() -> None:

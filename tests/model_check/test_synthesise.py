@@ -26,14 +26,16 @@ hundredths = st.integers(1, 5000).map(lambda number: number / 100)
 basics = st.fixed_dictionaries(
     {
         "outage_s": st.just(0.0) | hundredths,
+        "pause_s": st.just(0.0) | hundredths,
         "round_s": hundredths,
+        "heartbeat_s": st.just(0.0) | hundredths,
         "call_timeout_s": hundredths,
         "hardware_s": hundredths,
         "margin_s": st.just(0.0) | hundredths,
         "drift": st.sampled_from([0.0, 1e-5, 500e-6, 0.01, 0.05]),
         "missed_rounds": st.integers(1, 4),
     }
-)
+).map(lambda given: {name: getattr(Timing.from_settings(given), name) for name in (*given, *INPUT_SETTINGS)})
 
 
 def is_close(one: float, other: float) -> bool:
@@ -61,7 +63,7 @@ def test_minimum_for_default_settings() -> None:
 @settings(max_examples=25)
 @given(basics)
 def test_timing_derives_the_minimum_durations(basic: dict[str, Any]) -> None:
-    timing, found = Timing(**basic), synthesise(basic)
+    timing, found = Timing.from_settings(basic), synthesise(basic)
     assert tuple(found.minimum) == (*MINIMISED_SETTINGS, *FAILOVER_BOUNDS)
     assert is_close(timing.watchdog_s, float(found.minimum["watchdog_s"]))
     assert is_close(timing.reset_s, float(found.reset_s))
@@ -74,7 +76,7 @@ def test_timing_derives_the_minimum_durations(basic: dict[str, Any]) -> None:
 @settings(max_examples=25)
 @given(basics)
 def test_failover_bounds_are_minimal_for_fixed_durations(basic: dict[str, Any]) -> None:
-    timing = Timing(**basic)
+    timing = Timing.from_settings(basic)
     kept = {name: getattr(timing, name) for name in ("lock_ttl_s", "offline_s", "offline_delay_s")}
     try:
         found = synthesise({**basic, **kept})
@@ -86,7 +88,7 @@ def test_failover_bounds_are_minimal_for_fixed_durations(basic: dict[str, Any]) 
 @settings(max_examples=60)
 @given(basics, st.integers(-100, 100))
 def test_timing_is_safe_exactly_if_no_early_takeover_exists(basic: dict[str, Any], hundredths_more: int) -> None:
-    timing = Timing(**basic)
+    timing = Timing.from_settings(basic)
     lock_ttl_s = round(timing.lock_ttl_s + hundredths_more / 100, 2)
     assume(lock_ttl_s > 0)
     object.__setattr__(timing, "lock_ttl_s", lock_ttl_s)
@@ -136,8 +138,11 @@ def test_fixed_settings_are_kept() -> None:
 @pytest.mark.parametrize(
     ("fixed", "named"),
     [
-        ({"lock_ttl_s": 1.0}, ["lock_ttl_s * (1 - drift) >=", "watchdog_s >= outage_s + (missed", "lock_ttl_s = 1"]),
-        ({"watchdog_s": 5.5}, ["watchdog_s >= outage_s + (missed_rounds + 1)", "watchdog_s = 5.5"]),
+        (
+            {"lock_ttl_s": 1.0},
+            ["lock_ttl_s * (1 - drift) >=", "watchdog_s >= outage_s + heartbeat_s", "lock_ttl_s = 1"],
+        ),
+        ({"watchdog_s": 5.5}, ["watchdog_s >= outage_s + heartbeat_s", "watchdog_s = 5.5"]),
         (
             {"offline_s": 3, "offline_delay_s": 2},
             ["offline_delay_s >= offline_s", "offline_s = 3", "offline_delay_s = 2"],

@@ -26,6 +26,9 @@ class WatchdogMachine:
         """``active`` while armed."""
         return (self.root / "fuse/state").read_text().strip()
 
+    def timeout_s(self) -> int:
+        return int((self.root / "sys/class/watchdog" / self.device.name / "timeout").read_text())
+
     def expired_s(self) -> float | None:
         """When it expired last, on CLOCK_BOOTTIME."""
         text = (self.root / "fuse/expired").read_text().strip()

@@ -34,6 +34,12 @@ class HardwareWatchdog(Protocol):
         Raises OSError if the hardware cannot be reached; the old timeout then continues.
         """
 
+    def set_timeout(self, timeout_s: float) -> None:
+        """Set the time from a feeding to the reset, at most. It begins now, as if the watchdog was fed.
+
+        Raises OSError if the hardware cannot be reached, or does not support this timeout; its timeout is then unknown.
+        """
+
     def shorten_timeout(self) -> None:
         """Set the shortest possible timeout. It begins now, as if the watchdog was fed.
 

@@ -11,6 +11,7 @@ CLOCK_BOOTTIME that both ends share:
 
     {"do": "open", "timeout_s": 10.0, "t": 52.1}   answered {"ok": true}, {"error": "EBUSY"} or {"error": "EINVAL"}
     {"do": "feed", "t": 54.1}                      not answered; cancels an earlier magic
+    {"do": "set", "timeout_s": 4.0, "t": 54.1}     not answered; sets the timeout, and feeds
     {"do": "shorten", "t": 54.1}                   not answered; sets the shortest timeout, and feeds
     {"do": "magic"}                                not answered; if the connection ends now, the watchdog is disarmed
 
@@ -68,6 +69,9 @@ class EmulatedWatchdog:
                 self._open(client, message)
             case "feed" if client is self._opener:
                 self._magic_close = False
+                self._restart_timeout(get_number(message, "t"))
+            case "set" if client is self._opener:
+                self._timeout_s = get_number(message, "timeout_s")
                 self._restart_timeout(get_number(message, "t"))
             case "shorten" if client is self._opener:
                 self._timeout_s = min(self._timeout_s, SHORTEST_TIMEOUT_S)
@@ -150,14 +154,18 @@ class EmulatedWatchdogClient:
         """See :meth:`hacore.drivers.watchdogs.HardwareWatchdog.feed`."""
         self._call("feed")
 
+    def set_timeout(self, timeout_s: float) -> None:
+        """See :meth:`hacore.drivers.watchdogs.HardwareWatchdog.set_timeout`."""
+        self._call("set", timeout_s=timeout_s)
+
     def shorten_timeout(self) -> None:
         """See :meth:`hacore.drivers.watchdogs.HardwareWatchdog.shorten_timeout`."""
         self._call("shorten")
 
-    def _call(self, what: str) -> None:
+    def _call(self, what: str, **arguments: float) -> None:
         if self._client is None:
             raise OSError(errno.EBADF, "the watchdog is closed")
-        self._client.send({"do": what, "t": now_s()}, ANSWER_TIMEOUT_S)
+        self._client.send({"do": what, **arguments, "t": now_s()}, ANSWER_TIMEOUT_S)
 
     def close(self) -> None:
         """See :meth:`hacore.drivers.watchdogs.HardwareWatchdog.close`."""

@@ -118,7 +118,7 @@ class LinuxWatchdog:
         try:
             watchdog._check_identity(info)
             watchdog._check_options(options)
-            watchdog._set_timeout(int(timeout_s))
+            watchdog.set_timeout(timeout_s)
             watchdog.feed()  # some drivers are armed by this only
         except BaseException:
             watchdog.close()
@@ -154,6 +154,26 @@ class LinuxWatchdog:
     def feed(self) -> None:
         """See :meth:`hacore.drivers.watchdogs.HardwareWatchdog.feed`."""
         self._ioctl(KEEPALIVE)
+
+    def set_timeout(self, timeout_s: float) -> None:
+        """See :meth:`hacore.drivers.watchdogs.HardwareWatchdog.set_timeout`.
+
+        The driver may round it down, but not up, nor to less than half: that would cause needless resets.
+        """
+        seconds = int(timeout_s)
+        try:
+            self._ioctl(SETTIMEOUT, seconds // self._driver.timeouts_to_reset)
+        except OSError as problem:
+            if problem.errno != errno.EINVAL:
+                raise
+            raise self._error(
+                errno.EINVAL, f"{self.identity} does not support a timeout of {seconds} s; {SETTING_HINT}"
+            ) from None
+        self.driver_timeout_s = self._ioctl(GETTIMEOUT)
+        if not seconds / 2 <= self.timeout_s <= seconds:
+            raise self._error(
+                errno.EINVAL, f"{self.identity} uses {self.timeout_s} s instead of {seconds} s; {SETTING_HINT}"
+            )
 
     def shorten_timeout(self) -> None:
         """See :meth:`hacore.drivers.watchdogs.HardwareWatchdog.shorten_timeout`."""
@@ -204,23 +224,6 @@ class LinuxWatchdog:
             raise self._error(
                 errno.ENOTSUP,
                 f"{self.identity} only raises an alarm, but does not reset the machine; use another watchdog",
-            )
-
-    def _set_timeout(self, seconds: int) -> None:
-        """Have the machine reset after ``seconds``. The driver may round that down, but not up, nor to less than half:
-        that would cause needless resets."""
-        try:
-            self._ioctl(SETTIMEOUT, seconds // self._driver.timeouts_to_reset)
-        except OSError as problem:
-            if problem.errno != errno.EINVAL:
-                raise
-            raise self._error(
-                errno.EINVAL, f"{self.identity} does not support a timeout of {seconds} s; {SETTING_HINT}"
-            ) from None
-        self.driver_timeout_s = self._ioctl(GETTIMEOUT)
-        if not seconds / 2 <= self.timeout_s <= seconds:
-            raise self._error(
-                errno.EINVAL, f"{self.identity} uses {self.timeout_s} s instead of {seconds} s; {SETTING_HINT}"
             )
 
     def _error(self, code: int, what: str) -> OSError:

@@ -441,9 +441,9 @@ class RequestHandler:
         self.sim.power_off(node.name, "watchdog")
         self.sim.schedule(self.sim.boot_s, lambda: self.sim.boot(node.name))
 
-    def _feed(self, mux: Process, _: FeedHardware) -> tuple[bool, None]:
+    def _feed(self, mux: Process, request: FeedHardware) -> tuple[bool, None]:
         if mux.node.armed and mux.node.opened_by is mux:
-            self._restart_timer(mux.node, self.sim.timing.hardware_s)
+            self._restart_timer(mux.node, request.timeout_s)
         return False, None
 
     def _shorten_timeout(self, mux: Process, _: ShortenTimeout) -> tuple[bool, None]:

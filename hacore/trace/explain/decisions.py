@@ -239,7 +239,7 @@ def _unfed_watchdog(history: History, node: str, fence: FencingEvent) -> Iterato
     last = history.last_before(mux_lines, fence.node_end.at)
     lines = tuple(moment.line.place for moment in (last, *lasts, fence.node_end, until) if moment)
     early = f"the watchdog fired {until.at - fence.node_end.at:.2f} s before the LRM's deadline"
-    if timing and fence.node_end.at - last_seen > timing.round_s:
+    if timing and fence.node_end.at - last_seen > timing.heartbeat_s:
         yield FailedAssumption("silent", last_seen, f"{describe_silent_node(node)}; {early}", lines)
     else:
         text = f"the multiplexer of {node} stopped feeding the watchdog: killed, crashed or paused; {early}"

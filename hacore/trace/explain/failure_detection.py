@@ -1,6 +1,6 @@
 """Find failures of a node in a trace: which assumption of a healthy node failed, and when.
 
-On a healthy node, each daemon runs a round at least every ``round_s``, the store and the multiplexer answer within
+On a healthy node, each daemon runs a round at least every ``heartbeat_s``, the store and the multiplexer answer within
 ``call_timeout_s``, and processes end only on request. A call to a slow store may take ``max_call_s``. A gap between two
 lines of one process that is longer than this by more than ``call_timeout_s`` is a pause.
 """
@@ -236,7 +236,7 @@ def _is_gap(history: History, one: TimedLine, other: TimedLine) -> bool:
     if other.line.request in {"FindResetReasons", "KillServices", "EndOrphans"}:  # they wait for other processes
         return False
     timing = _timing_at(history, other)
-    waits_s = {"PendingSignals": timing.round_s, "Read": timing.max_call_s, "Transact": timing.max_call_s}
+    waits_s = {"PendingSignals": timing.heartbeat_s, "Read": timing.max_call_s, "Transact": timing.max_call_s}
     max_wait_s = waits_s.get(other.line.request, timing.call_timeout_s) if other.line.request else 0.0
     return other.at - one.at - max_wait_s > timing.call_timeout_s
 
@@ -299,7 +299,7 @@ def _has_stopped_responding(history: History, one: TimedLine, other: TimedLine |
 def silence_limit_s(history: History, moment: TimedLine) -> float:
     """Return how long a healthy process may write no line."""
     timing = _timing_at(history, moment)
-    return 2 * timing.round_s + timing.call_timeout_s + timing.max_call_s
+    return 2 * timing.heartbeat_s + timing.call_timeout_s + timing.max_call_s
 
 
 def has_exited_cleanly(history: History, line: Line) -> bool:

@@ -41,8 +41,8 @@ SLACK_S = 1.0
 class MultiplexerNode:
     """A multiplexer on a fake machine's watchdog, with one client."""
 
-    def __init__(self, directory: Path, machine: WatchdogMachine, hardware_s: float, **environment: str) -> None:
-        create(directory, ["alpha"], {"hardware_s": hardware_s})
+    def __init__(self, directory: Path, machine: WatchdogMachine, timing: dict[str, float], **environment: str) -> None:
+        create(directory, ["alpha"], timing)
         (directory / "hacore.toml").write_text(f'[watchdog]\ndevice = "{machine.device}"\n')
         self.directory, self.environment = directory, os.environ | environment
         self.machine, self.home, self.stderr_path = machine, directory / "nodes" / "alpha", directory / "stderr"
@@ -96,9 +96,10 @@ Start = Callable[..., MultiplexerNode]
 def start(tmp_path: Path) -> Iterator[Start]:
     with ExitStack() as stack:
 
-        def start(hardware_s: float = HARDWARE_S, **environment: str) -> MultiplexerNode:
+        def start(hardware_s: float = HARDWARE_S, pause_s: float = 0.0, **environment: str) -> MultiplexerNode:
             machine = stack.enter_context(watchdog_machine(tmp_path / "machine"))
-            node = MultiplexerNode(tmp_path / "cluster", machine, hardware_s, **environment)
+            timing = {"hardware_s": hardware_s, "pause_s": pause_s}
+            node = MultiplexerNode(tmp_path / "cluster", machine, timing, **environment)
             stack.callback(node.kill)
             return node
 
@@ -229,6 +230,28 @@ def test_reset_after_an_expired_deadline_resets_the_machine(start: Start) -> Non
     after_s = node.wait_for_expiry_s(node.open(1.5))
     assert HARDWARE_S - HARDWARE_S / 4 - SLACK_S < after_s < 2 * HARDWARE_S + SLACK_S
     assert node.trace()[-1]["about"] == {"from": "armed", "to": "expired"}
+
+
+@needs_fuse
+@pytest.mark.timed
+def test_long_timeout_outlasts_a_pause_and_ends_before_a_deadline(start: Start) -> None:
+    node = start(pause_s=20.0)
+    node.open()
+    wait_until(lambda: node.machine.timeout_s() > HARDWARE_S)
+    node.process.send_signal(signal.SIGSTOP)
+    time.sleep(HARDWARE_S + 0.5)
+    node.process.send_signal(signal.SIGCONT)
+    assert node.client.keepalive(now_s() + 1.0) == Accepted()
+    assert node.machine.timeout_s() == HARDWARE_S
+    wait_until(node.machine.expired_s)
+
+
+@needs_fuse
+def test_no_client_is_admitted_if_the_long_timeout_is_not_supported(start: Start) -> None:
+    node = start(pause_s=5000.0)
+    assert isinstance(node.client.open(now_s() + 100), Refused)
+    assert node.machine.state() == "inactive"
+    assert "does not support a timeout of 5001 s" in node.stderr_path.read_text()
 
 
 @needs_fuse

@@ -24,6 +24,7 @@ from pathlib import Path
 
 CLUSTER = Path("/root/cluster")
 TIMING = {"hardware_s": 6, "round_s": 2, "call_timeout_s": 1}
+TOLERANT_TIMING = {**TIMING, "pause_s": 11}
 MODULES = {
     "iTCO_wdt": ("lpc_ich", "iTCO_wdt"),
     "ipmi_watchdog": ("ipmi_si", "ipmi_watchdog"),
@@ -292,6 +293,31 @@ def run_multiplexer(fault: str) -> None:
         time.sleep(0.1)
 
 
+def outlast_pause() -> None:
+    """Pause the multiplexer for longer than ``hardware_s``. Then report the time since the deadline until the reset."""
+    from hacore.config.machine import state_path  # noqa: PLC0415
+    from hacore.drivers.watchdogs.client import WatchdogClient  # noqa: PLC0415 - as above
+    from hacore.protocol.timing import Timing  # noqa: PLC0415
+
+    timing = Timing(**TOLERANT_TIMING)
+    command = [sys.executable, "-c", MULTIPLEXER_SOURCE, str(CLUSTER)]
+    environment = os.environ | {"HACORE_TIMING": json.dumps(TOLERANT_TIMING)}
+    multiplexer = subprocess.Popen(command, stderr=subprocess.STDOUT, env=environment)
+    socket = state_path(CLUSTER, "alpha") / "mux.sock"
+    wait_until(socket.exists)
+    client = WatchdogClient(socket, 5.0)
+    report("opened", client.open(now_s() + 10 * timing.watchdog_s))
+    time.sleep(2.1 * timing.feed_s)
+    os.kill(multiplexer.pid, signal.SIGSTOP)
+    time.sleep(timing.pause_s - 1)
+    os.kill(multiplexer.pid, signal.SIGCONT)
+    deadline_s = now_s() + timing.feed_s
+    report("continued", client.keepalive(deadline_s))
+    while True:
+        report("waited", f"{now_s() - deadline_s:.2f}")
+        time.sleep(0.1)
+
+
 def last_feeding_s() -> float:
     return float(Path("/tmp/fed").read_text())
 
@@ -380,6 +406,7 @@ ACTIONS: dict[str, Callable[..., None]] = {
     "end-in-order": end_in_order,
     "survive": survive,
     "run-multiplexer": run_multiplexer,
+    "outlast-pause": outlast_pause,
     "open-only": open_only,
     "switch-root": switch_root,
     "connect": connect,

@@ -128,6 +128,17 @@ def test_every_driver_resets_within_the_bound(machines: SavedMachines, driver: s
         assert least_s < after_s < bound_s
 
 
+@pytest.mark.parametrize("driver", USABLE_DRIVERS)
+def test_every_driver_changes_its_timeout_while_it_runs(machines: SavedMachines, driver: str) -> None:
+    """The long timeout outlasts a pause, and the ordinary one resets the machine after a deadline."""
+    trust = f"log-passed-test {IDENTITIES[driver]}"
+    with machines.resume("booted", trust, f"load-driver {driver}", "outlast-pause") as vm:
+        assert vm.wait_for("continued").detail == "Accepted(deadline_s=0.0)", vm.format_events()
+        after_s = waited_s(vm)
+        print(f"{driver}: reset {after_s} s after the deadline")
+        assert 0 < after_s < T.hardware_s * MAX_LATENESS
+
+
 @pytest.mark.parametrize(
     ("driver", "options", "says"),
     [

@@ -29,14 +29,16 @@ from tests.unit.daemons.drive import drive, fired_rows
 
 TIMING = Timing()
 FED_S = TIMING.feed_s
+FEED = FeedHardware(TIMING.hardware_s)
+TOLERANT = Timing(pause_s=3.0)
 HARDWARE_REQUESTS = (OpenHardware, FeedHardware, ShortenTimeout, CloseHardware)
 
 
 class MuxHarness:
     """A multiplexer with fake hardware and a clock that the test controls."""
 
-    def __init__(self, deadlines: Mapping[int, float] | None = None) -> None:
-        self.mux = WatchdogMux(TIMING, deadlines)
+    def __init__(self, deadlines: Mapping[int, float] | None = None, timing: Timing = TIMING) -> None:
+        self.mux = WatchdogMux(timing, deadlines)
         self.now_s = 100.0
         self.can_open = True
         self.pause_s = 0.0
@@ -108,13 +110,18 @@ def run_rows() -> Iterator[tuple[str, MuxHarness, list[Request[Any]], list[Reque
     harness = MuxHarness()
     yield "watchdog.closed.wait", harness, harness.round(), []
     harness = make_resumed()
-    yield "watchdog.closed.resume", harness, harness.send("keepalive"), [FeedHardware(), accept_reply()]
+    yield "watchdog.closed.resume", harness, harness.send("keepalive"), [FEED, accept_reply()]
     harness = make_armed()
     yield "watchdog.armed.expire", harness, harness.advance(10.0).round(), []
     harness = make_slow(1).advance(FED_S)
-    yield "watchdog.armed.fed_late", harness, harness.round(), [FeedHardware(), ShortenTimeout()]
+    yield "watchdog.armed.fed_late", harness, harness.round(), [FEED, ShortenTimeout()]
     harness = make_armed()
-    yield "watchdog.armed.feed", harness, harness.advance(FED_S).round(), [FeedHardware()]
+    yield "watchdog.armed.feed", harness, harness.advance(FED_S).round(), [FEED]
+    harness = MuxHarness({1: 110.0}, TOLERANT)
+    yield "watchdog.armed.feed_long", harness, harness.round(), [FeedHardware(4.0)]
+    harness = MuxHarness({1: 110.0}, TOLERANT)
+    harness.round()
+    yield "watchdog.armed.end_long_timeout", harness, harness.send("open", 2, 6.0), [FEED, accept_reply(2)]
     harness = make_armed()
     yield "watchdog.armed.admit", harness, harness.send("open", 2), [accept_reply(2)]
     harness = make_armed()
@@ -137,7 +144,7 @@ def run_rows() -> Iterator[tuple[str, MuxHarness, list[Request[Any]], list[Reque
 REFUSALS = {"watchdog.closed.refuse", "watchdog.opening.late", "watchdog.opening.fail", "watchdog.armed.refuse"}
 
 
-@pytest.mark.parametrize("number", range(15), ids=[row for row, *_ in run_rows()])
+@pytest.mark.parametrize("number", range(17), ids=[row for row, *_ in run_rows()])
 def test_row_fires_with_the_expected_requests(number: int) -> None:
     row, harness, asked, expected = list(run_rows())[number]
     assert row in harness.rows
@@ -245,7 +252,7 @@ def test_vanished_client_causes_a_reset() -> None:
     assert harness.send("keepalive", 2, 99.0) == [accept_reply(2)]
     assert harness.send("close", 2) == [accept_reply(2)]
     assert harness.mux.state == "armed"
-    assert FeedHardware() in harness.advance(9.9).round()
+    assert FEED in harness.advance(9.9).round()
     assert harness.advance(0.1).round() == []
     assert harness.mux.is_finished
 
@@ -274,7 +281,7 @@ def test_hardware_can_be_opened_repeatedly() -> None:
 def test_feeding_comes_before_the_message_and_keeps_its_pace() -> None:
     harness = make_armed()
     assert harness.send("keepalive") == [accept_reply()]
-    assert harness.advance(FED_S).send("keepalive") == [FeedHardware(), accept_reply()]
+    assert harness.advance(FED_S).send("keepalive") == [FEED, accept_reply()]
     assert harness.send("keepalive") == [accept_reply()]
 
 
@@ -380,6 +387,12 @@ def test_hardware_is_never_fed_after_a_passed_deadline(script: list[ClientEvent]
     assert checker.mux.is_finished == checker.deadline_passed
     assert checker.hardware_open == bool(checker.deadlines)
     assert checker.deadlines == checker.mux.deadlines
+
+
+def test_long_timeout_is_ended_at_once_if_its_feeding_was_late() -> None:
+    harness = MuxHarness({1: 110.0}, TOLERANT)
+    harness.pause_s = 3.6
+    assert harness.round()[:2] == [FeedHardware(TOLERANT.long_hardware_s), FEED]
 
 
 class IgnoresExpiryMux(WatchdogMux):

@@ -16,7 +16,7 @@ from hacore.protocol.timing import Timing, TimingError
 ROUNDING_ERROR = 1e-9
 """Largest relative error of floating-point arithmetic."""
 SETTINGS = [setting.name for setting in fields(Timing) if setting.init]
-DERIVED = {"watchdog_s", "lock_ttl_s", "offline_s", "offline_delay_s"}
+DERIVED = {"heartbeat_s", "watchdog_s", "lock_ttl_s", "offline_s", "offline_delay_s"}
 MAY_BE_ZERO = DERIVED | {"outage_s", "pause_s", "election_s", "margin_s", "drift", "failback_delay_s"}
 INTEGER_SETTINGS = {"missed_rounds", "idle_rounds"}
 
@@ -187,8 +187,9 @@ def test_unknown_setting_is_refused_by_name(name: str) -> None:
 @given(basics)
 def test_pause_fits_between_two_feedings_and_into_the_lease(settings: dict[str, Any]) -> None:
     timing = Timing(**settings)
-    assert timing.feed_s + timing.pause_s < timing.hardware_s
-    assert timing.round_s + max(timing.pause_s, timing.outage_s) < timing.watchdog_s - timing.kill_s
+    assert timing.feed_interval_s(timing.long_hardware_s) + timing.pause_s < timing.long_hardware_s
+    assert timing.heartbeat_s + timing.long_lead_s < timing.watchdog_s
+    assert timing.heartbeat_s + max(timing.pause_s, timing.outage_s) < timing.watchdog_s - timing.kill_s
     assert Timing.from_settings(timing.settings()) == timing
 
 
@@ -205,9 +206,10 @@ def test_clock_error_of_a_tenth_is_refused() -> None:
         ),
         ({"offline_s": 1.2}, ("offline_s is 1.2", "1.3 s apart")),
         ({"offline_delay_s": 2.0}, ("offline_delay_s is 2", "offline_s + outage_s (2.3)")),
-        ({"outage_s": 8.0, "watchdog_s": 10.0}, ("an outage of 8 s", "may take 13.6 s")),
+        ({"outage_s": 8.0, "watchdog_s": 10.0}, ("an outage of 8 s", "may take 14.6 s")),
+        ({"pause_s": 30.0, "watchdog_s": 60.0}, ("at least 64.3", "a pause of 30 s")),
     ],
-    ids=["watchdog", "offline", "delay", "outage"],
+    ids=["watchdog", "offline", "delay", "outage", "pause"],
 )
 def test_settings_that_harm_healthy_nodes_are_refused(settings: dict[str, float], words: tuple[str, ...]) -> None:
     message = refusal_message(Timing, **settings)
