@@ -107,8 +107,10 @@ class EtcdStore:
         if isinstance(answer, Unavailable):
             return answer, True
         documents = {**basis.documents, **dict(map(self._decode, _found_keys(answer)))}
-        counts = [int(response["response_range"].get("count", 0)) for response in answer["responses"][1:]]
-        is_complete = counts == [sum(key.startswith(prefix) for key in documents) for prefix in prefixes]
+        counts = [int(response["response_range"].get("count", 0)) for response in answer.get("responses", [])[1:]]
+        is_complete = not basis.documents or counts == [
+            sum(key.startswith(prefix) for key in documents) for prefix in prefixes
+        ]
         return Snapshot(dict(sorted(documents.items())), int(answer["header"]["revision"])), is_complete
 
     def transact(self, checks: Mapping[str, int], writes: Mapping[str, JSON]) -> Committed | Conflict | Unavailable:

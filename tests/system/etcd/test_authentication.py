@@ -181,7 +181,7 @@ def test_cluster_is_created_once(directory: Path, member: EtcdMember) -> None:
     assert "already has a cluster, with the nodes alpha, beta, gamma" in again.stderr
     settings = read_settings(place)
     assert settings.timing == {**load_config(place).store.timing, "missed_rounds": 1}
-    assert (timing_of(settings).outage_s, timing_of(settings).hardware_s) == (8, 4)
+    assert (timing_of(settings).outage_s, timing_of(settings).long_hardware_s) == (8, 4)
     for change in ("timing.outage_s=60", "timing.outage_s="):
         run_hacore(directory, "settings", "set", change)
     assert read_settings(place) == settings, "etcd's default is restored"
