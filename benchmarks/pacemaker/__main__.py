@@ -69,7 +69,7 @@ class Benchmark:
                             self._repeat(cell := left.pop(0), cluster)
                     finally:
                         self._check_overlaps(cell, cluster)
-            except (AssertionError, OSError, subprocess.SubprocessError) as error:
+            except Exception as error:
                 self._report(cell, traceback.format_exc())
                 self.results.setdefault(cell, Result()).problem = str(error).partition("\n")[0] or repr(error)
                 left = [other for other in left if other != cell]

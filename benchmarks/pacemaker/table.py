@@ -111,7 +111,7 @@ class FigureRow:
     def judge(self, results: Results, names: Mapping[str, str]) -> Verdict:
         if self.baseline is None or self.max_ratio is None:
             return Verdict()
-        target = f"{self.max_ratio:g} × {'3 nodes' if self.baseline[1] == THIS else names[self.baseline[1]]}"
+        target = f"{self.max_ratio:g} × {'that of 3 nodes' if self.baseline[1] == THIS else names[self.baseline[1]]}"
         if (self.trial, THIS) not in results:
             return Verdict(target)
         own, baseline = self.score(results[self.trial, THIS]), self.score(results.get(self.baseline, Result()))
@@ -142,7 +142,7 @@ ROWS: tuple[Row, ...] = (
     FigureRow("idle", "anonymous memory, without etcd", "anonymous", "MiB", 0.6, _OLD_IDLE),
     FigureRow("idle", "memory (PSS), with etcd", "pss_with_etcd", "MiB"),
     FigureRow("idle", "store traffic with 3 nodes", "store", "kB/s", systems=(THIS, OLD)),
-    FigureRow("scale", "store traffic with 16 nodes", "store", "kB/s", 2, ("idle", THIS)),
+    FigureRow("scale", "store traffic with 16 nodes", "store", "kB/s", 2, ("idle", THIS), systems=(THIS,)),
 )
 
 

@@ -191,12 +191,15 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
             self._configure(node)
         self.bring_up()
         self.wait_for("etcd to answer", self._try_create)
+        (self.directory / "created").touch()
         self.configure({sid: self.make_service(sid, node) for sid, node in self.services.items()})
         self.settle()
 
     def _boot_command(self, node: str) -> list[str]:
         run = [*self._clock_prefix(node), *self._python, "-m", "hacore"]
         boot = f"until {shlex.join([*run, '-C', str(self.config_dir(node)), 'node', node])}; do sleep 1; done"
+        # Until there is a cluster, the daemons would start and exit in a loop, which takes all CPU with many nodes.
+        boot = f"until [ -e {shlex.quote(str(self.directory / 'created'))} ]; do sleep 0.2; done; {boot}"
         if node in self.members:
             boot = f"while :; do {shlex.join(self._etcd_command(self.nodes.index(node), node))}; sleep 1; done & {boot}"
         return [*self._boot_prefix(node), "sh", "-c", f"cd {shlex.quote(str(ROOT))}; {boot}"]
