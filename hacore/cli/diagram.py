@@ -15,7 +15,8 @@ HELP = """Draw the tables that the daemons run.
 
 For each table this writes a diagram (TABLE.svg, from TABLE.dot) and a page (TABLE.md) with the theory, all rows, and
 the meaning of each fact and action. A large table has an overview and one diagram for each state that operators see;
-README.md lists them all. Only missing and stale files are written; files that no table needs are removed.
+README.md lists them all. It also shows four stories (story.NAME.svg): the rows of a failover, an update, a move and a
+failed start, in their order. Only missing and stale files are written; files that no table needs are removed.
 
 How to read a diagram: a box is a state, an edge is a row that may fire. The rows of a state are numbered: they are
 tried in this order, and the first whose guard holds fires. `&` is and, `|` is or, `~` is not; the page explains facts

@@ -12,10 +12,12 @@ import textwrap
 from collections.abc import Container, Iterable, Mapping, Sequence
 from graphlib import CycleError, TopologicalSorter
 from html import escape
+from itertools import pairwise
 from typing import TypeAlias
 
 import graphviz
 
+from hacore.diagrams.stories import Story
 from hacore.protocol.table import ALWAYS, Row, Scope, State, Table
 
 GENERATED_NOTICE = "Generated from hacore/protocol by `hacore protocol diagram`. Change the table, not this file."
@@ -49,18 +51,15 @@ NOTES = (
     "Grey: part of another diagram.",
 )
 OVERVIEW_NOTES = (
-    "An edge stands for one row, which it names, or for several, which it counts.",
+    "An edge names its rows.",
     "Each state has its own diagram. Dashed: all rows end the round. Double border: final.",
 )
+STORY_NOTES = ("A box is a row that fires, with its guard and its effect ('!'). Edges name the states.",)
 GREY, LIGHT, PALE = "#777777", "#cccccc", "#f5f5f2"
 FONT = "Courier"
 """The layout's font. All fixed-width fonts are about equally wide, so text fits whichever of them displays it."""
-LABEL_WIDTH, NODE_WIDTH = 30, 30
-"""Characters to a line, in the labels of edges and of states."""
-MAX_GUARD_LINES = 4
-"""How much of a guard is shown; the page shows all of it, and so does the SVG's tooltip."""
-MAX_ENTRIES_SHOWN = 3
-"""How many rows of other pictures are named where they enter a state."""
+LABEL_WIDTH, NODE_WIDTH, STORY_WIDTH = 30, 30, 28
+"""Characters per line, in the labels of edges, states and steps. Three steps side by side fit into 880 pixels."""
 
 
 def dot_sources(table: Table) -> dict[str, str]:
@@ -73,6 +72,30 @@ def dot_sources(table: Table) -> dict[str, str]:
         if any(table.by_state[state.name] for state in states)
     }
     return {table.name: _overview_diagram(table, set(details)), **details}
+
+
+def story_source(story: Story, tables: Mapping[str, Table]) -> str:
+    """The dot text of a story. Between two of its steps, an actor's edge has the state that operators see."""
+    graph = _new_graph(story.title, STORY_NOTES, {})
+    graph.attr(rankdir="TB", ranksep="0.1", nodesep="0.2")
+    last_steps: dict[str, int] = {}
+    for number, (actor, row_id, sentence) in enumerate(story.steps, 1):
+        table = tables[row_id.partition(".")[0]]
+        row, before = table.by_id[row_id], last_steps.get(actor, 0)
+        if not before:
+            graph.node(f"{actor} 0", f"<<b>{escape(actor)}</b>>", shape="plaintext", group=actor)
+        text = [escape(line) for line in textwrap.wrap(f"{number}. {sentence}", STORY_WIDTH)]
+        name = f'<font point-size="10" color="{COLOURS[effect_kind(row)]}">{row.id}</font>'
+        label = _format_paragraphs([text, [name, *_describe_row(row, STORY_WIDTH)]])
+        graph.node(f"{actor} {number}", f"<{label}>", fillcolor=PALE, color=GREY, group=actor)
+        state = f" {table.public_names[row.state]}"
+        graph.edge(f"{actor} {before}", f"{actor} {number}", state, minlen=str(number - before), color=GREY)
+        last_steps[actor] = number
+    with graph.subgraph() as headings:
+        headings.attr(rank="same")
+        for left, right in pairwise(last_steps):
+            headings.edge(f"{left} 0", f"{right} 0", style="invis")
+    return str(graph.source)
 
 
 def group_states(table: Table) -> dict[str, tuple[State, ...]]:
@@ -122,7 +145,7 @@ def _state_diagram(table: Table, name: str, states: Sequence[State]) -> str:
 
 
 def _overview_diagram(table: Table, details: Container[str]) -> str:
-    """The states that operators see, and the rows that lead from one to another: one by its name, several by number."""
+    """The states that operators see, and the rows that lead from one to another."""
     seen = {state.name: state.public_name for state in table.states}
     edges = _group_edges((row for row in table.rows if seen[row.state] != seen[row.target]), seen)
     graph = _new_graph(f"{table.name}: what operators see", OVERVIEW_NOTES, edges)
@@ -132,8 +155,8 @@ def _overview_diagram(table: Table, details: Container[str]) -> str:
         phases = f"{len(members)} phases" if len(members) > 1 else ""
         _add_node(graph, table.states_by_name[shown], phases, "", **({"URL": f"{link}.svg"} if link in details else {}))
     for (source, target), rows in edges.items():
-        name = rows[0].id.rpartition(".")[2]
-        _add_edge(graph, source, target, rows, _format_paragraphs([[name if len(rows) == 1 else f"{len(rows)} rows"]]))
+        names = dict.fromkeys(row.id.rpartition(".")[2] for row in rows)
+        _add_edge(graph, source, target, rows, _format_paragraphs([names]))
     return str(graph.source)
 
 
@@ -162,8 +185,6 @@ def _has_cycle(edges: Edges) -> bool:
 def _describe_entries(table: Table, state: State, inside: Container[str]) -> str:
     """How a state is entered from other pictures."""
     ids = [short_id(table, row) for row in table.rows if row.target == state.name and row.state not in inside]
-    if len(ids) > MAX_ENTRIES_SHOWN:
-        return f"entered by {len(ids)} rows of other pictures"
     return f"entered by {', '.join(ids)}" if ids else ""
 
 
@@ -187,7 +208,7 @@ def _heading(title: str, notes: Iterable[str], kinds: Container[str]) -> str:
     colours = (f'<font color="{COLOURS[each]}"><b>{text}</b></font>' for each, text in LEGEND.items() if each in kinds)
     grey = (f'<font point-size="9" color="{GREY}">{escape(note)}</font>' for note in notes)
     lines = (f'<font point-size="14"><b>{escape(title)}</b></font>', "   ".join(colours), *grey)
-    return f"<{_format_lines(lines, 'left')}>"
+    return f"<{_format_lines(filter(None, lines), 'left')}>"
 
 
 def _add_start(graph: graphviz.Digraph, initial: str) -> None:
@@ -244,11 +265,13 @@ def _row_lines(table: Table, row: Row, ends_round: bool) -> list[str]:
     place = table.by_state[row.state].index(row) + 1
     sign = f'  <font point-size="9" color="{GREY}">ends</font>' if ends_round else ""
     lines = [f'<font color="{colour}"><b>{place}  {short_id(table, row)}</b></font>{sign}']
-    if row.guard is not ALWAYS:
-        guard = textwrap.wrap(str(row.guard), LABEL_WIDTH, max_lines=MAX_GUARD_LINES, placeholder=" ...")
-        lines += [f'<font point-size="9">{escape(line)}</font>' for line in guard]
-    elif place > 1:
+    if row.guard is ALWAYS and place > 1:
         lines.append('<font point-size="9"><i>otherwise</i></font>')
-    if row.effect:
-        lines.append(f'<font point-size="9" color="{colour}">! {row.effect}</font>')
-    return lines
+    return lines + _describe_row(row, LABEL_WIDTH)
+
+
+def _describe_row(row: Row, width: int) -> list[str]:
+    """The lines with a row's guard and its effect."""
+    guard = [] if row.guard is ALWAYS else textwrap.wrap(str(row.guard), width, break_long_words=False)
+    effect = [f'<font point-size="9" color="{COLOURS[effect_kind(row)]}">! {row.effect}</font>'] if row.effect else []
+    return [*(f'<font point-size="9">{escape(line)}</font>' for line in guard), *effect]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from hacore.diagrams.dot import GENERATED_NOTICE, MAX_ROWS_PER_DIAGRAM, group_states
+from hacore.diagrams.stories import Story
 from hacore.protocol.table import Row, State, Table
 
 HEADER = f"<!-- {GENERATED_NOTICE} -->"
@@ -35,14 +36,16 @@ def table_page(table: Table) -> str:
     )
 
 
-def index_page(tables: Iterable[Table]) -> str:
-    """The page that lists all tables."""
+def index_page(tables: Iterable[Table], stories: Iterable[Story]) -> str:
+    """The page that lists all tables, and shows the stories."""
     rows = [
         (f"[{table.name}]({table.name}.md)", f"[picture]({table.name}.svg)", len(table.states), len(table.rows))
         for table in tables
     ]
     text = "Everything that the daemons decide is in these tables. The files here are generated from them."
-    return "\n".join((HEADER, "# Tables", "", text, "", *markdown_table(("table", "", "states", "rows"), rows)))
+    listing = markdown_table(("table", "", "states", "rows"), rows)
+    pictures = (f"## {story.title}\n\n![{story.title}](story.{story.name}.svg)\n" for story in stories)
+    return "\n".join((HEADER, "# Tables", "", text, "", *listing, *pictures))
 
 
 def _states_section(table: Table) -> Iterator[str]:

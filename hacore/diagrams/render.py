@@ -17,6 +17,7 @@ from pathlib import Path
 import graphviz
 
 from hacore.diagrams import dot, markdown
+from hacore.diagrams.stories import STORIES
 from hacore.errors import HacoreError
 from hacore.protocol.table import Table
 
@@ -53,7 +54,10 @@ def expected_files(tables: Iterable[Table]) -> dict[str, str]:
     tables = tuple(tables)
     pages = {f"{table.name}.md": markdown.table_page(table) for table in tables}
     sources = {f"{name}.dot": text for table in tables for name, text in dot.dot_sources(table).items()}
-    return {"README.md": markdown.index_page(tables), **pages, **sources}
+    by_name, rows = {table.name: table for table in tables}, {row.id for table in tables for row in table.rows}
+    stories = [story for story in STORIES if all(step.row in rows for step in story.steps)]
+    sources |= {f"story.{story.name}.dot": dot.story_source(story, by_name) for story in stories}
+    return {"README.md": markdown.index_page(tables, stories), **pages, **sources}
 
 
 def render_svg(source: str) -> str:

@@ -17,6 +17,7 @@ from click.testing import CliRunner
 
 from hacore.cli import main
 from hacore.diagrams import dot, markdown, render
+from hacore.diagrams.stories import STORIES, Story
 from hacore.errors import HacoreError
 from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
 from hacore.protocol.tables import TABLES
@@ -363,3 +364,27 @@ def test_command_names_what_to_install(tmp_path: Path, monkeypatch: pytest.Monke
         1,
         "Error: graphviz is not installed: pip install hacore[diagrams]\n",
     )
+
+
+# --------------------------------------------------------------------------------------------------------- stories
+
+
+@pytest.mark.parametrize("story", STORIES, ids=lambda story: story.name)
+def test_story_is_drawn_in_full_size_at_880_pixels(story: Story) -> None:
+    svg = ElementTree.parse(ROOT / f"diagrams/story.{story.name}.svg").getroot()
+    assert int(svg.attrib["width"].removesuffix("pt")) * 4 / 3 <= 880
+
+
+@pytest.mark.parametrize("story", STORIES, ids=lambda story: story.name)
+def test_each_step_of_an_actor_begins_in_the_state_that_the_last_one_left(story: Story) -> None:
+    states: dict[str, str] = {}
+    for actor, row_id, _ in story.steps:
+        table = TABLES[row_id.partition(".")[0]]
+        row = table.by_id[row_id]
+        assert states.get(actor) in {None, table.public_names[row.state]}, row_id
+        states[actor] = table.public_names[row.target]
+
+
+@pytest.mark.parametrize("path", sorted((ROOT / "diagrams").glob("*.svg")), ids=lambda path: path.stem)
+def test_no_label_is_cut_off_or_only_counts_rows(path: Path) -> None:
+    assert [text for text in texts_of(path.read_text()) if re.search(r"\.\.\.$|\d rows", text)] == []

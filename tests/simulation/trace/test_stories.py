@@ -1,0 +1,33 @@
+"""The stories in diagrams/ are true: simulated daemons fire their rows, in their order."""
+
+from pathlib import Path
+
+import pytest
+
+from hacore.diagrams.stories import STORIES, Story
+from hacore.sim.scenarios.runner import ScenarioRun
+from hacore.sim.trace_writer import record_in_memory
+from hacore.trace.merge import merge_traces
+from tests.simulation.simulator.make_scenario import make_scenario
+from tests.simulation.tracing import untraced
+
+COMMANDS = {
+    "failover": "network node2 off",
+    "update": "restart-lrm node2",
+    "move": "service ct:2 relocate node3",
+    "failed_start": "service fa:120002 add node2 started",
+}
+
+
+@untraced
+@pytest.mark.parametrize("story", STORIES, ids=lambda story: story.name)
+def test_rows_of_a_story_fire_in_its_order(story: Story, tmp_path: Path) -> None:
+    run = ScenarioRun(make_scenario(tmp_path, (COMMANDS[story.name],)))
+    traces = record_in_memory(run.sim)
+    run.run()
+    fired = (
+        row
+        for moment in merge_traces(traces).moments
+        for row in (moment.line.row, *(decision["row"] for decision in moment.line.fields.get("decided", ())))
+    )
+    assert [step.row for step in story.steps if step.row not in fired] == []  # each search continues after the last
