@@ -128,16 +128,18 @@ def _find_problem(directory: Path, configured: str, watchdog: WatchdogInfo | Non
         return f"{watchdog.path}: process {foreign[0]} holds it{own}"
     if watchdog.active and not held[watchdog.path] and os.geteuid() == 0:
         return f"{watchdog.path}: the process that armed it has died, so it is about to reset this machine"
-    against = unusable_reason(watchdog, choose_timeout_s(directory, watchdog)) or distrust_reason(watchdog)
+    reasons = (unusable_reason(watchdog, timeout_s) for timeout_s in choose_timeouts_s(directory, watchdog))
+    against = next(filter(None, reasons), "") or distrust_reason(watchdog)
     return f"{watchdog.path}: {against}" if against else ""
 
 
-def choose_timeout_s(directory: Path, watchdog: WatchdogInfo) -> float:
-    """Return the cluster's ``hardware_s``; without an answer from its store, a timeout that the device supports."""
+def choose_timeouts_s(directory: Path, watchdog: WatchdogInfo) -> tuple[float, ...]:
+    """Return the ordinary and the long timeout; without an answer from the store, one that the device supports."""
     if has_cluster(directory):
         with suppress(StoreError):
-            return timing_of(read_settings(directory)).hardware_s
-    return float(max(10, watchdog.min_timeout_s or 1))
+            timing = timing_of(read_settings(directory))
+            return timing.hardware_s, timing.long_hardware_s
+    return (float(max(10, watchdog.min_timeout_s or 1)),)
 
 
 def _describe_process(pid: int) -> str:
@@ -153,7 +155,7 @@ def plan_test(directory: Path, device: Path | None, timeout_s: float | None) -> 
         if status.uses is None:
             raise NotFoundError(status.problem or f"{status.why}: name a device")
         device = Path(status.uses)
-    return device, timeout_s or choose_timeout_s(directory, describe(device))
+    return device, timeout_s or choose_timeouts_s(directory, describe(device))[0]
 
 
 def run_feed_test(device: Path, timeout_s: float) -> FeedTest:

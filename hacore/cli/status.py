@@ -28,7 +28,7 @@ HELP = """Show the state of the cluster: a consistent snapshot of its store.
   local      a cluster of `hacore local up`: whether it runs, and nodes that are powered off
   master     the owner of the manager lock, and its fencing token, which increases with each new master
   node       its state, the mode of its LRM, the owner and token of its lock, and the revision and age of
-             its heartbeat, which is written every second while the node is alive
+             its heartbeat, which is written in each round while the node is alive
   service    its state, node, target node and requested state, nodes on which it failed to start, how
              often it has exited unexpectedly, and whether changes of its configuration wait for
              `hacore restart`

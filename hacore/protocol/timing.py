@@ -171,7 +171,8 @@ class Timing:
     round_s: float = 1.0
     """Time between the rounds of a daemon while the store does not answer, and the length of a busy round."""
     heartbeat_s: float = 0.0
-    """Time between the rounds of an idle daemon; at least round_s. 0: derived, a quarter of outage_s, up to 2."""
+    """Time between the rounds of an idle daemon; at least round_s. 0: a quarter of outage_s, up to 2, unless
+    watchdog_s, offline_s or offline_delay_s is set."""
     call_timeout_s: float = 0.3
     """Timeout of a call to the store. While etcd is slow, the timeout grows up to max_call_s."""
     hardware_s: float = 1.5
@@ -233,8 +234,7 @@ class Timing:
                 self._check_setting(setting.name, getattr(self, setting.name))
         put = object.__setattr__
         put(self, "outage_s", max(self.outage_s, self.pause_s))
-        heartbeat_s = self.heartbeat_s or min(self.outage_s / HEARTBEATS_PER_OUTAGE, MAX_DERIVED_HEARTBEAT_S)
-        put(self, "heartbeat_s", max(self.round_s, heartbeat_s))
+        put(self, "heartbeat_s", max(self.round_s, self.heartbeat_s or self._derive_heartbeat_s()))
         pause_timeout_s = float(math.ceil(self.pause_s + MIN_FEED_SLACK_S)) if self.pause_s else 0.0
         put(self, "long_hardware_s", max(self.hardware_s, pause_timeout_s))
         put(self, "long_lead_s", float(long_lead_s(self)))
@@ -254,6 +254,12 @@ class Timing:
         delay_s = max(self.offline_s + self.outage_s, lease_s if self.outage_s else 0.0)
         put(self, "offline_delay_s", self.offline_delay_s or delay_s)
         self._refuse_unsafe()
+
+    def _derive_heartbeat_s(self) -> float:
+        """Given timeouts, as in the records of versions without heartbeat_s, may have room only for round_s."""
+        if self.watchdog_s or self.offline_s or self.offline_delay_s:
+            return self.round_s
+        return min(self.outage_s / HEARTBEATS_PER_OUTAGE, MAX_DERIVED_HEARTBEAT_S)
 
     def _check_setting(self, name: str, value: object) -> None:
         least = 0 if name in _MAY_BE_ZERO else None

@@ -59,7 +59,7 @@ BOOT_STATUS = {
 }
 """The meaning of GETBOOTSTATUS, which describes the last reset."""
 
-SETTING_HINT = "stop the cluster and set another timeout: hacore settings set timing.hardware_s=N"
+SETTING_HINT = "stop the cluster and set another timeout, or a shorter pause_s: hacore settings set timing.hardware_s=N"
 
 
 def unusable_reason(watchdog: WatchdogInfo, timeout_s: float) -> str:

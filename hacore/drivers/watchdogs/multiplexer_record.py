@@ -53,7 +53,7 @@ class MultiplexerRecord:
         first = len(files) - len(content.connected)
         connections = dict(zip(content.connected, files[first:], strict=True))
         return LeftClients(
-            Timing(**content.timing),  # type: ignore[arg-type] # it checks its values
+            Timing.from_settings(content.timing),
             content.deadlines,
             connections,
             _resume_watchdog(files[:first]),

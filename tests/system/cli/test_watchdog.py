@@ -195,3 +195,10 @@ def test_watchdog_that_fails_the_reset_test_is_refused(
     assert re.search(r"its last test ended with no reset within \d s on .*; use another", read_problem(cluster))
     with pytest.raises(OSError, match="no reset within"):
         load_config(cluster.directory).watchdog.open(cluster.directory, 4.0)
+
+
+@needs_fuse
+def test_status_checks_the_long_timeout(cluster: FakeCluster, root_without_watchdog: Path, stack: ExitStack) -> None:
+    attach(stack, root_without_watchdog)
+    cluster.put("settings", {"timing": {"hardware_s": 4, "pause_s": 1000}})
+    assert "not 1001 s" in read_problem(cluster)

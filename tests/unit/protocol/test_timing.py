@@ -193,6 +193,14 @@ def test_pause_fits_between_two_feedings_and_into_the_lease(settings: dict[str, 
     assert Timing.from_settings(timing.settings()) == timing
 
 
+def test_record_of_a_version_without_heartbeat_s_keeps_its_timing() -> None:
+    given = {"outage_s": 8, "pause_s": 3, "round_s": 0.5, "call_timeout_s": 0.2, "hardware_s": 4, "election_s": 2.45}
+    derived = {"watchdog_s": 11.93, "lock_ttl_s": 20.46, "offline_s": 2.45, "offline_delay_s": 10.95}
+    timing = Timing.from_settings(given | derived)
+    assert (timing.heartbeat_s, timing.long_lead_s) == (0.5, 0)
+    assert Timing.from_settings(given).heartbeat_s == 2
+
+
 def test_clock_error_of_a_tenth_is_refused() -> None:
     assert "drift is 0.1" in refusal_message(Timing, drift=0.1)
 
@@ -206,8 +214,8 @@ def test_clock_error_of_a_tenth_is_refused() -> None:
         ),
         ({"offline_s": 1.2}, ("offline_s is 1.2", "1.3 s apart")),
         ({"offline_delay_s": 2.0}, ("offline_delay_s is 2", "offline_s + outage_s (2.3)")),
-        ({"outage_s": 8.0, "watchdog_s": 10.0}, ("an outage of 8 s", "may take 14.6 s")),
-        ({"pause_s": 30.0, "watchdog_s": 60.0}, ("at least 64.3", "a pause of 30 s")),
+        ({"outage_s": 8.0, "watchdog_s": 10.0}, ("an outage of 8 s", "may take 13.6 s")),
+        ({"pause_s": 30.0, "watchdog_s": 60.0}, ("at least 63.3", "a pause of 30 s")),
     ],
     ids=["watchdog", "offline", "delay", "outage", "pause"],
 )
