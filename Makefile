@@ -21,7 +21,7 @@ run: setup ## Check the protocol quickly, draw the diagrams, show a failover
 	@$(BIN)/hacore local demo
 
 check: setup ## Check the protocol, in some minutes
-	@$(BIN)/hacore protocol check
+	@$(BIN)/hacore protocol check $(CHECK_OPTIONS)
 
 check-long: setup ## Check the protocol in all configurations, which takes much longer
 	@$(BIN)/hacore protocol check --long

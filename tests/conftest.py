@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import ctypes
 import gc
+import os
 import signal
 import subprocess
+import uuid
 from collections import Counter
 
 import pytest
@@ -38,6 +40,12 @@ def pytest_configure() -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     check_needs(*item.iter_markers("needs"))
+
+
+@pytest.fixture(autouse=True)
+def no_earlier_results(tmp_path_factory: pytest.TempPathFactory) -> None:
+    """Give each test an empty cache of results, because tests replace parts of the model checker."""
+    os.environ["HACORE_RESULTS_DIR"] = str(tmp_path_factory.getbasetemp() / "results" / uuid.uuid4().hex)
 
 
 def pytest_collection_finish() -> None:

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import time
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
 from hacore.cli.extras import needs_extra
-from hacore.cli.options import json_option, tables_option
+from hacore.cli.options import json_option, no_cache_option, tables_option
 from hacore.cli.output import print_above_bar, print_json, progress_bar
+
+if TYPE_CHECKING:
+    from model_check.checks.runner import Job
 
 HELP = """Check the protocol, that is, the tables that the daemons run, with several independent tools.
 
@@ -33,6 +36,9 @@ Each check prints one line. --quick takes about a minute, the default some minut
 compiler, exploring takes longer. The command stops at the first counterexample, and explains it: the steps that matter,
 each with the row that fired and what it changed, the consequence, and the meaning of the model's fields.
 
+Checks that have passed are cached, by a hash of the tables, of hacore's files, and of the versions of the solvers. Such
+a line says `cached`. The cache is in $XDG_CACHE_HOME/hacore, or its results in $HACORE_RESULTS_DIR.
+
 --tables checks your own tables: a Python module that defines them, or the edited output of `hacore tables --json`. To
 change a guard there, edit its `text` and delete its `tree`. hacore's tables are used where FILE defines none.
 
@@ -44,6 +50,7 @@ of a counterexample shows the version that took it.
 Examples:
   hacore protocol check --quick
   hacore tables --json > mine.json; edit mine.json; hacore protocol check --quick --tables mine.json
+  hacore protocol check --only lint --only prove
   hacore protocol check --html report.html --junit report.xml
   hacore protocol check --upgrade released.json
 
@@ -60,6 +67,10 @@ must be possible never happens; 3 a check could not be run; 2 usage error.
 @tables_option(
     "--upgrade", "before", metavar="OLD", help="Check a cluster that runs the tables in OLD and the current ones."
 )
+@click.option(
+    "--only", "groups", multiple=True, metavar="CHECK", help="Run only these checks, such as explore; may be repeated."
+)
+@no_cache_option
 @click.option("--keep-going", is_flag=True, help="Run the remaining checks after a counterexample.")
 @click.option("--all-steps", is_flag=True, help="Print every step and field of a counterexample.")
 @json_option
@@ -71,6 +82,8 @@ def check(
     level: str | None,
     path: Path | None,
     before: Path | None,
+    groups: tuple[str, ...],
+    no_cache: bool,
     keep_going: bool,
     all_steps: bool,
     as_json: bool,
@@ -79,16 +92,17 @@ def check(
     github: bool,
 ) -> None:
     with needs_extra("check"):
-        from model_check.checks.runner import Level, TableSource, run_checks, run_upgrade_checks
+        from model_check.cache import ResultCache
+        from model_check.checks.runner import CheckRun, Level, TableSource
         from model_check.report import formats
         from model_check.report.html_page import as_html
         from model_check.report.narration import abridge
         from model_check.report.outcome import Verdict, worst_verdict
-    tables, old, chosen = TableSource(path), TableSource(before), Level(level or "default")
-    run = partial(run_upgrade_checks, chosen, old) if before else partial(run_checks, chosen)
+    tables, old, chosen = TableSource(path), TableSource(before) if before else None, Level(level or "default")
     begin, done, steps_shown, ending = time.monotonic(), [], dict[str, str](), ""
-    with progress_bar() as advance, closing(run(tables, advance)) as results:
-        for result in results:
+    with progress_bar() as advance, ExitStack() as stack:
+        run = CheckRun(chosen, tables, old, ResultCache(not no_cache), advance)
+        for result in stack.enter_context(closing(run.run(_select_jobs(run.list_jobs(), groups)))):
             done.append(result)
             if not as_json:
                 shown = result if all_steps else replace(result, violations=tuple(map(abridge, result.violations)))
@@ -103,7 +117,8 @@ def check(
         print_json(formats.as_json(done, about))
     else:
         failed = sum(bool(result.verdict) for result in done)
-        click.echo(f"{len(done)} checks, {failed} failed, {time.monotonic() - begin:.0f} s{ending}")
+        cached = f"{count} from the cache, " if (count := sum(result.is_cached for result in done)) else ""
+        click.echo(f"{len(done)} checks, {failed} failed, {cached}{time.monotonic() - begin:.0f} s{ending}")
     if junit:
         junit.write_text(formats.as_junit(done))
     if html:
@@ -114,3 +129,12 @@ def check(
     if github:
         click.echo("\n".join(formats.as_github(done)))
     raise SystemExit(int(worst_verdict(done)))
+
+
+def _select_jobs(jobs: list[Job], groups: tuple[str, ...]) -> list[Job]:
+    """A name without checks is an error: otherwise a CI job would pass although it has checked nothing."""
+    known = dict.fromkeys(job.group for job in jobs)
+    for group in groups:
+        if group not in known:
+            raise click.BadParameter(f"this run has no check '{group}', only {', '.join(known)}", param_hint="--only")
+    return [job for job in jobs if not groups or job.group in groups]

@@ -12,6 +12,7 @@ import click
 
 from hacore.protocol.timing import PRESETS
 
+no_cache_option = click.option("--no-cache", is_flag=True, help="Neither use nor store the results of earlier runs.")
 json_option = click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
 yes_option = click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
 

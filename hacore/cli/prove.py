@@ -8,7 +8,7 @@ from time import perf_counter
 import click
 
 from hacore.cli.extras import needs_extra
-from hacore.cli.options import json_option
+from hacore.cli.options import json_option, no_cache_option
 from hacore.cli.output import print_above_bar, print_answer, print_json, progress_bar
 
 HELP = """Prove that the protocol is safe, for any number of nodes, services and masters and for dense time.
@@ -16,6 +16,7 @@ HELP = """Prove that the protocol is safe, for any number of nodes, services and
 The model is generated from the tables. Each of its actions must preserve each invariant. Each such pair is an
 obligation, which a solver (Z3) checks separately, assuming all invariants before the step. With ROWs, only actions
 whose names begin with one of them are checked. A refuted obligation is shown with a state and a step that violates it.
+Proofs are cached, so after a change of a row only the actions that have changed are proved again.
 
 --why shows what each part of the protocol is for. For each weakened protocol, it computes for exactly which durations
 two nodes would run one service. With a NAME, or the first part of one, it also shows an example run. NAME may also be a
@@ -33,6 +34,9 @@ Examples:
 Exit codes: 0 proved; 12 refuted; 3 undecided, or a weakened protocol has an unexpected result; 2 usage error.
 """
 
+MAX_STEPS_IN_ONE_PROCESS = 20
+"""For fewer steps, starting processes takes longer than it saves."""
+
 
 @click.command(help=HELP, short_help="Prove the protocol safe, and show why weaker ones are not.")
 @click.argument("rows", nargs=-1, metavar="[ROW]...")
@@ -42,18 +46,28 @@ Exit codes: 0 proved; 12 refuted; 3 undecided, or a weakened protocol has an une
     "--timeout", "timeout_s", type=click.FloatRange(1), default=60.0, show_default=True, help="Seconds per obligation."
 )
 @click.option("--quiet", "-q", is_flag=True, help="Show only what is not proved, and the summary.")
+@no_cache_option
 @json_option
 @needs_extra("check")
 def prove(
-    rows: tuple[str, ...], *, why: str | None, workers: int, timeout_s: float, quiet: bool, as_json: bool
+    rows: tuple[str, ...],
+    *,
+    why: str | None,
+    workers: int,
+    timeout_s: float,
+    quiet: bool,
+    no_cache: bool,
+    as_json: bool,
 ) -> None:
     if why is not None:
         raise SystemExit(_explain(why, as_json))
-    raise SystemExit(_prove(rows, workers, timeout_s, quiet, as_json))
+    raise SystemExit(_prove(rows, workers, timeout_s, quiet=quiet, no_cache=no_cache, as_json=as_json))
 
 
-def _prove(rows: tuple[str, ...], workers: int, timeout_s: float, quiet: bool, as_json: bool) -> int:
+def _prove(rows: tuple[str, ...], workers: int, timeout_s: float, *, quiet: bool, no_cache: bool, as_json: bool) -> int:
+    from model_check.cache import ResultCache
     from model_check.proof.induction import prove_all
+    from model_check.proof.proved_steps import ProvedSteps
     from model_check.proof.summary import ProofSummary
     from model_check.proof.theorem import make_prover
 
@@ -62,10 +76,13 @@ def _prove(rows: tuple[str, ...], workers: int, timeout_s: float, quiet: bool, a
     if len(prover.steps) == 1:
         raise click.ClickException(f"no action's name begins with {' or '.join(rows)}: see hacore tables")
     due = sum(1 for number in range(len(prover.steps)) for _ in prover.affected_invariants(number))
+    proved = ProvedSteps(prover, ResultCache(not no_cache))
+    here = (prover.check(number, name) for number in proved.missing for name in prover.affected_invariants(number))
+    is_small = workers == 1 or len(proved.missing) <= MAX_STEPS_IN_ONE_PROCESS
     with progress_bar(due) as advance:
-        for obligation in prover.prove() if workers == 1 else prove_all(make, workers):
+        for obligation in proved.complete(here if is_small else prove_all(make, workers, steps=proved.missing)):
             found.append(obligation)
-            if not as_json and (obligation.verdict != "proved" or not quiet):
+            if not as_json and (obligation.verdict != "proved" or not (quiet or obligation.is_cached)):
                 print_above_bar(f"{len(found) / due:4.0%}  {obligation}")
             advance(f"{len(found)} of {due}")
     summary = ProofSummary(rows, found, perf_counter() - started_s)

@@ -13,6 +13,7 @@ from model_check.models.properties import SAFETY_PROPERTIES
 from model_check.proof.induction import Obligation, prove_all
 from model_check.proof.induction import ProofVerdict as Proof
 from model_check.proof.invariants import INVARIANTS
+from model_check.proof.proved_steps import ProvedSteps
 from model_check.proof.theorem import make_prover
 from model_check.report.outcome import Check, Figure, Verdict
 
@@ -34,16 +35,20 @@ def check_proof(
     on_obligation: ObligationCallback | None = None,
     old: TableSource | None = None,
     abort: Connection | None = None,
+    proved: ProvedSteps | None = None,
 ) -> Check:
     """Discharge all proof obligations, on two processors. ``tables``: returns the tables, if not hacore's own.
 
-    The proof ends at the first obligation that is refuted. ``abort``: see :func:`prove_all`.
+    The proof ends at the first obligation that is refuted. ``abort``: see :func:`prove_all`. ``proved``: the
+    steps of these tables that need no proof.
 
     With ``old``, only the steps that differ in those tables are proved. A failed proof is then no safety violation,
     because another invariant may hold of these steps.
     """
+    factory = partial(make_prover, tables=tables, old=old)
+    proof = prove_all(factory, steps=proved.missing if proved else None, until_refuted=True, abort=abort)
     check = summarise_proof(
-        prove_all(partial(make_prover, tables=tables, old=old), until_refuted=True, abort=abort),
+        proved.complete(proof) if proved else proof,
         "invariants",
         "Inductive, for any number of nodes, services and masters, and dense time.",
         {"conjuncts": len(INVARIANTS), "properties": len(SAFETY_PROPERTIES)},
@@ -70,6 +75,7 @@ def summarise_proof(
         if on_obligation:
             on_obligation(obligation, len(obligations))
     unmet = [obligation for obligation in obligations if obligation.verdict is not Proof.PROVED]
+    cached = {"cached proofs": count} if (count := sum(obligation.is_cached for obligation in obligations)) else {}
     refuted = any(obligation.verdict is Proof.REFUTED for obligation in unmet)
     return Check(
         group="prove",
@@ -77,6 +83,6 @@ def summarise_proof(
         sentence=sentence,
         verdict=Verdict.SAFETY if refuted else Verdict.BROKEN if unmet else Verdict.PASSED,
         seconds=time.perf_counter() - begin,
-        figures={"obligations": len(obligations), "proved": len(obligations) - len(unmet), **figures},
+        figures={"obligations": len(obligations), "proved": len(obligations) - len(unmet), **cached, **figures},
         problem="\n".join(map(str, unmet[:MAX_OBLIGATIONS_SHOWN])),
     )

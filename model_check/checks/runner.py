@@ -1,18 +1,24 @@
-"""Run the checks of ``hacore protocol check``. Each result is yielded as soon as it is there."""
+"""Run the checks of ``hacore protocol check``. Each result is yielded as soon as it is there, or from the cache."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
-from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import Future, ProcessPoolExecutor, ThreadPoolExecutor
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import partial
 from multiprocessing import Pipe, get_context
 from pathlib import Path
+from typing import NamedTuple
 
+import hacore
+import model_check
+from hacore.protocol.export import export
 from hacore.protocol.table import Table
 from hacore.protocol.tables import TABLES, declared_names
+from model_check.cache import ResultCache, digest, digest_program
 from model_check.checks.liveness import (
     MISSING_ASSUMPTIONS,
     SLOW_MISSING_ASSUMPTIONS,
@@ -28,6 +34,7 @@ from model_check.checks.reachability import check_reachability
 from model_check.checks.safety import explore_config, explore_second_copy, explore_watchdog_mux, find_violation
 from model_check.checks.table_loader import load_tables
 from model_check.checks.tla_spec import check_refinement, check_spec, check_state_count, spec_configs
+from model_check.explore import Progress
 from model_check.models import liveness, rolling_upgrade
 from model_check.models.configs import (
     BENCHMARK_CONFIG,
@@ -41,8 +48,15 @@ from model_check.models.configs import (
 )
 from model_check.models.weakened_protocols import WEAKENED_PROTOCOLS, WeakenedProtocol
 from model_check.proof.lint import lint
+from model_check.proof.proved_steps import ProvedSteps
+from model_check.proof.theorem import make_prover
 from model_check.pve.deviations import DEVIATIONS, ProvedHarmless
 from model_check.report.outcome import Check, Verdict
+from model_check.tla.spec import SPEC_DIR
+from model_check.tla.tlc import TlcError, find_jar
+
+PROOF = "prove", "invariants"
+TLC_GROUPS = frozenset({"tlc", "refine", "spec"})
 
 
 class Level(StrEnum):
@@ -63,114 +77,168 @@ class TableSource:
         return load_tables(self.path) if self.path else TABLES
 
 
-def run_checks(
-    level: Level, tables: TableSource, on_progress: Callable[[str], None] = lambda _: None
-) -> Generator[Check, None, None]:
-    """Run every check of a level, until the generator is closed. ``on_progress`` receives progress messages."""
-    loaded = tables()
-    configs = {Level.QUICK: QUICK_CONFIGS, Level.DEFAULT: DEFAULT_CONFIGS, Level.LONG: LONG_CONFIGS}[level]
-    abort, running = Pipe(duplex=False)
-    with abort, ThreadPoolExecutor(1) as executor, running:  # other processes prove, while this one explores
-        proof = executor.submit(check_proof, tables if tables.path else None, abort=abort)
-        yield lint_tables(loaded)
-        explored = list[Check]()
-        for check in _explore_configs(configs, loaded, on_progress):
-            explored.append(check)
-            yield check
-        yield check_reachability(configs, explored, loaded)
-        yield explore_watchdog_mux(loaded)
-        yield explore_second_copy(loaded)
-        yield from _run_liveness_checks(level, tables, on_progress)
-        on_progress("proving")
-        yield proof.result()
-    if not tables.path:
-        yield explore_pmxcfs()
-        yield explore_pmxcfs_processes()
-        yield prove_pmxcfs()
-    if level is Level.QUICK:
-        on_progress(f"TLC enumerates {TLC_CONFIGS[-1].name}")
-        yield check_state_count(TLC_CONFIGS[-1], tables)
-        return
-    if not tables.path:
+class Job(NamedTuple):
+    """One check that has not run yet. ``name`` and ``config`` distinguish it within its group."""
+
+    group: str
+    name: str
+    run: Callable[[], Check]
+    config: ModelConfig | None = None
+
+
+class CheckRun:
+    """The checks of a level. With ``old``, those of clusters in which some daemons run the old tables.
+
+    ``on_progress`` receives progress messages.
+    """
+
+    def __init__(
+        self,
+        level: Level,
+        tables: TableSource,
+        old: TableSource | None,
+        results: ResultCache,
+        on_progress: Callable[[str], None] = lambda _: None,
+    ) -> None:
+        self.level, self.tables, self.old, self.results, self.on_progress = level, tables, old, results, on_progress
+        self._loaded = tables()
+        self._inputs = digest_inputs(self._loaded, old() if old else {}), tables.path is None
+        self._started: dict[str, Callable[[], Check]] = {}
+        """By key: how to get the result of a job that has run, or runs in the background."""
+
+    def list_jobs(self) -> list[Job]:
+        """Return all jobs, in the order of their results."""
+        return list(self._list_upgrade_jobs(self.old) if self.old else self._list_jobs())
+
+    def run(self, jobs: Sequence[Job]) -> Generator[Check, None, None]:
+        """Yield the result of each job, until the generator is closed."""
+        abort, running = Pipe(duplex=False)
+        missing = [job for job in jobs if not self._load(job)]
+        tlc_jobs = [job for job in missing if job.group in TLC_GROUPS]
+        pool = ProcessPoolExecutor(2, mp_context=get_context("spawn"))  # each run of TLC keeps one processor busy
+        with abort, ThreadPoolExecutor(1) as prover, running, ExitStack() as stack:
+            stack.callback(pool.shutdown, cancel_futures=True)
+            for job in missing:
+                if (job.group, job.name) == PROOF:  # other processes prove, while this one explores
+                    proved = ProvedSteps(make_prover(tables=self.tables), self.results)
+                    self._start(job, prover.submit(check_proof, self.tables, abort=abort, proved=proved))
+            for job in jobs:
+                if job in tlc_jobs[:1]:
+                    for tlc_job in tlc_jobs:
+                        self._start(tlc_job, pool.submit(tlc_job.run))
+                yield self._finish(job)
+
+    def _get_key(self, job: Job) -> str:
+        config = vars(job.config) | {"events": sorted(job.config.events)} if job.config else None
+        return digest(self._inputs, job.group, job.name, config)
+
+    def _start(self, job: Job, future: Future[Check]) -> None:
+        self._started[self._get_key(job)] = future.result
+
+    def _load(self, job: Job) -> Check | None:
+        return self.results.load(self._get_key(job), Check)
+
+    def _finish(self, job: Job) -> Check:
+        key = self._get_key(job)
+        if key not in self._started and (known := self._load(job)):
+            return replace(known, is_cached=True)
+        self.on_progress(f"{job.group}: {job.name}")
+        check = self._started.get(key, job.run)()
+        self._started[key] = lambda: check
+        if check.verdict is Verdict.PASSED:
+            self.results.store(key, check)
+        return check
+
+    def _list_jobs(self) -> Iterator[Job]:
+        level, loaded, is_own = self.level, self._loaded, not self.tables.path
+        configs = {Level.QUICK: QUICK_CONFIGS, Level.DEFAULT: DEFAULT_CONFIGS, Level.LONG: LONG_CONFIGS}[level]
+        explorations = self._list_explorations(configs)
+        yield Job("lint", "tables", partial(lint_tables, loaded))
+        yield from explorations
+        yield Job(
+            "reachability", level, lambda: check_reachability(configs, [*map(self._finish, explorations)], loaded)
+        )
+        yield Job("explore", "watchdog", partial(explore_watchdog_mux, loaded))
+        yield Job("explore", "second copy", partial(explore_second_copy, loaded))
+        for prop in liveness.QUICK_PROPERTIES if level is Level.QUICK else liveness.DEFAULT_PROPERTIES:
+            yield Job("liveness", prop.name, partial(check_liveness, prop, loaded))
+        if is_own and level is not Level.QUICK:
+            for missing in (*MISSING_ASSUMPTIONS, *(SLOW_MISSING_ASSUMPTIONS if level is Level.LONG else ())):
+                yield Job("must fail", missing.name, partial(check_assumption_needed, missing))
+            yield Job("must fail", "short watchdog", check_short_watchdog)
+        yield Job(*PROOF, partial(check_proof, self.tables))
+        if is_own:
+            yield Job("explore", "pmxcfs", explore_pmxcfs)
+            yield Job("explore", "pmxcfs restarts", explore_pmxcfs_processes)
+            yield Job("prove", "pmxcfs", prove_pmxcfs)
+        if is_own and level is not Level.QUICK:
+            yield from self._list_own_jobs()
+        else:
+            yield from self._list_state_counts()
+
+    def _list_own_jobs(self) -> Iterator[Job]:
+        """Yield the slower jobs, most of which apply only to hacore's own tables."""
+        is_long = self.level is Level.LONG
         for protocol in WEAKENED_PROTOCOLS:
-            on_progress(f"must fail: {protocol.name}")
-            yield expect_violation(protocol)
+            yield Job("must fail", protocol.name, partial(expect_violation, protocol))
         for deviation in DEVIATIONS:
-            if level is Level.LONG or not isinstance(deviation, ProvedHarmless):
-                on_progress(f"deviation of Proxmox VE HA: {deviation.name}")
-                yield check_deviation(deviation.name)
-    yield from _run_tlc_checks(level, tables, on_progress)
-    if not tables.path:
-        yield check_mutants(long=level is Level.LONG, on_progress=on_progress)
+            if is_long or not isinstance(deviation, ProvedHarmless):
+                yield Job("pve", deviation.name, partial(check_deviation, deviation.name))
+        yield from self._list_state_counts()
+        for config in LONG_REFINEMENT_CONFIGS if is_long else REFINEMENT_CONFIGS:
+            yield Job("refine", config.name, partial(check_refinement, config, self.tables), config)
+        for path in spec_configs(slow=is_long):
+            yield Job("spec", f"{path.parent.name}/{path.name}", partial(check_spec, path))
+        yield Job("mutants", self.level, partial(check_mutants, is_long, self.on_progress))
 
+    def _list_state_counts(self) -> Iterator[Job]:
+        by_level = {
+            Level.QUICK: TLC_CONFIGS[-1:],
+            Level.DEFAULT: TLC_CONFIGS,
+            Level.LONG: (*TLC_CONFIGS, BENCHMARK_CONFIG),
+        }
+        for config in by_level[self.level]:
+            yield Job("tlc", config.name, partial(check_state_count, config, self.tables), config)
 
-def _run_tlc_checks(level: Level, tables: TableSource, on_progress: Callable[[str], None]) -> Iterator[Check]:
-    """Run the checks that use TLC, two at a time: each run keeps one processor busy."""
-    long = level is Level.LONG
-    jobs = [
-        partial(check_state_count, config, tables)
-        for config in ((*TLC_CONFIGS, BENCHMARK_CONFIG) if long else TLC_CONFIGS)
-    ]
-    if not tables.path:
-        jobs += [
-            partial(check_refinement, config, tables)
-            for config in (LONG_REFINEMENT_CONFIGS if long else REFINEMENT_CONFIGS)
-        ]
-        jobs += [partial(check_spec, config) for config in spec_configs(slow=long)]
-    with ProcessPoolExecutor(2, mp_context=get_context("spawn")) as pool:
-        try:
-            for number, result in enumerate([pool.submit(job) for job in jobs]):
-                on_progress(f"TLC: {number} of {len(jobs)}")
-                yield result.result()
-        finally:
-            pool.shutdown(cancel_futures=True)
+    def _list_upgrade_jobs(self, old: TableSource) -> Iterator[Job]:
+        configs = {
+            Level.QUICK: rolling_upgrade.QUICK_UPGRADES,
+            Level.DEFAULT: rolling_upgrade.DEFAULT_UPGRADES,
+            Level.LONG: rolling_upgrade.LONG_UPGRADES,
+        }[self.level]
 
+        def explore_mux(name: str, tables: Mapping[str, Table]) -> Check:
+            return replace(explore_watchdog_mux(tables), name=name)
 
-def run_upgrade_checks(
-    level: Level, old: TableSource, new: TableSource, on_progress: Callable[[str], None] = lambda _: None
-) -> Generator[Check, None, None]:
-    """Run the checks of a level on clusters in which some daemons run the old tables and some the new ones."""
-    yield compare_tables(old(), new())
-    configs = {
-        Level.QUICK: rolling_upgrade.QUICK_UPGRADES,
-        Level.DEFAULT: rolling_upgrade.DEFAULT_UPGRADES,
-        Level.LONG: rolling_upgrade.LONG_UPGRADES,
-    }[level]
-    yield from _explore_configs(configs, new(), on_progress, old())
-    for version, tables in (("old", old()), ("new", new())):
-        yield replace(explore_watchdog_mux(tables), name=f"watchdog {version}")
-    on_progress("proving")
-    yield check_proof(new, lambda _, number: on_progress(f"proving: {number:,} obligations"), old)
+        def report(_: object, count: int) -> None:
+            self.on_progress(f"proving: {count:,} obligations")
 
+        yield Job("upgrade", "rows", partial(compare_tables, old(), self._loaded))
+        yield from self._list_explorations(configs, old())
+        for name, tables in (("watchdog old", old()), ("watchdog new", self._loaded)):
+            yield Job("explore", name, partial(explore_mux, name, tables))
+        yield Job("upgrade", "invariants", partial(check_proof, self.tables, report, old))
 
-def _explore_configs(
-    configs: Iterable[ModelConfig],
-    tables: Mapping[str, Table],
-    on_progress: Callable[[str], None],
-    old: Mapping[str, Table] | None = None,
-) -> Iterator[Check]:
-    for config in configs:
-        yield explore_config(
-            config,
-            tables,
-            lambda progress, name=config.name: on_progress(  # type: ignore[misc]
+    def _list_explorations(self, configs: Iterable[ModelConfig], old: Mapping[str, Table] | None = None) -> list[Job]:
+        def report(name: str, progress: Progress) -> None:
+            self.on_progress(
                 f"exploring {name}: {progress.states:,} states, {progress.states_per_s:,.0f} per second, "
                 f"depth {progress.depth}, {progress.queue:,} queued"
-            ),
-            old=old,
-        )
+            )
+
+        def make_job(config: ModelConfig) -> Job:
+            run = partial(explore_config, config, self._loaded, partial(report, config.name), old=old)
+            return Job("upgrade" if old else "explore", config.name, run, config)
+
+        return [*map(make_job, configs)]
 
 
-def _run_liveness_checks(level: Level, tables: TableSource, on_progress: Callable[[str], None]) -> Iterator[Check]:
-    for prop in liveness.QUICK_PROPERTIES if level is Level.QUICK else liveness.DEFAULT_PROPERTIES:
-        on_progress(f"searching for fair runs without progress: {prop.name}")
-        yield check_liveness(prop, tables())
-    if level is not Level.QUICK and not tables.path:
-        slow = SLOW_MISSING_ASSUMPTIONS if level is Level.LONG else ()
-        for missing in (*MISSING_ASSUMPTIONS, *slow):
-            on_progress(f"must fail: {missing.name}")
-            yield check_assumption_needed(missing)
-        yield check_short_watchdog()
+def digest_inputs(*versions: Mapping[str, Table]) -> str:
+    """Return a hash of everything on which checks of these tables depend: the tables, the programs, and TLC."""
+    paths = [*(Path(package.__file__ or "").parent for package in (hacore, model_check)), SPEC_DIR]
+    with suppress(TlcError):  # then the checks that need TLC do not pass
+        paths.append(find_jar())
+    return digest(digest_program(paths), [[export(table) for table in tables.values()] for tables in versions])
 
 
 def lint_tables(tables: Mapping[str, Table]) -> Check:

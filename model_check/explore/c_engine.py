@@ -7,7 +7,6 @@ their source, so a model is compiled once, whatever the initial states, limits a
 from __future__ import annotations
 
 import ctypes
-import functools
 import hashlib
 import os
 import shlex
@@ -21,6 +20,7 @@ from pathlib import Path
 
 import numpy as np
 
+from model_check.cache import cache_dir
 from model_check.explore.c_source import generate_source
 from model_check.explore.result import EngineResult, EngineTask, Progress, State, Words
 from model_check.language.expr import Expr
@@ -176,18 +176,3 @@ def compile_library(text: str) -> Path:
                 raise CompilerError(f"{shlex.join(command)} failed: {done.stderr[:2000]}")
             made.replace(kept)
     return kept
-
-
-def cache_dir() -> Path:
-    """Return the directory for libraries: the user's cache, or if it is not writable, a temporary directory."""
-    try:
-        path = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "hacore")
-        path.mkdir(mode=0o700, parents=True, exist_ok=True)
-    except (OSError, RuntimeError):
-        return Path(_temporary_dir().name)
-    return path if os.access(path, os.W_OK) else Path(_temporary_dir().name)
-
-
-@functools.cache
-def _temporary_dir() -> tempfile.TemporaryDirectory[str]:
-    return tempfile.TemporaryDirectory(prefix="hacore-")

@@ -18,7 +18,7 @@ from concurrent.futures import ProcessPoolExecutor, as_completed
 from contextlib import contextmanager
 from dataclasses import dataclass
 from enum import StrEnum
-from functools import cache
+from functools import cache, cached_property
 from multiprocessing import Pipe, get_context
 from multiprocessing.connection import Connection, wait
 from threading import Thread
@@ -65,6 +65,7 @@ class Obligation:
     reason: str = ""
     """Why there is no result, if it is neither proved nor refuted."""
     counterexample: Counterexample | None = None
+    is_cached: bool = False
 
     def __str__(self) -> str:
         line = f"{self.action or 'initial state'} preserves {self.invariant}: {self.verdict} ({self.seconds:.2f} s)"
@@ -90,8 +91,11 @@ class Prover:
         self.steps: tuple[Action | None, ...] = (None, *model.actions)
         """The initial state (None), and all actions."""
         self._useful: dict[str, set[str]] = {}
-        self._unbounded = _IncrementalSolver(self)
         self._bounded: dict[tuple[int, ...], _IncrementalSolver] = {}
+
+    @cached_property
+    def _unbounded(self) -> _IncrementalSolver:
+        return _IncrementalSolver(self)
 
     def prove(self, actions: Collection[str] = (), invariants: Collection[str] = ()) -> Iterator[Obligation]:
         """Check all obligations, or those of some actions and invariants, yielding each result as soon as it is
@@ -296,9 +300,14 @@ def fields_written(action: Action) -> frozenset[str]:
 
 
 def prove_all(
-    factory: Callable[[], Prover], workers: int = 2, *, until_refuted: bool = False, abort: Connection | None = None
+    factory: Callable[[], Prover],
+    workers: int = 2,
+    *,
+    steps: Collection[int] | None = None,
+    until_refuted: bool = False,
+    abort: Connection | None = None,
 ) -> Iterator[Obligation]:
-    """Check all obligations in several processes, yielding the results in any order.
+    """Check all obligations, or those of ``steps``, in several processes, yielding the results in any order.
 
     The factory makes a prover in each process, so it must be a function of a module, or a ``partial`` of one. A script
     must call this under ``if __name__ == "__main__"``. When the other end of the pipe ``abort`` is closed, the
@@ -307,8 +316,8 @@ def prove_all(
     ended, running = Pipe(duplex=False)
     pipes = [ended, abort] if abort else [ended]
     with ended, ProcessPoolExecutor(workers, get_context("spawn"), _init_worker, (factory, pipes)) as pool, running:
-        steps = pool.submit(_count_steps).result()
-        for future in as_completed([pool.submit(_prove_step, number, until_refuted) for number in range(steps)]):
+        numbers = range(pool.submit(_count_steps).result()) if steps is None else steps
+        for future in as_completed([pool.submit(_prove_step, number, until_refuted) for number in numbers]):
             for obligation in future.result():
                 yield obligation
                 if until_refuted and obligation.verdict is ProofVerdict.REFUTED:

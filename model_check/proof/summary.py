@@ -35,6 +35,8 @@ class ProofSummary:
     def __str__(self) -> str:
         counts = ", ".join(f"{number} {verdict}" for verdict, number in self.counts.items())
         line = f"{len(self.obligations)} obligations in {self.seconds:.1f} s: {counts}"
+        if cached := sum(obligation.is_cached for obligation in self.obligations):
+            line += f"; {cached} of the proofs are from the cache"
         if self.rows or self.verdict is not Verdict.PASSED:
             return line
         return (
@@ -61,7 +63,7 @@ def _format_list(sentences: Mapping[str, str]) -> str:
 def _obligation_as_json(obligation: Obligation) -> dict[str, object]:
     return {
         "action": obligation.action or "start",
-        **{name: getattr(obligation, name) for name in ("row", "invariant", "verdict", "used", "reason")},
+        **{name: getattr(obligation, name) for name in ("row", "invariant", "verdict", "used", "reason", "is_cached")},
         "seconds": round(obligation.seconds, 4),
         "counterexample": render(obligation.counterexample) if obligation.counterexample else "",
     }

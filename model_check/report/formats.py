@@ -37,7 +37,7 @@ ROW_ID_PATTERN = r"\w+(?:\.\w+)+"
 
 def format_check(check: Check) -> str:
     """Format a check as one line, in columns."""
-    seconds = f"{check.seconds:,.1f} s"
+    seconds = "cached" if check.is_cached else f"{check.seconds:,.1f} s"
     figures = ", ".join(format_figures(check))
     text = f"{VERDICT_LABELS[check.verdict]:<7} {check.group:<12} {check.name:<15} {figures:<52} {seconds:>8}"
     return re.sub(r"[\r\n]+", " ", text)

@@ -69,6 +69,8 @@ class Check:
     """How often each row fired, by row id, if the check counts that."""
     reached: dict[str, bool] = field(default_factory=dict)
     """For each reachability property that the configuration must show: whether some state satisfied it."""
+    is_cached: bool = False
+    """Whether this is the result of an earlier run with the same inputs. ``seconds`` is the time of that run."""
 
 
 def worst_verdict(checks: Iterable[Check]) -> Verdict:

@@ -101,7 +101,7 @@ def test_refuted_obligation_is_shown_with_its_counterexample(monkeypatch: pytest
 
 def test_undecided_obligation_exits_with_3(monkeypatch: pytest.MonkeyPatch) -> None:
     use_model(monkeypatch, infinite_model)
-    monkeypatch.setattr(Prover, "prove", lambda self: iter([self.check(1, "going")]))
+    monkeypatch.setattr(Prover, "affected_invariants", lambda _, number: ["going"] if number else [])
     result = run("--workers", "1")
     assert result.exit_code == 3
     assert "end preserves going: unknown (" in result.stdout

@@ -1,0 +1,136 @@
+"""Results come from the cache only while everything that they depend on is the same."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+
+import model_check
+from hacore.cli import main
+from hacore.protocol import copy, lrm
+from hacore.protocol.export import export
+from hacore.protocol.table import Table
+from hacore.protocol.tables import TABLES
+from model_check.cache import RESULTS_VARIABLE, ResultCache, digest_program
+from model_check.checks import runner
+from model_check.checks.runner import CheckRun, Level, TableSource, digest_inputs
+from model_check.language.expr import TRUE
+from model_check.models.weakened_protocols import substitute_rows
+from model_check.proof.induction import Obligation, ProofVerdict, Prover
+from model_check.proof.proved_steps import ProvedSteps
+from model_check.proof.theorem import make_prover
+
+ROW = "lrm.wait.take_lock"
+
+
+def run_lint(*options: object) -> tuple[int, bool]:
+    """Return the exit code, and whether the result was from the cache."""
+    answer = CliRunner().invoke(main, ["protocol", "check", "--json", "--only", "lint", *map(str, options)])
+    (check,) = json.loads(answer.stdout)["checks"]
+    return answer.exit_code, check["is_cached"]
+
+
+def test_second_run_is_cached_and_says_so() -> None:
+    assert [run_lint("--no-cache"), run_lint(), run_lint(), run_lint("--no-cache")] == [
+        (0, is_cached) for is_cached in (False, False, True, False)
+    ]
+    line, summary = CliRunner().invoke(main, ["protocol", "check", "--only", "lint"]).stdout.splitlines()
+    assert line.endswith(" cached")
+    assert "1 from the cache" in summary
+    for path in Path(os.environ[RESULTS_VARIABLE]).iterdir():
+        path.write_text("{")
+    assert run_lint() == (0, False)
+
+
+def test_changed_file_of_tables_is_checked_again_and_its_failure_is_not_cached(tmp_path: Path) -> None:
+    file, exported = tmp_path / "mine.json", json.loads(json.dumps(export(copy.COPY)))
+    file.write_text(json.dumps({"copy": exported}))
+    assert [run_lint("--tables", file) for _ in range(2)] == [(0, False), (0, True)]
+    exported["rows"].insert(1, {**exported["rows"][0], "id": "copy.shadowed"})
+    file.write_text(json.dumps({"copy": exported}))
+    assert [run_lint("--tables", file) for _ in range(2)] == [(3, False), (3, False)]
+
+
+def test_selection_without_checks_is_an_error() -> None:
+    answer = CliRunner().invoke(main, ["protocol", "check", "--quick", "--only", "mutants"])
+    assert answer.exit_code == 2
+    assert "no check 'mutants', only lint, explore" in answer.stderr
+
+
+@pytest.mark.parametrize("old", [None, TableSource()])
+def test_no_two_jobs_of_a_run_share_a_result(old: TableSource | None) -> None:
+    jobs = CheckRun(Level.LONG, TableSource(), old, ResultCache()).list_jobs()
+    assert len({(job.group, job.name, job.config) for job in jobs}) == len(jobs)
+
+
+def test_programs_specification_and_tlc_are_inputs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    digests = [digest_inputs(TABLES)]
+    for package in (model_check, runner.hacore):  # type: ignore[attr-defined]
+        monkeypatch.setattr(package, "__file__", str(tmp_path / "__init__.py"))
+        digests.append(digest_inputs(TABLES))
+    monkeypatch.setattr(runner, "SPEC_DIR", tmp_path)
+    digests.append(digest_inputs(TABLES))
+    monkeypatch.setenv("TLA2TOOLS_JAR", __file__)
+    assert len({*digests, digest_inputs(TABLES)}) == 5
+
+
+def test_hash_of_a_program_follows_its_content_and_not_its_place(tmp_path: Path) -> None:
+    (tmp_path / "one/part").mkdir(parents=True)
+    (tmp_path / "one/part/search.c.in").write_text("1")
+    shutil.copytree(tmp_path / "one", tmp_path / "other")
+    assert digest_program([tmp_path / "one"]) == digest_program([tmp_path / "other"])
+    (tmp_path / "other/part/search.c.in").write_text("2")
+    assert digest_program([tmp_path / "one"]) != digest_program([tmp_path / "other"])
+
+
+# ---------------------------------------------------------------------------------------------------------- proofs
+
+
+def change_row(**changes: Any) -> Mapping[str, Table]:
+    return substitute_rows(lrm.LRM, {ROW: replace(lrm.LRM.by_id[ROW], **changes)})
+
+
+def prove(prover: Prover) -> list[Obligation]:
+    proved = ProvedSteps(prover, ResultCache())
+    proof = (prover.check(number, name) for number in proved.missing for name in prover.affected_invariants(number))
+    return list(proved.complete(proof))
+
+
+@pytest.fixture
+def proved_prover() -> Prover:
+    prover = make_prover([ROW])
+    assert {(obligation.verdict, obligation.is_cached) for obligation in prove(prover)} == {
+        (ProofVerdict.PROVED, False)
+    }
+    return prover
+
+
+def test_only_changed_steps_invariants_or_premises_are_proved_again(proved_prover: Prover) -> None:
+    model, invariants, steps = proved_prover.model, proved_prover.invariants, [*range(len(proved_prover.steps))]
+    assert all(obligation.is_cached for obligation in prove(Prover(model, invariants)))
+    weaker = make_prover([ROW], tables=lambda: {**TABLES, **change_row(given=(lrm.LOCK_AVAILABLE,))})
+    missing = ProvedSteps(weaker, ResultCache()).missing
+    assert 0 < len(missing) < len(steps)
+    assert ProvedSteps(Prover(model, {**invariants, next(iter(invariants)): TRUE}), ResultCache()).missing == steps
+    model.premises.clear()
+    assert ProvedSteps(Prover(model, invariants), ResultCache()).missing == steps
+
+
+def test_step_with_an_unproved_obligation_stays_missing() -> None:
+    prover = make_prover([ROW])
+    proof = [
+        Obligation(number, "", "", name, ProofVerdict.PROVED, 0.0)
+        for number in range(len(prover.steps))
+        for name in prover.affected_invariants(number)
+    ]
+    proof[-1] = replace(proof[-1], verdict=ProofVerdict.UNKNOWN)
+    list(ProvedSteps(prover, ResultCache()).complete(proof))
+    assert ProvedSteps(prover, ResultCache()).missing == [proof[-1].step]
