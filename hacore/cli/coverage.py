@@ -1,28 +1,40 @@
 """``hacore protocol coverage``: show which parts of the tables occur in simulated runs, a real run, and the models."""
 
-import subprocess
-import sys
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import click
 
-CHECKOUT = Path(__file__).parents[2]
+from hacore.cli.extras import needs_extra
+from hacore.protocol.tables import TABLES
+
 PAGE = Path("docs/generated/coverage.md")
 
 
 @click.command(short_help="Show which parts of the tables occur in runs.")
-@click.option("--write", is_flag=True, help=f"Update {PAGE}.")
+@click.option("--write", is_flag=True, help=f"Write {PAGE} instead.")
+@needs_extra("check")
 def coverage(*, write: bool) -> None:
     """Show which parts of the tables occur in runs: rows, values of facts, and pairs of consecutive rows.
 
-    The runs are seeds of `hacore sim faults`, small clusters with selected kinds of faults, scenarios of the tests, and
-    one `hacore local demo`. This takes about two minutes, and needs a checkout of hacore.
+    The runs are seeds of `hacore sim faults`, small clusters with selected kinds of faults, one `hacore local demo`,
+    and in a checkout some scenarios of the tests. This takes about two minutes.
     """
-    if not (CHECKOUT / "tools/pages").is_dir():
-        raise click.ClickException("the scenarios of the tests are not installed; run `make docs` in a checkout")
-    text = subprocess.check_output([sys.executable, "-m", "tools.pages.coverage"], cwd=CHECKOUT, text=True)
+    from hacore.local.demo import TIMING, Demo
+    from hacore.sim.coverage_page import coverage_page, measure_simulated
+    from hacore.trace.coverage import Coverage
+    from hacore.trace.reader import read_traces
+    from model_check.checks.reachability import UNREACHABLE_ROWS, observable_rows
+
+    real = Coverage()
+    with TemporaryDirectory(prefix="hacore-demo-") as directory:
+        Demo(Path(directory), TIMING, lambda _: None).run()
+        real.add(read_traces([Path(directory)]))
+    in_cluster_model = {row.id for row in observable_rows(TABLES)} - UNREACHABLE_ROWS.keys()
+    in_own_model = {row.id for name in ("watchdog", "copy") for row in TABLES[name].rows}
+    text = coverage_page(measure_simulated(), real, in_cluster_model | in_own_model, UNREACHABLE_ROWS)
     if write:
-        (CHECKOUT / PAGE).parent.mkdir(exist_ok=True)
-        (CHECKOUT / PAGE).write_text(text)
+        PAGE.parent.mkdir(parents=True, exist_ok=True)
+        PAGE.write_text(text)
     else:
         click.echo(text, nl=False)

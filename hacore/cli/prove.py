@@ -16,7 +16,7 @@ HELP = """Prove that the protocol is safe, for any number of nodes, services and
 The model is generated from the tables. Each of its actions must preserve each invariant. Each such pair is an
 obligation, which a solver (Z3) checks separately, assuming all invariants before the step. With ROWs, only actions
 whose names begin with one of them are checked. A refuted obligation is shown with a state and a step that violates it.
-Proofs are cached, so after a change of a row only the actions that have changed are proved again.
+Proofs are cached, so after a change of a row only the obligations that have changed are proved again.
 
 --why shows what each part of the protocol is for. For each weakened protocol, it computes for exactly which durations
 two nodes would run one service. With a NAME, or the first part of one, it also shows an example run. NAME may also be a
@@ -34,8 +34,8 @@ Examples:
 Exit codes: 0 proved; 12 refuted; 3 undecided, or a weakened protocol has an unexpected result; 2 usage error.
 """
 
-MAX_STEPS_IN_ONE_PROCESS = 20
-"""For fewer steps, starting processes takes longer than it saves."""
+MAX_OBLIGATIONS_IN_ONE_PROCESS = 600
+"""For fewer, starting processes takes longer than it saves."""
 
 
 @click.command(help=HELP, short_help="Prove the protocol safe, and show why weaker ones are not.")
@@ -67,7 +67,7 @@ def prove(
 def _prove(rows: tuple[str, ...], workers: int, timeout_s: float, *, quiet: bool, no_cache: bool, as_json: bool) -> int:
     from model_check.cache import ResultCache
     from model_check.proof.induction import prove_all
-    from model_check.proof.proved_steps import ProvedSteps
+    from model_check.proof.known_proofs import KnownProofs
     from model_check.proof.summary import ProofSummary
     from model_check.proof.theorem import make_prover
 
@@ -76,11 +76,11 @@ def _prove(rows: tuple[str, ...], workers: int, timeout_s: float, *, quiet: bool
     if len(prover.steps) == 1:
         raise click.ClickException(f"no action's name begins with {' or '.join(rows)}: see hacore tables")
     due = sum(1 for number in range(len(prover.steps)) for _ in prover.affected_invariants(number))
-    proved = ProvedSteps(prover, ResultCache(not no_cache))
-    here = (prover.check(number, name) for number in proved.missing for name in prover.affected_invariants(number))
-    is_small = workers == 1 or len(proved.missing) <= MAX_STEPS_IN_ONE_PROCESS
+    proved = KnownProofs(prover, ResultCache(not no_cache))
+    here = (prover.check(number, name) for number, names in proved.missing.items() for name in names)
+    is_small = workers == 1 or sum(map(len, proved.missing.values())) <= MAX_OBLIGATIONS_IN_ONE_PROCESS
     with progress_bar(due) as advance:
-        for obligation in proved.complete(here if is_small else prove_all(make, workers, steps=proved.missing)):
+        for obligation in proved.complete(here if is_small else prove_all(make, workers, only=proved.missing)):
             found.append(obligation)
             if not as_json and (obligation.verdict != "proved" or not (quiet or obligation.is_cached)):
                 print_above_bar(f"{len(found) / due:4.0%}  {obligation}")

@@ -13,7 +13,7 @@ from model_check.models.properties import SAFETY_PROPERTIES
 from model_check.proof.induction import Obligation, prove_all
 from model_check.proof.induction import ProofVerdict as Proof
 from model_check.proof.invariants import INVARIANTS
-from model_check.proof.proved_steps import ProvedSteps
+from model_check.proof.known_proofs import KnownProofs
 from model_check.proof.theorem import make_prover
 from model_check.report.outcome import Check, Figure, Verdict
 
@@ -35,18 +35,18 @@ def check_proof(
     on_obligation: ObligationCallback | None = None,
     old: TableSource | None = None,
     abort: Connection | None = None,
-    proved: ProvedSteps | None = None,
+    proved: KnownProofs | None = None,
 ) -> Check:
     """Discharge all proof obligations, on two processors. ``tables``: returns the tables, if not hacore's own.
 
     The proof ends at the first obligation that is refuted. ``abort``: see :func:`prove_all`. ``proved``: the
-    steps of these tables that need no proof.
+    obligations of these tables that need no proof.
 
     With ``old``, only the steps that differ in those tables are proved. A failed proof is then no safety violation,
     because another invariant may hold of these steps.
     """
     factory = partial(make_prover, tables=tables, old=old)
-    proof = prove_all(factory, steps=proved.missing if proved else None, until_refuted=True, abort=abort)
+    proof = prove_all(factory, only=proved.missing if proved else None, until_refuted=True, abort=abort)
     check = summarise_proof(
         proved.complete(proof) if proved else proof,
         "invariants",

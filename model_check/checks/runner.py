@@ -47,8 +47,8 @@ from model_check.models.configs import (
     ModelConfig,
 )
 from model_check.models.weakened_protocols import WEAKENED_PROTOCOLS, WeakenedProtocol
+from model_check.proof.known_proofs import KnownProofs
 from model_check.proof.lint import lint
-from model_check.proof.proved_steps import ProvedSteps
 from model_check.proof.theorem import make_prover
 from model_check.pve.deviations import DEVIATIONS, ProvedHarmless
 from model_check.report.outcome import Check, Verdict
@@ -120,7 +120,7 @@ class CheckRun:
             stack.callback(pool.shutdown, cancel_futures=True)
             for job in missing:
                 if (job.group, job.name) == PROOF:  # other processes prove, while this one explores
-                    proved = ProvedSteps(make_prover(tables=self.tables), self.results)
+                    proved = KnownProofs(make_prover(tables=self.tables), self.results)
                     self._start(job, prover.submit(check_proof, self.tables, abort=abort, proved=proved))
             for job in jobs:
                 if job in tlc_jobs[:1]:

@@ -13,7 +13,7 @@ The invariants hold initially, and no action breaks one of them if all of them h
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ProcessPoolExecutor, as_completed
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -303,11 +303,11 @@ def prove_all(
     factory: Callable[[], Prover],
     workers: int = 2,
     *,
-    steps: Collection[int] | None = None,
+    only: Mapping[int, Sequence[str]] | None = None,
     until_refuted: bool = False,
     abort: Connection | None = None,
 ) -> Iterator[Obligation]:
-    """Check all obligations, or those of ``steps``, in several processes, yielding the results in any order.
+    """Check all obligations, or ``only`` some invariants by step, in several processes. Results come in any order.
 
     The factory makes a prover in each process, so it must be a function of a module, or a ``partial`` of one. A script
     must call this under ``if __name__ == "__main__"``. When the other end of the pipe ``abort`` is closed, the
@@ -316,8 +316,8 @@ def prove_all(
     ended, running = Pipe(duplex=False)
     pipes = [ended, abort] if abort else [ended]
     with ended, ProcessPoolExecutor(workers, get_context("spawn"), _init_worker, (factory, pipes)) as pool, running:
-        numbers = range(pool.submit(_count_steps).result()) if steps is None else steps
-        for future in as_completed([pool.submit(_prove_step, number, until_refuted) for number in numbers]):
+        due = pool.submit(_list_obligations).result() if only is None else only
+        for future in as_completed([pool.submit(_prove_step, *step, until_refuted) for step in due.items()]):
             for obligation in future.result():
                 yield obligation
                 if until_refuted and obligation.verdict is ProofVerdict.REFUTED:
@@ -341,14 +341,14 @@ def _exit_when_closed(pipes: list[Connection]) -> None:
     os._exit(0)
 
 
-def _count_steps() -> int:
-    return len(_prover().steps)
+def _list_obligations() -> Mapping[int, Sequence[str]]:
+    return {number: list(_prover().affected_invariants(number)) for number in range(len(_prover().steps))}
 
 
-def _prove_step(number: int, until_refuted: bool) -> list[Obligation]:
+def _prove_step(number: int, invariants: Sequence[str], until_refuted: bool) -> list[Obligation]:
     prover = _prover()
     obligations = []
-    for name in prover.affected_invariants(number):
+    for name in invariants:
         obligations.append(prover.check(number, name))
         if until_refuted and obligations[-1].verdict is ProofVerdict.REFUTED:
             break

@@ -22,10 +22,9 @@ from hacore.protocol.tables import TABLES
 from model_check.cache import RESULTS_VARIABLE, ResultCache, digest_program
 from model_check.checks import runner
 from model_check.checks.runner import CheckRun, Level, TableSource, digest_inputs
-from model_check.language.expr import TRUE
 from model_check.models.weakened_protocols import substitute_rows
 from model_check.proof.induction import Obligation, ProofVerdict, Prover
-from model_check.proof.proved_steps import ProvedSteps
+from model_check.proof.known_proofs import KnownProofs
 from model_check.proof.theorem import make_prover
 
 ROW = "lrm.wait.take_lock"
@@ -99,38 +98,41 @@ def change_row(**changes: Any) -> Mapping[str, Table]:
 
 
 def prove(prover: Prover) -> list[Obligation]:
-    proved = ProvedSteps(prover, ResultCache())
-    proof = (prover.check(number, name) for number in proved.missing for name in prover.affected_invariants(number))
+    proved = KnownProofs(prover, ResultCache())
+    proof = (prover.check(number, name) for number, names in proved.missing.items() for name in names)
     return list(proved.complete(proof))
 
 
-@pytest.fixture
-def proved_prover() -> Prover:
+def find_missing(prover: Prover) -> set[tuple[int, str]]:
+    return {(number, name) for number, names in KnownProofs(prover, ResultCache()).missing.items() for name in names}
+
+
+def test_proof_is_reused_until_its_step_its_invariants_or_the_premises_change() -> None:
     prover = make_prover([ROW])
-    assert {(obligation.verdict, obligation.is_cached) for obligation in prove(prover)} == {
-        (ProofVerdict.PROVED, False)
-    }
-    return prover
+    model, invariants, proof = prover.model, prover.invariants, prove(prover)
+    assert all(found.verdict is ProofVerdict.PROVED and not found.is_cached for found in proof)
+    assert sorted(prove(prover), key=str) == sorted(
+        (replace(found, seconds=0.0, is_cached=True) for found in proof), key=str
+    )
 
-
-def test_only_changed_steps_invariants_or_premises_are_proved_again(proved_prover: Prover) -> None:
-    model, invariants, steps = proved_prover.model, proved_prover.invariants, [*range(len(proved_prover.steps))]
-    assert all(obligation.is_cached for obligation in prove(Prover(model, invariants)))
     weaker = make_prover([ROW], tables=lambda: {**TABLES, **change_row(given=(lrm.LOCK_AVAILABLE,))})
-    missing = ProvedSteps(weaker, ResultCache()).missing
-    assert 0 < len(missing) < len(steps)
-    assert ProvedSteps(Prover(model, {**invariants, next(iter(invariants)): TRUE}), ResultCache()).missing == steps
+    same = {action.identity for action in model.actions}
+    changed = {number for number, step in enumerate(weaker.steps) if step and step.identity not in same}
+    assert {number for number, _ in find_missing(weaker)} == changed != set()
+
+    needed = next(name for found in proof for name in found.used if name != found.invariant)
+    without = {name: formula for name, formula in invariants.items() if name != needed}
+    dependent = {(found.step, found.invariant) for found in proof if needed in found.used and found.invariant != needed}
+    assert find_missing(Prover(model, without)) == dependent
+    assert (0, needed) in find_missing(Prover(model, {**invariants, needed: ~invariants[needed]}))
+
     model.premises.clear()
-    assert ProvedSteps(Prover(model, invariants), ResultCache()).missing == steps
+    assert len(find_missing(Prover(model, invariants))) == len(proof)
 
 
-def test_step_with_an_unproved_obligation_stays_missing() -> None:
+def test_obligation_that_is_not_proved_stays_missing() -> None:
     prover = make_prover([ROW])
-    proof = [
-        Obligation(number, "", "", name, ProofVerdict.PROVED, 0.0)
-        for number in range(len(prover.steps))
-        for name in prover.affected_invariants(number)
-    ]
-    proof[-1] = replace(proof[-1], verdict=ProofVerdict.UNKNOWN)
-    list(ProvedSteps(prover, ResultCache()).complete(proof))
-    assert ProvedSteps(prover, ResultCache()).missing == [proof[-1].step]
+    proof = [Obligation(number, "", "", name, ProofVerdict.PROVED, 0.0) for number, name in find_missing(prover)]
+    proof[0] = replace(proof[0], verdict=ProofVerdict.UNKNOWN)
+    list(KnownProofs(prover, ResultCache()).complete(proof))
+    assert find_missing(prover) == {(proof[0].step, proof[0].invariant)}

@@ -1,13 +1,11 @@
-"""Print a page that shows which parts of the tables occur in simulated runs, a real run, and the models."""
+"""A page that shows which parts of the tables occur in simulated runs, a real run, and the models."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
-from hacore.local.demo import TIMING, Demo
 from hacore.protocol.tables import TABLES
 from hacore.sim.coverage import seed_runs, simulated_coverage
 from hacore.sim.faults.fault_injection import FaultRun, assign_round_robin
@@ -15,8 +13,6 @@ from hacore.sim.scenarios.reader import read_scenario
 from hacore.sim.scenarios.runner import ScenarioRun
 from hacore.trace.coverage import Coverage, possible_pairs, possible_values
 from hacore.trace.format import ROUTINE_ROWS
-from hacore.trace.reader import read_traces
-from model_check.checks.reachability import UNREACHABLE_ROWS, observable_rows
 
 FAULT_SEEDS = range(16)
 """Seeds of `hacore sim faults`, with one minute of faults each."""
@@ -55,6 +51,8 @@ SCENARIOS = (
     "record-names-removed-node",
 )
 """Scenarios of tests/scenarios, run with hacore's own protocol."""
+SCENARIO_DIR = Path(__file__).parents[2] / "tests/scenarios"
+"""It exists only in a checkout."""
 
 ONE_CLIENT_REASON = "In hacore, a multiplexer has only one client, the LRM."
 SHORT_STATE_REASON = (
@@ -65,6 +63,7 @@ NO_HOLDER_REASON = "Simulated guests are moved only by hacore. A test with real 
 UNSEEN_REASONS = {
     "watchdog.armed.admit": ONE_CLIENT_REASON,
     "watchdog.armed.remove_client": ONE_CLIENT_REASON,
+    "watchdog.armed.end_long_timeout": "These runs have no pause_s, so the watchdog has no long timeout.",
     "service.request_start.disarm": SHORT_STATE_REASON,
     "service.request_start_balance": SHORT_STATE_REASON,
     "worker.begin.ignore": SHORT_STATE_REASON,
@@ -91,45 +90,35 @@ def focused_runs() -> Iterator[FaultRun]:
         )
 
 
-def scenario_runs() -> Iterator[ScenarioRun]:
-
-    yield from (ScenarioRun(read_scenario(Path("tests/scenarios") / f"{name}.json")) for name in SCENARIOS)
-
-
-def demo_coverage() -> Coverage:
-    """Run a demo with real processes and return its coverage."""
-
-    seen = Coverage()
-    with TemporaryDirectory(prefix="hacore-demo-") as directory:
-        Demo(Path(directory), TIMING, lambda _: None).run()
-        seen.add(read_traces([Path(directory)]))
-    return seen
+def measure_simulated() -> Coverage:
+    """Run the simulations, which takes about two minutes."""
+    scenarios = (ScenarioRun(read_scenario(path)) for path in _find_scenarios())
+    return simulated_coverage(chain(seed_runs(FAULT_SEEDS), focused_runs(), scenarios))
 
 
-def model_rows() -> set[str]:
-    """Return the rows that fire in some configuration of `hacore protocol check`, or in a model of their own."""
-
-    return {row.id for row in observable_rows(TABLES)} - UNREACHABLE_ROWS.keys() | {
-        row.id for name in ("watchdog", "copy") for row in TABLES[name].rows
-    }
+def _find_scenarios() -> list[Path]:
+    return [path for name in SCENARIOS if (path := SCENARIO_DIR / f"{name}.json").exists()]
 
 
 # ---------------------------------------------------------------------------------------------------------- the page
 
 
-def coverage_page(simulated: Coverage, real: Coverage, models: set[str]) -> str:
-    return "\n".join(_page_lines(simulated, real, models)) + "\n"
+def coverage_page(simulated: Coverage, real: Coverage, models: set[str], unreachable: Mapping[str, str]) -> str:
+    """Return the page as Markdown. ``models`` are the rows that fire in a model; ``unreachable`` explains others."""
+    return "\n".join(_page_lines(simulated, real, models, unreachable)) + "\n"
 
 
-def _page_lines(simulated: Coverage, real: Coverage, models: set[str]) -> Iterator[str]:
-    names, kinds = (", ".join(f"`{name}`" for name in them) for them in (SCENARIOS, FAULT_COMBINATIONS))
+def _page_lines(simulated: Coverage, real: Coverage, models: set[str], unreachable: Mapping[str, str]) -> Iterator[str]:
+    scenarios = [path.stem for path in _find_scenarios()]
+    names, kinds = (", ".join(f"`{name}`" for name in them) for them in (scenarios, FAULT_COMBINATIONS))
     yield "<!-- Written by `hacore protocol coverage --write`. Not edited by hand. -->\n"
     yield "# Coverage of the tables\n"
     seeds = f"seeds {FAULT_SEEDS[0]} to {FAULT_SEEDS[-1]}"
     yield f"- Simulated: {seeds} of `hacore sim faults`, with one minute of faults each."
     seeds = f"seeds {COMBINATION_SEEDS[0]} to {COMBINATION_SEEDS[-1]}"
     yield f"- Simulated: two nodes and two services, {seeds} for each of these combinations of faults: {kinds}."
-    yield f"- Simulated: the scenarios {names} of `tests/scenarios`."
+    if scenarios:
+        yield f"- Simulated: the scenarios {names} of `tests/scenarios`."
     yield "- Real: one `hacore local demo`."
     yield "- Models: `hacore protocol check` fails if a marked row fires in none of its configurations."
     yield ""
@@ -137,7 +126,7 @@ def _page_lines(simulated: Coverage, real: Coverage, models: set[str]) -> Iterat
     yield "machine: a process, a worker, a record, a node, or the disarm request. The states allow many pairs that are"
     yield "impossible for other reasons. A master does not record rows that change no document, so no run shows them.\n"
     yield from _summary(simulated, real, models)
-    yield from _unseen_sections(simulated, real, models)
+    yield from _unseen_sections(simulated, real, models, unreachable)
     yield "\n## All rows\n"
     for table in TABLES.values():
         yield f"\n### {table.name}\n\n| row | simulated | real | models |\n|---|---|---|---|"
@@ -159,7 +148,9 @@ def _summary(simulated: Coverage, real: Coverage, models: set[str]) -> Iterator[
         yield f"| {table.name} | {' | '.join(map(str, numbers))} |"
 
 
-def _unseen_sections(simulated: Coverage, real: Coverage, models: set[str]) -> Iterator[str]:
+def _unseen_sections(
+    simulated: Coverage, real: Coverage, models: set[str], unreachable: Mapping[str, str]
+) -> Iterator[str]:
 
     rows = [row for table in TABLES.values() for row in table.rows]
     unseen = [row for row in rows if row.id not in simulated.rows and row.id not in real.rows]
@@ -172,7 +163,7 @@ def _unseen_sections(simulated: Coverage, real: Coverage, models: set[str]) -> I
     yield "The reasons explain why no configuration of the model has these rows. They apply to runs as well.\n"
     yield _group_by_reason(
         {
-            row.id: UNREACHABLE_ROWS.get(row.id, REPORTING_REASON)
+            row.id: unreachable.get(row.id, REPORTING_REASON)
             for row in unseen
             if row.id not in models and row.id not in untraced
         }
@@ -207,8 +198,3 @@ def _group_by_reason(rows: dict[str, str]) -> str:
 
 def _bullet_list(items: Iterable[str]) -> str:
     return "\n".join(f"- {item}" for item in items) or "None."
-
-
-if __name__ == "__main__":
-    runs = chain(seed_runs(FAULT_SEEDS), focused_runs(), scenario_runs())
-    print(coverage_page(simulated_coverage(runs), demo_coverage(), model_rows()), end="")

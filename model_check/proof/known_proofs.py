@@ -1,0 +1,78 @@
+"""Reuse the proofs of obligations that have not changed, so that a changed row costs only its own proofs.
+
+A proof depends on its step, its goal, the invariants that it has used, and the model's fields and premises. These are
+hashed as formulas, so it does not matter which table or module has produced them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import fields, is_dataclass
+from functools import cache
+from pathlib import Path
+
+from model_check import language
+from model_check.cache import ResultCache, digest, digest_program
+from model_check.language.expr import Expr
+from model_check.proof import induction, smt
+from model_check.proof.induction import Obligation, ProofVerdict, Prover
+
+Proofs = dict[str, dict[str, tuple[str, ...]]]
+"""By step and goal: the invariants from which the obligation follows. All three are hashes."""
+
+
+class KnownProofs:
+    """The obligations of a prover that were proved in earlier runs."""
+
+    def __init__(self, prover: Prover, results: ResultCache) -> None:
+        program = digest_program([Path(language.__file__).parent, Path(smt.__file__), Path(induction.__file__)])
+        self._key = digest(program, _digest_value((*prover.model.fields.values(), *prover.model.premises)))
+        self._results, self._proofs = results, results.load(self._key, Proofs) or {}
+        self._steps = [
+            _digest_value(step and (step.params, step.guards, step.updates, step.passes_time)) for step in prover.steps
+        ]
+        self._goals = {name: _digest_expr(goal) for name, goal in (prover.invariants | prover.type_invariants).items()}
+        self._known: list[Obligation] = []
+        self.missing: dict[int, list[str]] = {}
+        """By step: the invariants whose obligations must still be proved."""
+        names = {self._goals[name]: name for name in prover.invariants}
+        for number, step in enumerate(prover.steps):
+            proofs = self._proofs.setdefault(self._steps[number], {})
+            about = (number, step.name, step.row) if step else (number, "", "")
+            for name in prover.affected_invariants(number):
+                used = proofs.get(self._goals[name])
+                if used is None or not all(goal in names for goal in used):
+                    self.missing.setdefault(number, []).append(name)
+                else:
+                    used = tuple(names[goal] for goal in used)
+                    self._known.append(Obligation(*about, name, ProofVerdict.PROVED, 0.0, used, is_cached=True))
+
+    def complete(self, proof: Iterable[Obligation]) -> Iterator[Obligation]:
+        """Yield the known obligations, and then those of ``proof``, which covers the missing ones."""
+        yield from self._known
+        if not self.missing:
+            return
+        try:
+            for found in proof:
+                if found.verdict is ProofVerdict.PROVED:
+                    used = tuple(self._goals[name] for name in found.used)
+                    self._proofs[self._steps[found.step]][self._goals[found.invariant]] = used
+                yield found
+        finally:  # also after an interruption
+            self._results.store(self._key, self._proofs)
+
+
+def _digest_value(value: object) -> str:
+    if isinstance(value, Expr):
+        return _digest_expr(value)
+    if isinstance(value, tuple):
+        return digest(*map(_digest_value, value))
+    if is_dataclass(value):
+        return digest(type(value).__name__, *(_digest_value(getattr(value, field.name)) for field in fields(value)))
+    return repr(value)
+
+
+@cache
+def _digest_expr(expr: Expr) -> str:
+    parts = (_digest_expr(arg) if isinstance(arg, Expr) else arg for arg in expr.args)
+    return digest(expr.op, expr.type, *parts)

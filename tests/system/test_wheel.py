@@ -1,0 +1,84 @@
+"""The commands that check the protocol work from the installed wheel: outside a checkout, and without root."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import sysconfig
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
+
+from hacore.cli import main
+from tests.support.clusters.process_cluster import ROOT
+
+Run = Callable[..., str]
+
+WITHOUT_RIGHTS = ("setpriv", "--bounding-set=-all", "--inh-caps=-all")
+"""Root without its capabilities. Another user may not be able to run this Python."""
+COMMANDS = {
+    "check": ("protocol check --quick --only lint --junit report.xml --html report.html", "1 checks, 0 failed"),
+    "diagram": ("protocol diagram", "story.failover.svg"),
+    "lint": ("protocol lint", ""),
+    "mutants": ("protocol mutants", "killed"),
+    "prove": ("protocol prove --quiet lrm.wait.take_lock", "0 refuted, 0 unknown"),
+}
+"""By subcommand of `protocol`: a cheap use, and a part of its output."""
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def run_installed() -> Iterator[Run]:
+    """Run hacore from a wheel in a new virtual environment, which borrows the dependencies, but not the checkout."""
+    with TemporaryDirectory() as name:
+        top = Path(name)
+        venv, home = top / "venv", top / "home"
+        home.mkdir()
+        pip = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check"]
+        subprocess.run([*pip, "wheel", "--no-deps", "--no-build-isolation", "--wheel-dir", top, ROOT], check=True)
+        subprocess.run([sys.executable, "-m", "venv", "--without-pip", venv], check=True)
+        subprocess.run([*pip, "--python", venv, "install", "--no-deps", *top.glob("*.whl")], check=True)
+        (packages,) = venv.glob("lib/*/site-packages")
+        (packages / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
+        subprocess.run(["chmod", "-R", "a-w", venv], check=True)
+
+        def run(words: str, exit_code: int = 0) -> str:
+            command = [*(WITHOUT_RIGHTS if os.geteuid() == 0 else ()), venv / "bin/hacore", *words.split()]
+            environment = {"PATH": f"{os.environ['PATH']}:{sysconfig.get_path('scripts')}", "HOME": str(home)}
+            done = subprocess.run(command, cwd=home, env=environment, capture_output=True, text=True, check=False)
+            assert done.returncode == exit_code, done.stdout + done.stderr
+            assert str(ROOT / "hacore") not in done.stdout
+            return done.stdout + done.stderr
+
+        yield run
+
+
+def test_every_command_has_a_test() -> None:
+    context = main.make_context("hacore", ["protocol"])
+    for group, tested in {"protocol": {*COMMANDS, "coverage"}, "trace": {"check"}}.items():
+        assert set(main.get_command(context, group).list_commands(context)) == tested  # type: ignore[union-attr]
+
+
+@pytest.mark.parametrize("name", COMMANDS)
+def test_command(run_installed: Run, name: str) -> None:
+    words, part = COMMANDS[name]
+    assert part in run_installed(words)
+
+
+def test_coverage_needs_no_scenarios_of_a_checkout(run_installed: Run) -> None:
+    assert "rows" in run_installed("protocol coverage")
+
+
+def test_checks_that_need_the_specification_and_the_mutants(run_installed: Run) -> None:
+    checks = json.loads(run_installed("protocol check --json --only refine --only mutants"))["checks"]
+    assert {check["group"] for check in checks} == {"refine", "mutants"}
+
+
+def test_traces_are_checked_against_the_specification(run_installed: Run) -> None:
+    run_installed("sim faults --seeds 1 --minutes 0.05 --trace traces")
+    assert "no problems" in run_installed("trace check --tla traces/seed-0")
