@@ -24,15 +24,13 @@ def coverage(*, write: bool) -> None:
     from hacore.sim.coverage_page import coverage_page, measure_simulated
     from hacore.trace.coverage import Coverage
     from hacore.trace.reader import read_traces
-    from model_check.checks.reachability import UNREACHABLE_ROWS, observable_rows
+    from model_check.checks.reachability import UNREACHABLE_ROWS, model_rows
 
     real = Coverage()
     with TemporaryDirectory(prefix="hacore-demo-") as directory:
         Demo(Path(directory), TIMING, lambda _: None).run()
         real.add(read_traces([Path(directory)]))
-    in_cluster_model = {row.id for row in observable_rows(TABLES)} - UNREACHABLE_ROWS.keys()
-    in_own_model = {row.id for name in ("watchdog", "copy") for row in TABLES[name].rows}
-    text = coverage_page(measure_simulated(), real, in_cluster_model | in_own_model, UNREACHABLE_ROWS)
+    text = coverage_page(measure_simulated(), real, model_rows(TABLES), UNREACHABLE_ROWS)
     if write:
         PAGE.parent.mkdir(parents=True, exist_ok=True)
         PAGE.write_text(text)

@@ -9,12 +9,11 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import partial
+from importlib.resources import files
 from multiprocessing import Pipe, get_context
 from pathlib import Path
 from typing import NamedTuple
 
-import hacore
-import model_check
 from hacore.protocol.export import export
 from hacore.protocol.table import Table
 from hacore.protocol.tables import TABLES, declared_names
@@ -55,6 +54,7 @@ from model_check.report.outcome import Check, Verdict
 from model_check.tla.spec import SPEC_DIR
 from model_check.tla.tlc import TlcError, find_jar
 
+INPUT_DIRS = (*(Path(str(files(package))) for package in ("hacore", "model_check")), SPEC_DIR)
 PROOF = "prove", "invariants"
 TLC_GROUPS = frozenset({"tlc", "refine", "spec"})
 
@@ -235,7 +235,7 @@ class CheckRun:
 
 def digest_inputs(*versions: Mapping[str, Table]) -> str:
     """Return a hash of everything on which checks of these tables depend: the tables, the programs, and TLC."""
-    paths = [*(Path(package.__file__ or "").parent for package in (hacore, model_check)), SPEC_DIR]
+    paths = list(INPUT_DIRS)
     with suppress(TlcError):  # then the checks that need TLC do not pass
         paths.append(find_jar())
     return digest(digest_program(paths), [[export(table) for table in tables.values()] for tables in versions])

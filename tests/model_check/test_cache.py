@@ -13,7 +13,6 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-import model_check
 from hacore.cli import main
 from hacore.protocol import copy, lrm
 from hacore.protocol.export import export
@@ -71,14 +70,13 @@ def test_no_two_jobs_of_a_run_share_a_result(old: TableSource | None) -> None:
 
 
 def test_programs_specification_and_tlc_are_inputs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert {path.name for path in runner.INPUT_DIRS} == {"hacore", "model_check", "spec"}
+    monkeypatch.setattr(runner, "INPUT_DIRS", (tmp_path,))
     digests = [digest_inputs(TABLES)]
-    for package in (model_check, runner.hacore):  # type: ignore[attr-defined]
-        monkeypatch.setattr(package, "__file__", str(tmp_path / "__init__.py"))
-        digests.append(digest_inputs(TABLES))
-    monkeypatch.setattr(runner, "SPEC_DIR", tmp_path)
+    (tmp_path / "HACluster.tla").touch()
     digests.append(digest_inputs(TABLES))
     monkeypatch.setenv("TLA2TOOLS_JAR", __file__)
-    assert len({*digests, digest_inputs(TABLES)}) == 5
+    assert len({*digests, digest_inputs(TABLES)}) == 3
 
 
 def test_hash_of_a_program_follows_its_content_and_not_its_place(tmp_path: Path) -> None:

@@ -9,11 +9,12 @@ import pytest
 
 from hacore.protocol.tables import TABLES
 from hacore.sim.coverage import seed_runs, simulated_coverage
+from hacore.sim.coverage_page import FAULT_SEEDS, SCENARIO_DIR, SCENARIOS, UNSEEN_REASONS, coverage_page
 from hacore.trace.coverage import Coverage, possible_pairs, possible_values
 from hacore.trace.reader import read_traces
+from model_check.checks.reachability import UNREACHABLE_ROWS, model_rows
 from model_check.report.html_page import as_html
 from tests.simulation.trace.forgeries import TraceLine, write
-from tools.pages.coverage import FAULT_SEEDS, SCENARIOS, UNSEEN_REASONS, coverage_page, model_rows, scenario_runs
 
 
 @pytest.fixture(scope="module")
@@ -22,15 +23,15 @@ def seen() -> Coverage:
 
 
 def test_page_marks_every_row_by_where_it_occurs(seen: Coverage) -> None:
-    page = coverage_page(seen, Coverage(), model_rows())
+    page = coverage_page(seen, Coverage(), model_rows(TABLES), UNREACHABLE_ROWS)
     marks = re.findall(r"^\| (\w+\.\S+) \| (\S+) \| - \| (\S+) \|$", page, re.MULTILINE)
     assert [row for row, _, _ in marks] == [row.id for table in TABLES.values() for row in table.rows]
     assert {row for row, simulated, _ in marks if simulated == "yes"} == seen.rows.keys()
-    assert {row for row, _, modelled in marks if modelled == "yes"} == model_rows()
+    assert {row for row, _, modelled in marks if modelled == "yes"} == model_rows(TABLES)
 
 
 def test_scenarios_and_rows_that_the_page_names_exist() -> None:
-    assert len(list(scenario_runs())) == len(SCENARIOS)
+    assert all((SCENARIO_DIR / f"{name}.json").exists() for name in SCENARIOS)
     rows = [row.id for table in TABLES.values() for row in table.rows]
     assert [prefix for prefix in UNSEEN_REASONS if not any(row.startswith(prefix) for row in rows)] == []
 
@@ -55,7 +56,7 @@ def test_counted_values_and_pairs_are_possible(seen: Coverage) -> None:
 
 def test_row_that_occurs_only_in_models_is_listed(seen: Coverage) -> None:
     del seen.rows["lrm.wait.arm"]
-    text = coverage_page(seen, Coverage(), model_rows())
+    text = coverage_page(seen, Coverage(), model_rows(TABLES), UNREACHABLE_ROWS)
     only = text.partition("## Rows that occur only in the models")[2].partition("##")[0]
     assert "`lrm.wait.arm`" in only
     assert "`lrm.wait.take_lock`" not in only
