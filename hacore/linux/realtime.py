@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 MCL_CURRENT, MCL_FUTURE = 1, 2
+HIGHEST_NICE = -20
 
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -22,6 +23,14 @@ def set_realtime_priority(*, reset_on_fork: bool = False) -> None:
     With ``reset_on_fork``, children and new threads do not inherit that. Raises OSError if it is not permitted.
     """
     os.sched_setscheduler(0, os.SCHED_RR | (os.SCHED_RESET_ON_FORK if reset_on_fork else 0), os.sched_param(1))
+
+
+def raise_priority() -> None:
+    """Give this thread, and its later threads and children, 87 times the ordinary share of the CPU (man 7 sched).
+
+    Unlike real-time priority, that cannot starve the machine. Raises OSError if it is not permitted.
+    """
+    os.setpriority(os.PRIO_PROCESS, 0, HIGHEST_NICE)
 
 
 def lock_memory() -> None:

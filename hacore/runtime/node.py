@@ -33,7 +33,7 @@ from hacore.linux.file_access import make_private_directory
 from hacore.linux.handover import SurvivingRecord
 from hacore.linux.process_lock import ProcessLock, lock_holder_pid
 from hacore.linux.process_tree import become_subreaper, reap
-from hacore.linux.realtime import set_realtime_priority
+from hacore.linux.realtime import raise_priority, set_realtime_priority
 from hacore.linux.sd_notify import SystemdNotifier
 from hacore.linux.self_exec import own_command
 from hacore.runtime.service_logs import cap_logs
@@ -104,6 +104,8 @@ class NodeSupervisor:
 
     def _supervise(self, lock: ProcessLock) -> None:
         become_subreaper()
+        with suppress(OSError):  # the multiplexer reports that CAP_SYS_NICE is missing
+            raise_priority()  # a busy service must not delay the renewal of the lock
         signal.signal(signal.SIGCHLD, lambda *_: None)  # sigtimedwait does not return ignored signals
         signal.signal(signal.SIGHUP, signal.SIG_DFL)  # the parent may have set it to be ignored
         threading.Thread(target=self._cap_service_logs, name="service logs", daemon=True).start()

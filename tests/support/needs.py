@@ -59,3 +59,7 @@ def check_needs(*marks: pytest.Mark) -> None:
 
 needs_fuse = needs("/dev/fuse", "fusermount3", python="mfusepy", namespaces=True)
 needs_control_groups = require(f"control groups ({unavailable_reason('self')})", is_met=not unavailable_reason("self"))
+needs_priority = require(
+    "the right to raise priorities (CAP_SYS_NICE)",
+    is_met=not subprocess.run(["nice", "-n", "-40", "true"], capture_output=True, check=False).stderr,
+)

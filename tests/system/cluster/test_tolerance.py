@@ -2,18 +2,23 @@
 
 import os
 import subprocess
+
+
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from benchmarks.pacemaker.clusters import HacoreCluster
+from benchmarks.pacemaker.trials import Run, take_all_cpu
+from hacore.linux.procfs import thread_dirs
 from hacore.protocol.timing import PRESETS
 from tests.support.clusters import outages
 from tests.support.clusters.namespace_cluster import NamespaceCluster
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
-from tests.support.needs import needs
+from tests.support.needs import needs, needs_priority
 
 pytestmark = [needs_etcd, needs_namespaces, pytest.mark.timed, pytest.mark.slow]
 DEFAULT = PRESETS["default"]
@@ -52,6 +57,17 @@ def test_failover_of_the_etcd_leader_with_a_long_round_trip(tmp_path: Path) -> N
         request = ["curl", "-s", "--noproxy", "*", "-o", os.devnull, "-w", "%{time_connect}", distant.urls[1]]
         assert float(subprocess.check_output([*distant.net.command_prefix(0), *request])) >= 0.12
         distant.fail_over(distant.etcd_leader()[0], distant.power_off)
+
+
+@needs_priority
+def test_service_that_takes_all_cpu(tmp_path: Path) -> None:
+    """The preset is ``fast``, which has the least time to spare. etcd has the priority that the docs ask for."""
+    with closing(HacoreCluster(tmp_path, PRESETS["fast"])) as busy:
+        busy.start()
+        for thread in thread_dirs(busy.etcd_pid(busy.nodes[0])):
+            os.setpriority(os.PRIO_PROCESS, int(Path(thread).name), -20)
+        assert take_all_cpu(Run(busy, 0, 1)) == {"interrupted": 0}
+        assert busy.hardware_events("watchdog_reset") == []
 
 
 @needs("strace")

@@ -3,6 +3,7 @@
 import os
 import signal
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,8 @@ import pytest
 from hacore.drivers.services import ServiceError
 from hacore.drivers.services.execution import helper_process
 from hacore.drivers.services.execution.helper_process import ProcessResult
+from hacore.linux.realtime import raise_priority
+from tests.support.needs import needs_priority
 from tests.system.drivers.zombies import find_zombies
 
 SID = "ocf:it"
@@ -113,6 +116,12 @@ def test_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     output = helper_process.run(SID, ("env",), 5, {"ADDED": "2"}).output.splitlines()
     assert {"KEPT=1", "ADDED=2"} <= set(output)
     assert not any(line.startswith("NOTIFY_SOCKET") for line in output)
+
+
+@needs_priority
+def test_helper_does_not_inherit_priority() -> None:
+    with ThreadPoolExecutor(1, initializer=raise_priority) as urgent:
+        assert urgent.submit(sh, "nice").result().output == "0\n"
 
 
 def test_helper_is_not_exempt_from_the_oom_killer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

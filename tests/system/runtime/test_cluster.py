@@ -15,7 +15,7 @@ from hacore.documents.schema import lrm_of, resources_of
 from hacore.drivers.stores.sqlite import SqliteStore
 from hacore.local.demo import SERVICES, TIMING
 from tests.support.clusters.process_cluster import MAX_WAIT_S, PATIENT_TIMING, ROOT, ProcessCluster, run_hacore
-from tests.support.needs import needs
+from tests.support.needs import needs, needs_priority
 
 WEB = "proc:web"
 DUMMY, AGENT = "ocf:dummy", Path("/usr/lib/ocf/resource.d/heartbeat/Dummy")
@@ -59,6 +59,13 @@ def test_killed_service_is_restarted_without_polling(tmp_path: Path) -> None:
         for _ in range(2):  # the new process is watched, too
             cluster.settle()
             kill_and_wait(cluster)
+
+
+@needs_priority
+def test_daemons_have_priority_over_services(cluster: ProcessCluster) -> None:
+    node, service = cluster.running_services()[WEB]
+    pids = cluster.daemon_pid(node, "crm"), cluster.daemon_pid(node, "lrm"), service
+    assert [os.getpriority(os.PRIO_PROCESS, pid) for pid in pids] == [-20, -20, 0]
 
 
 def test_service_is_restarted_by_command(cluster: ProcessCluster) -> None:

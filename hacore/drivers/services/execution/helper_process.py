@@ -85,8 +85,9 @@ def run(
     operation = current_operation()
     mark_prefix, mark = mark_command(operation.home) if operation else ([], {})
     try:
+        reset_prefix = [*_oom_prefix(), *_nice_prefix()]
         child = subprocess.Popen(
-            [*mark_prefix, *_oom_prefix(), *_group_prefix(group, leaves_daemons=leaves_daemons), *command],
+            [*mark_prefix, *reset_prefix, *_group_prefix(group, leaves_daemons=leaves_daemons), *command],
             env=clean_environment() | dict(variables or {}) | mark,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
@@ -125,6 +126,12 @@ def _oom_prefix() -> list[str]:
     """Return the command prefix that makes a helper killable by the OOM killer, from which this daemon may be
     exempt."""
     return _CHOOM_COMMAND if int(OOM_SCORE_PATH.read_text()) < 0 else []
+
+
+def _nice_prefix() -> list[str]:
+    """Return the command prefix that removes this daemon's priority: any helper may leave a service's process."""
+    nice = os.getpriority(os.PRIO_PROCESS, 0)
+    return ["nice", "-n", str(-nice)] if nice < 0 else []
 
 
 def _group_prefix(group: Path | None, *, leaves_daemons: bool) -> list[str]:

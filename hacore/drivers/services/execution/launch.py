@@ -48,10 +48,12 @@ def enter_group(group: str) -> None:
 
 
 def reset_process_settings() -> None:
-    """Reset scheduling, umask and OOM score: daemons may run in real time and exempt from the OOM killer, services
+    """Reset scheduling, umask and OOM score: daemons may have priority and be exempt from the OOM killer, services
     not."""
     if os.sched_getscheduler(0) & ~os.SCHED_RESET_ON_FORK in (os.SCHED_FIFO, os.SCHED_RR):
         os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
+    if os.getpriority(os.PRIO_PROCESS, 0) < 0:
+        os.setpriority(os.PRIO_PROCESS, 0, 0)
     os.umask(0o022)
     with open("/proc/self/oom_score_adj", "r+") as file:
         if int(file.read()) < 0:
