@@ -25,6 +25,8 @@ from hacore.protocol.requests import Job
 
 MAX_WORKERS = 4
 """Workers that may run at the same time: this many checks, and this many other jobs."""
+MAX_WAVES = 16
+"""With many services, more starts run at the same time, so that all are started in this many waves."""
 MAX_CHECKS = 256
 """Checks that may be spawned in addition. The host lets them wait for their turn, so that they need no rounds."""
 IDLE_STATES = frozenset({"stopped", "freeze", "request_start"})
@@ -224,6 +226,11 @@ class NodeDuties:
 
     def _resource_or_default(self, sid: str) -> Resource:
         return self.resources.get(sid) or Resource(self.node)
+
+
+def count_parallel_starts(service_count: int) -> int:
+    """How many of this many services may start at the same time, or be searched for before their start."""
+    return max(MAX_WORKERS, service_count // MAX_WAVES)
 
 
 def needs_monitoring(state: str, outcome: str) -> bool:

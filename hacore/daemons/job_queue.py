@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from math import inf
 
-from hacore.daemons.assignments import MAX_CHECKS, MAX_WORKERS, NodeDuties, needs_monitoring
+from hacore.daemons.assignments import MAX_CHECKS, MAX_WORKERS, NodeDuties, count_parallel_starts, needs_monitoring
 from hacore.daemons.start_gate import StartGate
 from hacore.documents.schema import LrmStatus, member_key
 from hacore.protocol.requests import EXIT_NOTICE, Job, Outcome, Problem
@@ -15,6 +15,8 @@ from hacore.protocol.timing import Timing, start_pause_s
 
 UPKEEP_PREFIX = "upkeep "
 """Begins the request id of a job that keeps a service running while the master cannot be reached."""
+CHECK_BATCH_SIZE = 64
+"""How many checks one step starts at most. More would delay the next renewal."""
 MAX_EARLY_CHECKS = 2
 """Per service and ``monitor_s``. Otherwise a crash loop, or false notices, would keep the LRM and the store busy."""
 
@@ -22,6 +24,11 @@ MAX_EARLY_CHECKS = 2
 def is_check(job: Job) -> bool:
     """Whether the job checks that a service is still running, or still stopped."""
     return job.state in {"watch", "stopped"} and not job.restart
+
+
+def is_start(job: Job) -> bool:
+    """Whether the job starts a service, or confirms that a new one is guarded."""
+    return job.state in {"new", "started"}
 
 
 def is_retried(state: str, code: str) -> bool:
@@ -63,6 +70,8 @@ class JobQueue:
         self._killed_services: set[str] = set()
         """Services that this LRM has killed, and not checked since. Their exits are no crashes."""
         self.chosen_job: Job | None = None
+        self.further_jobs: list[Job] = []
+        """The jobs that were chosen together with that one."""
         self.starting: Job | None = None
         """The job whose worker is being started."""
         self._stopped_services: set[str] = set()
@@ -186,14 +195,30 @@ class JobQueue:
         """Select the job that has waited longest, and a service that must still be stopped for a shutdown."""
         checks = sum(map(is_check, self.running.values()))
         can_spawn, can_check = len(self.running) - checks < MAX_WORKERS, checks < MAX_CHECKS
-        waiting = self._waiting_jobs(duties, now_s, round_start_s)
-        self.waiting = [job for job in waiting if (can_check if is_check(job) else can_spawn)]
+        can_start = self._count_free_starts(duties) > 0
+        self.waiting = [
+            job
+            for job in self._waiting_jobs(duties, now_s, round_start_s)
+            if (can_check if is_check(job) else can_start if is_start(job) else can_spawn)
+        ]
         self.ready_job = next((job for job in self.waiting if job.sid not in self._early_services), None)
         stops = [
             job for job in duties.shutdown_jobs if job.sid not in self._stopped_services and not self._is_busy(job.sid)
         ]
         stops.sort(key=lambda job: job.sid in self.stop_attempted)
         self.stop_job = stops[0] if stops and can_spawn else None
+
+    def _count_free_starts(self, duties: NodeDuties) -> int:
+        busy = sum(not is_check(job) for job in self.running.values())
+        return max(0, count_parallel_starts(len(duties.local_records)) - busy)
+
+    def choose_ready_job(self, duties: NodeDuties) -> None:
+        """Choose the ready job. If many checks or starts are ready, choose them together: they need no read each."""
+        job = self.chosen_job = self.ready_job
+        is_alike = is_check if job and is_check(job) else is_start
+        room = CHECK_BATCH_SIZE if is_alike is is_check else self._count_free_starts(duties)
+        batch = [other for other in self.waiting if is_alike(other) and other.sid not in self._early_services][:room]
+        self.further_jobs = batch[1:] if len(batch) > MAX_WORKERS and batch[0] is job else []
 
     def _is_busy(self, sid: str) -> bool:
         return sid in self.running or sid in self.blocked
@@ -285,10 +310,8 @@ class JobQueue:
     def _is_restart_due(self, sid: str, duties: NodeDuties) -> bool:
         """Whether an operator has requested a restart since the service was started."""
         resource = duties.resources.get(sid)
-        return resource is not None and self._known_versions(duties).get(sid, 0) < resource.restart_version
-
-    def _known_versions(self, duties: NodeDuties) -> dict[str, int]:
-        return {**duties.lrm_status.versions, **self._started_versions}
+        version = self._started_versions.get(sid, duties.lrm_status.versions.get(sid, 0))
+        return resource is not None and version < resource.restart_version
 
     def start_chosen(self, round_start_s: float) -> Job:
         """Mark the chosen job as running, and return it."""
@@ -329,7 +352,7 @@ class JobQueue:
 
     def versions_to_publish(self, duties: NodeDuties) -> dict[str, int]:
         """The versions with which this node's services were started."""
-        known = self._known_versions(duties)
+        known = {**duties.lrm_status.versions, **self._started_versions}
         return {sid: known[sid] for sid, _ in duties.local_records if known.get(sid)}
 
     def exits_to_publish(self, duties: NodeDuties) -> dict[str, int]:

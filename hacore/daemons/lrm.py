@@ -477,7 +477,7 @@ class Lrm(Daemon):
 
     @performs(protocol.CHOOSE_JOB)
     def _choose_job(self) -> None:
-        self.jobs.chosen_job = self.jobs.ready_job
+        self.jobs.choose_ready_job(self.duties)
 
     @performs(protocol.CHOOSE_STOP)
     def _choose_stop(self) -> None:
@@ -488,9 +488,11 @@ class Lrm(Daemon):
         self.has_worked = True
         if self.jobs.chosen_job is None:
             return  # an exception has interrupted the round before the choice
-        job = self.jobs.start_chosen(self.round_start_s)
-        yield from ask(Spawn(job))
-        self.jobs.starting = None
+        jobs, self.jobs.further_jobs = [self.jobs.chosen_job, *self.jobs.further_jobs], []
+        for job in jobs:
+            self.jobs.chosen_job = job
+            yield from ask(Spawn(self.jobs.start_chosen(self.round_start_s)))
+            self.jobs.starting = None
 
 
 def _is_guarding(snapshot: Snapshot, node: str) -> bool:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from math import inf
 
-from hacore.daemons.assignments import MAX_WORKERS
+from hacore.daemons.assignments import count_parallel_starts
 from hacore.documents.schema import reason_entry
 from hacore.protocol.requests import Job, Outcome
 
@@ -31,7 +32,9 @@ class PresenceChecks:
         self._answered_s = {request_id: self._answered_s[request_id] for request_id in self.answers}
         self._reasons = {id_: reason for id_, reason in self._reasons.items() if id_ in self.answers}
         fresh = {request_id for request_id, at_s in self._answered_s.items() if now_s - at_s < self.monitor_s}
-        return tuple(job for job in needed if job.request_id not in fresh)[:MAX_WORKERS]
+        due = [job for job in needed if job.request_id not in fresh]
+        due.sort(key=lambda job: self._answered_s.get(job.request_id, -inf))  # or repeats would starve first checks
+        return tuple(due[: count_parallel_starts(len(needed))])
 
     def record(self, outcomes: Sequence[Outcome], now_s: float) -> None:
         """Record the outcomes of checks. Those of requests that no longer exist are forgotten at the next selection."""

@@ -1,6 +1,7 @@
 """The clock that all processes of hacore on this machine use."""
 
 import time
+from functools import cache
 from pathlib import Path
 
 
@@ -15,6 +16,7 @@ def time_of_day_s() -> float:
     return time.time()
 
 
+@cache
 def boot_id() -> str:
     """The id of this boot. Times can be compared only if their boot ids are equal."""
     return Path("/proc/sys/kernel/random/boot_id").read_text().strip()

@@ -24,6 +24,8 @@ from hacore.linux import procfs
 # ENODEV: the group was removed after the file was opened. EOPNOTSUPP: a threaded group, whose processes are listed by
 # its parent.
 _NO_PROCESSES = {errno.ENOENT, errno.ENOTDIR, errno.ENODEV, errno.EOPNOTSUPP}
+_LINKS_OF_LEAF = 2
+"""The link count of a directory without subdirectories."""
 
 
 class ControlGroup:
@@ -35,22 +37,22 @@ class ControlGroup:
     @property
     def entrance(self) -> Path | None:
         """The file that a process writes 0 to in order to enter the group; None if there is no group."""
-        file = self.path.resolve() / "cgroup.procs"
-        return file if file.exists() else None
+        return self.path.resolve() / "cgroup.procs" if self.exists() else None
+
+    def exists(self) -> bool:
+        return (self.path / "cgroup.procs").exists()
 
     def is_populated(self) -> bool:
         """Whether any process is in the group or below it. Zombies do not count."""
-        return "populated 1" in _read(self.path / "cgroup.events")
+        return "populated 1" in _read(f"{self.path}/cgroup.events")
 
     def has_own_processes(self) -> bool:
         """Whether any process is in the group itself."""
-        return _read(self.path / "cgroup.procs") != ""
+        return _read(f"{self.path}/cgroup.procs") != ""
 
     def pids(self) -> set[int]:
         """Return the pids of all processes in the group and below it."""
-        return {
-            int(pid) for directory, _, _ in os.walk(self.path) for pid in _read(Path(directory, "cgroup.procs")).split()
-        }
+        return {int(pid) for directory in _walk(str(self.path)) for pid in _read(f"{directory}/cgroup.procs").split()}
 
     def kill(self) -> None:
         """Send SIGKILL to all processes of the group, including those that are just being forked."""
@@ -62,7 +64,7 @@ class ControlGroup:
     def remove(self) -> None:
         """Remove the group and the link to it, unless a process has entered the group again."""
         with suppress(OSError):
-            for directory, _, _ in os.walk(self.path.resolve(), topdown=False):
+            for directory in _walk(os.path.realpath(self.path)):
                 Path(directory).rmdir()
             self.path.unlink(missing_ok=True)
 
@@ -133,9 +135,18 @@ def unavailable_reason(pid: int | str) -> str:
     return "" if os.access(group, os.W_OK) else f"{group} is not writable"
 
 
-def _read(path: Path) -> str:
+def _walk(group: str) -> list[str]:
+    """Return the groups below this one, innermost first, and the group itself; nothing if it does not exist."""
+    with suppress(OSError):
+        if os.stat(group).st_nlink == _LINKS_OF_LEAF:  # noqa: PTH116 - saves listing the group's many files
+            return [group]
+    return [directory for directory, _, _ in os.walk(group, topdown=False)]
+
+
+def _read(path: str) -> str:
     try:
-        return path.read_text()
+        with open(path, "rb", buffering=0) as file:  # noqa: PTH123 - several times as fast as read_text
+            return file.read().decode()
     except OSError as error:
         if error.errno in _NO_PROCESSES:
             return ""

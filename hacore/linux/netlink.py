@@ -11,6 +11,8 @@ import struct
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from hacore.linux.shared_call import share_calls
+
 _HEADER = struct.Struct("IHHII")
 _NLMSG_ERROR, _NLMSG_DONE, _DUMP_REQUEST, _ACKNOWLEDGED_REQUEST = 2, 3, 0x301, 0x5
 _SOCK_DESTROY, _ANY = 21, 0xFFFFFFFF
@@ -38,6 +40,7 @@ def list_addresses() -> dict[str, int]:
     return addresses
 
 
+@share_calls
 def list_unix_servers() -> dict[int, Server]:
     """Return the server of each connection, by the inode of the client's socket."""
     request = struct.pack("BBHIIIII", socket.AF_UNIX, 0, 0, _ESTABLISHED, 0, _SHOW_NAME_PEER_UID, 0, 0)

@@ -5,13 +5,19 @@
 from __future__ import annotations
 
 import os
+import re
 import stat
 import time
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator
 
 from hacore.linux import procfs
 from hacore.linux.procfs import GONE_ERRORS, Process
+from hacore.linux.shared_call import share_calls
 from hacore.linux.statx import read_cached_status
+
+MAX_SCANS = 20
+"""How often /proc is read at most: a process may fork and end before it is read, and only the next scan has its
+child."""
 
 
 def find_process(pid: int) -> Process | None:
@@ -37,25 +43,52 @@ def with_environment(processes: Iterable[Process], variable: bytes) -> set[int]:
 
     Processes whose environment this user may not read are omitted.
     """
-    found: set[int] = set()
-    unreadable = list(processes)
-    # During an exec a process shows an empty environment for some microseconds: read those again.
-    for pause_s in (0, 0.001, 0.002):
-        time.sleep(pause_s if unreadable else 0)
-        environments = [(process, _read_environment(process)) for process in unreadable]
-        found |= {process.pid for process, text in environments if b"\0" + variable + b"\0" in b"\0" + (text or b"")}
-        unreadable = [process for process, text in environments if text == b""]
-    return found
+    return {process.pid for process, text in _read_environments(processes) if b"\0" + variable + b"\0" in text}
 
 
-def find_in_environment(processes: Iterable[Process], beginning: bytes) -> bytes | None:
-    """Return the rest of the first variable that begins with ``beginning``, in the environment of a process that other
-    users cannot have started."""
-    for process in processes:
-        _, found, rest = (b"\0" + (_read_environment(process) or b"")).partition(b"\0" + beginning)
-        if found and is_from_trusted_user(process):
-            return rest.partition(b"\0")[0]
-    return None
+class ProcessTable:
+    """Processes, indexed so that finding a few of them does not take longer on a machine with many."""
+
+    def __init__(self, variable: str, processes: Collection[Process] = ()) -> None:
+        self._pattern = re.compile(b"\0%s=([^\0]*)" % variable.encode())
+        self.by_pid: dict[int, Process] = {}
+        self.by_session: dict[int, list[int]] = {}
+        self.by_value: dict[bytes, dict[int, bool]] = {}
+        """By the value of the environment variable: the pids, each with the answer of :func:`is_from_trusted_user`."""
+        self._children: dict[int, list[int]] = {}
+        self.add(processes)
+
+    def add(self, processes: Collection[Process]) -> None:
+        """Examine the processes, and add them."""
+        for process in processes:
+            self.by_pid[process.pid] = process
+            self.by_session.setdefault(process.session, []).append(process.pid)
+            self._children.setdefault(process.parent, []).append(process.pid)
+        for process, text in _read_environments(processes):
+            for value in self._pattern.findall(text):
+                self.by_value.setdefault(value, {})[process.pid] = is_from_trusted_user(process)
+
+    def with_descendants(self, pids: Iterable[int]) -> list[Process]:
+        """Return the processes with these pids and all their descendants."""
+        found: dict[int, Process] = {}
+        waiting = list(pids)
+        while waiting:
+            pid = waiting.pop()
+            if pid not in found:
+                found[pid] = self.by_pid[pid]
+                waiting += self._children.get(pid, [])
+        return list(found.values())
+
+
+@share_calls
+def scan_processes(variable: str) -> ProcessTable:
+    """Return all processes but this one, indexed by the environment variable with this name."""
+    table = ProcessTable(variable)
+    for _ in range(MAX_SCANS):
+        if not (new := running_processes(table.by_pid)):
+            break
+        table.add(new.values())
+    return table
 
 
 def is_from_trusted_user(process: Process) -> bool:
@@ -65,7 +98,7 @@ def is_from_trusted_user(process: Process) -> bool:
     chosen.
     """
     status = procfs.read_file(f"/proc/{process.pid}/status") or b""
-    users = next((line.split()[1:] for line in status.splitlines() if line.startswith(b"Uid:")), [])
+    users = status.partition(b"\nUid:")[2].partition(b"\n")[0].split()
     if not users or not set(map(int, users)) <= {0, os.geteuid()}:
         return False
     program = read_cached_status(f"/proc/{process.pid}/exe")
@@ -119,25 +152,22 @@ def in_cgroup(processes: Iterable[Process], path: str) -> set[int]:
     }
 
 
-def with_descendants(processes: Mapping[int, Process], pids: Iterable[int]) -> list[Process]:
-    """Return the processes with these pids and all their descendants."""
-    children: dict[int, list[int]] = {}
-    for process in processes.values():
-        children.setdefault(process.parent, []).append(process.pid)
-    found: dict[int, Process] = {}
-    waiting = list(pids)
-    while waiting:
-        pid = waiting.pop()
-        if pid not in found:
-            found[pid] = processes[pid]
-            waiting += children.get(pid, [])
-    return list(found.values())
-
-
 def _proc_dirs(process: Process) -> list[str]:
     """Return the directories below /proc that describe the process: its own, or its threads' once the first has
     ended."""
     return procfs.thread_dirs(process.pid) if process.main_thread_ended else [f"/proc/{process.pid}"]
+
+
+def _read_environments(processes: Iterable[Process]) -> Iterator[tuple[Process, bytes]]:
+    """Yield the processes whose environment can be read, each with its variables between zero bytes."""
+    unread = list(processes)
+    # During an exec a process shows an empty environment for some microseconds: read those again.
+    for pause_s in (0, 0.001, 0.002):
+        if unread and pause_s:
+            time.sleep(pause_s)
+        environments = [(process, _read_environment(process)) for process in unread]
+        yield from ((process, b"\0" + text) for process, text in environments if text)
+        unread = [process for process, text in environments if text == b""]
 
 
 def _read_environment(process: Process) -> bytes | None:

@@ -15,6 +15,7 @@ import re
 import signal
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from functools import lru_cache
 
 from hacore.linux.pidfd import open_pidfd, signal_pidfd
 
@@ -78,8 +79,13 @@ class Mount:
 
 def read_mounts(pid: int | str) -> list[Mount]:
     """Return the mount table of the process's namespace; empty if the process is gone or may not be examined."""
+    return [*_parse_mounts(read_file(f"/proc/{pid}/mountinfo") or b"")]
+
+
+@lru_cache(1)  # this process's own table is read for each service, and rarely changes
+def _parse_mounts(table: bytes) -> list[Mount]:
     mounts = []
-    for line in filter(None, os.fsdecode(read_file(f"/proc/{pid}/mountinfo") or b"").split("\n")):
+    for line in filter(None, os.fsdecode(table).split("\n")):
         fields, _, options = line.partition(" - ")
         _, _, device, root, point, *_ = fields.split(" ")
         filesystem, source, flags, *_ = options.split(" ")

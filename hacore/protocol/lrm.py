@@ -163,7 +163,7 @@ TAKE_LOCK = Action("TAKE_LOCK", Scope.STORE, "Take the node's lock with a new to
 RENEW_LOCK = Action("RENEW_LOCK", Scope.STORE, "Renew the node's lock; read the clock before sending.")
 RELEASE_LOCK = Action("RELEASE_LOCK", Scope.STORE, "Free the node's lock, and keep its token.")
 PUBLISH = Action("PUBLISH", Scope.STORE, "Write this LRM's status: mode, generation, and outcomes by request id.")
-SPAWN_WORKER = Action("SPAWN_WORKER", Scope.SERVICE, "Start a worker for the chosen job.")
+SPAWN_WORKER = Action("SPAWN_WORKER", Scope.SERVICE, "Start a worker for each chosen job.")
 END_ORPHANS = Action("END_ORPHANS", Scope.SERVICE, "End the commands that the workers of a killed LRM have left.")
 RESUME_WATCHDOG = Action("RESUME_WATCHDOG", Scope.DEVICE, "Take over the deadline of a vanished client, unchanged.")
 ASK_PEERS = Action(
@@ -184,7 +184,7 @@ SET_MODE_RESTART = Action("SET_MODE_RESTART", Scope.LOCAL, "The mode to publish 
 SET_MODE_SHUTDOWN = Action("SET_MODE_SHUTDOWN", Scope.LOCAL, "The mode to publish is shutdown.")
 SET_MODE_MAINTENANCE = Action("SET_MODE_MAINTENANCE", Scope.LOCAL, "The mode to publish is maintenance.")
 SET_MODE_DISARM = Action("SET_MODE_DISARM", Scope.LOCAL, "The mode to publish is disarm, with a new generation.")
-CHOOSE_JOB = Action("CHOOSE_JOB", Scope.LOCAL, "Remember the job that has waited longest.")
+CHOOSE_JOB = Action("CHOOSE_JOB", Scope.LOCAL, "Remember the job that has waited longest, or many checks or starts.")
 CHOOSE_STOP = Action("CHOOSE_STOP", Scope.LOCAL, "Remember a service that must be stopped for the shutdown.")
 
 # -------------------------------------------------------------------------------------------------- named guards

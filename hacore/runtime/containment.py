@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -18,12 +18,15 @@ from hacore.drivers.stores import Store, StoreError
 from hacore.linux import procfs
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.file_access import replace_private
+from hacore.linux.many_threads import gather_threads
 from hacore.linux.shared_storage import SharedStorage
 from hacore.protocol.requests import Committed, Job
 
 MIN_INTERVAL_S, MAX_INTERVAL_S = 2.0, 300.0
 """A service is examined less and less often after its start, because most services delegate their work early."""
 STORAGE_INTERVAL_S = 5.0
+BATCH_SIZE = 32
+"""How many services are examined at the same time for the report."""
 
 
 class Examiner:
@@ -38,6 +41,22 @@ class Examiner:
             return [storage.description for storage in self._storage.find()]
         except OSError as problem:
             return [f"storage that cannot be examined ({problem})"]
+
+    def find_survivors(self, jobs: Sequence[Job], until_s: float | None = None) -> dict[str, str]:
+        """Return :meth:`find_survivor` by service, by ``until_s``. Simultaneous examinations share their scans."""
+        survivors = {job.sid: "its check took too long" for job in jobs}
+
+        def examine(job: Job) -> None:
+            wait_for_others()
+            survivors[job.sid] = self.find_survivor(job)
+
+        threads = [threading.Thread(target=examine, args=(job,), daemon=True) for job in jobs]
+        with gather_threads() as wait_for_others:
+            for thread in threads:
+                thread.start()
+        for thread in threads:
+            thread.join(None if until_s is None else max(0.0, until_s - now_s()))
+        return survivors
 
     def find_survivor(self, job: Job) -> str:
         """Return why a part of the service may survive a kill unnoticed; "" if it is contained."""
@@ -103,7 +122,7 @@ class ContainmentReporter:
 
     def _update(self, duties: NodeDuties) -> None:
         records = duties.status.services
-        self._examinations = {job.sid: self._examine(job, records[job.sid].running) for job in duties.kill_jobs()}
+        self._examine({job.sid: (job, records[job.sid].running) for job in duties.kill_jobs()})
         self._due_s = min([self._due_s, *(examination.due_s for examination in self._examinations.values())])
         findings = {sid: examination.finding for sid, examination in self._examinations.items()}
         report = ContainmentReport(self._examiner.find_storage(), findings)
@@ -113,11 +132,16 @@ class ContainmentReporter:
                 if isinstance(store.transact({}, {containment_key(duties.node): dump(report)}), Committed):
                     self._published = report
 
-    def _examine(self, job: Job, is_running: bool) -> _Examination:
-        interval_s, last = MIN_INTERVAL_S, self._examinations.get(job.sid)
-        if last and (last.job, last.finding.was_running) == (job, is_running):
-            if now_s() < last.due_s:
-                return last
-            interval_s = min(2 * last.interval_s, MAX_INTERVAL_S)
-        finding = ServiceFinding(self._examiner.find_survivor(job), is_running)
-        return _Examination(job, finding, interval_s, now_s() + interval_s)
+    def _examine(self, services: Mapping[str, tuple[Job, bool]]) -> None:
+        """Repeat the examinations that are due. ``services`` has the job of each, and whether it is running."""
+        known = self._examinations = {
+            sid: last
+            for sid, last in self._examinations.items()
+            if services.get(sid) == (last.job, last.finding.was_running)
+        }
+        due = [job for sid, (job, _) in services.items() if sid not in known or now_s() >= known[sid].due_s]
+        for first in range(0, len(due), BATCH_SIZE):
+            for sid, survivor in self._examiner.find_survivors(due[first : first + BATCH_SIZE]).items():
+                job, is_running = services[sid]
+                interval_s = min(2 * known[sid].interval_s, MAX_INTERVAL_S) if sid in known else MIN_INTERVAL_S
+                known[sid] = _Examination(job, ServiceFinding(survivor, is_running), interval_s, now_s() + interval_s)

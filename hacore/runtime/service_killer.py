@@ -12,11 +12,12 @@ from contextlib import suppress
 from functools import partial
 
 from hacore.documents.reset_forecast import explain_reset
-from hacore.drivers.services import Config, NotInstalledError, ServiceError, create_driver
+from hacore.drivers.services import Config, NotInstalledError, ServiceError, create_driver, find_driver
 from hacore.drivers.services.execution.operation import OperationThread
 from hacore.drivers.services.execution.orphans import Orphans, find_commands
 from hacore.drivers.services.started_configs import possible_configs, with_timeouts_of
 from hacore.linux.clock import now_s
+from hacore.linux.many_threads import gather_threads
 from hacore.linux.orphaned_connections import abort_orphaned_connections
 from hacore.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Migrate, Start
 from hacore.runtime.containment import Examiner, ResetRecord
@@ -56,16 +57,7 @@ class ServiceKiller:
         if not jobs:
             return []
         self._workers.cancel()
-        storage, survivors = self.examiner.find_storage(), {job.sid: "its check took too long" for job in jobs}
-
-        def examine(job: Job) -> None:
-            survivors[job.sid] = self.examiner.find_survivor(job)
-
-        threads = [threading.Thread(target=examine, args=(job,), daemon=True) for job in jobs]
-        for thread in threads:
-            thread.start()
-        for thread in threads:
-            thread.join(max(0.0, until_s - now_s()))
+        storage, survivors = self.examiner.find_storage(), self.examiner.find_survivors(jobs, until_s)
         reasons = (explain_reset(job.sid, survivors[job.sid], storage if job.shared_storage else ()) for job in jobs)
         return list(filter(None, reasons))
 
@@ -93,6 +85,7 @@ class ServiceKiller:
         killed: set[str] = set()
 
         def kill(sid: str) -> None:
+            wait_for_others()
             try:
                 self._kill_after_workers(sid, configs[sid], [worker for worker in cancelled if worker.sid == sid])
                 killed.add(sid)
@@ -100,8 +93,9 @@ class ServiceKiller:
                 self._workers.report_problem(sid, problem)
 
         threads = [OperationThread(home, sid, partial(kill, sid)) for sid in configs]
-        for thread in threads:
-            thread.start()
+        with gather_threads() as wait_for_others:
+            for thread in threads:
+                thread.start()
         for thread in (*threads, *cancelled):
             thread.join()
         if writer := next((job.sid for job in jobs if job.shared_storage), None):
@@ -123,8 +117,8 @@ class ServiceKiller:
                     self._kill_service(sid, config)
                 worker.join()
         self._kill_service(sid, config)
-        request, driver = self._workers.unfinished.get(sid), create_driver(sid, self._workers.home, self._workers.node)
-        if request and driver.can_continue_elsewhere(sid, request.config):
+        request = self._workers.unfinished.get(sid)
+        if request and find_driver(sid).can_continue_elsewhere(sid, request.config):
             operation = "migration" if isinstance(request, Migrate) else "start"
             raise ServiceError(f"{sid}: cannot verify that its interrupted {operation} has ended")
         self._workers.unfinished.pop(sid, None)

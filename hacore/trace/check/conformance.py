@@ -11,11 +11,15 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
+import msgspec
+
+from hacore.daemons.job_queue import is_check, is_start
 from hacore.documents.schema import ADMITTED, COMMANDS, RESOURCES, STATUS
 from hacore.documents.validation import valid_value
 from hacore.protocol.copy import COPY, STOP_COPY
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, agent_lock_key, expiry_key, heartbeat_key
 from hacore.protocol.properties import ONLY_COPIES_STOPPED, STOP_EXCLUDES_WORKERS, TABLE_CONFORMANCE
+from hacore.protocol.requests import Job
 from hacore.protocol.shared_names import HEARTBEAT
 from hacore.protocol.table import FactSource, Row, Table
 from hacore.protocol.tables import TABLES
@@ -110,6 +114,10 @@ SKIPPABLE_ROWS = frozenset({"lrm.lost.kill", "lrm.lost.release"})
 """Rows without an effect if the LRM has never read its services, or has not read that it owns the lock."""
 
 
+def _can_be_batched(job: Job) -> bool:
+    return is_check(job) or is_start(job)
+
+
 class TableChecker:
     """Checks the rows and effects of one state machine: a daemon, or one of its workers."""
 
@@ -123,13 +131,19 @@ class TableChecker:
         """Whether anything was read since the last row."""
         self.has_heartbeat = not from_start
         """Whether a renewal in this round may have included the heartbeat."""
+        self.may_spawn_more = False
+        """Whether the last line has spawned a check or a start. The same row may then spawn further ones."""
 
     def check_line(self, line: Line) -> Iterator[Problem]:
         """Check the next line of this state machine."""
+        is_in_batch = self.may_spawn_more
+        if "event" not in line.fields:  # drivers emit events at any time
+            self.may_spawn_more = line.request == "Spawn" and _can_be_batched(msgspec.convert(line.fields["job"], Job))
         if line.row:
             yield from self._check_row(line)
         elif line.request in EFFECT_REQUESTS:
-            yield from self._check_effect(line)
+            if not (is_in_batch and self.may_spawn_more):
+                yield from self._check_effect(line)
         elif line.request in READ_REQUESTS:
             yield from self._check_missing_effect(line)
             self.has_read = True

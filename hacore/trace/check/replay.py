@@ -93,7 +93,7 @@ class _Replay:
         is_later = False
         for other in reversed(self.process_run.lines):
             if other.worker is None:
-                return is_later and str(other.fields.get("row")).endswith(".spawn")
+                return is_later and (str(other.fields.get("row")).endswith(".spawn") or other.request == "Spawn")
             is_later |= other is line
         return False
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 from copy import deepcopy
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +19,7 @@ from hacore.sim.faults.fault_injection import FaultRun, assign_round_robin
 from hacore.sim.scenarios.runner import ScenarioRun
 from hacore.sim.simulator import Simulator
 from hacore.sim.trace_writer import record_in_memory, write_traces
+from hacore.trace.check.conformance import check_steps
 from hacore.trace.check.runner import check, check_merged
 from hacore.trace.check.safety import SafetyChecker
 from hacore.trace.merge import merge_traces
@@ -43,6 +45,22 @@ def test_simulated_run_has_no_problems(tmp_path: Path, seed: int) -> None:
     assert report.problems == ()
     assert (report.nodes, report.partial) == (3, 0)
     assert report.rows > 1000
+
+
+@untraced
+def test_one_row_may_spawn_many_checks_or_starts_but_no_other_jobs() -> None:
+    sim = Simulator(1)
+    traces = record_in_memory(sim)
+    sim.start_cluster({f"ct:{number}": "n1" for number in range(100)})
+    sim.run(20)
+    assert check_merged(traces, merge_traces(traces)).problems == ()
+    (lrm,) = traces.by_daemon["n1", "lrm"]
+    pairs = [pair for pair in pairwise(lrm.lines) if {line.request for line in pair} == {"Spawn"}]
+    assert {line.fields["job"]["state"] for _, line in pairs} >= {"started", "watch"}
+    for line in pairs[0]:
+        line.fields["job"]["state"] = "migrate"
+        assert "Spawn is not the effect of a row" in str(next(check_steps(lrm)))
+        line.fields["job"]["state"] = "watch"
 
 
 @untraced

@@ -2,8 +2,6 @@
 
 import os
 import subprocess
-
-
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path

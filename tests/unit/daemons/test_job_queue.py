@@ -8,8 +8,9 @@ from hypothesis import strategies as st
 
 from hacore.daemons.assignments import MAX_WORKERS, NodeDuties
 from hacore.daemons.job_queue import JobQueue
+from hacore.daemons.presence_checks import PresenceChecks
 from hacore.documents.schema import LrmStatus, Resource, ServiceRecord, Settings, Status
-from hacore.protocol.requests import Outcome, Problem
+from hacore.protocol.requests import Job, Outcome, Problem
 from hacore.protocol.timing import Timing
 
 MONITOR_S = 5.0
@@ -136,6 +137,28 @@ def test_checks_of_many_services_need_one_round() -> None:
     assert node.records.keys() - node.queue.find_routine_checks(node.duties) == {"proc:s0", "proc:s1", "proc:s2"}
     node.restart_version = 1
     assert not node.queue.find_routine_checks(node.duties)
+
+
+@pytest.mark.parametrize(("state", "count"), [("started", 20), ("request_stop", MAX_WORKERS)])
+def test_only_starts_get_more_workers_with_many_services(state: str, count: int) -> None:
+    node = QueueHarness(**{f"s{number}": make_record("n1", state, str(number)) for number in range(333)})
+    assert len(list(iter(node.spawn, ""))) == count
+
+
+def test_batch_of_starts_keeps_the_limit_and_the_pauses() -> None:
+    node = QueueHarness(**{f"s{number}": make_record("n1", "started", str(number)) for number in range(100, 260)})
+    node.records["proc:s102"] = make_record("n1", "started", "102", failed_cycles=3)
+    node.spawn()
+    node.next_sid()
+    node.queue.choose_ready_job(node.duties)
+    assert [int(job.request_id) for job in node.queue.further_jobs] == [*range(103, 111)]
+
+
+def test_repeated_presence_checks_do_not_starve_first_ones() -> None:
+    checks, jobs = PresenceChecks(MONITOR_S), [Job(str(number), f"proc:s{number}", "new", {}) for number in range(12)]
+    for now_s in (0.0, 10.0, 20.0):
+        checks.record([Outcome(job.request_id, job.sid, "absent") for job in checks.select(jobs, (), now_s)], now_s)
+    assert len(checks.answers) == len(jobs)
 
 
 def test_number_of_workers_is_limited() -> None:

@@ -34,6 +34,7 @@ from hacore.drivers.services.execution.service_processes import service_file
 from hacore.linux import procfs
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.file_access import make_private_directory, replace_private
+from hacore.linux.shared_call import share_calls
 
 MAX_SETTLE_S = 3.0
 """For how long a start is observed while the service computes, or is connected to a daemon of root."""
@@ -223,18 +224,25 @@ class Footprint:
 
         No dependency explains a unit that the words ``requested`` name.
         """
-        managed = self._list_managed()  # before and after the search, because other services start and stop meanwhile
-        held = side_effects.list_mounts() | side_effects.list_addresses(record.interfaces)
-        new = {found for found in held.keys() - record.before if not held[found] or found.is_named_in(self._words)}
-        new |= {found for found, started_s in side_effects.list_workloads().items() if started_s > record.began_s}
-        if not {"su", "runuser", "sudo"} & {Path(word).name for word in self._words}:
-            new = {found for found in new if not found.is_su_session}
-        managed |= {*record.managed, *(self._list_managed() if new else ())}
+        if not self._find_newer(record):  # the usual case, which needs no records of other services
+            return set()
+        directory = self.path.parent
+        managed = _list_managed(directory)  # before and after the search: other services start and stop meanwhile
+        new = self._find_newer(record)
+        managed |= {*record.managed, *_list_managed(directory)}
         nested = {found for found in new if found.is_workload and not found.is_system_unit}
         new = {found for found in new - nested if found.short_name.removeprefix("_") not in managed}
         units = [found.short_name for found in new if found.is_workload and found.name.endswith(".service")]
         automatic = systemctl.find_automatic(self.sid, units)
         return nested | {found for found in new if found.short_name not in automatic or found.is_named_in(requested)}
+
+    def _find_newer(self, record: _Record) -> set[SideEffect]:
+        held, workloads = _survey_machine(tuple(record.interfaces))
+        new = {found for found in held.keys() - record.before if not held[found] or found.is_named_in(self._words)}
+        new |= {found for found, started_s in workloads.items() if started_s > record.began_s}
+        if not {"su", "runuser", "sudo"} & {Path(word).name for word in self._words}:
+            new = {found for found in new if not found.is_su_session}
+        return new
 
     def _find_suspects(self, record: _Record) -> dict[SideEffect, Suspicion]:
         """Return the side effects that exist, and that may belong to the service."""
@@ -297,15 +305,27 @@ class Footprint:
         replace_private(self.path, msgspec.json.encode(record))
 
     def _read_others(self) -> dict[Path, _Record]:
-        others = {}
-        for path in self.path.parent.glob("*.footprint"):
-            with suppress(ServiceError):  # an unreadable record clears no suspect
-                if path != self.path and (record := _read(path)):
-                    others[path] = record
-        return others
+        return {path: record for path, record in _read_all(self.path.parent).items() if path != self.path}
 
-    def _list_managed(self) -> set[str]:
-        return {name for other in self._read_others().values() for name in other.managed}
+
+@share_calls
+def _read_all(directory: Path) -> dict[Path, _Record]:
+    records = {}
+    for path in directory.glob("*.footprint"):
+        with suppress(ServiceError):  # an unreadable record clears no suspect
+            if record := _read(path):
+                records[path] = record
+    return records
+
+
+def _list_managed(directory: Path) -> set[str]:
+    return {name for record in _read_all(directory).values() for name in record.managed}
+
+
+@share_calls
+def _survey_machine(interfaces: tuple[int, ...]) -> tuple[dict[SideEffect, bool], dict[SideEffect, float]]:
+    """Return the mounts and addresses, and the workloads."""
+    return side_effects.list_mounts() | side_effects.list_addresses(interfaces), side_effects.list_workloads()
 
 
 def _get_suspicion(record: _Record, found: SideEffect) -> Suspicion | None:
@@ -327,7 +347,8 @@ def _take_snapshot(began_s: float) -> _Record:
 
 def _read(path: Path) -> _Record | None:
     try:
-        record = msgspec.json.decode(path.read_bytes(), type=_Record)
+        with path.open("rb", buffering=0) as file:
+            record = msgspec.json.decode(file.read(), type=_Record)
     except (FileNotFoundError, NotADirectoryError):
         return None
     except (OSError, ValueError, msgspec.DecodeError) as problem:

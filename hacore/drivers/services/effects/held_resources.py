@@ -202,7 +202,8 @@ def _find_mount(source: str, directory: str) -> str:
 
 def locate(path: str, mounts: list[Mount]) -> tuple[str, str]:
     """Return the file system of ``path``, and its path there."""
-    above = [mount for mount in mounts if Path(path).is_relative_to(mount.point)]
+    points = {str(directory) for directory in (Path(path), *Path(path).parents)}
+    above = [mount for mount in mounts if mount.point in points]
     mount = max(reversed(above), key=lambda candidate: len(candidate.point))  # on one point, the last one is visible
     return mount.device, str(Path(mount.root) / Path(path).relative_to(mount.point))
 

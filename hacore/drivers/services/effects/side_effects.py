@@ -148,6 +148,7 @@ def _find_workload_groups() -> Iterator[Path]:
         return
     for directory, below, _ in os.walk(root):
         group = Path(directory)
+        below[:] = [name for name in below if not _NO_WORKLOAD.fullmatch(name) or (own and name in own.parts)]
         if group == root or (own and own.is_relative_to(group)) or _USER_MANAGER.fullmatch(group.name):
             continue
         if _NO_WORKLOAD.fullmatch(group.name) or _LOGIN.fullmatch(group.name):

@@ -23,6 +23,7 @@ from hacore.drivers.services.execution.operation import CancelledError, current_
 from hacore.drivers.services.execution.orphans import kill_command, mark_command
 from hacore.linux import cgroup_exec
 from hacore.linux.clock import now_s
+from hacore.linux.many_threads import use_all_cores
 from hacore.linux.pidfd import open_pidfd
 
 GRACE_S = 2.0
@@ -82,6 +83,7 @@ def run(
     may have been done all the same. No process of its group is left, unless the kernel cannot kill it.
     """
     raise_if_cancelled()
+    use_all_cores()  # the helper inherits them
     operation = current_operation()
     mark_prefix, mark = mark_command(operation.home) if operation else ([], {})
     try:

@@ -20,6 +20,7 @@ import os
 import signal
 from collections.abc import Collection
 from contextlib import suppress
+from functools import lru_cache
 from pathlib import Path
 from secrets import token_hex
 from urllib.parse import quote
@@ -30,6 +31,7 @@ from hacore.linux import ofd_locks, process_search, procfs
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.control_group import create_group, find_linked_group
 from hacore.linux.file_access import make_private_directory, replace_private
+from hacore.linux.process_search import ProcessTable
 from hacore.linux.procfs import Process
 
 LAUNCH_BYTE = 0
@@ -39,22 +41,22 @@ KILL_WAIT_S = 10.0
 CLEANUP_S = 5.0
 """How long a service gets to clean up after its killed containers."""
 
+MARK_VARIABLE = "HACORE_SERVICE"
+
 _NO_PROCESS = -1, -1
-MAX_SCANS = 20
-"""How often /proc is read at most: a process may fork and end before it is read, and only the next scan has its
-child."""
 
 
+@lru_cache(8192)  # building paths would be a fifth of the time of a kill
 def service_file(home: Path, sid: str, suffix: str) -> Path:
     """Return the path of a file about the service ``sid`` of the node whose files are below ``home``."""
     return home / "services" / (quote(sid, safe="") + suffix)
 
 
 class ServiceProcesses:
-    """The processes of the service ``sid`` of the node whose files are below ``home``."""
+    """The processes of the service ``sid`` of the node whose files are below ``home``, a resolved path."""
 
     def __init__(self, home: Path, sid: str) -> None:
-        self.home, self.sid = home.resolve(), sid
+        self.home, self.sid = home, sid
         self.group = find_linked_group(self.file(".group"), f"hacore-{sid}")
 
     def file(self, suffix: str) -> Path:
@@ -67,7 +69,7 @@ class ServiceProcesses:
             word = self.file(".mark").read_text()
         except (FileNotFoundError, NotADirectoryError):
             return {}
-        return {"HACORE_SERVICE": f"{self.home}/{self.sid}/{word}"}
+        return {MARK_VARIABLE: f"{self.home}/{self.sid}/{word}"}
 
     def create_mark(self) -> dict[str, str]:
         """Return the environment variable for processes that are about to be started."""
@@ -84,10 +86,12 @@ class ServiceProcesses:
         """
         if _main_process(self.file(".lock")) != _NO_PROCESS:
             return  # it was started in this boot, and recorded on this disk
-        beginning = os.fsencode(f"HACORE_SERVICE={self.home}/{self.sid}/")
-        if word := process_search.find_in_environment(process_search.processes_newest_first(), beginning):
-            make_private_directory(self.home / "services")
-            replace_private(self.file(".mark"), word)
+        beginning = os.fsencode(f"{self.home}/{self.sid}/")
+        for value, marked in process_search.scan_processes(MARK_VARIABLE).by_value.items():
+            if value.startswith(beginning) and value != beginning and any(marked.values()):
+                make_private_directory(self.home / "services")
+                replace_private(self.file(".mark"), value.removeprefix(beginning))
+                return
 
     def create_group(self) -> Path | None:
         """Create the service's control group; see :func:`control_group.create_group`."""
@@ -99,42 +103,39 @@ class ServiceProcesses:
         with suppress(OSError):  # on a disk that fails, it remains valid
             self.file(".mark").unlink(missing_ok=True)
 
-    def find_members(self, processes: Collection[Process]) -> set[int]:
-        """Return the pids of those ``processes`` that are in the group, or that have left it with the mark; if there is
-        no group, of all that are marked."""
-        marked = self.find_by_environment(processes)
-        if not self.group.entrance:
-            return marked
-        escaped = {
-            process.pid
-            for process in processes
-            if process.pid in marked and process_search.is_from_trusted_user(process)
-        }
-        return escaped | (self.group.pids() & {process.pid for process in processes})
+    def _find_members(self, table: ProcessTable) -> set[int]:
+        """Return the pids of those processes that are in the group, or that have left it with the mark; if there is no
+        group, of all that are marked."""
+        marked = self._find_marked(table)
+        if not self.group.exists():
+            return set(marked)
+        return {pid for pid, is_trusted in marked.items() if is_trusted} | (table.by_pid.keys() & self.group.pids())
+
+    def _find_marked(self, table: ProcessTable) -> dict[int, bool]:
+        mark = self.read_mark().get(MARK_VARIABLE)
+        return table.by_value.get(os.fsencode(mark), {}) if mark else {}
 
     def find_by_environment(self, processes: Collection[Process]) -> set[int]:
         """Return the pids of those ``processes`` that are marked."""
-        marks = (os.fsencode(f"{name}={value}") for name, value in self.read_mark().items())
-        return {pid for mark in marks for pid in process_search.with_environment(processes, mark)}
+        return set(self._find_marked(ProcessTable(MARK_VARIABLE, processes)))
 
     def find(self) -> list[Process]:
         """Return all processes of the service."""
-        table: dict[int, Process] = {}
-        found: set[int] = set()
-        for _ in range(MAX_SCANS):
-            new = process_search.running_processes(table)
-            if not new:
-                break
-            table |= new
-            found |= self.find_members(new.values())
+        if not (self.file(".mark").exists() or self.group.exists() or self._is_main_alive()):
+            return []  # nothing could match, so the scan is saved
+        table = process_search.scan_processes(MARK_VARIABLE)
+        found = self._find_members(table)
         pid, start_ticks = _main_process(self.file(".lock"))
-        if pid in table and table[pid].start_ticks == start_ticks:
+        if pid in table.by_pid and table.by_pid[pid].start_ticks == start_ticks:
             found.add(pid)
         # A session's number is not reused while any process is in it. So if a process known to belong to the service is
         # in the session of its main process, the whole session belongs to the service.
-        if any(table[member].session == pid for member in found):
-            found |= {process.pid for process in table.values() if process.session == pid}
-        return process_search.with_descendants(table, found)
+        if any(table.by_pid[member].session == pid for member in found):
+            found.update(table.by_session[pid])
+        return table.with_descendants(found)
+
+    def _is_main_alive(self) -> bool:
+        return procfs.is_alive(Process(*_main_process(self.file(".lock"))))
 
     def find_pids(self) -> set[int]:
         """Return the pids of all processes of the service."""
@@ -212,7 +213,7 @@ class ServiceProcesses:
         for process in process_search.processes_newest_first():
             # A process that keeps forking and exiting is gone before a scan has finished: stop it as soon as it is
             # found.
-            if self.find_members([process]):
+            if self._find_members(ProcessTable(MARK_VARIABLE, [process])):
                 procfs.send_signal(process, signal.SIGSTOP)
         stopped: set[Process] = set()
         for _ in range(20):

@@ -35,11 +35,12 @@ from hacore.drivers.services.effects.footprint import MAX_SETTLE_S, Footprint
 from hacore.drivers.services.execution import launch
 from hacore.drivers.services.execution.helper_process import clean_environment
 from hacore.drivers.services.execution.operation import raise_if_cancelled, wait_until
-from hacore.drivers.services.execution.service_processes import KILL_WAIT_S, LAUNCH_BYTE, ServiceProcesses
+from hacore.drivers.services.execution.service_processes import KILL_WAIT_S, LAUNCH_BYTE, ServiceProcesses, service_file
 from hacore.drivers.services.settings import ProcConfig, get_duration_s, read_text
 from hacore.linux import ofd_locks, procfs
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory, open_lock_file
+from hacore.linux.shared_call import share_calls
 
 START_STOP_BYTE = 1
 """The byte of a service's lock file that starters and stoppers lock."""
@@ -185,7 +186,7 @@ class ProcessDriver(ServiceDriver):
         return Footprint(self.home, sid, str(config.get("command", "")))
 
     def _file(self, sid: str, suffix: str) -> Path:
-        return ServiceProcesses(self.home, sid).file(suffix)
+        return service_file(self.home, sid, suffix)
 
     @contextmanager
     def _start_stop_lock(self, sid: str, wait_s: float) -> Iterator[None]:
@@ -325,8 +326,12 @@ def _failure_reason(settings: ProcConfig, report: bytes) -> str:
     return f"cannot {actions.get(step, step)}: {os.strerror(int(number))}"
 
 
+@share_calls
 def _reap() -> None:
     """Reap the services that this process has started and that have exited."""
+    with suppress(ChildProcessError):
+        if not os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT):
+            return  # saves a call per service
     for pid in list(_children):
         try:
             reaped, _ = os.waitpid(pid, os.WNOHANG)
