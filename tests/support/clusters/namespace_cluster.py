@@ -218,6 +218,7 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
         delay = f"--inject=fsync,fdatasync:delay_exit={self.fsync_delay_s}s"
         slow_disk = ["strace", "-f", "--seccomp-bpf", "-o", os.devnull, "--trace=fsync,fdatasync", delay]
         return [
+            *("nice", "-n", "-20"),  # as docs/production.md asks
             *(slow_disk if self.fsync_delay_s else ()),
             *(ETCD, "--name", node, "--data-dir", str(self.config_dir(node) / "etcd"), "--pre-vote=true"),
             *("--listen-client-urls", f"http://{address}:{CLIENT_PORT}", "--advertise-client-urls", self.urls[number]),

@@ -10,7 +10,6 @@ import pytest
 
 from benchmarks.pacemaker.clusters import HacoreCluster
 from benchmarks.pacemaker.trials import Run, take_all_cpu
-from hacore.linux.procfs import thread_dirs
 from hacore.protocol.timing import PRESETS
 from tests.support.clusters import outages
 from tests.support.clusters.namespace_cluster import NamespaceCluster
@@ -59,11 +58,9 @@ def test_failover_of_the_etcd_leader_with_a_long_round_trip(tmp_path: Path) -> N
 
 @needs_priority
 def test_service_that_takes_all_cpu(tmp_path: Path) -> None:
-    """The preset is ``fast``, which has the least time to spare. etcd has the priority that the docs ask for."""
+    """The preset is ``fast``, which has the least time to spare."""
     with closing(HacoreCluster(tmp_path, PRESETS["fast"])) as busy:
         busy.start()
-        for thread in thread_dirs(busy.etcd_pid(busy.nodes[0])):
-            os.setpriority(os.PRIO_PROCESS, int(Path(thread).name), -20)
         assert take_all_cpu(Run(busy, 0, 1)) == {"interrupted": 0}
         assert busy.hardware_events("watchdog_reset") == []
 
