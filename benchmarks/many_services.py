@@ -11,9 +11,9 @@ import tempfile
 from contextlib import closing
 from pathlib import Path
 
+from benchmarks.pacemaker.clusters import HacoreCluster
 from hacore.protocol.timing import PRESETS
 from tests.support.clusters.many_services import start_and_isolate
-from tests.support.clusters.namespace_cluster import NamespaceCluster
 
 
 def main() -> None:
@@ -22,7 +22,7 @@ def main() -> None:
     parser.add_argument("--watchdog-s", type=float, default=0.0, help="a longer one leaves more time for the kill")
     options = parser.parse_args()
     count, timing = options.services, {**PRESETS["default"], "watchdog_s": options.watchdog_s}
-    with tempfile.TemporaryDirectory() as path, closing(NamespaceCluster(Path(path), timing)) as cluster:
+    with tempfile.TemporaryDirectory() as path, closing(HacoreCluster(Path(path), timing)) as cluster:
         cluster.start()
         allowed_s = cluster.timing().kill_s
         times = start_and_isolate(cluster, count)

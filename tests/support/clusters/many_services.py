@@ -40,7 +40,8 @@ def start_and_isolate(cluster: NamespaceCluster, count: int) -> ScaleTimes:
     cluster.services |= added
     began_s = now_s()
     cluster.configure({sid: cluster.make_service(sid, node) for sid, node in added.items()})
-    start_s = _wait_for_starts_s(cluster, "all services to start", cluster.is_settled) - began_s
+    start_s = _wait_for_starts_s(cluster, "all starts", lambda: len(cluster.running_services()) == count) - began_s
+    time.sleep(IDLE_S)  # new services are examined more often
     node = next(node for node in cluster.nodes if node != cluster.master().owner)
     idle_cores = _measure_cores(cluster.daemon_pid(node, "lrm"))
     healthy = {sid: at for sid, at in cluster.running_services().items() if at[0] != node}
@@ -68,7 +69,6 @@ def _measure_cores(pid: int) -> float:
         fields = (procfs.read_file(f"/proc/{pid}/stat") or b"").rpartition(b")")[2].split()
         return (int(fields[11]) + int(fields[12])) * TICK_S
 
-    time.sleep(IDLE_S)  # new services are examined more often
     before_s = read_cpu_s()
     time.sleep(IDLE_S)
     return (read_cpu_s() - before_s) / IDLE_S

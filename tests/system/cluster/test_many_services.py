@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
+from benchmarks.pacemaker.clusters import HacoreCluster
 from hacore.protocol.timing import PRESETS
 from tests.support.clusters.many_services import start_and_isolate
-from tests.support.clusters.namespace_cluster import NamespaceCluster
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
 from tests.support.needs import needs_control_groups
@@ -18,7 +18,7 @@ pytestmark = [needs_etcd, needs_namespaces, needs_control_groups, pytest.mark.ti
 @pytest.mark.timeout(1800)
 def test_isolated_node_kills_its_services_without_a_reset(tmp_path: Path) -> None:
     """The kill gets 8 s, because all nodes share this machine. With a scan per service it would take minutes."""
-    with closing(NamespaceCluster(tmp_path, {**PRESETS["default"], "watchdog_s": 40.0})) as cluster:
+    with closing(HacoreCluster(tmp_path, {**PRESETS["default"], "watchdog_s": 40.0})) as cluster:
         cluster.start()
         start_and_isolate(cluster, 1000)
         assert cluster.hardware_events("watchdog_reset") == []
