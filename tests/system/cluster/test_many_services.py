@@ -10,9 +10,8 @@ from hacore.protocol.timing import PRESETS
 from tests.support.clusters.many_services import start_and_isolate
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
-from tests.support.needs import needs_control_groups
 
-pytestmark = [needs_etcd, needs_namespaces, needs_control_groups, pytest.mark.timed, pytest.mark.slow]
+pytestmark = [needs_etcd, needs_namespaces, pytest.mark.timed, pytest.mark.slow]
 
 
 @pytest.mark.timeout(1800)

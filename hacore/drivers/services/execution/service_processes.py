@@ -21,6 +21,7 @@ import signal
 from collections.abc import Collection
 from contextlib import suppress
 from functools import lru_cache
+from itertools import islice
 from pathlib import Path
 from secrets import token_hex
 from urllib.parse import quote
@@ -41,6 +42,8 @@ KILL_WAIT_S = 10.0
 CLEANUP_S = 5.0
 """How long a service gets to clean up after its killed containers."""
 
+NEWEST_PROCESSES = 16
+"""How many processes a kill examines one by one, before it relies on scans of all."""
 MARK_VARIABLE = "HACORE_SERVICE"
 
 _NO_PROCESS = -1, -1
@@ -121,7 +124,7 @@ class ServiceProcesses:
 
     def find(self) -> list[Process]:
         """Return all processes of the service."""
-        if not (self.file(".mark").exists() or self.group.exists() or self._is_main_alive()):
+        if not (self.file(".mark").exists() or self.group.exists() or self.is_main_alive()):
             return []  # nothing could match, so the scan is saved
         table = process_search.scan_processes(MARK_VARIABLE)
         found = self._find_members(table)
@@ -134,7 +137,8 @@ class ServiceProcesses:
             found.update(table.by_session[pid])
         return table.with_descendants(found)
 
-    def _is_main_alive(self) -> bool:
+    def is_main_alive(self) -> bool:
+        """Whether the process that hacore has started last for a ``proc`` service still runs."""
         return procfs.is_alive(Process(*_main_process(self.file(".lock"))))
 
     def find_pids(self) -> set[int]:
@@ -210,9 +214,9 @@ class ServiceProcesses:
 
     def _freeze(self, members: list[Process]) -> list[Process]:
         """Send SIGSTOP to the members until no new ones appear, because one may fork between two scans."""
-        for process in process_search.processes_newest_first():
+        for process in islice(process_search.processes_newest_first(), NEWEST_PROCESSES):
             # A process that keeps forking and exiting is gone before a scan has finished: stop it as soon as it is
-            # found.
+            # found. It is among the newest.
             if self._find_members(ProcessTable(MARK_VARIABLE, [process])):
                 procfs.send_signal(process, signal.SIGSTOP)
         stopped: set[Process] = set()

@@ -129,7 +129,7 @@ class ProcessDriver(ServiceDriver):
                 return True
             processes = ServiceProcesses(self.home, sid)
             processes.restore_mark()
-            return processes.group.is_populated() or processes.find_remaining() is not None
+            return processes.is_main_alive() or processes.group.is_populated() or processes.find_remaining() is not None
 
     def start(self, sid: str, config: Config) -> None:
         """Start the service unless it is running; returns once it has run for MIN_UPTIME_S, and has settled."""
