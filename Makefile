@@ -16,7 +16,7 @@ setup: .venv/stamp ## Create .venv, or bring it up to date
 	@:
 
 run: setup ## Check the protocol quickly, draw the diagrams, show a failover
-	@$(BIN)/hacore protocol check --quick
+	@$(BIN)/hacore protocol check --quick --quiet
 	@$(BIN)/hacore protocol diagram
 	@$(BIN)/hacore local demo
 

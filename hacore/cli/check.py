@@ -71,6 +71,7 @@ must be possible never happens; 3 a check could not be run; 2 usage error.
     "--only", "groups", multiple=True, metavar="CHECK", help="Run only these checks, such as explore; may be repeated."
 )
 @no_cache_option
+@click.option("--quiet", "-q", is_flag=True, help="Print only the checks that fail, and a summary.")
 @click.option("--keep-going", is_flag=True, help="Run the remaining checks after a counterexample.")
 @click.option("--all-steps", is_flag=True, help="Print every step and field of a counterexample.")
 @json_option
@@ -84,6 +85,7 @@ def check(
     before: Path | None,
     groups: tuple[str, ...],
     no_cache: bool,
+    quiet: bool,
     keep_going: bool,
     all_steps: bool,
     as_json: bool,
@@ -104,7 +106,7 @@ def check(
         run = CheckRun(chosen, tables, old, ResultCache(not no_cache), advance)
         for result in stack.enter_context(closing(run.run(_select_jobs(run.list_jobs(), groups)))):
             done.append(result)
-            if not as_json:
+            if not as_json and (result.verdict or not quiet):
                 shown = result if all_steps else replace(result, violations=tuple(map(abridge, result.violations)))
                 print_above_bar(f"{formats.format_check(result)}\n{formats.format_problem(shown, steps_shown)}".strip())
             if not keep_going and (result.verdict is Verdict.SAFETY or (result.verdict and result.violations)):
@@ -116,6 +118,8 @@ def check(
     if as_json:
         print_json(formats.as_json(done, about))
     else:
+        if quiet and not before:
+            click.echo(formats.format_summary(done), nl=False)
         failed = sum(bool(result.verdict) for result in done)
         cached = f"{count} from the cache, " if (count := sum(result.is_cached for result in done)) else ""
         click.echo(f"{len(done)} checks, {failed} failed, {cached}{time.monotonic() - begin:.0f} s{ending}")

@@ -14,6 +14,7 @@ from typing import TypeAlias
 from xml.etree.ElementTree import Element, SubElement, indent, tostring
 
 from hacore.protocol.tables import TABLES
+from model_check.models.properties import SAFETY_PROPERTIES
 from model_check.report.outcome import Check, Figure, Step, Verdict, Violation, worst_verdict
 
 Metadata: TypeAlias = Mapping[str, Mapping[str, Figure]]
@@ -41,6 +42,22 @@ def format_check(check: Check) -> str:
     figures = ", ".join(format_figures(check))
     text = f"{VERDICT_LABELS[check.verdict]:<7} {check.group:<12} {check.name:<15} {figures:<52} {seconds:>8}"
     return re.sub(r"[\r\n]+", " ", text)
+
+
+def format_summary(checks: Sequence[Check]) -> str:
+    """State in sentences what the proof and the explorations among these checks have shown; "" if one has failed."""
+    if worst_verdict(checks):
+        return ""
+    lines = []
+    if any((check.group, check.name) == ("prove", "invariants") for check in checks):
+        lines += ["Proved, for any number of nodes, services and masters:"]
+        lines += [f"  - {prop.sentence}" for prop in SAFETY_PROPERTIES]
+        lines += ["The proof rests on assumptions, which `hacore protocol prove --quiet` lists."]
+    if counts := [int(check.figures["distinct states"]) for check in checks if check.group == "explore"]:
+        lines += [f"No property is violated in the {sum(counts):,} states of {len(counts)} small configurations."]
+    if properties := [check.name for check in checks if check.group == "liveness"]:
+        lines += [f"In small configurations, every fair run makes progress: {', '.join(properties)}."]
+    return "".join(f"{line}\n" for line in lines)
 
 
 def format_figures(check: Check) -> list[str]:

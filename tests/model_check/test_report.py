@@ -22,6 +22,7 @@ from model_check.report.formats import (
     format_check,
     format_figure,
     format_problem,
+    format_summary,
 )
 from model_check.report.html_page import as_html
 from model_check.report.outcome import Check, Step, Verdict, Violation, worst_verdict
@@ -379,3 +380,11 @@ def test_custom_tables_are_shown() -> None:
     drawing = Page(as_html([check], None, {"room": room})).drawings()["room"]
     assert set(drawing.having("data-state")) == {"room/shut", "room/gone"}
     assert "shut: It is <shut>." in drawing.text
+
+
+def test_summary_claims_only_what_has_run_and_passed() -> None:
+    proof = Check("prove", "invariants", "", Verdict.PASSED, 0.0)
+    explored = Check("explore", "failover", "", Verdict.PASSED, 0.0, {"distinct states": 1200})
+    assert "No service runs on two nodes." in format_summary([proof, explored])
+    assert format_summary([explored, explored]).startswith("No property is violated in the 2,400 states")
+    assert format_summary([replace(proof, verdict=Verdict.BROKEN), explored]) == ""

@@ -13,6 +13,7 @@ from click.testing import CliRunner
 from hacore.cli import main
 from hacore.local import demo, overlap_detector
 from hacore.local.demo import NODES, SERVICES, Demo, FaultResult
+from hacore.local.narration import narrate
 from hacore.trace.explain.decisions import explain_fencing, explain_move
 from hacore.trace.history import History
 from hacore.trace.merge import merge_traces
@@ -95,6 +96,15 @@ def check_explanations(directory: Path, events: list[Event]) -> None:
     assert "was fenced, because" in explain_move(history, services[0]).short
 
 
+def check_story(events: list[Event]) -> None:
+    """Check that the sentences fit on a screen, and have the steps of a failover and of an update in their order."""
+    sentences = [sentence for event in events if "event" in event and (sentence := narrate(event))]
+    assert len(sentences) < 40
+    story = iter(sentences)
+    steps = ("runs on", "watchdog resets", "has taken it", "runs on", "freezes", "closes its watchdog", "guards")
+    assert [step for step in steps if not any(step in sentence for sentence in story)] == [], sentences
+
+
 def check_with_tlc(directory: Path) -> None:
     """Check the traces against the specification with TLC."""
     answer = CliRunner().invoke(main, ["trace", "check", "--tla", str(directory)])
@@ -104,7 +114,9 @@ def check_with_tlc(directory: Path) -> None:
 
 @pytest.mark.timed
 def test_demo_succeeds(directory: Path) -> None:
-    check_explanations(directory, check_demo(directory))
+    events = check_demo(directory)
+    check_story(events)
+    check_explanations(directory, events)
     check_with_tlc(directory)
 
 
