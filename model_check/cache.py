@@ -13,17 +13,20 @@ import sys
 import tempfile
 from collections.abc import Iterable
 from contextlib import suppress
-from dataclasses import dataclass
 from importlib.metadata import version
+from importlib.resources import files
 from pathlib import Path
 from typing import TypeVar
 
 import msgspec
 
+from hacore.shared_data import find_shared
+
 A = TypeVar("A")
 
 RESULTS_VARIABLE = "HACORE_RESULTS_DIR"
 """Names a directory for the results, instead of one in :func:`cache_dir`."""
+INPUT_DIRS = (*(Path(str(files(package))) for package in ("hacore", "model_check")), find_shared("spec"))
 SOLVER_PACKAGES = ("z3-solver", "numpy")
 
 
@@ -55,17 +58,28 @@ def digest_program(paths: Iterable[Path]) -> str:
     contents = [
         (str(file.relative_to(path)), hashlib.sha256(file.read_bytes()).digest())
         for path in paths
-        for file in (path, *sorted(path.rglob("*")))
-        if file.is_file() and "__pycache__" not in file.parts
+        for file in _list_files(path)
     ]
     return digest(contents, sys.version_info[:2], *map(version, SOLVER_PACKAGES))
 
 
-@dataclass(frozen=True)
-class ResultCache:
-    """Results by key. Unless ``is_enabled``, nothing is read or written."""
+def _list_files(path: Path) -> list[Path]:
+    return [file for file in (path, *sorted(path.rglob("*"))) if file.is_file() and "__pycache__" not in file.parts]
 
-    is_enabled: bool = True
+
+class ResultCache:
+    """Results by key. Unless ``is_enabled``, nothing is read or written.
+
+    Worker processes read the programs and the files ``tables`` again. So after a change of these, a result may not
+    belong to its key, and is not stored.
+    """
+
+    def __init__(self, is_enabled: bool = True, tables: Iterable[Path] = ()) -> None:
+        self.is_enabled, self._inputs = is_enabled, (*INPUT_DIRS, *tables)
+        self._change_times = self._read_change_times()
+
+    def _read_change_times(self) -> dict[Path, int]:
+        return {file: file.stat().st_ctime_ns for path in self._inputs for file in _list_files(path)}
 
     def load(self, key: str, kind: type[A]) -> A | None:
         """Return a result; None if there is none, or its file is damaged."""
@@ -76,9 +90,9 @@ class ResultCache:
 
     def store(self, key: str, result: object) -> None:
         """Store a result, if the directory can be written. Of several processes, the last one wins."""
-        if self.is_enabled:
-            path = _find_path(key)
-            with suppress(OSError):
+        with suppress(OSError):
+            if self.is_enabled and self._read_change_times() == self._change_times:
+                path = _find_path(key)
                 path.parent.mkdir(parents=True, exist_ok=True)
                 scratch = path.with_suffix(f".{os.getpid()}")
                 scratch.write_bytes(msgspec.json.encode(result))

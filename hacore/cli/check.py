@@ -103,7 +103,7 @@ def check(
     tables, old, chosen = TableSource(path), TableSource(before) if before else None, Level(level or "default")
     begin, done, steps_shown, ending = time.monotonic(), [], dict[str, str](), ""
     with progress_bar() as advance, ExitStack() as stack:
-        run = CheckRun(chosen, tables, old, ResultCache(not no_cache), advance)
+        run = CheckRun(chosen, tables, old, ResultCache(not no_cache, filter(None, (path, before))), advance)
         for result in stack.enter_context(closing(run.run(_select_jobs(run.list_jobs(), groups)))):
             done.append(result)
             if not as_json and (result.verdict or not quiet):

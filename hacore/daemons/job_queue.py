@@ -195,11 +195,11 @@ class JobQueue:
         """Select the job that has waited longest, and a service that must still be stopped for a shutdown."""
         checks = sum(map(is_check, self.running.values()))
         can_spawn, can_check = len(self.running) - checks < MAX_WORKERS, checks < MAX_CHECKS
-        can_start = self._count_free_starts(duties) > 0
+        waiting = list(self._waiting_jobs(duties, now_s, round_start_s))
+        is_alone = all(is_check(job) or is_start(job) for job in waiting)  # otherwise starts would starve a stop
+        can_start = can_spawn or (is_alone and self._count_free_starts(duties) > 0)
         self.waiting = [
-            job
-            for job in self._waiting_jobs(duties, now_s, round_start_s)
-            if (can_check if is_check(job) else can_start if is_start(job) else can_spawn)
+            job for job in waiting if (can_check if is_check(job) else can_start if is_start(job) else can_spawn)
         ]
         self.ready_job = next((job for job in self.waiting if job.sid not in self._early_services), None)
         stops = [

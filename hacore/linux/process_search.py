@@ -65,8 +65,8 @@ class ProcessTable:
             self.by_session.setdefault(process.session, []).append(process.pid)
             self._children.setdefault(process.parent, []).append(process.pid)
         for process, text in _read_environments(processes):
-            for value in self._pattern.findall(text):
-                self.by_value.setdefault(value, {})[process.pid] = is_from_trusted_user(process)
+            if found := self._pattern.search(text):  # as for getenv, only the first one counts
+                self.by_value.setdefault(found[1], {})[process.pid] = is_from_trusted_user(process)
 
     def with_descendants(self, pids: Iterable[int]) -> list[Process]:
         """Return the processes with these pids and all their descendants."""

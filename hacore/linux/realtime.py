@@ -33,6 +33,12 @@ def raise_priority() -> None:
     os.setpriority(os.PRIO_PROCESS, 0, HIGHEST_NICE)
 
 
+def ordinary_priority_prefix() -> list[str]:
+    """Return the prefix with which a command does not inherit the priority of :func:`raise_priority`."""
+    nice = os.getpriority(os.PRIO_PROCESS, 0)
+    return ["nice", "-n", str(-nice)] if nice < 0 else []
+
+
 def lock_memory() -> None:
     """Keep all memory of this process from being swapped out (man 2 mlockall). Raises OSError if not permitted.
 

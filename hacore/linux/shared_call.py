@@ -7,7 +7,8 @@ good a piece of evidence as that of a call of its own.
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Iterator
+from contextlib import contextmanager
 from functools import wraps
 from typing import ParamSpec, TypeVar
 
@@ -40,3 +41,13 @@ def share_calls(function: Callable[P, A]) -> Callable[P, A]:
         return results[0] if results else function(*arguments, **options)
 
     return call
+
+
+@contextmanager
+def gather_threads() -> Iterator[Callable[[], object]]:
+    """Yield a function with which new threads wait for the end of the block, so that they can share their calls."""
+    all_started = threading.Event()
+    try:
+        yield all_started.wait
+    finally:
+        all_started.set()

@@ -18,7 +18,7 @@ from hacore.drivers.stores import Store, StoreError
 from hacore.linux import procfs
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.file_access import replace_private
-from hacore.linux.many_threads import gather_threads
+from hacore.linux.shared_call import gather_threads
 from hacore.linux.shared_storage import SharedStorage
 from hacore.protocol.requests import Committed, Job
 

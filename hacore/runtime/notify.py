@@ -16,6 +16,7 @@ from typing import Any
 
 from hacore.linux.background_writer import MAX_QUEUED, BackgroundWriter
 from hacore.linux.clock import now_s
+from hacore.linux.realtime import ordinary_priority_prefix
 from hacore.protocol.requests import EmitEvent
 
 COMMAND_TIMEOUT_S = 30.0
@@ -46,9 +47,8 @@ class Notifier:
         lines = [json.dumps(self._events.popleft()) + "\n" for _ in range(len(self._events))]
         if not lines:
             return
-        process = subprocess.Popen(
-            ["/bin/sh", "-c", self._command], stdin=subprocess.PIPE, text=True, start_new_session=True
-        )
+        command = [*ordinary_priority_prefix(), "/bin/sh", "-c", self._command]
+        process = subprocess.Popen(command, stdin=subprocess.PIPE, text=True, start_new_session=True)
         with process:
             try:
                 process.communicate("".join(lines), timeout=COMMAND_TIMEOUT_S)

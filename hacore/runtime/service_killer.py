@@ -17,8 +17,8 @@ from hacore.drivers.services.execution.operation import OperationThread
 from hacore.drivers.services.execution.orphans import Orphans, find_commands
 from hacore.drivers.services.started_configs import possible_configs, with_timeouts_of
 from hacore.linux.clock import now_s
-from hacore.linux.many_threads import gather_threads
 from hacore.linux.orphaned_connections import abort_orphaned_connections
+from hacore.linux.shared_call import gather_threads
 from hacore.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Migrate, Start
 from hacore.runtime.containment import Examiner, ResetRecord
 from hacore.runtime.workers import Workers

@@ -9,7 +9,6 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import partial
-from importlib.resources import files
 from multiprocessing import Pipe, get_context
 from pathlib import Path
 from typing import NamedTuple
@@ -17,7 +16,7 @@ from typing import NamedTuple
 from hacore.protocol.export import export
 from hacore.protocol.table import Table
 from hacore.protocol.tables import TABLES, declared_names
-from model_check.cache import ResultCache, digest, digest_program
+from model_check.cache import INPUT_DIRS, ResultCache, digest, digest_program
 from model_check.checks.liveness import (
     MISSING_ASSUMPTIONS,
     SLOW_MISSING_ASSUMPTIONS,
@@ -51,10 +50,8 @@ from model_check.proof.lint import lint
 from model_check.proof.theorem import make_prover
 from model_check.pve.deviations import DEVIATIONS, ProvedHarmless
 from model_check.report.outcome import Check, Verdict
-from model_check.tla.spec import SPEC_DIR
 from model_check.tla.tlc import TlcError, find_jar
 
-INPUT_DIRS = (*(Path(str(files(package))) for package in ("hacore", "model_check")), SPEC_DIR)
 PROOF = "prove", "invariants"
 TLC_GROUPS = frozenset({"tlc", "refine", "spec"})
 

@@ -18,7 +18,7 @@ from hacore.protocol import copy, lrm
 from hacore.protocol.export import export
 from hacore.protocol.table import Table
 from hacore.protocol.tables import TABLES
-from model_check.cache import RESULTS_VARIABLE, ResultCache, digest_program
+from model_check.cache import INPUT_DIRS, RESULTS_VARIABLE, ResultCache, digest_program
 from model_check.checks import runner
 from model_check.checks.runner import CheckRun, Level, TableSource, digest_inputs
 from model_check.models.weakened_protocols import substitute_rows
@@ -57,6 +57,18 @@ def test_changed_file_of_tables_is_checked_again_and_its_failure_is_not_cached(t
     assert [run_lint("--tables", file) for _ in range(2)] == [(3, False), (3, False)]
 
 
+def test_nothing_is_stored_if_an_input_was_replaced_during_the_run(tmp_path: Path) -> None:
+    file = tmp_path / "mine.json"
+    file.touch()
+    results = ResultCache(tables=[file])
+    results.store("before", 1)
+    before_ns = file.stat().st_ctime_ns
+    while file.stat().st_ctime_ns == before_ns:  # its content is the same again
+        file.write_text("")
+    results.store("after", 1)
+    assert [results.load(key, int) for key in ("before", "after")] == [1, None]
+
+
 def test_selection_without_checks_is_an_error() -> None:
     answer = CliRunner().invoke(main, ["protocol", "check", "--quick", "--only", "mutants"])
     assert answer.exit_code == 2
@@ -70,7 +82,7 @@ def test_no_two_jobs_of_a_run_share_a_result(old: TableSource | None) -> None:
 
 
 def test_programs_specification_and_tlc_are_inputs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert {path.name for path in runner.INPUT_DIRS} == {"hacore", "model_check", "spec"}
+    assert {path.name for path in INPUT_DIRS} == {"hacore", "model_check", "spec"}
     monkeypatch.setattr(runner, "INPUT_DIRS", (tmp_path,))
     digests = [digest_inputs(TABLES)]
     (tmp_path / "HACluster.tla").touch()

@@ -11,7 +11,6 @@ import pytest
 from hacore.drivers.services import ServiceError
 from hacore.drivers.services.execution import helper_process
 from hacore.drivers.services.execution.helper_process import ProcessResult
-from hacore.linux.many_threads import gather_threads
 from hacore.linux.realtime import raise_priority
 from tests.support.needs import needs_priority
 from tests.system.drivers.zombies import find_zombies
@@ -117,14 +116,6 @@ def test_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     output = helper_process.run(SID, ("env",), 5, {"ADDED": "2"}).output.splitlines()
     assert {"KEPT=1", "ADDED=2"} <= set(output)
     assert not any(line.startswith("NOTIFY_SOCKET") for line in output)
-
-
-def test_helper_may_use_all_cores() -> None:
-    with ThreadPoolExecutor(1) as pool:
-        with gather_threads() as wait_for_others:
-            pool.submit(wait_for_others)
-        assert len(pool.submit(os.sched_getaffinity, 0).result()) == 1
-        assert pool.submit(sh, "nproc").result() == sh("nproc")
 
 
 @needs_priority

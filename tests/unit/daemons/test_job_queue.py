@@ -145,6 +145,14 @@ def test_only_starts_get_more_workers_with_many_services(state: str, count: int)
     assert len(list(iter(node.spawn, ""))) == count
 
 
+def test_many_starts_do_not_starve_a_stop() -> None:
+    node = QueueHarness(**{f"s{number}": make_record("n1", "started", str(number)) for number in range(100, 433)})
+    running = list(iter(node.spawn, ""))
+    node.records["proc:s0"] = make_record("n1", "request_stop", "stop")
+    node.end(f"proc:s{running[0]}", "success")
+    assert node.spawn() == ""
+
+
 def test_batch_of_starts_keeps_the_limit_and_the_pauses() -> None:
     node = QueueHarness(**{f"s{number}": make_record("n1", "started", str(number)) for number in range(100, 260)})
     node.records["proc:s102"] = make_record("n1", "started", "102", failed_cycles=3)

@@ -23,8 +23,8 @@ from hacore.drivers.services.execution.operation import CancelledError, current_
 from hacore.drivers.services.execution.orphans import kill_command, mark_command
 from hacore.linux import cgroup_exec
 from hacore.linux.clock import now_s
-from hacore.linux.many_threads import use_all_cores
 from hacore.linux.pidfd import open_pidfd
+from hacore.linux.realtime import ordinary_priority_prefix
 
 GRACE_S = 2.0
 """Time from SIGTERM to SIGKILL, in which a helper can clean up."""
@@ -83,11 +83,10 @@ def run(
     may have been done all the same. No process of its group is left, unless the kernel cannot kill it.
     """
     raise_if_cancelled()
-    use_all_cores()  # the helper inherits them
     operation = current_operation()
     mark_prefix, mark = mark_command(operation.home) if operation else ([], {})
     try:
-        reset_prefix = [*_oom_prefix(), *_nice_prefix()]
+        reset_prefix = [*_oom_prefix(), *ordinary_priority_prefix()]
         child = subprocess.Popen(
             [*mark_prefix, *reset_prefix, *_group_prefix(group, leaves_daemons=leaves_daemons), *command],
             env=clean_environment() | dict(variables or {}) | mark,
@@ -128,12 +127,6 @@ def _oom_prefix() -> list[str]:
     """Return the command prefix that makes a helper killable by the OOM killer, from which this daemon may be
     exempt."""
     return _CHOOM_COMMAND if int(OOM_SCORE_PATH.read_text()) < 0 else []
-
-
-def _nice_prefix() -> list[str]:
-    """Return the command prefix that removes this daemon's priority: any helper may leave a service's process."""
-    nice = os.getpriority(os.PRIO_PROCESS, 0)
-    return ["nice", "-n", str(-nice)] if nice < 0 else []
 
 
 def _group_prefix(group: Path | None, *, leaves_daemons: bool) -> list[str]:
