@@ -407,7 +407,7 @@ def test_point_in_time_has_no_number() -> None:
         c.bell = 3
 
     with pytest.raises(LangError, match="a timer has no number when time is dense"):
-        Prover(model)
+        list(Prover(model, {"off": ~is_ahead(model.state().bell)}).prove())
 
 
 # -------------------------------------------------------------------------------------------------------- a protocol

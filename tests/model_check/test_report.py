@@ -223,6 +223,7 @@ def test_json_format_is_stable() -> None:
             ],
             "fired": {"t.r": 3},
             "reached": {},
+            "is_cached": False,
         }
     ]
 

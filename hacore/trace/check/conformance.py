@@ -131,6 +131,8 @@ class TableChecker:
         """Whether anything was read since the last row."""
         self.has_heartbeat = not from_start
         """Whether a renewal in this round may have included the heartbeat."""
+        self.may_lack_row = not from_start
+        """Whether the row of the next effect may be among lines that were lost."""
         self.may_spawn_more = False
         """Whether the last line has spawned a check or a start. The same row may then spawn further ones."""
 
@@ -140,10 +142,12 @@ class TableChecker:
         if "event" not in line.fields:  # drivers emit events at any time
             self.may_spawn_more = line.request == "Spawn" and _can_be_batched(msgspec.convert(line.fields["job"], Job))
         if line.row:
+            self.may_lack_row = False
             yield from self._check_row(line)
         elif line.request in EFFECT_REQUESTS:
-            if not (is_in_batch and self.may_spawn_more):
+            if not (self.may_lack_row or (is_in_batch and self.may_spawn_more)):
                 yield from self._check_effect(line)
+            self.may_lack_row = False
         elif line.request in READ_REQUESTS:
             yield from self._check_missing_effect(line)
             self.has_read = True
@@ -236,7 +240,7 @@ class TableChecker:
 def check_steps(process_run: ProcessRun) -> Iterator[Problem]:
     """Yield the lines of a process run that do not follow the tables."""
     daemon = TableChecker(TABLES[process_run.daemon], process_run.lines[0], process_run.has_start)
-    decisions, copies = DecisionChecker(), CopyChecker(process_run.has_start)
+    decisions, copies = DecisionChecker(process_run.has_start), CopyChecker(process_run.has_start)
     workers: dict[tuple[str, str], TableChecker] = {}
     for line in process_run.lines:
         if line.worker is None:
@@ -261,7 +265,9 @@ def check_steps(process_run: ProcessRun) -> Iterator[Problem]:
 class DecisionChecker:
     """Checks that a master's decisions lead, row by row, from what it read to what it writes."""
 
-    def __init__(self) -> None:
+    def __init__(self, from_start: bool) -> None:
+        self.is_read_lost = not from_start
+        """Whether the read on which a decision rests may be among lines that were lost."""
         self.states: dict[tuple[str, str], str] = {}
         """By table and subject: the state after the decisions so far."""
         self.status_read: Any = None
@@ -270,9 +276,9 @@ class DecisionChecker:
     def check_line(self, line: Line) -> Iterator[Problem]:
         seen = line.answer("Snapshot") if line.request == "Read" and line.daemon == "crm" else None
         if seen is not None:
-            self.status_read = seen["documents"].get(STATUS, {}).get("value")
+            self.status_read, self.is_read_lost = seen["documents"].get(STATUS, {}).get("value"), False
         elif line.row and line.fields.get("decided"):
-            self.states, self.decision_line = _machine_states(self.status_read), line
+            self.states, self.decision_line = _machine_states(self.status_read), None if self.is_read_lost else line
             for decided in line.fields["decided"]:
                 yield from self._check_decision(decided, line)
         elif line.request == "Transact" and STATUS in line.fields["writes"] and self.decision_line:
@@ -285,7 +291,7 @@ class DecisionChecker:
         if row is None:
             yield Problem.at(TABLE_CONFORMANCE, f"{decision['row']} is not a row of a master's decisions", line)
             return
-        state = self.states.get((name, subject), TABLES[name].initial)
+        state = self.states.get((name, subject), row.state if self.is_read_lost else TABLES[name].initial)
         if row.state != state:
             text = f"{row.id} leaves {row.state}, but {subject or name} is {state}"
             yield Problem.at(TABLE_CONFORMANCE, text, line)

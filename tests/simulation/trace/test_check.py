@@ -268,6 +268,18 @@ def test_stop_that_was_published_counts_only_if_the_write_is_lost_with_it(tmp_pa
     assert ("SingleOwner" in violated) != loses_write
 
 
+@pytest.mark.parametrize("key", ["decided", "job", "writes"])
+def test_step_whose_beginning_was_lost_is_accepted(valid_traces: TraceFiles, tmp_path: Path, key: str) -> None:
+    """The read before a decision, or the row before an effect, is missing."""
+    changed = deepcopy(valid_traces)
+    for lines in changed.values():
+        if places := [at for at, line in enumerate(lines) if key in line]:
+            lines[places[-1] - 3 : places[-1]] = [{**lines[0], "again": True, "lost": 3}]
+    assert changed != valid_traces
+    save(changed, tmp_path)
+    assert find_problems(tmp_path) == []
+
+
 def test_process_keeps_its_tokens_after_lost_lines(valid_traces: TraceFiles, tmp_path: Path) -> None:
     changed = deepcopy(valid_traces)
     for lines in changed.values():
