@@ -359,10 +359,14 @@ def test_process_of_another_user_does_not_pass_for_a_start(resource: OcfDriver, 
     agent.write("[ $1 = monitor ] && exit 7; exit 0")
     resource.start(SID, agent.config)
     mark = ServiceProcesses(resource.home, SID).read_mark()
-    words = ["sh", "-c", "sleep 1000; true", str(agent.path), "start"]
+    words = ["sh", "-c", "echo; sleep 1000; true", str(agent.path), "start"]
     for user, passes in ((0, True), (NOBODY_UID, False)):
-        with subprocess.Popen(words, env=mark, cwd="/", start_new_session=True, user=user) as process:
+        with subprocess.Popen(
+            words, env=mark, cwd="/", start_new_session=True, user=user, stdout=subprocess.PIPE
+        ) as process:
             try:
+                assert process.stdout
+                process.stdout.readline()  # Popen returns before the kernel shows the new arguments and environment
                 assert resource.probe(SID, agent.config) is passes
             finally:
                 os.killpg(process.pid, signal.SIGKILL)
