@@ -19,5 +19,5 @@ def test_isolated_node_kills_its_services_without_a_reset(tmp_path: Path) -> Non
     """The kill gets 12 s, because all nodes share this machine. With a scan per service it would take minutes."""
     with closing(HacoreCluster(tmp_path, {**PRESETS["default"], "watchdog_s": 60.0})) as cluster:
         cluster.start()
-        start_and_isolate(cluster, 1000)
+        print(start_and_isolate(cluster, 1000))
         assert cluster.hardware_events("watchdog_reset") == []
