@@ -139,7 +139,7 @@ class TableChecker:
     def check_line(self, line: Line) -> Iterator[Problem]:
         """Check the next line of this state machine."""
         is_in_batch = self.may_spawn_more
-        if "event" not in line.fields:  # drivers emit events at any time
+        if line.fields.keys().isdisjoint({"event", "begin"}):  # drivers emit events, and files are rotated, at any time
             self.may_spawn_more = line.request == "Spawn" and _can_be_batched(msgspec.convert(line.fields["job"], Job))
         if line.row:
             self.may_lack_row = False
