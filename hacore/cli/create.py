@@ -18,7 +18,7 @@ store. An existing cluster in the store is not changed. The command refuses an e
 hacore.toml accepts that risk. On pmxcfs, it derives election_s from corosync's timeouts, and refuses a timing that is
 too short for them.
 
-On etcd, services survive a network outage of 8 s by default, and a failover takes about 16 s. The presets are made for
+On etcd, services survive a network outage of 8 s by default, and a failover takes about 17 s. The presets are made for
 etcd; once hacore.toml names it, compare them with `hacore timing --preset NAME`.
 
 \b
