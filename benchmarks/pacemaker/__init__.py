@@ -1,1 +1,1 @@
-"""The benchmark beside Pacemaker: ``python -m benchmarks.pacemaker --help``."""
+"""The comparison with Pacemaker: ``python -m benchmarks.pacemaker --help``."""

@@ -1,4 +1,4 @@
-"""Measure this build beside an older one and Pacemaker: tolerance of faults, failover, restart, and idle cost.
+"""Compare this build with an older one and Pacemaker: tolerance of faults, failover, restart, and idle cost.
 
 All systems get the same three machines in namespaces, with an emulated watchdog and a service that detects a double
 run. docs/comparison.md describes the set-up and the rows. Pacemaker is installed into ~/.cache/hacore on first use.

@@ -1,4 +1,4 @@
-"""The benchmark beside Pacemaker measures all three systems, and ends at a double run."""
+"""The comparison with Pacemaker measures all three systems, and ends at a double run."""
 
 import json
 import subprocess

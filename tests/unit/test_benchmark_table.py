@@ -1,4 +1,4 @@
-"""The table of the benchmark beside Pacemaker: ratios, verdicts, and the best system."""
+"""The table of the comparison with Pacemaker: ratios, verdicts, and the best system."""
 
 from typing import Any
 

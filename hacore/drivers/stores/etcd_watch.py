@@ -41,7 +41,7 @@ class EtcdWatch:
         return any(answers)
 
     def follow_call(self, *, is_answered: bool) -> None:
-        """Connect anew unless the member of the watch has just answered a call."""
+        """Reconnect unless the member of the watch has just answered a call."""
         member = self._gateway.rank_members()[0] if is_answered else None
         for watch in self._ranges:
             if (connection := watch.connection) and connection.member is not member:
