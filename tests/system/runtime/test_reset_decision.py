@@ -98,7 +98,8 @@ def test_service_that_cannot_be_examined_requires_a_reset(tmp_path: Path) -> Non
 @needs("nft")
 @in_own_namespaces
 def test_unsent_data_of_a_killed_service_never_arrives(tmp_path: Path, server: str, client: str) -> None:
-    run_shell(f"ip address add {client} dev lo; ip route add local {server} dev lo src {client}")
+    at_once = "nodad" if ":" in client else ""  # a tentative IPv6 address cannot be the source of a route
+    run_shell(f"ip address add {client} dev lo {at_once}; ip route add local {server} dev lo src {client}")
     with socket.socket(socket.AF_INET6) as listener:
         listener.bind(("::", 7000))
         listener.listen()
