@@ -1,6 +1,7 @@
 ---------------------------------- MODULE MC ----------------------------------
-(* The module that TLC checks with each configuration in models/ and must_fail/.        *)
-EXTENDS Properties, TLC
+(* The module that TLC checks with each configuration in models/ and must_fail/. Its    *)
+(* definitions only leave out behaviours, so that TLC finishes or gets far enough.      *)
+EXTENDS Weakened, TLC
 
 CrmSymmetry == Permutations(Crm)
 Symmetry == Permutations(Node) \cup CrmSymmetry
@@ -10,4 +11,14 @@ Symmetry == Permutations(Node) \cup CrmSymmetry
 FixedMaster == master \in {NoCrm, CHOOSE c \in Crm : TRUE} /\ \A n \in Node : mode[n] = "idle"
 ShortRuns ==  \* enough to find a violation
   FixedMaster /\ \A n \in Node : lock[n].delayed = {} /\ ~lock[n].reported /\ lock[n].peers # Crm /\ node[n].jobs = {}
+
+(* For a failover of several services: all of them run on a node that fails for good.   *)
+FailoverSpec == LiveSpec /\ \A s \in Service : runs[s] \cap Failing # {}
+StaysOff(n) == FALSE
+
+(* For simulation. If every fault is possible in every step, random runs hardly ever    *)
+(* start a service. So faults come in episodes, and crashes only at the end of one.     *)
+StepInCycle == TLCGet("level") % 40
+InEpisode == StepInCycle >= 20
+CrashesRarely(n) == StepInCycle = 39 /\ MayFail(n) /\ EndNode(n) /\ UNCHANGED <<store, plan, stable>>
 ==============================================================================

@@ -5,21 +5,25 @@
 (* time, so none is ever late).                                                         *)
 EXTENDS HACluster
 
-Untouched(s) == record[s].state \in {"freeze", "new"}
+IsUntouched(s) == record[s].state \in {"freeze", "new"}
+MayRunUnguarded(s, n) == IsUntouched(s) \/ n \in record[s].target
 Workers(n) == node[n].jobs \cup node[n].orphans
-JobSets == {{}} \cup {{<<s, what>>} : s \in Service, what \in {"start", "stop"}}
+Jobs == [service : Service, kind : {"start", "stop", "migrate"}, target : SUBSET Node]
+Records == [state : ServiceStates, home : Node, target : SUBSET Node, acked : BOOLEAN,
+            answer : {"none", "success", "failure"}]
 
 TypeOK ==
   /\ node \in [Node -> [phase : LrmStates \cup {"off"}, reset : 0..W+R, due : 0..W, release_requested : BOOLEAN,
-                        jobs : JobSets, orphans : JobSets, writes : SUBSET Service, reset_needed : BOOLEAN,
+                        jobs : SUBSET Jobs, orphans : SUBSET Jobs, writes : SUBSET Service, reset_needed : BOOLEAN,
                         lease : [needed : SUBSET Crm, due : 0..W, agreed : SUBSET Crm]]]
   /\ runs \in [Service -> SUBSET Node]
   /\ lock \in [Node -> [owner : {"free", "lrm", "fencing"}, peers : SUBSET Crm, left : [Crm -> 0..L],
-                        reported : BOOLEAN, late : BOOLEAN, delayed : SUBSET Crm]]
+                        reported : BOOLEAN, late : BOOLEAN, delayed : SUBSET Crm,
+                        power : {"none", "requested", "verified"}]]
   /\ mode \in [Node -> {"idle", "active", "restart"}]
   /\ record \in [Service -> Records]
   /\ master \in Crm \cup {NoCrm}
-  /\ plan \in [Crm -> {{}} \cup {{[of |-> s, record |-> r]} : s \in Service, r \in Records}]
+  /\ plan \in [Crm -> SUBSET [of : Service, record : Records]] /\ \A c \in Crm : Cardinality(plan[c]) <= 1
   /\ stable \in BOOLEAN
 ----------------------------------------------------------------------------
 (* Safety: nothing bad ever happens.                                                    *)
@@ -27,18 +31,19 @@ TypeOK ==
 SingleOwner ==  \* No service runs on two nodes.
   \A s \in Service : Cardinality(runs[s]) <= 1
 
-ResetBeforeTakeover ==  \* Why: a running service ends before its node's lock can be taken, or the cluster leaves it alone.
+ResetBeforeTakeover ==  \* The reason: a guarded service ends before its node's lock can be taken.
   \A s \in Service : \A n \in runs[s] :
-    Untouched(s) \/ /\ lock[n].owner = "lrm" /\ ~lock[n].reported /\ node[n].reset > 0
-                    /\ \A c \in Timekeepers(n) : node[n].reset <= lock[n].left[c]
+    \/ MayRunUnguarded(s, n)
+    \/ /\ lock[n].owner = "lrm" /\ ~lock[n].reported /\ ~IsVerifiedOff(n) /\ node[n].reset > 0
+       /\ \A c \in Timekeepers(n) : node[n].reset <= lock[n].left[c]
 
 FenceBeforeRecover ==  \* A service in recovery runs nowhere, and no worker is about to start it.
   \A s \in Service : record[s].state = "recovery" =>
-    runs[s] = {} /\ \A n \in Node : \A job \in Workers(n) : job[1] # s
+    runs[s] = {} /\ \A n \in Node : \A job \in Workers(n) : job.service # s
 
 NoLateWrite ==  \* No write of a killed service can reach shared storage once the service may run on another node.
   \A n \in Node : \A s \in node[n].writes :
-    record[s].home = n /\ record[s].state \notin {"recovery", "stopped"} /\ runs[s] \subseteq {n}
+    n \in Places(s) /\ record[s].state \notin {"recovery", "stopped"} /\ runs[s] \subseteq {n}
 
 OneMaster ==  \* Only the owner of the manager lock changes records.
   [][\A c \in Crm : plan[c] # {} /\ plan'[c] = {} /\ record' # record => c = master]_vars
@@ -46,11 +51,11 @@ OneMaster ==  \* Only the owner of the manager lock changes records.
 FrozenUntouched ==  \* A frozen service is not moved, and no worker is started for it.
   [][\A s \in Service : record[s].state = "freeze" /\ record'[s].state = "freeze" =>
        /\ record'[s].home = record[s].home
-       /\ \A n \in Node : \A job \in node'[n].jobs \ node[n].jobs : job[1] # s]_vars
+       /\ \A n \in Node : \A job \in node'[n].jobs \ node[n].jobs : job.service # s]_vars
 
-SafeWatchdogClose ==  \* A watchdog is closed only if no worker is pending and every running service is frozen or new.
+SafeWatchdogClose ==  \* A watchdog is closed only if no worker is pending and each running service may run unguarded.
   [][\A n \in Node : node[n].reset > 0 /\ node'[n].reset = 0 /\ node'[n].phase # "off" =>
-       Workers(n) = {} /\ \A s \in Service : n \in runs[s] => Untouched(s)]_vars
+       Workers(n) = {} /\ \A s \in Service : n \in runs[s] => MayRunUnguarded(s, n)]_vars
 ----------------------------------------------------------------------------
 (* Every step follows rows of the tables.                                               *)
 (*                                                                                      *)
@@ -60,17 +65,18 @@ SafeWatchdogClose ==  \* A watchdog is closed only if no worker is pending and e
 (* several that the master applies in one transaction: those in between pass through    *)
 (* states in which no row lets a service stay.                                          *)
 
-From(states, rows) == {row[3] : row \in {row \in rows : row[2] \in states}}
-RECURSIVE Along(_, _)
-Along(states, rows) ==
-  LET more == states \cup From(states, rows) IN IF more = states THEN states ELSE Along(more, rows)
+Targets(states, rows) == {row[3] : row \in {row \in rows : row[2] \in states}}
+RECURSIVE Reachable(_, _)
+Reachable(states, rows) ==
+  LET more == states \cup Targets(states, rows) IN IF more = states THEN states ELSE Reachable(more, rows)
 
-Silent == {row \in LrmRows : row[4] \in {"", "HEARTBEAT"}}
+SilentRows == {row \in LrmRows : row[4] \in {"", "HEARTBEAT"}}
 LrmMoves == [from \in LrmStates |->
-  LET before == Along({from}, Silent) IN before \cup Along(From(before, LrmRows \ Silent), Silent)]
+  LET before == Reachable({from}, SilentRows)
+  IN before \cup Reachable(Targets(before, LrmRows \ SilentRows), SilentRows)]
 
-Passing == {row \in ServiceRows : \A other \in ServiceRows : row[2] # other[2] \/ other[2] # other[3]}
-ServiceMoves == [from \in ServiceStates |-> Along(From({from}, ServiceRows), Passing)]
+TransientRows == {row \in ServiceRows : \A other \in ServiceRows : row[2] # other[2] \/ other[2] # other[3]}
+ServiceMoves == [from \in ServiceStates |-> Reachable(Targets({from}, ServiceRows), TransientRows)]
 
 LrmStepsAreRows ==
   [][\A n \in Node : LET from == node[n].phase  to == node'[n].phase IN
@@ -82,17 +88,29 @@ ServiceStepsAreRows ==
 ----------------------------------------------------------------------------
 (* Liveness: once nothing fails any more, something good eventually happens.            *)
 
-AsRequested(s) ==
+IsAsRequested(s) ==
   \/ record[s].state = "started" /\ record[s].home \in runs[s]
   \/ record[s].state = "stopped"
-  \/ Untouched(s) /\ ~On(record[s].home)  \* it may still be running, so an operator must decide
+  \/ IsUntouched(s) /\ ~IsOn(record[s].home)  \* it may still be running, so an operator must decide
 
 Converges ==  \* Whatever has failed, each service eventually runs, or is stopped as requested.
-  \A s \in Service : stable ~> AsRequested(s)
+  \A s \in Service : stable ~> IsAsRequested(s)
 
 FrozenIsThawed ==  \* A frozen service is thawed if the LRM of its node returns.
   \A s \in Service : stable /\ record[s].state = "freeze" /\ record[s].home \in Survivors ~> record[s].state # "freeze"
 
 MasterEmerges ==  \* Some CRM becomes master.
   stable ~> master \in Survivors
+----------------------------------------------------------------------------
+(* TLC checks these theorems for the constants in models/; they have no proofs in TLA+. *)
+(* The proof with Z3 is about the tables.                                               *)
+
+THEOREM Spec => [](TypeOK /\ SingleOwner /\ ResetBeforeTakeover /\ FenceBeforeRecover /\ NoLateWrite)
+THEOREM Spec => OneMaster /\ FrozenUntouched /\ SafeWatchdogClose
+THEOREM Spec => LrmStepsAreRows /\ ServiceStepsAreRows
+THEOREM ASSUME Survivors \cap Node # {}, Survivors \cap Crm # {},
+               Cardinality(Service) = 1,  \* see README.md
+               W > 1,  \* otherwise no tick fits between two renewals
+               Features \subseteq {"extend", "kill", "resume"}
+        PROVE  LiveSpec => Converges /\ FrozenIsThawed /\ MasterEmerges
 ==============================================================================

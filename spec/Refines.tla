@@ -28,9 +28,12 @@ Phase(n) ==
 Pending(n, s, jobs) ==  \* chosen, or given to a worker that has not started
   \/ lrm[n] = "active.spawning" /\ job_service[n] = s /\ job_kind[n] \in jobs
   \/ worker[n][s] = "begin" /\ worker_job[n][s] \in jobs
+Target(s) == {target[s]} \ {None}
 Jobs(n) ==  \* without those that find nothing to do
-  {<<s, "start">> : s \in {s \in Service : Pending(n, s, {"start"}) /\ ~runs[n][s]}} \cup
-  {<<s, "stop">> : s \in {s \in Service : Pending(n, s, {"stop"}) /\ runs[n][s]}}
+  LET JobOf(s, kind, to) == [service |-> s, kind |-> kind, target |-> to] IN
+  {JobOf(s, "start", {}) : s \in {s \in Service : Pending(n, s, {"start"}) /\ ~runs[n][s]}} \cup
+  {JobOf(s, "stop", {}) : s \in {s \in Service : Pending(n, s, {"stop"}) /\ runs[n][s]}} \cup
+  {JobOf(s, "migrate", Target(s)) : s \in {s \in Service : Pending(n, s, {"migrate"}) /\ runs[n][s]}}
 
 Lease(n) ==  \* without what can no longer lead to an extension
   LET usable == Phase(n) # "lost.kill_answered"
@@ -52,38 +55,52 @@ Nodes == [n \in Node |-> [
 Runs == [s \in Service |-> {n \in Node : runs[n][s]}]
 
 Evidence(n) == \E s \in Service : node_of[s] = n /\ state[s] = "fence"  \* afterwards HACluster has freed the lock
+Power(n) ==
+  LET IsAt(stage) == \E m \in Manager : lock_untouched[m][n] /\ power_off[m][n] = stage
+  IN IF IsAt("verified") THEN "verified" ELSE IF IsAt("requested") THEN "requested" ELSE "none"
 Locks == [n \in Node |-> [
   owner |-> IF lock[n] = "fencing" /\ ~Evidence(n) THEN "free" ELSE lock[n],
   peers |-> {m \in Manager : lock[n] = "lrm" /\ listed[n][m]},
   left |-> [m \in Manager |-> IF "extend" \in Features /\ lock[n] = "lrm" THEN count_end[n][m] ELSE lock_expiry[n]],
   reported |-> lock[n] = "lrm" /\ expiry_reported[n],
   delayed |-> {m \in Manager : lock[n] = "lrm" /\ late_listed[n][m]},
+  power |-> Power(n),
   late |-> late_request[n] = "release" /\ late_valid[n]]]
 
 Modes == [n \in Node |-> IF mode[n] = "none" THEN "idle" ELSE mode[n]]
 
-Stopped(named) == IF named = "request_start" THEN "stopped" ELSE named  \* request_start leads to started
-Record(named, home, acked_generation, answered) == [
-  state |-> Stopped(named),
+Record(named, home, to, acked_generation, reported) == [
+  state |-> IF named = "request_start" THEN "stopped" ELSE named,  \* request_start leads to started
   home |-> home,
+  target |-> to,
   acked |-> named = "freeze" /\ acked_generation = generation[home],
-  answered |-> answered]
-Documents == [s \in Service |->
-  Record(state[s], node_of[s], acknowledged[s],
-         state[s] \in {"new", "request_stop"} /\ published_outcome[s] = "success")]
+  answer |-> CASE named \in {"new", "request_stop", "migrate"} /\ reported = "success" -> "success"
+               [] named = "migrate" /\ reported = "stuck" -> "failure"
+               [] OTHER -> "none"]
+Documents == [s \in Service |-> Record(state[s], node_of[s], Target(s), acknowledged[s], published_outcome[s])]
 
-Written == {row \in ServiceRows : row[3] # "request_start"}
-Becoming == [id \in {row[1] : row \in Written} |-> (CHOOSE row \in Written : row[1] = id)[3]]
-Target(m) == IF plan_destination[m] = None THEN plan_node[m] ELSE plan_destination[m]
+WrittenRows == {row \in ServiceRows : row[3] # "request_start"}
+StateAfter == [id \in {row[1] : row \in WrittenRows} |-> (CHOOSE row \in WrittenRows : row[1] = id)[3]]
+PlannedRecord(m) ==
+  LET s == plan_service[m]
+      Planned(home, to) == Record(StateAfter[plan[m]], home, to, read_generation[m], "none")
+  IN CASE StateAfter[plan[m]] = "migrate" -> Planned(plan_node[m], {plan_destination[m]})
+       [] plan[m] = "service.migrate.lost" -> Planned(plan_node[m], Target(s))
+       [] plan[m] \in {"service.migrate.done", "service.fence.moved_live"} -> Planned(target[s], {})
+       [] OTHER -> Planned(IF plan_destination[m] = None THEN plan_node[m] ELSE plan_destination[m], {})
 Plans == [m \in Manager |->
-  IF plan[m] \notin DOMAIN Becoming THEN {}
-  ELSE {[of |-> plan_service[m], record |-> Record(Becoming[plan[m]], Target(m), read_generation[m], FALSE)]}]
+  IF plan[m] \in DOMAIN StateAfter THEN {[of |-> plan_service[m], record |-> PlannedRecord(m)]} ELSE {}]
+
+(* A Model with live moves also has moves that stop the service first. HACluster does   *)
+(* not cover those, so they are left out.                                               *)
+HasOnlyLiveMoves == "migrate" \in Features =>
+  \A m \in Manager : plan[m] \in DOMAIN StateAfter => StateAfter[plan[m]] \notin {"relocate", "request_start_balance"}
 
 (* The mapped state is kept in a variable, so that TLC computes it once per state.      *)
 VARIABLE mapped
 View == [node |-> Nodes, runs |-> Runs, lock |-> Locks, mode |-> Modes, record |-> Documents, plan |-> Plans,
          master |-> manager_lock_owner]
-Watched == Init /\ mapped = View /\ [][Next /\ mapped' = View']_<<vars, mapped>>
+MappedSpec == Init /\ mapped = View /\ [][Next /\ HasOnlyLiveMoves' /\ mapped' = View']_<<vars, mapped>>
 
 Abstract == INSTANCE HACluster WITH  \* with every possible fault
   Crm <- Manager, NoCrm <- None, W <- watchdog_s, R <- reset_s, L <- lock_ttl_s,
@@ -94,18 +111,22 @@ Abstract == INSTANCE HACluster WITH  \* with every possible fault
 ----------------------------------------------------------------------------
 (* Pairs of HACluster's steps that Model takes as one.                                  *)
 
-Reboot(n) ==  \* Crash, PowerOn
-  mapped' = [mapped EXCEPT !.node[n] = [Abstract!Dead EXCEPT !.phase = "wait_for_agent_lock"],
-                           !.runs = [s \in Service |-> @[s] \ {n}]]
+Reboot(n) ==  \* Crash or VerifyOff, and PowerOn
+  LET booted == [mapped EXCEPT !.node[n] = [Abstract!OffNode EXCEPT !.phase = "wait_for_agent_lock"],
+                               !.runs = [s \in Service |-> @[s] \ {n}]]
+  IN \/ mapped' = booted
+     \/ mapped.lock[n].power = "requested" /\ mapped' = [booted EXCEPT !.lock[n].power = "verified"]
 
 Released(n) ==  \* Exit or ReleaseAfterKill, and ReleaseArrives at once or never
   /\ mapped.node[n].phase \in {"active.releasing_to_exit", "lost.releasing"}
   /\ LET left == IF mapped.node[n].phase = "lost.releasing"
                  THEN [mapped EXCEPT !.node[n].phase = "wait_for_agent_lock"]
-                 ELSE [mapped EXCEPT !.node[n] = Abstract!Exited(n)]
+                 ELSE [mapped EXCEPT !.node[n] = Abstract!ExitedNode(n)]
          freed == [left EXCEPT !.lock[n] = Abstract!FreeLock]
      IN mapped' = left \/ (mapped.lock[n].owner = "lrm" /\ mapped' = freed)
 
-Begins == Abstract!Init
-Steps == [][UNCHANGED mapped \/ Abstract!Next \/ \E n \in Node : Reboot(n) \/ Released(n)]_mapped
+RefinesInit == Abstract!Init
+RefinesNext == [][UNCHANGED mapped \/ Abstract!Next \/ \E n \in Node : Reboot(n) \/ Released(n)]_mapped
+
+THEOREM MappedSpec => RefinesInit /\ RefinesNext
 ==============================================================================

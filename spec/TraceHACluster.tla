@@ -15,36 +15,30 @@ VARIABLES
   position  \* the number of the next event in it
 Events == Traces[trace].events
 NextEvent == DistinctEvents[Events[position]]
-Service_ == CHOOSE s \in Service : TRUE
+TracedService == CHOOSE s \in Service : TRUE
 
 (* Decide and Write in one step, because a trace shows only the write.                  *)
-Writes(c, state, home) ==
+DecideAndWrite(c, state, home) ==
   /\ master = c
-  /\ \E r \in Decisions(Service_) :
-       /\ r.state = state /\ r.home = home
-       /\ state = "recovery" => lock[home].owner = "fencing"
-       /\ record' = [record EXCEPT ![Service_] = r]
-       /\ lock' = IF state = "recovery" THEN [lock EXCEPT ![home].owner = "free"] ELSE lock
+  /\ \E r \in Decisions(TracedService) : r.state = state /\ r.home = home /\ Commit(TracedService, r)
   /\ UNCHANGED <<node, runs, mode, master, plan, stable>>
 
-Same == UNCHANGED vars
-
-Happens(e) ==
+StepOf(e) ==
   LET n == e.node IN
   CASE e.do = "arm" -> Arm(n)
-    [] e.do = "take" -> /\ Take(n, e.peers) \/ Renew(n, e.peers) \/ Retake(n, e.peers)
+    [] e.do = "take" -> /\ TakeLock(n, e.peers) \/ RenewLock(n, e.peers) \/ RetakeLock(n, e.peers)
                         /\ lock'[n].delayed = {}
                         /\ IF e.yes THEN lock'[n].owner = "lrm" ELSE node'[n].due = 0
                         /\ e.time \/ node'[n].due \in {0, W}
     [] e.do = "feed" -> Feed(n)
-    [] e.do = "late" -> FeedLate(n) \/ Refused(n)
-    [] e.do = "refused" -> Refused(n)
+    [] e.do = "late" -> FeedLate(n) \/ HandleRefusal(n)
+    [] e.do = "refused" -> HandleRefusal(n)
     [] e.do = "mark" -> SeeMark(n)
     [] e.do = "active" -> PublishActive(n)
     [] e.do = "idle" -> PublishIdle(n)
     [] e.do = "restart" -> RequestRelease(n)
-    [] e.do = "report" -> Report(n, Service_)
-    [] e.do = "spawn" -> Spawn(n, Service_)
+    [] e.do = "report" -> Report(n, TracedService)
+    [] e.do = "spawn" -> Spawn(n, TracedService)
     [] e.do = "work" -> Work(n)
     [] e.do = "leave" -> StartExit(n)
     [] e.do = "close" -> CloseWatchdog(n)
@@ -63,15 +57,15 @@ Happens(e) ==
     [] e.do = "end_orphans" -> EndOrphans(n)
     [] e.do = "resume" -> Resume(n) /\ node'[n].phase = "lost_agent_lock"
     [] e.do = "return" -> StartLrm(n)
-    [] e.do = "crash" -> Crash(n) \/ (In(n, "off") /\ Same)
+    [] e.do = "crash" -> Crash(n) \/ (InPhase(n, "off") /\ UNCHANGED vars)
     [] e.do = "on" -> PowerOn(n)
     [] e.do = "master" -> TakeManagerLock(n)
-    [] e.do = "write" -> Writes(n, e.state, e.home)
+    [] e.do = "write" -> DecideAndWrite(n, e.state, e.home)
     [] e.do = "fence" -> TakeAgentLock(n, e.home)
 
-TraceInit == Init /\ trace \in DOMAIN Traces /\ record[Service_].home = Traces[trace].home /\ position = 1
+TraceInit == Init /\ trace \in DOMAIN Traces /\ record[TracedService].home = Traces[trace].home /\ position = 1
 (* Time passes only before events that are marked: something later depends on it.       *)
-Hidden ==
+UnrecordedStep ==
   LET e == NextEvent IN
   \/ e.time /\ Tick
   \/ e.do = "restart" /\ LoseAnswer(e.node)
@@ -79,11 +73,12 @@ Hidden ==
   \/ e.do = "fence" /\ (ReleaseArrives(e.home) \/ \E c \in Crm : ReportExpiry(c, e.home))
 TraceNext ==
   /\ position <= Len(Events) /\ trace' = trace
-  /\ \/ Hidden /\ position' = position
-     \/ Happens(NextEvent) /\ position' = position + 1
+  /\ \/ UnrecordedStep /\ position' = position
+     \/ StepOf(NextEvent) /\ position' = position + 1
 TraceSpec == TraceInit /\ [][TraceNext]_<<vars, trace, position>>
 
 (* Print how far each trace was followed.                                               *)
-Shown == IF TLCGet(trace) < position THEN TLCSet(trace, position) /\ PrintT(<<"event", trace, position>>) ELSE TRUE
+PrintProgress ==
+  IF TLCGet(trace) < position THEN TLCSet(trace, position) /\ PrintT(<<"event", trace, position>>) ELSE TRUE
 ASSUME \A number \in DOMAIN Traces : TLCSet(number, 0)
 ==============================================================================

@@ -102,8 +102,8 @@ ONE_HISTORY = PropertyDeclaration(
 
 RESET_BEFORE_TAKEOVER = PropertyDeclaration(
     "ResetBeforeTakeover",
-    "Where a service runs that is neither frozen nor new, the LRM owns the node's lock, and the node is reset before "
-    "that lock can be taken.",
+    "Where a service runs that is not frozen, new or arriving, the LRM owns the node's lock, and the node is reset "
+    "before that lock can be taken.",
 )
 WORKERS_ARMED = PropertyDeclaration("WorkersArmed", "A node without an armed watchdog has no worker.")
 STOPPED_RUNS_NOWHERE = PropertyDeclaration(

@@ -184,8 +184,8 @@ class CheckRun:
         yield from self._list_state_counts()
         for config in LONG_REFINEMENT_CONFIGS if is_long else REFINEMENT_CONFIGS:
             yield Job("refine", config.name, partial(check_refinement, config, self.tables), config)
-        for path in spec_configs(slow=is_long):
-            yield Job("spec", f"{path.parent.name}/{path.name}", partial(check_spec, path))
+        for spec_config in spec_configs(slow=is_long):
+            yield Job("spec", spec_config.name, partial(check_spec, spec_config))
         yield Job("mutants", self.level, partial(check_mutants, is_long, self.on_progress))
 
     def _list_state_counts(self) -> Iterator[Job]:

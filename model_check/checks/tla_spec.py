@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Iterator
+from dataclasses import dataclass
 from pathlib import Path
 
 from model_check.checks.proof import TableSource
@@ -18,14 +20,21 @@ from model_check.tla.spec import SPEC_DIR
 from model_check.tla.tlc import TlcError, TlcResult, run_tlc
 from model_check.tla.tlc import TlcVerdict as Tlc
 
-SLOW_CONFIGS = frozenset({"MCAll", "MCJoining", "MCLiveFailover", "MCLiveUpdate", "MCOperators", "MCOutage"})
-"""Configurations of the specification for which TLC takes minutes."""
+SLOW_CONFIGS = frozenset(
+    {"MCAll", "MCJoining", "MCOperators", "MCOutage", "MCSimulation"}
+    | {"MCLiveFailover", "MCLiveTwoServices", "MCLiveUpdate"}
+)
+"""Configurations of the specification that only ``--long`` checks. TLC takes up to minutes for each."""
+CLAIM_PATTERN = re.compile(r"^(INVARIANT|PROPERTY) (\w+) +\\\* violated with (\w+ <- \w+)$", re.MULTILINE)
+"""A property in a configuration, and the definition from spec/Weakened.tla that must violate it."""
 FEATURE_BY_EVENT = {
     "lease_extension": "extend",
     "lrm_dies": "resume",
     "time_passes": "kill",
     "suspect": "kill",
     "pending_writes": "writes",
+    "live_migration": "migrate",
+    "power_fencing": "power",
 }
 """The feature of the specification that an event of the model needs."""
 
@@ -82,29 +91,60 @@ def check_refinement(config: ModelConfig, tables: TableSource) -> Check:
     )
 
 
-def spec_configs(slow: bool = False) -> Iterator[Path]:
-    """Return the specification's configurations, with ``slow`` also those that take minutes."""
-    yield from (path for path in sorted(SPEC_DIR.glob("*/*.cfg")) if slow or path.stem not in SLOW_CONFIGS)
+@dataclass(frozen=True)
+class SpecConfig:
+    """A configuration of the specification: a file in spec/, or a variant of one."""
+
+    name: str
+    sentence: str
+    text: str
+    must_fail: str = ""
+    """The property that TLC must find violated; "" if all must hold."""
 
 
-def check_spec(config: Path) -> Check:
-    """Check one configuration of the specification: it must hold, or fail if its first line requires that."""
-    begin = time.perf_counter()
-    first, second, *_ = config.read_text().splitlines()
-    must_fail = first.removeprefix("\\* Must fail: ") if "Must fail: " in first else ""
-    sentence = (second if must_fail else first).removeprefix("\\* ")
+def read_config(path: Path) -> SpecConfig:
+    """Read a configuration. Its first comment may name a property that must fail; the next one describes it."""
+    text = path.read_text()
+    first, second, *_ = (line.removeprefix("\\* ") for line in text.splitlines())
+    if first.startswith("Must fail: "):
+        return SpecConfig(path.stem, second, text, first.removeprefix("Must fail: "))
+    return SpecConfig(path.stem, first, text)
+
+
+def list_variants(config: SpecConfig) -> Iterator[SpecConfig]:
+    """Yield for each claimed property the same configuration, weakened as the comment beside the property says."""
+    unclaimed = re.sub(r"^(INVARIANT|PROPERT).*\n", "", config.text, flags=re.MULTILINE)
+    for kind, name, override in CLAIM_PATTERN.findall(config.text):
+        text = f"{unclaimed}CONSTANT {override}\n{kind} {name}\n"
+        yield SpecConfig(f"{config.name} without {name}", f"{config.name} with {override}.", text, name)
+
+
+def spec_configs(slow: bool = False) -> Iterator[SpecConfig]:
+    """Yield the specification's configurations; with ``slow`` also those that take minutes, and all variants."""
+    for config in map(read_config, sorted(SPEC_DIR.glob("*/*.cfg"))):
+        if slow or config.name not in SLOW_CONFIGS:
+            yield config
+        if slow:
+            yield from list_variants(config)
+
+
+def check_spec(config: SpecConfig) -> Check:
+    """Check one configuration of the specification: its properties must hold, or the named one must fail."""
+    begin, must_fail = time.perf_counter(), config.must_fail
     try:
-        result = run_tlc(SPEC_DIR / "MC.tla", config, short_run=config.stem not in SLOW_CONFIGS)
+        result = run_tlc(SPEC_DIR / "MC.tla", config.text, short_run=config.name not in SLOW_CONFIGS)
     except TlcError as error:
-        return Check("spec", config.stem, sentence, Verdict.BROKEN, time.perf_counter() - begin, problem=str(error))
+        seconds = time.perf_counter() - begin
+        return Check("spec", config.name, config.sentence, Verdict.BROKEN, seconds, problem=str(error))
     verdict, problem = _judge(result, must_fail)
+    count = {"distinct states": result.distinct} if result.distinct else {}
     return Check(
         group="spec",
-        name=config.stem,
-        sentence=f"{sentence} Must break {must_fail}." if must_fail else sentence,
+        name=config.name,
+        sentence=f"{config.sentence} Must break {must_fail}." if must_fail else config.sentence,
         verdict=verdict,
         seconds=time.perf_counter() - begin,
-        figures={"distinct states": result.distinct, **({"breaks": must_fail} if must_fail else {})},
+        figures={**count, **({"breaks": must_fail} if must_fail else {})},
         problem=problem,
         violations=() if verdict is Verdict.PASSED else (_counterexample(result),),
     )

@@ -470,4 +470,6 @@ LONG_REFINEMENT_CONFIGS = (
         "time_passes lrm_dies pending_writes",
         nodes=1,
     ),
+    _config("power fencing", "One node, which is presumed lost and powered off.", "suspect power_fencing", nodes=1),
+    _config("live", "A service is moved while it runs. Nothing fails.", "move live_migration", faulty_nodes=0),
 )

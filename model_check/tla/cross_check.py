@@ -94,12 +94,12 @@ def compare_with_spec(
     ``spec/Refines.tla``.
 
     ``tables``: those from which the model is made. ``features``: those of the specification that the model may use.
-    The property Begins is about the initial state, Steps about all others.
+    The property RefinesInit is about the initial state, RefinesNext about all others.
     Raises :class:`model_check.tla.tlc.TlcError`.
     """
     settings = (
-        module_writer.config_text(model, ground, ()).replace("  Spec\n", "  Watched\n")
-        + "PROPERTIES\n  Begins\n  Steps\n"
+        module_writer.config_text(model, ground, ()).replace("  Spec\n", "  MappedSpec\n")
+        + "PROPERTIES\n  RefinesInit\n  RefinesNext\n"
     )
     quoted = ", ".join(f'"{feature}"' for feature in features)
     settings += f"CONSTANT Features = {{{quoted}}}\n"

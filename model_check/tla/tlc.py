@@ -28,6 +28,7 @@ from time import monotonic
 from typing import NamedTuple
 
 INSTALL_COMMAND = "pip install hacore[check]"
+OPTIONS_PATTERN = re.compile(r"^\\\* Options: (.*)$", re.MULTILINE)
 
 # Codes of TLC's messages. Its source calls them error codes, although most are not errors.
 INITIAL_STATE_BREAKS = (2107, 2108)
@@ -76,6 +77,7 @@ class TlcResult:
     violated_property: str
     """The violated property, or "". TLC does not name a violated temporal property, so all are listed."""
     distinct: int
+    """0 after a simulation, which does not compare states."""
     generated: int
     depth: int
     seconds: float
@@ -104,10 +106,12 @@ def run_tlc(
 
     Modules that it extends are searched for in the same directory. ``deadlock``: whether a state
     without a successor is an error. ``coverage``: count how often each action is taken. ``short_run``: for runs of a
-    few seconds; Java then compiles less thoroughly. Raises :class:`TlcError`.
+    few seconds; Java then compiles less thoroughly. A comment ``Options: ...`` in the configuration adds options for
+    TLC's command line, such as those of a simulation. Raises :class:`TlcError`.
     """
     settings = config.read_text() if isinstance(config, Path) else config
     options = [*([] if deadlock else ["-deadlock"]), *(["-coverage", "1"] if coverage else [])]
+    options += " ".join(OPTIONS_PATTERN.findall(settings)).split()
     with TemporaryDirectory(prefix="tlc-") as name:
         own = Path(name)
         shutil.copy(spec, own)

@@ -37,7 +37,7 @@ CONSTANTS
   Features = {{"extend", "join", "kill", "writes", "resume"}}
   Survivors = {{}}
 SPECIFICATION TraceSpec
-CONSTRAINT Shown
+CONSTRAINT PrintProgress
 """
 """A configuration in which any node may fail at any time. A round takes less than a tick."""
 

@@ -52,5 +52,5 @@ def test_step_outside_the_specification_is_shown(
     check = check_refinement(config, lambda: {**TABLES, **tables})
     assert check.verdict is Verdict.SAFETY
     (violation,) = check.violations
-    assert violation.property == "Steps"
+    assert violation.property == "RefinesNext"
     assert tuple(text.split('"')[1] for text in violation.steps[-1].changes[field]) == change

@@ -9,19 +9,25 @@ import pytest
 
 from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
 from hacore.protocol.tables import TABLES
-from model_check.checks.tla_spec import SLOW_CONFIGS
+from model_check.checks.tla_spec import (
+    CLAIM_PATTERN,
+    SLOW_CONFIGS,
+    check_spec,
+    list_variants,
+    read_config,
+    spec_configs,
+)
+from model_check.report.outcome import Verdict
 from model_check.tla import tables_module
 from model_check.tla.spec import SPEC_DIR, run_spec
 from model_check.tla.tlc import TlcVerdict, run_tlc
 
-OUTAGE_CONFIG, WRITES_CONFIG = SPEC_DIR / "models/MCOutage.cfg", SPEC_DIR / "models/MCWrites.cfg"
+OUTAGE_CONFIG = SPEC_DIR / "models/MCOutage.cfg"
+COVERING_CONFIGS = OUTAGE_CONFIG, SPEC_DIR / "models/MCWrites.cfg", SPEC_DIR / "models/MCPowerFencing.cfg"
 """Each step of the specification is taken in one of these runs."""
-
-
-def constants(config: Path) -> dict[str, str]:
-    return dict(re.findall(r"^  (\w+) = (.*)$", config.read_text(), re.MULTILINE))
-
-
+WELL_FORMED = {"TypeOK", "LrmStepsAreRows", "ServiceStepsAreRows"}
+"""Checks of the specification's own text. They constrain every step, so no configuration passes them vacuously."""
+WEAKENED = set(re.findall(r"^(\w+)(?:\(.*\))? ==", (SPEC_DIR / "Weakened.tla").read_text(), re.MULTILINE))
 PASSING_CONFIGS = sorted(SPEC_DIR.glob("models/*.cfg"))
 FAILING_CONFIGS = sorted(SPEC_DIR.glob("must_fail/*.cfg"))
 
@@ -33,27 +39,79 @@ def test_each_missing_safeguard_must_violate_a_property() -> None:
     assert {config.stem for config in PASSING_CONFIGS} >= SLOW_CONFIGS
 
 
-def test_each_safeguard_is_removed_once() -> None:
-    missing = [name for config in FAILING_CONFIGS for name, value in constants(config).items() if value == "FALSE"]
-    short = [config.stem for config in FAILING_CONFIGS if not is_safe(config)]
-    declared = (SPEC_DIR / "HACluster.tla").read_text().partition("Each of these is TRUE")[2].partition("VARIABLES")[0]
-    safeguards = re.findall(r"^(\w+) +== TRUE", declared, re.MULTILINE)
-    assert len(safeguards) == 16
-    assert sorted(name for name in missing if name != "OperatorsAct") == sorted(safeguards)
-    assert short == ["MCShortLock"]
-    assert [config.stem for config in PASSING_CONFIGS if not is_safe(config)] == []
-    assert [config.stem for config in PASSING_CONFIGS if constants(config).keys() & safeguards] == []
+def find_weakenings(text: str) -> list[str]:
+    """Return the definitions of module Weakened that a configuration uses."""
+    return [name for name in re.findall(r"^[^\\\n]*<- (\w+)$", text, re.MULTILINE) if name in WEAKENED]
 
 
-def is_safe(config: Path) -> bool:
-    watchdog, reset, lock = (int(constants(config)[name]) for name in "WRL")
-    return lock >= watchdog + reset
+def test_configurations_that_must_fail_lack_one_safeguard_and_the_others_none() -> None:
+    used = set[str]()
+    for config in spec_configs(slow=True):
+        weakenings = find_weakenings(config.text)
+        assert len(weakenings) == (1 if config.must_fail else 0), config.name
+        used.update(weakenings)
+    assert used == WEAKENED
+
+
+@pytest.mark.parametrize("path", PASSING_CONFIGS, ids=lambda path: path.stem)
+def test_each_claimed_property_has_a_variant_that_must_violate_it(path: Path) -> None:
+    config = read_config(path)
+    settings, claimed = split_claims(config.text)
+    variants = list(list_variants(config))
+    assert {variant.must_fail for variant in variants} == claimed - WELL_FORMED != set()
+    for variant, (_, _, override) in zip(variants, CLAIM_PATTERN.findall(config.text), strict=True):
+        assert split_claims(variant.text) == ([*settings, "CONSTANT", *override.split()], {variant.must_fail})
+        assert variant in spec_configs(slow=True)
+
+
+def split_claims(text: str) -> tuple[list[str], set[str]]:
+    """Return the words of a configuration other than its properties, and the properties."""
+    settings, claimed, is_claim = list[str](), set[str](), False
+    for word in re.sub(r"\\\*.*", "", text).split():
+        if re.fullmatch(r"[A-Z_]{4,}", word) and word not in {"TRUE", "FALSE"}:
+            is_claim = word.startswith(("INVARIANT", "PROPERT"))
+        elif is_claim:
+            claimed.add(word)
+        if not is_claim:
+            settings.append(word)
+    return settings, claimed
+
+
+@pytest.mark.parametrize(
+    ("name", "needed"),
+    [
+        ("SingleOwner", r"Node = \{\w+, "),
+        ("OneMaster", r"Crm = \{\w+, "),
+        ("FrozenUntouched", r"Updated = \{\w"),
+        ("FrozenIsThawed", r"Updated = \{\w"),
+        ("NoLateWrite", r'"writes"'),
+    ],
+)
+def test_no_configuration_is_too_small_for_its_properties(name: str, needed: str) -> None:
+    claiming = [config for config in spec_configs(slow=True) if name in split_claims(config.text)[1]]
+    assert claiming
+    assert [config.name for config in claiming if not re.search(needed, config.text)] == []
+
+
+@pytest.mark.slow
+def test_vacuous_claim_fails_the_check() -> None:
+    config = read_config(SPEC_DIR / "models/MCMasters.cfg")
+    one_node = replace(config, text=config.text.replace("{n1, n2}", "{n1}"))
+    (variant,) = (variant for variant in list_variants(one_node) if variant.must_fail == "SingleOwner")
+    assert check_spec(variant).verdict is Verdict.BROKEN
+
+
+@pytest.mark.slow
+def test_short_lock_contradicts_the_assumptions() -> None:
+    config = read_config(SPEC_DIR / "must_fail/MCShortLock.cfg")
+    check = check_spec(replace(config, text=config.text.replace("LockOutlastsNode <- AnyTiming", "")))
+    assert "Assumption" in check.problem
 
 
 @pytest.mark.slow
 def test_every_step_is_taken_and_keeps_the_properties() -> None:
     taken = Counter[str]()
-    for config in OUTAGE_CONFIG, WRITES_CONFIG:
+    for config in COVERING_CONFIGS:
         answer = run_tlc(SPEC_DIR / "MC.tla", config, coverage=True)
         assert (answer.verdict, answer.violated_property) == (TlcVerdict.OK, "")
         taken.update(answer.action_counts)
@@ -69,7 +127,9 @@ def test_tables_module_is_up_to_date() -> None:
 
 
 def test_rows_named_by_the_specification_exist() -> None:
-    named = re.findall(r"\b(?:lrm|crm|service|node)\.[a-z_]+\.[a-z_]+\b", (SPEC_DIR / "HACluster.tla").read_text())
+    named = re.findall(
+        r"\b(?:lrm|crm|service|node|worker)\.[a-z_]+\.[a-z_]+\b", (SPEC_DIR / "HACluster.tla").read_text()
+    )
     assert len(named) > 50
     assert set(named) - {row.id for table in TABLES.values() for row in table.rows} == set()
 

@@ -1,7 +1,7 @@
 """Map a trace to steps of the specification (spec/HACluster.tla), for one service at a time.
 
-The specification does not cover everything that hacore does. The steps therefore end where the trace contains something
-that it does not cover. Of fencing, only what concerns the service is mapped.
+The specification does not cover everything that hacore does, and its live moves and its recovery of frozen services are
+not mapped. The steps end where the trace contains such a thing. Of fencing, only what concerns the service is mapped.
 
 A decision is placed where its daemon read the documents behind it; all other steps are placed where they happened.
 Agreements are placed just before the extension that rests on them, and the end of orphans just before the LRM resumes.
@@ -22,7 +22,7 @@ from hacore.trace.merge import MergedTrace
 from hacore.trace.reader import NODE_DOWN_EVENTS, Line, Traces
 
 SPEC_STATES = {"new", "started", "request_stop", "stopped", "freeze", "fence", "recovery"}
-"""The states of a service record in the specification; request_start is mapped to stopped."""
+"""The states of a service record that are mapped to the specification; request_start is mapped to stopped."""
 UNSPECIFIED_FACTS = {
     "DISARMING",
     "START_FAILED",
@@ -33,7 +33,7 @@ UNSPECIFIED_FACTS = {
     "NODE_OFF",
     "NODE_OVERDUE",
 }
-"""Facts that the specification does not have: decisions that rest on one are outside of it."""
+"""Decisions that rest on one of these facts are not mapped to the specification."""
 STEP_OF_ROW = {
     "lrm.active.guarded": "feed",
     "lrm.active.deadline_passed": "late",

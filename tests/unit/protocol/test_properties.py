@@ -49,7 +49,7 @@ def test_all_checked_properties_are_declared() -> None:
 def test_specification_uses_the_same_names() -> None:
     names = set[str]()
     for config in (ROOT / "spec").glob("*/*.cfg"):
-        for words in re.findall(r"^(?:INVARIANTS?|PROPERTY|PROPERTIES) (.*)$", config.read_text(), re.MULTILINE):
+        for words in re.findall(r"^(?:INVARIANTS?|PROPERTY|PROPERTIES) ([\w ]*)", config.read_text(), re.MULTILINE):
             names |= set(words.split())
     assert names - SENTENCES.keys() == {SPEC_TYPES}
 
