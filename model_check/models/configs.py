@@ -471,5 +471,12 @@ LONG_REFINEMENT_CONFIGS = (
         nodes=1,
     ),
     _config("power fencing", "One node, which is presumed lost and powered off.", "suspect power_fencing", nodes=1),
+    _config(
+        "lost in an update",
+        "As power fencing, and the node's LRM is restarted.",
+        "suspect power_fencing restart",
+        nodes=1,
+        generations=1,
+    ),
     _config("live", "A service is moved while it runs. Nothing fails.", "move live_migration", faulty_nodes=0),
 )
