@@ -75,9 +75,9 @@ def _prove(rows: tuple[str, ...], workers: int, timeout_s: float, *, quiet: bool
     prover, found = make(), []
     if len(prover.steps) == 1:
         raise click.ClickException(f"no action's name begins with {' or '.join(rows)}: see hacore tables")
-    due = sum(1 for number in range(len(prover.steps)) for _ in prover.affected_invariants(number))
+    due = sum(map(len, prover.list_obligations().values()))
     proved = KnownProofs(prover, ResultCache(not no_cache))
-    here = (prover.check(number, name) for number, names in proved.missing.items() for name in names)
+    here = (prover.check(number, name) for name, steps in proved.missing.items() for number in steps)
     is_small = workers == 1 or sum(map(len, proved.missing.values())) <= MAX_OBLIGATIONS_IN_ONE_PROCESS
     with progress_bar(due) as advance:
         for obligation in proved.complete(here if is_small else prove_all(make, workers, only=proved.missing)):

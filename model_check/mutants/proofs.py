@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
-from functools import cache, cached_property
+from functools import cache
 
 import z3
 
@@ -42,14 +42,6 @@ def fires_same_rows(table: Table, mutant: Mutant) -> bool:
     return True
 
 
-def _effect_of(action: Action) -> tuple[object, ...]:
-    """Return the effect of an action without its guard. Actions for a single shutdown policy have a longer name in the
-    proof.
-    """
-    name, params, _, writes = action.identity
-    return str(name).partition(" (policy")[0], params, writes
-
-
 class MutantProver:
     """Proves mutants safe for any number of nodes and services and for all shutdown policies."""
 
@@ -73,8 +65,6 @@ class MutantProver:
         @cache
         def breaks(key: tuple[object, ...]) -> str:
             at = number[key]
-            if any(prover.step_implies(at, action.guard) for action in self._actions_like(actions[key])):
-                return ""
             return next(
                 (name for name in prover.affected_invariants(at) if prover.sufficient_invariants(at, name) is None), ""
             )
@@ -92,17 +82,6 @@ class MutantProver:
         for delta in deltas:
             steps = (*(action.identity for action in delta.new), *(key for key in original if key not in delta.removed))
             yield bool(self._subset.preserved_by(prover, [number[key] for key in steps]))
-
-    def _actions_like(self, action: Action) -> Iterator[Action]:
-        """Return actions of the original tables with the same effect. They are proved to preserve the invariant."""
-        yield from self._actions_by_effect.get(_effect_of(action), ())
-
-    @cached_property
-    def _actions_by_effect(self) -> dict[tuple[object, ...], list[Action]]:
-        found: dict[tuple[object, ...], list[Action]] = {}
-        for action in self._models.original.actions:
-            found.setdefault(_effect_of(action), []).append(action)
-        return found
 
     def _build_prover(self, actions: Iterable[Action], properties: Iterable[Property]) -> Prover:
         original = self._models.original

@@ -14,7 +14,7 @@ from pathlib import Path
 from model_check import language
 from model_check.cache import ResultCache, digest, digest_program
 from model_check.language.expr import Expr
-from model_check.proof import induction, smt
+from model_check.proof import induction, smt, step_solver
 from model_check.proof.induction import Obligation, ProofVerdict, Prover
 
 Proofs = dict[str, dict[str, tuple[str, ...]]]
@@ -25,16 +25,17 @@ class KnownProofs:
     """The obligations of a prover that were proved in earlier runs."""
 
     def __init__(self, prover: Prover, results: ResultCache) -> None:
-        program = digest_program([Path(language.__file__).parent, Path(smt.__file__), Path(induction.__file__)])
+        modules = (Path(str(module.__file__)) for module in (induction, smt, step_solver))
+        program = digest_program([Path(language.__file__).parent, *modules])
         self._key = digest(program, _digest_value((*prover.model.fields.values(), *prover.model.premises)))
         self._results, self._proofs = results, results.load(self._key, Proofs) or {}
         self._steps = [
             _digest_value(step and (step.params, step.guards, step.updates, step.passes_time)) for step in prover.steps
         ]
-        self._goals = {name: _digest_expr(goal) for name, goal in (prover.invariants | prover.type_invariants).items()}
+        self._goals = {name: _digest_expr(goal) for name, goal in prover.goals.items()}
         self._known: list[Obligation] = []
-        self.missing: dict[int, list[str]] = {}
-        """By step: the invariants whose obligations must still be proved."""
+        self.missing: dict[str, list[int]] = {}
+        """By invariant: the steps whose obligations must still be proved."""
         names = {self._goals[name]: name for name in prover.invariants}
         for number, step in enumerate(prover.steps):
             proofs = self._proofs.setdefault(self._steps[number], {})
@@ -42,7 +43,7 @@ class KnownProofs:
             for name in prover.affected_invariants(number):
                 used = proofs.get(self._goals[name])
                 if used is None or not all(goal in names for goal in used):
-                    self.missing.setdefault(number, []).append(name)
+                    self.missing.setdefault(name, []).append(number)
                 else:
                     used = tuple(names[goal] for goal in used)
                     self._known.append(Obligation(*about, name, ProofVerdict.PROVED, 0.0, used, is_cached=True))

@@ -194,8 +194,8 @@ class SmtEncoder:
             join = z3.And if kind == "every" else z3.Or
             return join([z3.substitute(self.term(expr), *pairs) for pairs in chosen])
         if kind == "every":
-            return z3.ForAll(symbols, z3.Or(*(z3.Not(part) for part in self._not_none(params)), *self._clause(expr)))
-        return z3.Exists(symbols, z3.And(*self._not_none(params), self.term(expr)))
+            return z3.ForAll(symbols, z3.Or(*(z3.Not(part) for part in self.not_none(params)), *self._clause(expr)))
+        return z3.Exists(symbols, z3.And(*self.not_none(params), self.term(expr)))
 
     def _clause(self, expr: Expr, sign: bool = True) -> Iterator[Term]:
         """Return the parts of a disjunction."""
@@ -207,14 +207,10 @@ class SmtEncoder:
         else:
             yield self.term(expr) if sign else z3.Not(self.term(expr))
 
-    def _not_none(self, params: Iterable[Expr]) -> Iterator[Term]:
+    def not_none(self, params: Iterable[Expr]) -> Iterator[Term]:
         yield from (self.term(param) != self.none(domain_of(param)) for param in params)
 
     # ------------------------------------------------------------------------------------------------------ steps
-
-    def guards(self, action: Action) -> list[Term]:
-        """Return the guards of an action, including that its parameters are not None."""
-        return [*self._not_none(action.params), *map(self.term, action.guards)]
 
     def change(self, action: Action | None) -> Change:
         """Return the effect of an action on the functions; for None, the initial state."""

@@ -109,12 +109,12 @@ def change_row(**changes: Any) -> Mapping[str, Table]:
 
 def prove(prover: Prover) -> list[Obligation]:
     proved = KnownProofs(prover, ResultCache())
-    proof = (prover.check(number, name) for number, names in proved.missing.items() for name in names)
+    proof = (prover.check(number, name) for name, steps in proved.missing.items() for number in steps)
     return list(proved.complete(proof))
 
 
 def find_missing(prover: Prover) -> set[tuple[int, str]]:
-    return {(number, name) for number, names in KnownProofs(prover, ResultCache()).missing.items() for name in names}
+    return {(number, name) for name, steps in KnownProofs(prover, ResultCache()).missing.items() for number in steps}
 
 
 def test_proof_is_reused_until_its_step_its_invariants_or_the_premises_change() -> None:

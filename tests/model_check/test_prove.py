@@ -8,8 +8,10 @@ from concurrent.futures.process import BrokenProcessPool
 from dataclasses import replace
 from itertools import count
 from multiprocessing import Pipe
+from unittest.mock import patch
 
 import pytest
+import z3
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -44,6 +46,8 @@ from model_check.language.unroll import UnrolledModel
 from model_check.proof.counterexample import Counterexample, render
 from model_check.proof.induction import Obligation, ProofVerdict, Prover, prove_all
 from model_check.proof.smt import type_invariants
+from model_check.proof.step_solver import StepFormulas, StepSolver
+from model_check.proof.theorem import make_prover
 from tests.model_check import lock_protocol
 from tests.model_check.prover_models import guarded_model, move_model, owner_model
 
@@ -86,6 +90,53 @@ def test_proof_lists_the_invariants_it_used() -> None:
     (found,) = Prover(owner_model()).prove(["own"], ["sole"])
     assert "key_first" in found.used
     assert str(found).startswith("own preserves sole: proved (")
+
+
+def test_proof_is_reused_for_a_step_with_the_same_effect_and_the_guard_that_it_needed() -> None:
+    model = owner_model()
+
+    @model.action(n=NODE)
+    def own_carefully(c: Context, n: Expr) -> None:
+        c.when(~c.owns[n] & (c.key == n))
+        c.owns[n] = True
+
+    prover = Prover(model)
+    list(prover.prove(["own"]))
+    with patch.object(StepSolver, "find_core", side_effect=AssertionError("the solver was asked")):
+        assert {found.verdict for found in prover.prove(["own_carefully"])} == {ProofVerdict.PROVED}
+
+
+def test_proof_is_not_reused_without_its_guard_its_effect_or_its_invariants() -> None:
+    model = owner_model()
+
+    @model.action(n=NODE)
+    def own_without_the_key(c: Context, n: Expr) -> None:
+        c.when(~c.owns[n])
+        c.owns[n] = True
+
+    @model.action(n=NODE)
+    def own_and_drop_the_key(c: Context, n: Expr) -> None:
+        c.when(c.key == n)
+        c.owns[n] = True
+        c.key = None
+
+    assert failures(model).keys() == {
+        *(("own_without_the_key", "sole"), ("own_without_the_key", "key_first")),
+        ("own_and_drop_the_key", "key_first"),
+    }
+    prover = Prover(model)
+    (found,) = prover.prove(["own"], ["sole"])
+    assert prover.sufficient_invariants(found.step, "sole", {"sole"}) is None
+
+
+@pytest.mark.slow
+def test_reused_proofs_of_the_theorem_hold_without_unsatisfiable_cores() -> None:
+    """A wrong core would make its reuse wrong. So a sample is proved again, each obligation by a new solver."""
+    prover = make_prover()
+    formulas = StepFormulas(prover.model, prover.invariants)
+    for found in list(prover.prove())[::10]:
+        step, goal = prover.steps[found.step], prover.goals[found.invariant]
+        assert StepSolver(formulas).check_thoroughly(step, goal, found.used, 60)[0] == z3.unsat, found
 
 
 def test_true_invariant_may_not_be_inductive() -> None:
