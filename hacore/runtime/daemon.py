@@ -150,6 +150,8 @@ class _DaemonHost:
             if self.store.is_replaced and init_pid and not self.pending_signals:
                 os.kill(init_pid, signal.SIGUSR2)  # after that restart, the machine is refused and reported
             self._sleep(sleep)
+        # Python restores the default action before it exits. A repeated request would then look like a crash.
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)
         self.trace.close()
         self.store.close()
         self.notifier.finish()

@@ -59,6 +59,7 @@ HOLD_POLL_INTERVAL_S = 0.2
 
 def _prepare_daemon(*, is_urgent: bool) -> None:
     """In the child: unblock all signals, and let a multiplexer start without delay on a busy machine."""
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # a restart request must not kill a daemon without a handler yet
     signal.pthread_sigmask(signal.SIG_SETMASK, set())
     if is_urgent:
         with suppress(OSError):  # the multiplexer reports it
@@ -201,7 +202,9 @@ class NodeSupervisor:
 
     def _stop_next(self) -> None:
         """Ask the last running daemon to stop. Repeating the request is harmless."""
-        if self.restart_all and "lrm" not in self.pids:
+        if self.restart_all and "lrm" in self.pids and not self.stop_request:
+            self._signal_daemon("lrm", "restart")  # again, because it ignores requests while it starts
+        elif self.restart_all and "lrm" not in self.pids:
             self.restart_all = False
             if not self.exit_codes.get("lrm"):  # otherwise it still held its lock, and restarts to guard its services
                 self.stop_request = self.stop_request or "restart"

@@ -1,16 +1,27 @@
 """A clone of a node of real processes: a copy of the node's state, with access to the same store."""
 
 import json
+import os
 import shutil
+import signal
 import subprocess
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from hacore.config.directory import store_path
+from hacore.linux.process_lock import lock_holder_pid
 from hacore.local.demo import TIMING
-from tests.support.clusters.process_cluster import ROOT, ProcessCluster, hacore_command, kill_processes, run_hacore
+from tests.support.clusters.process_cluster import (
+    MAX_WAIT_S,
+    ROOT,
+    ProcessCluster,
+    hacore_command,
+    kill_processes,
+    run_hacore,
+)
 
 
 @pytest.fixture
@@ -70,6 +81,18 @@ def test_clone_is_refused_and_reported(cluster: ProcessCluster, clone: Path) -> 
     assert 'hacore_refused_machines{node="node1"} 1' in cluster.run_hacore("metrics").stdout
     findings = json.loads(run_hacore(clone, "doctor", "--json").stdout)
     assert [finding["level"] for finding in findings if finding["subject"] == "machine"] == ["fail"]
+
+
+def test_repeated_requests_for_a_restart_do_not_kill_the_lrm(cluster: ProcessCluster) -> None:
+    """The daemons of a replaced machine repeat this request in every round."""
+    main, crm = lock_holder_pid(cluster.home("node1") / "node.lock"), cluster.daemon_pid("node1", "crm")
+    assert main
+    until_s = time.monotonic() + MAX_WAIT_S
+    while lock_holder_pid(cluster.home("node1") / "crm.lock") == crm:
+        assert time.monotonic() < until_s, cluster.format_timeline()
+        os.kill(main, signal.SIGUSR2)
+        time.sleep(0.001)
+    cluster.settle()
 
 
 @pytest.mark.slow
