@@ -57,11 +57,13 @@ class Clone:
 
     def __init__(self, revision: str, directory: Path) -> None:
         self.path, self.cache = directory / "clone", directory / "cache"
+        commit = subprocess.check_output(["git", "rev-parse", revision], cwd=ROOT, text=True).strip()
         subprocess.run(["git", "clone", "-q", "--no-checkout", ROOT, self.path], check=True)
-        subprocess.run(["git", "checkout", "-q", "--detach", revision], cwd=self.path, check=True)
+        subprocess.run(["git", "checkout", "-q", "--detach", commit], cwd=self.path, check=True)
         pip_cache = subprocess.check_output([sys.executable, "-m", "pip", "cache", "dir"], text=True).strip()
         self._environment = {**os.environ, "XDG_CACHE_HOME": str(self.cache), "PIP_CACHE_DIR": pip_cache}
-        self._environment.pop("PYTHONDONTWRITEBYTECODE", None)
+        for name in ("PYTHONDONTWRITEBYTECODE", "HACORE_RESULTS_DIR"):
+            self._environment.pop(name, None)
 
     def measure(self, case: Case) -> Duration:
         """Time a case. Raises RuntimeError if its command has another result than expected."""

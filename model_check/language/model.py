@@ -127,7 +127,7 @@ class Update:
     @property
     def identity(self) -> tuple[object, ...]:
         """Equal for two writes of the same value to the same place."""
-        return self.field.name, tuple(at.id for at in self.index), self.value.id
+        return self.field.name, tuple(at.id for at in self.index), tuple(at.id for at in self.free), self.value.id
 
 
 @dataclass(frozen=True)

@@ -34,6 +34,7 @@ from model_check.proof.step_solver import Core, StepFormulas, StepSolver, split_
 
 SMALL_DOMAIN_SIZE = 3
 """Elements per domain, at most, in the search for counterexamples."""
+MBQI_SEEDS = range(1, 13)
 QUICK_DOMAIN_SIZE = 2
 """The same for a search that only saves the attempt of a proof."""
 
@@ -168,7 +169,8 @@ class Prover:
         useful = [name for name in assumed if name == invariant or name in focused.loaded]
         core = focused.find_core(action, goal, useful) or self._unbounded.find_core(action, goal, assumed)
         if core is None and self._find_failing_sizes(action, goal, assumed, QUICK_DOMAIN_SIZE) is None:
-            core = StepSolver(focused.formulas, is_model_based=True).find_core(action, goal, assumed)
+            attempts = (StepSolver(focused.formulas, seed).find_core(action, goal, assumed) for seed in MBQI_SEEDS)
+            core = next(filter(None, attempts), None)
         focused.load(sorted(core.invariants) if core else ())
         return core
 
@@ -179,7 +181,8 @@ class Prover:
             return None
         for domain, least in self._least_sizes.items():
             smaller = ({**sizes, domain: fewer} for fewer in range(least, sizes[domain]))
-            sizes = next((its for its in smaller if self._get_bounded_solver(its).fails(action, goal, assumed)), sizes)
+            failing = (its for its in smaller if self._get_bounded_solver(its).can_fail(action, goal, assumed))
+            sizes = next(failing, sizes)
         return self._get_bounded_solver(sizes).explain(action, goal, assumed)
 
     def _find_failing_sizes(
@@ -188,7 +191,7 @@ class Prover:
         """Return sizes of the domains, all alike as far as possible, with which there is a counterexample."""
         for size in range(1, max_size + 1):
             sizes = {domain: max(size, least) for domain, least in self._least_sizes.items()}
-            if self._get_bounded_solver(sizes).fails(action, goal, assumed):
+            if self._get_bounded_solver(sizes).can_fail(action, goal, assumed):
                 return sizes
         return None
 
@@ -274,6 +277,7 @@ _prover: Callable[[], Prover]
 def _init_worker(factory: Callable[[], Prover], pipes: list[Connection]) -> None:
     global _prover  # noqa: PLW0603 - one per worker process
     _prover = cache(factory)
+    os.nice(10)  # other checks often use only one processor, so the proof fills their gaps and delays them little
     Thread(target=_exit_when_closed, args=(pipes,), daemon=True).start()
 
 

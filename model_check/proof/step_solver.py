@@ -17,6 +17,12 @@ from model_check.proof.smt import Change, SmtEncoder, Term
 QUICK_RLIMIT = 1_000_000
 """The limit of a quick proof in Z3's resource units, which do not depend on the machine or its load. Most proofs take
 less than ten thousand."""
+QUICK_TIMEOUT_MS = 20_000
+"""Ends the rare attempt whose work the first limit does not count, before it takes all memory."""
+QUESTIONS_PER_RESET = 25
+"""Z3 does not free all memory of a question. A solver that is never reset grows by gigabytes, and becomes slower."""
+MBQI_ITERATIONS = 3
+"""Candidate models per attempt. Several short attempts succeed more often than a long one."""
 
 
 class Core(NamedTuple):
@@ -84,17 +90,19 @@ class StepFormulas:
 class StepSolver:
     """A solver that keeps its invariants between questions, which is much faster than a new one for each.
 
-    It instantiates quantifiers by patterns. If it ``is_model_based``, it also does so by candidate models (MBQI).
+    It instantiates quantifiers by patterns. With an ``mbqi_seed``, it also does so by a few candidate models (MBQI).
     """
 
-    def __init__(self, formulas: StepFormulas, is_model_based: bool = False) -> None:
+    def __init__(self, formulas: StepFormulas, mbqi_seed: int = 0) -> None:
         self.formulas, self.encoder = formulas, formulas.encoder
         self.loaded: set[str] = set()
         """The invariants that the solver holds."""
         self._solver = z3.SimpleSolver(ctx=self.encoder.context)
         if self.encoder.sizes is None:
-            self._solver.set(mbqi=is_model_based, rlimit=QUICK_RLIMIT)
+            self._solver.set("rlimit", QUICK_RLIMIT, "timeout", QUICK_TIMEOUT_MS)
+            self._solver.set("mbqi", mbqi_seed > 0, "mbqi.max_iterations", MBQI_ITERATIONS, "random_seed", mbqi_seed)
         self._solver.add(formulas.axioms)
+        self._questions = 0
 
     def load(self, invariants: Iterable[str]) -> None:
         for name in invariants:
@@ -104,6 +112,11 @@ class StepSolver:
 
     def find_core(self, action: Action | None, goal: Expr, assumed: Sequence[str]) -> Core | None:
         """Try a quick proof that the goal holds after the step, if the ``assumed`` invariants hold before it."""
+        self._questions += 1
+        if self._questions % QUESTIONS_PER_RESET == 0:
+            known = self._solver.assertions()
+            self._solver.reset()
+            self._solver.add(known)
         with self._assume_violation(action, goal, assumed) as flags:
             if self._check(flags.values()) != z3.Z3_L_FALSE:
                 return None
@@ -123,11 +136,13 @@ class StepSolver:
         solver.set(timeout=round(1000 * timeout_s))
         return solver.check(), solver.reason_unknown()
 
-    def fails(self, action: Action | None, goal: Expr, assumed: Sequence[str]) -> bool:
+    def can_fail(self, action: Action | None, goal: Expr, assumed: Sequence[str]) -> bool:
+        """Return whether the goal may be false after the step. The domains must be bounded."""
         with self._assume_violation(action, goal, assumed) as flags:
             return bool(self._check(flags.values()) == z3.Z3_L_TRUE)
 
     def explain(self, action: Action | None, goal: Expr, assumed: Sequence[str]) -> Counterexample:
+        """Return the simplest counterexample of a step that :meth:`can_fail`."""
         with self._assume_violation(action, goal, assumed) as flags:
             self._solver.add(*flags.values())
             return CounterexampleBuilder(self.encoder, self._solver, action).build(goal)

@@ -129,6 +129,23 @@ def test_proof_is_not_reused_without_its_guard_its_effect_or_its_invariants() ->
     assert prover.sufficient_invariants(found.step, "sole", {"sole"}) is None
 
 
+def test_write_to_one_element_and_to_all_are_different_effects() -> None:
+    model = Model("slices", [Field("allowed", BOOL, (NODE,), chosen=True), Field("on", BOOL, (NODE,))])
+
+    @model.action(on_0=NODE)  # the name of the variable in the slice below
+    def one(c: Context, on_0: Expr) -> None:
+        c.when(c.allowed[on_0])
+        c.on[on_0] = True
+
+    @model.action(on_0=NODE)
+    def each(c: Context, on_0: Expr) -> None:
+        c.when(c.allowed[on_0])
+        c.on[:] = True
+
+    model.invariants["only"] = every(NODE, lambda n: implies(model.state().on[n], model.state().allowed[n]))
+    assert failures(model).keys() == {("each", "only")}
+
+
 @pytest.mark.slow
 def test_reused_proofs_of_the_theorem_hold_without_unsatisfiable_cores() -> None:
     """A wrong core would make its reuse wrong. So a sample is proved again, each obligation by a new solver."""
