@@ -16,8 +16,9 @@ HELP = """Test mutants of the tables: tables with one change, which should viola
 Without options, the command counts the mutants by result. --row tests the mutants of one row, and shows the run that
 violates a property, step by step. The website that `make docs` builds lists all mutants, and the purpose of each guard.
 
---write tests mutants without a stored result, and updates model_check/mutants/results.json. It can be interrupted at
-any time. --all tests all mutants again, which takes hours.
+--write tests the mutants that have no result or are undecided, and updates model_check/mutants/results.json. After a
+change of the tables or the model, and with --all, it tests all mutants, which takes about half an hour on two cores. It
+can be interrupted at any time.
 
 \b
 Examples:
@@ -32,7 +33,7 @@ Exit codes: 0 done; 2 usage error.
 
 @click.command(help=HELP, short_help="Test tables with one change, to see what each part is for.")
 @click.option("--row", metavar="ROW", help="Test the mutants of this row, and show each result.")
-@click.option("--write", is_flag=True, help="Test mutants without a stored result, and store their results.")
+@click.option("--write", is_flag=True, help="Test mutants without a current result, and store their results.")
 @click.option("--all", "test_all", is_flag=True, help="With --write: test all mutants again.")
 @json_option
 @needs_extra("check")
@@ -72,11 +73,12 @@ def _try_row(row: str, as_json: bool) -> None:
 
 def _update_results(test_all: bool, as_json: bool) -> None:
     from model_check.mutants.operators import builtin_mutants
-    from model_check.mutants.results import load_results, run_mutants, save_results
+    from model_check.mutants.results import load_current_results, run_mutants, save_results
+    from model_check.mutants.runner import MutantStatus
 
-    known = {} if test_all else {name: entry for name, entry in load_results().items() if name in builtin_mutants()}
-    due = [name for name in builtin_mutants() if name not in known]
-    save_results(known)  # without the mutants that no longer exist
+    known = {} if test_all else load_current_results()
+    due = [name for name in builtin_mutants() if name not in known or known[name].status == MutantStatus.NEEDED]
+    save_results(known)
     with progress_bar() as advance:
         for number, (name, entry) in enumerate(run_mutants(due, on_progress=advance), 1):
             known[name] = entry
@@ -89,9 +91,9 @@ def _update_results(test_all: bool, as_json: bool) -> None:
 
 def _print_summary(as_json: bool) -> None:
     from model_check.mutants.operators import builtin_mutants
-    from model_check.mutants.results import UNTRIED, load_results
+    from model_check.mutants.results import UNTRIED, load_current_results
 
-    known = load_results()
+    known = load_current_results()
     counts = Counter(known[name].status if name in known else UNTRIED for name in builtin_mutants())
     lines = (f"{number:5} {status}" for status, number in sorted(counts.items()))
     print_answer({"mutants": sum(counts.values()), **counts}, lines, as_json)

@@ -107,14 +107,19 @@ PAIRED_CONFIGS = (
 )
 """For mutants that are not proved safe: still small, with other combinations of faults."""
 
+UNARMED_EVENTS = "pending_writes lrm_dies watchdog_refuses stop time_passes"
 DEEP_CONFIGS = (
     _config("one powered off, two masters", "suspect power_fencing", "crm", nodes=1, managers=2),
     _config("one emptied, disarm, late", "maintenance disarm late_requests", "lrm", nodes=1),
     _config("one emptied, stopped, late", "maintenance stop late_requests suspect", "lrm", nodes=1),
     _config("one shut down, any policy", "shutdown disarm late_requests", "lrm", nodes=1, policy=ANY_POLICY),
     _config("emptied, crash", "maintenance move crash", "service", faulty_nodes=2),
-    _config("one unarmed", "pending_writes lrm_dies watchdog_refuses restart stop time_passes", "lrm", nodes=1),
+    _config("one unarmed", UNARMED_EVENTS + " restart", "lrm", nodes=1),
+    _config("one shut down, extended", "shutdown lease_extension suspect", "lrm", nodes=1, policy=ANY_POLICY),
+    _config("live, crash, stopped", "live_migration move crash stop", "worker"),
     _config("live, confirmed", "live_migration move suspect confirmed_off", "service", faulty_nodes=2),
+    _config("one unarmed, disarm", UNARMED_EVENTS + " disarm", "lrm", nodes=1, generations=2),
+    _config("one shut down, two", "shutdown lease_extension suspect", "lrm", nodes=1, services=2, policy=ANY_POLICY),
 )
 """For mutants that are neither caught nor proved safe. The search is guided by conjuncts of the invariant that fail."""
 

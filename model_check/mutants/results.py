@@ -1,6 +1,7 @@
 """The recorded results of all mutants, from which the pages in docs/generated are made.
 
-``hacore protocol mutants --write`` updates the record, which takes long. The check runs a selection again and compares.
+``hacore protocol mutants --write`` updates the record, which takes long. The record names the tables and the model
+that it belongs to. The check fails if these have changed, and runs a selection again.
 """
 
 from __future__ import annotations
@@ -8,17 +9,24 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict, dataclass, field
+from functools import cache
 from multiprocessing import get_context, parent_process
 from pathlib import Path
 from queue import Empty
 from typing import Any
 
+from hacore.protocol import export
 from hacore.protocol.tables import TABLES
+from model_check.models import MODELLED_TABLES
+from model_check.models.fields import Dimensions
+from model_check.models.properties import SAFETY_PROPERTIES
 from model_check.mutants.operators import builtin_mutants
 from model_check.mutants.runner import MutantResult, MutantStatus, MutationRunner
+from model_check.proof.formula_digest import digest_formulas, digest_step
+from model_check.proof.theorem import PROOF_CONFIG, build_model
 
 RESULTS_FILE = Path(__file__).with_name("results.json")
-BATCH_SIZE = 60
+BATCH_SIZE = 170
 """Mutants per batch: they share compilations."""
 POLL_INTERVAL_S = 5.0
 """How often to check that the worker processes are alive."""
@@ -69,10 +77,33 @@ Results = dict[str, StoredResult]
 """Results by the mutant's name, in the order of the tables."""
 
 
+@cache
+def digest_model() -> str:
+    """Return a hash of the tables, the model's steps, and the safety properties."""
+    model, dims = build_model(TABLES), Dimensions.of(PROOF_CONFIG)
+    tables = [TABLES[name] for name in MODELLED_TABLES]
+    premises = (str(premise) for table in tables for premise in (table.initial, *table.assumptions))
+    properties = (prop.formula(model.state(), dims) for prop in SAFETY_PROPERTIES)
+    steps = sorted(map(digest_step, model.actions))
+    return digest_formulas(
+        (export.digest(tables), *premises, *model.fields.values(), *model.premises, *properties, *steps)
+    )
+
+
+def is_record_current(path: Path = RESULTS_FILE) -> bool:
+    """Return whether the results were recorded with today's tables and model."""
+    return path.exists() and json.loads(path.read_text())["model"] == digest_model()
+
+
 def load_results(path: Path = RESULTS_FILE) -> Results:
-    """Read the file, which has one line per row of the tables: ``{row: {change: entry}}``."""
-    known = json.loads(path.read_text()) if path.exists() else {}
+    """Read the results, current or not. The file has one line per row of the tables: ``{row: {change: entry}}``."""
+    known = json.loads(path.read_text())["rows"] if path.exists() else {}
     return {f"{row}: {change}": StoredResult(**entry) for row, its in known.items() for change, entry in its.items()}
+
+
+def load_current_results(path: Path = RESULTS_FILE) -> Results:
+    """Read the results; there are none if the record is outdated."""
+    return load_results(path) if is_record_current(path) else {}
 
 
 def save_results(results: Results, path: Path = RESULTS_FILE) -> None:
@@ -83,7 +114,7 @@ def save_results(results: Results, path: Path = RESULTS_FILE) -> None:
             by_row.setdefault(mutant.row, {})[mutant.name.removeprefix(f"{mutant.row}: ")] = entry
     lines = (f"{json.dumps(row)}: {json.dumps(its)}" for row, its in by_row.items())
     scratch = path.with_suffix(".new")
-    scratch.write_text("{\n" + ",\n".join(lines) + "\n}\n")
+    scratch.write_text(f'{{"model": "{digest_model()}", "rows": {{\n' + ",\n".join(lines) + "\n}}\n")
     scratch.replace(path)
 
 
@@ -133,10 +164,9 @@ def run_mutants(
 
 
 def split_units(names: Sequence[str], workers: int) -> list[Sequence[str]]:
-    """Split mutants into batches, each with some of all tables, so that an interrupted run has covered a bit of
-    everything."""
+    """Split mutants into batches of neighbours, which share configurations, actions and proofs."""
     units = max(-(-len(names) // BATCH_SIZE), workers)
-    return [names[at::units] for at in range(units)]
+    return [names[len(names) * at // units : len(names) * (at + 1) // units] for at in range(units)]
 
 
 def _run_worker(units: Any, results: Any, configs: tuple[str, ...]) -> None:

@@ -30,7 +30,7 @@ from model_check.report.steps import steps_to
 
 MAX_STATES = 2_500_000
 """Maximum number of states per run."""
-MAX_DEEP_STATES = 8_000_000
+MAX_DEEP_STATES = 16_000_000
 """Maximum number of states of all runs of one mutant in one deep configuration."""
 MAX_ACTIONS = 800
 """Actions of mutants per model, at most."""

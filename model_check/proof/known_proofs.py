@@ -7,14 +7,12 @@ hashed as formulas, so it does not matter which table or module has produced the
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import fields, is_dataclass
-from functools import cache
 from pathlib import Path
 
 from model_check import language
 from model_check.cache import ResultCache, digest, digest_program
-from model_check.language.expr import Expr
-from model_check.proof import induction, smt, step_solver
+from model_check.proof import formula_digest, induction, smt, step_solver
+from model_check.proof.formula_digest import digest_formulas, digest_step
 from model_check.proof.induction import Obligation, ProofVerdict, Prover
 
 Proofs = dict[str, dict[str, tuple[str, ...]]]
@@ -25,14 +23,12 @@ class KnownProofs:
     """The obligations of a prover that were proved in earlier runs."""
 
     def __init__(self, prover: Prover, results: ResultCache) -> None:
-        modules = (Path(str(module.__file__)) for module in (induction, smt, step_solver))
+        modules = (Path(str(module.__file__)) for module in (formula_digest, induction, smt, step_solver))
         program = digest_program([Path(language.__file__).parent, *modules])
-        self._key = digest(program, _digest_value((*prover.model.fields.values(), *prover.model.premises)))
+        self._key = digest(program, digest_formulas((*prover.model.fields.values(), *prover.model.premises)))
         self._results, self._proofs = results, results.load(self._key, Proofs) or {}
-        self._steps = [
-            _digest_value(step and (step.params, step.guards, step.updates, step.passes_time)) for step in prover.steps
-        ]
-        self._goals = {name: _digest_expr(goal) for name, goal in prover.goals.items()}
+        self._steps = [digest_step(step) for step in prover.steps]
+        self._goals = {name: digest_formulas(goal) for name, goal in prover.goals.items()}
         self._known: list[Obligation] = []
         self.missing: dict[str, list[int]] = {}
         """By invariant: the steps whose obligations must still be proved."""
@@ -61,19 +57,3 @@ class KnownProofs:
                 yield found
         finally:  # also after an interruption
             self._results.store(self._key, self._proofs)
-
-
-def _digest_value(value: object) -> str:
-    if isinstance(value, Expr):
-        return _digest_expr(value)
-    if isinstance(value, tuple):
-        return digest(*map(_digest_value, value))
-    if is_dataclass(value):
-        return digest(type(value).__name__, *(_digest_value(getattr(value, field.name)) for field in fields(value)))
-    return repr(value)
-
-
-@cache
-def _digest_expr(expr: Expr) -> str:
-    parts = (_digest_expr(arg) if isinstance(arg, Expr) else arg for arg in expr.args)
-    return digest(expr.op, expr.type, *parts)

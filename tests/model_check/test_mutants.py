@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from dataclasses import replace
 from itertools import cycle
 from pathlib import Path
@@ -10,7 +12,7 @@ import pytest
 
 from hacore.protocol.table import ALWAYS
 from hacore.protocol.tables import TABLES
-from model_check.checks.mutation import check_mutants
+from model_check.checks.mutation import check_mutants, find_gaps
 from model_check.explore import explore
 from model_check.language.ground import GroundModel
 from model_check.models import MODELLED_TABLES, build_cluster_model
@@ -18,7 +20,15 @@ from model_check.models.properties import SAFETY_PROPERTIES
 from model_check.mutants.configs import CONFIGS_BY_NAME
 from model_check.mutants.lost_behaviour import ObservedBehaviour
 from model_check.mutants.operators import builtin_mutants
-from model_check.mutants.results import UNTRIED, StoredResult, load_results, save_results
+from model_check.mutants.results import (
+    UNTRIED,
+    StoredResult,
+    digest_model,
+    is_record_current,
+    load_current_results,
+    load_results,
+    save_results,
+)
 from model_check.mutants.runner import MutantResult, MutantStatus, MutationRunner
 from model_check.mutants.schemata import MutantModels
 from model_check.mutants.selection import SELECTION_SIZE, select_mutants
@@ -177,11 +187,40 @@ def test_mutants_that_need_deep_configurations_are_not_selected() -> None:
     assert select_mutants({name: StoredResult(MutantStatus.KILLED.value, "OneMaster", "two masters")}) == []
 
 
-@pytest.mark.slow  # after a change of the tables, `hacore protocol mutants --write` takes minutes
+@pytest.mark.slow  # after a change of the tables, `hacore protocol mutants --write` takes long
 def test_every_mutant_is_decided() -> None:
-    record = load_results()
-    assert set(record) == set(ALL_MUTANTS)
-    assert [name for name, result in record.items() if result.status == MutantStatus.NEEDED] == []
+    assert list(find_gaps(load_results(), is_record_current())) == []
+
+
+def test_missing_undecided_and_outdated_results_are_gaps() -> None:
+    record = dict.fromkeys(ALL_MUTANTS, StoredResult(MutantStatus.DEFENCE.value))
+    assert list(find_gaps(record, is_current=True)) == []
+    assert "have changed" in next(find_gaps(record, is_current=False))
+    record[UNSAFE_MUTANT] = StoredResult(MutantStatus.NEEDED.value)
+    assert next(find_gaps(record, is_current=True)).startswith(f"{UNSAFE_MUTANT} is neither killed nor proved safe")
+    del record[UNSAFE_MUTANT]
+    assert f"no result for 1 of {len(ALL_MUTANTS)} mutants, such as {UNSAFE_MUTANT}" in next(find_gaps(record, True))
+
+
+def test_changed_row_makes_all_results_outdated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    decided = {HARMLESS_MUTANT: StoredResult(MutantStatus.DEFENCE.value)}
+    save_results(decided, path := tmp_path / "results.json")
+    assert load_current_results(path) == decided
+    monkeypatch.setattr("model_check.mutants.results.digest_model", digest_model.__wrapped__)
+    monkeypatch.setattr("model_check.mutants.results.TABLES", {**TABLES, "lrm": ALL_MUTANTS[UNSAFE_MUTANT].table})
+    assert not is_record_current(path)
+    assert load_current_results(path) == {}
+
+
+def test_digest_of_the_model_does_not_depend_on_what_the_process_has_built() -> None:
+    program = """
+from model_check.models import build_cluster_model
+from model_check.mutants import configs, results
+{}
+print(results.digest_model())
+"""
+    steps = "", "build_cluster_model(configs.CONFIGS_BY_NAME['suspect'])"
+    assert len({subprocess.check_output([sys.executable, "-c", program.format(step)]) for step in steps}) == 1
 
 
 def test_record_names_existing_mutants_properties_and_configurations() -> None:

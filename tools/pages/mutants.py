@@ -11,7 +11,7 @@ from pathlib import Path
 
 from model_check.models.properties import SAFETY_PROPERTIES
 from model_check.mutants.operators import Mutant, builtin_mutants
-from model_check.mutants.results import UNTRIED, Results, StoredResult, load_results
+from model_check.mutants.results import UNTRIED, Results, StoredResult, load_current_results
 from model_check.mutants.runner import MutantStatus
 
 DIRECTORY = Path(__file__).parents[2] / "docs/generated"
@@ -120,5 +120,5 @@ def _escape_cell(text: str) -> str:
 
 if __name__ == "__main__":
     DIRECTORY.mkdir(exist_ok=True)
-    (DIRECTORY / "mutants.md").write_text(mutants_page(load_results()), encoding="utf8")
-    (DIRECTORY / "guards.md").write_text(guards_page(load_results()), encoding="utf8")
+    (DIRECTORY / "mutants.md").write_text(mutants_page(load_current_results()), encoding="utf8")
+    (DIRECTORY / "guards.md").write_text(guards_page(load_current_results()), encoding="utf8")

@@ -9,15 +9,17 @@ suffice too.
 from __future__ import annotations
 
 from hacore.protocol.tables import TABLES
-from model_check.language.model import Context, Expr, every, has_passed, implies, is_ahead, is_no_later
+from model_check.language.model import Context, Expr, every, implies, is_ahead, is_no_later
 from model_check.models.fields import Dimensions, service_in_fence
 from model_check.models.master_plans import verified_off
 from model_check.models.properties import Property
 from model_check.proof.invariants.plans import FENCED_ROWS, TAKE_ON_ROWS
 from model_check.proof.invariants.predicates import (
     DEADLINE_ANSWERED_STATES,
+    GUARDING_STATES,
     HOLDING_STATES,
     LOCK_ANSWERED_STATES,
+    RELEASING_STATES,
     SPAWNING_STATES,
     THAW_ROWS,
     about_to_start,
@@ -25,6 +27,7 @@ from model_check.proof.invariants.predicates import (
     can_write,
     freeze_acknowledged,
     frozen_here,
+    guarding,
     has_job,
     job_chosen,
     newly_configured_here,
@@ -35,6 +38,7 @@ from model_check.proof.invariants.predicates import (
     per_plan,
     per_service,
     release_in_flight,
+    renewal_granted,
     row_planned,
     securely_shielded,
     shielded,
@@ -59,13 +63,31 @@ def stays_shielded(c: Context, n: Expr) -> Expr:
     return securely_shielded(c, n) | (shielded(c, n) & is_waiting(c, n) & ~release_in_flight(c, n))
 
 
+def holds_or_has_left(c: Context, n: Expr) -> Expr:
+    """Whether the LRM is securely shielded, or has given up its lock without closing its watchdog."""
+    has_left = is_waiting(c, n) | (c.lrm[n].isin(*RELEASING_STATES) & ~c.lrm[n].isin(*HOLDING_STATES))
+    return c.armed[n] & ~c.orphaned[n] & (has_left | (securely_shielded(c, n) & c.lrm[n].isin(*HOLDING_STATES)))
+
+
+def has_been_granted(c: Context, n: Expr) -> Expr:
+    """Whether the store has granted the LRM's last request for its lock, whatever the watchdog has answered."""
+    is_granted = c.lrm[n].isin(*LOCK_ANSWERED_STATES) & (c.store_answer[n] == "granted")
+    return c.lrm[n].isin(*GUARDING_STATES, *DEADLINE_ANSWERED_STATES) | is_granted
+
+
+def relies_on_no_shield(c: Context, n: Expr, s: Expr) -> Expr:
+    """Whether the node's lock could be taken although it has not expired."""
+    is_idle = ~guarding(c, n) & ~renewal_granted(c, n) & ~c.peers_known[n] & ~c.kept[n, s]
+    is_exempt = frozen_here(c, n, s) | (not_taken_on(c, n, s) & (c.orphaned[n] | ~about_to_start(c, n, s)))
+    is_ignored = (c.worker[n, s] == "none") | ~c.worker_current[n, s]
+    return is_idle & is_ignored & implies(can_write(c, n, s) | about_to_start(c, n, s), is_exempt)
+
+
 def extends_not_while_waiting(c: Context, dims: Dimensions, n: Expr) -> Expr:
-    has_left = is_waiting(c, n) | c.lrm[n].isin("lost.releasing", "wait.releasing")
-    holds = securely_shielded(c, n) & c.lrm[n].isin(*HOLDING_STATES)
     late_is_own = ~c.late_renewal[n] | (c.late_other_lifetime[n] == c.other_timing[n])
     is_own_timing = (c.other_lifetime[n] == c.other_timing[n]) & late_is_own
     return (
-        implies(c.peers_known[n], c.armed[n] & ~c.orphaned[n] & is_own_timing & (has_left | holds))
+        implies(c.peers_known[n], is_own_timing & holds_or_has_left(c, n))
         & implies(c.asked[n], c.peers_known[n] & is_no_later(c.asked_deadline[n], dims.new_deadline(c, n)))
         & implies(is_ahead(c.asked_deadline[n]), c.asked[n])
     )
@@ -143,14 +165,11 @@ AUXILIARY_INVARIANTS = (
         "An LRM is shielded from the moment its lock is granted, even before it relies on that.",
         per_node(
             lambda c, d, n: (
-                implies(
-                    c.lrm[n].isin(*HOLDING_STATES)
-                    | ((c.lrm[n] == "wait.lock_answered") & (c.store_answer[n] == "granted")),
-                    shielded(c, n) & ~release_in_flight(c, n),
-                )
+                implies(has_been_granted(c, n), shielded(c, n) & ~release_in_flight(c, n))
                 & implies(
-                    c.lrm[n].isin(*HOLDING_STATES, "wait.lock_answered")
-                    | ((c.lrm[n] == "wait.watchdog_answered") & c.watchdog_accepted[n]),
+                    c.lrm[n].isin(*HOLDING_STATES)
+                    | has_been_granted(c, n)
+                    | (c.lrm[n].isin("wait.watchdog_answered", "wait.resume_answered") & c.watchdog_accepted[n]),
                     c.armed[n] & ~c.orphaned[n],
                 )
             )
@@ -159,20 +178,14 @@ AUXILIARY_INVARIANTS = (
     Property(
         "OffHoldsNoLock",
         "No LRM holds its lock on a node that has since been verified to be off.",
-        per_manager_node(
-            lambda c, d, m, n: implies(
-                verified_off(c, m, n),
-                ~c.lrm[n].isin(*HOLDING_STATES)
-                & ~((c.lrm[n] == "wait.lock_answered") & (c.store_answer[n] == "granted")),
-            )
-        ),
+        per_manager_node(lambda c, d, m, n: implies(verified_off(c, m, n), ~has_been_granted(c, n))),
     ),
     Property(
         "PlanNodeOffEnded",
         "A frozen service that a master is about to recover has ended everywhere, even if the lock was taken since.",
         per_plan(
             lambda c, d, m, n, s: implies(
-                row_planned(c, m, s, "service.freeze.node_off"), ~c.runs[n, s] & ~about_to_start(c, n, s)
+                row_planned(c, m, s, "service.freeze.node_off"), ~can_write(c, n, s) & ~about_to_start(c, n, s)
             )
         ),
     ),
@@ -218,10 +231,10 @@ AUXILIARY_INVARIANTS = (
     Property(
         "MarkBarsRenewal",
         "The LRM of a marked node can neither take nor renew its lock while a master is about to take it.",
-        per_manager_node(
-            lambda c, d, m, n: implies(
+        per_plan(
+            lambda c, d, m, n, s: implies(
                 c.token_current[m] & (c.crm[m] == "master.fencing") & (c.plan_node[m] == n),
-                (c.node_state[n] == "fence") & ((c.lock[n] == "free") | has_passed(c.lock_expiry[n])),
+                (c.node_state[n] == "fence") & relies_on_no_shield(c, n, s),
             )
         ),
     ),
@@ -290,6 +303,23 @@ AUXILIARY_INVARIANTS = (
         "As ExtendsOnlyShielded, but an LRM that has left its watchdog open may still know its peers while it waits.",
         per_node(extends_not_while_waiting),
     ),
+    Property(
+        "UpkeepNotWhileWaiting",
+        "As UpkeepShielded, but an LRM that has left its watchdog open may still keep a service while it waits.",
+        per_node_service(
+            lambda c, d, n, s: (
+                implies(
+                    c.kept[n, s],
+                    holds_or_has_left(c, n)
+                    & (c.state[s] != "new")
+                    & ((c.worker[n, s] == "none") | c.worker_job[n, s].isin("start", "watch"))
+                    & implies(job_chosen(c, n, s), c.job_kind[n].isin("start", "watch"))
+                    & implies(c.stopped_for_shutdown[n, s], job_chosen(c, n, s)),
+                )
+                & implies(job_chosen(c, n, s) & (c.lrm[n] == "lost.spawning"), c.kept[n, s])
+            )
+        ),
+    ),
     # --------------------------------------------------------------------------------- killing and resuming unarmed
     Property(
         "ResumesOnlyArmed",
@@ -324,6 +354,19 @@ AUXILIARY_INVARIANTS = (
         ),
     ),
     Property(
+        "StopsOnlyBeforeMove",
+        "As MovingMatchesJob, but a worker may stop a service instead of moving it, if it has not yet been moved.",
+        per_node_service(
+            lambda c, d, n, s: (
+                implies(c.worker[n, s] == "moving", c.worker_job[n, s] == "migrate")
+                & implies(
+                    (c.worker[n, s] == "stopping") & (c.worker_job[n, s] == "migrate"),
+                    every(d.node, lambda k: (k == n) | ~can_write(c, k, s)),
+                )
+            )
+        ),
+    ),
+    Property(
         "NewNeverRecovered",
         "No master recovers a new service, because the model has no services that are moved without hacore.",
         lambda c, d: every(d.manager, lambda m: c.plan[m] != "service.new.node_off"),
@@ -331,12 +374,22 @@ AUXILIARY_INVARIANTS = (
     # ---------------------------------------------------------------------------------------- what a mutant never does
     Property("NeverAsks", "No LRM asks to extend its lease.", per_node(lambda c, d, n: ~c.asked[n])),
     Property(
+        "NeverHalts",
+        "No LRM stops a service for a shutdown.",
+        per_node_service(lambda c, d, n, s: ~c.stopped_for_shutdown[n, s] & ~has_job(c, n, s, "halt")),
+    ),
+    Property(
+        "NeverMovesLive",
+        "A service runs only on its record's node.",
+        per_node_service(lambda c, d, n, s: implies(can_write(c, n, s), c.node_of[s] == n)),
+    ),
+    Property(
         "MovesOnlyStopped",
         "A service with a live move runs nowhere, so nothing is moved live.",
         per_node_service(
             lambda c, d, n, s: implies(
                 (c.state[s] == "migrate") | has_job(c, n, s, "migrate"),
-                ~c.runs[n, s] & ~has_job(c, n, s, "start") & ~c.startable_by_hand[s],
+                ~can_write(c, n, s) & ~has_job(c, n, s, "start") & ~c.startable_by_hand[s],
             )
         ),
     ),
@@ -347,7 +400,12 @@ AUXILIARY_INVARIANTS = (
     ),
     Property(
         "OnlyNewServicesRun",
-        "Every running service was running when it was configured.",
-        per_node_service(lambda c, d, n, s: implies(c.runs[n, s], newly_configured_here(c, n, s))),
+        "Every running service was running when it was configured, and no worker restarts one.",
+        per_node_service(
+            lambda c, d, n, s: (
+                implies(can_write(c, n, s), newly_configured_here(c, n, s))
+                & ~c.worker[n, s].isin("cleaning", "repairing", "starting")
+            )
+        ),
     ),
 )

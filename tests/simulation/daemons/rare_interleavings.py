@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from typing import Any
+from unittest.mock import patch
 
 from hacore.documents.schema import SETTINGS, Resource
 from hacore.protocol.locks import agent_lock_key
@@ -300,6 +301,14 @@ def repeat_a_live_move_that_left_its_start_record(**options: Any) -> None:
     _kill_the_lrm_after_a_live_move(cluster)
     cluster.sim.services.started["n1"].add("vm:1")
     cluster.wait_until(20, lambda: cluster.operator.is_running("vm:1"))
+
+
+def repeat_a_live_move_where_stops_fail(**options: Any) -> None:
+    """The guest has left, so the repeated move needs no stop, whose failure would be reported as a failed move."""
+    cluster = CheckedCluster("vm:1", **options)
+    _kill_the_lrm_after_a_live_move(cluster)
+    with patch.object(cluster.sim.services, "stop", return_value=False):  # a stuck service fails only while it runs
+        cluster.wait_until(20, lambda: cluster.operator.is_running("vm:1"))
 
 
 def stop_a_repairable_group(**options: Any) -> None:
