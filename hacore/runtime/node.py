@@ -190,10 +190,10 @@ class NodeSupervisor:
     def _handle_signal(self, number: int) -> None:
         if number == signal.SIGUSR2 and self.stop_request:
             return  # the LRM would freeze its services, instead of stopping them or having them moved
-        if number in {signal.SIGHUP, signal.SIGUSR2}:
-            self.restart_all = self.restart_all or number == signal.SIGUSR2
-            if "lrm" in self.pids:
-                self._signal_daemon("lrm", "restart")
+        if number == signal.SIGUSR2:
+            self.restart_all = True
+        elif number == signal.SIGHUP and "lrm" in self.pids:
+            self._signal_daemon("lrm", "restart")
         elif number in {signal.SIGTERM, signal.SIGINT}:
             # For a reboot, systemd sends SIGUSR1 first and then SIGTERM.
             self.stop_request = "reboot" if self.stop_request == "reboot" else "shutdown"
@@ -203,7 +203,7 @@ class NodeSupervisor:
     def _stop_next(self) -> None:
         """Ask the last running daemon to stop. Repeating the request is harmless."""
         if self.restart_all and "lrm" in self.pids and not self.stop_request:
-            self._signal_daemon("lrm", "restart")  # again, because it ignores requests while it starts
+            self._signal_daemon("lrm", "restart")  # each time, because it ignores requests while it starts
         elif self.restart_all and "lrm" not in self.pids:
             self.restart_all = False
             if not self.exit_codes.get("lrm"):  # otherwise it still held its lock, and restarts to guard its services
