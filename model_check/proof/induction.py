@@ -34,9 +34,10 @@ from model_check.proof.step_solver import Core, StepFormulas, StepSolver, split_
 
 SMALL_DOMAIN_SIZE = 3
 """Elements per domain, at most, in the search for counterexamples."""
-MBQI_SEEDS = range(1, 13)
 QUICK_DOMAIN_SIZE = 2
 """The same for a search that only saves the attempt of a proof."""
+MBQI_SEEDS = range(1, 13)
+"""One for each attempt with model-based instantiation, whose success is a matter of chance."""
 
 
 class ProofVerdict(StrEnum):
