@@ -14,6 +14,7 @@ from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.web.metrics_server import MAX_CONNECTIONS
 from tests.support.clusters.process_cluster import ROOT, hacore_command
 from tests.support.needs import needs
+from tests.support.watchdog_machine import wait_until
 from tests.unit.cli.fake_cluster import FakeCluster
 
 
@@ -64,4 +65,5 @@ def test_metrics_return_after_clients_have_used_up_all_file_descriptors(cluster:
                 idle.enter_context(socket.create_connection(("127.0.0.1", port)))
             with pytest.raises(TimeoutError):
                 urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=1)
-        assert "hacore_store_up 1.0" in fetch(port)
+        # Until the server has closed the connections in its backlog, it may lack a descriptor for the store.
+        wait_until(lambda: "hacore_store_up 1.0" in fetch(port))
