@@ -19,6 +19,8 @@ import time
 from pathlib import Path
 from typing import NamedTuple
 
+from model_check.report.outcome import Verdict
+
 ROOT = Path(__file__).parents[1]
 HACORE = ".venv/bin/hacore protocol"
 TABLE_FILE = "hacore/protocol/lrm.py"
@@ -42,7 +44,7 @@ CASES = {
     "quick": Case("`check --quick`, nothing cached", f"{HACORE} check --quick"),
     "unchanged": Case("`check --quick`, nothing changed", f"{HACORE} check --quick", is_cached=True),
     "proved": Case("`prove` after a changed row, proved", f"{HACORE} prove", True, f"{GUARD} & ~ACTIVE_SERVICES"),
-    "refuted": Case("`prove` after a changed row, refuted", f"{HACORE} prove", True, UNSAFE_GUARD, 1),
+    "refuted": Case("`prove` after a changed row, refuted", f"{HACORE} prove", True, UNSAFE_GUARD, Verdict.SAFETY),
     "full": Case("`check`, nothing cached", f"{HACORE} check"),
 }
 
