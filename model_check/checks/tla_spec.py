@@ -112,7 +112,7 @@ def read_config(path: Path) -> SpecConfig:
 
 
 def list_variants(config: SpecConfig) -> Iterator[SpecConfig]:
-    """Yield for each claimed property the same configuration, weakened as the comment beside the property says."""
+    """Yield for each claimed property the same configuration, weakened as the comment after the property states."""
     unclaimed = re.sub(r"^(INVARIANT|PROPERT).*\n", "", config.text, flags=re.MULTILINE)
     for kind, name, override in CLAIM_PATTERN.findall(config.text):
         text = f"{unclaimed}CONSTANT {override}\n{kind} {name}\n"
