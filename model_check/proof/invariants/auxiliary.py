@@ -13,6 +13,7 @@ from model_check.language.model import Context, Expr, every, implies, is_ahead, 
 from model_check.models.fields import Dimensions, service_in_fence
 from model_check.models.master_plans import verified_off
 from model_check.models.properties import Property
+from model_check.proof.invariants.leases import keeps_only_if
 from model_check.proof.invariants.plans import FENCED_ROWS, TAKE_ON_ROWS
 from model_check.proof.invariants.predicates import (
     DEADLINE_ANSWERED_STATES,
@@ -306,19 +307,7 @@ AUXILIARY_INVARIANTS = (
     Property(
         "UpkeepNotWhileWaiting",
         "As UpkeepShielded, but an LRM that has left its watchdog open may still keep a service while it waits.",
-        per_node_service(
-            lambda c, d, n, s: (
-                implies(
-                    c.kept[n, s],
-                    holds_or_has_left(c, n)
-                    & (c.state[s] != "new")
-                    & ((c.worker[n, s] == "none") | c.worker_job[n, s].isin("start", "watch"))
-                    & implies(job_chosen(c, n, s), c.job_kind[n].isin("start", "watch"))
-                    & implies(c.stopped_for_shutdown[n, s], job_chosen(c, n, s)),
-                )
-                & implies(job_chosen(c, n, s) & (c.lrm[n] == "lost.spawning"), c.kept[n, s])
-            )
-        ),
+        per_node_service(lambda c, d, n, s: keeps_only_if(c, n, s, holds_or_has_left(c, n) & (c.state[s] != "new"))),
     ),
     # --------------------------------------------------------------------------------- killing and resuming unarmed
     Property(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from model_check.language.model import has_passed, implies, is_ahead, is_no_later
+from model_check.language.model import Context, Expr, has_passed, implies, is_ahead, is_no_later
 from model_check.models.properties import Property
 from model_check.proof.invariants.predicates import (
     job_chosen,
@@ -12,6 +12,18 @@ from model_check.proof.invariants.predicates import (
     renewal_granted,
     securely_shielded,
 )
+
+
+def keeps_only_if(c: Context, n: Expr, s: Expr, condition: Expr) -> Expr:
+    """Whether the LRM may restart the service without a request only if ``condition`` holds, and no stop has begun."""
+    return implies(
+        c.kept[n, s],
+        condition
+        & ((c.worker[n, s] == "none") | c.worker_job[n, s].isin("start", "watch"))
+        & implies(job_chosen(c, n, s), c.job_kind[n].isin("start", "watch"))
+        & implies(c.stopped_for_shutdown[n, s], job_chosen(c, n, s)),
+    ) & implies(job_chosen(c, n, s) & (c.lrm[n] == "lost.spawning"), c.kept[n, s])
+
 
 LEASE_INVARIANTS = (
     Property(
@@ -64,18 +76,6 @@ LEASE_INVARIANTS = (
     Property(
         "UpkeepShielded",
         "An LRM restarts a service without a request only while it is shielded, and has not begun to stop or move it.",
-        per_node_service(
-            lambda c, d, n, s: (
-                implies(
-                    c.kept[n, s],
-                    securely_shielded(c, n)
-                    & ~c.orphaned[n]
-                    & ((c.worker[n, s] == "none") | c.worker_job[n, s].isin("start", "watch"))
-                    & implies(job_chosen(c, n, s), c.job_kind[n].isin("start", "watch"))
-                    & implies(c.stopped_for_shutdown[n, s], job_chosen(c, n, s)),
-                )
-                & implies(job_chosen(c, n, s) & (c.lrm[n] == "lost.spawning"), c.kept[n, s])
-            )
-        ),
+        per_node_service(lambda c, d, n, s: keeps_only_if(c, n, s, securely_shielded(c, n) & ~c.orphaned[n])),
     ),
 )
