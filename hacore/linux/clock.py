@@ -12,7 +12,7 @@ def now_s() -> float:
 
 
 def time_of_day_s() -> float:
-    """Seconds since 1970. Shown to operators only: it may be wrong, and may be set at any moment."""
+    """Seconds since 1970. No decision depends on it: it may be wrong, and may be set at any moment."""
     return time.time()
 
 

@@ -68,6 +68,7 @@ from hacore.runtime.peers import LeaseClient, LeaseServer
 from hacore.runtime.presence_probe import ServiceFinder
 from hacore.runtime.registration import NodeStore, identify_machine
 from hacore.runtime.request_loop import Handlers, run_requests
+from hacore.runtime.round_alignment import time_to_turn_s
 from hacore.runtime.service_killer import ServiceKiller
 from hacore.runtime.store_health import StoreHealth
 from hacore.runtime.workers import Workers
@@ -109,6 +110,7 @@ class _DaemonHost:
     ) -> None:
         self.daemon, self.store, self.background = daemon, connect(self._check_sleep), BackgroundWriter()
         self.poll_interval_s = SIGNAL_POLL_INTERVAL_S if config.store.reports_changes else POLL_INTERVAL_S
+        self.aligns_rounds = config.store.batches_writes
         self.current_sleep: Sleep | None = None
         self.notifier = Notifier(config.notify, daemon.node, daemon.name)
         self.log = Log(daemon.name, self.background)
@@ -171,8 +173,10 @@ class _DaemonHost:
             return run_requests(self.daemon.abandon_round(problem), self.handlers, self.trace)
 
     def _sleep(self, sleep: Sleep) -> None:
-        self.current_sleep = sleep
-        while (left_s := sleep.until_s - now_s()) > 0 and self.pending_signals == self.daemon.signals:
+        self.current_sleep, until_s = sleep, sleep.until_s
+        if self.aligns_rounds:
+            until_s = min(until_s, now_s() + time_to_turn_s(self.daemon, time_of_day_s()))
+        while (left_s := until_s - now_s()) > 0 and self.pending_signals == self.daemon.signals:
             self._check_sleep()
             if self.wake.wait(min(self.poll_interval_s, left_s)):
                 break
