@@ -15,7 +15,7 @@ help: ## List the targets
 setup: .venv/stamp ## Create .venv, or bring it up to date
 	@:
 
-run: setup ## Check the protocol quickly, draw the diagrams, show a failover
+run: .venv/run-stamp ## Check the protocol quickly, draw the diagrams, show a failover
 	@$(BIN)/hacore protocol check --quick --quiet
 	@$(BIN)/hacore protocol diagram
 	@$(BIN)/hacore local demo
@@ -113,6 +113,9 @@ constraints: ## Pin the versions of a fresh development install
 	echo '# Made by `make constraints`, from a fresh install of .[dev]; not edited by hand.' > "$$dir/pins" && \
 	"$$dir/bin/pip" freeze --exclude-editable >> "$$dir/pins" && cp "$$dir/pins" constraints.txt
 
-.venv/stamp: pyproject.toml constraints.txt
+.venv/stamp: EXTRAS := dev
+.venv/run-stamp: EXTRAS := check,diagrams
+.venv/stamp .venv/run-stamp: pyproject.toml constraints.txt
 	@python=$$(tools/need.sh) && echo "Setting up .venv with $$("$$python" --version) ..." && \
-	"$$python" -m venv .venv && $(BIN)/pip install $(PIP_QUIETLY) -e '.[dev]' -c constraints.txt && touch $@
+	"$$python" -m venv .venv && $(BIN)/pip install $(PIP_QUIETLY) -e '.[$(EXTRAS)]' -c constraints.txt && \
+	touch $@ .venv/run-stamp

@@ -32,9 +32,10 @@ HELP = """Check the protocol, that is, the tables that the daemons run, with sev
   mutants       tables with one change: each is caught, or proved harmless; see `hacore protocol mutants`
   spec          the specification in spec/, and its configurations that must fail (TLC)
 
-Each check prints one line. --quick takes about a minute, the default some minutes, --long much longer. Without a C
-compiler, exploring takes longer. The command stops at the first counterexample, and explains it: the steps that matter,
-each with the row that fired and what it changed, the consequence, and the meaning of the model's fields.
+Each check prints one line. --quick runs the first five, with small configurations, in about half a minute. The default
+takes some minutes, and --long much longer. Without a C compiler, exploring takes longer. The command stops at the first
+counterexample, and explains it: the steps that matter, each with the row that fired and what it changed, the
+consequence, and the meaning of the model's fields.
 
 Checks that have passed are cached, by a hash of the tables, of hacore's files, and of the versions of the solvers. Such
 a line says `cached`. The cache is in $XDG_CACHE_HOME/hacore, or its results in $HACORE_RESULTS_DIR.
@@ -61,7 +62,7 @@ must be possible never happens; 3 a check could not be run; 2 usage error.
 
 
 @click.command(help=HELP, short_help="Check the protocol: explore, prove, TLC.")
-@click.option("--quick", "level", flag_value="quick", help="Run the checks that take about a minute.")
+@click.option("--quick", "level", flag_value="quick", help="Run the checks that take about half a minute.")
 @click.option("--long", "level", flag_value="long", help="Run all checks.")
 @tables_option("--tables", "path", metavar="FILE", help="Check the tables in FILE instead of hacore's.")
 @tables_option(

@@ -164,18 +164,15 @@ class CheckRun:
                 yield Job("must fail", missing.name, partial(check_assumption_needed, missing))
             yield Job("must fail", "short watchdog", check_short_watchdog)
         yield Job(*PROOF, partial(check_proof, self.tables))
-        if is_own:
-            yield Job("explore", "pmxcfs", explore_pmxcfs)
-            yield Job("explore", "pmxcfs restarts", explore_pmxcfs_processes)
-            yield Job("prove", "pmxcfs", prove_pmxcfs)
-        if is_own and level is not Level.QUICK:
-            yield from self._list_own_jobs()
-        else:
-            yield from self._list_state_counts()
+        if level is not Level.QUICK:
+            yield from self._list_own_jobs() if is_own else self._list_state_counts()
 
     def _list_own_jobs(self) -> Iterator[Job]:
         """Yield the slower jobs, most of which apply only to hacore's own tables."""
         is_long = self.level is Level.LONG
+        yield Job("explore", "pmxcfs", explore_pmxcfs)
+        yield Job("explore", "pmxcfs restarts", explore_pmxcfs_processes)
+        yield Job("prove", "pmxcfs", prove_pmxcfs)
         for protocol in WEAKENED_PROTOCOLS:
             yield Job("must fail", protocol.name, partial(expect_violation, protocol))
         for deviation in DEVIATIONS:
@@ -189,12 +186,7 @@ class CheckRun:
         yield Job("mutants", self.level, partial(check_mutants, is_long, self.on_progress))
 
     def _list_state_counts(self) -> Iterator[Job]:
-        by_level = {
-            Level.QUICK: TLC_CONFIGS[-1:],
-            Level.DEFAULT: TLC_CONFIGS,
-            Level.LONG: (*TLC_CONFIGS, BENCHMARK_CONFIG),
-        }
-        for config in by_level[self.level]:
+        for config in (*TLC_CONFIGS, BENCHMARK_CONFIG) if self.level is Level.LONG else TLC_CONFIGS:
             yield Job("tlc", config.name, partial(check_state_count, config, self.tables), config)
 
     def _list_upgrade_jobs(self, old: TableSource) -> Iterator[Job]:

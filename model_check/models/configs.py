@@ -146,19 +146,18 @@ QUICK_CONFIGS = (
         reaches=("recovery",),
     ),
     _config(
-        "update",
-        "The LRM of one node is restarted once, as for a package update, while the node may be cut off. One master. "
-        "The node does not lose power.",
-        "time_passes suspect restart",
+        "restart",
+        "The LRM of one node is restarted once, while the node may be presumed lost. No timeouts, no crashes.",
+        "suspect restart",
         faulty_nodes=1,
         generations=1,
         reaches=("update", "thaw"),
     ),
     _config(
-        "disarm",
-        "The cluster is disarmed and armed again while a node is presumed lost. No timeouts, no crashes.",
+        "disarm one",
+        "One node, which is disarmed and armed again while it is presumed lost. No timeouts, no crashes.",
         "suspect disarm",
-        faulty_nodes=1,
+        nodes=1,
         generations=1,
         reaches=("disarm", "thaw"),
     ),
@@ -178,10 +177,10 @@ QUICK_CONFIGS = (
         reaches=("maintenance",),
     ),
     _config(
-        "masters",
-        "Two CRMs, each of which may take the manager lock at any moment, decide and write. No timeouts, no crashes.",
+        "election",
+        "One node and two CRMs, each of which may take the manager lock at any moment. No timeouts, no crashes.",
         "suspect",
-        faulty_nodes=1,
+        nodes=1,
         managers=2,
         reaches=("new master",),
     ),
@@ -206,6 +205,31 @@ QUICK_CONFIGS = (
 )
 DEFAULT_CONFIGS = (
     *QUICK_CONFIGS,
+    _config(
+        "update",
+        "The LRM of one node is restarted once, as for a package update, while the node may be cut off. One master. "
+        "The node does not lose power.",
+        "time_passes suspect restart",
+        faulty_nodes=1,
+        generations=1,
+        reaches=("update", "thaw"),
+    ),
+    _config(
+        "disarm",
+        "The cluster is disarmed and armed again while a node is presumed lost. No timeouts, no crashes.",
+        "suspect disarm",
+        faulty_nodes=1,
+        generations=1,
+        reaches=("disarm", "thaw"),
+    ),
+    _config(
+        "masters",
+        "Two CRMs, each of which may take the manager lock at any moment, decide and write. No timeouts, no crashes.",
+        "suspect",
+        faulty_nodes=1,
+        managers=2,
+        reaches=("new master",),
+    ),
     _config(
         "power fencing late",
         "One node, which may fail. Its power-off may be verified long after its watchdog has fenced it.",
@@ -442,7 +466,7 @@ TLC_CONFIGS = (
     _config("new", "One node fails.", "lrm_idle crash already_running", nodes=1),
 )
 """Small enough for TLC to enumerate in seconds. The explorer and TLC must count the same states."""
-BENCHMARK_CONFIG = next(config for config in QUICK_CONFIGS if config.name == "masters")
+BENCHMARK_CONFIG = next(config for config in DEFAULT_CONFIGS if config.name == "masters")
 """For comparing results and speed of the explorer and TLC: more than a million states."""
 REFINEMENT_CONFIGS = (
     _config(

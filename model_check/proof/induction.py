@@ -29,7 +29,7 @@ import z3
 from model_check.language.expr import Domain, Expr, Ref
 from model_check.language.model import Action, Model
 from model_check.proof.counterexample import Counterexample, render
-from model_check.proof.smt import type_invariants
+from model_check.proof.smt import Term, type_invariants
 from model_check.proof.step_solver import Core, StepFormulas, StepSolver, split_guards
 
 SMALL_DOMAIN_SIZE = 3
@@ -86,6 +86,8 @@ class Prover:
         self.steps: tuple[Action | None, ...] = (None, *model.actions)
         """The initial state (None), and all actions."""
         self._cores: dict[tuple[object, ...], list[Core]] = defaultdict(list)
+        self._claims: dict[tuple[object, ...], Term] = {}
+        """The goals after steps. They are kept, because Z3 reuses the id of a term that was freed."""
         self._focused: dict[str, StepSolver] = {}
         self._bounded: dict[tuple[int, ...], StepSolver] = {}
 
@@ -147,17 +149,24 @@ class Prover:
         """Return invariants from which the obligation follows, out of all or of ``assumed``. Return None if it is not
         proved within a limit of work.
 
-        Steps often differ only in guards and updates that do not matter to an invariant. So two thirds of the
+        Steps often differ only in guards and updates that do not matter to an invariant. So four fifths of the
         obligations follow from the proof of another one.
         """
         action = self.steps[number]
         known = [name for name in self.invariants if action and (assumed is None or name in assumed)]
-        cores = self._cores[invariant, identify_effect(action, self.goals[invariant])]
+        cores = self._cores[invariant, self._identify_claim(action, self.goals[invariant])]
         guards = {guard.id for guard in split_guards(action)}
         core = next((core for core in cores if core.guards <= guards and core.invariants.issubset(known)), None)
         if core is None and (core := self._find_core(action, invariant, known)):
             cores.append(core)
         return core and tuple(sorted(core.invariants))
+
+    def _identify_claim(self, action: Action | None, goal: Expr) -> tuple[object, ...]:
+        """Return a value that is equal for steps with the same parameters, after which the goal is the same formula."""
+        effect = goal.id, identify_effect(action, goal)
+        if effect not in self._claims:
+            self._claims[effect] = self._unbounded.formulas.simplify_after(action, goal)
+        return *(param.id for param in (action.params if action else ())), self._claims[effect].get_id()
 
     def _find_core(self, action: Action | None, invariant: str, assumed: Sequence[str]) -> Core | None:
         """Try a proof, first with only those invariants that other steps needed to preserve this one. They almost
@@ -165,7 +174,7 @@ class Prover:
         instantiation, which is slow to fail, so that is tried last and only without a small counterexample.
         """
         if invariant not in self._focused:
-            self._focused[invariant] = StepSolver(self._unbounded.formulas)
+            self._focused[invariant] = StepSolver(self._unbounded.formulas, is_eager=True)
         focused, goal = self._focused[invariant], self.goals[invariant]
         useful = [name for name in assumed if name == invariant or name in focused.loaded]
         core = focused.find_core(action, goal, useful) or self._unbounded.find_core(action, goal, assumed)
@@ -235,11 +244,11 @@ def fields_written(action: Action) -> frozenset[str]:
 
 
 def identify_effect(action: Action | None, goal: Expr) -> tuple[object, ...]:
-    """Return a value that is equal for steps with the same parameters that change the fields of a goal alike."""
+    """Return a value that is equal for steps that change the fields of a goal alike."""
     if action is None:
         return ()
     updates = (update.identity for update in action.updates if update.field.name in fields_read(goal))
-    return tuple(param.id for param in action.params), action.passes_time, *updates
+    return action.passes_time, *updates
 
 
 # ------------------------------------------------------------------------------------------------- several processes

@@ -78,6 +78,15 @@ class StepFormulas:
             self._changes[id(action)] = self.encoder.change(action)
         return self._changes[id(action)]
 
+    def translate_after(self, action: Action | None, formula: Expr) -> Term:
+        """Return the condition before a step under which the formula holds after it."""
+        return self.encoder.apply_change(self.encoder.term(formula), self.get_change(action))
+
+    def simplify_after(self, action: Action | None, formula: Expr) -> Term:
+        """Like :meth:`translate_after`, but without the new values that the formula does not distinguish."""
+        term = self.translate_after(action, formula)
+        return z3.simplify(term, ite_extra_rules=True, pull_cheap_ite=True)
+
     def get_guards(self, action: Action | None) -> dict[int, Assumption]:
         """Return the conjuncts of a step's guard by their ids."""
         parts = split_guards(action)
@@ -91,9 +100,10 @@ class StepSolver:
     """A solver that keeps its invariants between questions, which is much faster than a new one for each.
 
     It instantiates quantifiers by patterns. With an ``mbqi_seed``, it also does so by a few candidate models (MBQI).
+    With ``is_eager``, all terms are matched instead of those of the current case. That is faster with few invariants.
     """
 
-    def __init__(self, formulas: StepFormulas, mbqi_seed: int = 0) -> None:
+    def __init__(self, formulas: StepFormulas, mbqi_seed: int = 0, *, is_eager: bool = False) -> None:
         self.formulas, self.encoder = formulas, formulas.encoder
         self.loaded: set[str] = set()
         """The invariants that the solver holds."""
@@ -101,6 +111,8 @@ class StepSolver:
         if self.encoder.sizes is None:
             self._solver.set("rlimit", QUICK_RLIMIT, "timeout", QUICK_TIMEOUT_MS)
             self._solver.set("mbqi", mbqi_seed > 0, "mbqi.max_iterations", MBQI_ITERATIONS, "random_seed", mbqi_seed)
+        if is_eager:
+            self._solver.set("relevancy", 0)
         self._solver.add(formulas.axioms)
         self._questions = 0
 
@@ -161,7 +173,7 @@ class StepSolver:
         invariants, by name."""
         self.load(assumed)
         guards = self.formulas.get_guards(action)
-        violation = z3.Not(self.encoder.apply_change(self.encoder.term(goal), self.formulas.get_change(action)))
+        violation = z3.Not(self.formulas.translate_after(action, goal))
         self._solver.push()
         try:
             self._solver.add(violation, *self.encoder.not_none(action.params if action else ()))

@@ -25,7 +25,7 @@ from model_check.proof.theorem import PROOF_CONFIG, build_model
 from model_check.report.narration import CONSEQUENCES, abridge
 from model_check.report.outcome import Verdict
 
-CONFIGS_BY_NAME = {config.name: config for config in QUICK_CONFIGS}
+CONFIGS_BY_NAME = {config.name: config for config in DEFAULT_CONFIGS}
 
 
 def change_row(table: Table, row_id: str, **changes: object) -> Mapping[str, Table]:
