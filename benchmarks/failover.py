@@ -19,6 +19,7 @@ import json
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass
@@ -78,6 +79,7 @@ class Measurement:
             cluster.restore_placement()
             leader, master, fault = cluster.etcd_leader()[0], cluster.master().owner, FAULTS[number % len(FAULTS)]
             node = cluster.nodes[(cluster.nodes.index(master) + 1 + number) % 3]
+            time.sleep(cluster.timing().heartbeat_s * number / self.options.runs)  # spreads the faults over a round
             with outages.measure_impact(cluster) as impact:
                 times_s.append(cluster.time_failover(node, getattr(cluster, fault)))
                 cluster.heal()

@@ -175,7 +175,8 @@ class _DaemonHost:
     def _sleep(self, sleep: Sleep) -> None:
         self.current_sleep, until_s = sleep, sleep.until_s
         if self.aligns_rounds:
-            until_s = min(until_s, now_s() + time_to_turn_s(self.daemon, time_of_day_s()))
+            began_s = now_s()
+            until_s = min(until_s, began_s + time_to_turn_s(self.daemon, began_s, time_of_day_s()))
         while (left_s := until_s - now_s()) > 0 and self.pending_signals == self.daemon.signals:
             self._check_sleep()
             if self.wake.wait(min(self.poll_interval_s, left_s)):
