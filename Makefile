@@ -37,7 +37,7 @@ lint: setup ## Check style, formatting and imports
 	@$(BIN)/lint-imports --no-logo --no-cache
 
 types: setup ## Check types
-	@$(BIN)/mypy
+	@$(BIN)/mypy --num-workers 2
 
 tests: setup ## Run the tests that wait for no real time, and one real failover
 	@$(PYTEST) -n 2 --ignore tests/system -m "not slow and not timed"

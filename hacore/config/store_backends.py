@@ -30,8 +30,9 @@ class StoreBackend(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The timing settings of a new cluster that differ from the defaults."""
     reports_changes: ClassVar[bool] = False
     """Whether a daemon's store calls ``on_change``, so that the daemon need not poll ``has_changed``."""
-    batches_writes: ClassVar[bool] = False
-    """Whether simultaneous writes are cheaper than separate ones, so that all nodes should write at the same moment."""
+    aligns_rounds: ClassVar[bool] = False
+    """Whether the idle daemons of all nodes take turns, which lets a failover begin sooner. All LRMs then write at the
+    same moment, so simultaneous writes must not delay each other."""
 
     @abstractmethod
     def open(self, directory: Path, timeout_s: float) -> Store:
@@ -110,7 +111,7 @@ class EtcdBackend(StoreBackend, frozen=True):
     timeout grows. With etcd's defaults an election takes 1 to 2 s, and then a call must find the new leader. Hardware
     watchdogs count whole seconds."""
     reports_changes: ClassVar[bool] = True
-    batches_writes: ClassVar[bool] = True
+    aligns_rounds: ClassVar[bool] = True
 
     def __post_init__(self) -> None:
         secure = {url.startswith("https://") for url in self.endpoints}

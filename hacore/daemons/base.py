@@ -219,6 +219,11 @@ class Daemon(StateMachine):
         self.call_timeout = CallTimeout(timing, self.get_call_limit_s)
         """For the host, which calls the store."""
 
+    @property
+    def turn(self) -> int:
+        """The daemon's place when idle daemons take turns: after those whose locks it observes."""
+        return 0
+
     def get_call_limit_s(self) -> float:
         """Return the time of the clock after which a slow store is no reason to wait for longer than usual."""
         return inf

@@ -119,6 +119,11 @@ class Crm(Daemon):
         self.last_outage_s = -inf
         """The beginning of the last round whose heartbeat was not written."""
 
+    @property
+    def turn(self) -> int:
+        """The master follows the LRMs, and the other CRMs follow the master."""
+        return 1 if self.public_state == "master" else 2
+
     def run_round(self) -> RequestGenerator[Sleep | None]:
         sleep = yield from super().run_round()
         for event in self.deferred_events:

@@ -110,7 +110,7 @@ class _DaemonHost:
     ) -> None:
         self.daemon, self.store, self.background = daemon, connect(self._check_sleep), BackgroundWriter()
         self.poll_interval_s = SIGNAL_POLL_INTERVAL_S if config.store.reports_changes else POLL_INTERVAL_S
-        self.aligns_rounds = config.store.batches_writes
+        self.aligns_rounds = config.store.aligns_rounds
         self.current_sleep: Sleep | None = None
         self.notifier = Notifier(config.notify, daemon.node, daemon.name)
         self.log = Log(daemon.name, self.background)

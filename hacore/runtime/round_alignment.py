@@ -10,18 +10,13 @@ A turn can only shorten a sleep. So with clocks that differ or jump, the gain is
 from __future__ import annotations
 
 from hacore.daemons.base import Daemon
-from hacore.daemons.lrm import Lrm
 
 TURNS_PER_HEARTBEAT = 4
 """A turn lasts as long as a call may take, but at most one of this many parts of ``heartbeat_s``."""
 
 
 def time_to_turn_s(daemon: Daemon, now_s: float, time_of_day_s: float) -> float:
-    """Return the time until the daemon's next turn, which is at most ``heartbeat_s``.
-
-    The LRMs renew their locks first. The master reads these, and renews its own lock. The other CRMs read last.
-    """
-    turn = 0 if isinstance(daemon, Lrm) else 1 if daemon.public_state == "master" else 2
+    """Return the time until the daemon's next turn, which is at most ``heartbeat_s``."""
     heartbeat_s = daemon.timing.heartbeat_s
     turn_s = min(daemon.call_timeout.choose_s(now_s), heartbeat_s / TURNS_PER_HEARTBEAT)
-    return (turn * turn_s - time_of_day_s) % heartbeat_s
+    return (daemon.turn * turn_s - time_of_day_s) % heartbeat_s

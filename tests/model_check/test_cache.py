@@ -24,9 +24,16 @@ from model_check.checks.runner import CheckRun, Level, TableSource, digest_input
 from model_check.models.weakened_protocols import substitute_rows
 from model_check.proof.induction import Obligation, ProofVerdict, Prover
 from model_check.proof.known_proofs import KnownProofs
+from model_check.proof.lint import lint
 from model_check.proof.theorem import make_prover
 
 ROW = "lrm.wait.take_lock"
+
+
+@pytest.fixture
+def small_lint(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Lint only the table ``copy``, because these tests lint six times."""
+    monkeypatch.setattr(runner, "lint", lambda tables, _: lint(table for table in tables if table.name == "copy"))
 
 
 def run_lint(*options: object) -> tuple[int, bool]:
@@ -36,6 +43,7 @@ def run_lint(*options: object) -> tuple[int, bool]:
     return answer.exit_code, check["is_cached"]
 
 
+@pytest.mark.usefixtures("small_lint")
 def test_second_run_is_cached_and_says_so() -> None:
     assert [run_lint("--no-cache"), run_lint(), run_lint(), run_lint("--no-cache")] == [
         (0, is_cached) for is_cached in (False, False, True, False)
@@ -48,6 +56,7 @@ def test_second_run_is_cached_and_says_so() -> None:
     assert run_lint() == (0, False)
 
 
+@pytest.mark.usefixtures("small_lint")
 def test_changed_file_of_tables_is_checked_again_and_its_failure_is_not_cached(tmp_path: Path) -> None:
     file, exported = tmp_path / "mine.json", json.loads(json.dumps(export(copy.COPY)))
     file.write_text(json.dumps({"copy": exported}))

@@ -45,6 +45,7 @@ def before_deadline_check(row: str, table: Table = TABLE) -> Table:
     return substitute_rows(table, {expire.id: (ROWS[row], expire), row: ()})[TABLE.name]
 
 
+@pytest.mark.slow  # `make check` explores the same model
 def test_table_is_safe_and_each_row_fires() -> None:
     check = explore_watchdog_mux(TABLES)
     assert (check.verdict, check.problem) == (Verdict.PASSED, "")

@@ -212,6 +212,7 @@ def test_changed_row_makes_all_results_outdated(tmp_path: Path, monkeypatch: pyt
     assert load_current_results(path) == {}
 
 
+@pytest.mark.slow
 def test_digest_of_the_model_does_not_depend_on_what_the_process_has_built() -> None:
     program = """
 from model_check.models import build_cluster_model

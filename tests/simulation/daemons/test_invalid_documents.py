@@ -22,6 +22,7 @@ from hacore.sim.checks.safety import SafetyChecker
 from hacore.sim.simulator import Simulator
 from hacore.sim.state.processes import Process
 from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES, SIDS, SimulatedCluster
+from tests.simulation.tracing import traced_in_long_tests
 
 Path = tuple[Any, ...]
 
@@ -122,6 +123,7 @@ def _must_be_harmless(cluster: InvalidDocumentCluster, key: str, path: Path, val
     return value is not None and (is_invalid or path[-1:] == (NEW_FIELD,) or type_of(key) is None)
 
 
+@traced_in_long_tests
 @settings(suppress_health_check=[*HealthCheck])
 @given(data=st.data())
 def test_invalid_value_in_any_position_harms_nothing(data: st.DataObject) -> None:
