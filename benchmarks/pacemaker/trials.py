@@ -97,6 +97,10 @@ def _share_one_core(cluster: Cluster, node: str) -> Iterator[None]:
     """Let all processes of a node compete for one core, as on a machine of its own without CPU weights."""
     cores, group = os.sched_getaffinity(0), CPU_GROUPS / f"benchmark-{os.getpid()}"
 
+    def allow_realtime(runtime_us: int) -> None:
+        if (group / "cpu.rt_runtime_us").exists():
+            (group / "cpu.rt_runtime_us").write_text(str(runtime_us))
+
     def move(to_cores: set[int], to_group: Path) -> None:
         for thread in (Path(path).name for pid in cluster.list_pids(node) for path in thread_dirs(pid)):
             with suppress(ProcessLookupError):
@@ -106,8 +110,7 @@ def _share_one_core(cluster: Cluster, node: str) -> Iterator[None]:
 
     if (CPU_GROUPS / "tasks").exists():  # in its root group, each session gets an equal share (man 7 sched, autogroup)
         group.mkdir()
-        if (group / "cpu.rt_runtime_us").exists():
-            (group / "cpu.rt_runtime_us").write_text("300000")
+        allow_realtime(300_000)
     try:
         move({max(cores)}, group)
         yield
@@ -116,6 +119,7 @@ def _share_one_core(cluster: Cluster, node: str) -> Iterator[None]:
             move(cores, CPU_GROUPS)
         move(cores, CPU_GROUPS)
         if group.exists():
+            allow_realtime(0)  # a removed group keeps its share of the machine's limit for a while
             group.rmdir()
 
 

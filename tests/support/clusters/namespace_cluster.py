@@ -226,6 +226,7 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
             *("--initial-advertise-peer-urls", f"http://{address}:{PEER_PORT}", "--initial-cluster", ",".join(peers)),
             f"--election-timeout={self.election_timeout_ms}",
             f"--heartbeat-interval={self.election_timeout_ms // 10}",
+            *(["--backend-batch-interval=10s"] if self.build == ROOT else []),  # the guides of older builds lack it
             *("--logger", "zap", "--log-outputs", str(self.config_dir(node) / "etcd.log")),
         ]
 
