@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
-from concurrent.futures import Future, ProcessPoolExecutor, ThreadPoolExecutor
-from contextlib import ExitStack, suppress
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import partial
-from multiprocessing import Pipe, get_context
+from multiprocessing import Pipe
 from pathlib import Path
 from typing import NamedTuple
 
 from hacore.protocol.export import export
 from hacore.protocol.table import Table
 from hacore.protocol.tables import TABLES, declared_names
+from model_check.background import background_pool
 from model_check.cache import INPUT_DIRS, ResultCache, digest, digest_program
 from model_check.checks.liveness import (
     MISSING_ASSUMPTIONS,
@@ -110,20 +111,15 @@ class CheckRun:
     def run(self, jobs: Sequence[Job]) -> Generator[Check, None, None]:
         """Yield the result of each job, until the generator is closed."""
         abort, running = Pipe(duplex=False)
-        missing = [job for job in jobs if not self._load(job)]
-        tlc_jobs = [job for job in missing if job.group in TLC_GROUPS]
-        pool = ProcessPoolExecutor(2, mp_context=get_context("spawn"))  # each run of TLC keeps one processor busy
-        with abort, ThreadPoolExecutor(1) as prover, running, ExitStack() as stack:
-            stack.callback(pool.shutdown, cancel_futures=True)
-            for job in missing:
-                if (job.group, job.name) == PROOF:  # other processes prove, while this one explores
+        with abort, ThreadPoolExecutor(1) as prover, running, background_pool(2) as pool:
+            # This process explores on one processor. Meanwhile others prove, and run TLC.
+            for job in jobs:
+                if (job.group, job.name) == PROOF and not self._load(job):
                     proved = KnownProofs(make_prover(tables=self.tables), self.results)
                     self._start(job, prover.submit(check_proof, self.tables, abort=abort, proved=proved))
-            for job in jobs:
-                if job in tlc_jobs[:1]:
-                    for tlc_job in tlc_jobs:
-                        self._start(tlc_job, pool.submit(tlc_job.run))
-                yield self._finish(job)
+                elif job.group in TLC_GROUPS and not self._load(job):
+                    self._start(job, pool.submit(job.run))
+            yield from map(self._finish, jobs)
 
     def _get_key(self, job: Job) -> str:
         config = vars(job.config) | {"events": sorted(job.config.events)} if job.config else None
@@ -178,12 +174,12 @@ class CheckRun:
         for deviation in DEVIATIONS:
             if is_long or not isinstance(deviation, ProvedHarmless):
                 yield Job("pve", deviation.name, partial(check_deviation, deviation.name))
+        yield Job("mutants", self.level, partial(check_mutants, is_long, self.on_progress))
         yield from self._list_state_counts()
         for config in LONG_REFINEMENT_CONFIGS if is_long else REFINEMENT_CONFIGS:
             yield Job("refine", config.name, partial(check_refinement, config, self.tables), config)
         for spec_config in spec_configs(slow=is_long):
             yield Job("spec", spec_config.name, partial(check_spec, spec_config))
-        yield Job("mutants", self.level, partial(check_mutants, is_long, self.on_progress))
 
     def _list_state_counts(self) -> Iterator[Job]:
         for config in (*TLC_CONFIGS, BENCHMARK_CONFIG) if self.level is Level.LONG else TLC_CONFIGS:

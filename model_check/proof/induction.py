@@ -12,7 +12,6 @@ The invariants hold initially, and no action breaks one of them if all of them h
 
 from __future__ import annotations
 
-import os
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ProcessPoolExecutor, as_completed
@@ -20,12 +19,12 @@ from dataclasses import dataclass
 from enum import StrEnum
 from functools import cache, cached_property
 from multiprocessing import Pipe, get_context
-from multiprocessing.connection import Connection, wait
-from threading import Thread
+from multiprocessing.connection import Connection
 from time import perf_counter
 
 import z3
 
+from model_check.background import run_in_background
 from model_check.language.expr import Domain, Expr, Ref
 from model_check.language.model import Action, Model
 from model_check.proof.counterexample import Counterexample, render
@@ -287,14 +286,7 @@ _prover: Callable[[], Prover]
 def _init_worker(factory: Callable[[], Prover], pipes: list[Connection]) -> None:
     global _prover  # noqa: PLW0603 - one per worker process
     _prover = cache(factory)
-    os.nice(10)  # other checks often use only one processor, so the proof fills their gaps and delays them little
-    Thread(target=_exit_when_closed, args=(pipes,), daemon=True).start()
-
-
-def _exit_when_closed(pipes: list[Connection]) -> None:
-    """End this worker process: a pool cannot cancel running calls, and those for broken tables may take minutes."""
-    wait(pipes)
-    os._exit(0)
+    run_in_background(pipes)
 
 
 def _list_obligations() -> Mapping[str, Sequence[int]]:
