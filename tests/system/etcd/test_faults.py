@@ -160,3 +160,16 @@ def test_changes_are_reported_by_another_member_when_one_is_silent(
     wait_for("the others to go on", make_write(writer, "two"), ELECTION_S)
     watcher.read(("b",))  # as a daemon does in each round
     wait_for("another member to report the change", lambda: watcher.has_changed(since, ("a",)), ELECTION_S)
+
+
+def test_confirmed_writes_survive_the_death_of_all_members(
+    cluster: EtcdCluster, open_store: Callable[..., EtcdStore]
+) -> None:
+    """With the guide's batch interval, recent writes are only in the members' logs, not in their database files."""
+    store = open_store(0, 1, 2)
+    for value in range(20):
+        wait_for("a commit", make_write(store, value))
+    for member in cluster.members:
+        member.kill()
+    cluster.settle()
+    assert [read_snapshot(open_store(number))["a"].value for number in range(3)] == [19] * 3
