@@ -31,6 +31,7 @@ nfs-ganesha-vfs # docs/howto/nfs.md: the server
 libnfs-utils    # and a client
 prometheus      # the alert rules and the queries of the dashboard
 ipmitool        # used by fence_ipmilan
+ansible-core    # docs/howto/cluster-file.md
 chromium        # the status page
 "
 if [ "${1:-}" = vm ]; then

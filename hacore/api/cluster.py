@@ -10,7 +10,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
-from hacore.api import fencing, maintenance, members, rules, service_control, services, settings
+from hacore.api import apply, fencing, maintenance, members, rules, service_control, services, settings
 from hacore.api.arguments import check_arguments, convert_argument
 from hacore.api.documents import Documents
 from hacore.api.planner import Planner
@@ -77,6 +77,9 @@ class Cluster(Connection):
     add = services.add
     change = services.change
     remove = services.remove
+
+    export = apply.export
+    apply = apply.apply
 
     start = service_control.start
     restart = service_control.restart

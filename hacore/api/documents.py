@@ -7,7 +7,7 @@ import shlex
 
 from hacore.api.arguments import check_arguments
 from hacore.api.store_access import describe_service, read_unchecked
-from hacore.documents.redaction import mask_document
+from hacore.documents.redaction import mask_document, refuse_masks
 from hacore.documents.schema import MEMBERS, RESOURCES, STATUS
 from hacore.documents.validation import DocumentFilter, InvalidPart, find_invalid_parts, type_of
 from hacore.drivers.stores import Store
@@ -54,6 +54,7 @@ class Documents:
         is_of_daemon = key.startswith(("lock/", "heartbeat/", "machine/"))
         if type_of(key) is None and (path or value is not REMOVED or is_of_daemon):
             raise RefusedError(f"{key} cannot be changed: it is no document of hacore, or only its daemons write it")
+        refuse_masks(value, key, *path)
         seen = read_unchecked(self._store)
         new = _replace(_get_document(seen, key), path, value)
         invalid_before = _invalid_parts(key, seen[key].value)

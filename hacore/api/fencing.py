@@ -19,7 +19,7 @@ from hacore.api.store_access import Connection, read, update
 from hacore.config.directory import timing_of
 from hacore.documents.redaction import is_secret
 from hacore.documents.schema import MEMBERS, SETTINGS, FenceDevice, Secret, Settings, dump, settings_of, status_of
-from hacore.drivers.fencing.agent_rules import AgentMetadata, identify_target
+from hacore.drivers.fencing.agent_rules import identify_target
 from hacore.drivers.stores import Store
 from hacore.errors import ArgumentError, NotFoundError, RefusedError
 from hacore.linux.clock import now_s
@@ -57,8 +57,6 @@ def add_fence_device(
     A password must be a ``Secret``, which names a file on each node; otherwise this raises ArgumentError. Raises
     PowerError if the agent on this machine rejects the parameters, and RefusedError if the device is in use.
     """
-    from hacore.drivers.fencing.agents import validate_device
-
     for name, value in parameters.items():
         if isinstance(value, str) and is_secret(name, value):
             raise ArgumentError(
@@ -66,12 +64,11 @@ def add_fence_device(
                 f"pass --secret {name}=FILE"
             )
     device = FenceDevice(agent, dict(parameters))
-    metadata = validate_device(dump(device), now_s() + VALIDATION_TIMEOUT_S)
 
     def change(snapshot: Snapshot) -> Settings:
         require_member(snapshot, node)
         settings = settings_of(snapshot)
-        _require_new_target(settings, device, metadata)
+        check_new_device(device, list_devices(settings))
         levels = [[*devices] for devices in settings.fencing.get(node, [])]
         if level is None or level == len(levels) + 1:
             levels.append([device])
@@ -84,17 +81,27 @@ def add_fence_device(
     update(cluster.store, SETTINGS, change, depends_on=(MEMBERS,))
 
 
-def _require_new_target(settings: Settings, device: FenceDevice, metadata: AgentMetadata) -> None:
-    """Raise RefusedError if the device switches what another one does already. If that is another node's, fencing
-    would switch off the wrong node, and take the other one for off while its services run."""
+def list_devices(settings: Settings) -> list[tuple[str, FenceDevice]]:
+    """Return all fence devices, each with its node."""
+    return [(node, device) for node, levels in settings.fencing.items() for device in chain.from_iterable(levels)]
+
+
+def check_new_device(device: FenceDevice, others: list[tuple[str, FenceDevice]]) -> None:
+    """Raise PowerError if the agent rejects the device, and RefusedError if it switches what another one does already.
+
+    If that is another node's, fencing would switch off the wrong node, and take the other one for off while its
+    services run.
+    """
+    from hacore.drivers.fencing.agents import validate_device
+
+    metadata = validate_device(dump(device), now_s() + VALIDATION_TIMEOUT_S)
     target = identify_target(metadata, device.parameters)
-    for node, levels in settings.fencing.items():
-        for other in chain.from_iterable(levels):
-            if target and other.agent == device.agent and identify_target(metadata, other.parameters) == target:
-                raise RefusedError(
-                    f"{node} already has this device: {device.agent} {format_parameters(target)}; if it belongs to "
-                    f"another node, run `hacore fencing remove {node}` first"
-                )
+    for node, other in others:
+        if target and other.agent == device.agent and identify_target(metadata, other.parameters) == target:
+            raise RefusedError(
+                f"{node} already has this device: {device.agent} {format_parameters(target)}; if it belongs to "
+                f"another node, run `hacore fencing remove {node}` first"
+            )
 
 
 def format_parameters(parameters: Mapping[str, Any]) -> str:

@@ -6,7 +6,7 @@ longer queued has either changed the documents or is listed among the refusals.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import NamedTuple, TypeAlias
 
 from hacore.daemons.assignments import IDLE_STATES
@@ -106,6 +106,12 @@ def timing_progress(snapshot: Snapshot) -> Progress:
     if frozen := [record.node for record in status_of(snapshot).services.values() if record.state == "freeze"]:
         return Progress(f"{frozen[0]} has not resumed its services yet")
     return Progress("the timing is in use", done=True)
+
+
+def combined_progress(goals: Sequence[Goal], snapshot: Snapshot) -> Progress:
+    """Done when all goals are reached; until then, the progress of the first one that is not."""
+    unfinished = (progress for goal in goals if not (progress := goal(snapshot)).done)
+    return next(unfinished, Progress("", done=True))
 
 
 def request_progress(sid: str, snapshot: Snapshot) -> Progress:

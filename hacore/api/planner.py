@@ -9,9 +9,9 @@ from hacore.api.arguments import check_arguments
 from hacore.api.lookup import require_member
 from hacore.api.service_config import RequestedState, apply_options
 from hacore.api.store_access import describe_service
-from hacore.documents.rules import Rule, rules_of
-from hacore.documents.schema import COMMANDS, RESOURCES, RULES, Resource, commands_of, dump, resources_of
-from hacore.documents.validation import leave_out_invalid
+from hacore.documents.rules import Rule, parse_rules, rules_of
+from hacore.documents.schema import COMMANDS, RESOURCES, RULES, DocumentError, Resource, commands_of, dump, resources_of
+from hacore.documents.validation import find_invalid_parts
 from hacore.errors import NotFoundError, RefusedError
 from hacore.manager import commands
 from hacore.manager.dry_run import Plan, plan, with_documents
@@ -32,8 +32,15 @@ class Planner:
 
     @classmethod
     def from_documents(cls, documents: Mapping[str, JSON]) -> Self:
-        """Return a planner for the output of ``hacore plan documents``. No cluster is needed."""
-        return cls(leave_out_invalid(Snapshot({key: Document(value, 1) for key, value in documents.items()}, 1)))
+        """Return a planner for the output of ``hacore plan documents``. No cluster is needed.
+
+        Raises DocumentError for an invalid part, or an unknown field of a rule: a plan without them would mislead.
+        """
+        snapshot = Snapshot({key: Document(value, 1) for key, value in documents.items()}, 1)
+        for part in find_invalid_parts(snapshot):
+            raise DocumentError(str(part))
+        parse_rules(snapshot[RULES].value, RULES)
+        return cls(snapshot)
 
     def node_down(self, node: str) -> Plan:
         """Preview what happens if the node fails now and is fenced."""

@@ -10,6 +10,7 @@ from typing import Literal, TypeAlias, TypedDict
 import msgspec
 
 from hacore.api.arguments import convert_argument
+from hacore.documents.redaction import refuse_masks
 from hacore.documents.schema import Resource, dump
 from hacore.errors import ArgumentError, InvalidInputError
 from hacore.protocol.requests import JSON
@@ -61,6 +62,7 @@ def apply_options(resource: Resource, options: ServiceOptions) -> Resource:
     # Other fields of a resource, such as its node and its versions, must change only after their own checks.
     if unknown := sorted(options.keys() - ServiceOptions.__optional_keys__):
         raise ArgumentError(f"unknown option '{unknown[0]}'; known: {', '.join(ServiceOptions.__annotations__)}")
+    refuse_masks(options.get("settings"))
     config = dict(resource.config)
     for key, value in convert_argument("settings", options.get("settings", {}), dict[str, JSON]).items():
         _set_path(config, key.split("."), value)

@@ -42,6 +42,7 @@ from hacore.manager.change_rules import (
     check_stable,
     is_search_needed,
 )
+from hacore.manager.first_nodes import assign_first_nodes
 from hacore.protocol.names import check_node, check_sid
 from hacore.protocol.requests import Snapshot
 
@@ -59,6 +60,7 @@ RESTARTABLE_STATES = frozenset({"started", "freeze"})
 class Addition(Operation):
     """A new service. ``wait`` returns when the service is in its requested state."""
 
+    node: str
     requested_state: str
     isolation: ResetForecast | None
     """Whether the service's node is reset if it is isolated; None if the node has not reported that."""
@@ -93,31 +95,34 @@ def config(cluster: Connection, sid: str | None = None) -> dict[str, ServiceConf
 def add(
     cluster: Connection,
     sid: str,
-    node: str,
+    node: str | None = None,
     *,
     check_timeout_s: float = CHECK_TIMEOUT_S,
     **options: Unpack[ServiceOptions],
 ) -> Addition:
     """Put a service, such as ``proc:web``, under management. ``node`` is where it runs now, or is started.
 
-    Waits up to ``check_timeout_s`` for the other nodes to report that the service does not run there. Raises
-    RefusedError if the service exists, runs on another node, or would use the same unit, address or disk as another.
+    By default, the node is chosen as for a recovery. Waits up to ``check_timeout_s`` for the other nodes to report
+    that the service does not run there. Raises RefusedError if the service exists, runs on another node, or would use
+    the same unit, address or disk as another.
     """
-    resource = configure(check_sid(sid), Resource(check_node(node)), options)
+    resource = configure(check_sid(sid), Resource("" if node is None else check_node(node)), options)
     if resource.state != "ignored":
-        _refuse_starters(cluster.directory, sid, resource)
+        refuse_starters(cluster.directory, sid, resource)
 
     def insert(snapshot: Snapshot) -> dict[str, Resource]:
         configured = resources_of(snapshot)
         if sid in configured:
             raise RefusedError(f"{sid} already exists; change it with `hacore set {sid}`")
-        require_member(snapshot, node)
-        return check_resources(snapshot, {**configured, sid: resource}, describe_service)
+        placed = assign_first_nodes(snapshot, {**configured, sid: resource})
+        require_member(snapshot, placed[sid].node)
+        return check_resources(snapshot, placed, describe_service)
 
-    update(cluster.store, RESOURCES, insert, depends_on=(MEMBERS,))
+    resource = update(cluster.store, RESOURCES, insert, depends_on=(MEMBERS,))[sid]
+    node = resource.node
     if resource.state != "ignored" and not follow(cluster, partial(goals.presence_progress, sid), check_timeout_s).done:
         _withdraw_if_running(cluster, sid)
-    if warnings := tuple(_warn_of_old_instance(cluster.directory, sid, resource)):
+    if warnings := tuple(warn_of_old_instance(cluster.directory, sid, resource)):
         # Only now, because the LRM adopts a service at its current version.
         edit_service(cluster, sid, lambda _, added: count_change(added, restart=False))
     follow(cluster, partial(goals.examination_progress, sid), min(check_timeout_s, MAX_EXAMINATION_WAIT_S))
@@ -125,10 +130,11 @@ def add(
     warnings += tuple(_warn_of_new_service(seen, sid, node))
     isolation = forecast_reset(seen, node) if containment_of(seen, node) else None
     goal = partial(goals.request_progress, sid)
-    return Addition(cluster, goal, advise_waiting(sid), warnings, requested_state=resource.state, isolation=isolation)
+    advice = advise_waiting(sid)
+    return Addition(cluster, goal, advice, warnings, node=node, requested_state=resource.state, isolation=isolation)
 
 
-def _refuse_starters(directory: Path, sid: str, resource: Resource) -> None:
+def refuse_starters(directory: Path, sid: str, resource: Resource) -> None:
     """Raise RefusedError if this machine is a node that would refuse the service because of another starter."""
     from hacore.drivers.services import ServiceError, create_driver
 
@@ -156,7 +162,7 @@ def _withdraw_if_running(cluster: Connection, sid: str) -> None:
         )
 
 
-def _warn_of_old_instance(directory: Path, sid: str, resource: Resource) -> Iterator[StatusWarning]:
+def warn_of_old_instance(directory: Path, sid: str, resource: Resource) -> Iterator[StatusWarning]:
     """Yield a warning if the service was left running with other settings. Only its own node has that record."""
     from hacore.drivers.services import ServiceError
     from hacore.drivers.services.started_configs import StartedConfigs

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from pathlib import Path
 
 import msgspec
 
@@ -34,38 +35,49 @@ def change_settings(cluster: Connection, changes: Mapping[str, JSON]) -> Operati
     Done when all nodes that are online use the new timing. Raises InvalidInputError for an invalid or unsafe value, and
     RefusedError for a timing that is too short for corosync's timeouts.
     """
-    from hacore.api.doctor.stores import check_corosync
-    from hacore.config.machine import load_config
-
     for name, value in changes.items():
-        _check_setting(name, value)
-    timing = {name.removeprefix("timing."): value for name, value in changes.items() if name.startswith("timing.")}
-    store_defaults = load_config(cluster.directory).store.timing
-    timing = {name: store_defaults.get(name) if value is None else value for name, value in timing.items()}
-    plain = {name: value for name, value in changes.items() if not name.startswith("timing.")}
+        check_setting(name, value)
+    changes_timing = any(name.startswith("timing.") for name in changes)
     warnings: list[StatusWarning] = []
 
     def change(snapshot: Snapshot) -> Settings:
-        current = settings_of(snapshot)
-        merged = {**dump(current), **plain, "timing": _without_defaults({**current.timing, **timing})}
-        try:
-            new = msgspec.convert(_without_defaults(merged), Settings)
-        except msgspec.ValidationError as problem:
-            raise InvalidInputError(str(problem)) from None
-        if timing:
-            timing_of(new)
-            warnings[:] = [
-                StatusWarning(WarningCode.COROSYNC_TIMING, "", f"{finding.text}; {finding.fix}")
-                for finding in refuse_failures(check_corosync(cluster.directory, new))
-            ]
+        new = merge_settings(cluster.directory, settings_of(snapshot), changes)
+        warnings[:] = check_timing(cluster.directory, new) if changes_timing else ()
         return new
 
     update(cluster.store, SETTINGS, change)
-    goal = goals.timing_progress if timing else lambda _: goals.Progress("", done=True)
+    goal = goals.timing_progress if changes_timing else lambda _: goals.Progress("", done=True)
     return Operation(cluster, goal, "the change continues; see `hacore status`", tuple(warnings))
 
 
-def _check_setting(name: str, value: JSON) -> None:
+def merge_settings(directory: Path, current: Settings, changes: Mapping[str, JSON]) -> Settings:
+    """Return the settings with changes as for :func:`change_settings`. Raises InvalidInputError."""
+    from hacore.config.machine import load_config
+
+    timing = {name.removeprefix("timing."): value for name, value in changes.items() if name.startswith("timing.")}
+    store_defaults = load_config(directory).store.timing
+    timing = {name: store_defaults.get(name) if value is None else value for name, value in timing.items()}
+    plain = {name: value for name, value in changes.items() if not name.startswith("timing.")}
+    merged = {**dump(current), **plain, "timing": _without_defaults({**current.timing, **timing})}
+    try:
+        return msgspec.convert(_without_defaults(merged), Settings)
+    except msgspec.ValidationError as problem:
+        raise InvalidInputError(str(problem)) from None
+
+
+def check_timing(directory: Path, new: Settings) -> list[StatusWarning]:
+    """Return the warnings about a new timing. Raises as :func:`change_settings` does."""
+    from hacore.api.doctor.stores import check_corosync
+
+    timing_of(new)
+    return [
+        StatusWarning(WarningCode.COROSYNC_TIMING, "", f"{finding.text}; {finding.fix}")
+        for finding in refuse_failures(check_corosync(directory, new))
+    ]
+
+
+def check_setting(name: str, value: JSON) -> None:
+    """Raise InvalidInputError for an unknown setting, and for text in place of a number or a boolean."""
     if name in TIMING_NAMES:
         raise InvalidInputError(f"unknown setting '{name}'; write timing.{name}={'' if value is None else value}")
     if name not in SETTING_TYPES:

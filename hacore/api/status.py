@@ -55,6 +55,7 @@ class WarningCode(StrEnum):
     WILL_NOT_STAY = auto()
     RECOVERED_INSTEAD = auto()
     COROSYNC_TIMING = auto()
+    NODES_DIFFER = auto()
 
 
 class StatusWarning(Struct, frozen=True):

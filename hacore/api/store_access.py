@@ -84,21 +84,29 @@ def update(store: Store, key: str, change: Callable[[Snapshot], A], depends_on: 
     Raises StoreError, whose message states whether the document may have been changed, and ArgumentError for a value
     that cannot be stored.
     """
+    return update_all(store, lambda seen: {key: change(seen)}, depends_on)[key]
+
+
+def update_all(
+    store: Store, change: Callable[[Snapshot], Mapping[str, A]], depends_on: tuple[str, ...]
+) -> Mapping[str, A]:
+    """Do the same as :func:`update` for several documents, in one transaction. ``change`` returns them by key."""
     for _ in range(MAX_ATTEMPTS):
         seen = read_unchecked(store)
         valid = leave_out_invalid(seen)
         new = change(valid)
-        value = keep_unread_parts(key, seen[key].value, valid[key].value, dump(new))
-        if value == seen[key].value:
+        values = {key: keep_unread_parts(key, seen[key].value, valid[key].value, dump(new[key])) for key in new}
+        if all(value == seen[key].value for key, value in values.items()):
             return new
-        answer = store.transact({each: seen[each].revision for each in (key, *depends_on)}, {key: value})
+        answer = store.transact({key: seen[key].revision for key in (*new, *depends_on)}, values)
         if isinstance(answer, Committed):
             return new
+        names = " and ".join(f"'{key}'" for key in new)
         if isinstance(answer, Unavailable):
             raise StoreUnavailableError(
-                f"the store did not answer: {answer.reason}; '{key}' may or may not have been changed; "
+                f"the store did not answer: {answer.reason}; {names} may or may not have been changed; "
                 f"check it, then try again"
             )
     raise StoreUnavailableError(
-        f"'{key}' was changed by others {MAX_ATTEMPTS} times in a row; nothing was changed, try again"
+        f"{names} was changed by others {MAX_ATTEMPTS} times in a row; nothing was changed, try again"
     )

@@ -28,6 +28,8 @@ SECTIONS = {
         "logs": "logs:logs",
         "config": "services:config",
         "rules": "rules:rules",
+        "export": "cluster_file:export",
+        "apply": "cluster_file:apply",
     },
     "Cluster": {
         "status": "status:status",
@@ -46,7 +48,6 @@ SECTIONS = {
         "init": "init:init",
         "create": "create:create",
         "member": "member:member",
-        "node": "node:node",
         "node-maintenance": "cluster:node_maintenance",
         "update": "update:update",
         "watchdog": "watchdog:group",
@@ -62,8 +63,9 @@ SECTIONS = {
 }
 """The commands as `hacore --help` lists them, each with its location in this package, as ``module:name``."""
 
-HIDDEN = {"document": "document:document", "completion": "completion:completion"}
-"""Commands that are not listed: `hacore status` shows when `document` is needed, and a shell runs `completion`."""
+HIDDEN = {"document": "document:document", "completion": "completion:completion", "node": "node:node"}
+"""Commands that are not listed: `hacore status` shows when `document` is needed, a shell runs `completion`, and systemd
+runs `node`."""
 
 COMMANDS = {name: place for section in (*SECTIONS.values(), HIDDEN) for name, place in section.items()}
 

@@ -14,6 +14,7 @@ from hacore.protocol.timing import PRESETS
 
 no_cache_option = click.option("--no-cache", is_flag=True, help="Neither use nor store the results of earlier runs.")
 json_option = click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
+cluster_file_argument = click.argument("path", metavar="FILE", type=click.Path(dir_okay=False, path_type=Path))
 yes_option = click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
 
 

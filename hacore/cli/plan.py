@@ -5,17 +5,19 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterator, Mapping
 from functools import wraps
+from pathlib import Path
 from typing import IO, Any
 
 import click
 
 from hacore.api.planner import Planner
+from hacore.api.redundancy import Redundancy, check_redundancy
 from hacore.api.service_config import RequestedState
 from hacore.api.store_access import read_unchecked
 from hacore.cli.completion import node_argument, service_argument
 from hacore.cli.operations import open_cluster
-from hacore.cli.options import json_option
-from hacore.cli.output import format_columns, print_json
+from hacore.cli.options import cluster_file_argument, json_option
+from hacore.cli.output import format_columns, print_answer, print_json, progress_bar
 from hacore.documents.redaction import hide_document
 from hacore.documents.rules import parse_rules
 from hacore.documents.schema import REQUESTED_STATES, DocumentError, dump
@@ -35,6 +37,7 @@ Examples:
   hacore plan node-down node1
   hacore plan migrate proc:web node2
   hacore plan rule new-rules.json --json
+  hacore plan failures cluster.toml --nodes 2
   hacore plan documents > now.json; hacore plan node-down node1 --status now.json
 
 \b
@@ -73,9 +76,9 @@ def _prints_plan(preview: Callable[..., Plan]) -> Callable[..., None]:
     def command(source: IO[str] | None, as_json: bool, **arguments: Any) -> None:
         plan = preview(_load_planner(source) if source else open_cluster().plan(), **arguments)
         if as_json:
-            print_json({**dump(plan), "events": [{"event": event.kind, **event.fields} for event in plan.events]})
+            print_json(dump_plan(plan))
         else:
-            click.echo("\n".join(format_columns(_format_plan(plan))) or "nothing would change")
+            click.echo("\n".join(format_columns(format_plan(plan))) or "nothing would change")
         click.get_current_context().exit(0 if plan.is_possible else 1)
 
     return command
@@ -141,6 +144,39 @@ def rule(planner: Planner, rules: IO[str]) -> Plan:
     return planner.rules(parse_rules(_parse_json(rules), rules.name))
 
 
+@group.command(short_help="Check that the services in a file survive failures of nodes; needs no cluster.")
+@cluster_file_argument
+@click.option(
+    "--nodes", "count", type=click.IntRange(1), default=1, show_default=True, help="How many nodes fail at once."
+)
+@json_option
+def failures(path: Path, count: int, as_json: bool) -> None:
+    """Check that every started service in FILE survives the failure of any node. FILE is as for `hacore apply`.
+
+    Each failure begins with the services where `hacore apply` would put them in an empty cluster. The store needs a
+    majority of the file's store_members, which are its nodes by default.
+
+    \b
+    Exit codes: 0 all survive; 1 a service does not, a rule cannot be followed, or FILE has a mistake; 2 usage error.
+    """
+    with progress_bar() as advance:
+        result = check_redundancy(path, count, advance)
+    print_answer({"is_met": result.is_met, **dump(result)}, _format_redundancy(result, count), as_json)
+    click.get_current_context().exit(0 if result.is_met else 1)
+
+
+def _format_redundancy(result: Redundancy, count: int) -> Iterator[str]:
+    for id_, reasons in sorted(result.infeasible.items()):
+        yield from (f"rule {id_} is not followed: {reason}" for reason in reasons)
+    for loss in result.losses:
+        yield f"without {' and '.join(loss.nodes)}, {loss.reason}: {', '.join(loss.services)} cannot run"
+    survivors = {*result.services} - {sid for loss in result.losses for sid in loss.services}
+    failed = f"any {count} nodes" if count > 1 else "any node"
+    yield f"{len(survivors)} of {len(result.services)} started services survive the failure of {failed}"
+    if result.store_members:
+        yield f"assumed: the store runs on {', '.join(result.store_members)}; otherwise set store_members in the file"
+
+
 @group.command(short_help="Print the cluster's documents, for --status.")
 def documents() -> None:
     """Print the cluster's documents as JSON, for --status. Values that may be secret are hidden."""
@@ -162,7 +198,13 @@ def _load_planner(source: IO[str]) -> Planner:
     return Planner.from_documents(values)
 
 
-def _format_plan(result: Plan) -> Iterator[tuple[str, ...]]:
+def dump_plan(result: Plan) -> JSON:
+    """Return a plan as --json prints it."""
+    return {**dump(result), "events": [{"event": event.kind, **event.fields} for event in result.events]}
+
+
+def format_plan(result: Plan) -> Iterator[tuple[str, ...]]:
+    """Yield the rows that describe a plan."""
     for event in result.events:
         yield from _format_event(event.kind, event.fields)
     for sid, node in result.unplaced.items():

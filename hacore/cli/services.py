@@ -25,8 +25,9 @@ STATES_HELP = """
 
 ADD_HELP = f"""Put a service under management.
 
-NODE is where the service runs now, or where hacore starts it. If the service already runs on another node, it is not
-added, because it would run twice. If it already runs on NODE, it keeps running as it is until `hacore restart`.
+NODE is where the service runs now, or where hacore starts it; without --node, hacore chooses one. If the service
+already runs on another node, it is not added, because it would run twice. If it already runs on NODE, it keeps running
+as it is until `hacore restart`.
 The command also reports whether NODE is reset if it is isolated.
 
 SERVICE is TYPE:NAME. The types and their settings (--set KEY=VALUE); only --command, --members and agent are required:
@@ -46,7 +47,7 @@ Examples:
       --command "exec python3 -m http.server 8000 --bind 127.0.0.1"
   hacore add proc:db --node node2 --command "cd /srv/db && exec ./db" --stop-timeout 60 --max-restart 3
   hacore add proc:old --node node1 --command "exec ./old" --state stopped --comment "see ticket 17"
-  hacore add unit:nginx --node node1
+  hacore add unit:nginx
   hacore add ocf:ip --node node1 --set agent=heartbeat:IPaddr2 --set parameters.ip=192.0.2.7 \\
       --set parameters.nic=eth0 --set require_link=eth0
   hacore add group:shop --node node1 --members unit:redis,proc:app --set app.command="exec ./app"
@@ -95,10 +96,9 @@ class TypeListingCommand(click.Command):
 @click.argument("sid", metavar="SERVICE")
 @click.option(
     "--node",
-    required=True,
     metavar="NODE",
     shell_complete=complete_node,
-    help="The node that runs the service now, or on which to start it.",
+    help="The node that runs the service now, or on which to start it. Default: chosen by rules and load.",
 )
 @service_options
 @click.option(
@@ -110,11 +110,11 @@ class TypeListingCommand(click.Command):
     metavar="SECONDS",
     help="How long to wait until all nodes have checked that the service does not run there already.",
 )
-def add(sid: str, node: str, wait_s: float, **options: Any) -> None:
+def add(sid: str, node: str | None, wait_s: float, **options: Any) -> None:
     added = open_cluster().add(sid, node, check_timeout_s=wait_s, **given(options))
-    report(added, summary=f"added {sid} on {node}, requested state {added.requested_state}")
+    report(added, summary=f"added {sid} on {added.node}, requested state {added.requested_state}")
     if added.isolation and sid not in added.isolation.reasons:
-        click.echo(f"note: {node} {added.isolation.describe()[0]}", err=True)
+        click.echo(f"note: {added.node} {added.isolation.describe()[0]}", err=True)
 
 
 @click.command("set", help=SET_HELP, short_help="Change a service's configuration or requested state.")

@@ -10,12 +10,13 @@ parts of the documents invalid.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import fields, replace
 from typing import Any, TypeVar
 
 from hacore.documents.schema import ADMITTED, RESOURCES, SETTINGS, Admitted, Resource, Settings
 from hacore.documents.validation import type_of
+from hacore.errors import InvalidInputError
 from hacore.protocol.requests import JSON, Document, Job, Request, Snapshot, Transact
 
 MASK = "***"
@@ -146,6 +147,20 @@ def _mask_variables(variables: JSON) -> JSON:
         name: source if isinstance(source, dict) and source.keys() == {"file"} else MASK
         for name, source in variables.items()
     }
+
+
+def find_masks(value: JSON, *place: str | int) -> Iterator[tuple[str | int, ...]]:
+    """Yield the keys and indexes that lead to each masked value."""
+    if value == MASK:
+        yield place
+    for key, item in value.items() if isinstance(value, dict) else enumerate(value) if isinstance(value, list) else ():
+        yield from find_masks(item, *place, key)
+
+
+def refuse_masks(value: JSON, *place: str) -> None:
+    """Raise InvalidInputError if the value was copied from masked output: it would replace a secret by the mask."""
+    for found in find_masks(value, *place):
+        raise InvalidInputError(f"{' '.join(map(str, found))}: {MASK} stands for a hidden value; write the value")
 
 
 def mask_document(key: str, value: JSON) -> JSON:

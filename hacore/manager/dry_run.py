@@ -80,6 +80,12 @@ def with_documents(snapshot: Snapshot, values: Mapping[str, JSON]) -> Snapshot:
     return Snapshot({**snapshot.documents, **written}, revision)
 
 
+def settle(snapshot: Snapshot, describe: Describer) -> Snapshot:
+    """Return the documents as they are when the work in progress is done, with rebalancing turned off."""
+    start = with_documents(snapshot, {SETTINGS: dump(changed(settings_of(snapshot), rebalance=False))})
+    return _run_until_idle(start, frozenset(), describe)[0]
+
+
 def plan(
     snapshot: Snapshot,
     change: Callable[[Snapshot], Snapshot],
@@ -91,8 +97,7 @@ def plan(
 
     Raises DocumentError if a document is malformed, and the errors of ``change``.
     """
-    start = with_documents(snapshot, {SETTINGS: dump(changed(settings_of(snapshot), rebalance=False))})
-    before, _, _ = _run_until_idle(start, frozenset(), describe)
+    before = settle(snapshot, describe)
     on_failed_nodes = {sid for sid, record in status_of(before).services.items() if record.node in failed_nodes}
     stranded_before = _find_stranded(before).keys() - on_failed_nodes
     after, events, converged = _run_until_idle(change(before), frozenset(failed_nodes), describe)

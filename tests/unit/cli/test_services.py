@@ -133,7 +133,7 @@ def test_second_service_for_the_same_thing_is_refused(
 
 
 def test_add_needs_a_node(cluster: FakeCluster) -> None:
-    assert "--node" in cluster.run_usage_error("add", "proc:new", "--command", "x")
+    assert "SERVICE" in cluster.run_usage_error("add", "--command", "x")
 
 
 def test_set_changes_what_is_given_only(cluster: FakeCluster) -> None:

@@ -12,7 +12,7 @@ from tests.unit.cli.fake_cluster import FakeCluster
 
 ROOT = Path(__file__).parents[3]
 GUESSES = {
-    "add web --command x": "--node: The node that runs the service now",
+    "add web --command x": "write type:name, such as proc:web",
     "add web --node node1": "such as proc:web",
     "add vm:100 --group fast": "hacore rules add ID SERVICE --on",
     "add vm:100 --max_restart 2": "--max-restart",

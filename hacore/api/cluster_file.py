@@ -1,0 +1,218 @@
+"""The cluster file: services, rules, fence devices and settings in one TOML file. See docs/howto/cluster-file.md.
+
+The daemons leave out what they cannot read. A file is written by a person, so here every mistake is an error.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import tomllib
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
+from difflib import get_close_matches
+from pathlib import Path
+from typing import Annotated, Any
+
+import msgspec
+from msgspec.structs import fields
+
+from hacore.api.settings import SETTING_TYPES, check_setting
+from hacore.documents.redaction import MASK, find_masks
+from hacore.documents.rules import Rule
+from hacore.documents.schema import ALLOWED_VALUES, REQUESTED_STATES, FenceDevice, Resource, Settings, dump
+from hacore.drivers.stores.encoding import encode_value
+from hacore.errors import HacoreError, InvalidInputError
+from hacore.protocol.names import check_node, check_sid
+from hacore.protocol.requests import JSON
+
+SERVICE_KEYS = (
+    *("state", "comment", "max_restart", "failback"),
+    *("fence_if_stuck", "reset_if_fenced", "shared_storage", "config"),
+)
+"""The fields of a Resource that a file determines. Its ``node`` counts only when the service is added."""
+
+
+class ClusterFileError(InvalidInputError):
+    """A mistake in a cluster file. The message begins with the key at which it is."""
+
+
+class LevelledDevice(FenceDevice):
+    """A fence device. Levels are tried in order, and all devices of a level must report off."""
+
+    level: Annotated[int, msgspec.Meta(ge=1)] = 1
+
+
+class ClusterFile(msgspec.Struct):
+    """The configuration of a hacore cluster."""
+
+    nodes: list[str] = []
+    store_members: list[str] | None = None
+    """The machines of which a majority must run, for ``hacore plan failures``. None stands for the nodes."""
+    settings: dict[str, Any] = {}
+    """By name, such as ``timing.outage_s``."""
+    services: dict[str, Resource] = {}
+    """The node of a service is "" if the file leaves it open."""
+    rules: dict[str, Rule] = {}
+    fence_devices: dict[str, list[LevelledDevice]] = {}
+
+
+# --------------------------------------------------------------------------------------------------------- reading
+
+
+def read_cluster_file(path: Path) -> ClusterFile:
+    """Return the content of a file, checked as far as that is possible without a cluster. Raises ClusterFileError."""
+    try:
+        raw = tomllib.loads(path.read_text(encoding="utf-8"))
+    except OSError as problem:
+        raise ClusterFileError(f"{path}: {problem.strerror}") from None
+    except (ValueError, RecursionError) as problem:
+        raise ClusterFileError(f"{path} is not valid TOML: {problem}") from None
+    if not raw:  # with --prune, a failed export would otherwise remove everything
+        raise ClusterFileError(f"{path} is empty; `hacore export` prints a file to begin with")
+    _check_keys(raw, ClusterFile.__struct_fields__)
+    for place in find_masks(raw):
+        with locate(*place):
+            raise InvalidInputError(f'{MASK} stands for a hidden value; write the value, or {{ file = "/PATH" }}')
+    file = ClusterFile(
+        _parse_machines(raw, "nodes"),
+        _parse_machines(raw, "store_members") if "store_members" in raw else None,
+        _parse_settings(_get_table(raw, "settings")),
+        {sid: _parse_service(sid, entry) for sid, entry in _get_table(raw, "services").items()},
+        {id_: _convert(entry, Rule, "rules", id_) for id_, entry in _get_table(raw, "rules").items()},
+        {node: _parse_devices(node, entry) for node, entry in _get_table(raw, "fence_devices").items()},
+    )
+    with locate():
+        encode_value(path.name, raw)  # TOML also has dates, NaN and NUL
+    return file
+
+
+@contextmanager
+def locate(*place: str | int) -> Iterator[None]:
+    """Turn an error into a ClusterFileError that names this place in the file."""
+    try:
+        yield
+    except (HacoreError, msgspec.ValidationError) as problem:
+        text, _, inner = str(problem).partition(" - at `$")
+        key = format_key(place) + inner.removesuffix("`").replace("[...]", "")
+        raise ClusterFileError(f"{key}: {text}" if key else text) from None
+
+
+def format_key(place: tuple[str | int, ...]) -> str:
+    """Format a place as a dotted key of TOML, such as ``services."proc:web".state``."""
+
+    def format_step(step: str | int) -> str:
+        if isinstance(step, int):
+            return f"[{step}]"
+        return f".{step}" if re.fullmatch(r"[\w-]+", step, re.ASCII) else f".{json.dumps(step)}"
+
+    return "".join(map(format_step, place)).removeprefix(".")
+
+
+def _check_keys(table: Mapping[str, JSON], known: Collection[str], *place: str | int) -> None:
+    for key in table:
+        if key not in known:
+            similar = get_close_matches(key, known, n=1)
+            advice = f"did you mean {similar[0]}?" if similar else f"known keys: {', '.join(known)}"
+            raise ClusterFileError(f"{format_key((*place, key))}: unknown key; {advice}")
+
+
+def _get_table(table: Mapping[str, JSON], key: str, *place: str) -> dict[str, JSON]:
+    with locate(*place, key):
+        return msgspec.convert(table.get(key, {}), dict[str, JSON])
+
+
+def _convert(table: JSON, kind: Any, *place: str | int) -> Any:
+    """Convert a table to a struct. Unlike msgspec's errors, these name the entry."""
+    with locate(*place):
+        struct = msgspec.convert(table, kind)
+    _check_keys(table, [*struct.__struct_fields__, *filter(None, [struct.__struct_config__.tag_field])], *place)
+    return struct
+
+
+def _parse_machines(raw: Mapping[str, JSON], key: str) -> list[str]:
+    with locate(key):
+        names = [check_node(name) for name in msgspec.convert(raw.get(key, []), list[str])]
+        if twice := [name for name in names if names.count(name) > 1]:
+            raise InvalidInputError(f"{twice[0]} is named twice")
+    return names
+
+
+def _parse_settings(table: dict[str, JSON]) -> dict[str, JSON]:
+    timing = {f"timing.{name}": value for name, value in _get_table(table, "timing", "settings").items()}
+    plain = {name: value for name, value in table.items() if name != "timing"}
+    for name, value in (plain | timing).items():
+        with locate("settings", *name.split(".")):
+            check_setting(name, value)
+            msgspec.convert(value, SETTING_TYPES[name])
+            msgspec.convert({name: value}, Settings)
+    return plain | timing
+
+
+def _parse_service(sid: str, entry: JSON) -> Resource:
+    from hacore.drivers.services import validate
+
+    table = _get_table({sid: entry}, sid, "services")
+    _check_keys(table, ("node", *SERVICE_KEYS), "services", sid)
+    with locate("services", sid):
+        check_sid(sid)
+        resource = msgspec.convert({"node": "", **table}, Resource)
+    with locate("services", sid, "config"):
+        validate(sid, resource.config)
+    return resource
+
+
+def _parse_devices(node: str, entry: JSON) -> list[LevelledDevice]:
+    with locate("fence_devices", node):
+        tables = msgspec.convert(entry, list[JSON])
+    return [_convert(table, LevelledDevice, "fence_devices", node, number) for number, table in enumerate(tables)]
+
+
+def group_levels(devices: list[LevelledDevice]) -> list[list[FenceDevice]]:
+    """Return the devices of a node as in ``Settings.fencing``."""
+    return [
+        [FenceDevice(device.agent, device.parameters) for device in devices if device.level == level]
+        for level in sorted({device.level for device in devices})
+    ]
+
+
+# --------------------------------------------------------------------------------------------------------- writing
+
+
+def to_tables(settings: Settings, services: Mapping[str, Resource], rules: Mapping[str, Rule]) -> dict[str, JSON]:
+    """Return the tables of the file that describes these documents. Defaults and the services' nodes are left out."""
+
+    def describe(resource: Resource) -> JSON:
+        stored = dump(resource)
+        return {key: stored[key] for key in SERVICE_KEYS if key in stored}
+
+    def list_devices(levels: list[list[FenceDevice]]) -> JSON:
+        return [{"level": level, **dump(device)} for level, devices in enumerate(levels, 1) for device in devices]
+
+    return {
+        "settings": {name: value for name, value in dump(settings).items() if name != "fencing"},
+        "services": {sid: describe(resource) for sid, resource in sorted(services.items())},
+        "rules": dump(dict(sorted(rules.items()))),
+        "fence_devices": {node: list_devices(levels) for node, levels in sorted(settings.fencing.items())},
+    }
+
+
+def make_schema() -> dict[str, JSON]:
+    """Return the JSON Schema of the file, for editors. What a type of service accepts as ``config`` is left open."""
+
+    def describe_table(properties: Mapping[str, JSON]) -> JSON:
+        return {"type": "object", "properties": dict(properties), "additionalProperties": False}
+
+    schema = msgspec.json.schema(ClusterFile)
+    types = schema["$defs"]
+    for definition in types.values():
+        definition["additionalProperties"] = False
+    service = {field.name: msgspec.json.schema(field.type) for field in fields(Resource)}
+    service["state"] = {"enum": list(REQUESTED_STATES)}
+    types["Resource"] = describe_table({key: service[key] for key in ("node", *SERVICE_KEYS)})
+    settings = {name: msgspec.json.schema(kind) for name, kind in SETTING_TYPES.items()}
+    settings |= {name: {"enum": list(allowed)} for name, allowed in ALLOWED_VALUES.items()}
+    timing = {name.removeprefix("timing."): settings.pop(name) for name in SETTING_TYPES if "." in name}
+    top = types.pop("ClusterFile")
+    top["properties"]["settings"] = describe_table({**settings, "timing": describe_table(timing)})
+    return {"$schema": "https://json-schema.org/draft/2020-12/schema", **top, "$defs": types}

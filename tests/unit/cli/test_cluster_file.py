@@ -1,0 +1,293 @@
+"""hacore export, apply and plan failures."""
+
+from __future__ import annotations
+
+import json
+import tomllib
+from collections.abc import Callable
+from pathlib import Path
+
+import jsonschema
+import pytest
+
+from hacore.documents.schema import RULES, resources_of, status_of
+from hacore.drivers.stores.sqlite import SqliteStore
+from hacore.protocol.requests import JSON, Committed, Conflict, Unavailable
+from tests.unit.cli.fake_cluster import RESOURCES, SETTINGS, FakeCluster, resource
+from tests.unit.cli.test_fencing import agents
+
+__all__ = ["agents"]
+
+NODES = 'nodes = ["node1", "node2", "node3"]\n'
+WEB = '[services."proc:web"]\nconfig.command = "web"\n'
+DB = '[services."proc:db"]\nconfig.command = "db"\n'
+APART = '[rules.apart]\ntype = "resource-affinity"\nresources = ["proc:db", "proc:web"]\naffinity = "negative"\n'
+DEVICE = '[[fence_devices.node1]]\nagent = "fence_bmc"\nparameters = { ip = "10.0.0.1", password = { file = "/p" } }\n'
+ALL = f'{NODES}[settings]\nscheduler = "static"\ntiming.outage_s = 20\n{WEB}{DB}{APART}{DEVICE}'
+
+Write = Callable[[str], str]
+
+
+def pin(sid: str, *nodes: str) -> str:
+    priorities = ", ".join(f"{node} = 1" for node in nodes)
+    return f'[rules.pin]\ntype = "node-affinity"\nresources = ["{sid}"]\nnodes = {{ {priorities} }}\nstrict = true\n'
+
+
+@pytest.fixture
+def write(tmp_path: Path) -> Write:
+    """A function that writes a cluster file, and returns its path."""
+
+    def write_file(text: str) -> str:
+        (tmp_path / "cluster.toml").write_text(text)
+        return str(tmp_path / "cluster.toml")
+
+    return write_file
+
+
+def list_nodes(cluster: FakeCluster) -> dict[str, str]:
+    return {sid: service.node for sid, service in resources_of(cluster.snapshot()).items()}
+
+
+# ----------------------------------------------------------------------------------------------------------- apply
+
+
+def test_file_is_applied_in_one_transaction_and_only_once(cluster: FakeCluster, write: Write) -> None:
+    before = cluster.snapshot().revision
+    assert cluster.run_ok("apply", write(ALL)).endswith("6 changes applied\n")
+    seen = cluster.snapshot()
+    assert {seen[key].revision for key in (RESOURCES, RULES, SETTINGS)} == {seen.revision} == {before + 1}
+    assert cluster.run_ok("apply", write(ALL), "--prune") == "no changes\n"
+    assert cluster.run_json("apply", write(ALL))["changed"] is False
+    assert cluster.snapshot() == seen
+
+
+def test_move_changes_neither_the_export_nor_a_later_apply(cluster: FakeCluster, write: Write) -> None:
+    path = write(WEB + 'node = "node2"\n')
+    with cluster.run_master():
+        cluster.run_ok("apply", path, "--wait", "60")
+        exported = cluster.run_ok("export")
+        assert list_nodes(cluster) == {"proc:web": "node2"}
+        cluster.run_ok("relocate", "proc:web", "node3", "--wait", "60")
+    assert cluster.run_ok("apply", path) == "no changes\n"
+    assert (list_nodes(cluster), cluster.run_ok("export")) == ({"proc:web": "node3"}, exported)
+
+
+def test_export_recreates_the_configuration(cluster: FakeCluster, write: Write, tmp_path: Path) -> None:
+    second = DEVICE.replace("10.0.0.1", "10.0.0.2") + "level = 5\n"
+    cluster.run_ok("apply", write(ALL + second + DEVICE.replace("10.0.0.1", "10.0.0.3")))
+    assert [len(level) for level in cluster.value(SETTINGS)["fencing"]["node1"]] == [2, 1]
+    exported = cluster.run_ok("export")
+    assert cluster.run_ok("apply", write(exported), "--prune") == "no changes\n"
+    (tmp_path / "other").mkdir()
+    other = FakeCluster(tmp_path / "other")
+    other.run_ok("apply", write(exported))
+    assert other.snapshot()[SETTINGS].value == cluster.value(SETTINGS)
+    assert other.run_ok("export") == exported
+    other.store.close()
+
+
+def test_dry_run_lists_differences_moves_and_restarts(cluster: FakeCluster, write: Write) -> None:
+    with cluster.run_master():
+        cluster.run_ok("apply", write(WEB + DB), "--wait", "60")
+    before = cluster.snapshot()
+    path = write(WEB.replace('"web"', '"web2"') + "max_restart = 3\n" + DB + pin("proc:db", "node3"))
+    output = cluster.run_ok("apply", path, "--dry-run", "--restart", "now")
+    lines = [" ".join(line.split()) for line in output.splitlines()]
+    assert {
+        "change services proc:web",
+        'config.command: "web" -> "web2"',
+        "max_restart: default -> 3",
+        "add rules pin",
+        "service proc:web is restarted",
+        "service proc:db is relocated from node1 to node3",
+        "2 changes; nothing was written",
+    } <= {*lines}
+    assert cluster.snapshot() == before
+
+
+@pytest.mark.parametrize(("when", "restart_version", "codes"), [("now", 1, []), ("later", 0, ["restart_needed"])])
+def test_service_is_restarted_only_on_request(
+    cluster: FakeCluster, write: Write, when: str, restart_version: int, codes: list[str]
+) -> None:
+    with cluster.run_master():
+        cluster.run_ok("apply", write(WEB + DB), "--wait", "60")
+    changed = WEB.replace('"web"', '"web2"') + DB + "config.stop_timeout_s = 5\n"
+    answer = cluster.run_json("apply", write(changed), "--restart", when)
+    assert [warning["code"] for warning in answer["warnings"]] == codes
+    versions = {sid: (new.version, new.restart_version) for sid, new in resources_of(cluster.snapshot()).items()}
+    assert versions == {"proc:web": (1, restart_version), "proc:db": (0, 0)}
+
+
+def test_only_prune_removes_and_never_a_running_service(cluster: FakeCluster, write: Write) -> None:
+    with cluster.run_master():
+        cluster.run_ok("apply", write(ALL))
+        cluster.run_ok("start", "proc:db", "--wait", "60")
+        assert cluster.run_ok("apply", write(WEB)) == "no changes\n"
+        assert "proc:db is not in the file, and may be running" in cluster.run_refused("apply", write(WEB), "--prune")
+        cluster.run_ok("stop", "proc:db", "--wait", "60")
+    cluster.run_ok("apply", write(WEB), "--prune")
+    assert (list(list_nodes(cluster)), cluster.value(RULES), cluster.value(SETTINGS)) == (["proc:web"], {}, {})
+
+
+def test_service_that_starts_during_the_apply_is_not_pruned(
+    cluster: FakeCluster, write: Write, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster.run_ok("apply", write(WEB + DB))
+    transact = SqliteStore.transact
+
+    def after_master(store: SqliteStore, *arguments: dict[str, JSON]) -> Committed | Conflict | Unavailable:
+        monkeypatch.setattr(SqliteStore, "transact", transact)
+        with cluster.run_master():
+            return transact(store, *arguments)
+
+    monkeypatch.setattr(SqliteStore, "transact", after_master)
+    assert "may be running" in cluster.run("apply", write(WEB), "--prune").stderr
+    assert "proc:db" in list_nodes(cluster)
+
+
+def test_secrets_are_masked_and_the_mask_is_refused(cluster: FakeCluster, write: Write) -> None:
+    text = WEB + 'config.environment = { A = "5ecret", B = { file = "/b" } }\n'
+    outputs = [cluster.run_ok("apply", write(text), *more) for more in (["--dry-run", "--json"], ["--dry-run"], [])]
+    outputs += [cluster.run_ok("apply", write(text.replace("5ecret", "5ecret2"))), cluster.run_ok("export")]
+    assert all("***" in output and "5ecret" not in output for output in outputs)
+    place = 'services."proc:web".config.environment.A'
+    assert f"masked: {place};" in cluster.run("export").stderr
+    assert cluster.run_refused("apply", write(outputs[-1])).startswith(f"{place}: *** stands for")
+    assert cluster.run_ok("apply", write(cluster.run_ok("export", "--secrets"))) == "no changes\n"
+    assert "***" in cluster.run_refused("set", "proc:web", "--set", "environment.A=***")
+    masked = cluster.run_ok("document", "show", "resources")
+    assert "***" in cluster.run_refused("document", "set", "resources", masked)
+
+
+SCHEMA_ERRORS = {
+    "[service.x]": "service: unknown key; did you mean services?",
+    "services = 1": "services: Expected `object`",
+    'nodes = "node1"': "nodes: Expected `array`",
+    WEB + "max_restarts = 1": 'services."proc:web".max_restarts: unknown key; did you mean max_restart?',
+    WEB + "version = 7": 'services."proc:web".version: unknown key',
+    WEB + 'max_restart = "3"': 'services."proc:web".max_restart: Expected `int`, got `str`',
+    WEB + 'state = "on"': "services.\"proc:web\": state 'on' is not one of",
+    WEB + pin("proc:web", "node1").replace("true", '"true"'): "rules.pin.strict: Expected `bool`",
+    WEB + pin("proc:web", "node1").replace("strict", "stric"): "rules.pin.stric: unknown key",
+    '[settings]\nscheduler = "best"': "settings.scheduler: scheduler 'best' is not one of",
+    "[settings]\nrebalance = 1": "settings.rebalance: Expected `bool`",
+    "[settings]\ntiming.outage = 1": "settings.timing.outage: unknown setting",
+    DEVICE + "level = 0": "fence_devices.node1[0].level: Expected `int` >= 1",
+    DEVICE + "plug = 1": "fence_devices.node1[0]: Object contains unknown field `plug`",
+}
+OTHER_ERRORS = {
+    "": "is empty",
+    "[a": "is not valid TOML",
+    WEB + "config.directry = '/'": "services.\"proc:web\".config: proc:web: unknown key 'directry'",
+    WEB + 'node = "node9"': 'services."proc:web".node: node9 is not a node',
+    WEB + 'comment = "\\u0000"': "comment: '\\x00' contains a NUL",
+    WEB.replace("proc:", ""): "services.web: ",
+    WEB + pin("proc:wep", "node1"): "rules.pin: there is no service proc:wep",
+    WEB + pin("proc:web", "node9"): "rules.pin: node9 is not a node",
+    WEB + '[rules.x]\ntype = "start-order"\nresources = ["proc:web"]\nafter = ["proc:web"]': "rules.x: ",
+    "[settings]\ntiming.lock_ttl_s = 1": "settings.timing: ",
+    DEVICE.replace("node1", "node9"): "fence_devices.node9: node9 is not a node",
+    DEVICE + DEVICE.replace("node1", "node2"): "fence_devices.node1: node2 already has this device",
+    '[services."unit:a"]\n[services."group:b"]\nconfig.members = ["unit:a"]': "manages unit:a already",
+}
+
+
+@pytest.mark.parametrize(("text", "error"), (SCHEMA_ERRORS | OTHER_ERRORS).items())
+def test_mistake_is_located_and_nothing_is_written(cluster: FakeCluster, write: Write, text: str, error: str) -> None:
+    assert error in cluster.run_refused("apply", write(text))
+
+
+def test_schema_agrees_with_apply(cluster: FakeCluster, write: Write) -> None:
+    validator = jsonschema.Draft202012Validator(json.loads(cluster.run_ok("export", "--schema")))
+    validator.check_schema(validator.schema)
+    cluster.run_ok("apply", write(ALL))
+    for text in (ALL, cluster.run_ok("export")):
+        validator.validate(tomllib.loads(text))
+    assert [text for text in SCHEMA_ERRORS if validator.is_valid(tomllib.loads(text))] == []
+
+
+def test_files_of_the_guide_survive_failures(cluster: FakeCluster, write: Write) -> None:
+    docs = Path(__file__).parents[3] / "docs"
+    in_guide = (docs / "howto/cluster-file.md").read_text().partition("```toml")[2].partition("```")[0]
+    for text in (in_guide, (docs / "examples/ansible/cluster.toml").read_text()):
+        assert cluster.run_ok("plan", "failures", write(text)).startswith("2 of 2 ")
+
+
+def test_unreadable_service_is_neither_left_out_nor_added_again(cluster: FakeCluster, write: Write) -> None:
+    cluster.put(RESOURCES, {"proc:web": resource("node3", "on")})
+    assert "how to repair" in cluster.run_refused("apply", write(WEB))
+    assert "how to repair" in cluster.run_refused("export")
+
+
+def test_other_nodes_in_the_file_are_reported(cluster: FakeCluster, write: Write) -> None:
+    (warning,) = cluster.run_json("apply", write('nodes = ["node1"]'))["warnings"]
+    assert warning["code"] == "nodes_differ"
+
+
+# ------------------------------------------------------------------------------------------------- the first node
+
+
+def test_first_nodes_follow_the_rules(cluster: FakeCluster, write: Write) -> None:
+    cluster.run_ok("apply", write(WEB + DB + APART + pin("proc:web", "node1")))
+    assert list_nodes(cluster) == {"proc:web": "node1", "proc:db": "node2"}
+
+
+def test_add_chooses_the_online_node_with_the_least_load(cluster: FakeCluster) -> None:
+    cluster.put(RESOURCES, {"proc:a": resource("node1")})
+    with cluster.run_master(online=frozenset({"node1", "node3"})):
+        assert cluster.run_ok("add", "proc:b", "--command", "b", "--wait", "0").startswith("added proc:b on node3")
+
+
+def test_service_that_still_has_a_record_returns_to_its_node(cluster: FakeCluster, write: Write) -> None:
+    with cluster.run_master():
+        cluster.run_ok("apply", write(WEB + 'node = "node3"'), "--wait", "60")
+    cluster.put(RESOURCES, {})
+    cluster.run_ok("apply", write(WEB))
+    assert list_nodes(cluster)["proc:web"] == status_of(cluster.snapshot()).services["proc:web"].node == "node3"
+
+
+# --------------------------------------------------------------------------------------------------- plan failures
+
+NO_STORE = NODES + "store_members = []\n"
+
+
+@pytest.mark.parametrize(
+    ("text", "count", "losses"),
+    [
+        (ALL, 1, []),
+        (NODES + WEB + DB + pin("proc:db", "node2"), 1, ["node2: proc:db"]),
+        (NODES + WEB + DB + 'state = "stopped"\n' + pin("proc:db", "node2"), 1, []),
+        (NO_STORE + WEB + DB + pin("proc:db", "node2"), 2, ["node2: proc:db"]),
+        (NO_STORE + WEB + pin("proc:web", "node1", "node3"), 2, ["node1 node3: proc:web"]),
+        (NO_STORE + WEB, 9, ["node1 node2 node3: proc:web"]),
+        (NODES + WEB, 2, ["node1 node2: proc:web", "node1 node3: proc:web", "node2 node3: proc:web"]),
+        ('nodes = ["a", "b"]\n' + WEB, 1, ["a: proc:web", "b: proc:web"]),
+        ('nodes = ["a", "b"]\nstore_members = ["a", "b", "w"]\n' + WEB + DB + APART, 1, ["a: proc:db", "b: proc:web"]),
+    ],
+)
+def test_failures_of_nodes(cluster: FakeCluster, write: Write, text: str, count: int, losses: list[str]) -> None:
+    answer = cluster.run("-C", "/nowhere", "plan", "failures", write(text), "--nodes", str(count), "--json")
+    found = [f"{' '.join(loss['nodes'])}: {' '.join(loss['services'])}" for loss in json.loads(answer.stdout)["losses"]]
+    assert (found, answer.exit_code) == (losses, int(bool(losses)))
+
+
+def test_answer_names_nodes_and_services(cluster: FakeCluster, write: Write) -> None:
+    assert cluster.run("plan", "failures", write(NO_STORE + WEB + DB + pin("proc:db", "node2"))).stdout == (
+        "without node2, no remaining node is allowed: proc:db cannot run\n"
+        "1 of 2 started services survive the failure of any node\n"
+    )
+
+
+def test_check_fails_for_rules_that_would_not_be_followed(cluster: FakeCluster, write: Write) -> None:
+    together = APART.replace("apart", "together").replace("negative", "positive")
+    answer = cluster.run("plan", "failures", write(NODES + WEB + DB + APART + together))
+    assert (answer.exit_code, "rule apart is not followed" in answer.stdout) == (1, True)
+    assert "there is no service proc:db" in cluster.run_refused("plan", "failures", write(NODES + WEB + APART))
+    assert "names no nodes" in cluster.run_refused("plan", "failures", write(WEB))
+
+
+@pytest.mark.parametrize("mistake", [{"strict": "true"}, {"stric": True}])
+def test_saved_documents_with_a_mistake_are_refused(cluster: FakeCluster, write: Write, mistake: JSON) -> None:
+    rule = {"type": "node-affinity", "resources": ["proc:a"], "nodes": {"a": 1}, **mistake}
+    path = write(json.dumps({"members": ["a", "b"], "resources": {"proc:a": resource("a")}, "rules": {"pin": rule}}))
+    assert "stric" in cluster.run_refused("plan", "node-down", "a", "--status", path)
