@@ -94,7 +94,10 @@ class NodeLock(Struct, frozen=True):
 
 
 class NodeStatus(Struct, frozen=True):
-    """A node. ``state`` is a state of the node table; None until a master has seen the node."""
+    """A node. ``state`` is a state of the node table; None until a master has seen the node.
+
+    While there are neither services nor a master, the age of the node's heartbeat decides whether it is online.
+    """
 
     state: str | None
     member: bool

@@ -34,6 +34,7 @@ from hacore.config.store_backends import SqliteBackend
 from hacore.documents.presence_reports import describe_failed_check, reports_on_new_service
 from hacore.documents.rules import compile_rules, rules_of
 from hacore.documents.schema import (
+    RESOURCES,
     SETTINGS,
     Resource,
     ServiceRecord,
@@ -170,10 +171,21 @@ def _heartbeat_age_s(snapshot: Snapshot, node: str) -> float | None:
     return round(max(0.0, time_of_day_s() - at_s), 1) if isinstance(at_s, int | float) else None
 
 
+def _get_node_state(snapshot: Snapshot, manager: Status, node: str) -> str | None:
+    """Without services no master is elected, so only its heartbeat shows whether a node is online."""
+    state, age_s = manager.nodes.get(node), _heartbeat_age_s(snapshot, node)
+    is_idle = not (
+        manager.services or snapshot[RESOURCES].value or Lock.from_document(snapshot[MANAGER_LOCK_KEY]).owner
+    )
+    if is_idle and age_s is not None and state in {None, "unknown", "online"}:
+        return "online" if age_s < timing_or_default(snapshot).offline_s else "unknown"
+    return state
+
+
 def _build_node(snapshot: Snapshot, manager: Status, node: str) -> NodeStatus:
     lrm, lock = lrm_of(snapshot, node), Lock.from_document(snapshot[agent_lock_key(node)])
     return NodeStatus(
-        state=manager.nodes.get(node),
+        state=_get_node_state(snapshot, manager, node),
         member=node in members_of(snapshot),
         maintenance_requested=node in manager.maintenance,
         lrm=LrmMode(lrm.mode or None, lrm.generation) if snapshot[lrm_key(node)].revision else None,

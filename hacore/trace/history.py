@@ -5,11 +5,13 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any
 
-from hacore.documents.schema import STATUS
+from hacore.documents.schema import MEMBERS, STATUS
 from hacore.documents.validation import valid_value
 from hacore.protocol.locks import FENCING_OWNER, agent_lock_key
+from hacore.protocol.requests import Document
 from hacore.protocol.table import Row
 from hacore.protocol.tables import TABLES
 from hacore.trace.merge import MergedTrace, TimedLine
@@ -33,7 +35,16 @@ class StateChange:
     """The line that records the rows."""
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
+class Sighting:
+    """A read of a manager status that no line of the traces has written, and the status that was known before."""
+
+    moment: TimedLine
+    before: Mapping[str, Any]
+    after: Mapping[str, Any]
+
+
+@dataclass
 class History:
     """The lines of a merged trace, indexed by daemon, by document and by change."""
 
@@ -79,6 +90,24 @@ class History:
     @property
     def nodes(self) -> list[str]:
         return self.traces.nodes
+
+    @property
+    def missing_nodes(self) -> list[str]:
+        """The members of the cluster of which there is no trace."""
+        return sorted({*self.document(MEMBERS)} - {*self.nodes})
+
+    @cached_property
+    def sightings(self) -> list[Sighting]:
+        """The changes of the manager status by masters whose traces are missing, in order."""
+        written = {moment.line.commit_revision for moment in self.commits(STATUS)}
+        found, known = [], Document(None, 0)
+        for moment in self.moments:
+            status = _find_status(moment.line)
+            if status.revision > known.revision:
+                if known.revision and status.revision not in written:
+                    found.append(Sighting(moment, *(valid_value(STATUS, each.value) for each in (known, status))))
+                known = status
+        return found
 
     def document(self, key: str) -> Any:
         """Return the last known value of a document, without invalid parts; {} if there is none."""
@@ -142,6 +171,15 @@ class History:
     def last_before(self, moments: Iterable[TimedLine], before: float) -> TimedLine | None:
         """Return the last line that is not later than a time; None if there is none."""
         return max((moment for moment in moments if moment.at <= before), key=lambda moment: moment.at, default=None)
+
+
+def _find_status(line: Line) -> Document:
+    """Return the manager status that a line has read or written; one with the revision 0 if there is none."""
+    if line.read_revision >= 0:
+        return Document(**line.answer("Snapshot")["documents"].get(STATUS, {"value": None, "revision": 0}))
+    if line.commit_revision and STATUS in line.fields["writes"]:
+        return Document(line.fields["writes"][STATUS], line.commit_revision)
+    return Document(None, 0)
 
 
 def _state_of(status: Mapping[str, Any], name: str, subject: str) -> Mapping[str, Any]:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
-from dataclasses import dataclass
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import dataclass, replace
 from math import inf
 
 from hacore.documents.rules import StartOrder, describe_rule, rules_of
@@ -21,6 +21,7 @@ from hacore.trace.explain.failure_detection import (
     find_failed_assumptions,
     find_invalid_documents,
 )
+from hacore.trace.explain.missing_traces import find_seen_fencings, find_seen_moves
 from hacore.trace.explain.outages import describe_event, explain_reset, find_kill, has_closed_watchdog, outage_events
 from hacore.trace.explain.wording import Evidence, describe_decisions, evidence, explain_row
 from hacore.trace.history import History, StateChange
@@ -133,14 +134,26 @@ def _has_been_marked(history: History, node: str, at: float) -> bool:
 
 def explain_fencing(history: History, node: str) -> Answer:
     """Explain the last fencing of a node. Raises NotInTraceError."""
-    if node not in history.nodes and not history.node_changes(node):
-        raise NotInTraceError(f"the trace has no node {node}, only {', '.join(history.nodes)}")
     found = fencing_events(history, node)
+    # A reset of the node's own, which the traces explain, comes before the mark that belongs to it.
+    marked_at = max((fence.at if fence.mark else fence.at + LOOKBACK_S for fence in found), default=-inf)
+    if answer := _answer_if_later(find_seen_fencings(history, node), marked_at):
+        return answer
+    if node not in (*history.nodes, *history.missing_nodes) and not history.node_changes(node):
+        raise NotInTraceError(f"the trace has no node {node}, only {', '.join(history.nodes)}")
     if not found:
         advice = f"; run `hacore why outage {node}`" if outage_events(history, node, -inf, inf) else ""
         raise NotInTraceError(f"{node} was not fenced during the trace{advice}")
     count = f" (the last of {len(found)} times)" if len(found) > 1 else ""
     return _explain_fencing(history, node, found[-1], count)
+
+
+def _answer_if_later(seen: Iterable[Evidence], explained_at: float) -> Answer | None:
+    """Return the last event that is known only from a read, unless one with a known decision has followed."""
+    later = [event for event in seen if event.at > explained_at]
+    if not later:
+        return None
+    return Answer(later[-1].text, later[-1].at, None, (replace(later[-1], text="the change was first read"),))
 
 
 def explain_all_fencings(history: History, node: str) -> Iterator[Answer]:
@@ -150,7 +163,8 @@ def explain_all_fencings(history: History, node: str) -> Iterator[Answer]:
 
 def _explain_fencing(history: History, node: str, fence: FencingEvent, count: str) -> Answer:
     first = _find_cause(history, node, fence)
-    because = f", because {first.text}" if first else ", and the trace does not show why"
+    unknown = "the trace does not show why" if node in history.nodes else "its trace, which could show why, is missing"
+    because = f", because {first.text}" if first else f", and {unknown}"
     if stuck := _find_stuck_services(history, node, fence):
         because = f", because {', '.join(stuck)} could not be stopped there (--fence-if-stuck)"
     how = first.text if first and first.kind in {"power", "shutdown"} else _describe_end(history, node, fence, because)
@@ -326,6 +340,8 @@ def explain_move(history: History, sid: str) -> Answer:
     """Explain the last move of a service to another node. Raises NotInTraceError."""
     steps = history.service_changes(sid)
     moves = _find_moves(steps)
+    if answer := _answer_if_later(find_seen_moves(history, sid), steps[moves[-1]].moment.at if moves else -inf):
+        return answer
     if not moves:
         if not steps and sid not in history.document(STATUS).get("services", {}):
             refuse_group_member(history, sid)
@@ -362,6 +378,7 @@ def _explain_move(history: History, steps: list[StateChange], last: int, count: 
     if any(step.after.get("state") == "recovery" or step.before.get("state") == "fence" for step in chain) and fence:
         first = _find_cause(history, source, fence)
         because = f"{source} was fenced" + (f", because {first.text}" if first else "")
+        because += "" if first or source in history.nodes else "; its trace, which could show why, is missing"
     then = [*reasons, *describe_decisions(chain)]
     if fence and first:
         then.append(Evidence(first.at, first.text, first.lines))

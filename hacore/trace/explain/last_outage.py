@@ -17,6 +17,8 @@ RENEWED_ROWS = frozenset({"lrm.active.guarded", "lrm.maintenance.guarded"})
 
 def explain_outage(history: History, node: str) -> Answer:
     """Explain the last extension of the node's lease, kill of its services, or resumed LRM. Raises NotInTraceError."""
+    if node in history.missing_nodes:
+        raise NotInTraceError(f"the trace of {node} is missing; run this command there, or add that trace with --trace")
     if node not in history.nodes:
         raise NotInTraceError(f"the trace has no node {node}, only {', '.join(history.nodes)}")
     moments = lrm_lines(history, node, -inf, inf)

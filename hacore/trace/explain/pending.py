@@ -54,7 +54,7 @@ def explain_pending(history: History, sid: str = "") -> Answer:
         refuse_group_member(history, sid)
         raise NotInTraceError(f"{sid} is not managed at the end of the trace, only {', '.join(names) or 'nothing'}")
     away = {node: absence for node in history.nodes if (absence := _explain_absence(history, node))}
-    if away.keys() == {*history.nodes}:
+    if away.keys() == {*history.nodes} and not history.missing_nodes:
         return _make_answer(
             history, "the cluster is down", [evidence.text for evidence in away.values()], away.values()
         )
@@ -85,6 +85,8 @@ def explain_pending(history: History, sid: str = "") -> Answer:
 
 def _make_answer(history: History, short: str, why: Iterable[str], then: Iterable[Evidence]) -> Answer:
     text = f"{short}: {'; '.join(why)}." if why else f"{short}."
+    if missing := history.missing_nodes:
+        text += f" Without the traces of {join_names(missing)}, what happens there is known only from the store."
     return Answer(text, history.end, None, tuple(sorted(dict.fromkeys(then), key=lambda evidence: evidence.at)))
 
 
@@ -184,10 +186,12 @@ def _explain_lease(history: History, node: str, away: Collection[str]) -> Iterat
 
 def _last_change(history: History, key: str) -> float:
     """Return when the document's last confirmed write happened; without the writer's trace, when it was first read."""
-    if commits := history.commits(key):
+    value, _ = history.documents[key]
+    if (commits := history.commits(key)) and (
+        commits[-1].line.fields["writes"][key] == value or not history.missing_nodes
+    ):
         return commits[-1].at
     reads = (moment for moment in history.moments if moment.line.read_revision >= 0)
-    value, _ = history.documents[key]
     return next(
         moment.at for moment in reads if moment.line.answer("Snapshot")["documents"].get(key, {}).get("value") == value
     )
@@ -197,13 +201,19 @@ def _explain_no_master(history: History, away: Collection[str]) -> Iterator[Evid
     """Yield why there is no working master, and what the CRMs do instead."""
     owner = history.document(MANAGER_LOCK_KEY).get("owner")
     written = max(history.commits(MANAGER_LOCK_KEY), key=lambda moment: moment.at, default=None)
+    if owner in history.missing_nodes:
+        read = history.documents[MANAGER_LOCK_KEY][1]
+        late_s = read.at - _last_change(history, MANAGER_LOCK_KEY)
+        if late_s > silence_limit_s(history, read):
+            yield evidence(read, f"{owner} is master, but has not renewed its lock for {late_s:.1f} s")
+        return
     if written and owner:
         late_s = history.end - written.at
         if late_s > silence_limit_s(history, written):
             yield evidence(written, f"{owner} is master, but has not renewed its lock for {late_s:.1f} s")
         return
     crms = [moment for node in history.nodes if node not in away and (moment := _last_row(history, node, "crm"))]
-    if all(moment.line.fields["to"] == "exited" for moment in crms):
+    if all(moment.line.fields["to"] == "exited" for moment in crms) and not history.missing_nodes:
         yield Evidence(
             history.end, "there is no master: all CRMs were stopped", tuple(moment.line.place for moment in crms)
         )
@@ -260,7 +270,9 @@ def _find_pending(history: History, sid: str, away: Collection[str]) -> PendingS
     answered = history.document(f"lrm/{node}").get("results", {}).get(record["request_id"]) == "success"
     if state.name == "started" and requested == "started" and answered and found and is_running:
         return _find_pending_after_start(history, sid, found, away)
-    if state.name == "stopped" and requested in {"stopped", "disabled"}:
+    is_online = history.document(STATUS).get("nodes", {}).get(node) == "online"
+    runs_unseen = node in history.missing_nodes and is_online and state.name == "started" and record.get("running")
+    if (runs_unseen and requested == "started") or (state.name == "stopped" and requested in {"stopped", "disabled"}):
         return None
     text = f"requested {requested}, now in state {state.name} ({lower_first(state.sentence)})"
     if state.name == "started" and not is_running and (record.get("failed_nodes") or record.get("failed_cycles")):

@@ -419,3 +419,11 @@ def test_refusal_shows_its_age(cluster: FakeCluster, monkeypatch: pytest.MonkeyP
     cluster.run_ok("node-maintenance", "enable", "node2")
     cluster.run_round({}, frozenset({"node1"}))
     assert "node2 is not online  5 min ago" in cluster.run_ok("status")
+
+
+def test_nodes_of_an_empty_cluster_are_online_by_their_heartbeats(cluster: FakeCluster) -> None:
+    cluster.put("heartbeat/node1", {"by": "crm", "at_s": time_of_day_s() + 1000})  # fresh, however slow the test is
+    cluster.put("heartbeat/node2", {"by": "crm", "at_s": time_of_day_s() - 1000})
+    assert [node["state"] for node in cluster.run_json("status")["nodes"].values()] == ["online", "unknown", None]
+    cluster.put(RESOURCES, {"proc:web": resource("node1")})
+    assert cluster.run_json("status")["nodes"]["node1"]["state"] is None
