@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
 from itertools import chain
@@ -23,34 +23,43 @@ from hacore.api.cluster_file import (
     to_tables,
 )
 from hacore.api.differences import Difference, find_differences
-from hacore.api.fencing import check_new_device, list_devices
+from hacore.api.fencing import ask_agent, list_devices, require_new_target
 from hacore.api.lookup import refuse_group_member, require_member
 from hacore.api.operation import Operation
 from hacore.api.service_config import changed_start_settings, count_change
-from hacore.api.services import RESTARTABLE_STATES, find_start_obstacles, refuse_starters, warn_of_old_instance
+from hacore.api.services import (
+    RESTARTABLE_STATES,
+    find_start_obstacles,
+    refuse_starters,
+    warn_of_old_instance,
+    warn_of_unchecked,
+)
 from hacore.api.settings import check_timing, merge_settings
 from hacore.api.status import StatusWarning, WarningCode
+from hacore.api.status_reader import get_node_state
 from hacore.api.store_access import Connection, describe_service, read_unchecked, update_all
+from hacore.documents.presence_reports import describe_obstacle, reports_on_new_service
 from hacore.documents.redaction import find_masks, mask_secrets
-from hacore.documents.rules import NodeAffinity, Rule, StartOrder, find_cycles, rules_of
+from hacore.documents.rules import NodeAffinity, Rule, find_cycles, list_named_services, rules_of
 from hacore.documents.schema import (
     MEMBERS,
     RESOURCES,
     RULES,
     SETTINGS,
     STATUS,
-    FenceDevice,
     Resource,
     Settings,
     dump,
     members_of,
     resources_of,
     settings_of,
+    started_version,
     status_of,
 )
 from hacore.documents.validation import find_invalid_parts, leave_out_invalid
+from hacore.drivers.fencing.agent_rules import AgentMetadata
 from hacore.errors import InvalidInputError, NotFoundError, RefusedError
-from hacore.manager.change_rules import check_change
+from hacore.manager.change_rules import check_change, is_search_needed
 from hacore.manager.dry_run import Plan, plan, with_documents
 from hacore.manager.first_nodes import assign_first_nodes
 from hacore.protocol.requests import JSON, Snapshot
@@ -60,10 +69,10 @@ READ_KEYS = (RESOURCES, RULES, SETTINGS, MEMBERS, STATUS)
 
 
 class Export(NamedTuple):
-    """A cluster file, and the keys in it whose values are masked."""
+    """A cluster file, and the reasons why it could not be applied to an empty cluster as it is."""
 
     text: str
-    masked: tuple[str, ...]
+    warnings: tuple[str, ...]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -75,6 +84,11 @@ class Applied(Operation):
     plan: Plan
     restarts: tuple[str, ...]
     """The running services that are restarted. Without ``restart``, there is a warning for each instead."""
+
+    @property
+    def is_changed(self) -> bool:
+        """Whether anything was written, or would be after a dry run."""
+        return bool(self.differences or self.restarts)
 
 
 class Configuration(NamedTuple):
@@ -106,7 +120,14 @@ def export(cluster: Connection, *, secrets: bool = False) -> Export:
         text = msgspec.toml.encode({"nodes": members_of(seen), **tables}).decode()
     except TypeError:
         raise RefusedError("a value is null, which TOML lacks; see `hacore config` and `hacore settings`") from None
-    return Export(text, tuple(map(format_key, find_masks(tables))))
+    warnings = [f"{format_key(key)} is masked; to show it, add --secrets" for key in find_masks(tables)]
+    warnings += (
+        f"rule {id_} names {sid}, which does not exist; remove that from the file"
+        for id_, rule in rules_of(seen).items()
+        for sid in list_named_services(rule)
+        if sid not in tables["services"]
+    )
+    return Export(text, tuple(warnings))
 
 
 def apply(
@@ -118,14 +139,15 @@ def apply(
     services are restarted if a change needs that. Raises InvalidInputError with the place of a mistake, and
     RefusedError for a change that ``add``, ``change`` or ``remove`` would refuse.
     """
-    file = read_cluster_file(path)
-    attempts: list[tuple[Snapshot, Configuration, list[StatusWarning]]] = []
+    file, machine = read_cluster_file(path), _MachineChecks(cluster.directory)
+    attempts: list[tuple[Snapshot, Configuration, Configuration, list[StatusWarning]]] = []
 
     def change(snapshot: Snapshot) -> dict[str, JSON]:
+        old = Configuration.from_snapshot(snapshot)
         new = _merge(cluster.directory, snapshot, file, prune=prune, restart=restart)
-        check_configuration(snapshot, new)
-        attempts.append((snapshot, new, list(_check_on_this_machine(cluster.directory, snapshot, new))))
-        stored = Configuration.from_snapshot(snapshot).to_documents()
+        check_configuration(snapshot, file, new)
+        attempts.append((snapshot, old, new, list(machine.run(old, new))))
+        stored = old.to_documents()
         return {key: value for key, value in new.to_documents().items() if value != stored[key]}
 
     seen = _read_valid(cluster)
@@ -133,20 +155,21 @@ def apply(
         change(seen)
     else:
         update_all(cluster.store, change, READ_KEYS)
-    seen, new, warnings = attempts[-1]
-    outdated = _find_outdated(seen, new)
-    warnings += _warn(seen, file, new, {} if restart else outdated)
-    awaited: list[goals.Goal] = [partial(goals.request_progress, sid) for sid in file.services]
-    if new.settings.timing != settings_of(seen).timing:
+    seen, old, new, warnings = attempts[-1]
+    awaited: list[goals.Goal] = [partial(goals.admitted_progress, sid) for sid in file.services]
+    if new.settings.timing != old.settings.timing:
         awaited.append(goals.timing_progress)
+    restarts = (sid for sid in file.services if sid in old.services and _is_outdated(seen, sid, new.services[sid]))
     return Applied(
         cluster,
         partial(goals.combined_progress, awaited),
         "the file is applied, and hacore keeps trying; see `hacore status`",
-        tuple(warnings),
-        differences=tuple(find_differences(to_tables(*Configuration.from_snapshot(seen)), to_tables(*new))),
-        plan=plan(seen, partial(_preview, new), describe=describe_service),
-        restarts=tuple(outdated) if restart else (),
+        (*warnings, *_warn(seen, file, old, new)),
+        differences=tuple(find_differences(to_tables(*old), to_tables(*new))),
+        plan=plan(seen, partial(_preview, old, new), describe=describe_service),
+        restarts=tuple(
+            sid for sid in restarts if new.services[sid].restart_version > old.services[sid].restart_version
+        ),
     )
 
 
@@ -168,13 +191,18 @@ def _merge(directory: Path, snapshot: Snapshot, file: ClusterFile, *, prune: boo
     fencing = kept.settings.fencing | {node: group_levels(devices) for node, devices in file.fence_devices.items()}
     services = dict(kept.services)
     for sid, wanted in file.services.items():
-        services[sid] = _change_service(old.services[sid], wanted, restart=restart) if sid in old.services else wanted
+        resource = _change_service(old.services[sid], wanted, restart=restart) if sid in old.services else wanted
+        if restart and _is_outdated(snapshot, sid, resource):  # also by an earlier change
+            resource = replace(resource, restart_version=resource.version)
+        services[sid] = resource
     settings = replace(settings, fencing={node: levels for node, levels in fencing.items() if levels})
     return place(snapshot, Configuration(settings, services, kept.rules | file.rules))
 
 
 def _change_service(old: Resource, wanted: Resource, *, restart: bool) -> Resource:
     new = replace(old, **{key: getattr(wanted, key) for key in SERVICE_KEYS})
+    if old.state == "ignored" != new.state and wanted.node:  # it comes under management, like a new one
+        new = replace(new, node=wanted.node)
     return count_change(new, restart=restart) if changed_start_settings(old.config, new.config) else new
 
 
@@ -183,13 +211,15 @@ def place(snapshot: Snapshot, new: Configuration) -> Configuration:
     return new._replace(services=assign_first_nodes(with_documents(snapshot, new.to_documents()), new.services))
 
 
-def check_configuration(snapshot: Snapshot, new: Configuration) -> None:
+def check_configuration(snapshot: Snapshot, file: ClusterFile, new: Configuration) -> None:
     """Raise ClusterFileError or RefusedError unless ``new`` may replace the documents. Does no input or output."""
     old, records = Configuration.from_snapshot(snapshot), status_of(snapshot).services
-    for sid in sorted(new.services.keys() - old.services.keys()):
-        with locate("services", sid, "node"):
-            require_member(snapshot, new.services[sid].node)
-    for sid in sorted(old.services.keys() - new.services.keys()):
+    for sid, wanted in file.services.items():
+        if wanted.node:
+            with locate("services", sid, "node"):
+                require_member(snapshot, wanted.node)
+    removed = old.services.keys() - new.services.keys()
+    for sid in sorted(removed):
         if sid in records and records[sid].state != "stopped":
             raise RefusedError(
                 f"{sid} is not in the file, and may be running on {records[sid].node}; nothing was changed; run "
@@ -200,7 +230,7 @@ def check_configuration(snapshot: Snapshot, new: Configuration) -> None:
             require_member(snapshot, node)
     cycles = dict(find_cycles(new.rules))
     for id_, rule in new.rules.items():
-        if rule != old.rules.get(id_):
+        if rule != old.rules.get(id_) or not removed.isdisjoint(list_named_services(rule)):
             with locate("rules", id_):
                 _check_rule(snapshot, new.services, rule, cycles.get(id_, ""))
     check_change(snapshot, with_documents(snapshot, new.to_documents()), describe_service)
@@ -209,7 +239,7 @@ def check_configuration(snapshot: Snapshot, new: Configuration) -> None:
 def _check_rule(snapshot: Snapshot, services: dict[str, Resource], rule: Rule, cycle: str) -> None:
     for node in rule.nodes if isinstance(rule, NodeAffinity) else ():
         require_member(snapshot, node)
-    for sid in (*rule.resources, *(rule.after if isinstance(rule, StartOrder) else ())):
+    for sid in list_named_services(rule):
         refuse_group_member(services, sid)
         if sid not in services:
             raise NotFoundError(f"there is no service {sid}")
@@ -217,55 +247,71 @@ def _check_rule(snapshot: Snapshot, services: dict[str, Resource], rule: Rule, c
         raise InvalidInputError(cycle)
 
 
-def _check_on_this_machine(directory: Path, snapshot: Snapshot, new: Configuration) -> Iterator[StatusWarning]:
-    """Run the checks that need this machine's drivers, fence agents or corosync; yield their warnings."""
-    old = Configuration.from_snapshot(snapshot)
-    for sid in sorted(new.services.keys() - old.services.keys()):
-        if new.services[sid].state != "ignored":
-            refuse_starters(directory, sid, new.services[sid])
-        yield from warn_of_old_instance(directory, sid, new.services[sid])
-    _check_devices(list_devices(old.settings), list_devices(new.settings))
-    if new.settings.timing != old.settings.timing:
-        with locate("settings", "timing"):
-            yield from check_timing(directory, new.settings)
+def _list_added(old: Configuration, new: Configuration) -> list[str]:
+    """Return the services that come under management."""
+    ignored_before = {sid for sid in new.services if sid not in old.services or old.services[sid].state == "ignored"}
+    return sorted(sid for sid in ignored_before if new.services[sid].state != "ignored")
 
 
-def _check_devices(old: list[tuple[str, FenceDevice]], new: list[tuple[str, FenceDevice]]) -> None:
-    for number, (node, device) in enumerate(new):
-        if new.count((node, device)) > old.count((node, device)):
-            with locate("fence_devices", node):
-                check_new_device(device, new[:number] + new[number + 1 :])
+class _MachineChecks:
+    """The checks that need this machine's drivers, fence agents or corosync.
+
+    Agents are slow, so each device is validated only once: otherwise every repeated transaction could conflict again.
+    """
+
+    def __init__(self, directory: Path) -> None:
+        self._directory, self._metadata = directory, dict[str, AgentMetadata]()
+
+    def run(self, old: Configuration, new: Configuration) -> Iterator[StatusWarning]:
+        """Yield the warnings. Raises ClusterFileError and RefusedError."""
+        for sid in _list_added(old, new):
+            refuse_starters(self._directory, sid, new.services[sid])
+            yield from warn_of_old_instance(self._directory, sid, new.services[sid])
+        before, devices = list_devices(old.settings), list_devices(new.settings)
+        for number, (node, device) in enumerate(devices):
+            if devices.count((node, device)) > before.count((node, device)):
+                with locate("fence_devices", node):
+                    metadata = self._metadata[repr(device)] = self._metadata.get(repr(device)) or ask_agent(device)
+                    require_new_target(device, metadata, devices[:number] + devices[number + 1 :])
+        if new.settings.timing != old.settings.timing:
+            with locate("settings", "timing"):
+                yield from check_timing(self._directory, new.settings)
 
 
-def _find_outdated(snapshot: Snapshot, new: Configuration) -> dict[str, tuple[str, ...]]:
-    """Return the services that keep running, with their changed settings that take effect only at a start."""
-    old, records = resources_of(snapshot), status_of(snapshot).services
-    return {
-        sid: changed
-        for sid, resource in new.services.items()
-        if resource.state == "started" and sid in old and sid in records and records[sid].state in RESTARTABLE_STATES
-        if (changed := changed_start_settings(old[sid].config, resource.config))
-    }
+def _is_outdated(snapshot: Snapshot, sid: str, resource: Resource) -> bool:
+    """Whether the service should run, and runs with an older version than this one."""
+    record = status_of(snapshot).services.get(sid) if resource.state == "started" and resource.version else None
+    if record is None or not record.running or record.state not in RESTARTABLE_STATES:
+        return False
+    return started_version(snapshot, sid, record.node) < resource.version
 
 
-def _warn(
-    snapshot: Snapshot, file: ClusterFile, new: Configuration, outdated: Mapping[str, Collection[str]]
-) -> Iterator[StatusWarning]:
-    if file.nodes and {*file.nodes} != {*members_of(snapshot)}:
-        text = f"the file has the nodes {', '.join(file.nodes)}, but the cluster has {', '.join(members_of(snapshot))}"
+def _warn(snapshot: Snapshot, file: ClusterFile, old: Configuration, new: Configuration) -> Iterator[StatusWarning]:
+    members, status = members_of(snapshot), status_of(snapshot)
+    if file.nodes and {*file.nodes} != {*members}:
+        text = f"the file has the nodes {', '.join(file.nodes)}, but the cluster has {', '.join(members)}"
         yield StatusWarning(WarningCode.NODES_DIFFER, "", f"{text}; change the file, or see `hacore member --help`")
-    for sid, names in outdated.items():
-        text = f"{sid} needs a restart for the change of {', '.join(names)}; run `hacore restart {sid}`"
-        yield StatusWarning(WarningCode.RESTART_NEEDED, sid, text)
-    old = resources_of(snapshot)
+    changed = [sid for sid in file.services if sid in old.services and new.services[sid] != old.services[sid]]
+    searched = [sid for sid in changed if is_search_needed(snapshot, sid, new.services[sid], describe_service)]
+    away = [node for node in members if get_node_state(snapshot, status, node) not in {"online", "maintenance"}]
+    for sid in (*_list_added(old, new), *searched) if away else ():
+        yield warn_of_unchecked(sid, away)
     for sid in file.services:
-        if new.services[sid].state == "started" and sid in old and new.services[sid] != old[sid]:
+        resource, reports = new.services[sid], reports_on_new_service(snapshot, status, sid)
+        if {"running", "unknown"} & {*reports.values()}:
+            yield StatusWarning(WarningCode.MAY_RUN_ELSEWHERE, sid, describe_obstacle(sid, resource.node, reports))
+        if sid in status.held_back and sid not in changed:
+            yield StatusWarning(WarningCode.SERVICE_CONFLICT, sid, f"{sid} is held back: {status.held_back[sid]}")
+        if resource.restart_version < resource.version and _is_outdated(snapshot, sid, resource):
+            text = f"{sid} runs with an older configuration; run `hacore restart {sid}`, or apply with --restart now"
+            yield StatusWarning(WarningCode.RESTART_NEEDED, sid, text)
+        if sid in changed and resource.state == "started":
             yield from find_start_obstacles(snapshot, sid)
 
 
-def _preview(new: Configuration, settled: Snapshot) -> Snapshot:
+def _preview(old: Configuration, new: Configuration, settled: Snapshot) -> Snapshot:
     """A plan first completes the moves in progress, and these change the configured nodes."""
-    nodes = {sid: resource.node for sid, resource in resources_of(settled).items()}
+    nodes = {sid: now.node for sid, now in resources_of(settled).items() if now.node != old.services[sid].node}
     services = {sid: replace(resource, node=nodes.get(sid, resource.node)) for sid, resource in new.services.items()}
     without_rebalancing = replace(new.settings, rebalance=False)
     return with_documents(settled, Configuration(without_rebalancing, services, new.rules).to_documents())

@@ -17,6 +17,7 @@ from typing import Annotated, Any
 import msgspec
 from msgspec.structs import fields
 
+from hacore.api.arguments import convert_argument
 from hacore.api.settings import SETTING_TYPES, check_setting
 from hacore.documents.redaction import MASK, find_masks
 from hacore.documents.rules import Rule
@@ -71,10 +72,14 @@ def read_cluster_file(path: Path) -> ClusterFile:
     if not raw:  # with --prune, a failed export would otherwise remove everything
         raise ClusterFileError(f"{path} is empty; `hacore export` prints a file to begin with")
     _check_keys(raw, ClusterFile.__struct_fields__)
+    for section, table in raw.items():
+        for name, entry in table.items() if isinstance(table, dict) else enumerate([table]):
+            with locate(section, name):
+                encode_value("value", entry)  # TOML also has dates, NaN and NUL
     for place in find_masks(raw):
         with locate(*place):
             raise InvalidInputError(f'{MASK} stands for a hidden value; write the value, or {{ file = "/PATH" }}')
-    file = ClusterFile(
+    return ClusterFile(
         _parse_machines(raw, "nodes"),
         _parse_machines(raw, "store_members") if "store_members" in raw else None,
         _parse_settings(_get_table(raw, "settings")),
@@ -82,9 +87,6 @@ def read_cluster_file(path: Path) -> ClusterFile:
         {id_: _convert(entry, Rule, "rules", id_) for id_, entry in _get_table(raw, "rules").items()},
         {node: _parse_devices(node, entry) for node, entry in _get_table(raw, "fence_devices").items()},
     )
-    with locate():
-        encode_value(path.name, raw)  # TOML also has dates, NaN and NUL
-    return file
 
 
 @contextmanager
@@ -95,7 +97,7 @@ def locate(*place: str | int) -> Iterator[None]:
     except (HacoreError, msgspec.ValidationError) as problem:
         text, _, inner = str(problem).partition(" - at `$")
         key = format_key(place) + inner.removesuffix("`").replace("[...]", "")
-        raise ClusterFileError(f"{key}: {text}" if key else text) from None
+        raise ClusterFileError(f"{key}: {text}") from None
 
 
 def format_key(place: tuple[str | int, ...]) -> str:
@@ -144,7 +146,7 @@ def _parse_settings(table: dict[str, JSON]) -> dict[str, JSON]:
     for name, value in (plain | timing).items():
         with locate("settings", *name.split(".")):
             check_setting(name, value)
-            msgspec.convert(value, SETTING_TYPES[name])
+            convert_argument(name, value, SETTING_TYPES[name])
             msgspec.convert({name: value}, Settings)
     return plain | timing
 

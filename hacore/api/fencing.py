@@ -19,7 +19,7 @@ from hacore.api.store_access import Connection, read, update
 from hacore.config.directory import timing_of
 from hacore.documents.redaction import is_secret
 from hacore.documents.schema import MEMBERS, SETTINGS, FenceDevice, Secret, Settings, dump, settings_of, status_of
-from hacore.drivers.fencing.agent_rules import identify_target
+from hacore.drivers.fencing.agent_rules import AgentMetadata, identify_target
 from hacore.drivers.stores import Store
 from hacore.errors import ArgumentError, NotFoundError, RefusedError
 from hacore.linux.clock import now_s
@@ -64,11 +64,12 @@ def add_fence_device(
                 f"pass --secret {name}=FILE"
             )
     device = FenceDevice(agent, dict(parameters))
+    metadata = ask_agent(device)
 
     def change(snapshot: Snapshot) -> Settings:
         require_member(snapshot, node)
         settings = settings_of(snapshot)
-        check_new_device(device, list_devices(settings))
+        require_new_target(device, metadata, list_devices(settings))
         levels = [[*devices] for devices in settings.fencing.get(node, [])]
         if level is None or level == len(levels) + 1:
             levels.append([device])
@@ -86,15 +87,16 @@ def list_devices(settings: Settings) -> list[tuple[str, FenceDevice]]:
     return [(node, device) for node, levels in settings.fencing.items() for device in chain.from_iterable(levels)]
 
 
-def check_new_device(device: FenceDevice, others: list[tuple[str, FenceDevice]]) -> None:
-    """Raise PowerError if the agent rejects the device, and RefusedError if it switches what another one does already.
-
-    If that is another node's, fencing would switch off the wrong node, and take the other one for off while its
-    services run.
-    """
+def ask_agent(device: FenceDevice) -> AgentMetadata:
+    """Return the metadata of the device's agent on this machine. Raises PowerError if the agent rejects the device."""
     from hacore.drivers.fencing.agents import validate_device
 
-    metadata = validate_device(dump(device), now_s() + VALIDATION_TIMEOUT_S)
+    return validate_device(dump(device), now_s() + VALIDATION_TIMEOUT_S)
+
+
+def require_new_target(device: FenceDevice, metadata: AgentMetadata, others: list[tuple[str, FenceDevice]]) -> None:
+    """Raise RefusedError if the device switches what another one does already. If that is another node's, fencing
+    would switch off the wrong node, and take the other one for off while its services run."""
     target = identify_target(metadata, device.parameters)
     for node, other in others:
         if target and other.agent == device.agent and identify_target(metadata, other.parameters) == target:

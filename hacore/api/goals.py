@@ -10,9 +10,17 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple, TypeAlias
 
 from hacore.daemons.assignments import IDLE_STATES
-from hacore.documents.presence_reports import reports_on_new_service
+from hacore.documents.presence_reports import describe_obstacle, reports_on_new_service
 from hacore.documents.reset_forecast import containment_of, forecast_reset
-from hacore.documents.schema import ServiceRecord, commands_of, lrm_of, resources_of, started_version, status_of
+from hacore.documents.schema import (
+    ServiceRecord,
+    admitted_of,
+    commands_of,
+    lrm_of,
+    resources_of,
+    started_version,
+    status_of,
+)
 from hacore.documents.service_problems import find_last_reason
 from hacore.manager.start_order import describe_waits
 from hacore.manager.timing_change import TimingChange
@@ -106,6 +114,18 @@ def timing_progress(snapshot: Snapshot) -> Progress:
     if frozen := [record.node for record in status_of(snapshot).services.values() if record.state == "freeze"]:
         return Progress(f"{frozen[0]} has not resumed its services yet")
     return Progress("the timing is in use", done=True)
+
+
+def admitted_progress(sid: str, snapshot: Snapshot) -> Progress:
+    """Like :func:`request_progress`, but done only when the master has admitted the configuration."""
+    status, resource, entry = status_of(snapshot), resources_of(snapshot).get(sid), admitted_of(snapshot).get(sid)
+    if resource is None or resource.state == "ignored":
+        return request_progress(sid, snapshot)
+    if sid in status.held_back or (entry and entry.config != resource.config):
+        return Progress(f"{sid} is held back: {status.held_back.get(sid, 'the master has not examined it yet')}")
+    if "running" in (reports := reports_on_new_service(snapshot, status, sid)).values():
+        return Progress(describe_obstacle(sid, resource.node, reports), done=False)
+    return request_progress(sid, snapshot)
 
 
 def combined_progress(goals: Sequence[Goal], snapshot: Snapshot) -> Progress:

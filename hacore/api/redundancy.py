@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import combinations
 from pathlib import Path
@@ -13,12 +13,13 @@ from msgspec.structs import replace
 from hacore.api.apply import Configuration, check_configuration, place
 from hacore.api.cluster_file import ClusterFileError, group_levels, read_cluster_file
 from hacore.api.store_access import describe_service
-from hacore.documents.rules import compile_rules
-from hacore.documents.schema import MEMBERS, Settings
+from hacore.documents.rules import Rules, StartOrder, compile_rules, rules_of
+from hacore.documents.schema import MEMBERS, Settings, members_of, resources_of
 from hacore.manager.dry_run import plan, settle, with_documents
 from hacore.protocol.requests import Document, Snapshot
 
 NO_NODE, NO_QUORUM = "no remaining node is allowed", "the store has no majority"
+NO_PREDECESSOR, NO_STABLE_NODE = "a strict start order is never met", "services keep moving"
 
 
 @dataclass(frozen=True)
@@ -49,7 +50,7 @@ class Redundancy:
 def check_redundancy(
     path: Path, node_count: int = 1, on_progress: Callable[[str], object] = lambda _: None
 ) -> Redundancy:
-    """Simulate the master for each set of up to ``node_count`` nodes that fail at once.
+    """Simulate the master for each set of up to ``node_count`` nodes or members of the store that fail at once.
 
     Each simulation begins with the services where ``hacore apply`` would put them in an empty cluster. Raises
     InvalidInputError and RefusedError as that would.
@@ -61,22 +62,38 @@ def check_redundancy(
     fencing = {node: group_levels(devices) for node, devices in file.fence_devices.items() if devices}
     settings = replace(convert(file.settings, Settings), fencing=fencing)
     configuration = place(empty, Configuration(settings, file.services, file.rules))
-    check_configuration(empty, configuration)
+    check_configuration(empty, file, configuration)
     start = settle(with_documents(empty, configuration.to_documents()), describe_service)
     started = tuple(sorted(sid for sid, resource in file.services.items() if resource.state == "started"))
     store_members = tuple(file.nodes if file.store_members is None else file.store_members)
-    losses: list[Loss] = []
-    for size in range(1, min(node_count, len(file.nodes)) + 1):
-        for failed in combinations(file.nodes, size):
+    never = _add_waiting(file.rules, file.services.keys() - {*started}, started) & {*started}
+    losses = [Loss((), tuple(sorted(never)), NO_PREDECESSOR)] if never else []
+    machines = dict.fromkeys((*file.nodes, *store_members))
+    for size in range(1, min(node_count, len(machines)) + 1):
+        for failed in combinations(machines, size):
             on_progress(", ".join(failed))
-            has_quorum = not store_members or 2 * len({*store_members} - {*failed}) > len(store_members)
-            down = _find_unrecovered(start, failed) if has_quorum else started
             known = {sid for loss in losses if {*loss.nodes} < {*failed} for sid in loss.services}
-            if lost := tuple(sid for sid in started if sid in down and sid not in known):
-                losses.append(Loss(failed, lost, NO_NODE if has_quorum else NO_QUORUM))
+            has_quorum = not store_members or 2 * len({*store_members} - {*failed}) > len(store_members)
+            for reason, down in _simulate(start, failed) if has_quorum else [(NO_QUORUM, {*started})]:
+                if lost := tuple(sid for sid in started if sid in down and sid not in known):
+                    losses.append(Loss(failed, lost, reason))
     return Redundancy(started, store_members, tuple(losses), compile_rules(file.rules, file.nodes).infeasible)
 
 
-def _find_unrecovered(start: Snapshot, failed: Collection[str]) -> set[str]:
-    result = plan(start, lambda seen: seen, failed, describe=describe_service)
-    return {sid for sid, node in result.nodes.items() if node in failed}
+def _simulate(start: Snapshot, failed: Collection[str]) -> Iterator[tuple[str, set[str]]]:
+    """Yield the services that do not run after these machines have failed, by reason."""
+    before = resources_of(start)
+    result = plan(start, lambda seen: seen, {*failed} & {*members_of(start)}, describe=describe_service)
+    unplaced = {sid for sid, node in result.nodes.items() if node in failed}
+    moved = {sid for sid, node in result.nodes.items() if node != before[sid].node}
+    yield NO_NODE, unplaced
+    yield NO_PREDECESSOR, _add_waiting(rules_of(start), unplaced, moved) - unplaced
+    if not result.converged:
+        yield NO_STABLE_NODE, moved
+
+
+def _add_waiting(rules: Rules, down: set[str], starting: Collection[str]) -> set[str]:
+    """Return ``down``, and those of ``starting`` that wait for these for ever. In a plan, every start succeeds."""
+    orders = [rule for rule in rules.values() if isinstance(rule, StartOrder) and rule.strict and not rule.disable]
+    waiting = {sid for rule in orders if not down.isdisjoint(rule.after) for sid in rule.resources if sid in starting}
+    return down if waiting <= down else _add_waiting(rules, down | waiting, starting)

@@ -13,9 +13,9 @@ from hacore.documents.rules import (
     NodeAffinity,
     Rule,
     Rules,
-    StartOrder,
     compile_rules,
     find_cycles,
+    list_named_services,
     parse_rules,
     rules_of,
 )
@@ -56,7 +56,7 @@ def add_rule(cluster: Connection, id_: str, rule: Rule, *, dry_run: bool = False
             raise RefusedError(f"rule {id_} already exists; remove it with `hacore rules remove {id_}`")
         for node in rule.nodes if isinstance(rule, NodeAffinity) else ():
             require_member(snapshot, node)
-        for sid in (*rule.resources, *(rule.after if isinstance(rule, StartOrder) else ())):
+        for sid in list_named_services(rule):
             refuse_group_member(resources_of(snapshot), sid)
         if cycle := dict(find_cycles({**current, id_: rule})).get(id_):
             raise RefusedError(f"rule {id_} was not added, because {cycle}; see `hacore rules`")

@@ -189,8 +189,13 @@ def _warn_of_new_service(snapshot: Snapshot, sid: str, node: str) -> Iterator[St
 def _warn_of_unchecked_nodes(snapshot: Snapshot, sid: str) -> Iterator[StatusWarning]:
     states = status_of(snapshot).nodes
     if away := [node for node in members_of(snapshot) if states.get(node) not in {"online", "maintenance"}]:
-        text = f"not checked: {', '.join(away)}, not online; make sure that {sid} does not run there"
-        yield StatusWarning(Code.NODES_UNCHECKED, sid, text)
+        yield warn_of_unchecked(sid, away)
+
+
+def warn_of_unchecked(sid: str, away: list[str]) -> StatusWarning:
+    """Return the warning that nodes which are not online could not search for the service."""
+    text = f"not checked: {', '.join(away)}, not online; make sure that {sid} does not run there"
+    return StatusWarning(Code.NODES_UNCHECKED, sid, text)
 
 
 def change(

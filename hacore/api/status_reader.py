@@ -171,8 +171,8 @@ def _heartbeat_age_s(snapshot: Snapshot, node: str) -> float | None:
     return round(max(0.0, time_of_day_s() - at_s), 1) if isinstance(at_s, int | float) else None
 
 
-def _get_node_state(snapshot: Snapshot, manager: Status, node: str) -> str | None:
-    """Without services no master is elected, so only its heartbeat shows whether a node is online."""
+def get_node_state(snapshot: Snapshot, manager: Status, node: str) -> str | None:
+    """Return a node's state. Without services no master is elected, so then its heartbeat decides."""
     state, age_s = manager.nodes.get(node), _heartbeat_age_s(snapshot, node)
     is_idle = not (
         manager.services or snapshot[RESOURCES].value or Lock.from_document(snapshot[MANAGER_LOCK_KEY]).owner
@@ -185,7 +185,7 @@ def _get_node_state(snapshot: Snapshot, manager: Status, node: str) -> str | Non
 def _build_node(snapshot: Snapshot, manager: Status, node: str) -> NodeStatus:
     lrm, lock = lrm_of(snapshot, node), Lock.from_document(snapshot[agent_lock_key(node)])
     return NodeStatus(
-        state=_get_node_state(snapshot, manager, node),
+        state=get_node_state(snapshot, manager, node),
         member=node in members_of(snapshot),
         maintenance_requested=node in manager.maintenance,
         lrm=LrmMode(lrm.mode or None, lrm.generation) if snapshot[lrm_key(node)].revision else None,

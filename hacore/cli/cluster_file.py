@@ -56,8 +56,8 @@ def export(secrets: bool, schema: bool) -> None:
         return
     exported = open_cluster().export(secrets=secrets)
     click.echo(exported.text, nl=False)
-    if exported.masked:
-        click.echo(f"warning: masked: {', '.join(exported.masked)}; to show these values, add --secrets", err=True)
+    for warning in exported.warnings:
+        click.echo(f"warning: {warning}", err=True)
 
 
 @click.command(help=APPLY_HELP, short_help="Make the configuration agree with a file.")
@@ -76,7 +76,7 @@ def export(secrets: bool, schema: bool) -> None:
 def apply(*, path: Path, dry_run: bool, prune: bool, restart: str, wait_s: float | None, as_json: bool) -> None:
     applied = open_cluster().apply(path, prune=prune, restart=restart == "now", dry_run=dry_run)
     answer = {
-        "changed": bool(applied.differences),
+        "changed": applied.is_changed,
         **dump({"differences": applied.differences, "restarts": applied.restarts, "warnings": applied.warnings}),
         "plan": dump_plan(applied.plan),
     }
@@ -95,7 +95,7 @@ def _format_result(applied: Applied, dry_run: bool) -> Iterator[str]:
     without_resets = replace(applied.plan, resets={})  # no node has examined a new service yet
     if effects := format_columns([*restarts, *format_plan(without_resets)]):
         yield from ("", *effects, "")
-    if count := len(applied.differences):
+    if count := len(applied.differences) or len(applied.restarts):
         yield f"{count} change{'s' * (count > 1)}" + ("; nothing was written" if dry_run else " applied")
     else:
         yield "no changes"

@@ -169,7 +169,8 @@ def _format_redundancy(result: Redundancy, count: int) -> Iterator[str]:
     for id_, reasons in sorted(result.infeasible.items()):
         yield from (f"rule {id_} is not followed: {reason}" for reason in reasons)
     for loss in result.losses:
-        yield f"without {' and '.join(loss.nodes)}, {loss.reason}: {', '.join(loss.services)} cannot run"
+        when = f"without {' and '.join(loss.nodes)}" if loss.nodes else "even without a failure"
+        yield f"{when}, {loss.reason}: {', '.join(loss.services)} cannot run"
     survivors = {*result.services} - {sid for loss in result.losses for sid in loss.services}
     failed = f"any {count} nodes" if count > 1 else "any node"
     yield f"{len(survivors)} of {len(result.services)} started services survive the failure of {failed}"

@@ -123,6 +123,11 @@ def _parse_strictly(items: dict[str, Any], name: str) -> dict[str, Rule]:
     return rules
 
 
+def list_named_services(rule: Rule) -> list[str]:
+    """Return all services that a rule names."""
+    return [*rule.resources, *(rule.after if isinstance(rule, StartOrder) else ())]
+
+
 def describe_rule(rule: Rule) -> str:
     """Describe a rule in one line, such as ``vm:1 vm:2 apart``."""
     services = " ".join(rule.resources)

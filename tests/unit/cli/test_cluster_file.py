@@ -22,6 +22,7 @@ NODES = 'nodes = ["node1", "node2", "node3"]\n'
 WEB = '[services."proc:web"]\nconfig.command = "web"\n'
 DB = '[services."proc:db"]\nconfig.command = "db"\n'
 APART = '[rules.apart]\ntype = "resource-affinity"\nresources = ["proc:db", "proc:web"]\naffinity = "negative"\n'
+ORDER = '[rules.order]\ntype = "start-order"\nresources = ["proc:web"]\nafter = ["proc:db"]\nstrict = true\n'
 DEVICE = '[[fence_devices.node1]]\nagent = "fence_bmc"\nparameters = { ip = "10.0.0.1", password = { file = "/p" } }\n'
 ALL = f'{NODES}[settings]\nscheduler = "static"\ntiming.outage_s = 20\n{WEB}{DB}{APART}{DEVICE}'
 
@@ -118,6 +119,51 @@ def test_service_is_restarted_only_on_request(
     assert versions == {"proc:web": (1, restart_version), "proc:db": (0, 0)}
 
 
+def test_restart_can_follow_in_a_later_run(cluster: FakeCluster, write: Write) -> None:
+    with cluster.run_master():
+        cluster.run_ok("apply", write(WEB), "--wait", "60")
+    path = write(WEB.replace('"web"', '"web2"'))
+    for is_changed in (True, False):
+        answer = cluster.run_json("apply", path)
+        assert (answer["changed"], [warning["code"] for warning in answer["warnings"]]) == (
+            is_changed,
+            ["restart_needed"],
+        )
+    for restarts in (["proc:web"], []):
+        answer = cluster.run_json("apply", path, "--restart", "now")
+        assert (answer["changed"], answer["restarts"], answer["warnings"]) == (bool(restarts), restarts, [])
+
+
+def test_copy_elsewhere_is_reported(cluster: FakeCluster, write: Write) -> None:
+    assert "not checked: node1, node2, node3, not online" in cluster.run("apply", write(WEB)).stderr
+    cluster.run_round({}, frozenset({"node1", "node2", "node3"}))
+    cluster.put("presence/node3", {status_of(cluster.snapshot()).services["proc:web"].request_id: "running"})
+    answer = cluster.run("apply", write(WEB), "--wait", "60")
+    assert (answer.exit_code, "warning: proc:web already runs on node3" in answer.stderr) == (1, True)
+
+
+def test_wait_fails_while_the_master_holds_a_change_back(cluster: FakeCluster, write: Write) -> None:
+    text = '[services."ocf:ip"]\nconfig = { agent = "heartbeat:IPaddr2", parameters.ip = "192.0.2.7" }'
+    with cluster.run_master():  # its nodes do not answer the search for a change
+        cluster.run_ok("apply", write(text), "--wait", "60")
+        for _ in range(2):
+            answer = cluster.run("apply", write(text.replace(".7", ".8")), "--wait", "1")
+            assert (answer.exit_code, "ocf:ip is held back: its new configuration" in answer.stderr) == (1, True)
+
+
+def test_rule_keeps_its_service_from_being_pruned(cluster: FakeCluster, write: Write) -> None:
+    cluster.run_ok("apply", write(WEB + DB + ORDER))
+    assert cluster.run_refused("apply", write(WEB + ORDER), "--prune") == "rules.order: there is no service proc:db"
+    cluster.run_ok("remove", "proc:db")
+    assert "rule order names proc:db, which does not exist" in cluster.run("export").stderr
+
+
+def test_node_counts_when_a_service_is_no_longer_ignored(cluster: FakeCluster, write: Write) -> None:
+    cluster.run_ok("apply", write(WEB + 'state = "ignored"'))
+    assert "runs on node3" in cluster.run_ok("apply", write(WEB + 'node = "node3"'))
+    assert list_nodes(cluster) == {"proc:web": "node3"}
+
+
 def test_only_prune_removes_and_never_a_running_service(cluster: FakeCluster, write: Write) -> None:
     with cluster.run_master():
         cluster.run_ok("apply", write(ALL))
@@ -151,7 +197,7 @@ def test_secrets_are_masked_and_the_mask_is_refused(cluster: FakeCluster, write:
     outputs += [cluster.run_ok("apply", write(text.replace("5ecret", "5ecret2"))), cluster.run_ok("export")]
     assert all("***" in output and "5ecret" not in output for output in outputs)
     place = 'services."proc:web".config.environment.A'
-    assert f"masked: {place};" in cluster.run("export").stderr
+    assert f"{place} is masked;" in cluster.run("export").stderr
     assert cluster.run_refused("apply", write(outputs[-1])).startswith(f"{place}: *** stands for")
     assert cluster.run_ok("apply", write(cluster.run_ok("export", "--secrets"))) == "no changes\n"
     assert "***" in cluster.run_refused("set", "proc:web", "--set", "environment.A=***")
@@ -170,7 +216,7 @@ SCHEMA_ERRORS = {
     WEB + pin("proc:web", "node1").replace("true", '"true"'): "rules.pin.strict: Expected `bool`",
     WEB + pin("proc:web", "node1").replace("strict", "stric"): "rules.pin.stric: unknown key",
     '[settings]\nscheduler = "best"': "settings.scheduler: scheduler 'best' is not one of",
-    "[settings]\nrebalance = 1": "settings.rebalance: Expected `bool`",
+    "[settings]\nrebalance = 1": "settings.rebalance: invalid rebalance: Expected `bool`",
     "[settings]\ntiming.outage = 1": "settings.timing.outage: unknown setting",
     DEVICE + "level = 0": "fence_devices.node1[0].level: Expected `int` >= 1",
     DEVICE + "plug = 1": "fence_devices.node1[0]: Object contains unknown field `plug`",
@@ -178,9 +224,12 @@ SCHEMA_ERRORS = {
 OTHER_ERRORS = {
     "": "is empty",
     "[a": "is not valid TOML",
+    "[settings]\ntiming.outage_s = inf": "settings.timing: value: Out of range",
+    "[settings]\ntiming.outage_s = -5": "settings.timing.outage_s: ",
+    "settings" + ".a" * 200 + " = 1": "settings.a: value: lists and objects are nested more than",
     WEB + "config.directry = '/'": "services.\"proc:web\".config: proc:web: unknown key 'directry'",
     WEB + 'node = "node9"': 'services."proc:web".node: node9 is not a node',
-    WEB + 'comment = "\\u0000"': "comment: '\\x00' contains a NUL",
+    WEB + 'comment = "\\u0000"': "services.\"proc:web\": value comment: '\\x00' contains a NUL",
     WEB.replace("proc:", ""): "services.web: ",
     WEB + pin("proc:wep", "node1"): "rules.pin: there is no service proc:wep",
     WEB + pin("proc:web", "node9"): "rules.pin: node9 is not a node",
@@ -255,6 +304,14 @@ NO_STORE = NODES + "store_members = []\n"
     ("text", "count", "losses"),
     [
         (ALL, 1, []),
+        (NODES + WEB + DB + 'state = "stopped"\n' + ORDER, 1, [": proc:web"]),
+        (NODES + WEB + DB + ORDER + pin("proc:db", "node2"), 1, ["node2: proc:db"]),
+        (
+            NODES + WEB + 'node = "node2"\n' + DB + ORDER + pin("proc:db", "node2"),
+            1,
+            ["node2: proc:db", "node2: proc:web"],
+        ),
+        (NODES + 'store_members = ["w"]\n' + WEB, 1, ["w: proc:web"]),
         (NODES + WEB + DB + pin("proc:db", "node2"), 1, ["node2: proc:db"]),
         (NODES + WEB + DB + 'state = "stopped"\n' + pin("proc:db", "node2"), 1, []),
         (NO_STORE + WEB + DB + pin("proc:db", "node2"), 2, ["node2: proc:db"]),
