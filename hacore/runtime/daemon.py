@@ -11,7 +11,9 @@ import signal
 import threading
 from collections.abc import Callable
 from functools import partial
+from math import inf
 from pathlib import Path
+from queue import SimpleQueue
 from typing import TypeVar
 
 from hacore.config.machine import Config, load_config, state_path
@@ -77,9 +79,7 @@ from hacore.trace.recorder import Trace
 A = TypeVar("A")
 
 POLL_INTERVAL_S = 0.05
-"""How often a sleeping daemon checks for signals, and a store for changes that it does not report."""
-SIGNAL_POLL_INTERVAL_S = 0.5
-"""The same with a store that reports them."""
+"""How often a sleeping daemon checks a store for changes that it does not report."""
 
 
 def run_daemon(daemon_name: str, directory: Path, node: str, init_pid: int = 0) -> None:
@@ -109,7 +109,7 @@ class _DaemonHost:
         self, daemon: Daemon, connect: Callable[..., NodeStore], home: Path, config: Config, watch: TimingWatch | None
     ) -> None:
         self.daemon, self.store, self.background = daemon, connect(self._check_sleep), BackgroundWriter()
-        self.poll_interval_s = SIGNAL_POLL_INTERVAL_S if config.store.reports_changes else POLL_INTERVAL_S
+        self.poll_interval_s = inf if config.store.reports_changes else POLL_INTERVAL_S
         self.aligns_rounds = config.store.aligns_rounds
         self.current_sleep: Sleep | None = None
         self.notifier = Notifier(config.notify, daemon.node, daemon.name)
@@ -133,12 +133,20 @@ class _DaemonHost:
         )
         self.timing_watch = watch
         self.handlers = {**self._handlers(), **self.peers.handlers}
+        self.signal_notices = SimpleQueue[None]()
+        threading.Thread(target=self._wake_on_signals, daemon=True).start()
         for number in SIGNALS:
             signal.signal(number, self._on_signal)
 
     def _on_signal(self, number: int, _: object) -> None:
-        """This must not set ``wake``: the interrupted code may hold the lock of that event."""
+        """This must not set ``wake``: the interrupted code may hold the lock of that event. A SimpleQueue is safe."""
         self.pending_signals.add(SIGNALS[signal.Signals(number)])
+        self.signal_notices.put(None)
+
+    def _wake_on_signals(self) -> None:
+        while True:
+            self.signal_notices.get()
+            self.wake.set()
 
     def run(self, init_pid: int) -> None:
         """Run rounds until the daemon ends."""
