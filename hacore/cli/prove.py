@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 from functools import partial
 from time import perf_counter
 
@@ -71,6 +72,7 @@ def _prove(rows: tuple[str, ...], workers: int, timeout_s: float, *, quiet: bool
     from model_check.proof.summary import ProofSummary
     from model_check.proof.theorem import make_prover
 
+    gc.set_threshold(50_000)  # formulas are never garbage, so collections find little
     started_s, make = perf_counter(), partial(make_prover, rows, timeout_s)
     prover, found = make(), []
     if len(prover.steps) == 1:

@@ -20,6 +20,7 @@ from typing import TypeAlias
 
 from hacore.protocol.shared_names import QUORATE
 from hacore.protocol.table import ALWAYS, Action, And, Fact, FactSource, Guard, Not, Or, Row, Scope, Table
+from model_check.language.expr import conjunction, disjunction, negation
 from model_check.language.model import FALSE, TRUE, Context, Domain, Expr, Model, all_of, symbols
 
 
@@ -33,6 +34,11 @@ class ThreeValued:
     @classmethod
     def of(cls, truth: Truth) -> ThreeValued:
         return truth if isinstance(truth, ThreeValued) else cls(truth, truth)
+
+    def combine(self, operator: Callable[[Expr, Expr], Expr], other: ThreeValued) -> ThreeValued:
+        """Apply a monotone operator. Most values are fully known, and then one application is enough."""
+        may, is_known = operator(self.may, other.may), self.may is self.must and other.may is other.must
+        return ThreeValued(may, may if is_known else operator(self.must, other.must))
 
 
 Truth: TypeAlias = Expr | ThreeValued
@@ -119,19 +125,18 @@ def evaluate_guard(guard: Guard, values: Mapping[Fact, ThreeValued]) -> ThreeVal
             return values[guard]
         case Not(inner=inner):
             part = evaluate_guard(inner, values)
-            return ThreeValued(~part.must, ~part.may)
+            may = negation(part.must)
+            return ThreeValued(may, may if part.may is part.must else negation(part.may))
         case And(left=left, right=right):
             one = evaluate_guard(left, values)
             if one.may is FALSE:
                 return one
-            other = evaluate_guard(right, values)
-            return ThreeValued(one.may & other.may, one.must & other.must)
+            return one.combine(conjunction, evaluate_guard(right, values))
         case Or(left=left, right=right):
             one = evaluate_guard(left, values)
             if one.must is TRUE:
                 return one
-            other = evaluate_guard(right, values)
-            return ThreeValued(one.may | other.may, one.must | other.must)
+            return one.combine(disjunction, evaluate_guard(right, values))
     if guard is ALWAYS:
         return ThreeValued(TRUE, TRUE)
     raise TypeError(f"unknown guard {guard!r}")
