@@ -12,7 +12,7 @@ import click
 from hacore.api.apply import Applied
 from hacore.api.cluster_file import make_schema
 from hacore.cli.operations import open_cluster, report, wait_option
-from hacore.cli.options import cluster_file_argument, json_option
+from hacore.cli.options import cluster_file_argument, json_option, restart_option
 from hacore.cli.output import format_columns, print_answer, print_json
 from hacore.cli.plan import dump_plan, format_plan
 from hacore.documents.schema import dump
@@ -64,13 +64,7 @@ def export(secrets: bool, schema: bool) -> None:
 @cluster_file_argument
 @click.option("--dry-run", is_flag=True, help="Change nothing; only list what would change.")
 @click.option("--prune", is_flag=True, help="Remove what FILE does not name; such settings get their defaults.")
-@click.option(
-    "--restart",
-    type=click.Choice(("now", "later")),
-    default="later",
-    show_default=True,
-    help="When to restart a service, if a change needs that: now, or at its next start anyway.",
-)
+@restart_option
 @wait_option
 @json_option
 def apply(*, path: Path, dry_run: bool, prune: bool, restart: str, wait_s: float | None, as_json: bool) -> None:

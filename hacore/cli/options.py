@@ -15,6 +15,13 @@ from hacore.protocol.timing import PRESETS
 no_cache_option = click.option("--no-cache", is_flag=True, help="Neither use nor store the results of earlier runs.")
 json_option = click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
 cluster_file_argument = click.argument("path", metavar="FILE", type=click.Path(dir_okay=False, path_type=Path))
+restart_option = click.option(
+    "--restart",
+    type=click.Choice(("now", "later")),
+    default="later",
+    show_default=True,
+    help="When to restart a service, if a change needs that: now, or at its next start anyway.",
+)
 yes_option = click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
 
 

@@ -11,7 +11,7 @@ from msgspec import to_builtins
 from hacore.api.services import CHECK_TIMEOUT_S, REMOVE_MARGIN_S, Change
 from hacore.cli.completion import complete_node, complete_service, node_argument, service_argument
 from hacore.cli.operations import open_cluster, report, wait_option
-from hacore.cli.options import json_option
+from hacore.cli.options import json_option, restart_option
 from hacore.cli.output import format_columns, format_value, print_json
 from hacore.cli.service_options import given, service_options
 
@@ -120,13 +120,7 @@ def add(sid: str, node: str | None, wait_s: float, **options: Any) -> None:
 @click.command("set", help=SET_HELP, short_help="Change a service's configuration or requested state.")
 @service_argument
 @service_options
-@click.option(
-    "--restart",
-    type=click.Choice(("now", "later")),
-    default="later",
-    show_default=True,
-    help="When to restart the service, if a change needs that: now, or at its next start anyway.",
-)
+@restart_option
 @click.option("--no-check", is_flag=True, help="Do not check whether the new configuration runs on other nodes.")
 def change(sid: str, restart: str, no_check: bool, **options: Any) -> None:
     if not (options := given(options)):
