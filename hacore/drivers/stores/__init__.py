@@ -14,6 +14,16 @@ from typing import Protocol
 from hacore.errors import StoreError as StoreError
 from hacore.protocol.requests import JSON, Committed, Conflict, Snapshot, Unavailable
 
+HIDDEN = "~"
+"""Begins the keys of hidden documents. They are read only on request, so they are in no daemon's snapshot or trace."""
+HISTORY = f"{HIDDEN}history/"
+"""Begins the keys of the cluster's history: see :mod:`hacore.history`."""
+
+
+def is_selected(key: str, prefixes: tuple[str, ...]) -> bool:
+    """Whether a read of ``prefixes`` returns the key. "" selects what sorts before HIDDEN, which is one range."""
+    return any(key.startswith(prefix) if prefix else key < HIDDEN for prefix in prefixes)
+
 
 class Store(Protocol):
     """Documents by key. A key is a non-empty string; a value is any JSON value that is read back unchanged, but not
@@ -22,6 +32,9 @@ class Store(Protocol):
     Revisions: every transaction that changes something gets a higher revision than all before it, by one or more. A
     document's revision is that of the transaction that wrote it last. So a key that was removed and written again never
     has an old revision, and an equal revision means an unchanged document.
+
+    Documents below HISTORY must not be read or written in one call with others, because a backend may keep them in
+    another place, with revisions of their own.
 
     Every method may be called from any thread, and by many processes that have opened the same store. No method waits
     longer than the timeout that the store was opened with, which may vary for a daemon.
@@ -32,7 +45,9 @@ class Store(Protocol):
     """
 
     def read(self, prefixes: tuple[str, ...]) -> Snapshot | Unavailable:
-        """Return all documents whose key begins with one of ``prefixes`` ("" matches all), as of a single moment.
+        """Return all documents whose key begins with one of ``prefixes``, as of a single moment.
+
+        "" matches all documents but the hidden ones: see :func:`is_selected`.
 
         Consistency: linearizable. The moment lies between the call and the return, so the snapshot holds every
         transaction, of any process, that was reported as committed before the call. ``revision`` is that of the

@@ -7,6 +7,7 @@ import sys
 from collections.abc import Callable, Iterable
 from math import isfinite
 
+from hacore.drivers.stores import HIDDEN
 from hacore.errors import ArgumentError
 from hacore.protocol.requests import JSON, Document
 
@@ -141,6 +142,7 @@ def _parse_int(text: str) -> int | str:
     return int(text) if len(text) <= sys.float_info.max_10_exp else text
 
 
-def prefix_range(prefix: bytes) -> tuple[bytes, bytes]:
-    """Return the half-open range of the keys that begin with ``prefix``. UTF-8 never contains the byte ff."""
-    return prefix, (prefix[:-1] + bytes([prefix[-1] + 1]) if prefix else b"\xff")
+def prefix_range(prefix: str, root: bytes = b"") -> tuple[bytes, bytes]:
+    """Return the half-open range of the keys that ``prefix`` selects, below ``root``. UTF-8 has no byte ff."""
+    start = root + prefix.encode()
+    return start, (start[:-1] + bytes([start[-1] + 1]) if prefix else root + HIDDEN.encode())

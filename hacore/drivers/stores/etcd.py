@@ -10,7 +10,8 @@
    own.
 4. **A transaction whose answer is lost is Unavailable**, and is never sent again. A read is retried on another member.
    A transaction that etcd rejects for its quota is Unavailable, too, because it may have been carried out.
-5. Every key begins with ``prefix``; keys outside it are never read. Values are JSON in ASCII.
+5. Every key begins with ``prefix``; keys outside it are never read. Values are JSON in ASCII. Hidden
+   documents are read and watched only on request, so a user needs no permission for the others among them.
 6. **A revision that decreases shows that etcd has lost writes**, as after a restore. Revisions are then used a second
    time, so conditions on them prove nothing. The store is Unavailable to this process from then on.
 7. **A read fetches only what has changed** since the same read just before. It also counts the keys, so it notices a
@@ -26,6 +27,7 @@ from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
+from hacore.drivers.stores import is_selected
 from hacore.drivers.stores.encoding import DocumentDecoder, encode_key, encode_value, prefix_range
 from hacore.drivers.stores.etcd_connection import NoAnswerError, as_no_answer
 from hacore.drivers.stores.etcd_gateway import TRANSACTION_PATH, Gateway
@@ -100,7 +102,7 @@ class EtcdStore:
 
     def _read_since(self, basis: Snapshot, prefixes: tuple[str, ...]) -> tuple[Snapshot | Unavailable, bool]:
         """Return ``basis`` with the documents that were written after it, and whether none of it was removed."""
-        ranges = [prefix_range(self._prefix + prefix.encode()) for prefix in prefixes]
+        ranges = [prefix_range(prefix, self._prefix) for prefix in prefixes]
         newer = {"min_mod_revision": basis.revision + 1}
         requests = [_range_request(start, range_end=_to_base64(end), **newer) for start, end in ranges]
         answer = self._call({"success": [self._empty_range(), *requests]}, idempotent=True)
@@ -109,7 +111,7 @@ class EtcdStore:
         documents = {**basis.documents, **dict(map(self._decode, _found_keys(answer)))}
         counts = [int(response["response_range"].get("count", 0)) for response in answer.get("responses", [])[1:]]
         is_complete = not basis.documents or counts == [
-            sum(key.startswith(prefix) for key in documents) for prefix in prefixes
+            sum(is_selected(key, (prefix,)) for key in documents) for prefix in prefixes
         ]
         return Snapshot(dict(sorted(documents.items())), int(answer["header"]["revision"])), is_complete
 

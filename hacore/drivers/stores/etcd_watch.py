@@ -26,31 +26,34 @@ BUSY_KEYS = (b"heartbeat/", b"lock0")
 
 
 class EtcdWatch:
-    """Tracks the changes of keys that begin with ``prefix``: in those of three ranges for which it was asked."""
+    """Tracks the changes of keys that begin with ``prefix``: in those of four ranges for which it was asked."""
 
     def __init__(self, gateway: Gateway, prefix: bytes, on_change: Callable[[], None]) -> None:
         self._gateway, self._prefix = gateway, prefix
-        low, high = prefix_range(prefix)
+        low, high = prefix_range("", prefix)
         bounds = (low, *(prefix + key for key in BUSY_KEYS), high)
         self._ranges = [_RangeWatch(gateway, prefix, keys, on_change) for keys in pairwise(bounds)]
+        self._hidden = _RangeWatch(gateway, prefix, (high, high[:-1] + b"\xff"), on_change)
 
     def has_changed(self, since: int, prefixes: tuple[bytes, ...]) -> bool:
         """Whether a key below ``prefixes`` has, or may have, changed after revision ``since``."""
         keys = tuple(self._prefix + prefix for prefix in prefixes)
-        answers = [watch.has_changed(since, keys) for watch in self._ranges if watch.overlaps(keys)]  # each one starts
+        named = tuple(key for key in keys if key != self._prefix)
+        asked = [*((watch, keys) for watch in self._ranges), (self._hidden, named)]
+        answers = [watch.has_changed(since, own) for watch, own in asked if watch.overlaps(own)]  # each one starts
         return any(answers)
 
     def follow_call(self, *, is_answered: bool) -> None:
         """Reconnect unless the member of the watch has just answered a call."""
         member = self._gateway.rank_members()[0] if is_answered else None
-        for watch in self._ranges:
+        for watch in (*self._ranges, self._hidden):
             if (connection := watch.connection) and connection.member is not member:
                 watch.connection = None
                 connection.abort()
 
     def close(self) -> None:
         """Stop listening."""
-        for watch in self._ranges:
+        for watch in (*self._ranges, self._hidden):
             watch.closed.set()
         self.follow_call(is_answered=False)
 

@@ -26,6 +26,8 @@
    files. All documents together may have 1 MiB. The last transactions may be lost if all nodes lose power at once.
 8. **Proxmox's own HA manager must not run**: it would start and stop the same guests, and move their files. Every
    worker process checks that before its first answer.
+9. **The history is a store of its own**, in a subdirectory. Otherwise it would count towards the limit of rule 7, and
+   every read would parse it, and every new base would write it again.
 """
 
 from __future__ import annotations
@@ -34,11 +36,11 @@ import json
 import os
 import threading
 from base64 import urlsafe_b64encode
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-from hacore.drivers.stores import StoreError
+from hacore.drivers.stores import HISTORY, StoreError, is_selected
 from hacore.drivers.stores.encoding import encode_key, encode_value
 from hacore.drivers.stores.pmxcfs_client import NoAnswerError, PmxcfsClient, PmxcfsWatch
 from hacore.drivers.stores.pmxcfs_content import Content
@@ -48,16 +50,21 @@ from hacore.protocol.requests import ABSENT, JSON, Committed, Conflict, Snapshot
 
 INITIAL_HEAD = "0.new"
 """The head of an empty store."""
+HISTORY_DIRECTORY = "history"
 
 
 def _name_head(revision: int) -> str:
     return f"{revision}.{urlsafe_b64encode(os.urandom(6)).decode()}"
 
 
+def _is_history(keys: Collection[str]) -> bool:
+    return bool(keys) and all(key.startswith(HISTORY) for key in keys)
+
+
 class PmxcfsStore:
     """A :class:`hacore.drivers.stores.Store` in a directory of pmxcfs, made once with :meth:`create`."""
 
-    def __init__(self, path: Path, timeout_s: float) -> None:
+    def __init__(self, path: Path, timeout_s: float, *, is_history: bool = False) -> None:
         """``timeout_s`` limits each call, in seconds. A missing store is reported by the first call."""
         self._path, self._timeout_s = path, timeout_s
         self._pid = os.getpid()
@@ -66,13 +73,16 @@ class PmxcfsStore:
         self._client, self._watch = PmxcfsClient(path), PmxcfsWatch(path)
         self._head = self._base_text = ""
         self._may_patch = self._has_lost_writes = False
+        self._history = None if is_history else PmxcfsStore(path / HISTORY_DIRECTORY, timeout_s, is_history=True)
 
     @staticmethod
     def create(path: Path, timeout_s: float) -> None:
-        """Create an empty store, unless ``path`` exists. Raises StoreError if that fails."""
+        """Create an empty store and its history, each unless it exists. Raises StoreError if that fails."""
+        request = {"do": "create", "head": INITIAL_HEAD, "content": Content().to_json()}
         try:
-            with closing(PmxcfsClient(path)) as client:
-                client.ask({"do": "create", "head": INITIAL_HEAD, "content": Content().to_json()}, now_s() + timeout_s)
+            for directory in (path, path / HISTORY_DIRECTORY):
+                with closing(PmxcfsClient(directory)) as client:
+                    client.ask(request, now_s() + timeout_s)
         except NoAnswerError as problem:
             raise StoreError(f"cannot create the store {path}: {problem}; fix that and try again") from None
 
@@ -87,16 +97,20 @@ class PmxcfsStore:
 
     def read(self, prefixes: tuple[str, ...]) -> Snapshot | Unavailable:
         """See :meth:`hacore.drivers.stores.Store.read`."""
+        if self._history and _is_history(prefixes):
+            return self._history.read(prefixes)
         try:
             with self._session() as until_s:
                 documents = self._read_content(until_s).documents
-                found = {key: document for key, document in documents.items() if key.startswith(prefixes)}
+                found = {key: document for key, document in documents.items() if is_selected(key, prefixes)}
                 return Snapshot(found, revision_of(self._head))
         except NoAnswerError as problem:
             return Unavailable(str(problem))
 
     def transact(self, checks: Mapping[str, int], writes: Mapping[str, JSON]) -> Committed | Conflict | Unavailable:
         """See :meth:`hacore.drivers.stores.Store.transact`."""
+        if self._history and _is_history([*checks, *writes]):
+            return self._history.transact(checks, writes)
         for key in (*checks, *writes):
             encode_key(key)
         values = {key: json.loads(encode_value(key, value)) for key, value in writes.items()}
@@ -123,6 +137,8 @@ class PmxcfsStore:
         with self._lock:
             self._client.close()
         self._watch.close()
+        if self._history:
+            self._history.close()
 
     @contextmanager
     def _session(self) -> Iterator[float]:

@@ -13,6 +13,7 @@ from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from hacore.drivers.stores import is_selected
 from hacore.drivers.stores.pmxcfs_worker import base_of, revision_of
 from hacore.protocol.requests import JSON, Document
 
@@ -67,7 +68,7 @@ class Content:
         """See :meth:`hacore.drivers.stores.Store.has_changed`."""
         revisions = {**self.removed, **{key: document.revision for key, document in self.documents.items()}}
         return since < self.forgotten or any(
-            revision > since and key.startswith(prefixes) for key, revision in revisions.items()
+            revision > since and is_selected(key, prefixes) for key, revision in revisions.items()
         )
 
     def can_follow(self, earlier: Content, revision: int) -> bool:

@@ -130,7 +130,7 @@ class SqliteStore:
 
     def read(self, prefixes: tuple[str, ...]) -> Snapshot | Unavailable:
         """See :meth:`hacore.drivers.stores.Store.read`."""
-        ranges = [prefix_range(prefix.encode()) for prefix in prefixes]
+        ranges = [prefix_range(prefix) for prefix in prefixes]
         return self._run_in_session(lambda session: session.read(ranges))
 
     def transact(self, checks: Mapping[str, int], writes: Mapping[str, JSON]) -> Committed | Conflict | Unavailable:
@@ -257,7 +257,7 @@ class _Session:
         if version == self._data_version and self._known_revision <= since:
             return False
         ranges = " OR ".join(["key >= ? AND key < ?"] * len(prefixes)) or "FALSE"
-        parameters = [since, since, *(bound for prefix in prefixes for bound in prefix_range(prefix.encode()))]
+        parameters = [since, since, *(bound for prefix in prefixes for bound in prefix_range(prefix))]
         revision, found = self.db.execute(_CHANGED_SQL.format(ranges=ranges), parameters).fetchone()
         self._known_revision, self._data_version = revision, version
         if not found:

@@ -546,7 +546,7 @@ def test_concurrent_creates_make_one_store(cluster: PmxcfsCluster) -> None:
         thread.start()
     for thread in threads:
         thread.join()
-    expected = ["barrier", "documents.0.new", "head.0.new", "patches"]
+    expected = ["barrier", "documents.0.new", "head.0.new", "history", "patches"]
     expected += [f"member.{node}.{server.pid}" for node, server in cluster.servers.items()]
     assert becomes_true(lambda: {file.name for file in paths[0].iterdir()} == set(expected))
     with closing(PmxcfsStore(paths[0], MAX_WAIT_S)) as store:

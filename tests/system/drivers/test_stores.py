@@ -15,7 +15,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, rule, run_state_machine_as_test
 
-from hacore.drivers.stores import Store
+from hacore.drivers.stores import HIDDEN, HISTORY, Store, is_selected
 from hacore.protocol.requests import ABSENT, Committed, Conflict, Document, Snapshot, Unavailable
 from tests.support.etcd.member import needs_etcd
 from tests.support.store_locations import (
@@ -77,6 +77,15 @@ def test_any_key_is_only_itself(store: Store, key: str) -> None:
         assert {name: found[name].value for name in found} == {
             name: value for name, value in documents.items() if name.startswith(prefix)
         }
+
+
+@pytest.mark.parametrize("key", [f"{HIDDEN}secret", f"{HISTORY}changes"])
+def test_hidden_document_is_read_only_on_request(store: Store, key: str) -> None:
+    since = committed_revision(store.transact({}, {"a": 1}))
+    revision = committed_revision(store.transact({key: 0}, {key: 2}))
+    assert read_snapshot(store, "").documents == {"a": Document(1, since)}
+    assert read_snapshot(store, key[:-1]).documents == {key: Document(2, revision)}
+    assert store.transact({key: 0}, {key: 3}) == Conflict(key)
 
 
 def test_values_are_read_back_equal(store: Store) -> None:
@@ -150,13 +159,13 @@ class DictModelMachine(RuleBasedStateMachine):
 
     @rule(which=st.booleans(), prefixes=PREFIXES)
     def read(self, which: bool, prefixes: tuple[str, ...]) -> None:
-        found = {key: document for key, document in self.documents.items() if key.startswith(prefixes)}
+        found = {key: document for key, document in self.documents.items() if is_selected(key, prefixes)}
         assert self.stores[which].read(prefixes) == Snapshot(found, self.number)
 
     @rule(which=st.booleans(), prefixes=PREFIXES, ago=st.integers(0, 4))
     def changed(self, which: bool, prefixes: tuple[str, ...], ago: int) -> None:
         since = max(self.number - ago, self.base)
-        newer = any(key.startswith(prefixes) for key, revision in self.changed_at.items() if revision > since)
+        newer = any(is_selected(key, prefixes) for key, revision in self.changed_at.items() if revision > since)
         if newer and not self.own_location.reports_changes_at_once:
             assert becomes_true(lambda: self.stores[which].has_changed(since, prefixes))
         elif self.own_location.reports_changes_at_once:

@@ -10,7 +10,7 @@ from urllib.request import urlopen
 import pytest
 
 from hacore.daemons.crm import Crm
-from hacore.drivers.stores import etcd
+from hacore.drivers.stores import HISTORY, etcd
 from hacore.drivers.stores.etcd import EtcdStore
 from hacore.protocol.requests import Committed, Conflict, Unavailable
 from tests.support.etcd.cluster import call_member, wait_for
@@ -63,6 +63,16 @@ def test_heartbeats_and_locks_are_not_sent_to_a_sleeping_daemon(member: EtcdMemb
         wait_for("the change to be reported", lambda prefix=prefix: store.has_changed(since, (prefix,)))  # type: ignore[misc]
     assert count_sent_bytes(member) - before < len(LARGE)
     wait_for("the change to be reported on request", lambda: store.has_changed(since, ("lock/",)))
+
+
+def test_history_is_neither_read_nor_watched_by_a_daemon(member: EtcdMember, store: EtcdStore) -> None:
+    since, before = wait_for_answer(store).revision, count_sent_bytes(member)
+    assert not store.has_changed(since, ("",))
+    store.transact({}, {f"{HISTORY}changes": LARGE})
+    store.transact({}, {"commands": 1})
+    wait_for("the change to be reported", lambda: store.has_changed(since, ("",)))
+    assert read_values(store) == {"commands": 1}
+    assert count_sent_bytes(member) - before < len(LARGE)
 
 
 @pytest.mark.parametrize("sign", ["outage", "conflict", "time"])
