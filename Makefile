@@ -2,7 +2,7 @@
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
 unexport PYTHONDONTWRITEBYTECODE # otherwise each process that the tests start compiles hacore again
-.PHONY: help setup run check check-long faults test lint types tests test-system test-long coverage test-deploy test-guides test-engines test-etcd test-vm benchmark diagrams pages docs recording screenshots format audit clean constraints
+.PHONY: help setup run check check-long faults test lint types tests test-system test-long coverage test-deploy test-guides test-engines test-etcd test-vm deb benchmark diagrams pages docs recording screenshots format audit clean constraints
 
 BIN := .venv/bin
 PYTEST := $(BIN)/pytest --dist loadfile --no-loadscope-reorder
@@ -20,8 +20,9 @@ run: .venv/run-stamp ## Check the protocol quickly, draw the diagrams, show a fa
 	@$(BIN)/hacore protocol diagram
 	@$(BIN)/hacore local demo
 
-check: setup ## Check the protocol, in some minutes
+check: setup ## Check the protocol, and the upgrade from the last release, in some minutes
 	@$(BIN)/hacore protocol check $(CHECK_OPTIONS)
+	@$(BIN)/hacore protocol check --quick --upgrade $$(ls -v spec/releases/*.json | tail -n 1) $(CHECK_OPTIONS)
 
 check-long: setup ## Check the protocol in all configurations, which takes much longer
 	@$(BIN)/hacore protocol check --long
@@ -54,8 +55,8 @@ test-long: setup ## Run the tests that take minutes, and random tests with new e
 coverage: setup ## Measure which lines and branches the quick tests run: build/coverage/
 	@$(PYTEST) -n 2 --ignore tests/system -m "not slow and not timed" --timeout 900 --cov --cov-report term --cov-report html
 
-test-deploy: setup ## Follow docs/deploy.md and docs/proxmox.md on three machines of namespaces
-	@$(BIN)/pytest -m slow --timeout 1800 tests/system/deploy/test_deploy_page.py tests/system/deploy/test_proxmox_pages.py
+test-deploy: setup ## Follow docs/deploy.md and docs/proxmox.md on machines of namespaces
+	@$(BIN)/pytest -m slow --timeout 1800 tests/system/deploy --ignore tests/system/deploy/test_upgrade_etcd_page.py
 
 test-guides: setup ## Follow the guides for virtual addresses, PostgreSQL, NFS and a web server, with faults
 	@$(BIN)/pytest -m slow tests/system/guides
@@ -72,6 +73,9 @@ test-etcd: setup ## Test with the system's etcd, 3.5, 3.6 and 3.7, and the upgra
 
 test-vm: setup ## Test watchdogs and late writes in virtual machines: see docs/watchdog.md
 	@$(BIN)/pytest -m vm --timeout 3600 tests/system/vm
+
+deb: ## Build the package for Debian 12 and 13 into dist/; needs debhelper and python3-venv
+	@tools/build-deb.sh
 
 benchmark: setup ## Measure this build beside an older one and Pacemaker, as root; see docs/comparison.md
 	@$(BIN)/python -m benchmarks.pacemaker --old 86c897d

@@ -1,15 +1,23 @@
 #!/bin/sh
-# Installs Debian 13 into ~/.cache/hacore/NAME, from this machine's Debian mirror. Needs root and mmdebstrap.
+# Installs Debian into ~/.cache/hacore/NAME, from this machine's Debian mirror. Needs root and mmdebstrap.
 # The programs get a root of their own, so that they neither start nor change anything on this machine.
-#   tools/build-debian-root.sh engines      Docker, Podman and libvirt, for `make test-engines`; 1 GB
-#   tools/build-debian-root.sh pacemaker    Pacemaker, corosync and sbd, for `make benchmark`; 300 MB
+#   tools/build-debian-root.sh debian12     an empty server, for `make test-deploy`; 500 MB
+#   tools/build-debian-root.sh debian13     the same with Debian 13
+#   tools/build-debian-root.sh engines      Debian 13 with Docker, Podman and libvirt, for `make test-engines`; 1 GB
+#   tools/build-debian-root.sh pacemaker    Debian 13 with Pacemaker, corosync and sbd, for `make benchmark`; 300 MB
 set -eu
+suite=trixie
+downloads="" # packages that apt can later install without a network
 case ${1:-} in
+debian12 | debian13)
+    [ "$1" = debian13 ] || suite=bookworm
+    packages="systemd systemd-sysv dbus iproute2 procps kmod openssh-server curl man-db bash-completion needrestart"
+    downloads="etcd-server etcd-client python3 python3-venv nftables" ;;
 engines) packages="systemd systemd-sysv systemd-container dbus iproute2 procps psmisc gawk busybox-static resource-agents
 docker.io docker-cli docker-compose podman crun libvirt-daemon-system libvirt-clients libxml2-utils qemu-system-x86 ovmf
 python3 python3-click python3-ifaddr python3-msgspec python3-transitions" ;;
 pacemaker) packages="pacemaker pacemaker-cli-utils corosync sbd python3" ;;
-*) echo "usage: $0 engines|pacemaker" >&2 && exit 2 ;;
+*) echo "usage: $0 debian12|debian13|engines|pacemaker" >&2 && exit 2 ;;
 esac
 root=${XDG_CACHE_HOME:-$HOME/.cache}/hacore/$1
 [ ! -e "$root" ] || exit 0
@@ -17,5 +25,6 @@ mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | head -n 1
 mkdir -p "$(dirname "$root")"
 rm -rf --one-file-system "$root.new"
 unshare --mount mmdebstrap --variant=apt --include="$(echo $packages)" --dpkgopt=force-unsafe-io \
-    --aptopt='Acquire::Check-Valid-Until "false"' trixie "$root.new" $mirror
+    ${downloads:+--skip=cleanup/apt "--customize-hook=chroot \"\$1\" apt-get install -y --download-only $downloads"} \
+    --aptopt='Acquire::Check-Valid-Until "false"' $suite "$root.new" $mirror
 mv "$root.new" "$root"

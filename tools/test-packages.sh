@@ -2,13 +2,15 @@
 # Installs the Debian packages that tests use, each with its purpose; tests that lack one are skipped with a message.
 # As root: tools/test-packages.sh, and for `make test-vm`: tools/test-packages.sh vm
 # With Go, it also builds the current etcd, which the tests then prefer to Debian's. `make test-etcd` builds older ones.
+# For `make test-deploy`, also: tools/test-packages.sh deploy
 # For `make test-engines`, also: tools/test-packages.sh engines
 # For `make benchmark`, also: tools/test-packages.sh pacemaker
 set -eu
-if [ "${1:-}" = engines ] || [ "${1:-}" = pacemaker ]; then
+case ${1:-} in deploy | engines | pacemaker)
     apt-get install -y --no-install-recommends mmdebstrap debian-archive-keyring
-    exec "$(dirname "$0")/build-debian-root.sh" "$1"
-fi
+    for root in $(echo "$1" | sed 's/deploy/debian12 debian13/'); do "$(dirname "$0")/build-debian-root.sh" "$root"; done
+    exit
+esac
 packages="
 etcd-server     # the etcd store: real members
 etcd-client     # etcdctl: its users and roles
@@ -21,7 +23,10 @@ fuse3           # fake pmxcfs and watchdog drivers
 corosync        # its timeouts, and docs/proxmox.md
 resource-agents # services of type ocf: Dummy, anything, IPaddr2
 systemd         # services of type unit: systemd in its own namespaces
-python3-venv    # docs/deploy.md with the system's own Python
+python3-venv    # the Debian package
+debhelper       # builds it
+build-essential # dpkg-buildpackage insists
+man-db          # shows its manual page
 fence-agents    # power fencing: which agents can be used, and how they fail
 postgresql      # docs/howto/postgresql.md
 psmisc          # used by the agent Filesystem

@@ -40,8 +40,7 @@ def create_cluster(directory: Path, nodes: Sequence[str], timing: Mapping[str, f
     """
     from hacore.api.doctor.stores import check_corosync, check_encryption
 
-    if repeated := sorted({node for node in nodes if nodes.count(node) > 1}):
-        raise InvalidInputError(f"nodes given twice: {', '.join(repeated)}")
+    check_node_names(nodes)
     warnings = refuse_failures(check_encryption(directory))
     backend = load_config(directory).store
     if isinstance(backend, PmxcfsBackend):
@@ -53,6 +52,12 @@ def create_cluster(directory: Path, nodes: Sequence[str], timing: Mapping[str, f
     if not create(directory, nodes, timing):
         raise RefusedError(f"the store already has a cluster, with the nodes {', '.join(read_members(directory))}")
     return Membership(list(nodes), warnings)
+
+
+def check_node_names(nodes: Sequence[str]) -> None:
+    """Raise InvalidInputError for an invalid or repeated name."""
+    if repeated := sorted({node for node in map(check_node, nodes) if nodes.count(node) > 1}):
+        raise InvalidInputError(f"nodes given twice: {', '.join(repeated)}")
 
 
 def members(cluster: Connection) -> list[str]:

@@ -14,11 +14,10 @@ from prometheus_client.registry import Collector
 from hacore.api.monitor import Monitor
 from hacore.api.peers import ask_peers
 from hacore.api.status import ClusterStatus
-from hacore.config.machine import load_config, state_path
+from hacore.config.machine import load_config
 from hacore.drivers.stores import StoreError
 from hacore.drivers.stores.etcd_space import SpaceReport
 from hacore.drivers.watchdogs.sysfs import describe
-from hacore.linux.process_lock import lock_holder_pid
 
 Samples: TypeAlias = Iterator[tuple[str, list[str], float]]
 """Each sample has the name of a metric, the values of its labels, and a value."""
@@ -34,7 +33,7 @@ class Metric(NamedTuple):
 
 METRICS = {
     "hacore_store_up": Metric("gauge", "Whether the store answers this machine's reads."),
-    "hacore_node_up": Metric("gauge", "Whether `hacore node` runs on this machine."),
+    "hacore_node_up": Metric("gauge", "Whether hacore runs on this machine, and its CRM answers."),
     "hacore_watchdog_armed": Metric("gauge", "Whether this machine's watchdog is armed."),
     "hacore_peer_paths": Metric("gauge", "At how many addresses a node's CRM answers this machine.", "node"),
     "hacore_lease_extenders": Metric("gauge", "How many nodes extend a node's lease instead of the store.", "node"),
@@ -102,13 +101,13 @@ class ClusterCollector(Collector):
 
 
 def _machine_samples(directory: Path) -> Samples:
-    config = load_config(directory)
-    if config.node:
-        yield "hacore_node_up", [], lock_holder_pid(state_path(directory, config.node) / "node.lock") is not None
+    config, peers = load_config(directory), ask_peers(directory)
+    if config.node:  # not by the node's lock: a user that can test that lock can also keep the node from starting
+        yield "hacore_node_up", [], config.node in peers and bool(peers[config.node].addresses)
     with suppress(OSError):
         if config.watchdog.device and (active := describe(config.watchdog.find_path()).active) is not None:
             yield "hacore_watchdog_armed", [], active
-    for node, peer in ask_peers(directory).items():
+    for node, peer in peers.items():
         yield "hacore_peer_paths", [node], len(peer.addresses)
         yield "hacore_lease_extenders", [node], len(peer.extended_by)
 

@@ -24,18 +24,18 @@ class PeerStatus(Struct, frozen=True):
 
 
 def ask_peers(directory: Path, snapshot: Snapshot | None = None) -> dict[str, PeerStatus]:
-    """Ping all nodes, for up to half a second. Without a snapshot, this machine's copy of their addresses is used."""
-    from hacore.runtime.peer_directory import COPY_NAME, PeerDirectory
+    """Ping all nodes, for up to half a second. Without a snapshot that has the key, this machine's copy is used."""
+    from hacore.runtime.peer_directory import COPY_NAME, MONITOR_DIRECTORY, PeerDirectory
     from hacore.runtime.peers import ping_peers
 
     config = load_config(directory)
-    if snapshot is not None:
-        peers = PeerDirectory.of(snapshot)
-    elif config.node:
-        peers = PeerDirectory.load(state_path(directory, config.node))
-    else:
-        copies = sorted(directory.glob(f"nodes/*/{COPY_NAME}"), key=lambda path: path.stat().st_mtime)
-        peers = PeerDirectory.load(copies[-1].parent) if copies else PeerDirectory()
+    peers = PeerDirectory() if snapshot is None else PeerDirectory.of(snapshot)
+    if not peers.keys.ping and config.node:
+        peers = PeerDirectory.load(state_path(directory, config.node) / MONITOR_DIRECTORY)
+    elif not peers.keys.ping:
+        copies = directory.glob(f"nodes/*/{MONITOR_DIRECTORY}/{COPY_NAME}")
+        newest = max(copies, key=lambda path: path.stat().st_mtime, default=None)
+        peers = PeerDirectory.load(newest.parent) if newest else PeerDirectory()
     if config.is_local and not peers.is_local:  # an operator's machine, which is no node
         return {}
     reports = ping_peers(peers, config)

@@ -15,7 +15,6 @@ class WarningCode(StrEnum):
 
     LOCAL_CLUSTER_STOPPED = auto()
     NO_ACTIVE_MASTER = auto()
-    NO_MASTER_NEEDED = auto()
     DISARMED = auto()
     TIMING_CHANGE = auto()
     INVALID_DOCUMENT = auto()
@@ -206,6 +205,11 @@ class ClusterStatus(Struct, frozen=True):
     """By rule: why it is not followed."""
     invalid: list[InvalidDocument]
     warnings: list[StatusWarning] = []
+
+    @property
+    def needs_master(self) -> bool:
+        """Whether there is anything to manage. Otherwise no master is elected."""
+        return bool(self.services or self.commands or self.disarm)
 
     @property
     def outdated(self) -> list[StatusWarning]:

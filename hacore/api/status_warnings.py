@@ -23,8 +23,7 @@ Conditions: TypeAlias = Iterator[tuple[Code, str]]
 
 def find_warnings(status: ClusterStatus) -> Iterator[StatusWarning]:
     """Yield the warnings, beginning with the reason why the status is outdated."""
-    needs_master = bool(status.services or status.commands or status.disarm)
-    yield from _about("", _outdated_warnings(status, needs_master=needs_master))
+    yield from _about("", _outdated_warnings(status, needs_master=status.needs_master))
     for copy in status.second_copies:
         yield from _about(copy.service, _copy_warnings(copy))
     for part in status.invalid:
@@ -32,8 +31,6 @@ def find_warnings(status: ClusterStatus) -> Iterator[StatusWarning]:
         effect = "; until it is repaired, nothing is started, stopped or recovered" if part.blocks else ""
         text = f"invalid: {place}: {part.reason}{effect}; run `{part.repair}`"
         yield StatusWarning(Code.INVALID_DOCUMENT, part.document, text)
-    if status.master.node is None and not needs_master:
-        yield StatusWarning(Code.NO_MASTER_NEEDED, "", "no master is elected; none is needed without services")
     if status.disarm:
         text = f"the cluster is {status.disarm.state}: no service is started, stopped or recovered until `hacore arm`"
         yield StatusWarning(Code.DISARMED, "", text)

@@ -37,7 +37,7 @@ def open_as_operator(directory: Path) -> Store:
     if not has_cluster(directory):
         raise StoreError(
             f"no cluster in {directory}; give its directory (`hacore -C DIR ...` or HACORE_DIR), "
-            f"or create one: `hacore -C {directory} local up`"
+            f"or create one: `hacore create --help` for several machines, `hacore local up` for a trial on this one"
         )
     return load_config(directory).store.open(directory, OPERATOR_TIMEOUT_S)
 

@@ -40,6 +40,9 @@ from hacore.runtime.node import DAEMONS
 POLL_INTERVAL_S = 0.05
 RESTART_TIMEOUT_S = 60.0
 """How long daemons may take to stop or start, in addition to the time that the loss of a master can cost."""
+REFUSAL_TIMEOUT_S = 45.0
+"""Enough for the election of a master with the default timing, and for the updates of several other nodes."""
+RETRY_INTERVAL_S = 1.0
 
 
 def update_node(directory: Path, node: str, command: Sequence[str], report: Callable[[str], None]) -> None:
@@ -53,6 +56,28 @@ def update_node(directory: Path, node: str, command: Sequence[str], report: Call
             _NodeUpdate(directory, node, store, timing, report).run(command)
         except UpdateIncompleteError as problem:
             raise UpdateIncompleteError(f"{node}: {problem}") from None
+
+
+def switch_to_installed(directory: Path, report: Callable[[str], None]) -> None:
+    """Restart this machine's daemons with the version that is installed, as at the end of an update.
+
+    Does nothing if no node runs here, or if an update is holding the LRM, because that update will restart them. Waits
+    for a master and for the update of another node. Raises like :func:`update_node`; the old daemons then keep running.
+    """
+    node = load_config(directory).node
+    home = state_path(directory, node)
+    if not node or not lock_holder_pid(home / "node.lock") or lock_holder_pid(home / "lrm.hold") is not None:
+        return None
+    give_up_s, reported = now_s() + REFUSAL_TIMEOUT_S, ""
+    while True:
+        try:
+            return update_node(directory, node, (), report)
+        except (RefusedError, StoreError) as problem:
+            if now_s() >= give_up_s:
+                raise
+            if not reported:
+                report(reported := f"waiting up to {REFUSAL_TIMEOUT_S:g} s, because {problem}")
+        time.sleep(RETRY_INTERVAL_S)
 
 
 def update_all_nodes(directory: Path, command: Sequence[str], via: str | None = None) -> list[str]:
@@ -121,9 +146,7 @@ class _NodeUpdate:
                 self.report(f"restarting the LRM of {self.node}")
                 os.kill(node_pid, signal.SIGHUP)
                 self._wait_until_down()
-                self.report(f"the services are frozen and the LRM is down; running {' '.join(command)}")
-                exit_code = _run_command(command)
-                self.report(f"the command exited with {exit_code}; restarting the daemons")
+                exit_code = self._run_while_frozen(command)
                 broken_types = self._restart_daemons(node_pid)
             self._wait_until_restored(before, daemons)
             if exit_code:
@@ -132,6 +155,15 @@ class _NodeUpdate:
                 )
             if broken_types:  # a rolling update must not break them on the other nodes, too
                 raise UpdateIncompleteError(f"the daemons have restarted, but {broken_types[0]}")
+
+    def _run_while_frozen(self, command: Sequence[str]) -> int:
+        if not command:
+            self.report("the services are frozen and the LRM is down; restarting the daemons")
+            return 0
+        self.report(f"the services are frozen and the LRM is down; running {' '.join(command)}")
+        exit_code = _run_command(command)
+        self.report(f"the command exited with {exit_code}; restarting the daemons")
+        return exit_code
 
     def _restart_daemons(self, init: int) -> list[str]:
         """Have the node's process and its other daemons run what is installed now, unless that does not run at all.

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
 from hacore import __version__
 from hacore.cli.suggestions import find_equivalent, suggest_command, suggest_usage
@@ -45,8 +46,8 @@ SECTIONS = {
         "notify": "notify:notify",
     },
     "Nodes": {
-        "init": "init:init",
         "create": "create:create",
+        "join": "join:join",
         "member": "member:member",
         "node-maintenance": "cluster:node_maintenance",
         "update": "update:update",
@@ -63,15 +64,22 @@ SECTIONS = {
 }
 """The commands as `hacore --help` lists them, each with its location in this package, as ``module:name``."""
 
-HIDDEN = {"document": "document:document", "completion": "completion:completion", "node": "node:node"}
-"""Commands that are not listed: `hacore status` shows when `document` is needed, a shell runs `completion`, and systemd
-runs `node`."""
+HIDDEN = {
+    "document": "document:document",
+    "completion": "completion:completion",
+    "init": "init:init",
+    "node": "node:node",
+}
+"""Commands that are not listed: `hacore status` shows when `document` is needed, and `hacore create --help` when `init`
+is. A shell runs `completion`, and systemd runs `node`."""
 
 COMMANDS = {name: place for section in (*SECTIONS.values(), HIDDEN) for name, place in section.items()}
 
+LOCAL_DIRECTORY = Path("hacore-cluster")
+
 HELP = """\b
 Keeps services running when nodes of a Linux cluster fail.
-DIR is the cluster's directory (default: $HACORE_DIR or hacore-cluster).
+DIR is the cluster's directory (default: $HACORE_DIR or /etc/hacore).
 `hacore COMMAND --help` has examples. For the Tab key: `hacore completion -h`.
 Exit codes: 0 done; 1 failed, for the reason printed; 2 usage error.
 """
@@ -159,6 +167,13 @@ def _to_usage_error(problem: ArgumentError, ctx: click.Context | None) -> click.
     return click.UsageError(str(problem), ctx)
 
 
+def _find_default_directory() -> Path:
+    """Return the directory of this machine's node; on other machines, that of `hacore local` if it exists."""
+    from hacore.config.machine import SYSTEM_DIRECTORY
+
+    return LOCAL_DIRECTORY if LOCAL_DIRECTORY.exists() and not SYSTEM_DIRECTORY.exists() else SYSTEM_DIRECTORY
+
+
 @click.group(
     cls=LazyGroup,
     help=HELP,
@@ -169,8 +184,7 @@ def _to_usage_error(problem: ArgumentError, ctx: click.Context | None) -> click.
     "-C",
     "--directory",
     type=click.Path(path_type=Path),
-    default=Path("hacore-cluster"),
-    show_default=True,
+    default=_find_default_directory,
     envvar="HACORE_DIR",
     show_envvar=True,
     metavar="DIR",
@@ -179,4 +193,5 @@ def _to_usage_error(problem: ArgumentError, ctx: click.Context | None) -> click.
 @click.version_option(__version__, message="hacore %(version)s", help="Show the version.")
 @click.pass_context
 def main(ctx: click.Context, directory: Path) -> None:
-    ctx.obj = directory
+    is_default = ctx.get_parameter_source("directory") is ParameterSource.DEFAULT
+    ctx.obj = LOCAL_DIRECTORY if is_default and ctx.invoked_subcommand == "local" else directory

@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 
 HELP = """Write DIR/hacore.toml, the configuration of this machine: its node name, store and watchdog.
 
+`hacore create` and `hacore join` do this by themselves, unless you use an existing etcd or pmxcfs.
+
 An existing file is not overwritten. Review the new file, then run `hacore doctor`. NAME defaults to the host name. This
 machine's own etcd member is written first, so you can run the same command on all machines.
 
@@ -124,7 +126,7 @@ def _make_credentials(directory: Path, nodes: dict[str, list[str]], rotation: Ro
     for node in made.names:
         click.echo(f"  ssh root@{node} tar -xC / < {made.home / node}.tar")
     if not rotation:
-        click.echo("then set up etcd: docs/deploy.md")
+        click.echo("then give etcd these certificates and its users: docs/etcd.md")
     elif rotation != "certificates":
         click.echo("then restart etcd, on one node after the other, because it reads ca.pem only when it starts:")
         for node in made.names:

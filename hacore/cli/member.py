@@ -2,14 +2,23 @@
 
 from __future__ import annotations
 
+import sys
+from dataclasses import asdict
+from ipaddress import IPv4Address, IPv6Address, ip_address
+from pathlib import Path
+
 import click
 
 from hacore.api.members import Membership
 from hacore.cli.doctor import print_warnings
+from hacore.cli.extras import needs_extra
 from hacore.cli.operations import open_cluster
 from hacore.cli.options import yes_option
+from hacore.cli.output import print_answer
 
 HELP = """Add nodes to the running cluster, remove them, or replace their machines.
+
+`hacore join` adds or replaces a node by itself, and also sets up its machine.
 
 \b
 Examples:
@@ -61,6 +70,29 @@ def replace(node: str, yes: bool) -> None:
     click.echo(f"{node} belongs to this machine: {cluster.replace_member(node)}")
 
 
-def print_membership(membership: Membership) -> None:
-    print_warnings(membership.warnings)
-    click.echo(f"cluster nodes: {', '.join(membership.nodes)}")
+@member.command(short_help="Print what a machine needs to join, without ssh.")
+@click.argument("name")
+@click.argument("addresses", metavar="ADDRESS...", nargs=-1, required=True, type=ip_address)
+@click.pass_obj
+def invite(directory: Path, name: str, addresses: tuple[IPv4Address | IPv6Address, ...]) -> None:
+    """Print the certificates and passwords with which the machine NAME can join. List all its IP addresses.
+
+    Run this on the machine that has created the cluster. `hacore join LOGIN` does so over ssh. The output gives root on
+    all nodes, so keep it secret, and delete it after use.
+
+    \b
+    Examples:
+      hacore member invite beta 10.0.0.2 | ssh root@beta hacore join --invitation -
+      (umask 077; hacore member invite beta 10.0.0.2 > beta.json)
+    """
+    with needs_extra("tls"):
+        from hacore.api.setup.invitation import invite
+    if sys.stdout.isatty():
+        raise click.UsageError("an invitation is secret; redirect it to a file, or pipe it to `hacore join`")
+    click.echo(invite(directory, name, [*map(str, addresses)]).to_json())
+
+
+def print_membership(membership: Membership, as_json: bool = False) -> None:
+    print_warnings(() if as_json else membership.warnings)
+    answer = {"nodes": membership.nodes, "warnings": [asdict(warning) for warning in membership.warnings]}
+    print_answer(answer, [f"cluster nodes: {', '.join(membership.nodes)}"], as_json)

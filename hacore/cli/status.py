@@ -117,7 +117,8 @@ def _format_status(status: ClusterStatus) -> list[str]:
     if local_cluster and local_cluster.power:
         off = sorted(node for node, power in local_cluster.power.items() if power == "off")
         head.append(("local", "running" + f", off: {', '.join(off)}" * bool(off)))
-    head.append(("master", f"{was}{master.node}, token {master.token}" if master.node else "none"))
+    no_master = "none" if status.needs_master else "none needed without services"
+    head.append(("master", f"{was}{master.node}, token {master.token}" if master.node else no_master))
     if status.disarm is not None:
         head.append(("disarm", f"{status.disarm.state}, mode {status.disarm.mode}"))
     unread = any(part.document == RESOURCES and part.blocks for part in status.invalid)
@@ -149,6 +150,7 @@ def _refusal_line(refusal: Refusal) -> tuple[str, ...]:
 
 def _node_line(name: str, node: NodeStatus, was: str) -> tuple[str, ...]:
     lrm, lock = node.lrm, node.lock
+    no_lrm = "lrm idle" if node.state == "online" else "lrm not seen yet"  # it publishes its mode when it gets work
     lrm_was = "was " if node.state in {"unknown", "fence", "gone"} else ""
     held = {None: "free", FENCING_OWNER: "held for fencing"}.get(lock.owner, f"held by {lock.owner}")
     return (
@@ -156,7 +158,7 @@ def _node_line(name: str, node: NodeStatus, was: str) -> tuple[str, ...]:
         name,
         (was + node.state if node.state else "not seen yet")
         + (", maintenance requested" if node.maintenance_requested else ""),
-        f"lrm {lrm_was}{lrm.mode or 'no mode'}" if lrm else "lrm not seen yet",
+        f"lrm {lrm_was}{lrm.mode or 'no mode'}" if lrm else no_lrm,
         f"lock {held}, token {lock.token}",
         f"heartbeat {node.heartbeat}" + ("" if node.last_seen_s is None else f", {format_age(node.last_seen_s)} ago"),
     )

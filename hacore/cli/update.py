@@ -21,14 +21,17 @@ While COMMAND runs, the services of NODE are neither monitored nor recovered. So
 time (`timeout 300 apt-get -y ...`). If `hacore update` itself is killed, the LRM restarts immediately while COMMAND
 continues.
 
+--installed runs no command, and only restarts the daemons in this way. The Debian package does that after its upgrade.
+It waits up to 45 s for a refusal to end, and does nothing if hacore is not running.
+
 --rolling updates all nodes one by one and stops at the first problem. --via is the command prefix that reaches a node;
 {node} stands for its name. Without --via, all nodes must run on this machine.
 
 \b
 Examples:
-  hacore -C /etc/hacore update alpha -- /opt/hacore/bin/pip install /srv/hacore
-  hacore -C /etc/hacore update --rolling --via "ssh root@{node}" -- timeout 300 apt-get -y upgrade
-  hacore -C /etc/hacore update alpha --clear      clear the marker of an interrupted update
+  hacore update alpha -- timeout 300 apt-get -y upgrade
+  hacore update --rolling --via "ssh root@{node}" -- timeout 300 apt-get -y upgrade
+  hacore update alpha --clear      clear the marker of an interrupted update
 
 \b
 Exit codes: 0 done; 1 refused, nothing was changed; 2 usage error; 3 the update started but did not finish cleanly
@@ -41,6 +44,7 @@ Exit codes: 0 done; 1 refused, nothing was changed; 2 usage error; 3 the update 
 @click.argument("command", nargs=-1, type=click.UNPROCESSED, metavar="-- COMMAND...")
 @click.option("--rolling", is_flag=True, help="Update all nodes, one by one.")
 @click.option("--via", metavar="PREFIX", help='Command prefix to reach a node, such as "ssh {node}".')
+@click.option("--installed", is_flag=True, help="Restart the daemons with the version that is installed already.")
 @click.option("--clear", is_flag=True, help="Clear the marker that an interrupted update of NODE left behind.")
 @json_option
 @click.pass_obj
@@ -51,13 +55,22 @@ def update(
     command: tuple[str, ...],
     rolling: bool,
     via: str | None,
+    installed: bool,
     clear: bool,
     as_json: bool,
 ) -> None:
-    from hacore.api.update import clear_update_marker, update_all_nodes, update_node
+    from hacore.api.update import clear_update_marker, switch_to_installed, update_all_nodes, update_node
 
     words = ((node,) if rolling and node else ()) + command
-    if clear:
+    steps: list[str] = []
+    report = steps.append if as_json else partial(click.echo, err=True)
+    if installed:
+        if node or rolling or via or clear:
+            raise click.UsageError("run `hacore update --installed`")
+        switch_to_installed(directory, report)
+        if as_json:
+            print_json({"steps": steps})
+    elif clear:
         if not node or command or rolling or via:
             raise click.UsageError("run `hacore update NODE --clear`")
         clear_update_marker(directory, node)
@@ -71,7 +84,6 @@ def update(
         raise click.UsageError("--via requires --rolling")
     else:
         assert node
-        steps: list[str] = []
-        update_node(directory, node, words, steps.append if as_json else partial(click.echo, err=True))
+        update_node(directory, node, words, report)
         if as_json:
             print_json({"node": node, "steps": steps})

@@ -2,31 +2,40 @@
 
 from __future__ import annotations
 
+import grp
 import io
+import pwd
 import secrets
 import tarfile
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Literal, NamedTuple, TypeAlias
 
 from hacore.config.certificates import CertificateAuthority, read_names
 from hacore.errors import InvalidInputError, NotFoundError, RefusedError
-from hacore.linux.file_access import make_private_directory, replace_private
+from hacore.linux.file_access import make_private_directory, replace_file, replace_private
 
 Rotation: TypeAlias = Literal["certificates", "new-authority", "drop-old-authority"]
 
 ETCD_DIRECTORY = Path("/etc/etcd")
 PASSWORDS = ("password", "metrics-password")
 """The files with the passwords of etcd's users hacore and hacore-metrics; each node has them."""
+MONITOR_GROUP = "hacore-monitor"
+"""The group of the servers for metrics and the status page. It may read all that etcd's user hacore-metrics needs."""
+MEMBER_NAME = "hacore-etcd-member"
+"""A name in the certificates of etcd's members only. They accept no other certificate on their port for peers, where
+etcd asks for no password."""
 
 
 class ArchivedFile(NamedTuple):
-    """A file of an archive, with the user that owns it on the node."""
+    """A file of an archive, with the user that owns it on the node, and a group that may read it."""
 
     path: Path
     content: bytes
     owner: str = "root"
+    group: str = ""
 
 
 class Credentials(NamedTuple):
@@ -37,6 +46,9 @@ class Credentials(NamedTuple):
     """By node: the names and addresses for which its certificate is valid."""
     authority_expiry: datetime
     certificate_expiry: datetime
+
+    def read_archive(self, node: str) -> bytes:
+        return (self.home / f"{node}.tar").read_bytes()
 
 
 def create_credentials(directory: Path, addresses: Mapping[str, Sequence[str]]) -> Credentials:
@@ -55,6 +67,42 @@ def rotate_credentials(directory: Path, rotation: Rotation) -> Credentials:
     if not names:
         raise NotFoundError(f"no certificates were made in {home}; run `hacore init --tls --node NAME=ADDRESS`")
     return _write_archives(home, names, rotation)
+
+
+def has_authority(directory: Path) -> bool:
+    return (directory / "authority" / "authority.pem").exists()
+
+
+def read_root_password(directory: Path) -> str:
+    """Return the password of etcd's user root, which is kept with the authority. Raises OSError."""
+    return (directory / "authority" / "root-password").read_text().rstrip("\n")
+
+
+def read_addresses(directory: Path, node: str) -> list[str]:
+    """Return the addresses for which the authority has last issued the certificate of a node."""
+    path = directory / "authority" / f"{node}.tar"
+    return _names_in_archive(path)[1:] if path.exists() else []
+
+
+def install_archive(directory: Path, archive: bytes, *, with_etcd: bool) -> None:
+    """Install a node's archive on this machine, ``with_etcd`` also the files of its etcd member. Raises OSError."""
+    for entry, content in _unpack(archive):
+        is_for_etcd = entry.uname == "etcd"
+        if with_etcd or not is_for_etcd:
+            place, group_id = ETCD_DIRECTORY if is_for_etcd else directory, 0
+            if not place.exists():
+                place.mkdir()
+                place.chmod(0o755)  # whatever the umask is
+            with suppress(KeyError):  # as tar does
+                group_id = grp.getgrnam(entry.gname).gr_gid
+            owner = pwd.getpwnam(entry.uname).pw_uid, group_id
+            replace_file(place / Path(entry.name).name, content, entry.mode & 0o640, owner)
+
+
+def has_same_passwords(directory: Path, archive: bytes) -> bool:
+    """Whether the archive belongs to the same cluster as the installed files. Certificates may have been replaced."""
+    contents = {directory / Path(entry.name).name: content for entry, content in _unpack(archive)}
+    return all(path.exists() and path.read_bytes() == contents[path] for path in map(directory.joinpath, PASSWORDS))
 
 
 def _write_archives(home: Path, names: Mapping[str, Sequence[str]], rotation: Rotation | None) -> Credentials:
@@ -96,20 +144,20 @@ def _make_passwords(directory: Path, home: Path) -> Iterator[ArchivedFile]:
         if not path.exists():
             replace_private(path, f"{secrets.token_urlsafe(24)}\n".encode())
         if path.parent == directory:
-            yield ArchivedFile(path, path.read_bytes())
+            yield ArchivedFile(path, path.read_bytes(), group=MONITOR_GROUP if path.name == PASSWORDS[1] else "")
 
 
 def _certificate_files(
     directory: Path, authority: CertificateAuthority, names: Sequence[str], now: datetime
 ) -> Iterator[ArchivedFile]:
     """Yield a node's certificates: that of its etcd member, and that of hacore there."""
-    for place, name, pair, owner in (
-        (ETCD_DIRECTORY, "member", authority.issue(names, now), "etcd"),
-        (directory, "client", authority.issue([], now), "root"),
+    for place, name, pair, *owner in (
+        (ETCD_DIRECTORY, "member", authority.issue([*names, MEMBER_NAME], now), "etcd", ""),
+        (directory, "client", authority.issue([], now), "root", MONITOR_GROUP),
     ):
-        yield ArchivedFile(place / "ca.pem", authority.trusted(), owner)
-        yield ArchivedFile(place / f"{name}.pem", pair.certificate, owner)
-        yield ArchivedFile(place / f"{name}.key", pair.key, owner)
+        yield ArchivedFile(place / "ca.pem", authority.trusted(), *owner)
+        yield ArchivedFile(place / f"{name}.pem", pair.certificate, *owner)
+        yield ArchivedFile(place / f"{name}.key", pair.key, *owner)
 
 
 def _pack(files: Sequence[ArchivedFile], now: datetime) -> bytes:
@@ -118,15 +166,21 @@ def _pack(files: Sequence[ArchivedFile], now: datetime) -> bytes:
     with tarfile.open(fileobj=output, mode="w") as archive:
         for file in files:
             entry = tarfile.TarInfo(str(file.path.relative_to("/")))
-            entry.size, entry.mode, entry.mtime = len(file.content), 0o600, int(now.timestamp())
-            entry.uname = entry.gname = file.owner
+            entry.size, entry.mtime = len(file.content), int(now.timestamp())
+            entry.mode = 0o640 if file.group else 0o600
+            entry.uname, entry.gname = file.owner, file.group or file.owner
             archive.addfile(entry, io.BytesIO(file.content))
     return output.getvalue()
 
 
+def _unpack(archive: bytes) -> Iterator[tuple[tarfile.TarInfo, bytes]]:
+    with tarfile.open(fileobj=io.BytesIO(archive)) as files:
+        for entry in files:
+            if file := files.extractfile(entry):
+                yield entry, file.read()
+
+
 def _names_in_archive(path: Path) -> list[str]:
-    """Return the names and addresses for which the certificate in a node's archive was issued."""
-    with tarfile.open(path) as archive:
-        file = archive.extractfile(str((ETCD_DIRECTORY / "member.pem").relative_to("/")))
-        assert file
-        return read_names(file.read())
+    """Return the name and the addresses of the node for which the certificate in its archive was issued."""
+    (certificate,) = (content for entry, content in _unpack(path.read_bytes()) if entry.name.endswith("/member.pem"))
+    return [name for name in read_names(certificate) if name != MEMBER_NAME]

@@ -56,6 +56,8 @@ from hacore.linux.file_access import find_exposed, is_shared
 Risk: TypeAlias = Literal["plain-http", "no-authentication", "readable-files"]
 
 CONFIG_NAME = "hacore.toml"
+SYSTEM_DIRECTORY = Path("/etc/hacore")
+"""The directory that the systemd units use."""
 
 
 class ConfigError(InvalidInputError):
@@ -93,8 +95,8 @@ class WatchdogDevice(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class PeerSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Where the other nodes reach this one while the store is unavailable."""
 
-    port: Annotated[int, msgspec.Meta(gt=0, lt=65536)] = 9651
-    """The UDP port; firewalls must allow it between all nodes."""
+    port: Annotated[int, msgspec.Meta(gt=0, lt=65535)] = 9651
+    """The CRM's UDP port; the LRM sends from the next one. Firewalls must allow both between all nodes."""
     addresses: tuple[str, ...] = ()
     """This machine's IP addresses, up to 16; empty: those of all its interfaces."""
 

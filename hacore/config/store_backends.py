@@ -5,17 +5,21 @@ from __future__ import annotations
 from abc import abstractmethod
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar
 
 import msgspec
 from msgspec.structs import replace
 
 from hacore.config.corosync import THREE_NODE_TIMEOUTS
+from hacore.documents.schema import SECRET_KEY
 from hacore.drivers.plugins import Plugins
 from hacore.drivers.stores import Store, StoreError
 from hacore.linux.file_access import make_private_directory
 from hacore.protocol.call_timeout import CallTimeout
 from hacore.protocol.timing import PRESETS
+
+if TYPE_CHECKING:
+    from hacore.drivers.stores.etcd_admin import EtcdUser
 
 MAKE_TIMEOUT_S = 10.0
 
@@ -94,7 +98,7 @@ class EtcdBackend(StoreBackend, frozen=True):
     password_file: str = ""
     """The file with the user's password."""
     metrics_user: str = ""
-    """The etcd user of `hacore metrics`, which needs to read only; empty: `user`."""
+    """The etcd user of `hacore metrics` and `hacore web`, which reads all but `peers/key`; empty: `user`."""
     metrics_password_file: str = ""
     """The file with that user's password."""
     prefix: str = "/hacore/"
@@ -135,13 +139,26 @@ class EtcdBackend(StoreBackend, frozen=True):
         from hacore.drivers.stores.etcd import EtcdStore
         from hacore.drivers.stores.tls_files import TlsFiles
 
-        login = (self.user, _read_file(directory / self.password_file).rstrip("\n")) if self.user else None
+        login = (self.user, _read_password(directory / self.password_file)) if self.user else None
         ca, cert, key = (directory / name if name else None for name in (self.ca, self.cert, self.key))
         tls = TlsFiles(ca, cert, key) if ca else None
+        options["forbidden_key"] = SECRET_KEY if self.user and self.user == self.metrics_user else ""
         try:
             return EtcdStore(self.endpoints, timeout_s, prefix=self.prefix, tls=tls, login=login, **options)
         except ValueError as problem:
             raise StoreError(str(problem)) from None
+
+    def list_users(self, directory: Path) -> dict[str, EtcdUser]:
+        """Return both users, each with the permissions that it needs. Raises StoreError."""
+        from hacore.drivers.stores.encoding import leave_out_key, prefix_range
+        from hacore.drivers.stores.etcd_admin import EtcdUser
+
+        keys = prefix_range(self.prefix)
+        readable = leave_out_key(keys, (self.prefix + SECRET_KEY).encode())
+        return {
+            self.user: EtcdUser(_read_password(directory / self.password_file), "READWRITE", [keys]),
+            self.metrics_user: EtcdUser(_read_password(directory / self.metrics_password_file), "READ", readable),
+        }
 
     def for_metrics(self) -> EtcdBackend:
         """Return this backend with the user for metrics, if there is one."""
@@ -179,9 +196,9 @@ class PmxcfsBackend(StoreBackend, frozen=True):
         return PmxcfsStore(Path(self.path), timeout_s)
 
 
-def _read_file(path: Path) -> str:
+def _read_password(path: Path) -> str:
     try:
-        return path.read_text()
+        return path.read_text().rstrip("\n")
     except (OSError, UnicodeDecodeError) as problem:
         raise StoreError(f"cannot read {path} ({problem}); fix the file, or set another one in hacore.toml") from None
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import socket
 from collections.abc import Sequence
 from pathlib import Path
@@ -11,6 +10,7 @@ from urllib.parse import urlsplit
 
 from hacore.config.machine import CONFIG_NAME, parse_config
 from hacore.errors import RefusedError
+from hacore.linux.file_access import replace_file
 from hacore.protocol.names import check_node
 
 TEMPLATE = """\
@@ -28,6 +28,13 @@ engine = {engine}
 device = {watchdog}             # "auto", or a path such as "/dev/watchdog0": see `hacore watchdog status`
 """
 
+WITNESS_TEMPLATE = """\
+# This machine is a witness: it runs a member of etcd, but no node. These settings serve the command `hacore`.
+
+[store]
+engine = "etcd"
+{store}"""
+
 ETCD_TEMPLATE = """\
 endpoints = {endpoints}   # this machine's own member first
 {secure}
@@ -35,7 +42,7 @@ endpoints = {endpoints}   # this machine's own member first
 """
 
 SECURE_SETTINGS = """\
-ca = "ca.pem"                               # these files are in this directory: `hacore init --tls`
+ca = "ca.pem"                               # these files are in this directory
 cert = "client.pem"
 key = "client.key"
 user = "hacore"                             # the user in etcd
@@ -46,13 +53,19 @@ metrics_password_file = "metrics-password"\
 
 
 def format_config(
-    directory: Path, *, node: str | None, engine: str, endpoints: Sequence[str], watchdog: str, state: str
+    directory: Path,
+    *,
+    node: str | None,
+    endpoints: Sequence[str],
+    engine: str = "etcd",
+    watchdog: str = "auto",
+    state: str = "/var/lib/hacore",
 ) -> str:
     """Return the text of the file for ``directory``. Raises InvalidInputError.
 
     ``node`` defaults to the host name. ``endpoints`` apply to the engine etcd only.
     """
-    node = check_node(node or socket.gethostname().partition(".")[0])
+    node = check_node(node or find_host_name())
     text = TEMPLATE.format(
         directory=directory.absolute(),
         node=json.dumps(node),
@@ -65,16 +78,23 @@ def format_config(
     return text
 
 
+def format_witness_config(endpoints: Sequence[str]) -> str:
+    """Return the text of the file for a machine that runs only a member of etcd."""
+    return WITNESS_TEMPLATE.format(store=_store_settings("etcd", sorted(endpoints, key=_is_remote)))
+
+
+def find_host_name() -> str:
+    """Return this machine's name, without its domain."""
+    return socket.gethostname().partition(".")[0]
+
+
 def write_config(directory: Path, text: str) -> Path:
     """Create the file, and return its path. Raises RefusedError if it exists."""
     path = directory / CONFIG_NAME
+    if path.exists():
+        raise RefusedError(f"{path} already exists and was not changed")
     directory.mkdir(parents=True, exist_ok=True)
-    try:
-        file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o644)
-    except FileExistsError:
-        raise RefusedError(f"{path} already exists and was not changed") from None
-    with os.fdopen(file, "w") as output:
-        output.write(text)
+    replace_file(path, text.encode(), 0o644)
     return path
 
 

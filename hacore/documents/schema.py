@@ -36,6 +36,8 @@ RESOURCES, SETTINGS, MEMBERS, COMMANDS, STATUS = "resources", "settings", "membe
 ADMITTED, UPDATE = "manager/admitted", "update"
 PEERS = "peers/"
 """Begins the keys of the documents by which nodes reach each other: see hacore.runtime.peer_directory."""
+SECRET_KEY = f"{PEERS}key"
+"""The document with the key of their messages. Only the user of the daemons may read it."""
 RULES, STATIC_STATS, DYNAMIC_STATS = "rules", "stats/static", "stats/dynamic"
 
 REQUESTED_STATES = ("started", "stopped", "disabled", "ignored")

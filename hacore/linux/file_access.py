@@ -39,11 +39,21 @@ def open_lock_file(path: Path) -> int:
 
 
 def replace_private(path: Path, content: bytes) -> None:
-    """Write a file that only this user may access. It has either its old or its new content, also after a power
-    failure. Raises OSError."""
+    """Write a file that only this user may access, as :func:`replace_file` does."""
+    replace_file(path, content, 0o600)
+
+
+def replace_file(path: Path, content: bytes, mode: int, owner: tuple[int, int] | None = None) -> None:
+    """Write a file, which has either its old or its new content, also after a power failure. Raises OSError.
+
+    ``owner`` has the ids of its user and its group.
+    """
     new = path.with_name(f"{path.name}.new")
     new.unlink(missing_ok=True)
     with os.fdopen(open_private(new, os.O_WRONLY | os.O_EXCL), "wb") as file:
+        if owner:
+            os.fchown(file.fileno(), *owner)
+        os.fchmod(file.fileno(), mode)
         file.write(content)
         file.flush()
         os.fsync(file.fileno())

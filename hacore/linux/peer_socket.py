@@ -1,7 +1,8 @@
 """Authenticated messages between nodes, one per UDP datagram: an HMAC-SHA256 (RFC 2104), followed by JSON.
 
 UDP is enough, because the protocol repeats requests and tolerates any loss, delay and duplication. A message contains
-no secrets, so it is not encrypted.
+no secrets, so it is not encrypted. Pings and their answers have a key of their own, so that a monitor can send them
+without being able to extend a lease.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ import socket
 from collections.abc import Callable
 from contextlib import suppress
 from ipaddress import ip_address
-from typing import Literal, TypeAlias
+from typing import Literal, NamedTuple, TypeAlias
 
 import ifaddr
 import msgspec
@@ -39,14 +40,28 @@ class PeerMessage(msgspec.Struct, frozen=True, omit_defaults=True):
     """In a ``pong``: the nodes whose leases the sender is extending."""
 
 
+class PeerKeys(NamedTuple):
+    """The keys of a cluster. While one is empty, its messages are neither sent nor accepted."""
+
+    lease: str
+    ping: str
+
+    @classmethod
+    def derive(cls, secret: str) -> PeerKeys:
+        return cls(secret, secret and _sign(secret, b"ping").hex())
+
+    def select(self, message: PeerMessage) -> str:
+        return self.ping if message.kind in {"ping", "pong"} else self.lease
+
+
 class PeerSocket:
     """A socket on ``port`` (0: any free one) of all addresses, or with ``is_local`` of the loopback interface.
 
-    ``get_secret`` returns the cluster's key; while that is empty, nothing is sent or accepted. Raises OSError.
+    Raises OSError.
     """
 
-    def __init__(self, get_secret: Callable[[], str], port: int = 0, *, is_local: bool) -> None:
-        self._get_secret = get_secret
+    def __init__(self, get_keys: Callable[[], PeerKeys], port: int = 0, *, is_local: bool) -> None:
+        self._get_keys = get_keys
         self._is_dual_stack = not is_local and socket.has_dualstack_ipv6()
         self._socket = socket.socket(socket.AF_INET6 if self._is_dual_stack else socket.AF_INET, socket.SOCK_DGRAM)
         try:
@@ -67,16 +82,18 @@ class PeerSocket:
         with suppress(OSError, ValueError):
             ip_address(address)  # a host name would be resolved, which may block
             mapped = f"::ffff:{address}" if self._is_dual_stack and ":" not in address else address
-            if secret := self._get_secret():
+            if secret := self._get_keys().select(message):
                 self._socket.sendto(_sign(secret, body) + body, socket.MSG_DONTWAIT, (mapped, port))
 
     def receive(self) -> tuple[PeerMessage, Endpoint] | None:
         """Wait for a datagram, and return its message and its source; None if it is not authentic."""
         with suppress(msgspec.DecodeError, UnicodeDecodeError):
             datagram, source = self._socket.recvfrom(MAX_DATAGRAM_BYTES)
-            mac, body, secret = datagram[:MAC_BYTES], datagram[MAC_BYTES:], self._get_secret()
-            if secret and hmac.compare_digest(mac, _sign(secret, body)):
-                return msgspec.json.decode(body, type=PeerMessage), source[:2]
+            mac, body, keys = datagram[:MAC_BYTES], datagram[MAC_BYTES:], self._get_keys()
+            for secret in filter(None, keys):
+                if hmac.compare_digest(mac, _sign(secret, body)):
+                    message = msgspec.json.decode(body, type=PeerMessage)
+                    return (message, source[:2]) if secret == keys.select(message) else None
         return None
 
     def close(self) -> None:

@@ -3,8 +3,8 @@
     peers/key          a random key; the first CRM creates it, and creates a new one if it is deleted
     peers/node/NODE    the addresses and the port of a node's CRM, written by that CRM
 
-Both are needed while the store is unavailable. So each CRM keeps a copy in a file, for its next process run and for
-operators' commands.
+Both are needed while the store is unavailable. So each CRM keeps a copy in a file, for its next process run. A second
+copy has only the key for pings, for operators' commands and for monitors without privileges.
 """
 
 from __future__ import annotations
@@ -15,13 +15,14 @@ from typing import Annotated
 
 import msgspec
 
-from hacore.documents.schema import MEMBERS, PEERS
-from hacore.linux.file_access import replace_private
-from hacore.linux.peer_socket import Endpoint
+from hacore.documents.schema import MEMBERS, PEERS, SECRET_KEY
+from hacore.linux.file_access import make_private_directory, replace_file, replace_private
+from hacore.linux.peer_socket import Endpoint, PeerKeys
 from hacore.protocol.requests import Snapshot
 
-SECRET_KEY = f"{PEERS}key"
 COPY_NAME = "peers.json"
+MONITOR_DIRECTORY = "monitor"
+NO_KEYS = PeerKeys("", "")
 LOOPBACK = "127.0.0.1"
 MAX_ADDRESSES = 16
 """How many addresses of a node are used. Each request is sent to all of them."""
@@ -43,9 +44,9 @@ class _Secret(msgspec.Struct):
 
 
 class PeerDirectory(msgspec.Struct, frozen=True):
-    """The key, and the listeners by node."""
+    """The keys, and the listeners by node."""
 
-    secret: str = ""
+    keys: PeerKeys = NO_KEYS
     listeners: dict[str, Listener] = {}
 
     @classmethod
@@ -59,11 +60,11 @@ class PeerDirectory(msgspec.Struct, frozen=True):
             if node != key and (not isinstance(members, list) or node in members):
                 with suppress(msgspec.ValidationError):
                     listeners[node] = msgspec.convert(document.value, Listener)
-        return cls(secret, listeners)
+        return cls(PeerKeys.derive(secret), listeners)
 
     @classmethod
     def load(cls, home: Path) -> PeerDirectory:
-        """Return the copy in a node's state directory; an empty directory if it cannot be read."""
+        """Return the copy in a node's state directory, or in its MONITOR_DIRECTORY; empty if it cannot be read."""
         try:
             return msgspec.json.decode((home / COPY_NAME).read_bytes(), type=cls)
         except (OSError, ValueError, msgspec.DecodeError):
@@ -75,8 +76,11 @@ class PeerDirectory(msgspec.Struct, frozen=True):
         return all(listener.addresses == [LOOPBACK] for listener in self.listeners.values())
 
     def save(self, home: Path) -> None:
-        """Replace the copy. Raises OSError."""
+        """Replace both copies. Raises OSError."""
         replace_private(home / COPY_NAME, msgspec.json.encode(self))
+        make_private_directory(home / MONITOR_DIRECTORY)
+        for_pings = PeerDirectory(self.keys._replace(lease=""), self.listeners)
+        replace_file(home / MONITOR_DIRECTORY / COPY_NAME, msgspec.json.encode(for_pings), 0o640)
 
     def find_endpoints(self, node: str, sender: str) -> list[Endpoint]:
         """Return where ``sender`` may reach the CRM of ``node``. A node reaches itself even without a network."""

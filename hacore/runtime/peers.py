@@ -16,11 +16,11 @@ from pathlib import Path
 from typing import NamedTuple
 
 from hacore.config.machine import Config
-from hacore.documents.schema import dump
+from hacore.documents.schema import SECRET_KEY, dump
 from hacore.drivers.stores import StoreError
 from hacore.linux.background_writer import BackgroundWriter
 from hacore.linux.clock import now_s
-from hacore.linux.peer_socket import Endpoint, PeerMessage, PeerSocket, find_addresses
+from hacore.linux.peer_socket import Endpoint, PeerKeys, PeerMessage, PeerSocket, find_addresses
 from hacore.protocol.requests import (
     AskPeers,
     CollectAgreements,
@@ -29,13 +29,21 @@ from hacore.protocol.requests import (
     SendAgreement,
     Snapshot,
 )
-from hacore.runtime.peer_directory import LOOPBACK, MAX_ADDRESSES, SECRET_KEY, Listener, PeerDirectory, listener_key
+from hacore.runtime.peer_directory import LOOPBACK, MAX_ADDRESSES, Listener, PeerDirectory, listener_key
 from hacore.runtime.registration import NodeStore
 from hacore.runtime.request_loop import Handlers
 
 PUBLISH_INTERVAL_S = 2.0
 """How often a CRM compares its addresses with the published ones."""
 PING_TIMEOUT_S = 0.5
+
+
+def _listen(get_keys: Callable[[], PeerKeys], config: Config, port: int, last_port: int = 0) -> PeerSocket:
+    """Listen on the port that firewalls know, or else where the last process run did, or else on any port."""
+    for choice in filter(None, (0 if config.is_local else port, last_port)):
+        with suppress(OSError):
+            return PeerSocket(get_keys, choice, is_local=config.is_local)
+    return PeerSocket(get_keys, is_local=config.is_local)
 
 
 def _receive_in_thread(socket: PeerSocket, node: str, handle: Callable[[PeerMessage, Endpoint], None]) -> None:
@@ -57,7 +65,7 @@ class LeaseClient:
         self._nonce, self._sequence = secrets.token_hex(16), count(1)
         self._agreements: dict[str, int] = {}
         self._lock = threading.Lock()
-        self._socket = PeerSocket(lambda: self._directory.secret, is_local=config.is_local)
+        self._socket = _listen(lambda: self._directory.keys, config, config.peers.port + 1)
         self.handlers: Handlers = {AskPeers: self.ask, CollectAgreements: self.collect}
         _receive_in_thread(self._socket, node, self._on_message)
 
@@ -108,18 +116,10 @@ class LeaseServer:
         self._publish_s = 0.0
         self._lock = threading.Lock()
         self._disk_writer, self._store_writer = BackgroundWriter(), BackgroundWriter()
-        self._socket = self._listen()
+        last = self._directory.listeners.get(node)
+        self._socket = _listen(lambda: self._directory.keys, config, config.peers.port, last.port if last else 0)
         self.handlers: Handlers = {CollectLeaseRequests: self.collect, SendAgreement: self.agree}
         _receive_in_thread(self._socket, node, self._on_message)
-
-    def _listen(self) -> PeerSocket:
-        """Listen on the configured port, or else where the last process run did, or else on any port."""
-        listen = partial(PeerSocket, lambda: self._directory.secret, is_local=self._config.is_local)
-        last = self._directory.listeners.get(self._node)
-        for port in filter(None, (0 if self._config.is_local else self._config.peers.port, last.port if last else 0)):
-            with suppress(OSError):
-                return listen(port)
-        return listen(0)
 
     def observe(self, snapshot: Snapshot) -> None:
         """Take the key from documents that the daemon has read, and publish what they lack, in the background."""
@@ -133,7 +133,7 @@ class LeaseServer:
     def _publish(self, snapshot: Snapshot) -> None:
         addresses = [LOOPBACK] if self._config.is_local else [*self._config.peers.addresses] or find_addresses()
         documents = {listener_key(self._node): dump(Listener(addresses[:MAX_ADDRESSES], self._socket.port))}
-        if not PeerDirectory.of(snapshot).secret:
+        if not PeerDirectory.of(snapshot).keys.lease:
             documents[SECRET_KEY] = {"secret": secrets.token_hex(32)}
         for key, value in documents.items():
             if value != snapshot[key].value:
@@ -182,7 +182,7 @@ def ping_peers(directory: PeerDirectory, config: Config) -> dict[str, PeerReport
         enumerate((node, endpoint) for node in reports for endpoint in directory.find_endpoints(node, config.node))
     )
     nonce, until_s = secrets.token_hex(16), now_s() + PING_TIMEOUT_S
-    with closing(PeerSocket(lambda: directory.secret, is_local=config.is_local)) as socket:
+    with closing(PeerSocket(lambda: directory.keys, is_local=config.is_local)) as socket:
         for number, (node, endpoint) in waiting.items():
             socket.send(PeerMessage("ping", "", node, nonce, number), endpoint)
         while waiting and (left_s := until_s - now_s()) > 0 and select.select([socket], [], [], left_s)[0]:

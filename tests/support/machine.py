@@ -13,10 +13,10 @@ from tests.support.watchdog_machine import wait_until, watchdog_machine
 
 MAX_WAIT_S = 600.0
 
-PIP_ENVIRONMENT = ("PIP_CONFIG_FILE=/dev/null", "PIP_NO_INDEX=1", "PIP_FIND_LINKS=/srv/wheels")
+DEBIAN_BOOT_SCRIPT = Path(__file__).with_name("boot_debian.sh").read_text()
 
 DEBIAN_UNITS = (
-    "etcd.service systemd-journald.service systemd-journald.socket systemd-journald-dev-log.socket shutdown.target "
+    "systemd-journald.service systemd-journald.socket systemd-journald-dev-log.socket shutdown.target "
     "umount.target final.target reboot.target systemd-reboot.service poweroff.target systemd-poweroff.service"
 )
 """The units of Debian that the machine has."""
@@ -33,13 +33,12 @@ mount -o bind,ro proc/sys proc/sys
 mount -t sysfs -o ro sysfs sys
 mount -t cgroup2 cgroup2 sys/fs/cgroup
 for directory in run tmp dev root; do mount -t tmpfs tmpfs $directory; done
-mkdir -p dev/shm run/none .{UNITS} srv/hacore srv/wheels
+mkdir -p dev/shm run/none .{UNITS} srv/hacore
 for device in null zero full random urandom tty; do touch dev/$device; mount --bind /dev/$device dev/$device; done
 touch dev/watchdog0
 mount --bind $watchdog dev/watchdog0
 mount --bind $watchdog_sysfs sys/class/watchdog
 mount --bind $checkout srv/hacore
-mount --bind $wheels srv/wheels
 eval "$prepare"
 for target in basic sysinit network network-online remote-fs nss-lookup multi-user
 do printf '[Unit]\\nDefaultDependencies=no\\n' > .{UNITS}/$target.target; done
@@ -100,7 +99,7 @@ class Machine:
 
     def run(self, script: str) -> subprocess.CompletedProcess[str]:
         """Run a script like a root login shell in the checkout, up to the first error."""
-        shell = ("env", "-i", "HOME=/root", *PIP_ENVIRONMENT, "bash", "--login", "-e")
+        shell = ("env", "-i", "HOME=/root", "bash", "--login", "-e")
         return self._systemd.run(*shell, text=f"cd /srv/hacore\n{script}\n", check=False, within_s=MAX_WAIT_S)
 
     def run_ok(self, script: str) -> str:
@@ -115,12 +114,10 @@ class Machine:
 
 
 class DeployMachine(Machine):
-    """A machine with this one's programs. It has ``checkout`` in /srv/hacore, and ``wheels`` for pip.
+    """A machine with this one's programs. It has ``checkout`` in /srv/hacore.
 
     The script ``prepare`` runs before each boot, in the directory that becomes the machine's root.
     """
 
-    def __init__(
-        self, name: str, path: Path, command_prefix: Sequence[str], checkout: Path, wheels: Path, *, prepare: str = ""
-    ) -> None:
-        super().__init__(name, path, command_prefix, BOOT_SCRIPT, checkout=checkout, wheels=wheels, prepare=prepare)
+    def __init__(self, name: str, path: Path, command_prefix: Sequence[str], checkout: Path, prepare: str) -> None:
+        super().__init__(name, path, command_prefix, BOOT_SCRIPT, checkout=checkout, prepare=prepare)

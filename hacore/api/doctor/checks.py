@@ -38,9 +38,15 @@ def _run_checks(directory: Path) -> Iterator[Finding]:
         yield from cluster.check_local_cluster(directory)
         return
     path = directory / CONFIG_NAME
+    if not node and stores.is_witness(directory):
+        yield ok("config", f"{path}: this is a witness")
+        yield from stores.check_encryption(directory)
+        yield from stores.check_endpoints(directory)
+        yield from stores.check_etcd_space(directory)
+        return
     if not node:
         text = f"{path} {'names no node' if path.exists() else 'does not exist'}"
-        fix = "if it is in another directory: hacore -C DIR doctor; otherwise create it: hacore -C /etc/hacore init"
+        fix = "if it is in another directory: hacore -C DIR doctor; otherwise run `hacore create` or `hacore join`"
         yield fail(Code.CONFIG_NO_NODE, text, fix)
         return
     yield ok("config", f"{path}: this is {node}")

@@ -72,9 +72,11 @@ def check_store(directory: Path, node: str) -> Iterator[Finding]:
         yield ok("store", f"the store answers, and {node} is a node of its cluster")
     else:
         yield fail(
-            Code.STORE_NOT_MEMBER, f"{node} is not a node of the cluster in the store", "correct `node` in hacore.toml"
+            Code.STORE_NOT_MEMBER,
+            f"{node} is not a node of the cluster in the store",
+            "correct `node` in hacore.toml, or run `hacore join`",
         )
-    yield from _check_machine(directory, node, seen)
+    yield from check_registration(directory, node, seen)
     yield from _check_documents(directory, unchecked, took_s)
     yield from _check_isolation(seen, node)
     yield from _check_peers(directory, seen)
@@ -131,7 +133,8 @@ def _check_local_nodes(directory: Path, status: ClusterStatus, offline_s: float)
         yield ok("master", f"{status.master.node} is master" if status.master.active else "none is needed")
 
 
-def _check_machine(directory: Path, node: str, snapshot: Snapshot) -> Iterator[Finding]:
+def check_registration(directory: Path, node: str, snapshot: Snapshot) -> Iterator[Finding]:
+    """Check that the node does not belong to another machine."""
     if reason := Registration(node, identify_machine(directory, node)).explain_refusal(snapshot):
         yield fail(Code.MACHINE_REFUSED, reason, advise_refused_machine(node))
 

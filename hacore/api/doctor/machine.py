@@ -172,4 +172,4 @@ def check_unit(directory: Path, node: str) -> Iterator[Finding]:
         )
     if (runs := properties.get("StatusText", "")).startswith("hacore ") and runs.split()[1] != __version__:
         text = f"{' '.join(runs.split()[:2])} is running, but {__version__} is installed"
-        yield warn(Code.VERSION_DIFFERS, text, "systemctl reload hacore (services keep running)")
+        yield warn(Code.VERSION_DIFFERS, text, "hacore update --installed (services keep running)")

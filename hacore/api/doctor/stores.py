@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import msgspec
 from msgspec.structs import replace
@@ -23,6 +24,7 @@ from hacore.drivers.stores.etcd_space import MemberSpace
 from hacore.drivers.stores.pmxcfs import PmxcfsStore
 from hacore.drivers.stores.tls_files import read_expiry_s
 from hacore.linux.clock import time_of_day_s
+from hacore.linux.peer_socket import find_addresses
 from hacore.protocol.requests import Snapshot, Unavailable
 from hacore.protocol.timing import TimingError
 
@@ -31,13 +33,20 @@ LARGE_DOCUMENT_MIB = 1.0
 MAKE_ROOM_ADVICE = 'compact and defragment etcd, or raise its quota: see "Quota and compaction" in docs/etcd.md'
 
 
+def is_witness(directory: Path) -> bool:
+    """Whether a member of the configured etcd runs on this machine, which is no node."""
+    config = load_config(directory)
+    endpoints = config.store.endpoints if isinstance(config.store, EtcdBackend) else ()
+    return not config.node and any(urlsplit(url).hostname in find_addresses() for url in endpoints)
+
+
 def check_encryption(directory: Path) -> Iterator[Finding]:
     """Check how hacore connects to etcd, where every writer is root on all nodes."""
     config = load_config(directory)
     store = config.store
     if not isinstance(store, EtcdBackend):
         return
-    advice = "docs/deploy.md shows how; or accept the risk at the top of hacore.toml: accepted_risks"
+    advice = "docs/etcd.md shows how; or accept the risk at the top of hacore.toml: accepted_risks"
     if not store.ca:
         text = "etcd is used without TLS, so passwords and commands cross the network in plain text"
         found = fail(Code.ETCD_PLAIN_HTTP, text, f'set up TLS: {advice} = ["plain-http"]')

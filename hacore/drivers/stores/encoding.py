@@ -142,6 +142,13 @@ def _parse_int(text: str) -> int | str:
     return int(text) if len(text) <= sys.float_info.max_10_exp else text
 
 
+def leave_out_key(keys: tuple[bytes, bytes], key: bytes) -> list[tuple[bytes, bytes]]:
+    """Return half-open ranges with the keys of the range ``keys``, but without ``key`` and those that begin with it."""
+    start, end = keys
+    parts = [(start, key), (key[:-1] + bytes([key[-1] + 1]), end)] if start <= key < end else [keys]
+    return [(start, end) for start, end in parts if start < end]
+
+
 def prefix_range(prefix: str, root: bytes = b"") -> tuple[bytes, bytes]:
     """Return the half-open range of the keys that ``prefix`` selects, below ``root``. UTF-8 has no byte ff."""
     start = root + prefix.encode()

@@ -27,8 +27,7 @@ from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from hacore.drivers.stores import is_selected
-from hacore.drivers.stores.encoding import DocumentDecoder, encode_key, encode_value, prefix_range
+from hacore.drivers.stores.encoding import DocumentDecoder, encode_key, encode_value, leave_out_key, prefix_range
 from hacore.drivers.stores.etcd_connection import NoAnswerError, as_no_answer
 from hacore.drivers.stores.etcd_gateway import TRANSACTION_PATH, Gateway
 from hacore.drivers.stores.etcd_space import SpaceReport, read_space
@@ -60,7 +59,8 @@ class EtcdStore:
 
     ``tls`` is for https endpoints; ``login`` is a user and a password. With ``adaptive``, calls may take
     longer than ``timeout_s`` while etcd is slow. A thread calls ``on_change`` whenever :meth:`has_changed` may have
-    become true. It connects at the first call.
+    become true. Reads skip the document ``forbidden_key``, because etcd refuses a range with any key that the user may
+    not read. It connects at the first call.
     """
 
     def __init__(
@@ -71,11 +71,13 @@ class EtcdStore:
         prefix: str = "/hacore/",
         tls: TlsFiles | None = None,
         login: tuple[str, str] | None = None,
+        forbidden_key: str = "",
         adaptive: CallTimeout | None = None,
         on_change: Callable[[], None] = lambda: None,
     ) -> None:
         """Raises ValueError for an invalid endpoint."""
         self._prefix = encode_key(prefix)
+        self._forbidden_key = self._prefix + forbidden_key.encode() if forbidden_key else b""
         probe = {"success": [self._empty_range()]}
         self._gateway = Gateway(endpoints, timeout_s, tls=tls, login=login, probe=probe, adaptive=adaptive)
         self._decoder = DocumentDecoder()
@@ -102,7 +104,8 @@ class EtcdStore:
 
     def _read_since(self, basis: Snapshot, prefixes: tuple[str, ...]) -> tuple[Snapshot | Unavailable, bool]:
         """Return ``basis`` with the documents that were written after it, and whether none of it was removed."""
-        ranges = [prefix_range(prefix, self._prefix) for prefix in prefixes]
+        whole = [prefix_range(prefix, self._prefix) for prefix in prefixes]
+        ranges = [part for keys in whole for part in leave_out_key(keys, self._forbidden_key)]
         newer = {"min_mod_revision": basis.revision + 1}
         requests = [_range_request(start, range_end=_to_base64(end), **newer) for start, end in ranges]
         answer = self._call({"success": [self._empty_range(), *requests]}, idempotent=True)
@@ -111,7 +114,7 @@ class EtcdStore:
         documents = {**basis.documents, **dict(map(self._decode, _found_keys(answer)))}
         counts = [int(response["response_range"].get("count", 0)) for response in answer.get("responses", [])[1:]]
         is_complete = not basis.documents or counts == [
-            sum(is_selected(key, (prefix,)) for key in documents) for prefix in prefixes
+            sum(start <= self._prefix + key.encode() < end for key in documents) for start, end in ranges
         ]
         return Snapshot(dict(sorted(documents.items())), int(answer["header"]["revision"])), is_complete
 

@@ -38,13 +38,17 @@ def distrust_reason(watchdog: WatchdogInfo) -> str:
     return ""
 
 
+def is_trusted(watchdog: WatchdogInfo) -> bool:
+    """Whether the kernel describes the watchdog, and nothing is known against it."""
+    return watchdog.nowayout is not None and not distrust_reason(watchdog)
+
+
 def choose_default(watchdogs: list[WatchdogInfo]) -> WatchdogInfo | None:
     """Return the watchdog that ``device = "auto"`` selects: preferably one that was seen to reset this machine, then
     hardware, then softdog. One that is not trusted is chosen only if there is no other."""
 
     def rank(watchdog: WatchdogInfo) -> tuple[bool, bool, bool]:
-        is_distrusted = watchdog.nowayout is None or distrust_reason(watchdog) != ""
-        return is_distrusted, watchdog.reset_test is None, watchdog.is_softdog
+        return not is_trusted(watchdog), watchdog.reset_test is None, watchdog.is_softdog
 
     return min(watchdogs, key=rank, default=None)
 

@@ -36,7 +36,7 @@ PEER_PORT, CLIENT_PORT = 2380, 2379
 BOOT_S = 14.0
 """Longer than a lock's lifetime: a node that reboots faster keeps its lock and its service, without a failover."""
 ELECTION_TIMEOUT_MS = 500
-"""As in docs/deploy.md."""
+"""As `hacore create` sets them."""
 
 
 def _is_retransmitting(pid: int, port: int) -> bool:

@@ -32,9 +32,8 @@ INSTALL_SCRIPT = f"""
 ln -s "{sys.prefix}" /opt/hacore
 ln -s /opt/hacore/bin/hacore /usr/local/bin/
 systemctl link /srv/hacore/packaging/systemd/hacore.service
-echo 'export HACORE_DIR=/etc/hacore' > /etc/profile.d/hacore.sh
 """
-"""Installs the hacore that runs this test. The installation with pip is part of the test of docs/deploy.md."""
+"""Installs the hacore that runs this test. The tests of docs/deploy.md cover the real installations."""
 
 
 class ProxmoxCluster:
@@ -47,7 +46,7 @@ class ProxmoxCluster:
         corosync = format_corosync_config([self.net.address(number) for number in range(len(NODES))])
         for number, name in enumerate(NODES):
             prefix, prepare = self.net.command_prefix(number), self._format_mounts(name)
-            host = DeployMachine(name, path / name, prefix, ROOT, path, prepare=prepare)
+            host = DeployMachine(name, path / name, prefix, ROOT, prepare)
             self.hosts[name] = cleanup.enter_context(closing(host))
             host.run_ok(f"echo '{corosync}' > /etc/corosync/corosync.conf\n. tests/system/deploy/proxmox_host.sh")
             host.run_ok(f"mkdir -p /etc/pve/nodes/{name}/{{qemu-server,lxc}}\n{INSTALL_SCRIPT}")

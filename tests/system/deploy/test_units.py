@@ -12,13 +12,12 @@ from tests.support.systemd_machine import SystemdMachine, needs_systemd
 
 UNITS = Path(__file__).parents[3] / "packaging" / "systemd"
 UNIT = UNITS / "hacore.service"
-PROGRAM = "/opt/hacore/bin/hacore"
 
 
 def verify_unit(path: Path, name: str, text: str) -> str:
     """Return the output of systemd-analyze for a unit file, with an existing program."""
     unit = path / name
-    unit.write_text(text.replace(PROGRAM, str(Path(sys.executable).parent / "hacore")))
+    unit.write_text(text.replace("=hacore -C", f"={Path(sys.executable).parent}/hacore -C"))
     result = subprocess.run(
         ["systemd-analyze", "verify", unit], capture_output=True, text=True, check=False, timeout=60
     )

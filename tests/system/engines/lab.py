@@ -19,7 +19,7 @@ from hacore.drivers.stores.etcd import EtcdStore
 from tests.support.etcd.member import EtcdMember, needs_etcd, wait_for_answer
 from tests.support.etcd.network import Network, needs_namespaces
 from tests.support.etcd.releases import BUILD_DIR
-from tests.support.machine import Machine
+from tests.support.machine import DEBIAN_BOOT_SCRIPT, Machine
 from tests.support.needs import needs, needs_fuse, require
 from tests.support.plugins import write_metadata
 from tests.support.systemd_machine import ROOT, needs_systemd
@@ -54,11 +54,10 @@ class EngineMachine(Machine):
     """A machine with the engines, the image, and the command ``hacore``."""
 
     def __init__(self, name: str, path: Path, command_prefix: Sequence[str] = ()) -> None:
-        boot_script = Path(__file__).with_name("boot.sh").read_text()
+        prepare = Path(__file__).with_name("prepare.sh").read_text()
         write_metadata(path, "hacore", (BUILD / "pyproject.toml").read_text())
-        super().__init__(
-            name, path / name, command_prefix, boot_script, root=ENGINE_ROOT, checkout=BUILD, metadata=path
-        )
+        variables = {"root": ENGINE_ROOT, "checkout": BUILD, "metadata": path}
+        super().__init__(name, path / name, command_prefix, DEBIAN_BOOT_SCRIPT, prepare=prepare, **variables)
         self.run_ok(_IMPORT_IMAGE)
 
     def write(self, path: str, text: str) -> None:

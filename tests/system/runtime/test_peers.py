@@ -18,10 +18,11 @@ from msgspec.structs import replace
 from hacore.api.store_access import read_unchecked
 from hacore.config.directory import create, store_path
 from hacore.config.machine import Config, ConfigError, parse_config
+from hacore.documents.schema import SECRET_KEY
 from hacore.drivers.stores.sqlite import SqliteStore
-from hacore.linux.peer_socket import PeerMessage, PeerSocket
+from hacore.linux.peer_socket import PeerKeys, PeerMessage, PeerSocket
 from hacore.protocol.requests import AskPeers, CollectAgreements, CollectLeaseRequests, LeaseMessage, SendAgreement
-from hacore.runtime.peer_directory import COPY_NAME, LOOPBACK, SECRET_KEY, PeerDirectory, listener_key
+from hacore.runtime.peer_directory import COPY_NAME, LOOPBACK, MONITOR_DIRECTORY, PeerDirectory, listener_key
 from hacore.runtime.peers import LeaseClient, LeaseServer, ping_peers
 from hacore.runtime.registration import NodeStore
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster, run_hacore
@@ -52,11 +53,11 @@ class Alpha:
         snapshot = read_unchecked(self.store)
         self.server.observe(snapshot)
         self.directory = PeerDirectory.of(snapshot)
-        return bool(self.directory.secret and self.directory.listeners)
+        return bool(self.directory.keys.lease and self.directory.listeners)
 
-    def deliver(self, message: PeerMessage, secret: str = "") -> tuple[LeaseMessage, ...]:
+    def deliver(self, message: PeerMessage, keys: PeerKeys | None = None) -> tuple[LeaseMessage, ...]:
         """Send a message, and return what the CRM collects. The answer to a later ping shows that it has arrived."""
-        with closing(PeerSocket(lambda: secret or self.directory.secret, is_local=True)) as sender:
+        with closing(PeerSocket(lambda: keys or self.directory.keys, is_local=True)) as sender:
             sender.send(message, *self.directory.find_endpoints("alpha", "beta"))
         wait_for(lambda: ping_peers(self.directory, Config())["alpha"].addresses)
         return self.server.collect(CollectLeaseRequests())
@@ -81,11 +82,26 @@ def test_request_wakes_the_crm_and_its_agreement_returns(alpha: Alpha) -> None:
 
 
 def test_request_with_another_key_or_receiver_is_ignored(alpha: Alpha) -> None:
-    assert alpha.deliver(ASK, secret="0" * 64) == ()
+    assert alpha.deliver(ASK, PeerKeys.derive("0" * 64)) == ()
     assert alpha.deliver(replace(ASK, receiver="gamma")) == ()
     with socket.socket(type=socket.SOCK_DGRAM) as stranger:
         stranger.sendto(b"hello", *alpha.directory.find_endpoints("alpha", "beta"))
     assert alpha.deliver(ASK) == (LeaseMessage("beta", 7),)
+
+
+def test_monitor_can_ping_but_not_ask_for_a_lease(alpha: Alpha) -> None:
+    wait_for(lambda: alpha.refresh() and PeerDirectory.load(alpha.home / MONITOR_DIRECTORY).listeners)
+    copy = PeerDirectory.load(alpha.home / MONITOR_DIRECTORY)
+    assert alpha.directory.keys.lease not in (alpha.home / MONITOR_DIRECTORY / COPY_NAME).read_text()
+    assert wait_for(lambda: ping_peers(copy, Config())["alpha"].addresses)
+    assert alpha.deliver(ASK, PeerKeys(copy.keys.ping, copy.keys.ping)) == ()
+
+
+def test_metrics_show_whether_the_own_crm_answers(alpha: Alpha) -> None:
+    wait_for(lambda: alpha.refresh() and PeerDirectory.load(alpha.home / MONITOR_DIRECTORY).listeners)
+    for node, is_up in (("alpha", 1.0), ("beta", 0.0)):
+        (alpha.home / "hacore.toml").write_text(f'node = "{node}"\nstate = "{alpha.home}"')
+        assert f"hacore_node_up {is_up}" in run_hacore(alpha.home, "metrics").stdout.splitlines()
 
 
 def test_replayed_request_is_ignored_and_a_repeated_one_is_not(alpha: Alpha) -> None:
@@ -95,15 +111,14 @@ def test_replayed_request_is_ignored_and_a_repeated_one_is_not(alpha: Alpha) -> 
 
 
 def test_forged_or_replayed_agreement_does_not_count(alpha: Alpha) -> None:
-    secret = alpha.directory.secret
-    with closing(PeerSocket(lambda: secret, is_local=True)) as peer:
+    with closing(PeerSocket(lambda: alpha.directory.keys, is_local=True)) as peer:
         alpha.store.transact({}, {listener_key("alpha"): {"addresses": [LOOPBACK], "port": peer.port}})
         client = LeaseClient("beta", Config())
         client.observe(read_unchecked(alpha.store))
         client.ask(AskPeers(("alpha",), 1))
         request, source = wait_for(peer.receive)
         agreement = PeerMessage("agree", "alpha", "beta", request.nonce, 1)
-        with closing(PeerSocket(lambda: "0" * 64, is_local=True)) as forger:
+        with closing(PeerSocket(lambda: PeerKeys.derive("0" * 64), is_local=True)) as forger:
             forger.send(replace(agreement, sender="forger"), source)
         peer.send(replace(agreement, sender="earlier", nonce="of an earlier process run"), source)
         peer.send(replace(agreement, sender="asker", kind="ask"), source)
@@ -112,11 +127,11 @@ def test_forged_or_replayed_agreement_does_not_count(alpha: Alpha) -> None:
 
 
 def test_key_is_replaced_as_documented(alpha: Alpha) -> None:
-    before = alpha.directory.secret
+    before = alpha.directory.keys.lease
     result = run_hacore(alpha.home, "document", "delete", SECRET_KEY)
     assert result.returncode == 0, result.stderr
     wait_for(alpha.refresh)
-    assert alpha.directory.secret != before
+    assert alpha.directory.keys.lease != before
 
 
 def test_doctor_names_the_port_of_a_peer_that_does_not_answer(alpha: Alpha) -> None:
@@ -131,7 +146,7 @@ def test_doctor_names_the_port_of_a_peer_that_does_not_answer(alpha: Alpha) -> N
 def test_status_asks_the_nodes_if_the_store_does_not_answer(alpha: Alpha) -> None:
     alpha.deliver(replace(ASK, sender="alpha"))
     alpha.server.agree(SendAgreement("alpha", ASK.number))
-    wait_for(lambda: PeerDirectory.load(alpha.home) == alpha.directory)
+    wait_for(lambda: PeerDirectory.load(alpha.home / MONITOR_DIRECTORY).listeners)
     store = '[store]\nengine = "etcd"\nendpoints = ["http://127.0.0.1:9"]'
     (alpha.home / "hacore.toml").write_text(f'node = "alpha"\nstate = "{alpha.home}"\n{store}')
     result = run_hacore(alpha.home, "status")
@@ -145,7 +160,7 @@ def test_invalid_key_and_address_are_replaced(alpha: Alpha) -> None:
     alpha.store.transact({}, {SECRET_KEY: {"secret": "short"}, listener_key("alpha"): {"addresses": 1, "port": 0}})
     wait_for(alpha.refresh)
     assert alpha.directory.listeners == before.listeners
-    assert alpha.directory.secret != before.secret
+    assert alpha.directory.keys.lease != before.keys.lease
     wait_for(lambda: PeerDirectory.load(alpha.home) == alpha.directory)
     assert not (alpha.home / COPY_NAME).stat().st_mode & 0o077
 
@@ -160,7 +175,7 @@ def test_invalid_peer_settings_are_refused(line: str) -> None:
 def test_crm_restarts_during_an_outage_and_operators_see_the_extensions(tmp_path: Path) -> None:
     with closing(ProcessCluster(tmp_path, timing={"missed_rounds": 2})) as cluster:
         cluster.settle()
-        running, secret = cluster.running_services(), PeerDirectory.of(cluster.read()).secret
+        running, secret = cluster.running_services(), PeerDirectory.of(cluster.read()).keys.lease
 
         def is_extended() -> bool:
             text = cluster.run_hacore("metrics").stdout

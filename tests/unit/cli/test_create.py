@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -57,3 +58,43 @@ def test_unprotected_etcd_is_refused_unless_accepted(tmp_path: Path) -> None:
         assert refused.exit_code == 1
         assert error in refused.stderr
         assert "accepted_risks" in refused.stderr
+
+
+@pytest.mark.parametrize(
+    ("nodes", "code", "error"),
+    [
+        ("a=host.example b=192.0.2.2", 2, "not an IP address"),
+        ("a=192.0.2.1 a=192.0.2.2", 1, "twice: a"),
+        ("a=192.0.2.1 b=192.0.2.1", 1, "the same machine"),
+        ("a=192.0.2.1 b", 1, "only one node has an address"),
+        ("a=192.0.2.8 b=192.0.2.9", 1, "no node has an address of this machine; use one of 192.0.2.1"),
+        ("a=192.0.2.1 b=192.0.2.2", 1, "-C /etc/hacore|needs root"),
+    ],
+)
+def test_wrong_addresses_change_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, nodes: str, code: int, error: str
+) -> None:
+    monkeypatch.setattr("hacore.api.setup.create.find_addresses", lambda: ["192.0.2.1"])
+    answer = run_hacore(tmp_path / "c", "create", *(f"--node={node}" for node in nodes.split()))
+    assert answer.exit_code == code
+    assert re.search(error, answer.stderr)
+    assert not (tmp_path / "c").exists()
+
+
+def test_invitation_needs_the_authority_and_a_damaged_one_is_refused(tmp_path: Path) -> None:
+    assert "has no certificate authority" in run_hacore(tmp_path, "member", "invite", "b", "192.0.2.2").stderr
+    (tmp_path / "b.json").write_text('{"name": "b"')
+    assert "b.json is no invitation" in run_hacore(tmp_path, "join", "--invitation", str(tmp_path / "b.json")).stderr
+
+
+def test_default_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A local cluster in the current directory is used, but never in place of this machine's node."""
+    system, runner = tmp_path / "etc", CliRunner(env={"HACORE_DIR": None})
+    monkeypatch.setattr("hacore.config.machine.SYSTEM_DIRECTORY", system)
+    monkeypatch.chdir(tmp_path)
+    assert f"no cluster in {system};" in runner.invoke(main, ["config"]).stderr
+    run_hacore(tmp_path / "hacore-cluster", "create", "--node", "alpha")
+    assert runner.invoke(main, ["config"]).exit_code == 0
+    system.mkdir()
+    assert f"no cluster in {system};" in runner.invoke(main, ["config"]).stderr
+    assert "hacore-cluster" in runner.invoke(main, ["local", "power", "alpha", "off"]).stderr

@@ -17,7 +17,6 @@ from hacore.config.machine import CONFIG_NAME
 from hacore.config.store_backends import SqliteBackend
 from hacore.documents.schema import STATUS
 from hacore.drivers.stores import Store, StoreError
-from hacore.linux.process_lock import ProcessLock
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.web import metrics_server
 from hacore.web.metrics_server import MAX_CONNECTIONS, MetricsServer
@@ -97,8 +96,6 @@ def test_states_are_missing_without_an_active_master(populated_cluster: FakeClus
 def test_machine_metrics(cluster: FakeCluster) -> None:
     (cluster.directory / CONFIG_NAME).write_text(f'node = "node1"\nstate = "{cluster.directory}"\n')
     assert read_metrics(cluster)["hacore_node_up"] == 0
-    with ProcessLock(cluster.directory / "node.lock"):
-        assert read_metrics(cluster)["hacore_node_up"] == 1
 
 
 def test_unreachable_store(cluster: FakeCluster) -> None:

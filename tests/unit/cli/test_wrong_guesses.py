@@ -69,7 +69,7 @@ GUESSES = {
     "pcs resource unmanage web": "--state ignored",
     "resource promote db": "one copy of each service",
     "cluster stop": "systemctl stop hacore",
-    "cluster node add node4": "hacore member add NODE",
+    "cluster node add node4": "hacore join",
     "stonith confirm node1": "hacore fencing confirm NODE",
     "property set maintenance-mode=true": "hacore disarm",
     "settings set stonith-enabled=false": "watchdogs always fence",

@@ -1,0 +1,99 @@
+"""``hacore create`` on an empty machine: certificates, the first member of etcd, its users, the cluster, and its node.
+
+etcd begins with one member, so this needs no other machine. The others are named all the same, so that hacore.toml
+lists their members. Each step is skipped or harmless if it was done before.
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from hacore.api.members import check_node_names, create_cluster
+from hacore.api.setup import etcd_member
+from hacore.api.setup.etcd_member import CLIENT_PORT, PEER_PORT, USE_EXISTING_ADVICE, format_url
+from hacore.api.setup.node import Report, Setup, open_admin, start_node
+from hacore.api.setup.system import check_system
+from hacore.config.credentials import create_credentials, has_authority, install_archive, read_root_password
+from hacore.config.directory import OPERATOR_TIMEOUT_S, check_timing_names, read_members, timing_of
+from hacore.config.machine import CONFIG_NAME, load_config
+from hacore.config.store_backends import EtcdBackend
+from hacore.config.template import format_config, write_config
+from hacore.documents.schema import Settings
+from hacore.errors import InvalidInputError, RefusedError
+from hacore.linux.peer_socket import find_addresses
+
+
+def create_first_node(
+    directory: Path, nodes: Sequence[tuple[str, str]], timing: Mapping[str, float], report: Report = lambda _: None
+) -> Setup:
+    """Set this machine up as the first node of a new cluster. Needs root, systemd, etcd-server and ``hacore[tls]``.
+
+    ``nodes`` are names, each with the IP address of its etcd member, or with "". This machine is the node that has one
+    of its addresses. ``timing`` has changes to the defaults. ``report`` is called at each step.
+
+    Raises InvalidInputError and RefusedError before anything is changed. Later it raises StoreError and
+    OperationFailedError, or RefusedError if a check of the doctor fails; it can then be called again.
+    """
+    names, members = [name for name, _ in nodes], {name: address for name, address in nodes if address}
+    check_node_names(names)
+    node, endpoints = _find_own_node(members), [format_url(address, CLIENT_PORT) for address in members.values()]
+    check_timing_names(timing)
+    timing_of(Settings(timing={**EtcdBackend.timing, **timing}))
+    check_system(directory)
+    _check_machine(directory, node, members, endpoints)
+
+    report("making certificates and passwords")
+    directory.mkdir(exist_ok=True)
+    directory.chmod(0o755)  # for the servers of metrics and the status page
+    archive = create_credentials(directory, {node: find_addresses()}).read_archive(node)
+    install_archive(directory, archive, with_etcd=True)
+    if not (directory / CONFIG_NAME).exists():
+        write_config(directory, format_config(directory, node=node, endpoints=endpoints))
+
+    report("starting etcd, and creating its users")
+    etcd_member.start(node, members[node], {node: format_url(members[node], PEER_PORT)})
+    admin = open_admin(directory, [format_url(members[node], CLIENT_PORT)], read_root_password(directory))
+    store = load_config(directory).store
+    assert isinstance(store, EtcdBackend)
+    admin.set_up_users(store.list_users(directory))
+
+    if read_members(directory):
+        report("the cluster exists; its nodes and its timing were not changed")
+    else:
+        create_cluster(directory, names, timing)
+    return start_node(directory, [member.name for member in admin.list_members() if not member.is_learner], report)
+
+
+def _find_own_node(members: Mapping[str, str]) -> str:
+    addresses = find_addresses()
+    own = [node for node, address in members.items() if address in addresses]
+    if len(set(members.values())) < len(members) or len(own) > 1:
+        raise InvalidInputError("two nodes have an address of the same machine; correct the addresses")
+    if len(members) == 1:  # then hacore.toml would never list a majority of etcd's members
+        raise InvalidInputError("only one node has an address; add another one, such as --node beta=10.0.0.2")
+    if not own:
+        raise InvalidInputError(f"no node has an address of this machine; use one of {', '.join(addresses)}")
+    return own[0]
+
+
+def _check_machine(directory: Path, node: str, members: Mapping[str, str], endpoints: list[str]) -> None:
+    """Raise RefusedError unless this machine is empty, or has what an earlier run with these addresses has left."""
+    path, config = directory / CONFIG_NAME, load_config(directory)
+    if path.exists():
+        listed = config.store.endpoints if isinstance(config.store, EtcdBackend) else ()
+        if not has_authority(directory) or config.node != node or not set(endpoints) <= set(listed):
+            raise RefusedError(
+                f"{path} belongs to another cluster, or to a machine that has joined one; {USE_EXISTING_ADVICE}"
+            )
+    if not (path.exists() and etcd_member.is_configured()):
+        etcd_member.check_unused()
+    if etcd_member.has_data():
+        return
+    if etcd_member.has_joined():
+        raise RefusedError("this machine's etcd member has lost its data; see docs/howto/replace-node.md")
+    for other, address in members.items():
+        with suppress(OSError), socket.create_connection((address, PEER_PORT), OPERATOR_TIMEOUT_S):
+            raise RefusedError(f"{other} already runs a member of etcd; to join its cluster, see `hacore join --help`")

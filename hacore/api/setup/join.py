@@ -1,0 +1,148 @@
+"""``hacore join``: makes this machine a node or a witness of a cluster. Each step is skipped if it was done before."""
+
+from __future__ import annotations
+
+import socket
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from hacore.api.cluster import Cluster
+from hacore.api.doctor.cluster import check_registration
+from hacore.api.doctor.findings import refuse_failures
+from hacore.api.setup import etcd_member
+from hacore.api.setup.etcd_member import CLIENT_PORT, DATA_DIRECTORY, PEER_PORT, format_url
+from hacore.api.setup.invitation import Invitation
+from hacore.api.setup.node import FAULT_TOLERANT_MEMBERS, Report, Setup, open_admin, start_node
+from hacore.api.setup.system import check_system
+from hacore.api.store_access import read
+from hacore.config.credentials import has_same_passwords, install_archive
+from hacore.config.machine import CONFIG_NAME, load_config
+from hacore.config.template import format_config, format_witness_config, write_config
+from hacore.drivers.stores.etcd_admin import EtcdAdmin, EtcdMember
+from hacore.errors import InvalidInputError, NotFoundError, RefusedError
+from hacore.linux.peer_socket import find_addresses
+
+REPLACE_ADVICE = "if this machine replaces one that is off, add --replace"
+
+
+def join_cluster(
+    directory: Path,
+    invitation: Invitation | None,
+    *,
+    is_witness: bool = False,
+    replaces: bool = False,
+    report: Report = lambda _: None,
+) -> Setup:
+    """Set this machine up as a node, or as a witness, which runs only a member of etcd. Needs root and systemd.
+
+    A node also runs a member if `hacore create` was given its address, or if etcd has fewer than three. Without an
+    invitation, hacore.toml must name the store, and etcd is left alone. ``replaces`` confirms that an earlier machine
+    with this name is off; otherwise its services run twice. ``report`` is called at each step.
+
+    Raises InvalidInputError, NotFoundError, RefusedError, StoreError and OperationFailedError; it can then be repeated.
+    """
+    check_system(directory)
+    if invitation is None:
+        if is_witness or not load_config(directory).node:
+            raise NotFoundError(f"{directory / CONFIG_NAME} names no node; run `hacore join root@FIRST-NODE`")
+        _add_node(directory, replaces, report)
+        return start_node(directory, [], report)
+
+    _check_invitation(directory, invitation, is_witness)
+    report("installing certificates and passwords")
+    install_archive(directory, invitation.archive, with_etcd=False)
+    admin = open_admin(directory, invitation.endpoints, invitation.root_password)
+    members = admin.list_members()
+    address = _choose_address(invitation, members, is_witness)
+    if address:
+        _check_member(directory, address, members, replaces)
+    if is_new := not (directory / CONFIG_NAME).exists():
+        _write_config(directory, invitation, members, address, is_witness)
+    try:
+        if not is_witness:
+            _add_node(directory, replaces, report)
+    except RefusedError:
+        if is_new:  # the name is taken, so this machine may join with another one
+            (directory / CONFIG_NAME).unlink()
+        raise
+    if address:
+        report(f"starting a member of etcd on {address}")
+        install_archive(directory, invitation.archive, with_etcd=True)
+        _add_member(admin, invitation.name, address)
+    names = sorted({member.name for member in members if not member.is_learner} | {address and invitation.name} - {""})
+    return Setup(None, names, []) if is_witness else start_node(directory, names, report)
+
+
+def _check_invitation(directory: Path, invitation: Invitation, is_witness: bool) -> None:
+    if not set(invitation.addresses) & set(find_addresses()):
+        addresses = ", ".join(invitation.addresses)
+        raise InvalidInputError(f"the invitation is for the machine with {addresses}; see `hacore member invite -h`")
+    if is_witness and (name := invitation.name) in invitation.nodes:
+        raise RefusedError(f"{name} is a node of the cluster; to make it a witness, run `hacore member remove {name}`")
+    if not (path := directory / CONFIG_NAME).exists():
+        return
+    if not has_same_passwords(directory, invitation.archive):
+        raise RefusedError(f"{path} belongs to another cluster; remove hacore first, as docs/deploy.md shows")
+    if (node := load_config(directory).node) != ("" if is_witness else invitation.name):
+        fix = f"use --name {node}, without --witness" if node else "add --witness"
+        raise RefusedError(f"this machine has joined as {node or 'a witness'}; {fix}, or remove hacore first")
+
+
+def _choose_address(invitation: Invitation, members: list[EtcdMember], is_witness: bool) -> str:
+    """Return the address of this machine's etcd member; "" if it has none."""
+    hosts = [urlsplit(url).hostname or "" for url in (*(member.peer_url for member in members), *invitation.endpoints)]
+    address = next((host for host in hosts if host in find_addresses()), "")
+    if not address and (is_witness or len(members) < FAULT_TOLERANT_MEMBERS):
+        with socket.socket(socket.AF_INET6 if ":" in hosts[0] else socket.AF_INET, socket.SOCK_DGRAM) as probe:
+            probe.connect((hosts[0], PEER_PORT))  # sends nothing, but selects the route
+            address = probe.getsockname()[0]
+    if address and address not in invitation.addresses:
+        raise InvalidInputError(f"the invitation lacks this machine's address {address}; make another one with it")
+    return address
+
+
+def _check_member(directory: Path, address: str, members: list[EtcdMember], replaces: bool) -> None:
+    """Raise RefusedError if the member would take the place of another etcd, or of other data."""
+    if not ((directory / CONFIG_NAME).exists() and etcd_member.is_configured()):
+        etcd_member.check_unused()
+    listed = _find_member(members, address)
+    if etcd_member.has_data() and not listed:
+        raise RefusedError(f"{DATA_DIRECTORY} has the data of a removed member; stop etcd, and move the directory away")
+    if not etcd_member.has_data() and listed and listed.name and not replaces:
+        raise RefusedError(f"etcd has a member at {address}, but this machine lacks its data; {REPLACE_ADVICE}")
+
+
+def _write_config(
+    directory: Path, invitation: Invitation, members: list[EtcdMember], address: str, is_witness: bool
+) -> None:
+    urls = {*invitation.endpoints, *(member.client_url for member in members)}
+    endpoints = sorted((urls | {address and format_url(address, CLIENT_PORT)}) - {""})
+    if is_witness:
+        write_config(directory, format_witness_config(endpoints))
+    else:
+        write_config(directory, format_config(directory, node=invitation.name, endpoints=endpoints))
+
+
+def _add_node(directory: Path, replaces: bool, report: Report) -> None:
+    node = load_config(directory).node
+    with Cluster.open(directory) as cluster:
+        if node not in cluster.members():
+            cluster.add_member(node)
+        elif replaces:
+            report(f"checking that the old {node} writes no heartbeats")
+            cluster.replace_member(node)
+        refuse_failures(check_registration(directory, node, read(cluster.store)))
+
+
+def _add_member(admin: EtcdAdmin, name: str, address: str) -> None:
+    """A member that has lost its data must get a new id: under the old one, it could vote twice in an election."""
+    peer_url = format_url(address, PEER_PORT)
+    if not etcd_member.has_data() and (old := _find_member(admin.list_members(), address)) and old.name:
+        admin.remove(old.id)
+    others = [member for member in admin.add_learner(peer_url) if member.peer_url != peer_url]
+    etcd_member.start(name, address, {other.name or other.id: other.peer_url for other in others} | {name: peer_url})
+    admin.promote(peer_url)
+
+
+def _find_member(members: list[EtcdMember], address: str) -> EtcdMember | None:
+    return next((member for member in members if member.peer_url == format_url(address, PEER_PORT)), None)

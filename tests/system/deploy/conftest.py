@@ -1,0 +1,37 @@
+"""The package, and machines on which to install it."""
+
+import shutil
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from tests.support.systemd_machine import ROOT
+from tests.system.deploy.machines import DeployedCluster
+
+
+@pytest.fixture(scope="session")
+def package(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The Debian package of this checkout, built in a copy of it."""
+    copy = tmp_path_factory.mktemp("package") / "checkout"
+    shutil.copytree(ROOT, copy, ignore=shutil.ignore_patterns(".*", "__pycache__", "build", "dist"))
+    subprocess.run(["make", "deb"], cwd=copy, check=True)
+    (built,) = copy.glob("dist/*.deb")
+    return built
+
+
+@pytest.fixture
+def release() -> int:
+    """The release of Debian, unless a test has a parameter of this name."""
+    return 13
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, package: Path, release: int) -> Iterator[DeployedCluster]:
+    with ExitStack() as cleanup:
+        cluster = DeployedCluster(tmp_path, cleanup, package, release)
+        yield cluster
+        for machine in cluster.running_machines().values():  # pytest shows this after a failure
+            print(machine.run("journalctl -u 'hacore*' -n 25; journalctl -u etcd -n 3 | cut -c -400").stdout)

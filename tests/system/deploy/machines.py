@@ -1,0 +1,187 @@
+"""Empty Debian machines on which the commands of the guides are typed."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import pytest
+
+from hacore.trace.check.runner import check
+from tests.support.doc_commands import read_sections
+from tests.support.etcd.cluster import wait_for
+from tests.support.etcd.network import Network, needs_namespaces
+from tests.support.etcd.releases import BUILD_DIR
+from tests.support.machine import DEBIAN_BOOT_SCRIPT, Machine
+from tests.support.needs import needs, needs_fuse, require
+from tests.support.systemd_machine import ROOT, needs_systemd
+
+ROOTS = {release: BUILD_DIR.with_name(f"debian{release}") for release in (12, 13)}
+DEPLOY_MARKS = [
+    require("the root file systems of Debian 12 and 13", is_met=all(root.exists() for root in ROOTS.values())),
+    *(needs("dh", "ssh-keygen", "/sys/class/watchdog"), needs_namespaces, needs_fuse, needs_systemd),
+    *(pytest.mark.slow, pytest.mark.timeout(1800)),
+]
+
+PAGE = ROOT / "docs" / "deploy.md"
+HOWTO = ROOT / "docs" / "howto"
+NAMES = ("alpha", "beta", "gamma", "delta")
+MAX_WAIT_S = 120.0
+
+PREPARE = """
+printf "$subnet.%s %s\\n" 1 alpha 2 beta 3 gamma 4 delta > etc/hosts
+echo "127.0.0.1 localhost" >> etc/hosts
+mkdir -p root/.ssh srv/shared
+mount --bind "$shared" srv/shared
+cp "$shared/key" root/.ssh/id_ed25519
+cp "$shared/key.pub" root/.ssh/authorized_keys
+printf 'StrictHostKeyChecking no\\nUserKnownHostsFile /dev/null\\nLogLevel error\\n' > root/.ssh/config
+printf '[global]\\nno-index = true\\nfind-links = /srv/shared/wheels\\n' > etc/pip.conf
+echo 'export DEBIAN_FRONTEND=noninteractive NEEDRESTART_MODE=a' > etc/profile.d/unattended.sh
+ln -s /proc/self/fd dev/fd
+
+# The kernel is shared. So an empty file system hides the watchdog until a stand-in for modprobe is called.
+mount -t tmpfs tmpfs sys/class/watchdog
+cat > usr/local/sbin/modprobe <<'END'
+#!/bin/sh
+[ "$1" = softdog ] || exit 1
+[ -e /sys/class/watchdog/watchdog0 ] || umount /sys/class/watchdog
+END
+chmod +x usr/local/sbin/modprobe
+"""
+
+
+def read_steps(page: Path) -> list[tuple[str, list[str]]]:
+    """Return the sections whose headings name machines."""
+    return [(title, blocks) for title, blocks in read_sections(page) if re.search(r", on [a-z ]+$", title)]
+
+
+def read_blocks(page: Path, title: str) -> list[str]:
+    return dict(read_sections(page))[title]
+
+
+class DeployedCluster:
+    """The machines of the guide. Each has the current directory /srv/hacore with the package, and /srv/shared."""
+
+    def __init__(self, path: Path, cleanup: ExitStack, package: Path, release: int) -> None:
+        self.checkout, self.shared = path / "checkout", path / "shared"
+        self._path, self._cleanup, self._package, self._root = path, cleanup, package, ROOTS[release]
+        for directory in (self.checkout, self.shared):
+            directory.mkdir()
+        shutil.copy(package, self.checkout)
+        subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", self.shared / "key"], check=True)
+        self.net = cleanup.enter_context(closing(Network(len(NAMES))))
+        self.machines: dict[str, Machine] = {}
+        for name in NAMES[:3]:
+            self.add_empty_machine(name)
+
+    def add_empty_machine(self, name: str) -> None:
+        path = self._path / (f"new-{name}" if name in self.machines else name)
+        prefix = self.net.command_prefix(NAMES.index(name))
+        places = {"root": self._root, "checkout": self.checkout, "shared": self.shared}
+        machine = Machine(name, path, prefix, DEBIAN_BOOT_SCRIPT, prepare=PREPARE, subnet=self.net.subnet, **places)
+        self.machines[name] = self._cleanup.enter_context(closing(machine))
+
+    def run(self, name: str, script: str) -> subprocess.CompletedProcess[str]:
+        """Run a script that has the addresses of the guide."""
+        return self.machines[name].run(script.replace("10.0.0.", f"{self.net.subnet}."))
+
+    def run_ok(self, name: str, script: str) -> str:
+        """Run such a script, which must succeed, and return both its outputs."""
+        done = self.run(name, f"exec 2>&1\n{script}")
+        assert done.returncode == 0, f"{name}: {script}\n{done.stdout}"
+        return done.stdout
+
+    def run_section(self, title: str, blocks: list[str]) -> int:
+        """Run the first block of a section on the machines that its heading names; return the number of commands."""
+        names = [*self.machines] if title.endswith("each machine") else [name for name in NAMES if name in title]
+        for name in names:
+            self.run_ok(name, blocks[0])
+        return len(names) * len(blocks[0].replace("\\\n", "").splitlines())
+
+    def follow(self, steps: Iterator[tuple[str, list[str]]], last: str) -> int:
+        """Run sections up to the one whose heading contains ``last``, and return the number of commands."""
+        count = 0
+        for title, blocks in steps:
+            count += self.run_section(title, blocks)
+            if last in title:
+                return count
+        raise AssertionError(f"the page has no more section '{last}'")
+
+    def run_annotated(self, block: str, after_each: Callable[[str, str], object] = lambda *_: None) -> None:
+        """Run each line on the machines that its comment names."""
+        for command, comment in re.findall(r"^(.*?) +# on (.*)", block, re.MULTILINE):
+            for name in [name for name in self.machines if name in comment or "each" in comment]:
+                self.run_ok(name, command)
+                after_each(name, command)
+
+    def set_version(self, version: str) -> None:
+        """Replace the package by one with another version, and offer that to `apt upgrade`, too."""
+        script = f"""
+            rm -rf unpacked checkout/*.deb shared/repository
+            dpkg-deb --raw-extract {self._package} unpacked
+            sed -i 's/^Version: .*/Version: {version}/' unpacked/DEBIAN/control
+            sed -i 's/^__version__ = .*/__version__ = "{version}"/' unpacked/usr/lib/hacore/lib/python3/*/hacore/__init__.py
+            dpkg-deb -Znone --build unpacked checkout
+            mkdir shared/repository && cd shared/repository && cp ../../checkout/*.deb . && dpkg-scanpackages . > Packages
+        """  # noqa: E501 - a script
+        subprocess.run(["sh", "-ec", script], cwd=self._path, check=True, capture_output=True)
+
+    def upgrade(self, name: str) -> str:
+        """Run an ordinary upgrade, with the repository of :meth:`set_version` as the only source."""
+        source = "deb [trusted=yes] file:/srv/shared/repository ./"
+        return self.run_ok(name, f"echo '{source}' > /etc/apt/sources.list; apt-get update; apt-get -y upgrade")
+
+    def running_machines(self) -> dict[str, Machine]:
+        return {name: machine for name, machine in self.machines.items() if machine.is_on()}
+
+    def running_versions(self) -> dict[str, str]:
+        """Return the running versions, from the status that the nodes report to systemd."""
+        ask = "systemctl show hacore --property StatusText"
+        return {name: machine.run_ok(ask).split()[1] for name, machine in self.machines.items()}
+
+    def find_web_service(self) -> dict[str, str]:
+        """Return the machine that runs the page's service, and its pid there."""
+        find = "pgrep -xf 'python3 -m http.server 8000 --bind 127.0.0.1' || true"
+        found = {name: machine.run_ok(find).strip() for name, machine in self.running_machines().items()}
+        return {name: pid for name, pid in found.items() if pid}
+
+    def settle(self) -> None:
+        """Wait until the service runs, and there are no warnings."""
+        statuses = [""]
+
+        def is_settled() -> bool:
+            statuses[0] = next(iter(self.running_machines().values())).run("hacore status").stdout
+            return "warning" not in statuses[0] and "started, running" in statuses[0]
+
+        try:
+            wait_for("a healthy cluster", is_settled, MAX_WAIT_S)
+        except AssertionError as problem:
+            problem.add_note(statuses[0])
+            raise
+
+    def take_down(self, name: str, command: str) -> None:
+        """Run a command that takes a machine down, and wait until it is down."""
+        machine = self.machines[name]
+        machine.run(command)
+        wait_for(f"{name} to go down", lambda: not machine.is_on(), MAX_WAIT_S)
+
+    def boot_and_settle(self, name: str) -> None:
+        """Power a machine on, and wait until the cluster is healthy without further action."""
+        self.machines[name].boot()
+        self.settle()
+
+    def reset_machines(self) -> set[str]:
+        return {name for name, machine in self.machines.items() if machine.watchdog.expired_s()}
+
+    def check_traces(self) -> None:
+        """Check the traces of all daemons."""
+        for name, machine in self.machines.items():
+            machine.run_ok(f"mkdir -p /srv/shared/traces/{name}; cp -r /var/lib/hacore/trace /srv/shared/traces/{name}")
+        checked = check([self.shared / "traces"])
+        assert checked.rows
+        assert [str(problem) for problem in checked.problems] == []

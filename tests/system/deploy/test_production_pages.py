@@ -1,0 +1,124 @@
+"""Types the guides for production on a cluster that was set up as in docs/deploy.md."""
+
+import re
+import socket
+
+import pytest
+
+from tests.support.etcd.cluster import wait_for
+from tests.system.deploy.machines import DEPLOY_MARKS, HOWTO, MAX_WAIT_S, PAGE, DeployedCluster, read_blocks, read_steps
+
+pytestmark = DEPLOY_MARKS
+
+PRODUCTION = PAGE.with_name("production.md")
+
+
+@pytest.mark.parametrize("release", [12, 13])
+def test_production_guides(cluster: DeployedCluster) -> None:
+    cluster.follow(iter(read_steps(PAGE)), "A service")
+    for step in read_steps(PRODUCTION):
+        cluster.run_section(*step)
+    cluster.settle()
+    cluster.run_ok("alpha", read_blocks(PAGE.with_name("web.md"), "Run it on a node")[0])
+    cluster.run_ok("alpha", read_blocks(PAGE, "Metrics, on each machine")[0])
+    fetch = 'curl -s -u "me:$(cat /etc/hacore/web-password)" http://127.0.0.1:9652/api'
+    for route in ("status", "traces"):
+        expect_output(cluster, f"{fetch}/{route}", "proc:web")
+    check_firewall(cluster)
+    check_privileges(cluster)
+    web = cluster.find_web_service()
+    for command in re.findall(r"^    (hacore (?:timing|settings) .*)", (HOWTO / "change-timing.md").read_text(), re.M):
+        cluster.run_ok("alpha", command)
+    check_renewal(cluster)
+    replace_machine(cluster, "beta", "alpha")
+    assert (cluster.find_web_service(), cluster.reset_machines()) == (web, set())
+    check_restore(cluster)
+    cluster.run_ok("alpha", "ssh beta tar -xC / etc/hacore/authority < /var/backups/hacore/alpha.tar")
+    replace_machine(cluster, "alpha", "beta")
+    assert len(cluster.find_web_service()) == 1
+
+
+def expect_output(cluster: DeployedCluster, command: str, text: str) -> None:
+    wait_for(f"{text} from {command}", lambda: text in cluster.run("alpha", command).stdout, MAX_WAIT_S)
+
+
+def check_firewall(cluster: DeployedCluster) -> None:
+    """The rules cover every socket that other machines could reach, except that of ssh."""
+    rules = re.findall(r"(tcp|udp) dport \{ (.*) \} drop", PRODUCTION.read_text())
+    closed = {(protocol, port) for protocol, ports in rules for port in ports.split(", ")}
+    sockets = [line.split() for line in cluster.run_ok("alpha", "ss -Hlntu").splitlines()]
+    reachable = {(words[0], words[4].rpartition(":")[2]) for words in sockets if not words[4].startswith("127.")}
+    assert reachable - {("tcp", "22")} == closed
+    with pytest.raises(TimeoutError):
+        socket.create_connection((cluster.net.address(0), 2379), 2)
+
+
+def check_privileges(cluster: DeployedCluster) -> None:
+    assert "proc:web" in cluster.run_ok("alpha", "hacore -C /etc/hacore-readonly status")
+    assert "permission" in cluster.run("alpha", "hacore -C /etc/hacore-readonly stop proc:web").stderr
+    for unit in ("hacore-metrics", "hacore-web"):
+        pid = cluster.run_ok("alpha", f"systemctl show {unit} --property MainPID --value").strip()
+        assert cluster.run_ok("alpha", f"ps -o user:20= -p {pid}; grep CapPrm /proc/{pid}/status").split() == [
+            *("hacore-monitor", "CapPrm:", "0" * 16)
+        ]
+        as_server = f"nsenter -m -t {pid} setpriv --reuid hacore-monitor --regid hacore-monitor --clear-groups"
+        found = cluster.run("alpha", f"{as_server} find /etc/hacore /etc/etcd /var/lib/hacore -type f -readable")
+        readable = {path for path in found.stdout.split() if not path.startswith("/var/lib/hacore/trace/")}
+        names = (
+            "ca.pem",
+            "client.pem",
+            "client.key",
+            "firewall.nft",
+            "hacore.toml",
+            "metrics-password",
+            "web-password",
+        )
+        assert readable == {"/var/lib/hacore/monitor/peers.json", *(f"/etc/hacore/{name}" for name in names)}
+    # On its port for peers, etcd answers a member's certificate, but not that of the servers.
+    ask = "curl -fsS --cacert /etc/hacore/ca.pem --cert {0}.pem --key {0}.key https://10.0.0.2:2380/version"
+    files = ("/etc/etcd/member", "/etc/hacore/client")
+    assert [cluster.run("alpha", ask.format(file)).returncode == 0 for file in files] == [True, False]
+
+
+def check_renewal(cluster: DeployedCluster) -> None:
+    """Renewed certificates are valid for the members, and readable for the servers."""
+    printed = cluster.run_ok("alpha", "hacore init --tls --rotate certificates")
+    commands = re.findall(r"^ +(ssh .*)", printed, re.MULTILINE)
+    assert len(commands) == len(cluster.machines)
+    cluster.run_ok("alpha", "\n".join([*commands, "systemctl restart etcd hacore-metrics"]))
+    expect_output(cluster, "curl -s http://127.0.0.1:9650/metrics", "hacore_store_up 1.0")
+    cluster.settle()
+
+
+def replace_machine(cluster: DeployedCluster, name: str, authority: str) -> None:
+    cluster.machines[name].power_off()
+    cluster.add_empty_machine(name)
+    cluster.run_ok(name, read_steps(PAGE)[0][1][0])
+    assert "add --replace" in cluster.run(name, f"hacore join root@{authority}").stderr
+    assert "already runs a member" in cluster.run(name, read_steps(PAGE)[1][1][0]).stderr
+    ((_, (commands,)),) = read_steps(HOWTO / "replace-node.md")
+    cluster.run_ok(name, commands.replace("alpha", authority))
+    cluster.settle()
+    assert "etcd_member_down" not in cluster.run_ok(name, "hacore doctor --json")
+
+
+def check_restore(cluster: DeployedCluster) -> None:
+    """Restore a backup after two members of etcd have lost their data, while the service still runs."""
+    backup, (_, (stop,)), *restore = read_steps(HOWTO / "backup.md")
+    cluster.run_section(*backup)
+    cluster.run_ok("alpha", "hacore relocate proc:web beta --wait 60")
+    for name in ("beta", "gamma"):
+        cluster.run_ok(name, "systemctl stop etcd; rm -r /var/lib/etcd/hacore")
+    for machine in cluster.machines.values():
+        machine.run(stop)
+    for machine in cluster.machines.values():
+        wait_for("the reset", lambda host=machine: not host.is_on() or host.watchdog.state() == "inactive", MAX_WAIT_S)  # type: ignore[misc] # mypy cannot infer a default argument
+        if not machine.is_on():
+            machine.boot()
+        assert machine.run("systemctl is-active hacore").stdout.strip() in {"inactive", "failed"}
+    assert cluster.find_web_service() == {}
+    for step in restore:
+        cluster.run_section(*step)
+    wait_for("the service", cluster.find_web_service, MAX_WAIT_S)
+    cluster.settle()
+    assert len(cluster.find_web_service()) == 1

@@ -1,0 +1,198 @@
+"""`hacore create`, `hacore join` and the package off the straight path: variants, interruptions and refusals."""
+
+import json
+import re
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from hacore import __version__
+from tests.support.etcd.cluster import wait_for
+from tests.support.systemd_machine import ROOT
+from tests.system.deploy.machines import DEPLOY_MARKS, MAX_WAIT_S, PAGE, DeployedCluster, read_blocks, read_steps
+
+pytestmark = DEPLOY_MARKS
+
+STEPS = {title.partition(",")[0]: blocks for title, blocks in read_steps(PAGE)}
+INSTALL, CREATE, ADD_SERVICE = (STEPS[title][0] for title in ("1. The software", "2. The cluster", "5. A service"))
+JOIN, JOIN_BY_PIPE = STEPS["3. The other nodes"]
+
+KILL_AT_CALL = """
+import os, subprocess, sys
+from hacore.cli import main
+from hacore.drivers.stores.etcd_gateway import Gateway
+
+left = int(sys.argv.pop(1))
+
+def count(function):
+    def counted(*arguments, **options):
+        global left
+        answer = function(*arguments, **options)
+        left -= 1
+        if not left:
+            os._exit(99)
+        return answer
+    return counted
+
+os.replace, subprocess.run, Gateway.call = map(count, (os.replace, subprocess.run, Gateway.call))
+sys.modules["hacore.api.doctor.checks"] = type(sys)("checks")
+sys.modules["hacore.api.doctor.checks"].run_checks = lambda _: os._exit(0)
+main()
+"""
+"""Runs hacore, and ends it just after its Nth written file, program or request to etcd, or else before the doctor."""
+
+
+def install(cluster: DeployedCluster) -> None:
+    for name in cluster.machines:
+        cluster.run_ok(name, INSTALL)
+
+
+def list_voters(cluster: DeployedCluster) -> list[str]:
+    options = "--cacert /etc/hacore/ca.pem --cert /etc/hacore/client.pem --key /etc/hacore/client.key"
+    login = "--user root:$(cat /etc/hacore/authority/root-password)"
+    listed = cluster.run_ok("alpha", f"etcdctl --endpoints https://10.0.0.1:2379 {options} {login} member list -w json")
+    return sorted(member.get("name", "") for member in json.loads(listed)["members"] if not member.get("isLearner"))
+
+
+@pytest.mark.parametrize("release", [12, 13])
+def test_interrupted_commands_can_be_repeated(cluster: DeployedCluster) -> None:
+    install(cluster)
+    (cluster.shared / "kill.py").write_text(KILL_AT_CALL)
+    for name, command in (("alpha", CREATE), ("beta", JOIN)):
+        for calls in range(1, 200):
+            killed = cluster.run(
+                name, command.replace("hacore", f"/usr/lib/hacore/bin/python ../shared/kill.py {calls}")
+            )
+            assert killed.returncode in {0, 99}, (calls, killed.stderr)
+            if not killed.returncode:
+                break
+        assert 10 < calls < 199
+        assert f"{name} is online" in cluster.run_ok(name, command)
+    cluster.run_ok("alpha", JOIN_BY_PIPE.replace("beta 10.0.0.2", "gamma 10.0.0.3").replace("beta", "gamma"))
+    assert list_voters(cluster) == ["alpha", "beta", "gamma"]
+
+    cluster.run_ok("alpha", ADD_SERVICE)
+    cluster.settle()
+    processes = "pgrep -f 'bin/etcd|-m hacore|http.server'"
+    before = [cluster.run_ok(name, processes) for name in cluster.machines]
+    for name, command in zip(cluster.machines, (CREATE, JOIN, JOIN), strict=True):
+        assert "etcd runs on alpha, beta, gamma" in cluster.run_ok(name, command)
+    assert "machine that has joined" in cluster.run("beta", CREATE).stderr
+    assert [cluster.run_ok(name, processes) for name in cluster.machines] == before
+
+    cluster.run_ok("alpha", "systemctl stop etcd; rm -r /var/lib/etcd/hacore")
+    assert "lost its data" in cluster.run("alpha", CREATE).stderr
+    assert cluster.run("alpha", "systemctl start etcd").returncode, "it creates no empty cluster"
+
+
+def test_etcd_in_use_is_left_alone(cluster: DeployedCluster) -> None:
+    install(cluster)
+    fingerprint = "cat /etc/default/etcd; ls /etc/etcd; systemctl show etcd -p MainPID; etcdctl get precious"
+    cluster.run_ok("alpha", "etcdctl put precious data")
+    cluster.run_ok("beta", "echo ETCD_NAME=mine >> /etc/default/etcd")
+    before = [cluster.run(name, f"set +e; {fingerprint}").stdout for name in ("alpha", "beta")]
+    assert "is in use" in cluster.run("alpha", CREATE).stderr
+    cluster.run_ok("gamma", CREATE)
+    assert "is in use" in cluster.run("alpha", "hacore join root@gamma").stderr
+    assert "already configured" in cluster.run("beta", "hacore join root@gamma").stderr
+    assert [cluster.run(name, f"set +e; {fingerprint}").stdout for name in ("alpha", "beta")] == before
+    assert "is in use" in cluster.run("alpha", "systemctl stop etcd; hacore join root@gamma").stderr
+
+    cluster.add_empty_machine("delta")
+    cluster.run_ok("delta", INSTALL)
+    assert "another machine is running as gamma" in cluster.run("delta", "hacore join root@gamma --name gamma").stderr
+    assert "etcd runs on delta, gamma\n" in cluster.run_ok("delta", "hacore join root@gamma")
+
+
+def test_two_nodes_and_a_witness_survive_the_loss_of_a_node(cluster: DeployedCluster) -> None:
+    install(cluster)
+    cluster.run_annotated(read_blocks(PAGE, "Two nodes and a witness")[0])
+    assert list_voters(cluster) == ["alpha", "beta", "gamma"]
+    assert "this is a witness" in cluster.run_ok("gamma", "hacore join root@alpha --witness; hacore doctor")
+    assert "add --witness" in cluster.run("gamma", JOIN).stderr
+    assert "is a node of the cluster" in cluster.run("beta", f"{JOIN} --witness").stderr
+    assert cluster.run("gamma", "pgrep -f 'hacore .* node'").returncode
+    cluster.run_ok("gamma", f"{ADD_SERVICE}\nhacore start proc:web --wait 60")
+    assert list(json.loads(cluster.run_ok("gamma", "hacore status --json"))["nodes"]) == ["alpha", "beta"]
+    (lost,) = cluster.find_web_service()
+    cluster.machines[lost].power_off()
+    wait_for("the service elsewhere", cluster.find_web_service, MAX_WAIT_S)
+    assert cluster.reset_machines() <= {lost}
+
+
+def test_upgrade_without_a_freeze_resets_no_node(cluster: DeployedCluster) -> None:
+    cluster.follow(iter(read_steps(PAGE)), "A service")
+    cluster.settle()
+    web = cluster.find_web_service()
+    (where,) = web
+
+    # Without a quorum there is no master. The nodes extend each other's leases.
+    others = [name for name in cluster.machines if name != where]
+    for name in others:
+        cluster.run_ok(name, "systemctl stop etcd")
+    cluster.set_version("99.1")
+    assert "then run: hacore update --installed" in cluster.upgrade(where)
+    for name in others:
+        cluster.run_ok(name, "systemctl start --no-block etcd")
+    cluster.settle()
+
+    cluster.run_ok(where, "install -D /dev/stdin /usr/lib/ocf/resource.d/test/Stuck <<'END'\n" + STUCK_AGENT)
+    cluster.run_ok(where, f"hacore add ocf:stuck --node {where} --set agent=test:Stuck --wait 60")
+    assert cluster.run(where, "hacore stop ocf:stuck --wait 60").returncode
+    wait_for("the error", lambda: re.search("ocf:stuck +error", cluster.run(where, "hacore status").stdout), MAX_WAIT_S)
+    cluster.set_version("99.2")
+    assert "ocf:stuck is in error" in cluster.upgrade(where)
+    assert re.search("proc:web +started, running", cluster.run_ok(where, "hacore status"))
+    assert cluster.running_versions()[where] == __version__
+    assert "hacore update --installed" in cluster.run(where, "hacore doctor").stdout
+
+    cluster.run_ok(where, "rm /run/stuck; hacore set ocf:stuck --state disabled; hacore update --installed")
+    assert cluster.running_versions()[where] == "99.2"
+    assert (cluster.find_web_service(), cluster.reset_machines()) == (web, set())
+
+
+STUCK_AGENT = """#!/bin/sh
+case $1 in
+start) touch /run/stuck ;;
+stop) [ ! -e /run/stuck ] ;;
+monitor) [ -e /run/stuck ] || exit 7 ;;
+meta-data) echo '<resource-agent name="Stuck"><parameters/><actions/></resource-agent>' ;;
+esac
+END"""
+
+
+@pytest.mark.parametrize("release", [12])
+def test_pip_and_an_existing_etcd(cluster: DeployedCluster) -> None:
+    shutil.copytree(ROOT, cluster.checkout, ignore=shutil.ignore_patterns(".*", "build", "dist"), dirs_exist_ok=True)
+    wheels = [sys.executable, "-m", "pip", "wheel", "-qc", "constraints.txt", "-w", f"{cluster.shared}/wheels"]
+    subprocess.run([*wheels, ".[metrics,notify,tls,web]", "hatchling"], cwd=cluster.checkout, check=True)
+    with_pip, update = read_blocks(PAGE, "Installation with pip")
+    for name in cluster.machines:
+        cluster.run_ok(name, f"apt-get install -y python3-venv\n{with_pip}")
+    url = start_other_etcd(cluster)
+    commands, risks = read_blocks(PAGE, "An existing etcd")
+
+    def accept_risks(name: str, command: str) -> None:
+        if "init" in command:
+            cluster.run_ok(name, f"sed -i '1i {risks}' /etc/hacore/hacore.toml")
+
+    cluster.run_annotated(commands.replace("https://10.0.0.9:2379", url), accept_risks)
+    cluster.run_ok("alpha", f"{ADD_SERVICE}\nsystemctl start hacore-metrics")
+    cluster.settle()
+    web = cluster.find_web_service()
+    module = cluster.checkout / "hacore" / "__init__.py"
+    module.write_text(module.read_text().replace(f'"{__version__}"', '"99.1"'))
+    cluster.run_ok("alpha", update)
+    assert (cluster.running_versions()["alpha"], cluster.find_web_service()) == ("99.1", web)
+    assert "hacore_store_up 1.0" in cluster.run_ok("alpha", "curl -s http://127.0.0.1:9650/metrics")
+
+
+def start_other_etcd(cluster: DeployedCluster) -> str:
+    """Start an etcd on gamma that hacore has not set up, and return its URL."""
+    url = "http://10.0.0.3:2379"
+    settings = f"ETCD_LISTEN_CLIENT_URLS={url}\\nETCD_ADVERTISE_CLIENT_URLS={url}\\n"
+    cluster.run_ok("gamma", "apt-get install -y etcd-server")
+    cluster.run_ok("gamma", f"printf '{settings}' > /etc/default/etcd; systemctl restart etcd")
+    return url

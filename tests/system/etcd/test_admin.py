@@ -1,0 +1,101 @@
+"""The users and members that `hacore create` and `hacore join` set up, on real members of etcd."""
+
+import re
+import subprocess
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from hacore.config.store_backends import EtcdBackend
+from hacore.documents.schema import SECRET_KEY
+from hacore.drivers.stores import HISTORY, StoreError
+from hacore.drivers.stores.etcd import EtcdStore
+from hacore.drivers.stores.etcd_admin import EtcdAdmin
+from hacore.protocol.requests import Committed, Snapshot
+from tests.support.etcd.member import EtcdMember, free_port, needs_etcd, one_member, wait_for_answer
+from tests.support.needs import needs
+
+pytestmark = [needs_etcd, needs("etcdctl")]
+
+TIMEOUT_S = 5.0
+PASSWORD = "secret"
+PAGE = Path(__file__).parents[3] / "docs" / "etcd.md"
+
+
+def configure(directory: Path, url: str) -> EtcdBackend:
+    (directory / "password").write_text(f"{PASSWORD}\n")
+    files = {"password_file": "password", "metrics_password_file": "password"}
+    return EtcdBackend((url,), user="hacore", metrics_user="hacore-metrics", **files)
+
+
+def set_up_by_hacore(directory: Path, backend: EtcdBackend) -> None:
+    for _ in range(2):
+        EtcdAdmin(backend.endpoints, None, PASSWORD).set_up_users(backend.list_users(directory))
+
+
+def set_up_by_hand(_: Path, backend: EtcdBackend) -> None:
+    (typed,) = re.findall(r"^    for user in .*?\n\n", PAGE.read_text(), re.MULTILINE | re.DOTALL)
+    enable = f"etcdctl user add root:{PASSWORD}; etcdctl user grant-role root root; etcdctl auth enable"
+    script = (
+        f"export ETCDCTL_ENDPOINTS={backend.endpoints[0]}\n{typed.replace('add $user', f'add $user:{PASSWORD}', 1)}"
+    )
+    subprocess.run(["sh", "-ec", script + enable], check=True, capture_output=True)
+
+
+@pytest.mark.parametrize("set_up", [set_up_by_hacore, set_up_by_hand])
+def test_monitor_reads_all_but_the_key_of_the_peers(
+    tmp_path: Path, set_up: Callable[[Path, EtcdBackend], None]
+) -> None:
+    documents = {"members": 1, SECRET_KEY: 2, "peers/node/a": 3, "rules": 4}
+    with one_member(tmp_path) as member:
+        with closing(EtcdStore((member.url,), TIMEOUT_S)) as anonymous:
+            wait_for_answer(anonymous)
+        backend = configure(tmp_path, member.url)
+        set_up(tmp_path, backend)
+        with (
+            closing(backend.open(tmp_path, TIMEOUT_S)) as writer,
+            closing(backend.for_metrics().open(tmp_path, TIMEOUT_S)) as monitor,
+            closing(
+                replace(backend.for_metrics(), metrics_user="", metrics_password_file="").open(tmp_path, 5)
+            ) as thief,
+        ):
+            writer.transact({}, documents)
+            writer.transact({}, {f"{HISTORY}a": 5})
+            assert set(wait_for_answer(writer).documents) == set(documents)
+            assert set(wait_for_answer(monitor).documents) == set(documents) - {SECRET_KEY}
+            writer.transact({}, {"rules": None})
+            assert set(wait_for_answer(monitor).documents) == {"members", "peers/node/a"}
+            assert isinstance(history := monitor.read((HISTORY,)), Snapshot)
+            assert history.documents
+            for prefix in ("", SECRET_KEY):
+                with pytest.raises(StoreError, match="permission denied"):
+                    thief.read((prefix,))
+            with pytest.raises(StoreError, match="permission denied"):
+                monitor.transact({}, {"members": 0})
+
+
+def test_new_member_gets_its_vote_only_when_it_runs(tmp_path: Path) -> None:
+    client_url, peer_url = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
+    with one_member(tmp_path) as first:
+        backend, admin = configure(tmp_path, first.url), EtcdAdmin((first.url,), None, PASSWORD)
+        admin.set_up_users(backend.list_users(tmp_path))
+        members = admin.add_learner(peer_url)
+        assert sorted(admin.add_learner(peer_url)) == sorted(members)
+        with closing(backend.open(tmp_path, TIMEOUT_S)) as store:
+            assert isinstance(store.transact({}, {"a": 1}), Committed), "the quorum does not need the new member"
+        cluster = ",".join(f"{member.name or 'new'}={member.peer_url}" for member in members)
+        new = EtcdMember(
+            tmp_path, "new", client_url, peer_url, cluster=cluster, options=["--initial-cluster-state=existing"]
+        )
+        new.start()
+        try:
+            for _ in range(2):
+                admin.promote(peer_url)
+            assert [member.is_learner for member in admin.list_members()] == [False, False]
+            with closing(configure(tmp_path, client_url).open(tmp_path, TIMEOUT_S)) as store:
+                assert wait_for_answer(store)["a"].value == 1
+        finally:
+            new.kill()
