@@ -25,6 +25,6 @@ mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | head -n 1
 mkdir -p "$(dirname "$root")"
 rm -rf --one-file-system "$root.new"
 unshare --mount mmdebstrap --variant=apt --include="$(echo $packages)" --dpkgopt=force-unsafe-io \
-    ${downloads:+--skip=cleanup/apt "--customize-hook=chroot \"\$1\" apt-get install -y --download-only $downloads"} \
+    ${downloads:+--skip=cleanup/apt "--customize-hook=chroot \"\$1\" apt-get install -y --install-recommends --download-only $downloads"} \
     --aptopt='Acquire::Check-Valid-Until "false"' $suite "$root.new" $mirror
 mv "$root.new" "$root"
