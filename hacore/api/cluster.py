@@ -21,6 +21,7 @@ from hacore.errors import ArgumentError
 
 if TYPE_CHECKING:
     from hacore.api.doctor.findings import Finding
+    from hacore.api.history import HistoryReport
     from hacore.api.traces import Explainer
 
 
@@ -64,10 +65,19 @@ class Cluster(Connection):
         return list(run_checks(self.directory))
 
     def why(self, *places: Path) -> Explainer:
-        """Return an explainer, as in ``cluster.why().fenced("node1")``, for this machine's traces or for ``places``."""
+        """Return an explainer, as in ``cluster.why().fenced("node1")``. It adds the traces here, or in ``places``."""
         from hacore.api.traces import Explainer
 
         return Explainer(self.directory, places)
+
+    def history(self, subject: str = "", *, since_s: float = 0.0, limit: int | None = None) -> HistoryReport:
+        """Return the recorded decisions, events and changes; with ``subject``, only those of that service or node.
+
+        ``since_s`` is a time of day, in seconds since 1970. ``limit`` selects the latest entries.
+        """
+        from hacore.api.history import report_history
+
+        return report_history(self.store, subject, since_s, limit)
 
     def documents(self) -> Documents:
         """Return direct access to the documents in the store, for repairs."""

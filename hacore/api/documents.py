@@ -12,6 +12,7 @@ from hacore.documents.schema import MEMBERS, RESOURCES, STATUS
 from hacore.documents.validation import DocumentFilter, InvalidPart, find_invalid_parts, type_of
 from hacore.drivers.stores import Store
 from hacore.errors import InvalidInputError, NotFoundError, RefusedError, StoreUnavailableError
+from hacore.history.changes import commit_change
 from hacore.manager.change_rules import check_change
 from hacore.manager.dry_run import with_documents
 from hacore.protocol.requests import JSON, Committed, Document, Snapshot, Unavailable
@@ -63,7 +64,7 @@ class Documents:
         if all(part.path for part in invalid_before):  # otherwise the change repairs a whole document
             before, after = (DocumentFilter().apply(each) for each in (seen, with_documents(seen, {key: new})))
             check_change(before, after, describe_service)
-        answer = self._store.transact({key: seen[key].revision}, {key: new})
+        answer = commit_change(self._store, seen, {key: new})
         if isinstance(answer, Unavailable):
             raise StoreUnavailableError(
                 f"the store did not answer: {answer.reason}; see `hacore document show {key}`, then try again"

@@ -17,6 +17,7 @@ from hacore.config.machine import load_config
 from hacore.config.store_backends import PmxcfsBackend
 from hacore.documents.schema import MEMBERS, RESOURCES, STATUS, Settings, members_of
 from hacore.errors import InvalidInputError, RefusedError
+from hacore.history.changes import record_command
 from hacore.manager.change_rules import check_node_can_leave
 from hacore.manager.registration import Machine, Registration
 from hacore.protocol.locks import agent_lock_key
@@ -101,4 +102,5 @@ def replace_member(cluster: Connection, node: str) -> Machine:
     registration = Registration(node, identify_machine(cluster.directory, node), is_confirmed=True)
     while not try_to_register(cluster.directory, registration):
         time.sleep(POLL_INTERVAL_S)
+    record_command(cluster.store, f"member replace {node}", node)
     return registration.machine

@@ -18,6 +18,8 @@ from hacore.documents.validation import DocumentFilter
 from hacore.drivers.stores import Store, StoreError
 from hacore.drivers.stores.etcd import EtcdStore
 from hacore.drivers.stores.etcd_space import SpaceReport
+from hacore.history.storage import ClusterHistory, read_history
+from hacore.protocol.requests import Snapshot
 from hacore.protocol.timing import TimingError
 
 
@@ -46,6 +48,16 @@ class Monitor:
             return TimingReport.of(settings.timing)
         except TimingError:
             return None
+
+    def history(self) -> ClusterHistory:
+        """Return the cluster's history."""
+        with self._connect() as (store, _):
+            return read_history(store)
+
+    def documents(self) -> tuple[Snapshot, bool]:
+        """Return all documents as they are, and whether a master is active."""
+        with self._connect() as (_, reader):
+            return reader.read_documents()
 
     def etcd_space(self) -> SpaceReport | None:
         """Return the size and quota of etcd's members; None for other stores."""

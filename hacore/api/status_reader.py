@@ -79,7 +79,7 @@ class StatusReader:
     def read(self, *, with_power: bool = True) -> ClusterStatus:
         """Return the status. Without ``with_power``, a local cluster is treated like a real one. Raises StoreError."""
         local = self._read_power() if with_power else LocalPower({})
-        snapshot, has_master = self._watch_master() if local else (read_unchecked(self._store), False)
+        snapshot, has_master = self._read_documents(local)
         status = build_status(snapshot, local, has_master=has_master)
         # Pings may take time, so they are sent only if a node may hold its lock without renewing it.
         holders = [name for name, node in status.nodes.items() if node.lock.owner == name]
@@ -87,6 +87,13 @@ class StatusReader:
         if local and silent:
             status.warnings.extend(find_lease_warnings(ask_peers(self._directory, snapshot), silent))
         return status
+
+    def read_documents(self) -> tuple[Snapshot, bool]:
+        """Return all documents as they are, and whether a master is active. Raises StoreError."""
+        return self._read_documents(self._read_power())
+
+    def _read_documents(self, local: LocalPower | None) -> tuple[Snapshot, bool]:
+        return self._watch_master() if local else (read_unchecked(self._store), False)
 
     def _read_power(self) -> LocalPower | None:
         try:

@@ -12,6 +12,7 @@ from hacore.documents.schema import dump
 from hacore.documents.validation import keep_unread_parts, leave_out_invalid
 from hacore.drivers.stores import Store
 from hacore.errors import StoreError, StoreUnavailableError
+from hacore.history.changes import commit_change
 from hacore.protocol.requests import JSON, Committed, ServiceDescription, Snapshot, Unavailable
 
 MAX_ATTEMPTS = 100
@@ -98,7 +99,7 @@ def update_all(
         values = {key: keep_unread_parts(key, seen[key].value, valid[key].value, dump(new[key])) for key in new}
         if all(value == seen[key].value for key, value in values.items()):
             return new
-        answer = store.transact({key: seen[key].revision for key in (*new, *depends_on)}, values)
+        answer = commit_change(store, seen, values, depends_on)
         if isinstance(answer, Committed):
             return new
         names = " and ".join(f"'{key}'" for key in new)

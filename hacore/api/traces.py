@@ -1,18 +1,42 @@
-"""Finds and reads traces, and explains events from them."""
+"""Explains events from the cluster's history in the store, and from traces."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
+from typing import TypeVar
 
 from hacore.api.arguments import check_arguments
-from hacore.config.machine import load_config
-from hacore.trace.explain.decisions import Answer, explain_fencing, explain_move
+from hacore.api.events.recorded import (
+    RecordedAnswer,
+    add_present_traces,
+    add_traces,
+    covers,
+    describe_missing_traces,
+    explain_last_fencing,
+    explain_last_move,
+    explain_last_outage,
+    explain_waiting,
+)
+from hacore.api.status_reader import StatusReader
+from hacore.api.store_access import connect_store, has_cluster, read_unchecked
+from hacore.config.machine import ConfigError, load_config
+from hacore.documents.validation import DocumentFilter
+from hacore.drivers.stores import Store
+from hacore.errors import NotFoundError, StoreError
+from hacore.history.storage import ClusterHistory, read_history
+from hacore.protocol.requests import Snapshot
+from hacore.trace.explain.decisions import LOOKBACK_S, Answer, NotInTraceError, explain_fencing, explain_move
 from hacore.trace.explain.last_outage import explain_outage
 from hacore.trace.explain.pending import explain_pending
 from hacore.trace.history import History
+from hacore.trace.incident_files import find_copies
 from hacore.trace.merge import merge_traces
 from hacore.trace.reader import TraceError, read_traces
+
+A = TypeVar("A")
 
 
 def find_traces(directory: Path) -> Path:
@@ -22,10 +46,11 @@ def find_traces(directory: Path) -> Path:
 
 @check_arguments
 class Explainer:
-    """The result of ``Cluster.why``. It needs no store, only the traces in ``places``, or of :func:`find_traces`.
+    """The result of ``Cluster.why``. Its answers are from the store, and traces add details.
 
-    Each method reads the traces again. It raises TraceError if there are none or they cannot be read, and NotFoundError
-    if they do not contain such an event.
+    The traces are those in ``places``, or of :func:`find_traces`. They alone answer if the store is down or has no such
+    event, or if ``places`` show another one. Each method reads everything again. It raises NotFoundError if there is
+    no such event, and TraceError if neither the store nor traces can be read.
     """
 
     def __init__(self, directory: Path, places: Sequence[Path] = ()) -> None:
@@ -33,23 +58,109 @@ class Explainer:
 
     def fenced(self, node: str) -> Answer:
         """Explain why the node was fenced last: what failed first, and what followed."""
-        return explain_fencing(self._read_history(), node)
+        return self._explain(node, explain_last_fencing, explain_fencing)
 
     def outage(self, node: str) -> Answer:
         """Explain the last time that the node's LRM had its lease extended, killed its services, or resumed."""
-        return explain_outage(self._read_history(), node)
+        return self._explain(node, explain_last_outage, explain_outage)
 
     def moved(self, sid: str) -> Answer:
         """Explain why the service moved to another node last."""
-        return explain_move(self._read_history(), sid)
+        return self._explain(sid, explain_last_move, explain_move)
 
     def waiting(self, sid: str = "") -> Answer:
-        """Explain what the service, or else the whole cluster, waits for at the end of the traces."""
-        return explain_pending(self._read_history(), sid)
+        """Explain what the service, or else the whole cluster, waits for; with ``places``, at the end of the traces."""
 
-    def _read_history(self) -> History:
+        def read(store: Store) -> tuple[Answer, Snapshot]:
+            unchecked, has_master = StatusReader(self._directory, store).read_documents()
+            history = ClusterHistory()
+            with suppress(StoreError):
+                history = read_history(store)
+            return explain_waiting(history, unchecked, sid, has_master=has_master), unchecked
+
+        found = None if self._places else self._ask_store(read)
+        if isinstance(found, NotFoundError):
+            raise found
+        if not isinstance(found, tuple):
+            return self._answer_from_traces(sid, explain_pending, found)
+        return add_present_traces(found[0], self._read_optional_traces(), sid, found[1])
+
+    def _explain(
+        self,
+        subject: str,
+        from_store: Callable[[ClusterHistory, Snapshot, str], RecordedAnswer],
+        from_traces: Callable[[History, str], Answer],
+    ) -> Answer:
+        recorded = self._ask_store(
+            lambda store: from_store(read_history(store), DocumentFilter().apply(read_unchecked(store)), subject)
+        )
+        if not isinstance(recorded, RecordedAnswer):
+            return self._answer_from_traces(subject, from_traces, recorded)
+        traces, candidates = self._read_traces_around(recorded), []
+        with suppress(NotInTraceError):
+            candidates = [from_traces(traces, subject)] if traces else []
+        if (
+            traces
+            and candidates
+            and self._places
+            and not covers(candidates[0], traces.from_time_of_day(recorded.answer.at))
+        ):
+            return _name_missing_evidence(candidates[0], traces, None)
+        return add_traces(recorded, traces, candidates)
+
+    def _ask_store(self, ask: Callable[[Store], A]) -> A | Exception | None:
+        """Return the answer, or why there is none; None if the directory has no cluster."""
         try:
-            traces = read_traces(self._places or [find_traces(self._directory)])
+            if not has_cluster(self._directory):
+                return None
+            with connect_store(self._directory) as store:
+                return ask(store)
+        except (NotFoundError, StoreError, ConfigError) as problem:
+            return problem
+
+    def _answer_from_traces(
+        self, subject: str, from_traces: Callable[[History, str], Answer], problem: Exception | None
+    ) -> Answer:
+        """Answer from the traces alone. ``problem`` is why the store has no answer."""
+        try:
+            traces = self._read_traces(self._places or [find_traces(self._directory)])
+            return _name_missing_evidence(from_traces(traces, subject), traces, None if self._places else problem)
+        except (TraceError, NotInTraceError) as failure:
+            if problem is None or self._places:
+                raise
+            if isinstance(problem, NotFoundError):
+                raise problem from None
+            raise type(failure)(f"{failure}; the history cannot be read either: {problem}") from None
+
+    def _read_traces_around(self, recorded: RecordedAnswer) -> History | None:
+        """Return the current traces; if they were rotated since the event, the copies that were kept after it."""
+        at_s = (recorded.mark.since_s if recorded.mark else 0.0) or recorded.answer.at
+        traces = self._read_optional_traces()
+        if traces and not traces.reaches_back_to(traces.from_time_of_day(at_s - LOOKBACK_S)):
+            places = self._places or [find_traces(self._directory)]
+            with suppress(TraceError, OSError):
+                return self._read_traces(copy for place in places for copy in find_copies(place, at_s))
+        return traces
+
+    def _read_optional_traces(self) -> History | None:
+        """Return None if this machine has no traces that this user can read."""
+        if self._places:
+            return self._read_traces(self._places)
+        with suppress(TraceError):
+            return self._read_traces([find_traces(self._directory)])
+        return None
+
+    @staticmethod
+    def _read_traces(places: Iterable[Path]) -> History:
+        try:
+            traces = read_traces(places)
         except OSError as problem:
             raise TraceError(f"{problem.filename}: {problem.strerror}") from None
         return History.of(traces, merge_traces(traces))
+
+
+def _name_missing_evidence(answer: Answer, traces: History, problem: Exception | None) -> Answer:
+    """Return an answer from traces alone with what it lacks. ``problem`` is why the store has no answer."""
+    reason = "which lacks this event" if isinstance(problem, NotFoundError) else f"which cannot be read ({problem})"
+    history = [f"the history in the store, {reason}"] if problem else []
+    return replace(answer, missing=(*history, *describe_missing_traces(traces.missing_nodes)))

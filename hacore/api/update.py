@@ -28,12 +28,13 @@ from hacore.documents.validation import leave_out_invalid
 from hacore.drivers.services.execution.operation import wait_until
 from hacore.drivers.stores import Store
 from hacore.errors import NotFoundError, RefusedError, StoreError, UpdateIncompleteError
+from hacore.history.changes import commit_change
 from hacore.linux.clock import now_s
 from hacore.linux.process_lock import ProcessLock, lock_holder_pid
 from hacore.linux.self_exec import command_of_process, own_command
 from hacore.manager.update_checks import first_difference, has_released_lock, refusal_reason
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
-from hacore.protocol.requests import Committed, Snapshot, Unavailable
+from hacore.protocol.requests import Committed, Document, Snapshot, Unavailable
 from hacore.protocol.timing import Timing
 from hacore.runtime.node import DAEMONS
 
@@ -82,9 +83,8 @@ def update_all_nodes(directory: Path, command: Sequence[str], via: str | None = 
 def clear_update_marker(directory: Path, node: str) -> None:
     """Clear the marker that an interrupted update of ``node`` left behind. Raises NotFoundError and StoreError."""
     with closing(open_store(directory, OPERATOR_TIMEOUT_S)) as store:
-        marker = _read(store)[UPDATE]
-        is_marked = marker.value == dump(Update(node))
-        answer = store.transact({UPDATE: marker.revision}, {UPDATE: None}) if is_marked else None
+        seen = _read(store)
+        answer = commit_change(store, seen, {UPDATE: None}) if seen[UPDATE].value == dump(Update(node)) else None
     if isinstance(answer, Unavailable):
         raise StoreError(f"the store did not answer: {answer.reason}; try again")
     if not isinstance(answer, Committed):
@@ -185,10 +185,7 @@ class _NodeUpdate:
             snapshot = _read(self.store)
             if reason := refusal_reason(snapshot, self.node):
                 raise RefusedError(reason)
-            answer = self.store.transact(
-                {UPDATE: snapshot[UPDATE].revision, STATUS: snapshot[STATUS].revision},
-                {UPDATE: dump(Update(self.node))},
-            )
+            answer = commit_change(self.store, snapshot, {UPDATE: dump(Update(self.node))}, (STATUS,))
             if isinstance(answer, Unavailable):
                 raise StoreError(f"the store did not answer: {answer.reason}; run hacore update {self.node} --clear")
             if isinstance(answer, Committed):
@@ -200,7 +197,8 @@ class _NodeUpdate:
 
     def _clear_marker(self, revision: int) -> None:
         give_up_s = now_s() + self.timing.lock_ttl_s
-        while isinstance(self.store.transact({UPDATE: revision}, {UPDATE: None}), Unavailable):
+        marked = Snapshot({UPDATE: Document(dump(Update(self.node)), revision)}, revision)
+        while isinstance(commit_change(self.store, marked, {UPDATE: None}), Unavailable):
             if now_s() >= give_up_s:
                 self.report(f"the store does not answer; once it does, run hacore update {self.node} --clear")
                 return

@@ -35,6 +35,7 @@ SECTIONS = {
         "status": "status:status",
         "web": "web:web",
         "why": "why:why",
+        "history": "history:history",
         "plan": "plan:group",
         "settings": "cluster:settings",
         "timing": "timing:timing",
@@ -42,7 +43,6 @@ SECTIONS = {
         "disarm": "cluster:disarm",
         "arm": "cluster:arm",
         "metrics": "metrics:metrics",
-        "notify": "notify:notify",
     },
     "Nodes": {
         "init": "init:init",
@@ -63,9 +63,14 @@ SECTIONS = {
 }
 """The commands as `hacore --help` lists them, each with its location in this package, as ``module:name``."""
 
-HIDDEN = {"document": "document:document", "completion": "completion:completion", "node": "node:node"}
-"""Commands that are not listed: `hacore status` shows when `document` is needed, a shell runs `completion`, and systemd
-runs `node`."""
+HIDDEN = {
+    "document": "document:document",
+    "completion": "completion:completion",
+    "node": "node:node",
+    "notify": "notify:notify",
+}
+"""Commands that are not listed: `hacore status` shows when `document` is needed, a shell runs `completion`, systemd
+runs `node`, and the daemons run `notify`."""
 
 COMMANDS = {name: place for section in (*SECTIONS.values(), HIDDEN) for name, place in section.items()}
 

@@ -1,4 +1,4 @@
-"""``hacore why``: explain events from traces, in plain sentences."""
+"""``hacore why``: explain events from the cluster's history and from traces, in plain sentences."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ INDENT = 13 * " "
 MIN_SHOWN_S = 0.005
 """Shorter times are shown as "at that moment"."""
 
-WHY_HELP = """Explain why something happened, from the traces of all nodes, with times and the trace lines as evidence.
+WHY_HELP = """Explain why something happened, with times and evidence.
+
+The first paragraph is from the store, so it is the same on every node. Traces add what failed first on a node, and the
+lines that show it. The answer names the evidence that it lacks. While the store is down, only traces are used.
 
 Times are in seconds, counted from the explained event. Ids in brackets are rows of the protocol's tables.
 
@@ -34,10 +37,10 @@ Examples:
   hacore why moved proc:web                why this service moved to another node last
   hacore why waiting                       what the cluster is waiting for
   hacore why waiting proc:web              why this service does not start, or what else it waits for
-  hacore why waiting --trace t             the same for other traces: simulated, or copied from several machines
+  hacore why fenced node2 --trace t        the same with other traces: simulated, or copied from several machines
 
 \b
-Exit codes: 0 explained; 1 it did not happen during the traces; 2 there are no traces, or they cannot be read.
+Exit codes: 0 explained; 1 no such event is known; 2 neither the store nor traces can be read.
 """
 
 
@@ -91,7 +94,7 @@ def moved(sid: str, places: tuple[Path, ...], as_json: bool) -> None:
 @places_option
 @json_option
 def waiting(sid: str, places: tuple[Path, ...], as_json: bool) -> None:
-    """Explain what SERVICE, or the whole cluster, waits for at the end of the traces."""
+    """Explain what SERVICE, or the whole cluster, waits for now; with --trace, at the end of the traces."""
     _ask(lambda explainer: explainer.waiting(sid), places, as_json)
 
 
@@ -99,11 +102,16 @@ def _format_answer(answer: Answer) -> Iterator[str]:
     from hacore.trace.explain.failure_detection import ASSUMPTIONS
 
     yield click.style(fill(answer.short, WIDTH), bold=True)
+    if answer.date:
+        yield f"When: {answer.date}"
+    if answer.detail:
+        yield fill(f"From the traces: {answer.detail}", WIDTH)
     if answer.first:
         yield f"What failed first, {_format_offset(answer.first.at - answer.at)}: {ASSUMPTIONS[answer.first.kind]}"
     for sentence in answer.then:
         yield fill(f"{sentence.at - answer.at:+9.2f} s  {sentence.text}", WIDTH, subsequent_indent=INDENT)
         yield from (INDENT + click.style(place, dim=True) for place in _group_lines(sentence.lines))
+    yield from (fill(f"Missing evidence: {text}.", WIDTH) for text in answer.missing)
 
 
 def _group_lines(lines: tuple[str, ...]) -> list[str]:

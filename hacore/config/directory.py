@@ -24,6 +24,7 @@ from hacore.config.machine import load_config, open_store
 from hacore.documents.schema import MEMBERS, SETTINGS, STATUS, Settings, dump, members_of, settings_of
 from hacore.documents.validation import DocumentFilter
 from hacore.drivers.stores import StoreError
+from hacore.history.changes import record_change
 from hacore.linux.clock import now_s
 from hacore.protocol.names import check_node
 from hacore.protocol.requests import Committed, Snapshot, Unavailable
@@ -71,7 +72,9 @@ def create(directory: Path, nodes: Sequence[str], timing: Mapping[str, Any], sto
         give_up_s = now_s() + store_timeout_s
         while now_s() < give_up_s and isinstance(store.read((MEMBERS,)), Unavailable):
             time.sleep(POLL_INTERVAL_S)
-        answer = store.transact({MEMBERS: 0}, {MEMBERS: list(nodes), SETTINGS: dump(settings)})
+        answer = store.transact({MEMBERS: 0}, first := {MEMBERS: list(nodes), SETTINGS: dump(settings)})
+        if isinstance(answer, Committed):
+            record_change(store, Snapshot({}, 0), first, answer.revision)
     if isinstance(answer, Unavailable):
         raise StoreError(f"cannot create a cluster in the store of {directory}: {answer.reason}; try again")
     return isinstance(answer, Committed)

@@ -16,7 +16,8 @@ from pathlib import Path
 from queue import SimpleQueue
 from typing import TypeVar
 
-from hacore.config.machine import Config, load_config, state_path
+from hacore.config.directory import OPERATOR_TIMEOUT_S
+from hacore.config.machine import load_config, open_store, state_path
 from hacore.daemons.base import Daemon
 from hacore.daemons.crm import Crm
 from hacore.daemons.lrm import Lrm
@@ -25,8 +26,9 @@ from hacore.drivers.services import describe_service
 from hacore.drivers.services.registry import SERVICE_TYPES
 from hacore.drivers.stores import StoreError
 from hacore.drivers.watchdogs.client import WatchdogClient
+from hacore.history.observer import DaemonObserver
 from hacore.linux.background_writer import BackgroundWriter
-from hacore.linux.clock import now_s, time_of_day_s
+from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.linux.file_access import make_private_directory
 from hacore.linux.process_lock import ProcessLock
 from hacore.linux.process_tree import die_with_parent
@@ -62,7 +64,9 @@ from hacore.protocol.requests import (
 from hacore.runtime.containment import ContainmentReporter
 from hacore.runtime.copy_finder import CopyFinder
 from hacore.runtime.fencing import FencingWorkers
-from hacore.runtime.log import Log
+from hacore.runtime.history import HistoryWriter
+from hacore.runtime.incidents import IncidentKeeper
+from hacore.runtime.log import WARNING, Log
 from hacore.runtime.node import INSTANCE_VARIABLE, SIGNALS
 from hacore.runtime.node_timing import TimingWatch, read_timing
 from hacore.runtime.notify import Notifier
@@ -99,15 +103,16 @@ def run_daemon(daemon_name: str, directory: Path, node: str, init_pid: int = 0) 
             store = load_config(directory).store.open_for_daemon(directory, daemon.call_timeout, on_change)
             return NodeStore(store, node, instance)
 
-        _DaemonHost(daemon, connect, home, load_config(directory), watch).run(init_pid)
+        _DaemonHost(daemon, connect, directory, watch).run(init_pid)
 
 
 class _DaemonHost:
     """Runs a daemon on real devices."""
 
     def __init__(
-        self, daemon: Daemon, connect: Callable[..., NodeStore], home: Path, config: Config, watch: TimingWatch | None
+        self, daemon: Daemon, connect: Callable[..., NodeStore], directory: Path, watch: TimingWatch | None
     ) -> None:
+        home, config = state_path(directory, daemon.node), load_config(directory)
         self.daemon, self.store, self.background = daemon, connect(self._check_sleep), BackgroundWriter()
         self.poll_interval_s = inf if config.store.reports_changes else POLL_INTERVAL_S
         self.aligns_rounds = config.store.aligns_rounds
@@ -116,6 +121,12 @@ class _DaemonHost:
         self.log = Log(daemon.name, self.background)
         self.trace = Trace(home / "trace" / f"{daemon.name}.jsonl", daemon.node, daemon.name)
         self.trace.write_start(daemon.timing, self.store.instance)
+        self.history = HistoryWriter(
+            DaemonObserver(daemon.node, boot_id() if isinstance(daemon, Crm) else ""),
+            partial(open_store, directory, OPERATOR_TIMEOUT_S),
+            partial(self.log.log, level=WARNING),
+        )
+        self.incidents = IncidentKeeper(daemon.node, home, 2 * daemon.timing.failover_with_master_s)
         self.store_health = StoreHealth(daemon.timing, self.emit)
         self.wake = threading.Event()
         self.pending_signals: set[str] = set()
@@ -162,6 +173,7 @@ class _DaemonHost:
             self._sleep(sleep)
         # Python restores the default action before it exits. A repeated request would then look like a crash.
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
+        self.history.finish()
         self.trace.close()
         self.store.close()
         self.notifier.finish()
@@ -206,7 +218,7 @@ class _DaemonHost:
             WallClock: lambda _: time_of_day_s(),
             PendingSignals: lambda _: frozenset(self.pending_signals),
             Read: self._read,
-            Transact: lambda request: self._call_store(partial(self.store.transact, request.checks, request.writes)),
+            Transact: self._transact,
             OpenWatchdog: lambda request: self.watchdog.open(request.deadline_s),
             ResumeWatchdog: lambda _: self.watchdog.resume(),
             KeepAlive: lambda request: self.watchdog.keepalive(request.deadline_s),
@@ -223,20 +235,29 @@ class _DaemonHost:
             RowsDecided: lambda _: None,
             PowerOff: self.fencing.power_off,
             CollectPowerOutcomes: self.fencing.collect_outcomes,
-            RowFired: lambda _: None,
+            RowFired: lambda request: self.history.observe(request, None),
             EmitEvent: self.emit,
         }
 
     def emit(self, event: EmitEvent) -> None:
-        """Log an event and notify the operator, without waiting."""
+        """Log and record an event, and notify the operator, without waiting."""
         self.log.log_event(event)
         self.notifier.notify(event)
+        self.history.observe(event, None)
+        self.incidents.observe(event, None)
+
+    def _transact(self, request: Transact) -> object:
+        answer = self._call_store(partial(self.store.transact, request.checks, request.writes))
+        self.history.observe(request, answer)
+        return answer
 
     def _read(self, request: Read) -> Snapshot | Unavailable:
         answer = self._call_store(partial(self.store.read, request.prefixes))
         if isinstance(answer, Snapshot):
             self.peers.observe(answer)
+            self.history.observe(request, answer)
             if isinstance(self.daemon, Crm):
+                self.incidents.observe(request, answer)
                 self.fencing.monitor_devices(self.daemon.node, answer)
                 if self.timing_watch:
                     self.timing_watch.observe(answer)

@@ -6,14 +6,15 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
+from math import inf
 from typing import Any
 
 from hacore.documents.schema import MEMBERS, STATUS
 from hacore.documents.validation import valid_value
+from hacore.history.decisions import FiredRows, list_changes
 from hacore.protocol.locks import FENCING_OWNER, agent_lock_key
-from hacore.protocol.requests import Document
-from hacore.protocol.table import Row
-from hacore.protocol.tables import TABLES
+from hacore.protocol.requests import RowDecision, Snapshot
+from hacore.trace.format import as_recorded
 from hacore.trace.merge import MergedTrace, TimedLine
 from hacore.trace.reader import NODE_DOWN_EVENTS, Line, ProcessRun, Traces
 
@@ -26,22 +27,12 @@ class StateChange:
     """When it was committed."""
     subject: str
     """The service or the node; "" for the disarm request."""
-    rows: tuple[tuple[Row, frozenset[str]], ...]
-    """Each row with the recorded facts that held."""
+    rows: FiredRows
     before: Mapping[str, Any]
     after: Mapping[str, Any]
     """A service's record, or {"state": ...} of a node."""
     decision_line: Line
     """The line that records the rows."""
-
-
-@dataclass(frozen=True, slots=True)
-class Sighting:
-    """A read of a manager status that no line of the traces has written, and the status that was known before."""
-
-    moment: TimedLine
-    before: Mapping[str, Any]
-    after: Mapping[str, Any]
 
 
 @dataclass
@@ -82,6 +73,12 @@ class History:
                     history.by_document.setdefault(key, []).append(moment)
         return history
 
+    @classmethod
+    def of_snapshot(cls, snapshot: Snapshot, at: float) -> History:
+        """Return the history of no trace, but of one read of the store, whose line has no place."""
+        fields = {"t": at, "node": "", "request": "Read", "answer": {"Snapshot": as_recorded(snapshot)}}
+        return cls.of(Traces(), MergedTrace((TimedLine(at, Line.of("", "", fields, "")),), {}, ()))
+
     @property
     def end(self) -> float:
         """The time of the last line."""
@@ -97,17 +94,24 @@ class History:
         return sorted({*self.document(MEMBERS)} - {*self.nodes})
 
     @cached_property
-    def sightings(self) -> list[Sighting]:
-        """The changes of the manager status by masters whose traces are missing, in order."""
-        written = {moment.line.commit_revision for moment in self.commits(STATUS)}
-        found, known = [], Document(None, 0)
-        for moment in self.moments:
-            status = _find_status(moment.line)
-            if status.revision > known.revision:
-                if known.revision and status.revision not in written:
-                    found.append(Sighting(moment, *(valid_value(STATUS, each.value) for each in (known, status))))
-                known = status
-        return found
+    def _clock_readings(self) -> list[TimedLine]:
+        return [moment for moment in self.moments if moment.line.request == "WallClock"]
+
+    def to_time_of_day_s(self, at: float) -> float:
+        """Return the time of day of a time of the traces, by the closest clock reading."""
+        reading = min(self._clock_readings, key=lambda moment: abs(moment.at - at), default=None)
+        return at + reading.line.fields["answer"] - reading.at if reading else at
+
+    def from_time_of_day(self, time_of_day_s: float) -> float:
+        """Return the time of the traces at a time of day, by the last clock reading before it; -inf without one."""
+        earlier = (moment for moment in self._clock_readings if moment.line.fields["answer"] <= time_of_day_s)
+        reading = max(earlier, key=lambda moment: moment.line.fields["answer"], default=None)
+        return reading.at + time_of_day_s - reading.line.fields["answer"] if reading else -inf
+
+    def reaches_back_to(self, at: float) -> bool:
+        """Return whether no daemon's lines since this time were rotated away."""
+        heads = [moments[:2] for moments in self.by_daemon.values() if moments[0].line.fields.get("again")]
+        return all(head[-1].at <= at for head in heads)  # a repeated first line has the time of the process's start
 
     def document(self, key: str) -> Any:
         """Return the last known value of a document, without invalid parts; {} if there is none."""
@@ -115,15 +119,9 @@ class History:
 
     def _state_changes(self, moment: TimedLine, decision_line: Line) -> Iterator[StateChange]:
         before, after = self.document(STATUS), valid_value(STATUS, moment.line.fields["writes"][STATUS])
-        rows: dict[tuple[str, str], list[tuple[Row, frozenset[str]]]] = {}
-        for decided in decision_line.fields["decided"]:
-            name = decided["row"].partition(".")[0]
-            if decided["row"] in TABLES[name].by_id:
-                found = TABLES[name].by_id[decided["row"]], frozenset(decided["facts"])
-                rows.setdefault((name, decided["subject"]), []).append(found)
-        for (name, subject), fired in rows.items():
-            old, new = (_state_of(status, name, subject) for status in (before, after))
-            yield StateChange(moment, subject, tuple(fired), old, new, decision_line)
+        decisions = (RowDecision(**decided) for decided in decision_line.fields["decided"])
+        for _, subject, rows, old, new in list_changes(decisions, before, after):
+            yield StateChange(moment, subject, rows, old, new, decision_line)
 
     # ------------------------------------------------------------------------------------------------- questions
 
@@ -171,21 +169,3 @@ class History:
     def last_before(self, moments: Iterable[TimedLine], before: float) -> TimedLine | None:
         """Return the last line that is not later than a time; None if there is none."""
         return max((moment for moment in moments if moment.at <= before), key=lambda moment: moment.at, default=None)
-
-
-def _find_status(line: Line) -> Document:
-    """Return the manager status that a line has read or written; one with the revision 0 if there is none."""
-    if line.read_revision >= 0:
-        return Document(**line.answer("Snapshot")["documents"].get(STATUS, {"value": None, "revision": 0}))
-    if line.commit_revision and STATUS in line.fields["writes"]:
-        return Document(line.fields["writes"][STATUS], line.commit_revision)
-    return Document(None, 0)
-
-
-def _state_of(status: Mapping[str, Any], name: str, subject: str) -> Mapping[str, Any]:
-    if name == "service":
-        record: Mapping[str, Any] = (status or {}).get("services", {}).get(subject, {})
-        return record
-    if name == "node":
-        return {"state": (status or {}).get("nodes", {}).get(subject, "unknown")}
-    return (status or {}).get("disarm") or {"state": "armed"}

@@ -9,6 +9,7 @@ The clocks of different boots are aligned by means of the store. Each operation 
 the daemon that requested it, between the daemon's previous line and the line with the answer. So two operations in a
 known order, requested from different boots, limit the difference of the two clocks. The middle between the limits is
 used as the difference, with an error of at most half their distance. This never changes the order given by revisions.
+With only one limit, as between two boots in the traces of a single node, the time of day decides.
 """
 
 from __future__ import annotations
@@ -134,6 +135,8 @@ def _align_clocks(
             ended_s = max(one.t, boot_ends.get(one.boot, one.t))
             bounds[one.boot, other.boot] = min(bounds.get((one.boot, other.boot), inf), other.t - ended_s)
     _tighten_bounds(bounds)
+    readings = (line for lines in streams for line in lines if line.request == "WallClock")
+    boot_dates_s = {line.boot: line.fields["answer"] - line.t for line in readings}
     offsets, slack = dict[str, float](), dict[str, float]()
     for boot in dict.fromkeys(
         [*(boot for _, boot, _, _ in spans), *(line.boot for lines in streams for line in lines)]
@@ -141,6 +144,10 @@ def _align_clocks(
         least, most = _offset_range(bounds, offsets, boot)
         known = [at for at in (least, most) if abs(at) < inf] or [0.0]
         offsets[boot] = sum(known) / len(known)
+        dated = [other for other in offsets if other != boot and {other, boot} <= boot_dates_s.keys()]
+        if dated and most - least == inf:
+            by_date = offsets[dated[0]] + boot_dates_s[boot] - boot_dates_s[dated[0]]
+            offsets[boot] = min(max(by_date, least), most)
         slack[boot] = abs(most - least) / 2 if most - least < inf else 0.0
     return offsets, slack
 

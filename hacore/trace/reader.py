@@ -6,8 +6,11 @@ truncated. Any other malformed line is a problem.
 
 from __future__ import annotations
 
+import gzip
+import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from io import BufferedIOBase
 from pathlib import Path
 from typing import Any
 
@@ -174,7 +177,7 @@ def read_traces(paths: Iterable[Path], decode: Callable[[bytes], NumberedLines] 
         raise TraceError("there are no traces: name files, or a directory with NODE/trace/DAEMON.jsonl below it")
     hardware = []
     # Decoding takes seconds. If files were read in between, the daemons of the first ones would seem to have stopped.
-    contents = {path: path.read_bytes() for path in files}
+    contents = {path: _read_bytes(path) for path in files}
     for path in files:
         if path.name == HARDWARE_EVENTS_FILE:
             hardware += list(_read_events(path, decode(contents.pop(path))))
@@ -186,11 +189,28 @@ def read_traces(paths: Iterable[Path], decode: Callable[[bytes], NumberedLines] 
     return traces
 
 
+def open_file(path: Path) -> BufferedIOBase:
+    """Open a trace file, or its compressed copy."""
+    return gzip.open(path) if path.suffix == ".gz" else path.open("rb")
+
+
+def _read_bytes(path: Path) -> bytes:
+    try:
+        with open_file(path) as file:
+            return file.read()
+    except (EOFError, zlib.error, gzip.BadGzipFile) as problem:
+        raise TraceError(f"{path} is damaged: {problem}") from None
+
+
 def find_files(path: Path) -> Sequence[Path]:
-    """Return the trace files of a path, each rotated file before its successor."""
+    """Return the trace files of a path, each rotated file before its successor.
+
+    The copies of an incident repeat lines of other files, so they count only if their own directory is named.
+    """
     if not path.is_dir():
         return [path]
     found = {*path.rglob("trace/*.jsonl"), *path.rglob("trace/*.jsonl.1"), *path.rglob(HARDWARE_EVENTS_FILE)}
+    found |= {*path.glob("*.jsonl.gz")}
     return sorted(found, key=lambda file: (str(file).removesuffix(".1"), file.suffix != ".1"))
 
 

@@ -44,7 +44,7 @@ def play_failover(summary: TraceSummary, event: Event) -> Playback:
     # One round earlier, because the LRM may have read the mark first.
     begin = min([at - summary.timing.heartbeat_s, *(cause.at for cause in evidence)])
     frames = _FailoverRecorder(node, begin).record(history, evidence, at)
-    return Playback(f"Failover of {node}", answer.short if answer else f"As {event.node} read it in the store.", frames)
+    return Playback(f"Failover of {node}", answer.short if answer else "As this machine read it in the store.", frames)
 
 
 class _FailoverRecorder:

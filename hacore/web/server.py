@@ -1,7 +1,7 @@
 """The HTTP interface. It answers GET and HEAD only, and passes on no documents or trace lines as they are.
 
-The store, the trace index and the explanations have one thread each, so that none of them delays the others. Store and
-traces are read on request, and at most once per CACHE_S for all clients together.
+The status, the history, the trace index and the explanations have one thread each, so that none of them delays the
+others. Store and traces are read on request, and at most once per CACHE_S for all clients together.
 """
 
 from __future__ import annotations
@@ -9,7 +9,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import asdict
+from functools import partial
 from http import HTTPStatus
 from pathlib import Path
 
@@ -24,16 +26,17 @@ from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 
-from hacore.api.events.explanations import Explanation, explain_event, explain_present
-from hacore.api.events.index import TraceIndex, TraceSummary
+from hacore.api.events.explanations import Explanation, explain_event, explain_present, explain_stored_present
+from hacore.api.events.index import Event, TraceIndex, TraceSummary, list_recorded_events
+from hacore.api.history import format_time
 from hacore.api.monitor import Monitor
 from hacore.api.peers import OUTAGE_WARNING, ask_peers
 from hacore.api.store_access import has_cluster
 from hacore.api.timing import TimingReport
 from hacore.api.traces import find_traces
 from hacore.config.machine import ConfigError, load_config
-from hacore.errors import HacoreError, StoreError
-from hacore.trace.explain.decisions import NotInTraceError
+from hacore.errors import HacoreError, NotFoundError, StoreError
+from hacore.history.storage import ClusterHistory
 from hacore.trace.explain.failure_detection import ASSUMPTIONS
 from hacore.trace.reader import TraceError
 from hacore.web.access import Access
@@ -42,6 +45,8 @@ from hacore.web.playback import load_diagrams, play_failover
 from model_check.report.playback import Playback
 
 CACHE_S = 0.9
+HISTORY_WAIT_S = 2.0
+"""How long events wait for the store. After that, they contain the history as it was last read."""
 HEADERS = {
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
     "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
@@ -61,13 +66,16 @@ class PageData:
         node = load_config(monitor.directory).node
         self._status = Cached(lambda: {"node": node, **_read_status(monitor)}, CACHE_S)
         self._traces = Cached(TraceIndex(places or [find_traces(monitor.directory)]).refresh, CACHE_S)
+        self._history = Cached(partial(self._read_history, Monitor(monitor.directory)), CACHE_S)
+        self._recorded: tuple[ClusterHistory, list[Event]] = ClusterHistory(), []
         self._examples, self._explainer = examples, ThreadPoolExecutor(1)
+        self._explainer_monitor = None if places else Monitor(monitor.directory)
 
     async def status(self) -> object:
         return await self._status.get()
 
     async def traces(self) -> object:
-        return _format_traces(await self._traces.get())
+        return _format_traces(await self._summarise())
 
     async def why(self, event: str) -> object:
         return await self._explain(
@@ -75,9 +83,13 @@ class PageData:
         )
 
     async def waiting(self, sid: str) -> object:
-        return await self._explain(
-            lambda summary: _format_explanation(explain_present(summary, sid)) | {"end_s": summary.end_s}
-        )
+        def explain(summary: TraceSummary) -> object:
+            if self._explainer_monitor:
+                with suppress(StoreError, ConfigError):
+                    return _format_explanation(explain_stored_present(summary, self._explainer_monitor, sid))
+            return _format_explanation(explain_present(summary, sid)) | {"date": format_time(summary.end_s)}
+
+        return await self._explain(explain)
 
     async def failover(self, event: str) -> object:
         return await self._explain(lambda summary: play_failover(summary, summary.find_event(event)))
@@ -91,7 +103,17 @@ class PageData:
         raise HTTPException(HTTPStatus.NOT_FOUND, "this diagram is not installed; install hacore again with pip")
 
     async def _explain(self, explain: Callable[[TraceSummary], object]) -> object:
-        return await asyncio.wrap_future(self._explainer.submit(explain, await self._traces.get()))
+        return await asyncio.wrap_future(self._explainer.submit(explain, await self._summarise()))
+
+    async def _summarise(self) -> TraceSummary:
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self._history.get(), HISTORY_WAIT_S)
+        return (await self._traces.get()).with_history(*self._recorded)
+
+    def _read_history(self, monitor: Monitor) -> None:
+        with suppress(StoreError, ConfigError):  # the status reports these
+            if (history := monitor.history()) != self._recorded[0]:
+                self._recorded = history, list_recorded_events(history)
 
 
 def _read_status(monitor: Monitor) -> dict[str, object]:
@@ -111,7 +133,8 @@ def _read_status(monitor: Monitor) -> dict[str, object]:
 
 def _format_traces(summary: TraceSummary) -> dict[str, object]:
     events = [
-        asdict(event)
+        {"name": event.name, "about": event.about, "node": event.node, "daemon": event.daemon, "text": event.text}
+        | {"user": event.entry.user if event.entry else ""}
         | {"id": event.id, "at_s": summary.event_date_s(event), "meaning": event.meaning, "severity": event.severity}
         for event in summary.events
     ]
@@ -122,14 +145,14 @@ def _format_traces(summary: TraceSummary) -> dict[str, object]:
 def _format_explanation(explanation: Explanation) -> dict[str, object]:
     question, answer = explanation
     first = ASSUMPTIONS[answer.first.kind] if answer.first else None
-    return asdict(answer) | {"command": f"hacore why {question}".strip(), "first": first}
+    return asdict(answer) | {"command": f"hacore {question}".strip(), "first": first}
 
 
 def _json_route(path: str, answer: Callable[..., Awaitable[object]]) -> Route:
     async def respond(request: Request) -> Response:
         try:
             return Response(msgspec.json.encode(await answer(**request.path_params)), media_type="application/json")
-        except (NotInTraceError, TraceError) as problem:
+        except (NotFoundError, TraceError) as problem:
             return PlainTextResponse(str(problem), HTTPStatus.NOT_FOUND)
         except OSError as problem:
             return PlainTextResponse(f"{problem.filename}: {problem.strerror}", HTTPStatus.SERVICE_UNAVAILABLE)

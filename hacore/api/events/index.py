@@ -9,12 +9,16 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from hashlib import sha256
+from io import BufferedIOBase
 from pathlib import Path
-from typing import IO, Any
+from typing import Any
 
-from hacore.api.events.machines import StatusTracker, list_copy_machines, machine_after
+from hacore.api.events.machines import list_copy_machines, machine_after
+from hacore.api.history import describe_entry
+from hacore.history.entries import FENCING_STATES, Entry
+from hacore.history.storage import ClusterHistory
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.protocol.table import Machine
 from hacore.protocol.timing import Timing
@@ -23,7 +27,15 @@ from hacore.trace.explain.decisions import NotInTraceError
 from hacore.trace.format import recorded_timing
 from hacore.trace.history import History
 from hacore.trace.merge import merge_traces
-from hacore.trace.reader import HARDWARE_EVENTS_FILE, decode_line, decode_lines, find_files, line_problem, read_traces
+from hacore.trace.reader import (
+    HARDWARE_EVENTS_FILE,
+    decode_line,
+    decode_lines,
+    find_files,
+    line_problem,
+    open_file,
+    read_traces,
+)
 
 MAX_EVENTS = 500
 SEVERITY_NAMES = {log.ERROR: "error", log.WARNING: "warning", log.NOTICE: "notice", log.INFO: "info"}
@@ -39,7 +51,7 @@ HARDWARE_EVENTS = {
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """An event, with the node, daemon and time of its trace line."""
+    """An event, with the node, daemon and time of its trace line; or an entry of the history, whose time is of day."""
 
     name: str
     about: Mapping[str, Any]
@@ -47,8 +59,15 @@ class Event:
     daemon: str
     boot: str
     t: float
-    decided_by: str = ""
-    """For a change that the node has only read in the store: the master that made the change."""
+    entry: Entry | None = None
+    text: str = field(default="", repr=False)
+    """The entry as a sentence."""
+
+    @classmethod
+    def of(cls, history: ClusterHistory, entry: Entry) -> Event:
+        subject = {"sid": entry.services[0]} if entry.services else {}
+        about = {**entry.about, **subject, **({"node": entry.node} if entry.node else {})}
+        return cls(entry.event, about, entry.host, "history", "", entry.at_s, entry, describe_entry(history, entry))
 
     @property
     def id(self) -> str:
@@ -68,7 +87,15 @@ class Event:
     @property
     def severity(self) -> str:
         """One of error, warning, notice and info."""
+        if self.entry and "moved_to" in self.about:
+            return SEVERITY_NAMES[log.NOTICE]
         return SEVERITY_NAMES[log.ERROR if self.daemon == "hardware" else log.severity(self.name, self.about)]
+
+
+def list_recorded_events(history: ClusterHistory) -> list[Event]:
+    """Return the latest entries of the history as events, and those of all failovers."""
+    older = [entry for entry in history.entries[:-MAX_EVENTS] if not FENCING_STATES.isdisjoint(entry.states)]
+    return [Event.of(history, entry) for entry in (*older, *history.entries[-MAX_EVENTS:])]
 
 
 class _FileIndex:
@@ -80,9 +107,9 @@ class _FileIndex:
         self.boot_times_s: dict[str, float] = {}
         self.node = self.daemon = self.boot = ""
         self.last_t, self.timing = 0.0, Timing()
-        self._offset, self._status = 0, StatusTracker()
+        self._offset = 0
 
-    def read_new_lines(self, file: IO[bytes], *, is_hardware: bool) -> None:
+    def read_new_lines(self, file: BufferedIOBase, *, is_hardware: bool) -> None:
         file.seek(self._offset)
         for text in file:
             if not text.endswith(b"\n"):
@@ -111,19 +138,9 @@ class _FileIndex:
         if machine := machine_after(line):
             self.machines[machine.key] = machine
         elif "event" in line:
-            self._add_event(line["event"], line["about"])
+            self.events.append(Event(line["event"], line["about"], self.node, self.daemon, self.boot, self.last_t))
         elif line.get("request") == "WallClock":
             self.boot_times_s[self.boot] = line["answer"] - line["t"]
-        elif self.daemon == "crm":
-            for old, new in self._status.observe(line):
-                if old:
-                    subject = {"sid": new.name} if new.table == "service" else {}
-                    about = {**subject, "node": new.node, "from": old.state, "to": new.state}
-                    self._add_event(f"{new.table}_state", about, self._status.status.get("master", ""))
-
-    def _add_event(self, name: str, about: Mapping[str, Any], decided_by: str = "") -> None:
-        if decided_by != self.node:
-            self.events.append(Event(name, about, self.node, self.daemon, self.boot, self.last_t, decided_by))
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,6 +157,7 @@ class TraceSummary:
     """The newest first."""
     machines: Sequence[tuple[Machine, float]] = ()
     """Daemons and workers, each with the time of day of its process's last line."""
+    history: ClusterHistory = field(default_factory=ClusterHistory)
 
     @property
     def end_s(self) -> float:
@@ -151,14 +169,31 @@ class TraceSummary:
         return t + self.boot_times_s.get(boot or self.boots.get(node, ""), 0.0)
 
     def event_date_s(self, event: Event) -> float:
-        return self.date_s(event.node, event.boot, event.t)
+        return event.t if event.entry else self.date_s(event.node, event.boot, event.t)
+
+    def with_history(self, history: ClusterHistory, recorded: Sequence[Event]) -> TraceSummary:
+        """Return the summary with the history, whose events, ``recorded``, replace the same events of the traces."""
+        known = {
+            (event.node, event.name, subject, round(event.t) + shift)
+            for event in recorded
+            if event.entry
+            for subject in event.entry.services or [event.entry.node]
+            for shift in (-1, 0, 1)
+        }
+        others = [
+            event
+            for event in self.events
+            if (event.node, event.name, event.about.get("sid", event.subject_node), round(self.event_date_s(event)))
+            not in known
+        ]
+        return replace(self, history=history, events=sorted([*recorded, *others], key=self.event_date_s)[::-1])
 
     def find_event(self, event_id: str) -> Event:
         """Return the event with this id. Raises NotInTraceError."""
         for event in self.events:
             if event.id == event_id:
                 return event
-        raise NotInTraceError("this event is no longer among the recent ones; see `journalctl -u hacore`")
+        raise NotInTraceError("this event is no longer among the recent ones; see `hacore history`")
 
     def is_current(self, seen_s: float) -> bool:
         """Return whether a process whose last line has this time of day still writes its trace."""
@@ -193,10 +228,13 @@ class TraceIndex:
         """By their first two lines: rotation changes names, reuses inodes, and repeats the first line."""
 
     def refresh(self) -> TraceSummary:
-        """Read the lines that were written since the last call. Raises OSError."""
-        files = {}
-        for path in (path for place in self._places for path in find_files(place)):
-            with suppress(FileNotFoundError), path.open("rb") as file:
+        """Read the lines that were written since the last call, if this user may. Raises OSError."""
+        files, paths = {}, list[Path]()
+        for place in self._places:
+            with suppress(PermissionError):
+                paths += find_files(place)
+        for path in paths:
+            with suppress(FileNotFoundError, PermissionError), open_file(path) as file:
                 head = file.readline() + file.readline()
                 files[head] = self._files.get(head) or _FileIndex()
                 files[head].read_new_lines(file, is_hardware=path.name == HARDWARE_EVENTS_FILE)
@@ -215,6 +253,6 @@ class TraceIndex:
             for file in daemons
             for key, machine in file.machines.items()
         }
-        events = [event for file in files for event in file.events if event.decided_by not in boots]
+        events = [event for file in files for event in file.events]
         newest = sorted(events, key=summary.event_date_s)[::-1][:MAX_EVENTS]
         return replace(summary, events=newest, machines=list(machines.values()))

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
 from math import inf
 
-from hacore.documents.rules import StartOrder, describe_rule, rules_of
 from hacore.documents.schema import RULES, STATUS
 from hacore.errors import NotFoundError
+from hacore.history.decisions import list_placement_reasons
+from hacore.history.entries import MOVING_STATES
 from hacore.protocol.locks import agent_lock_key, heartbeat_key
 from hacore.protocol.properties import NO_NEEDLESS_RESET
 from hacore.protocol.requests import Document, Snapshot
@@ -21,9 +22,8 @@ from hacore.trace.explain.failure_detection import (
     find_failed_assumptions,
     find_invalid_documents,
 )
-from hacore.trace.explain.missing_traces import find_seen_fencings, find_seen_moves
 from hacore.trace.explain.outages import describe_event, explain_reset, find_kill, has_closed_watchdog, outage_events
-from hacore.trace.explain.wording import Evidence, describe_decisions, evidence, explain_row
+from hacore.trace.explain.wording import Evidence, describe_decisions, evidence, explain_row, join_names
 from hacore.trace.history import History, StateChange
 from hacore.trace.merge import TimedLine
 from hacore.trace.problem import Problem
@@ -33,8 +33,6 @@ LOOKBACK_S = 60.0
 JUST_BEFORE_S = 0.05
 FAILURE_EVENTS = frozenset({"operation_failed", "start_failed", "stop_failed", "move_failed"})
 """Events that report a failed action on a service."""
-MOVING_STATES = frozenset({"migrate", "relocate", "request_start_balance", "fence", "recovery"})
-"""States in which a service is about to get another node."""
 
 
 class NotInTraceError(NotFoundError):
@@ -50,6 +48,12 @@ class Answer:
     """The time of the explained event. Other times are shown relative to it."""
     first: FailedAssumption | None
     then: tuple[Evidence, ...]
+    date: str = ""
+    """When the event happened, in UTC; "" unless the answer is from the store, and ``at`` is a time of day."""
+    detail: str = ""
+    """The summary of the traces, if ``short`` is from the store and they add to it."""
+    missing: tuple[str, ...] = ()
+    """The evidence that the answer lacks."""
 
 
 # --------------------------------------------------------------------------------------------------------- fenced
@@ -66,17 +70,20 @@ class FencingEvent:
     mark: StateChange | None
     lock_taken: TimedLine | None
     """When a master took the node's lock for fencing."""
+    known_at: float = inf
+    """When a master marked the node, if only the cluster's history shows that."""
 
     @property
     def at(self) -> float:
         moments = (self.node_end, self.mark.moment if self.mark else None, self.lock_taken)
-        return min(moment.at for moment in moments if moment)
+        return min([self.known_at, *(moment.at for moment in moments if moment)])
 
     @property
     def span(self) -> tuple[float, float]:
         """The time from the last renewal until the node's services had ended, in which its LRM may have reacted."""
         end = self.node_end or self.lock_taken
-        return self.last_renewal.at if self.last_renewal else self.at - LOOKBACK_S, end.at if end else inf
+        begin = self.last_renewal.at if self.last_renewal else self.at - LOOKBACK_S
+        return begin, end.at if end else self.known_at + LOOKBACK_S
 
     @property
     def is_reset(self) -> bool:
@@ -135,25 +142,27 @@ def _has_been_marked(history: History, node: str, at: float) -> bool:
 def explain_fencing(history: History, node: str) -> Answer:
     """Explain the last fencing of a node. Raises NotInTraceError."""
     found = fencing_events(history, node)
-    # A reset of the node's own, which the traces explain, comes before the mark that belongs to it.
-    marked_at = max((fence.at if fence.mark else fence.at + LOOKBACK_S for fence in found), default=-inf)
-    if answer := _answer_if_later(find_seen_fencings(history, node), marked_at):
-        return answer
     if node not in (*history.nodes, *history.missing_nodes) and not history.node_changes(node):
         raise NotInTraceError(f"the trace has no node {node}, only {', '.join(history.nodes)}")
     if not found:
         advice = f"; run `hacore why outage {node}`" if outage_events(history, node, -inf, inf) else ""
-        raise NotInTraceError(f"{node} was not fenced during the trace{advice}")
+        raise _deny(history, f"{node} was not fenced", f"fencing of {node}", advice)
     count = f" (the last of {len(found)} times)" if len(found) > 1 else ""
     return _explain_fencing(history, node, found[-1], count)
 
 
-def _answer_if_later(seen: Iterable[Evidence], explained_at: float) -> Answer | None:
-    """Return the last event that is known only from a read, unless one with a known decision has followed."""
-    later = [event for event in seen if event.at > explained_at]
-    if not later:
-        return None
-    return Answer(later[-1].text, later[-1].at, None, (replace(later[-1], text="the change was first read"),))
+def _deny(history: History, denial: str, event: str, advice: str) -> NotInTraceError:
+    """Return the error for an event that the traces lack. Only the traces of all nodes show that it did not happen."""
+    if missing := history.missing_nodes:
+        return NotInTraceError(f"the traces show no {event}, but those of {join_names(missing)} are missing")
+    return NotInTraceError(f"{denial} during the trace{advice}")
+
+
+def explain_fencing_at(history: History, node: str, marked_at: float) -> Answer:
+    """Explain from a node's own trace what failed before a mark of which the traces have no line."""
+    return _explain_fencing(
+        history, node, replace(_fencing_event(history, node, marked_at, None), known_at=marked_at), ""
+    )
 
 
 def explain_all_fencings(history: History, node: str) -> Iterator[Answer]:
@@ -167,7 +176,11 @@ def _explain_fencing(history: History, node: str, fence: FencingEvent, count: st
     because = f", because {first.text}" if first else f", and {unknown}"
     if stuck := _find_stuck_services(history, node, fence):
         because = f", because {', '.join(stuck)} could not be stopped there (--fence-if-stuck)"
-    how = first.text if first and first.kind in {"power", "shutdown"} else _describe_end(history, node, fence, because)
+    how = (
+        first.text
+        if first and first.kind in {"power", "shutdown", "machine"}
+        else _describe_end(history, node, fence, because)
+    )
     short = f"{node} was fenced{count}: {how}."
     return Answer(
         short, fence.at, first, tuple(sorted(_describe_course(history, node, fence), key=lambda evidence: evidence.at))
@@ -340,13 +353,11 @@ def explain_move(history: History, sid: str) -> Answer:
     """Explain the last move of a service to another node. Raises NotInTraceError."""
     steps = history.service_changes(sid)
     moves = _find_moves(steps)
-    if answer := _answer_if_later(find_seen_moves(history, sid), steps[moves[-1]].moment.at if moves else -inf):
-        return answer
     if not moves:
         if not steps and sid not in history.document(STATUS).get("services", {}):
             refuse_group_member(history, sid)
             raise NotInTraceError(f"the trace has no service {sid}; `hacore status` lists the services")
-        raise NotInTraceError(f"{sid} did not move during the trace; if it should, run `hacore why waiting {sid}`")
+        raise _deny(history, f"{sid} did not move", f"move of {sid}", f"; if it should, run `hacore why waiting {sid}`")
     count = f" (the last of {len(moves)} times)" if len(moves) > 1 else ""
     return _explain_move(history, steps, moves[-1], count)
 
@@ -410,9 +421,6 @@ def _move_reasons(history: History, begin: StateChange, facts: Collection[str], 
     if "START_FAILED" in facts:
         yield from last_service_failure(history, sid, source, begin.moment.at)
     elif "BETTER_NODE_FOUND" in facts and "IN_MAINTENANCE" not in facts:
-        if begin.before.get("maintenance_node") == target:
-            yield evidence(begin.moment, f"the maintenance of {target} ended, and {sid} returns")
-            return
         reads = [
             moment for moment in history.by_daemon[begin.moment.line.node, "crm"] if moment.line.read_revision >= 0
         ]
@@ -421,9 +429,7 @@ def _move_reasons(history: History, begin: StateChange, facts: Collection[str], 
         seen = Snapshot(
             {key: Document(**documents[key]) for key in {RULES} & documents.keys()}, read.line.read_revision
         )
-        for name, rule in rules_of(seen).items():
-            if sid in rule.resources and not rule.disable and not isinstance(rule, StartOrder):
-                yield evidence(read, f"rule {name}: {describe_rule(rule)}")
+        yield from (evidence(read, text) for text in list_placement_reasons(sid, begin.before, target, seen))
 
 
 def last_service_failure(history: History, sid: str, node: str, before: float) -> Iterator[Evidence]:

@@ -41,6 +41,7 @@ ASSUMPTIONS = {
     "document": "an invalid document in the store",
     "clock": "a clock",
     "power": "the node's power",
+    "machine": "the whole machine",
     "shutdown": "nothing: the node was shut down",
     "operator": "nothing that hacore noticed: an operator requested the fencing",
 }
@@ -247,6 +248,11 @@ def _is_gap(history: History, one: TimedLine, other: TimedLine) -> bool:
 def _silences(history: History, node: str, begin: float, end: float) -> Iterator[FailedAssumption]:
     """Yield the processes that were killed or stopped responding; one failure for those that did so simultaneously."""
     silent = sorted(_silent_processes(history, node, begin, end), key=lambda entry: entry[0].at)
+    if _has_machine_ended(history, node, silent):
+        lasts = [last for last, _ in silent]
+        places = tuple(moment.line.place for pair in silent for moment in pair if moment)
+        yield FailedAssumption("machine", max(last.at for last in lasts), describe_reboot(node), places)
+        return
     while silent:
         group = [entry for entry in silent if entry[0].at - silent[0][0].at < SIMULTANEOUS_S]
         silent = silent[len(group) :]
@@ -256,6 +262,21 @@ def _silences(history: History, node: str, begin: float, end: float) -> Iterator
         yield FailedAssumption(
             "killed" if restarts else "silent", lasts[0].at, _describe_silence(node, lasts, restarts), places
         )
+
+
+def _has_machine_ended(history: History, node: str, silent: list[tuple[TimedLine, TimedLine | None]]) -> bool:
+    """Return whether LRM and CRM ended together with their boot, and no emulated hardware shows more."""
+    ended = [last for last, following in silent if following and following.line.boot != last.line.boot]
+    if not {"lrm", "crm"} <= {last.line.daemon for last in ended} or history.node_ends(node):
+        return False
+    first = ended[0]
+    moments = (moment for daemon in DAEMON_LABELS for moment in history.by_daemon.get((node, daemon), []))
+    last_at = max(moment.at for moment in moments if moment.line.boot == first.line.boot)
+    return last_at - silent[0][0].at < _timing_at(history, first).heartbeat_s + SIMULTANEOUS_S
+
+
+def describe_reboot(node: str) -> str:
+    return f"the whole machine went down (power loss, crash or reset): {node} came back with a new boot id"
 
 
 def _describe_silence(node: str, lasts: list[TimedLine], restarts: list[TimedLine]) -> str:

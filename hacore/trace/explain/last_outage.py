@@ -4,15 +4,13 @@ from __future__ import annotations
 
 from math import inf
 
+from hacore.history.observer import KILL_EVENTS, OUTAGE_EVENTS, RENEWED_ROWS
 from hacore.trace.explain.decisions import JUST_BEFORE_S, Answer, NotInTraceError
 from hacore.trace.explain.failure_detection import HARMLESS_KINDS, find_failed_assumptions, find_invalid_documents
-from hacore.trace.explain.outages import KILL_EVENTS, OUTAGE_EVENTS, describe_event, lrm_lines, outage_events
+from hacore.trace.explain.outages import describe_event, lrm_lines, outage_events
 from hacore.trace.explain.wording import Evidence, evidence
 from hacore.trace.history import History
 from hacore.trace.merge import TimedLine
-
-RENEWED_ROWS = frozenset({"lrm.active.guarded", "lrm.maintenance.guarded"})
-"""After these rows, the deadline rests on a confirmed lock."""
 
 
 def explain_outage(history: History, node: str) -> Answer:

@@ -6,13 +6,11 @@ from collections import deque
 from collections.abc import Iterator, Mapping
 from itertools import takewhile
 
+from hacore.history.observer import KILL_EVENTS, OUTAGE_EVENTS
 from hacore.trace.explain.wording import Evidence, evidence, join_names
 from hacore.trace.history import History
 from hacore.trace.merge import TimedLine
 
-KILL_EVENTS = ("services_killed", "reset_needed", "kill_failed")
-"""A failed kill comes last, because it is repeated until one of the others follows."""
-OUTAGE_EVENTS = frozenset({*KILL_EVENTS, "lease_extended", "lrm_resumed"})
 CLOCK_ERROR_S = 0.1
 """By how much an answer may seem to precede its request, because the two are timed on different nodes."""
 

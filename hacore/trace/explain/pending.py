@@ -54,7 +54,7 @@ def explain_pending(history: History, sid: str = "") -> Answer:
         refuse_group_member(history, sid)
         raise NotInTraceError(f"{sid} is not managed at the end of the trace, only {', '.join(names) or 'nothing'}")
     away = {node: absence for node in history.nodes if (absence := _explain_absence(history, node))}
-    if away.keys() == {*history.nodes} and not history.missing_nodes:
+    if away and away.keys() == {*history.nodes} and not history.missing_nodes:
         return _make_answer(
             history, "the cluster is down", [evidence.text for evidence in away.values()], away.values()
         )
@@ -85,8 +85,6 @@ def explain_pending(history: History, sid: str = "") -> Answer:
 
 def _make_answer(history: History, short: str, why: Iterable[str], then: Iterable[Evidence]) -> Answer:
     text = f"{short}: {'; '.join(why)}." if why else f"{short}."
-    if missing := history.missing_nodes:
-        text += f" Without the traces of {join_names(missing)}, what happens there is known only from the store."
     return Answer(text, history.end, None, tuple(sorted(dict.fromkeys(then), key=lambda evidence: evidence.at)))
 
 
@@ -204,7 +202,7 @@ def _explain_no_master(history: History, away: Collection[str]) -> Iterator[Evid
     if owner in history.missing_nodes:
         read = history.documents[MANAGER_LOCK_KEY][1]
         late_s = read.at - _last_change(history, MANAGER_LOCK_KEY)
-        if late_s > silence_limit_s(history, read):
+        if late_s and late_s > silence_limit_s(history, read):
             yield evidence(read, f"{owner} is master, but has not renewed its lock for {late_s:.1f} s")
         return
     if written and owner:
@@ -267,13 +265,18 @@ def _find_pending(history: History, sid: str, away: Collection[str]) -> PendingS
     state, node = TABLES["service"].states_by_name[record["state"]], record["node"]
     found = _last_probe(history, sid, node)
     is_running = found is not None and found.line.observed_state == "running"
-    answered = history.document(f"lrm/{node}").get("results", {}).get(record["request_id"]) == "success"
-    if state.name == "started" and requested == "started" and answered and found and is_running:
+    if state.name == requested == "started" and _has_succeeded(history, record) and found and is_running:
         return _find_pending_after_start(history, sid, found, away)
-    is_online = history.document(STATUS).get("nodes", {}).get(node) == "online"
-    runs_unseen = node in history.missing_nodes and is_online and state.name == "started" and record.get("running")
-    if (runs_unseen and requested == "started") or (state.name == "stopped" and requested in {"stopped", "disabled"}):
-        return None
+    if node in history.missing_nodes and state.name == requested == "started" and record.get("running"):
+        return _find_pending_unseen(history, sid, node)
+    is_settled = state.name == "stopped" and requested in {"stopped", "disabled"}
+    return None if is_settled else _describe_pending(history, sid, record, requested)
+
+
+def _describe_pending(history: History, sid: str, record: Mapping[str, Any], requested: str) -> PendingService:
+    state, node = TABLES["service"].states_by_name[record["state"]], record["node"]
+    found = _last_probe(history, sid, node)
+    is_running = found is not None and found.line.observed_state == "running"
     text = f"requested {requested}, now in state {state.name} ({lower_first(state.sentence)})"
     if state.name == "started" and not is_running and (record.get("failed_nodes") or record.get("failed_cycles")):
         text = f"its start has failed, and is retried; see `hacore logs {sid}`"
@@ -282,9 +285,13 @@ def _find_pending(history: History, sid: str, away: Collection[str]) -> PendingS
     with suppress(DocumentError):
         text = describe_waits(_latest_documents(history)).get(sid, text)
     why = [*describe_decisions(history.service_changes(sid)[-1:]), *_explain_delay(history, sid, record)]
-    if state.name == "started" and found and answered:
+    if state.name == "started" and found and _has_succeeded(history, record):
         why.append(evidence(found, f"{sid} was found down on {node}"))
     return PendingService(sid, node, text, tuple(why))
+
+
+def _has_succeeded(history: History, record: Mapping[str, Any]) -> bool:
+    return bool(history.document(lrm_key(record["node"])).get("results", {}).get(record["request_id"]) == "success")
 
 
 def _find_pending_after_start(
@@ -298,6 +305,17 @@ def _find_pending_after_start(
         return PendingService(sid, node, "ended with its node, and not started again yet", last_seen)
     if node in away:
         return PendingService(sid, node, "no longer monitored, and not recovered yet", last_seen)
+    return _find_pending_move(history, sid, node)
+
+
+def _find_pending_unseen(history: History, sid: str, node: str) -> PendingService | None:
+    """Return what is pending for a service that runs by its record, on a node without a trace; None if nothing."""
+    if history.document(STATUS).get("nodes", {}).get(node) not in {"online", "maintenance"}:
+        return PendingService(sid, node, "its node has stopped responding, and it is not recovered yet")
+    return _find_pending_move(history, sid, node)
+
+
+def _find_pending_move(history: History, sid: str, node: str) -> PendingService | None:
     if node in history.document(STATUS).get("maintenance", ()):
         reasons = tuple(_explain_no_place(history, sid))
         return PendingService(sid, node, "must move, because its node is in maintenance", reasons)
@@ -311,7 +329,8 @@ def _describe_settled(history: History, sid: str) -> str:
     requested = history.document(RESOURCES).get(sid, {}).get("state", "started")
     if requested != "started":
         return f"it is stopped, as requested; to start it, run `hacore start {sid}`"
-    exits = sum(history.document(lrm_key(node)).get("exits", {}).get(sid, 0) for node in history.nodes)
+    nodes = (*history.nodes, *history.missing_nodes)
+    exits = sum(history.document(lrm_key(node)).get("exits", {}).get(sid, 0) for node in nodes)
     return f"it runs on {record['node']}" + (
         f"; unexpected exits so far: {exits}; see `hacore logs {sid}`" if exits else ""
     )
@@ -334,13 +353,13 @@ def _explain_delay(history: History, sid: str, record: Mapping[str, Any]) -> Ite
     if record["state"] == "new":
         yield from _explain_presence(history, sid, node)
     if record["state"] == "freeze" and history.document(STATUS)["nodes"].get(node) != "online":
-        if history.document(lrm_key(node)).get("results", {}).get(record["request_id"]) == "success":
+        if _has_succeeded(history, record):
             text = f"{sid} was stopped for a reboot of {node}, and starts elsewhere if {node} does not return in time"
         else:
             text = f"{sid} may still run on {node}, until {node} is back or off: hacore fencing confirm {node}"
         yield Evidence(history.end, text)
     moments = history.by_daemon.get((node, "lrm"), [])
-    if not moments:
+    if history.nodes and not moments:
         yield Evidence(history.end, f"there is no trace of the LRM of {node}")
     rows = [moment for moment in moments if moment.line.row and moment.line.worker == (sid, record["request_id"])]
     if rows and not TABLES["worker"].states_by_name[rows[-1].line.fields["to"]].final:

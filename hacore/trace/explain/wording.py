@@ -9,6 +9,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
+from hacore.history.decisions import FiredRows
 from hacore.protocol.table import And, Fact, Guard, Not, Or, Row
 from hacore.trace.history import StateChange
 from hacore.trace.merge import TimedLine
@@ -25,7 +26,7 @@ class Evidence:
 
 def evidence(moment: TimedLine, text: str) -> Evidence:
     """Return a sentence with one line as its evidence."""
-    return Evidence(moment.at, text, (moment.line.place,))
+    return Evidence(moment.at, text, (moment.line.place,) if moment.line.place else ())
 
 
 def join_names(names: Sequence[str]) -> str:
@@ -83,8 +84,13 @@ def describe_decisions(steps: Iterable[StateChange]) -> Iterator[Evidence]:
 
 
 def _describe_change(step: StateChange) -> str:
-    rows = [(row, facts) for row, facts in step.rows if row.state != row.target] or list(step.rows)
-    way = " to ".join([rows[0][0].state, *(row.target for row, _ in rows)])
     home = step.after.get("node", "")
-    where = f" on {home}" if home and home != step.before.get("node") else ""
+    return describe_rows(step.rows, home if home != step.before.get("node") else "")
+
+
+def describe_rows(fired: FiredRows, new_node: str) -> str:
+    """Describe the states through which rows have led, and why they fired."""
+    rows = [(row, facts) for row, facts in fired if row.state != row.target] or fired
+    way = " to ".join([rows[0][0].state, *(row.target for row, _ in rows)])
+    where = f" on {new_node}" if new_node else ""
     return f"from {way}{where}: {'; then: '.join(explain_row(row, facts) for row, facts in rows)}"

@@ -13,7 +13,7 @@ export function eventsView(element) {
   function renderList() {
     const matches = (it) => describe(it).join(" ").toLowerCase().includes(filter.value.toLowerCase());
     const events = traces.value?.events.filter(matches);
-    update(list, events?.length ? eventList(events, selected.subject) : note(events ? "No events." : "Reading the traces …"));
+    update(list, events?.length ? eventList(events, selected.subject) : note(events ? "No events." : "Reading …"));
   }
 
   async function ask(question) {
@@ -21,7 +21,7 @@ export function eventsView(element) {
       const now = h("a", { href: link("events", "waiting") }, "what the cluster is waiting for");
       return update(answer, h("p.soft", "Select an event to see why it happened, or see ", now, "."));
     }
-    update(answer, h("p.soft", "Reading the traces …"));
+    update(answer, h("p.soft", "Reading …"));
     const content = await get(question.kind, question.subject).then(explanation, (error) => note(error.message, "warning"));
     if (question !== selected) return;
     update(answer, content);
@@ -38,11 +38,11 @@ export function eventsView(element) {
 
 /** Return the subject of an event, what happened, and the details. */
 function describe(event) {
+  if (event.text) return ["", event.text, `${event.name} · ${event.user ? `${event.user}@` : "recorded on "}${event.node}`];
   const { sid, node, from, to, ...others } = event.about;
   const source = `${event.node}/${event.daemon}`;
   const details = Object.entries({ ...(sid && node && { node }), ...others }).map(([name, it]) => `${name}=${it}`);
-  const origin = event.decided_by ? `decided on ${event.decided_by}, read by ${source}` : source;
-  return [sid ?? node ?? source, to ? `${from} → ${to}` : event.meaning, [event.name, ...details, origin].join(" · ")];
+  return [sid ?? node ?? source, to ? `${from} → ${to}` : event.meaning, [event.name, ...details, source].join(" · ")];
 }
 
 export function eventList(events, selectedId) {
@@ -68,10 +68,12 @@ function explanation(answer) {
     return h("li", h("time", offset), h("span", prose(text), h("small", { title: lines.join("\n") }, places)));
   });
   return [
-    h("p.soft", h("code", answer.command), answer.end_s && ` as of ${formatTime(answer.end_s)}`),
+    h("p.soft", h("code", answer.command), answer.date && ` · ${answer.date}`),
     h("h3", prose(answer.short)),
+    answer.detail && h("p", prose(`From the traces: ${answer.detail}`)),
     answer.first && note(`What failed first: ${answer.first}`, "error"),
     h("ol.evidence", steps),
-    h("small", "From the traces around that time. The command reads all traces, and explains the latest case."),
+    ...answer.missing.map((it) => note(`Missing evidence: ${it}.`)),
+    h("small", "From the store, and the traces around that time. The command explains the latest case."),
   ];
 }

@@ -67,8 +67,8 @@ export function traceNote() {
   const missing = Object.keys(known.report?.nodes ?? {}).filter((it) => !nodes.includes(it));
   if (nodes.length && !missing.length) return null;
   return note(
-    `This machine has no readable traces of ${missing.join(", ") || "any node"}, so their daemons' events, states and ` +
-      "reasons are missing. Open the page of those nodes, or copy the traces of all nodes with " +
+    `This machine has no readable traces of ${missing.join(", ") || "any node"}, so the states of their daemons are missing, ` +
+      "and their events are only those of the history in the store. Open the page of those nodes, or copy the traces of all nodes with " +
       "`mkdir -p traces/NODE; scp -r NODE:/var/lib/hacore/trace traces/NODE` and run `hacore web --trace traces`.",
   );
 }

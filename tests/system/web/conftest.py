@@ -6,14 +6,14 @@ import pytest
 
 from hacore.sim.operators import Operator
 from hacore.sim.simulator import Simulator
-from hacore.sim.trace_writer import write_traces
+from tests.simulation.recorded_history import record_history
 
 
 @pytest.fixture(scope="session")
 def traces(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A simulated cluster. First n2 loses its power; after its return, its network."""
     directory, sim = tmp_path_factory.mktemp("traces"), Simulator(1)
-    with write_traces(sim, directory):
+    with record_history(sim, directory):
         sim.start_cluster({"vm:1": "n1", "vm:2": "n2", "ct:3": "n3"})
         sim.run(8.0)
         sim.power_off("n2", "power")

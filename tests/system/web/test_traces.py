@@ -5,12 +5,21 @@ from pathlib import Path
 import pytest
 
 from hacore.api.events.explanations import explain_event, explain_present
-from hacore.api.events.index import Event, TraceIndex, TraceSummary
-from hacore.trace.explain.decisions import NotInTraceError, explain_fencing
+from hacore.api.events.index import Event, TraceIndex, TraceSummary, list_recorded_events
+from hacore.api.store_access import connect_store
+from hacore.history.storage import read_history
+from hacore.trace.explain.decisions import explain_fencing
 from hacore.trace.history import History
 from hacore.trace.merge import merge_traces
 from hacore.trace.reader import read_traces
 from hacore.web.playback import play_failover
+
+
+def summarise(traces: Path, place: Path) -> TraceSummary:
+    """Return what the page has on a machine with the traces in ``place``."""
+    with connect_store(traces / "machines/n1") as store:
+        history = read_history(store)
+    return TraceIndex([place]).refresh().with_history(history, list_recorded_events(history))
 
 
 def find_marks(summary: TraceSummary) -> list[Event]:
@@ -22,7 +31,7 @@ def test_each_fencing_and_move_has_its_own_explanation(traces: Path) -> None:
     moves = [event for event in reversed(summary.events) if event.name == "service_recovered"]
     for events, question in ((find_marks(summary), "fenced n2"), (moves, "moved vm:2")):
         first, second = (explain_event(summary, event) for event in events)
-        assert first.question == second.question == question
+        assert first.question == second.question == f"why {question}"
         assert "lost its power" in first.answer.short
         assert "the store" in second.answer.short
 
@@ -30,7 +39,7 @@ def test_each_fencing_and_move_has_its_own_explanation(traces: Path) -> None:
 def test_killed_services_are_explained_by_the_outage(traces: Path) -> None:
     summary = TraceIndex([traces]).refresh()
     answer = explain_event(summary, next(event for event in summary.events if event.name == "services_killed"))
-    assert answer.question == "outage n2"
+    assert answer.question == "why outage n2"
 
 
 def test_other_events_are_explained_by_what_was_pending(traces: Path) -> None:
@@ -65,12 +74,26 @@ def test_failover_is_played_from_the_failure_to_the_start(traces: Path) -> None:
 def test_node_with_only_its_own_traces_shows_what_it_has_read(traces: Path) -> None:
     master = find_marks(TraceIndex([traces]).refresh())[0].node
     (other,) = {"n1", "n3"} - {master}
-    summary = TraceIndex([traces / "nodes" / other]).refresh()
+    summary = summarise(traces, traces / "nodes" / other)
     mark = find_marks(summary)[0]
-    with pytest.raises(NotInTraceError, match=f"the master on {master} made this change"):
-        explain_event(summary, mark)
+    assert explain_event(summary, mark).answer.short.startswith("n2 was fenced, after it stopped responding.")
     texts = [frame.text for frame in play_failover(summary, mark).frames]
     assert f"{other} read that vm:2 changed from started to fence" in texts
+
+
+@pytest.mark.parametrize("place", ["nodes/n3", ".", "absent"])
+def test_moves_are_listed_once_and_explained_with_any_traces(traces: Path, place: str) -> None:
+    summary = summarise(traces, traces / place)
+    moves = [event for event in reversed(summary.events) if "moved_to" in event.about]
+    assert [event.text.partition(": ")[2] for event in moves] == [
+        "n2 was fenced, after it stopped responding",
+        "an operator requested it",
+        "n2 was fenced, after it stopped responding",
+    ]
+    answers = [explain_event(summary, event).answer for event in moves]
+    assert [answer.short.partition(".")[0] for answer in answers] == [event.text for event in moves]
+    assert ("lost its power" in answers[0].detail, bool(answers[0].missing)) == (place == ".", place != ".")
+    assert len(find_marks(summary)) == 2
 
 
 def test_index_follows_incomplete_lines_and_rotation(traces: Path, tmp_path: Path) -> None:
@@ -91,5 +114,5 @@ def test_index_follows_incomplete_lines_and_rotation(traces: Path, tmp_path: Pat
 @pytest.mark.slow
 @pytest.mark.parametrize("place", [".", "nodes/n1", "nodes/n2", "nodes/n3"])
 def test_every_event_has_an_explanation(traces: Path, place: str) -> None:
-    summary = TraceIndex([traces / place]).refresh()
-    assert all(explain_event(summary, event).answer.short for event in summary.events if not event.decided_by)
+    summary = summarise(traces, traces / place)
+    assert all(explain_event(summary, event).answer.short for event in summary.events)

@@ -108,8 +108,9 @@ def test_documents_are_repaired_within_the_rules(api: Cluster) -> None:
 
 
 def test_events_are_explained_from_the_traces_of_the_directory(api: Cluster) -> None:
+    assert api.why().waiting().missing[0].startswith("the traces of node1")
     with pytest.raises(InvalidInputError):
-        api.why().waiting()
+        api.why(api.directory).waiting()
     sim = Simulator(1)
     with write_traces(sim, api.directory):
         sim.start_cluster({"vm:1": "n2"})

@@ -1,0 +1,73 @@
+"""Copies of a node's traces around incidents: ``incidents/TIME/DAEMON.jsonl.gz`` in its state directory.
+
+Run as a plain file by :mod:`hacore.runtime.incidents`, so it imports the standard library only:
+
+    python -I -S incident_files.py STATE_DIRECTORY
+"""
+
+from __future__ import annotations
+
+import fcntl
+import gzip
+import os
+import shutil
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, suppress
+from pathlib import Path
+
+DIRECTORY = "incidents"
+LATEST_KEPT = 5
+DAYS_KEPT = 10
+"""Besides the latest copies, the first one of each of the last days with incidents is kept, even in a storm."""
+
+
+def _name_copy(at_s: float) -> str:
+    """Copies of the same minute replace each other."""
+    return time.strftime("%Y-%m-%dT%H%MZ", time.gmtime(at_s))
+
+
+def _list_copies(directory: Path) -> list[Path]:
+    return sorted(directory.glob("????-??-??T????Z"))
+
+
+def find_copies(place: Path, at_s: float) -> Iterator[Path]:
+    """Yield for each node below ``place`` the first copy that was made after a time of day."""
+    for directory in sorted(place.rglob(DIRECTORY)):
+        yield from [copy for copy in _list_copies(directory) if copy.name >= _name_copy(at_s)][:1]
+
+
+def copy_traces(home: Path, at_s: float) -> None:
+    """Copy the traces of all daemons, and remove the copies that are no longer kept. Raises OSError."""
+    (directory := home / DIRECTORY).mkdir(mode=0o700, exist_ok=True)
+    with (directory / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # CRM and LRM may notice the same incident
+        (copy := directory / _name_copy(at_s)).mkdir(exist_ok=True)
+        copies = _list_copies(directory)
+        first_by_day = {each.name.partition("T")[0]: each for each in reversed(copies)}
+        for old in {*copies} - {copy, *copies[-LATEST_KEPT:], *sorted(first_by_day.values())[-DAYS_KEPT:]}:
+            shutil.rmtree(old)
+        for trace in home.glob("trace/*.jsonl"):
+            _compress([trace.with_name(f"{trace.name}.1"), trace], directory / "partial")
+            (directory / "partial").replace(copy / f"{trace.name}.gz")
+
+
+def _compress(sources: list[Path], target: Path) -> None:
+    with ExitStack() as stack:
+        files = []
+        for source in sources:  # all are opened first, because they may be rotated meanwhile
+            with suppress(FileNotFoundError):
+                files.append(stack.enter_context(source.open("rb")))
+        with gzip.open(target, "wb", compresslevel=6) as compressed:
+            for file in files:
+                shutil.copyfileobj(file, compressed)
+
+
+if __name__ == "__main__":
+    os.umask(0o077)
+    os.nice(19)
+    try:
+        copy_traces(Path(sys.argv[1]), time.time())
+    except OSError as problem:
+        sys.exit(f"trace: cannot keep the traces of an incident: {problem}")

@@ -1,0 +1,57 @@
+"""Records the history of a simulated cluster with the code of real daemons."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Any
+
+from hacore.documents.schema import dump
+from hacore.drivers.stores.sqlite import SqliteStore
+from hacore.history.entries import MAX_BYTES, Entry
+from hacore.history.observer import DaemonObserver
+from hacore.history.storage import append
+from hacore.manager.registration import Machine, machine_key
+from hacore.protocol.requests import Request
+from hacore.sim.simulator import Simulator
+from hacore.sim.state.processes import Node, Process
+from hacore.sim.trace_writer import write_traces
+
+
+class _Recorder:
+    def __init__(self, sim: Simulator) -> None:
+        self.sim, self.entries = sim, list[Entry]()
+        self._observers: dict[tuple[str, str], DaemonObserver] = {}
+
+    def on_daemon_started(self, process: Process) -> None:
+        node, boot = process.node.name, ""
+        if process.kind == "crm":
+            boot = f"boot{process.node.boot_number}"
+            self.sim.store.transact({}, {machine_key(node): dump(Machine(f"{boot}/1", node, node, [], ""))})
+        self._observers[node, process.kind] = DaemonObserver(node, boot)
+
+    def on_answer(self, process: Process, request: Request[Any], answer: Any) -> None:
+        if process.kind != "mux":
+            observer = self._observers[process.node.name, process.root.kind]
+            self.entries += observer.observe(request, answer, self.sim.now)
+
+    def on_node_off(self, node: Node, reason: str) -> None:
+        pass
+
+
+@contextmanager
+def record_history(sim: Simulator, directory: Path) -> Iterator[None]:
+    """Write traces. In the end, ``machines/NODE`` is each node's directory, with the store and only its own traces."""
+    sim.observers.append(recorder := _Recorder(sim))
+    with write_traces(sim, directory):
+        yield
+    SqliteStore.create(path := directory / "shared.db")
+    with closing(SqliteStore(path, 10.0)) as store:
+        store.transact({}, {key: document.value for key, document in sim.store.documents.items()})
+        for key in MAX_BYTES:
+            append(store, key, [entry for entry in recorder.entries if entry.document == key])
+    for node in sim.nodes:
+        (machine := directory / "machines" / node).mkdir(parents=True)
+        (machine / "store.db").symlink_to(path)
+        (machine / "hacore.toml").write_text(f'state = "{directory / "nodes" / node}"')

@@ -1,0 +1,203 @@
+"""`hacore why` and `hacore history` give the same answer on every machine, although each has only its own traces."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+from msgspec.structs import replace
+
+from hacore import Cluster
+from hacore.api.events.recorded import explain_waiting
+from hacore.api.store_access import connect_store, read_unchecked
+from hacore.api.traces import Explainer
+from hacore.cli import main
+from hacore.documents.schema import STATUS, Resource
+from hacore.errors import NotFoundError
+from hacore.history.entries import DAY_S, FAILOVERS, MAX_BYTES
+from hacore.history.storage import ClusterHistory, append, read_history
+from hacore.sim.operators import Operator
+from hacore.sim.simulator import Simulator
+from hacore.trace.explain.decisions import Answer
+from hacore.trace.incident_files import copy_traces
+from tests.simulation.recorded_history import record_history
+from tests.simulation.trace.test_explain import SERVICES, Action, give_command, lose_store
+from tests.simulation.tracing import untraced
+
+pytestmark = untraced
+NODES = ("n1", "n2", "n3")
+SID_BY_NODE = {node: sid for sid, node in SERVICES.items()}
+
+
+def simulate(directory: Path, action: Action, seconds: float) -> Simulator:
+    sim = Simulator(1)
+    with record_history(sim, directory):
+        sim.start_cluster(SERVICES)
+        sim.run(4.0)
+        action(sim)
+        sim.run(seconds)
+    return sim
+
+
+def ask_all(directory: Path, question: Callable[[Explainer], Answer]) -> dict[str, Answer]:
+    """Return the answer on each machine, after checking that all have the same summary."""
+    answers = {node: question(Explainer(directory / "machines" / node)) for node in NODES}
+    assert len({(answer.short, answer.date) for answer in answers.values()}) == 1, answers
+    return answers
+
+
+@pytest.fixture(scope="module")
+def power_cut(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, str, str]:
+    """The master loses its power and returns; then its successor dies. Returns the directory, old and new node."""
+    directory, masters = tmp_path_factory.mktemp("power_cut"), list[str]()
+
+    def cut_power(sim: Simulator) -> None:
+        masters.append(Operator(sim).find_master())
+        sim.power_off(masters[0], "power")
+        sim.run(16.0)
+        sim.boot(masters[0])
+        sim.run(3.0)
+        sim.kill(sim.nodes[Operator(sim).find_master()].daemons["crm"])
+
+    sim = simulate(directory, cut_power, 1.0)
+    return directory, masters[0], sim.store[STATUS].value["services"][SID_BY_NODE[masters[0]]]["node"]
+
+
+@pytest.fixture
+def copied(power_cut: tuple[Path, str, str], tmp_path: Path) -> tuple[Path, str]:
+    """A machine with its own copy of that store, and without traces. Returns its directory, and the old master."""
+    shutil.copy(power_cut[0] / "shared.db", tmp_path / "store.db")
+    return tmp_path, power_cut[1]
+
+
+def test_every_machine_explains_the_death_of_the_master(power_cut: tuple[Path, str, str]) -> None:
+    directory, old, new = power_cut
+    sid, reason = SID_BY_NODE[old], f"{old} was fenced, after it stopped responding."
+    moved, fenced = ask_all(directory, lambda why: why.moved(sid)), ask_all(directory, lambda why: why.fenced(old))
+    assert moved[old].short.startswith(f"{sid} moved from {old} to {new}: {reason} It ran again ")
+    assert fenced[old].short.startswith(f"{reason} The whole machine went down")
+    for node in NODES:
+        for answer in (moved[node], fenced[node]):
+            assert [text.startswith(f"the trace of {old},") for text in answer.missing] == [True] * (node != old)
+            assert (answer.first and answer.first.kind) == ("machine" if node == old else None)
+            beats = [step.at for step in answer.then if step.text.endswith("heartbeat for the last time")]
+            assert beats == [pytest.approx(4.0, abs=0.5)], "the time of the power cut, by the simulated clock"
+            assert any(f"became master in place of {old}" in step.text for step in answer.then)
+    with pytest.raises(NotFoundError, match=f"the history has no fencing of {new}"):
+        Explainer(directory / "machines" / old).fenced(new)
+
+
+def test_given_traces_add_to_the_same_summary(power_cut: tuple[Path, str, str]) -> None:
+    directory, old, new = power_cut
+    alone, complete = (Explainer(directory / "machines" / new, places).fenced(old) for places in ((), [directory]))
+    assert (complete.short, complete.missing) == (alone.short, ())
+    assert "lost its power" in complete.detail
+
+
+def test_history_is_the_same_everywhere_and_can_be_filtered(power_cut: tuple[Path, str, str]) -> None:
+    directory, old, new = power_cut
+    sid = SID_BY_NODE[old]
+    (output,) = {CliRunner().invoke(main, ["-C", f"{directory}/machines/{node}", "history"]).output for node in NODES}
+    assert f"{sid} moved from {old} to {new}: {old} was fenced, after it stopped responding\n" in output
+    with Cluster.open(directory / "machines" / old) as cluster:
+        entries = cluster.history(sid).entries
+        assert all(sid in entry.services for entry in entries)
+        assert entries[-2] in cluster.history(new).entries
+        assert cluster.history(sid, since_s=entries[-2].at_s).entries == entries[-2:]
+        latest = cluster.history(sid, limit=1)
+        assert (latest.entries, latest.omitted) == (entries[-1:], len(entries) - 1)
+
+
+def test_failover_is_explained_after_a_month_of_storms(copied: tuple[Path, str]) -> None:
+    """The storms repeat all events, on the same nodes, for another service. No traces are left."""
+    directory, old = copied
+    before = Explainer(directory).moved(SID_BY_NODE[old])
+    with connect_store(directory) as store:
+        entries = read_history(store).entries
+        storms = [
+            replace(
+                entry,
+                at_s=entry.at_s + day * DAY_S + count * 60,
+                revision=entry.revision + (day * 100 + count) * 1000,
+                services=["proc:loop"] if entry.services else [],
+            )
+            for day in (1, 2, 29, 30)
+            for count in range(50)
+            for entry in entries
+        ]
+        for key in MAX_BYTES:
+            append(store, key, [entry for entry in storms if entry.document == key])
+        assert FAILOVERS in read_history(store).dropped_until_s
+    after = Explainer(directory).moved(SID_BY_NODE[old])
+    assert (after.short.partition(".")[0], after.date) == (before.short.partition(".")[0], before.date)
+
+
+def test_lost_decisions_are_named(copied: tuple[Path, str]) -> None:
+    directory, old = copied
+    with connect_store(directory) as store:
+        kept = [e for e in read_history(store).entries if e.document == FAILOVERS and e.states[-1] != "fence"]
+        store.transact({}, {FAILOVERS: None})
+        append(store, FAILOVERS, kept)
+    answer = Explainer(directory).fenced(old)
+    assert answer.short == f"{old} was fenced."
+    assert answer.missing[0].startswith(f"the decision that marked {old}")
+
+
+def test_kept_traces_are_used_after_rotation(power_cut: tuple[Path, str, str], copied: tuple[Path, str]) -> None:
+    directory, old = copied
+    shutil.copytree(power_cut[0] / "nodes" / old / "trace", directory / "trace")
+    expected = Explainer(directory).fenced(old).detail
+    copy_traces(directory, 60.0)
+    for file in directory.glob("trace/*"):
+        first, *_, last = file.read_text().splitlines()
+        file.write_text(f'{first[:-1]},"again":true}}\n{last}\n')
+    answer = Explainer(directory).fenced(old)
+    assert (answer.detail, answer.missing) == (expected, ())
+    assert answer.first
+    assert "incidents/1970-01-01T0001Z/" in answer.first.lines[0]
+
+
+def configure_stuck(sim: Simulator) -> None:
+    Operator(sim).configure("vm:2", Resource("n2", "stopped", lock="backup", fence_if_stuck=True))
+
+
+@pytest.mark.parametrize(
+    ("action", "seconds", "question", "expected"),
+    [
+        (give_command("relocate vm:2 n3"), 4, "moved vm:2", "vm:2 moved from n2 to n3: an operator requested it."),
+        (give_command("enable-node-maintenance n2"), 5, "moved vm:2", ": n2 was in maintenance."),
+        (give_command("fence n2"), 2, "fenced n2", "n2 is being fenced, because an operator requested it."),
+        (configure_stuck, 4, "fenced n2", "fenced, because vm:2 could not be stopped there"),
+        (lose_store(*NODES, seconds=5), 8, "outage n2", "n2 kept its services, and renewed its lock again after 5."),
+        (lambda sim: sim.cut("n2"), 5, "outage n2", "n2 stayed up without a reset: the LRM of n2 killed vm:2 (it"),
+    ],
+)
+def test_causes_are_named(tmp_path: Path, action: Action, seconds: float, question: str, expected: str) -> None:
+    simulate(tmp_path, action, seconds)
+    method, subject = question.split()
+    assert expected in ask_all(tmp_path, lambda why: getattr(why, method)(subject))["n1"].short
+
+
+def test_decision_whose_answer_was_lost_is_recorded(tmp_path: Path) -> None:
+    def lose_answers(sim: Simulator) -> None:
+        sim.defer_write = lambda _, request: (lambda commit: commit()) if STATUS in request.writes else None
+        give_command("relocate vm:2 n3")(sim)
+
+    simulate(tmp_path, lose_answers, 6.0)
+    assert ask_all(tmp_path, lambda why: why.moved("vm:2"))["n1"].short.endswith("an operator requested it.")
+
+
+def test_waiting_is_explained_from_the_documents(tmp_path: Path) -> None:
+    simulate(tmp_path, lambda sim: sim.power_off("n2", "power"), 6.0)
+    with connect_store(tmp_path / "machines/n1") as store:
+        documents = read_unchecked(store)
+
+    def explain(sid: str, *, has_master: bool = True) -> str:
+        return explain_waiting(ClusterHistory(), documents, sid, has_master=has_master).short
+
+    assert explain("vm:1") == "vm:1 waits for nothing: it runs on n1."
+    assert explain("vm:2").startswith("vm:2 waits: vm:2 on n2: requested started, now in state fence")
+    assert "is master, but does not renew its lock" in explain("vm:1", has_master=False)

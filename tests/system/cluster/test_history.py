@@ -1,0 +1,57 @@
+"""The history on whole nodes with etcd, each of which has only its own traces."""
+
+import json
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from hacore.drivers.stores import HISTORY
+from tests.support.clusters.fake_clocks import needs_compiler
+from tests.support.clusters.namespace_cluster import NamespaceCluster
+from tests.support.clusters.process_cluster import SECRET, run_hacore
+from tests.support.etcd.member import needs_etcd
+from tests.support.etcd.network import needs_namespaces
+from tests.support.store_locations import read_snapshot
+
+pytestmark = [needs_etcd, needs_namespaces, needs_compiler, pytest.mark.timed]
+
+
+def test_every_survivor_explains_the_death_of_the_master(tmp_path: Path) -> None:
+    with closing(NamespaceCluster(tmp_path)) as cluster:
+        cluster.start()
+        old = cluster.master().owner
+        (sid,) = (sid for sid, node in cluster.services.items() if node == old)
+        survivors = sorted({*cluster.nodes} - {old})
+
+        def ask(*words: str) -> list[str]:
+            answers = [run_hacore(cluster.config_dir(node), *words) for node in survivors]
+            assert [answer.stderr for answer in answers] == ["", ""]
+            return [answer.stdout for answer in answers]
+
+        cluster.run_ok("set", sid, "--max-restart", "3")
+        cluster.fail_over(old, cluster.power_off)
+        new, reason = cluster.running_services()[sid][0], f"{old} was fenced, after it stopped responding"
+        cluster.wait_for("the start to be recorded", lambda: f"{sid} runs on {new}" in ask("history", "-n", "9")[0])
+
+        for question, expected in {
+            f"moved {sid}": f"{sid} moved from {old} to {new}: {reason}. It ran again ",
+            f"fenced {old}": f"{reason}.",
+        }.items():
+            first, second = map(json.loads, ask("why", *question.split(), "--json"))
+            assert first["short"].startswith(expected)
+            assert (first["short"], first["missing"]) == (second["short"], second["missing"])
+            assert first["missing"][0].startswith(f"the trace of {old},")
+        assert all(
+            text.startswith(f"{sid} waits for nothing: it runs on {new}.") for text in ask("why", "waiting", sid)
+        )
+        (listed,) = {*ask("history", sid)}
+        assert f"changed {sid}: max_restart default -> 3" in listed
+        assert f"{sid} on {old} changed from new to started" in listed, "a decision of the dead master"
+
+        assert SECRET not in str(read_snapshot(cluster.store, HISTORY))
+        assert not [file for file in cluster.directory.rglob("trace/*") if HISTORY in file.read_text()]
+        for node in survivors:
+            cluster.wait_for(
+                "the traces to be kept", lambda node=node: any(cluster.home(node).glob("incidents/*/lrm*"))
+            )  # type: ignore[misc]

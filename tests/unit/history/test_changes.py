@@ -1,0 +1,56 @@
+"""Every change by an operator is recorded with host and user, and without secrets."""
+
+from __future__ import annotations
+
+import json
+import socket
+
+import pytest
+
+from hacore.drivers.stores import HISTORY
+from hacore.history.entries import CHANGES, MAX_BYTES
+from tests.support.store_locations import read_snapshot
+from tests.unit.cli.conftest import cluster, populated_cluster
+from tests.unit.cli.fake_cluster import FakeCluster
+
+__all__ = ["cluster", "populated_cluster"]
+
+SECRET = "hunter2"
+FENCING = json.dumps({"node1": [[{"agent": "fence_x", "parameters": {"a": SECRET}}]]}).replace(" ", "")
+TEXT_BY_COMMAND = {
+    f"add proc:new --node node1 --command {SECRET} --wait 0": "added proc:new: config.command ***, node node1",
+    "set proc:web --max-restart 3": "changed proc:web: max_restart default -> 3",
+    f"set proc:db --set environment.A={SECRET}": "config.environment.A default -> ***",
+    "rules add apart proc:web proc:db --apart": "added the rule apart: ",
+    "settings set scheduler=static": "changed the settings: scheduler default -> static",
+    "migrate proc:web node2": "requested migrate proc:web node2",
+    "member add node4": "added the member node4",
+    f"document set settings fencing {FENCING}": '"a": "***"',
+    "document set resources proc:web comment hello": "changed proc:web: comment default -> hello",
+}
+
+
+def test_changes_are_recorded_without_secrets(populated_cluster: FakeCluster) -> None:
+    for count, (command, text) in enumerate(TEXT_BY_COMMAND.items(), 1):
+        populated_cluster.run_ok(*command.split())
+        entries = populated_cluster.run_json("history")["entries"]
+        assert (len(entries), entries[-1]["host"], bool(entries[-1]["user"])) == (count, socket.gethostname(), True)
+        assert text in entries[-1]["text"]
+    assert SECRET not in str(read_snapshot(populated_cluster.store, HISTORY))
+    lines = populated_cluster.run_ok("history", "proc:web", "--since", "1h").splitlines()
+    assert len(lines) == 4
+    assert all(f"@{socket.gethostname()}  " in line for line in lines)
+    assert "no such entries" in populated_cluster.run_ok("history", "--since", "2999-01-01")
+    assert "such as 2h" in populated_cluster.run_usage_error("history", "--since", "lately")
+
+
+@pytest.mark.parametrize("event", ["service_state", "node_state", "services_killed", "master_changed", "newer"])
+def test_incomplete_entries_harm_no_command(populated_cluster: FakeCluster, event: str) -> None:
+    entry = {"at_s": 1, "host": "", "event": event, "node": "node1", "services": ["proc:web"], "rows": [["a", []]]}
+    entries = [entry | {"about": about} for about in ({}, {"moved_to": "node2"}, {"to": "fence"}, {"from": "fence"})]
+    populated_cluster.write(**{key: {"entries": entries} for key in MAX_BYTES} | {CHANGES: "text"})
+    populated_cluster.run_ok("set", "proc:web", "--max-restart", "3")
+    assert "max_restart" in populated_cluster.run_ok("history")
+    for question in ("moved proc:web", "fenced node1", "outage node1", "waiting proc:web"):
+        result = populated_cluster.run("why", *question.split())
+        assert result.exception is None or "the history has no" in result.output
