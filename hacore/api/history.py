@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import time
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
+from datetime import UTC, datetime
 
 from hacore.drivers.stores import HISTORY, Store
 from hacore.errors import ArgumentError
@@ -93,7 +93,7 @@ def _list_nodes(entry: Entry) -> list[str]:
 
 def format_time(at_s: float) -> str:
     """Format a time of day in UTC, so that it reads the same on every node."""
-    return time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(at_s))
+    return f"{datetime.fromtimestamp(at_s, UTC):%Y-%m-%d %H:%M:%S} UTC"
 
 
 def describe_gaps(history: ClusterHistory, since_s: float, *keys: str) -> list[str]:

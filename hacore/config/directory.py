@@ -24,7 +24,6 @@ from hacore.config.machine import load_config, open_store
 from hacore.documents.schema import MEMBERS, SETTINGS, STATUS, Settings, dump, members_of, settings_of
 from hacore.documents.validation import DocumentFilter
 from hacore.drivers.stores import StoreError
-from hacore.history.changes import record_change
 from hacore.linux.clock import now_s
 from hacore.protocol.names import check_node
 from hacore.protocol.requests import Committed, Snapshot, Unavailable
@@ -61,6 +60,8 @@ def create(directory: Path, nodes: Sequence[str], timing: Mapping[str, Any], sto
 
     Raises TimingError, InvalidNameError, ConfigError or StoreError.
     """
+    from hacore.history.changes import record_change  # noqa: PLC0415 - the multiplexer would lock it in memory
+
     backend = load_config(directory).store
     settings = Settings(timing={**backend.timing, **timing})
     check_timing_names(timing)

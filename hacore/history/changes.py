@@ -12,10 +12,20 @@ from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
-from msgspec.structs import replace
+from msgspec.structs import fields, replace
 
 from hacore.documents.redaction import MASK, hide_document
-from hacore.documents.schema import COMMANDS, MEMBERS, RESOURCES, RULES, SETTINGS, UPDATE
+from hacore.documents.schema import (
+    COMMANDS,
+    DYNAMIC_STATS,
+    MEMBERS,
+    RESOURCES,
+    RULES,
+    SETTINGS,
+    UPDATE,
+    Resource,
+    Settings,
+)
 from hacore.documents.validation import valid_value
 from hacore.drivers.stores import Store, StoreError
 from hacore.history.entries import CHANGES, Entry, shorten
@@ -86,7 +96,8 @@ def _describe(base: Entry, key: str, old: JSON, new: JSON) -> Iterator[Entry]:
     elif key in {RESOURCES, RULES} and isinstance(old or {}, dict) and isinstance(new, dict):
         for name in sorted({*(old or {}), *new}):
             yield from _describe_part(base, key, name, (old or {}).get(name), new.get(name))
-    else:
+    elif key != DYNAMIC_STATS:  # measurements, which a tool may write all the time
+        old, new = _add_defaults(Settings, old, new) if key == SETTINGS else (old, new)
         differences = _list_differences(old, new, hide_document(key, old), hide_document(key, new))
         node = (new or old).get("node", "") if key == UPDATE and isinstance(new or old, dict) else ""
         subject = {"": "the settings" if key == SETTINGS else f"the document {shorten(key)}"}
@@ -109,6 +120,7 @@ def _describe_part(base: Entry, key: str, name: str, old: JSON, new: JSON) -> It
     """Yield an entry if the service or the rule ``name`` differs."""
     if old == new:
         return
+    old, new = _add_defaults(Resource, old, new) if key == RESOURCES else (old, new)
     hidden = (hide_document(key, {name: value})[name] for value in (old, new))
     if differences := _list_differences(_without_bookkeeping(old), _without_bookkeeping(new), *hidden):
         services = [name] if key == RESOURCES else _get_field(new or old, "resources")
@@ -118,6 +130,12 @@ def _describe_part(base: Entry, key: str, name: str, old: JSON, new: JSON) -> It
             services=[shorten(sid) for sid in services[:MAX_DIFFERENCES]] if isinstance(services, list) else [],
             about={"": shorten(name if key == RESOURCES else f"the rule {name}"), **differences},
         )
+
+
+def _add_defaults(kind: type[Resource] | type[Settings], old: JSON, new: JSON) -> tuple[JSON, JSON]:
+    """Return both sides of a change with the values that documents omit."""
+    defaults = {field.name: field.default for field in fields(kind) if isinstance(field.default, str | int | float)}
+    return (defaults | old, defaults | new) if isinstance(old, dict) and isinstance(new, dict) else (old, new)
 
 
 def _choose_event(old: JSON, new: JSON) -> str:
@@ -157,7 +175,7 @@ def _find_differences(sides: tuple[tuple[JSON, JSON], ...], path: tuple[str, ...
 
 def _format_value(value: JSON, hidden: JSON) -> str:
     if value is None:
-        return "default"
+        return "unset"
     if hidden != value and not isinstance(hidden, dict | list):
         return MASK
     return hidden if isinstance(hidden, str) and hidden else json.dumps(hidden)

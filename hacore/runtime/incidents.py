@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
-import threading
+import time
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -12,6 +12,8 @@ from typing import Any
 
 from hacore.documents.schema import STATUS, DocumentError, status_summary_of
 from hacore.history.observer import OUTAGE_EVENTS
+from hacore.linux.background_task import BackgroundTask
+from hacore.linux.clock import time_of_day_s
 from hacore.protocol.requests import EmitEvent, Request, Snapshot
 from hacore.trace import incident_files
 
@@ -28,7 +30,7 @@ class IncidentKeeper:
         self._home, self._delay_s = home, delay_s
         self._states: Mapping[str, str] = {node: "online"}
         self._revision = 0
-        self._thread: threading.Thread | None = None
+        self._is_due, self._copier = False, BackgroundTask(self._copy)
 
     def observe(self, request: Request[Any], answer: object) -> None:
         """Schedule a copy if the request shows an incident. Never waits, and raises nothing."""
@@ -43,14 +45,13 @@ class IncidentKeeper:
                 self._schedule_copy()
 
     def _schedule_copy(self) -> None:
-        if not (self._thread and self._thread.is_alive()):
-            self._thread = threading.Timer(self._delay_s, self._copy)
-            self._thread.daemon = True
-            with suppress(RuntimeError):  # no thread can be started
-                self._thread.start()
+        self._is_due = True
+        self._copier.start()
 
     def _copy(self) -> None:
         """A process of its own accesses the disk: see :mod:`hacore.trace.trace_file`."""
-        with suppress(OSError):
-            command = [sys.executable, "-I", "-S", incident_files.__file__, str(self._home)]
+        while self._is_due:
+            self._is_due = False
+            time.sleep(self._delay_s)
+            command = [sys.executable, "-I", "-S", incident_files.__file__, str(self._home), str(time_of_day_s())]
             subprocess.run(command, stdin=subprocess.DEVNULL, start_new_session=True, check=False)

@@ -18,6 +18,9 @@ from hacore.trace.format import as_recorded
 from hacore.trace.merge import MergedTrace, TimedLine
 from hacore.trace.reader import NODE_DOWN_EVENTS, Line, ProcessRun, Traces
 
+LAST_LINES_S = 1.5
+"""How much of its end a trace may lack, and still show what failed."""
+
 
 @dataclass(frozen=True, slots=True)
 class StateChange:
@@ -107,6 +110,11 @@ class History:
         earlier = (moment for moment in self._clock_readings if moment.line.fields["answer"] <= time_of_day_s)
         reading = max(earlier, key=lambda moment: moment.line.fields["answer"], default=None)
         return reading.at + time_of_day_s - reading.line.fields["answer"] if reading else -inf
+
+    def has_heartbeat(self, node: str, time_of_day_s: float) -> bool:
+        """Return whether the node's trace reaches its heartbeat of this time. A power loss takes unwritten lines."""
+        readings_s = (moment.line.fields["answer"] for moment in self._clock_readings if moment.line.node == node)
+        return any(abs(reading_s - time_of_day_s) < LAST_LINES_S for reading_s in readings_s)
 
     def reaches_back_to(self, at: float) -> bool:
         """Return whether no daemon's lines since this time were rotated away."""

@@ -2,7 +2,7 @@
 
 Run as a plain file by :mod:`hacore.runtime.incidents`, so it imports the standard library only:
 
-    python -I -S incident_files.py STATE_DIRECTORY
+    python -I -S incident_files.py STATE_DIRECTORY TIME_OF_DAY
 """
 
 from __future__ import annotations
@@ -12,9 +12,9 @@ import gzip
 import os
 import shutil
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
+from datetime import UTC, datetime
 from pathlib import Path
 
 DIRECTORY = "incidents"
@@ -25,7 +25,7 @@ DAYS_KEPT = 10
 
 def _name_copy(at_s: float) -> str:
     """Copies of the same minute replace each other."""
-    return time.strftime("%Y-%m-%dT%H%MZ", time.gmtime(at_s))
+    return f"{datetime.fromtimestamp(at_s, UTC):%Y-%m-%dT%H%MZ}"
 
 
 def _list_copies(directory: Path) -> list[Path]:
@@ -35,7 +35,8 @@ def _list_copies(directory: Path) -> list[Path]:
 def find_copies(place: Path, at_s: float) -> Iterator[Path]:
     """Yield for each node below ``place`` the first copy that was made after a time of day."""
     for directory in sorted(place.rglob(DIRECTORY)):
-        yield from [copy for copy in _list_copies(directory) if copy.name >= _name_copy(at_s)][:1]
+        later = [copy for copy in _list_copies(directory) if copy.name >= _name_copy(at_s)]
+        yield from [copy for copy in later if copy.stat().st_mtime >= at_s][:1]  # names have no seconds
 
 
 def copy_traces(home: Path, at_s: float) -> None:
@@ -68,6 +69,6 @@ if __name__ == "__main__":
     os.umask(0o077)
     os.nice(19)
     try:
-        copy_traces(Path(sys.argv[1]), time.time())
+        copy_traces(Path(sys.argv[1]), float(sys.argv[2]))
     except OSError as problem:
         sys.exit(f"trace: cannot keep the traces of an incident: {problem}")

@@ -316,22 +316,24 @@ def covers(answer: Answer, at: float) -> bool:
 def add_traces(recorded: RecordedAnswer, traces: History | None, candidates: Iterable[Answer]) -> Answer:
     """Add what traces show of the same event, or name the trace that is missing. ``candidates`` are their answers."""
     answer, node, mark = recorded.answer, recorded.witness, recorded.mark
-    has_witness = False
-    if traces:
-        at = traces.from_time_of_day(answer.at)
-        failed_at = traces.from_time_of_day(mark.since_s or mark.at_s) if mark else at
-        has_witness = bool(traces.between(node, "lrm", failed_at - LOOKBACK_S, at))
-        traced = next((candidate for candidate in candidates if covers(candidate, at)), None)
-        if traced is None and mark and has_witness:
+    missing = f"the trace of {node}, which shows what failed there; run this command on {node}, or add it with --trace"
+    if traces is None:
+        return _add_missing(answer, missing) if node else answer
+    at = traces.from_time_of_day(answer.at)
+    traced = next((candidate for candidate in candidates if covers(candidate, at)), None)
+    if node in traces.nodes:
+        is_complete = traces.has_heartbeat(node, mark.since_s) if mark and mark.since_s else traced is not None
+        if not is_complete:
+            return _add_missing(answer, f"the lines of that time in the trace of {node}, which were lost or rotated")
+        if mark and not traced:
             traced = explain_fencing_at(traces, node, traces.from_time_of_day(mark.at_s))
-        if traced:
-            answer = merge_answers(answer, traced, answer.at - at, traced.short if traced.first else "")
-    if node and not has_witness:
-        advice = f"run this command on {node}, or add that trace with --trace"
-        return replace(
-            answer, missing=(*answer.missing, f"the trace of {node}, which shows what failed there; {advice}")
-        )
-    return answer
+    elif node:
+        answer = _add_missing(answer, missing)
+    return merge_answers(answer, traced, answer.at - at, traced.short if traced.first else "") if traced else answer
+
+
+def _add_missing(answer: Answer, text: str) -> Answer:
+    return replace(answer, missing=(*answer.missing, text))
 
 
 def add_present_traces(answer: Answer, traces: History | None, sid: str, unchecked: Snapshot) -> Answer:

@@ -197,7 +197,7 @@ def _last_change(history: History, key: str) -> float:
 
 def _explain_no_master(history: History, away: Collection[str]) -> Iterator[Evidence]:
     """Yield why there is no working master, and what the CRMs do instead."""
-    owner = history.document(MANAGER_LOCK_KEY).get("owner")
+    owner = Lock.from_document(_latest_documents(history)[MANAGER_LOCK_KEY]).owner
     written = max(history.commits(MANAGER_LOCK_KEY), key=lambda moment: moment.at, default=None)
     if owner in history.missing_nodes:
         read = history.documents[MANAGER_LOCK_KEY][1]

@@ -160,6 +160,16 @@ def test_kept_traces_are_used_after_rotation(power_cut: tuple[Path, str, str], c
     assert "incidents/1970-01-01T0001Z/" in answer.first.lines[0]
 
 
+def test_trace_that_lost_its_end_is_not_trusted(power_cut: tuple[Path, str, str], copied: tuple[Path, str]) -> None:
+    directory, old = copied
+    shutil.copytree(power_cut[0] / "nodes" / old / "trace", directory / "trace")
+    for file in directory.glob("trace/*"):
+        file.write_text("".join(file.read_text().splitlines(keepends=True)[:40]))
+    answer = Explainer(directory).fenced(old)
+    assert (answer.first, answer.detail) == (None, "")
+    assert answer.missing == (f"the lines of that time in the trace of {old}, which were lost or rotated",)
+
+
 def configure_stuck(sim: Simulator) -> None:
     Operator(sim).configure("vm:2", Resource("n2", "stopped", lock="backup", fence_if_stuck=True))
 

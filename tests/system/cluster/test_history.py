@@ -46,12 +46,10 @@ def test_every_survivor_explains_the_death_of_the_master(tmp_path: Path) -> None
             text.startswith(f"{sid} waits for nothing: it runs on {new}.") for text in ask("why", "waiting", sid)
         )
         (listed,) = {*ask("history", sid)}
-        assert f"changed {sid}: max_restart default -> 3" in listed
+        assert f"changed {sid}: max_restart 1 -> 3" in listed
         assert f"{sid} on {old} changed from new to started" in listed, "a decision of the dead master"
 
         assert SECRET not in str(read_snapshot(cluster.store, HISTORY))
         assert not [file for file in cluster.directory.rglob("trace/*") if HISTORY in file.read_text()]
-        for node in survivors:
-            cluster.wait_for(
-                "the traces to be kept", lambda node=node: any(cluster.home(node).glob("incidents/*/lrm*"))
-            )  # type: ignore[misc]
+        homes = [cluster.home(node) for node in survivors]
+        cluster.wait_for("the traces to be kept", lambda: all(any(home.glob("incidents/*/lrm*")) for home in homes))

@@ -141,6 +141,19 @@ def test_event_is_one_click_from_its_explanation(page: Page, url: str) -> None:
     expect(page.get_by_label("Explanation")).to_contain_text("n2 was fenced, because n2 lost its power")
 
 
+def test_move_is_listed_and_explained_from_the_store_alone(page: Page, traces: Path, tmp_path: Path) -> None:
+    (tmp_path / "store.db").symlink_to(traces / "shared.db")
+    with serve(tmp_path) as url:
+        page.goto(f"{url}#events")
+        page.get_by_label("Filter").fill("vm:2 moved from n2 to")
+        expect(page.locator("ol.list a")).to_have_count(2)
+        page.locator("ol.list a").last.click()
+        expect(page.get_by_label("Explanation")).to_contain_text("n2 was fenced, after it stopped responding")
+        expect(page.get_by_label("Explanation")).to_contain_text("Missing evidence: the trace of n2")
+        page.goto(f"{url}#events/waiting/vm:1")
+        expect(page.get_by_label("Explanation")).to_contain_text("it runs on n1")
+
+
 def test_failover_is_played_with_the_keyboard(page: Page, url: str) -> None:
     page.goto(url)
     follow(page, "Replay")

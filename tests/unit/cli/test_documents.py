@@ -13,7 +13,7 @@ from click.testing import CliRunner
 
 from hacore.api.store_access import MAX_ATTEMPTS, read, update
 from hacore.cli import main
-from hacore.drivers.stores import StoreError
+from hacore.drivers.stores import HISTORY, StoreError
 from hacore.protocol.requests import JSON, Committed, Conflict, Document, Snapshot, Unavailable
 from tests.support.other_user import needs_root
 from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster, resource
@@ -139,14 +139,14 @@ def test_busy_store(populated_cluster: FakeCluster, monkeypatch: pytest.MonkeyPa
 
 
 class ContestedStore:
-    """A store with one document. ``answers`` are its answers to the next transactions."""
+    """A store with one document, and without a history. ``answers`` are its answers to the next transactions."""
 
     def __init__(self, *answers: Committed | Conflict | Unavailable, readable: bool = True) -> None:
         self.answers, self.readable = list(answers), readable
         self.revision, self.transaction_count = 1, 0
 
     def read(self, prefixes: tuple[str, ...]) -> Snapshot | Unavailable:
-        if not self.readable:
+        if not self.readable or prefixes[0].startswith(HISTORY):
             return Unavailable("it is away")
         return Snapshot({"key": Document(self.revision, self.revision)}, self.revision)
 
@@ -169,10 +169,11 @@ def add_100(seen: Snapshot) -> int:
     return value + 100
 
 
-def test_conflict_is_retried_with_the_new_documents() -> None:
+def test_conflict_is_retried_with_the_new_documents(caplog: pytest.LogCaptureFixture) -> None:
     store = ContestedStore(Conflict("key"), Conflict("other"), Committed(9))
     assert update(store, "key", add_100, ("other",)) == 103
     assert store.transaction_count == 3
+    assert "the change was made, but the history may lack it" in caplog.text
 
 
 def test_number_of_retries_is_limited() -> None:

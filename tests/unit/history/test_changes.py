@@ -19,14 +19,14 @@ SECRET = "hunter2"
 FENCING = json.dumps({"node1": [[{"agent": "fence_x", "parameters": {"a": SECRET}}]]}).replace(" ", "")
 TEXT_BY_COMMAND = {
     f"add proc:new --node node1 --command {SECRET} --wait 0": "added proc:new: config.command ***, node node1",
-    "set proc:web --max-restart 3": "changed proc:web: max_restart default -> 3",
-    f"set proc:db --set environment.A={SECRET}": "config.environment.A default -> ***",
+    "set proc:web --max-restart 3": "changed proc:web: max_restart 1 -> 3",
+    f"set proc:db --set environment.A={SECRET}": "config.environment.A unset -> ***",
     "rules add apart proc:web proc:db --apart": "added the rule apart: ",
-    "settings set scheduler=static": "changed the settings: scheduler default -> static",
+    "settings set scheduler=static": "changed the settings: scheduler basic -> static",
     "migrate proc:web node2": "requested migrate proc:web node2",
     "member add node4": "added the member node4",
     f"document set settings fencing {FENCING}": '"a": "***"',
-    "document set resources proc:web comment hello": "changed proc:web: comment default -> hello",
+    "document set resources proc:web comment hello": 'changed proc:web: comment "" -> hello',
 }
 
 
@@ -42,6 +42,14 @@ def test_changes_are_recorded_without_secrets(populated_cluster: FakeCluster) ->
     assert all(f"@{socket.gethostname()}  " in line for line in lines)
     assert "no such entries" in populated_cluster.run_ok("history", "--since", "2999-01-01")
     assert "such as 2h" in populated_cluster.run_usage_error("history", "--since", "lately")
+
+
+@pytest.mark.parametrize("key", ["resources", "members", "manager/status", "lock/manager"])
+def test_invalid_documents_harm_no_question(populated_cluster: FakeCluster, key: str) -> None:
+    populated_cluster.put(key, "text")
+    for question in ("moved proc:web", "fenced node1", "outage node1", "waiting proc:web", "waiting"):
+        result = populated_cluster.run("why", *question.split())
+        assert result.exit_code == 0 or result.stderr.startswith("hacore: the ")
 
 
 @pytest.mark.parametrize("event", ["service_state", "node_state", "services_killed", "master_changed", "newer"])
