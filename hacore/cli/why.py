@@ -109,7 +109,7 @@ def _format_answer(answer: Answer) -> Iterator[str]:
     if answer.first:
         yield f"What failed first, {_format_offset(answer.first.at - answer.at)}: {ASSUMPTIONS[answer.first.kind]}"
     for sentence in answer.then:
-        yield fill(f"{sentence.at - answer.at:+9.2f} s  {sentence.text}", WIDTH, subsequent_indent=INDENT)
+        yield fill(f"{sentence.at - answer.at:+z9.2f} s  {sentence.text}", WIDTH, subsequent_indent=INDENT)
         yield from (INDENT + click.style(place, dim=True) for place in _group_lines(sentence.lines))
     yield from (fill(f"Missing evidence: {text}.", WIDTH) for text in answer.missing)
 

@@ -329,7 +329,10 @@ def add_traces(recorded: RecordedAnswer, traces: History | None, candidates: Ite
             traced = explain_fencing_at(traces, node, traces.from_time_of_day(mark.at_s))
     elif node:
         answer = _add_missing(answer, missing)
-    return merge_answers(answer, traced, answer.at - at, traced.short if traced.first else "") if traced else answer
+    if traced is None:
+        return answer
+    detail = traced.short.removeprefix(f"{answer.short.partition(': ')[0]}: ") if traced.first else ""
+    return merge_answers(answer, traced, answer.at - at, detail)
 
 
 def _add_missing(answer: Answer, text: str) -> Answer:

@@ -64,7 +64,7 @@ export function eventList(events, selectedId) {
 function explanation(answer) {
   const steps = answer.then.map(({ at, text, lines }) => {
     const places = lines.map((it) => it.split("/").slice(it.includes("/trace/") ? -3 : -1).join("/")).join(", ");
-    const offset = `${at < answer.at ? "−" : "+"}${Math.abs(at - answer.at).toFixed(2)} s`;
+    const offset = `${at < answer.at - 0.005 ? "−" : "+"}${Math.abs(at - answer.at).toFixed(2)} s`;
     return h("li", h("time", offset), h("span", prose(text), h("small", { title: lines.join("\n") }, places)));
   });
   return [
