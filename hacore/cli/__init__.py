@@ -36,6 +36,7 @@ SECTIONS = {
         "status": "status:status",
         "web": "web:web",
         "why": "why:why",
+        "history": "history:history",
         "plan": "plan:group",
         "settings": "cluster:settings",
         "timing": "timing:timing",
@@ -43,7 +44,6 @@ SECTIONS = {
         "disarm": "cluster:disarm",
         "arm": "cluster:arm",
         "metrics": "metrics:metrics",
-        "notify": "notify:notify",
     },
     "Nodes": {
         "create": "create:create",
@@ -69,9 +69,10 @@ HIDDEN = {
     "completion": "completion:completion",
     "init": "init:init",
     "node": "node:node",
+    "notify": "notify:notify",
 }
 """Commands that are not listed: `hacore status` shows when `document` is needed, and `hacore create --help` when `init`
-is. A shell runs `completion`, and systemd runs `node`."""
+is. A shell runs `completion`, systemd runs `node`, and the daemons run `notify`."""
 
 COMMANDS = {name: place for section in (*SECTIONS.values(), HIDDEN) for name, place in section.items()}
 

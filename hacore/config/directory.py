@@ -60,6 +60,8 @@ def create(directory: Path, nodes: Sequence[str], timing: Mapping[str, Any], sto
 
     Raises TimingError, InvalidNameError, ConfigError or StoreError.
     """
+    from hacore.history.changes import record_change  # noqa: PLC0415 - the multiplexer would lock it in memory
+
     backend = load_config(directory).store
     settings = Settings(timing={**backend.timing, **timing})
     check_timing_names(timing)
@@ -71,7 +73,9 @@ def create(directory: Path, nodes: Sequence[str], timing: Mapping[str, Any], sto
         give_up_s = now_s() + store_timeout_s
         while now_s() < give_up_s and isinstance(store.read((MEMBERS,)), Unavailable):
             time.sleep(POLL_INTERVAL_S)
-        answer = store.transact({MEMBERS: 0}, {MEMBERS: list(nodes), SETTINGS: dump(settings)})
+        answer = store.transact({MEMBERS: 0}, first := {MEMBERS: list(nodes), SETTINGS: dump(settings)})
+        if isinstance(answer, Committed):
+            record_change(store, Snapshot({}, 0), first, answer.revision)
     if isinstance(answer, Unavailable):
         raise StoreError(f"cannot create a cluster in the store of {directory}: {answer.reason}; try again")
     return isinstance(answer, Committed)
