@@ -66,7 +66,7 @@ def _compress(sources: list[Path], target: Path) -> None:
 
 
 if __name__ == "__main__":
-    os.umask(0o077)
+    os.umask(0o027)  # the group serves the status page
     os.nice(19)
     try:
         copy_traces(Path(sys.argv[1]), float(sys.argv[2]))

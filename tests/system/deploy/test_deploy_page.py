@@ -77,10 +77,26 @@ def check_power_loss_of_the_master(cluster: DeployedCluster) -> None:
     assert not is_changed_by_file(cluster, heir)
     check_explanations(cluster, master, heir)
     cluster.boot_and_settle(master)
+    asked = f"hacore why fenced {master} --json"
+    wait_for("the new boot as evidence", lambda: "whole machine" in cluster.run_ok(heir, asked), MAX_WAIT_S)
 
 
 def check_explanations(cluster: DeployedCluster, lost: str, heir: str) -> None:
     """Every survivor gives the same, right answers, without the traces of other machines."""
+    reason, survivors = f"{lost} was fenced, after it stopped responding", cluster.running_machines()
+
+    def ask(command: str) -> list[str]:
+        return [machine.run_ok(f"hacore {command}") for machine in survivors.values()]
+
+    wait_for("the record of the start", lambda: f"proc:web runs on {heir}" in ask("history -n 9")[0], MAX_WAIT_S)
+    questions = {"moved proc:web": f"proc:web moved from {lost} to {heir}: {reason}.", f"fenced {lost}": f"{reason}."}
+    for question, beginning in questions.items():
+        answers = [json.loads(answer) for answer in ask(f"why {question} --json")]
+        (short,) = {answer["short"] for answer in answers}
+        assert short.startswith(beginning)
+        assert all(f"the trace of {lost}" in str(answer["missing"]) for answer in answers)
+    (history,) = set(ask("history proc:job"))
+    assert re.search("root@delta +added proc:job", history)
 
 
 def check_reset_recovery(cluster: DeployedCluster) -> None:

@@ -63,7 +63,7 @@ def check_privileges(cluster: DeployedCluster) -> None:
         ]
         as_server = f"nsenter -m -t {pid} setpriv --reuid hacore-monitor --regid hacore-monitor --clear-groups"
         found = cluster.run("alpha", f"{as_server} find /etc/hacore /etc/etcd /var/lib/hacore -type f -readable")
-        readable = {path for path in found.stdout.split() if not path.startswith("/var/lib/hacore/trace/")}
+        readable = {path for path in found.stdout.split() if not re.match("/var/lib/hacore/(trace|incidents)/", path)}
         names = (
             "ca.pem",
             "client.pem",
