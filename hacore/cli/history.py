@@ -19,7 +19,7 @@ UNITS_S = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
 HELP = """List the master's decisions with their reasons, events on the nodes, and the changes by operators.
 
 The history is in the store, so it is the same on every node. Each line names the node that recorded it, or the
-operator's user and host. The configurations of services and fence devices are shown as ***.
+operator's user and host. The configurations of services and fence devices are hidden.
 
 \b
 Examples:

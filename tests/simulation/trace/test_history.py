@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -193,10 +194,11 @@ def test_causes_are_named(tmp_path: Path, action: Action, seconds: float, questi
 
 def test_decision_whose_answer_was_lost_is_recorded(tmp_path: Path) -> None:
     def lose_answers(sim: Simulator) -> None:
-        sim.defer_write = lambda _, request: (lambda commit: commit()) if STATUS in request.writes else None
+        after_timeout = partial(sim.schedule, sim.timing.max_call_s + 0.01)
+        sim.defer_write = lambda _, request: after_timeout if STATUS in request.writes else None
         give_command("relocate vm:2 n3")(sim)
 
-    simulate(tmp_path, lose_answers, 6.0)
+    simulate(tmp_path, lose_answers, 8.0)
     assert ask_all(tmp_path, lambda why: why.moved("vm:2"))["n1"].short.endswith("an operator requested it.")
 
 
