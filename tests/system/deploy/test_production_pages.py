@@ -75,9 +75,9 @@ def check_privileges(cluster: DeployedCluster) -> None:
         )
         assert readable == {"/var/lib/hacore/monitor/peers.json", *(f"/etc/hacore/{name}" for name in names)}
     # On its port for peers, etcd answers a member's certificate, but not that of the servers.
-    ask = "curl -fsS --cacert /etc/hacore/ca.pem --cert {0}.pem --key {0}.key https://10.0.0.2:2380/version"
-    files = ("/etc/etcd/member", "/etc/hacore/client")
-    assert [cluster.run("alpha", ask.format(file)).returncode == 0 for file in files] == [True, False]
+    ask = "curl -fsS --http1.1 --cacert /etc/hacore/ca.pem --cert {0}.pem --key {0}.key https://10.0.0.2:2380/version"
+    assert "etcdserver" in cluster.run_ok("alpha", ask.format("/etc/etcd/member"))
+    assert cluster.run("alpha", ask.format("/etc/hacore/client")).returncode
 
 
 def check_renewal(cluster: DeployedCluster) -> None:
