@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import os
+import socket
+import threading
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
+from functools import partial
 from pathlib import Path
+from typing import NoReturn
 
 from hacore.api.status import ClusterStatus
 from hacore.api.status_reader import StatusReader
-from hacore.api.store_access import connect_store, read_unchecked
+from hacore.api.store_access import open_as_operator, read_unchecked
 from hacore.api.timing import TimingReport
 from hacore.config.directory import OPERATOR_TIMEOUT_S
 from hacore.config.machine import load_config
@@ -18,13 +23,33 @@ from hacore.documents.validation import DocumentFilter
 from hacore.drivers.stores import Store, StoreError
 from hacore.drivers.stores.etcd import EtcdStore
 from hacore.drivers.stores.etcd_space import SpaceReport
+from hacore.drivers.stores.relay import RelayedStore, serve_client
 from hacore.history.storage import ClusterHistory, read_history
 from hacore.protocol.requests import Snapshot
 from hacore.protocol.timing import TimingError
 
+RELAY_VARIABLE = "HACORE_RELAY"
+
+
+def run_relay(directory: Path, listener: socket.socket) -> NoReturn:
+    """Read the store for each monitor that connects to ``listener``."""
+    listener.setblocking(True)
+    while True:
+        arguments = listener.accept()[0], partial(_open_for_reading, directory)
+        threading.Thread(target=serve_client, args=arguments, daemon=True).start()
+
+
+def _open_for_reading(directory: Path) -> Store:
+    backend = load_config(directory).store
+    if isinstance(backend, EtcdBackend):
+        return backend.for_metrics().open(directory, OPERATOR_TIMEOUT_S)
+    return open_as_operator(directory)
+
 
 class Monitor:
-    """Reads a cluster as etcd's user for metrics, if there is one. Use it from one thread.
+    """Reads a cluster through the relay that HACORE_RELAY names, or else as etcd's user for metrics, if there is one.
+
+    Use it from one thread.
 
     The connection is opened on first use and kept, because a new one costs etcd a login. Reads raise ConfigError and
     StoreError; the next read then loads hacore.toml again, which may have been corrected.
@@ -62,7 +87,7 @@ class Monitor:
     def etcd_space(self) -> SpaceReport | None:
         """Return the size and quota of etcd's members; None for other stores."""
         with self._connect() as (store, _):
-            return store.read_space() if isinstance(store, EtcdStore) else None
+            return store.read_space() if isinstance(store, EtcdStore | RelayedStore) else None
 
     def close(self) -> None:
         self._connection = None
@@ -71,12 +96,9 @@ class Monitor:
     @contextmanager
     def _connect(self) -> Iterator[tuple[Store, StatusReader]]:
         if self._connection is None:
-            backend = load_config(self.directory).store
-            store = self._exits.enter_context(
-                closing(backend.for_metrics().open(self.directory, OPERATOR_TIMEOUT_S))
-                if isinstance(backend, EtcdBackend)
-                else connect_store(self.directory)
-            )
+            relay = os.environ.get(RELAY_VARIABLE)
+            store = RelayedStore(Path(relay)) if relay else _open_for_reading(self.directory)
+            self._exits.enter_context(closing(store))
             self._connection = store, StatusReader(self.directory, store)
         try:
             yield self._connection

@@ -67,8 +67,10 @@ def switch_to_installed(directory: Path, report: Callable[[str], None]) -> None:
     """
     node = load_config(directory).node
     home = state_path(directory, node)
-    if not node or not lock_holder_pid(home / "node.lock") or lock_holder_pid(home / "lrm.hold") is not None:
+    if not node or lock_holder_pid(home / "lrm.hold") is not None:
         return None
+    if not lock_holder_pid(home / "node.lock"):
+        return report(f"hacore is not running on {node}; to start it, run `systemctl start hacore`")
     give_up_s, reported = now_s() + REFUSAL_TIMEOUT_S, ""
     while True:
         try:

@@ -70,9 +70,10 @@ HIDDEN = {
     "init": "init:init",
     "node": "node:node",
     "notify": "notify:notify",
+    "relay": "relay:relay",
 }
 """Commands that are not listed: `hacore status` shows when `document` is needed, and `hacore create --help` when `init`
-is. A shell runs `completion`, systemd runs `node`, and the daemons run `notify`."""
+is. A shell runs `completion`, systemd runs `node` and `relay`, and the daemons run `notify`."""
 
 COMMANDS = {name: place for section in (*SECTIONS.values(), HIDDEN) for name, place in section.items()}
 

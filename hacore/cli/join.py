@@ -64,6 +64,8 @@ def join(
     if name and not login:
         raise click.UsageError("--name requires LOGIN")
     if replace and not yes:
+        if file and not file.seekable():
+            raise click.UsageError("with an invitation from a pipe, confirm --replace with --yes")
         click.confirm("If the old machine is still running, its services will run twice. Is it off?", abort=True)
     invitation = parse_invitation(file.read(), file.name) if file else None
     if login:

@@ -2,40 +2,37 @@
 
 from __future__ import annotations
 
-import grp
+import fcntl
 import io
+import os
 import pwd
 import secrets
 import tarfile
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Literal, NamedTuple, TypeAlias
 
 from hacore.config.certificates import CertificateAuthority, read_names
 from hacore.errors import InvalidInputError, NotFoundError, RefusedError
-from hacore.linux.file_access import make_private_directory, replace_file, replace_private
+from hacore.linux.file_access import make_private_directory, open_lock_file, replace_file, replace_private
 
 Rotation: TypeAlias = Literal["certificates", "new-authority", "drop-old-authority"]
 
 ETCD_DIRECTORY = Path("/etc/etcd")
 PASSWORDS = ("password", "metrics-password")
 """The files with the passwords of etcd's users hacore and hacore-metrics; each node has them."""
-MONITOR_GROUP = "hacore-monitor"
-"""The group of the servers for metrics and the status page. It may read all that etcd's user hacore-metrics needs."""
 MEMBER_NAME = "hacore-etcd-member"
 """A name in the certificates of etcd's members only. They accept no other certificate on their port for peers, where
 etcd asks for no password."""
 
 
 class ArchivedFile(NamedTuple):
-    """A file of an archive, with the user that owns it on the node, and a group that may read it."""
+    """A file of an archive, with the user that owns it on the node."""
 
     path: Path
     content: bytes
     owner: str = "root"
-    group: str = ""
 
 
 class Credentials(NamedTuple):
@@ -89,14 +86,11 @@ def install_archive(directory: Path, archive: bytes, *, with_etcd: bool) -> None
     for entry, content in _unpack(archive):
         is_for_etcd = entry.uname == "etcd"
         if with_etcd or not is_for_etcd:
-            place, group_id = ETCD_DIRECTORY if is_for_etcd else directory, 0
+            place, user = ETCD_DIRECTORY if is_for_etcd else directory, pwd.getpwnam(entry.uname)
             if not place.exists():
                 place.mkdir()
                 place.chmod(0o755)  # whatever the umask is
-            with suppress(KeyError):  # as tar does
-                group_id = grp.getgrnam(entry.gname).gr_gid
-            owner = pwd.getpwnam(entry.uname).pw_uid, group_id
-            replace_file(place / Path(entry.name).name, content, entry.mode & 0o640, owner)
+            replace_file(place / Path(entry.name).name, content, 0o600, (user.pw_uid, user.pw_gid))
 
 
 def has_same_passwords(directory: Path, archive: bytes) -> bool:
@@ -107,13 +101,16 @@ def has_same_passwords(directory: Path, archive: bytes) -> bool:
 
 def _write_archives(home: Path, names: Mapping[str, Sequence[str]], rotation: Rotation | None) -> Credentials:
     make_private_directory(home)
-    now = datetime.now(UTC)
-    authority = _rotate(_load_authority(home / "authority.pem", now), rotation, now)
-    replace_private(home / "authority.pem", authority.to_pem())
-    passwords = [] if rotation else list(_make_passwords(home.parent, home))
-    for node in names:
-        files = [*_certificate_files(home.parent, authority, names[node], now), *passwords]
-        replace_private(home / f"{node}.tar", _pack(files, now))
+    now, path = datetime.now(UTC), home / "authority.pem"
+    with os.fdopen(open_lock_file(home / "lock")) as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # several machines may join at once
+        authority = _rotate(_load_authority(path, now), rotation, now)
+        if rotation or not path.exists():
+            replace_private(path, authority.to_pem())
+        passwords = [] if rotation else list(_make_passwords(home.parent, home))
+        for node in names:
+            files = [*_certificate_files(home.parent, authority, names[node], now), *passwords]
+            replace_private(home / f"{node}.tar", _pack(files, now))
     return Credentials(home, names, authority.certificate.not_valid_after_utc, authority.expiry(now))
 
 
@@ -144,20 +141,20 @@ def _make_passwords(directory: Path, home: Path) -> Iterator[ArchivedFile]:
         if not path.exists():
             replace_private(path, f"{secrets.token_urlsafe(24)}\n".encode())
         if path.parent == directory:
-            yield ArchivedFile(path, path.read_bytes(), group=MONITOR_GROUP if path.name == PASSWORDS[1] else "")
+            yield ArchivedFile(path, path.read_bytes())
 
 
 def _certificate_files(
     directory: Path, authority: CertificateAuthority, names: Sequence[str], now: datetime
 ) -> Iterator[ArchivedFile]:
     """Yield a node's certificates: that of its etcd member, and that of hacore there."""
-    for place, name, pair, *owner in (
-        (ETCD_DIRECTORY, "member", authority.issue([*names, MEMBER_NAME], now), "etcd", ""),
-        (directory, "client", authority.issue([], now), "root", MONITOR_GROUP),
+    for place, name, pair, owner in (
+        (ETCD_DIRECTORY, "member", authority.issue([*names, MEMBER_NAME], now), "etcd"),
+        (directory, "client", authority.issue([], now), "root"),
     ):
-        yield ArchivedFile(place / "ca.pem", authority.trusted(), *owner)
-        yield ArchivedFile(place / f"{name}.pem", pair.certificate, *owner)
-        yield ArchivedFile(place / f"{name}.key", pair.key, *owner)
+        yield ArchivedFile(place / "ca.pem", authority.trusted(), owner)
+        yield ArchivedFile(place / f"{name}.pem", pair.certificate, owner)
+        yield ArchivedFile(place / f"{name}.key", pair.key, owner)
 
 
 def _pack(files: Sequence[ArchivedFile], now: datetime) -> bytes:
@@ -166,9 +163,8 @@ def _pack(files: Sequence[ArchivedFile], now: datetime) -> bytes:
     with tarfile.open(fileobj=output, mode="w") as archive:
         for file in files:
             entry = tarfile.TarInfo(str(file.path.relative_to("/")))
-            entry.size, entry.mtime = len(file.content), int(now.timestamp())
-            entry.mode = 0o640 if file.group else 0o600
-            entry.uname, entry.gname = file.owner, file.group or file.owner
+            entry.size, entry.mode, entry.mtime = len(file.content), 0o600, int(now.timestamp())
+            entry.uname = entry.gname = file.owner
             archive.addfile(entry, io.BytesIO(file.content))
     return output.getvalue()
 

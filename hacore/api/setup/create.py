@@ -16,7 +16,13 @@ from hacore.api.setup import etcd_member
 from hacore.api.setup.etcd_member import CLIENT_PORT, PEER_PORT, USE_EXISTING_ADVICE, format_url
 from hacore.api.setup.node import Report, Setup, open_admin, start_node
 from hacore.api.setup.system import check_system
-from hacore.config.credentials import create_credentials, has_authority, install_archive, read_root_password
+from hacore.config.credentials import (
+    create_credentials,
+    has_authority,
+    install_archive,
+    read_addresses,
+    read_root_password,
+)
 from hacore.config.directory import OPERATOR_TIMEOUT_S, check_timing_names, read_members, timing_of
 from hacore.config.machine import CONFIG_NAME, load_config
 from hacore.config.store_backends import EtcdBackend
@@ -48,7 +54,10 @@ def create_first_node(
     report("making certificates and passwords")
     directory.mkdir(exist_ok=True)
     directory.chmod(0o755)  # for the servers of metrics and the status page
-    archive = create_credentials(directory, {node: find_addresses()}).read_archive(node)
+    planned = {
+        other: [address] for other, address in members.items() if address not in read_addresses(directory, other)
+    }
+    archive = create_credentials(directory, planned | {node: find_addresses()}).read_archive(node)
     install_archive(directory, archive, with_etcd=True)
     if not (directory / CONFIG_NAME).exists():
         write_config(directory, format_config(directory, node=node, endpoints=endpoints))
@@ -84,9 +93,13 @@ def _check_machine(directory: Path, node: str, members: Mapping[str, str], endpo
     path, config = directory / CONFIG_NAME, load_config(directory)
     if path.exists():
         listed = config.store.endpoints if isinstance(config.store, EtcdBackend) else ()
-        if not has_authority(directory) or config.node != node or not set(endpoints) <= set(listed):
+        if not has_authority(directory) or config.node != node:
             raise RefusedError(
                 f"{path} belongs to another cluster, or to a machine that has joined one; {USE_EXISTING_ADVICE}"
+            )
+        if missing := [url for url in endpoints if url not in listed]:
+            raise RefusedError(
+                f"{path} does not list {missing[0]}; correct its `endpoints` on each node, or this command"
             )
     if not (path.exists() and etcd_member.is_configured()):
         etcd_member.check_unused()

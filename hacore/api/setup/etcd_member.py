@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
-from hacore.api.setup.system import has_unit, is_active, start_unit
+from hacore.api.setup.system import has_unit, is_active, run_systemctl, start_unit
 from hacore.config.credentials import ETCD_DIRECTORY, MEMBER_NAME
 from hacore.config.directory import OPERATOR_TIMEOUT_S
 from hacore.drivers.stores import StoreError
@@ -41,6 +41,7 @@ ETCD_PEER_KEY_FILE={files}/member.key
 ETCD_PEER_TRUSTED_CA_FILE={files}/ca.pem
 ETCD_PEER_CLIENT_CERT_AUTH=true
 ETCD_PEER_CERT_ALLOWED_HOSTNAME={member_name}
+ETCD_EXPERIMENTAL_PEER_SKIP_CLIENT_SAN_VERIFICATION=true
 ETCD_BCRYPT_COST=4
 ETCD_PRE_VOTE=true
 ETCD_ELECTION_TIMEOUT=500
@@ -48,6 +49,17 @@ ETCD_HEARTBEAT_INTERVAL=50
 ETCD_BACKEND_BATCH_INTERVAL=10s
 ETCD_AUTO_COMPACTION_MODE=periodic
 ETCD_AUTO_COMPACTION_RETENTION=10m
+"""
+UNIT_FILE = Path("/etc/systemd/system/etcd.service.d/hacore.conf")
+UNIT_SETTINGS = b"""\
+# Written by hacore. etcd exits if its address is not up yet, and the package's unit would not start it again.
+[Unit]
+After=network-online.target
+StartLimitIntervalSec=0
+
+[Service]
+Restart=always
+RestartSec=2
 """
 
 
@@ -65,10 +77,21 @@ def has_data() -> bool:
     return (DATA_DIRECTORY / "member" / "wal").exists()
 
 
+def has_authority_of(directory: Path) -> bool:
+    """Whether the member trusts the same authorities as the client in ``directory``."""
+    path = ETCD_DIRECTORY / "ca.pem"
+    return path.exists() and path.read_bytes() == (directory / "ca.pem").read_bytes()
+
+
 def check_unused() -> None:
     """Raise RefusedError unless etcd is installed, and has neither settings nor keys."""
     if not has_unit("etcd"):
         raise RefusedError("etcd is not installed; run `apt-get install etcd-server etcd-client`")
+    if is_configured():
+        raise RefusedError(
+            f"etcd on this machine belongs to an earlier cluster; if you no longer need {DATA_DIRECTORY}, "
+            "run `apt-get purge etcd-server`, and install that package again"
+        )
     if any(line.strip() and not line.lstrip().startswith("#") for line in _read_settings().splitlines()):
         raise RefusedError(f"etcd is already configured in {SETTINGS_FILE}, and was not changed; {USE_EXISTING_ADVICE}")
     if DATA_DIRECTORY.exists():
@@ -95,6 +118,8 @@ def start(name: str, address: str, peer_urls: Mapping[str, str]) -> None:
             member_name=MEMBER_NAME,
         )
         replace_file(SETTINGS_FILE, (HEADING + settings).encode(), 0o644)
+    UNIT_FILE.parent.mkdir(parents=True, exist_ok=True)
+    replace_file(UNIT_FILE, UNIT_SETTINGS, 0o644)
     start_unit("etcd", restart=is_new)
     if not has_joined():  # otherwise the first member would create an empty cluster if it ever lost its data
         replace_file(SETTINGS_FILE, _read_settings().replace("_STATE=new", "_STATE=existing").encode(), 0o644)
@@ -111,8 +136,11 @@ def _read_settings() -> str:
 
 def _has_never_written() -> bool:
     """Whether the package's etcd answers without a password, and still has its first revision."""
-    start_unit("etcd")
-    with suppress(StoreError), closing(EtcdStore((f"http://127.0.0.1:{CLIENT_PORT}",), OPERATOR_TIMEOUT_S)) as store:
+    with ExitStack() as stack, suppress(StoreError):
+        if not is_active("etcd"):
+            stack.callback(run_systemctl, "stop", "etcd")
+            run_systemctl("start", "etcd")
+        store = stack.enter_context(closing(EtcdStore((f"http://127.0.0.1:{CLIENT_PORT}",), OPERATOR_TIMEOUT_S)))
         answer = store.read(("",))
         return isinstance(answer, Snapshot) and answer.revision == 1
     return False

@@ -7,6 +7,7 @@ import socket
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import msgspec
 
@@ -37,7 +38,7 @@ class Invitation(msgspec.Struct, frozen=True):
 
 
 def invite(directory: Path, name: str, addresses: Sequence[str]) -> Invitation:
-    """Issue the certificates of a machine. The cluster is not changed. Raises RefusedError without the authority."""
+    """Issue the certificates of a machine. The cluster is not changed. Raises RefusedError and StoreError."""
     store = load_config(directory).store
     if not isinstance(store, EtcdBackend) or not has_authority(directory):
         raise RefusedError(
@@ -45,6 +46,10 @@ def invite(directory: Path, name: str, addresses: Sequence[str]) -> Invitation:
             "use the machine on which `hacore create` was run, or restore that directory from its backup"
         )
     nodes = read_members(directory)
+    member_addresses = {urlsplit(url).hostname for url in store.endpoints} & set(addresses)
+    for other in nodes:
+        if other != name and (shared := member_addresses & set(read_addresses(directory, other))):
+            raise RefusedError(f"{shared.pop()} is the address of {other}, not of {name}; join with --name {other}")
     # Renewals copy the addresses from here, so a machine with a wrong name must not displace those of the right one.
     known = [*dict.fromkeys([*addresses, *read_addresses(directory, check_node(name))])]
     archive = create_credentials(directory, {name: known}).read_archive(name)

@@ -82,10 +82,10 @@ def _check_invitation(directory: Path, invitation: Invitation, is_witness: bool)
     if not (path := directory / CONFIG_NAME).exists():
         return
     if not has_same_passwords(directory, invitation.archive):
-        raise RefusedError(f"{path} belongs to another cluster; remove hacore first, as docs/deploy.md shows")
+        raise RefusedError(f"{path} belongs to another cluster; see Removal in docs/deploy.md")
     if (node := load_config(directory).node) != ("" if is_witness else invitation.name):
         fix = f"use --name {node}, without --witness" if node else "add --witness"
-        raise RefusedError(f"this machine has joined as {node or 'a witness'}; {fix}, or remove hacore first")
+        raise RefusedError(f"this machine has joined as {node or 'a witness'}; {fix}, or stop hacore and delete {path}")
 
 
 def _choose_address(invitation: Invitation, members: list[EtcdMember], is_witness: bool) -> str:
@@ -103,7 +103,8 @@ def _choose_address(invitation: Invitation, members: list[EtcdMember], is_witnes
 
 def _check_member(directory: Path, address: str, members: list[EtcdMember], replaces: bool) -> None:
     """Raise RefusedError if the member would take the place of another etcd, or of other data."""
-    if not ((directory / CONFIG_NAME).exists() and etcd_member.is_configured()):
+    is_same_cluster = (directory / CONFIG_NAME).exists() or etcd_member.has_authority_of(directory)
+    if not (is_same_cluster and etcd_member.is_configured()):
         etcd_member.check_unused()
     listed = _find_member(members, address)
     if etcd_member.has_data() and not listed:

@@ -31,18 +31,23 @@ def check_system(directory: Path) -> None:
         raise RefusedError("systemd has no hacore.service; install it as docs/deploy.md shows")
 
 
+def run_systemctl(*words: str) -> bool:
+    """Return whether the command succeeds."""
+    return _succeeds("systemctl", *words)
+
+
 def has_unit(name: str) -> bool:
-    return _succeeds("systemctl", "cat", name)
+    return run_systemctl("cat", name)
 
 
 def is_active(unit: str) -> bool:
-    return _succeeds("systemctl", "is-active", unit)
+    return run_systemctl("is-active", unit)
 
 
 def start_unit(unit: str, *, restart: bool = False) -> None:
     """Start a unit now and at every boot. Raises OperationFailedError."""
     for words in (("daemon-reload",), ("enable", unit), ("restart" if restart else "start", unit)):
-        if not _succeeds("systemctl", *words):
+        if not run_systemctl(*words):
             raise OperationFailedError(
                 f"`systemctl {' '.join(words)}` failed; see `journalctl -u {unit}`, then repeat this command"
             )

@@ -22,6 +22,8 @@ CALL_TIMEOUT_S = 3.0
 RETRY_INTERVAL_S = 0.2
 GIVE_UP_S = 60.0
 """etcd refuses a change of its members until they have been connected for 5 s, and while another learner exists."""
+ABANDONED_S = 30.0
+"""A learner that is not promoted in this time was left by a join that has failed."""
 
 Call: TypeAlias = Callable[[str, Message], dict[str, Any]]
 A = TypeVar("A")
@@ -71,12 +73,19 @@ class EtcdAdmin:
         return self._retry("list etcd's members", _list_members)
 
     def add_learner(self, peer_url: str) -> list[EtcdMember]:
-        """Add a member that does not vote yet, so that it cannot cost the quorum if it fails to start. Returns all."""
+        """Add a member that does not vote yet, so that it cannot cost the quorum if it fails to start. Returns all.
+
+        etcd allows only one such member, so an abandoned one is removed.
+        """
+        began_s = now_s()
 
         def add(call: Call) -> list[EtcdMember]:
             members = _list_members(call)
             if peer_url in {member.peer_url for member in members}:
                 return members
+            for member in members:
+                if member.is_learner and now_s() - began_s > ABANDONED_S:
+                    call("cluster/member/remove", {"ID": member.id})
             return _parse_members(call("cluster/member/add", {"peerURLs": [peer_url], "isLearner": True}))
 
         return self._retry("add the etcd member", add)

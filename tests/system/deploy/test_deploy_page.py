@@ -28,7 +28,7 @@ def test_deployment_guide(cluster: DeployedCluster) -> None:
     cluster.settle()
     check_cluster_file(cluster)
     check_power_loss_of_the_master(cluster)
-    cluster.run_ok("alpha", "hacore relocate proc:web alpha --wait 60")
+    move_web_service(cluster, "alpha")
     cluster.follow(steps, "A reset")
     check_reset_recovery(cluster)
     check_upgrades(cluster, steps)
@@ -66,10 +66,14 @@ def is_changed_by_file(cluster: DeployedCluster, name: str) -> bool:
     return bool(json.loads(cluster.machines[name].run_ok("hacore apply /srv/shared/cluster.toml --json"))["changed"])
 
 
+def move_web_service(cluster: DeployedCluster, name: str) -> None:
+    if name not in cluster.find_web_service():
+        cluster.run_ok(name, f"hacore relocate proc:web {name} --wait 60")
+
+
 def check_power_loss_of_the_master(cluster: DeployedCluster) -> None:
     master = json.loads(cluster.run_ok("alpha", "hacore status --json"))["master"]["node"]
-    if master not in cluster.find_web_service():
-        cluster.run_ok(master, f"hacore relocate proc:web {master} --wait 60")
+    move_web_service(cluster, master)
     cluster.machines[master].power_off()
     wait_for("the service elsewhere", cluster.find_web_service, MAX_WAIT_S)
     (heir,) = cluster.find_web_service()

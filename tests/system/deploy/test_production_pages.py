@@ -56,6 +56,8 @@ def check_firewall(cluster: DeployedCluster) -> None:
 def check_privileges(cluster: DeployedCluster) -> None:
     assert "proc:web" in cluster.run_ok("alpha", "hacore -C /etc/hacore-readonly status")
     assert "permission" in cluster.run("alpha", "hacore -C /etc/hacore-readonly stop proc:web").stderr
+    as_other = "setpriv --reuid nobody --regid nogroup --clear-groups curl -sv --unix-socket /run/hacore-relay.sock x"
+    assert "Permission denied" in cluster.run("alpha", as_other).stderr
     for unit in ("hacore-metrics", "hacore-web"):
         pid = cluster.run_ok("alpha", f"systemctl show {unit} --property MainPID --value").strip()
         assert cluster.run_ok("alpha", f"ps -o user:20= -p {pid}; grep CapPrm /proc/{pid}/status").split() == [
@@ -64,24 +66,16 @@ def check_privileges(cluster: DeployedCluster) -> None:
         as_server = f"nsenter -m -t {pid} setpriv --reuid hacore-monitor --regid hacore-monitor --clear-groups"
         found = cluster.run("alpha", f"{as_server} find /etc/hacore /etc/etcd /var/lib/hacore -type f -readable")
         readable = {path for path in found.stdout.split() if not re.match("/var/lib/hacore/(trace|incidents)/", path)}
-        names = (
-            "ca.pem",
-            "client.pem",
-            "client.key",
-            "firewall.nft",
-            "hacore.toml",
-            "metrics-password",
-            "web-password",
-        )
+        names = ("firewall.nft", "hacore.toml", "web-password")
         assert readable == {"/var/lib/hacore/monitor/peers.json", *(f"/etc/hacore/{name}" for name in names)}
-    # On its port for peers, etcd answers a member's certificate, but not that of the servers.
+    # On its port for peers, etcd answers a member's certificate, but not that of a client.
     ask = "curl -fsS --http1.1 --cacert /etc/hacore/ca.pem --cert {0}.pem --key {0}.key https://10.0.0.2:2380/version"
     assert "etcdserver" in cluster.run_ok("alpha", ask.format("/etc/etcd/member"))
     assert cluster.run("alpha", ask.format("/etc/hacore/client")).returncode
 
 
 def check_renewal(cluster: DeployedCluster) -> None:
-    """Renewed certificates are valid for the members, and readable for the servers."""
+    """Renewed certificates are valid for the members, and for their clients."""
     printed = cluster.run_ok("alpha", "hacore init --tls --rotate certificates")
     commands = re.findall(r"^ +(ssh .*)", printed, re.MULTILINE)
     assert len(commands) == len(cluster.machines)

@@ -98,7 +98,10 @@ def test_etcd_in_use_is_left_alone(cluster: DeployedCluster) -> None:
     assert "is in use" in cluster.run("alpha", "hacore join root@gamma").stderr
     assert "already configured" in cluster.run("beta", "hacore join root@gamma").stderr
     assert [cluster.run(name, f"set +e; {fingerprint}").stdout for name in ("alpha", "beta")] == before
-    assert "is in use" in cluster.run("alpha", "systemctl stop etcd; hacore join root@gamma").stderr
+    assert "is in use" in cluster.run("alpha", "systemctl disable --now etcd; hacore join root@gamma").stderr
+    assert cluster.run("alpha", "systemctl is-active etcd || systemctl is-enabled etcd").returncode
+    assert "join with --name beta" in cluster.run("beta", "hacore join root@gamma --name other").stderr
+    assert "correct its `endpoints`" in cluster.run("gamma", CREATE.replace("10.0.0.2", "10.0.0.22")).stderr
 
     cluster.add_empty_machine("delta")
     cluster.run_ok("delta", INSTALL)
@@ -114,6 +117,14 @@ def test_two_nodes_and_a_witness_survive_the_loss_of_a_node(cluster: DeployedClu
     assert "add --witness" in cluster.run("gamma", JOIN).stderr
     assert "is a node of the cluster" in cluster.run("beta", f"{JOIN} --witness").stderr
     assert cluster.run("gamma", "pgrep -f 'hacore .* node'").returncode
+    cluster.run_ok("beta", "apt-get purge -y hacore; rm -r /etc/hacore /var/lib/hacore")
+    assert "beta is online" in cluster.run_ok("beta", f"{INSTALL}\n{JOIN}")
+    # etcd starts although its address is late.
+    address = "10.0.0.3/24 dev eth0"
+    cluster.run("gamma", f"ip address del {address}; systemctl restart etcd")
+    cluster.run_ok(
+        "gamma", f"ip address add {address}; timeout 60 sh -c 'until systemctl is-active etcd; do sleep 1; done'"
+    )
     cluster.run_ok("gamma", f"{ADD_SERVICE}\nhacore start proc:web --wait 60")
     assert list(json.loads(cluster.run_ok("gamma", "hacore status --json"))["nodes"]) == ["alpha", "beta"]
     (lost,) = cluster.find_web_service()

@@ -1,5 +1,6 @@
 """The unit files: systemd accepts them without a warning, and the programs that they start exist."""
 
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -17,6 +18,7 @@ UNIT = UNITS / "hacore.service"
 def verify_unit(path: Path, name: str, text: str) -> str:
     """Return the output of systemd-analyze for a unit file, with an existing program."""
     unit = path / name
+    shutil.copy(UNITS / "hacore-relay.socket", path)
     unit.write_text(text.replace("=hacore -C", f"={Path(sys.executable).parent}/hacore -C"))
     result = subprocess.run(
         ["systemd-analyze", "verify", unit], capture_output=True, text=True, check=False, timeout=60
@@ -25,7 +27,7 @@ def verify_unit(path: Path, name: str, text: str) -> str:
 
 
 @needs("systemd-analyze")
-@pytest.mark.parametrize("name", [path.name for path in UNITS.iterdir()])
+@pytest.mark.parametrize("name", [path.name for path in UNITS.glob("*.service")])
 def test_unit_files_are_valid(tmp_path: Path, name: str) -> None:
     text = (UNITS / name).read_text()
     assert verify_unit(tmp_path, name, text) == ""

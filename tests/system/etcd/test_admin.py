@@ -77,11 +77,13 @@ def test_monitor_reads_all_but_the_key_of_the_peers(
                 monitor.transact({}, {"members": 0})
 
 
-def test_new_member_gets_its_vote_only_when_it_runs(tmp_path: Path) -> None:
+def test_new_member_gets_its_vote_only_when_it_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hacore.drivers.stores.etcd_admin.ABANDONED_S", 0.5)
     client_url, peer_url = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
     with one_member(tmp_path) as first:
         backend, admin = configure(tmp_path, first.url), EtcdAdmin((first.url,), None, PASSWORD)
         admin.set_up_users(backend.list_users(tmp_path))
+        admin.add_learner(f"http://127.0.0.1:{free_port()}")  # abandoned
         members = admin.add_learner(peer_url)
         assert sorted(admin.add_learner(peer_url)) == sorted(members)
         with closing(backend.open(tmp_path, TIMEOUT_S)) as store:

@@ -1,0 +1,94 @@
+"""A store for processes without privileges: a relay on a Unix socket reads for them, so they need no credentials.
+
+A request is one line of JSON: the prefixes to read, or null for the space of etcd. The answer is one line, too.
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
+
+import msgspec
+
+from hacore.documents.schema import SECRET_KEY
+from hacore.drivers.stores import Store, StoreError
+from hacore.drivers.stores.etcd import EtcdStore
+from hacore.drivers.stores.etcd_space import SpaceReport
+from hacore.errors import HacoreError
+from hacore.protocol.requests import JSON, Committed, Conflict, Snapshot, Unavailable
+
+MAX_REQUEST_BYTES = 1024
+ANSWER_TIMEOUT_S = 30.0
+"""Longer than the start of the relay and a call to the store."""
+
+
+class _Answer(msgspec.Struct, omit_defaults=True):
+    snapshot: Snapshot | None = None
+    unavailable: Unavailable | None = None
+    space: SpaceReport | None = None
+    error: str = ""
+
+
+def serve_client(connection: socket.socket, open_store: Callable[[], Store]) -> None:
+    """Answer requests until the client leaves, or sends an invalid one. The key of the peers is left out."""
+    with ExitStack() as stack, suppress(OSError, ValueError, msgspec.DecodeError):
+        requests, store = stack.enter_context(stack.enter_context(connection).makefile("rb")), None
+        while line := requests.readline(MAX_REQUEST_BYTES):
+            prefixes: tuple[str, ...] | None = msgspec.json.decode(line, type=tuple[str, ...] | None)
+            try:
+                store = store or stack.enter_context(closing(open_store()))
+                answer = _read(store, prefixes)
+            except HacoreError as problem:
+                answer = _Answer(error=str(problem))
+            connection.sendall(msgspec.json.encode(answer) + b"\n")
+
+
+def _read(store: Store, prefixes: tuple[str, ...] | None) -> _Answer:
+    if prefixes is None:
+        return _Answer(space=store.read_space() if isinstance(store, EtcdStore) else None)
+    if isinstance(answer := store.read(prefixes), Unavailable):
+        return _Answer(unavailable=answer)
+    documents = {key: document for key, document in answer.documents.items() if key != SECRET_KEY}
+    return _Answer(Snapshot(documents, answer.revision))
+
+
+class RelayedStore:
+    """A :class:`hacore.drivers.stores.Store` for one thread, which can only read. Its methods raise StoreError."""
+
+    def __init__(self, path: Path) -> None:
+        self._path, self._socket = path, socket.socket(socket.AF_UNIX)
+        self._socket.settimeout(ANSWER_TIMEOUT_S)
+        self._answers, self._is_connected = self._socket.makefile("rb"), False
+
+    def read(self, prefixes: tuple[str, ...]) -> Snapshot | Unavailable:
+        answer = self._ask(prefixes)
+        return answer.snapshot or answer.unavailable or Unavailable("the relay has sent an empty answer")
+
+    def read_space(self) -> SpaceReport | None:
+        """Return the size and quota of etcd's members; None for other stores."""
+        return self._ask(None).space
+
+    def transact(self, checks: Mapping[str, int], writes: Mapping[str, JSON]) -> Committed | Conflict | Unavailable:
+        raise StoreError(f"the relay at {self._path} only reads; run this as root")
+
+    def has_changed(self, since: int, prefixes: tuple[str, ...]) -> bool:
+        return True
+
+    def close(self) -> None:
+        self._answers.close()
+        self._socket.close()
+
+    def _ask(self, prefixes: tuple[str, ...] | None) -> _Answer:
+        try:
+            if not self._is_connected:
+                self._socket.connect(str(self._path))
+                self._is_connected = True
+            self._socket.sendall(msgspec.json.encode(prefixes) + b"\n")
+            answer = msgspec.json.decode(self._answers.readline(), type=_Answer)
+        except (OSError, msgspec.DecodeError) as problem:
+            raise StoreError(f"{self._path} does not answer: {problem}; see `systemctl status hacore-relay`") from None
+        if answer.error:
+            raise StoreError(answer.error)
+        return answer

@@ -1,0 +1,58 @@
+"""Monitors without credentials, which read through the relay."""
+
+import socket
+import threading
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
+
+from hacore.api.monitor import RELAY_VARIABLE, Monitor, run_relay
+from hacore.config.machine import CONFIG_NAME
+from hacore.documents.schema import SECRET_KEY
+from hacore.drivers.stores import StoreError
+from hacore.drivers.stores.relay import RelayedStore
+from hacore.protocol.requests import Snapshot
+from tests.unit.cli.fake_cluster import FakeCluster
+
+
+@pytest.fixture
+def relay(cluster: FakeCluster) -> Iterator[Path]:
+    with TemporaryDirectory() as directory:  # the path of a socket must be short
+        listener = socket.create_server(f"{directory}/relay", family=socket.AF_UNIX)
+        threading.Thread(target=run_relay, args=(cluster.directory, listener), daemon=True).start()
+        yield Path(directory, "relay")
+
+
+def test_monitor_without_a_store_sees_the_cluster(
+    cluster: FakeCluster, relay: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster.run_ok("add", "proc:web", "--command", "true")
+    monkeypatch.setenv(RELAY_VARIABLE, str(relay))
+    with closing(Monitor(tmp_path / "empty")) as monitor:
+        assert list(monitor.status(with_power=False).services) == ["proc:web"]
+        assert monitor.history().find("proc:web", "added")
+        assert monitor.etcd_space() is None
+
+
+def test_relay_leaves_out_the_key_of_the_peers(cluster: FakeCluster, relay: Path) -> None:
+    cluster.put(SECRET_KEY, {"secret": "0" * 64})
+    cluster.put("peers/node/node1", {})
+    with closing(RelayedStore(relay)) as store:
+        for prefix in ("", "peers/"):
+            assert isinstance(snapshot := store.read((prefix,)), Snapshot)
+            assert [key for key in snapshot.documents if key.startswith("peers/")] == ["peers/node/node1"]
+
+
+def test_relay_ends_an_invalid_request_and_passes_errors_on(cluster: FakeCluster, relay: Path) -> None:
+    with socket.socket(socket.AF_UNIX) as client:
+        client.connect(str(relay))
+        client.sendall(b'{"members": []}\n')
+        assert client.recv(1) == b""
+    (cluster.directory / CONFIG_NAME).write_text("unknown = 1")
+    with closing(RelayedStore(relay)) as store, pytest.raises(StoreError, match="unknown field"):
+        store.read(("",))
+    with closing(RelayedStore(relay.with_name("none"))) as store, pytest.raises(StoreError, match="hacore-relay"):
+        store.read(("",))
