@@ -39,13 +39,13 @@ def take_screenshots(page: Page, hacore: list[str]) -> None:
     page.get_by_text("3 of 3 services running").wait_for()
     node = page.locator("a.card", has_not_text="master").last.locator("h3").inner_text()
     subprocess.run([*hacore, "local", "power", node, "off"], check=True)
-    page.get_by_text("unknown → fence").wait_for()
+    page.get_by_text("was marked for fencing").first.wait_for()
     page.get_by_text("is being fenced").wait_for()
     save(page, "cluster", 1100, 905)
     page.get_by_text("3 of 3 services running").wait_for()
     save(page, "phone", 390, 844, "dark")
 
-    page.get_by_role("link", name="service_recovered").click()
+    page.get_by_role("link", name=f"moved from {node} to").first.click()
     page.get_by_text("What failed first").wait_for()
     save(page, "events", 1100, 720)
 

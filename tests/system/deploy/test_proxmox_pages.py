@@ -50,6 +50,8 @@ class ProxmoxCluster:
             self.hosts[name] = cleanup.enter_context(closing(host))
             host.run_ok(f"echo '{corosync}' > /etc/corosync/corosync.conf\n. tests/system/deploy/proxmox_host.sh")
             host.run_ok(f"mkdir -p /etc/pve/nodes/{name}/{{qemu-server,lxc}}\n{INSTALL_SCRIPT}")
+        count = "corosync-cpgtool | grep -cP '^\\t'"
+        wait_for("the group of pmxcfs", lambda: self.hosts["pve1"].run(count).stdout == f"{len(NODES)}\n", MAX_WAIT_S)
         self.hosts["pve1"].run_ok("pvesh set /nodes/pve1/qemu/100/config --onboot 1; qm start 100")
         self.hosts["pve2"].run_ok("pvesh set /nodes/pve2/lxc/101/config --onboot 1; pct start 101")
 
