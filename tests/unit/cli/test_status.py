@@ -103,7 +103,7 @@ def test_fresh_cluster(cluster: FakeCluster) -> None:
     assert lines[1] == f"store   answered, revision {report['revision']}"
     assert lines[2] == "master  none needed without services"
     assert lines[3] == "node  node1  not seen yet  lrm not seen yet  lock free, token 0  heartbeat 0"
-    assert lines[-1] == "warning  no master is elected; none is needed without services"
+    assert report["warnings"] == []
 
 
 def test_empty_store(cluster: FakeCluster) -> None:
