@@ -56,7 +56,7 @@ class Cluster(Connection):
 
     def plan(self) -> Planner:
         """Return a planner for the current documents, as in ``cluster.plan().node_down("node1")``."""
-        return Planner(read(self.store))
+        return Planner(read(self.store), self.store)
 
     def doctor(self) -> list[Finding]:
         """Check whether this machine is ready to be a node. Problems are findings, not exceptions."""

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
 from typing import Literal
 
 from hacore.api import goals
 from hacore.api.lookup import require_member
 from hacore.api.operation import Operation, queue_command
-from hacore.api.store_access import Connection
+from hacore.api.store_access import Connection, read
+from hacore.api.store_redundancy import find_quorum_warnings
 from hacore.documents.schema import commands_of, status_of
 from hacore.errors import RefusedError
 from hacore.protocol.requests import Snapshot
@@ -16,6 +18,7 @@ from hacore.protocol.requests import Snapshot
 
 def enable_maintenance(cluster: Connection, node: str) -> Operation:
     """Move all services away from a node; done when it can be powered off. Raises RefusedError while disarmed."""
+    warnings = find_quorum_warnings(cluster.store, read(cluster.store), node)
 
     def make_command(snapshot: Snapshot) -> str:
         require_member(snapshot, node)
@@ -24,7 +27,8 @@ def enable_maintenance(cluster: Connection, node: str) -> Operation:
             raise RefusedError(f"the cluster is {current.state}, so no service can move; run `hacore arm`")
         return f"enable-node-maintenance {node}"
 
-    return queue_command(cluster, make_command, partial(goals.evacuation_progress, node))
+    operation = queue_command(cluster, make_command, partial(goals.evacuation_progress, node))
+    return replace(operation, warnings=warnings)
 
 
 def disable_maintenance(cluster: Connection, node: str) -> Operation:

@@ -16,6 +16,7 @@ from hacore.api.peers import ask_peers
 from hacore.api.status import ClusterStatus
 from hacore.config.machine import load_config
 from hacore.drivers.stores import StoreError
+from hacore.drivers.stores.etcd_health import EtcdHealth
 from hacore.drivers.stores.etcd_space import SpaceReport
 from hacore.drivers.watchdogs.sysfs import describe
 
@@ -58,6 +59,10 @@ METRICS = {
     "hacore_refused_machines": Metric("gauge", "How many other machines have lately tried to run as a node.", "node"),
     "hacore_commands_queued": Metric("gauge", "Number of commands that the master has not taken yet."),
     "hacore_disarmed": Metric("gauge", "Whether the cluster is disarmed, or about to be."),
+    "hacore_certificate_expiry_timestamp_seconds": Metric(
+        "gauge", "When the certificate of an etcd member, or this machine's file, expires.", "certificate"
+    ),
+    "hacore_etcd_member_up": Metric("gauge", "Whether an etcd member answers, and reaches the leader.", "member"),
     "hacore_etcd_size_bytes": Metric("gauge", "The size of an etcd member's database.", "endpoint"),
     "hacore_etcd_quota_bytes": Metric("gauge", "The size at which etcd rejects writes, if there is one.", "endpoint"),
     "hacore_etcd_near_quota": Metric("gauge", "Whether an etcd member uses at least 80 % of its quota.", "endpoint"),
@@ -86,6 +91,7 @@ class ClusterCollector(Collector):
         yield from _machine_samples(self._monitor.directory)
         try:
             status, space = self._monitor.status(with_power=False), self._monitor.etcd_space()
+            health = self._monitor.etcd_health()
         except StoreError as problem:
             self._report(str(problem))
             yield "hacore_store_up", [], False
@@ -94,6 +100,8 @@ class ClusterCollector(Collector):
         yield from _cluster_samples(status)
         if not status.outdated:
             yield from _state_samples(status)
+        if health:
+            yield from _health_samples(health)
         if space:
             yield from _etcd_samples(space)
             for reason in space.problems.values():
@@ -110,6 +118,13 @@ def _machine_samples(directory: Path) -> Samples:
     for node, peer in peers.items():
         yield "hacore_peer_paths", [node], len(peer.addresses)
         yield "hacore_lease_extenders", [node], len(peer.extended_by)
+
+
+def _health_samples(health: EtcdHealth) -> Samples:
+    for member in health.members:
+        yield "hacore_etcd_member_up", [member.name], not member.problem
+    for subject, expiry_s in health.expiry_s.items():
+        yield "hacore_certificate_expiry_timestamp_seconds", [subject], expiry_s
 
 
 def _etcd_samples(space: SpaceReport) -> Samples:

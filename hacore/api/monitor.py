@@ -22,6 +22,7 @@ from hacore.documents.schema import settings_of
 from hacore.documents.validation import DocumentFilter
 from hacore.drivers.stores import Store, StoreError
 from hacore.drivers.stores.etcd import EtcdStore
+from hacore.drivers.stores.etcd_health import EtcdHealth
 from hacore.drivers.stores.etcd_space import SpaceReport
 from hacore.drivers.stores.relay import RelayedStore, serve_client
 from hacore.history.storage import ClusterHistory, read_history
@@ -88,6 +89,11 @@ class Monitor:
         """Return the size and quota of etcd's members; None for other stores."""
         with self._connect() as (store, _):
             return store.read_space() if isinstance(store, EtcdStore | RelayedStore) else None
+
+    def etcd_health(self) -> EtcdHealth | None:
+        """Return which of etcd's members work, and when the certificates expire; None for other stores."""
+        with self._connect() as (_, reader):
+            return reader.read_health()
 
     def close(self) -> None:
         self._connection = None

@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from typing import Self
 
 from hacore.api.arguments import check_arguments
 from hacore.api.lookup import require_member
+from hacore.api.redundancy import NO_QUORUM
 from hacore.api.service_config import RequestedState, apply_options
 from hacore.api.store_access import describe_service
+from hacore.api.store_redundancy import find_quorum_warnings
 from hacore.documents.rules import Rule, parse_rules, rules_of
 from hacore.documents.schema import COMMANDS, RESOURCES, RULES, DocumentError, Resource, commands_of, dump, resources_of
 from hacore.documents.validation import find_invalid_parts
+from hacore.drivers.stores import Store
 from hacore.errors import NotFoundError, RefusedError
 from hacore.manager import commands
 from hacore.manager.dry_run import Plan, plan, with_documents
@@ -27,8 +31,9 @@ class Planner:
     in a move: its plan shows the master's refusal.
     """
 
-    def __init__(self, snapshot: Snapshot) -> None:
-        self._snapshot = snapshot
+    def __init__(self, snapshot: Snapshot, store: Store | None = None) -> None:
+        """With ``store``, which must stay open, the plans for a node also check the store's quorum."""
+        self._snapshot, self._store = snapshot, store
 
     @classmethod
     def from_documents(cls, documents: Mapping[str, JSON]) -> Self:
@@ -45,12 +50,17 @@ class Planner:
     def node_down(self, node: str) -> Plan:
         """Preview what happens if the node fails now and is fenced."""
         require_member(self._snapshot, node)
-        return plan(self._snapshot, lambda seen: seen, (node,), describe=describe_service)
+        if not (warnings := self._check_quorum(node)):
+            return plan(self._snapshot, lambda seen: seen, (node,), describe=describe_service)
+        unchanged = plan(self._snapshot, lambda seen: seen, describe=describe_service)
+        started = [sid for sid, resource in resources_of(self._snapshot).items() if resource.state == "started"]
+        stranded = dict.fromkeys(started, f"is not recovered, because {NO_QUORUM}")
+        return replace(unchanged, stranded=stranded, warnings=warnings)
 
     def maintenance(self, node: str) -> Plan:
         """Preview what happens if the node is put into maintenance."""
         require_member(self._snapshot, node)
-        return self.command(f"enable-node-maintenance {node}")
+        return replace(self.command(f"enable-node-maintenance {node}"), warnings=self._check_quorum(node))
 
     def migrate(self, sid: str, node: str) -> Plan:
         """Preview the migration of a service."""
@@ -81,6 +91,10 @@ class Planner:
     def rules(self, added: Mapping[str, Rule]) -> Plan:
         """Preview additional placement rules, given by id."""
         return self._replace(RULES, lambda seen: {**rules_of(seen), **added})
+
+    def _check_quorum(self, node: str) -> tuple[str, ...]:
+        found = find_quorum_warnings(self._store, self._snapshot, node) if self._store else ()
+        return tuple(warning.text for warning in found)
 
     def _put_service(self, sid: str, make: Callable[[dict[str, Resource]], Resource]) -> Plan:
         return self._replace(RESOURCES, lambda seen: {**resources_of(seen), sid: make(resources_of(seen))})

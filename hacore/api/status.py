@@ -18,6 +18,8 @@ class WarningCode(StrEnum):
     DISARMED = auto()
     TIMING_CHANGE = auto()
     INVALID_DOCUMENT = auto()
+    ETCD_MEMBER_DOWN = auto()
+    CERTIFICATE_EXPIRING = auto()
     RULE_INFEASIBLE = auto()
     MACHINE_REFUSED = auto()
     NODE_FENCING = auto()
@@ -55,6 +57,7 @@ class WarningCode(StrEnum):
     RECOVERED_INSTEAD = auto()
     COROSYNC_TIMING = auto()
     NODES_DIFFER = auto()
+    NEEDED_FOR_QUORUM = auto()
 
 
 class StatusWarning(Struct, frozen=True):

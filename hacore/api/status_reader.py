@@ -28,6 +28,7 @@ from hacore.api.status import (
 )
 from hacore.api.status_warnings import find_lease_warnings, find_warnings
 from hacore.api.store_access import describe_service, read_unchecked
+from hacore.api.store_redundancy import find_health_warnings, read_health
 from hacore.config.directory import timing_of
 from hacore.config.machine import load_config
 from hacore.config.store_backends import SqliteBackend
@@ -53,6 +54,7 @@ from hacore.documents.schema import (
 from hacore.documents.service_problems import describe_problem, find_last_reason, find_problem
 from hacore.documents.validation import DocumentFilter
 from hacore.drivers.stores import Store
+from hacore.drivers.stores.etcd_health import EtcdHealth
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.manager.change_rules import explain_admissions
 from hacore.manager.dry_run import find_delayed_returns
@@ -66,6 +68,8 @@ from hacore.protocol.timing import Timing, TimingError
 POLL_INTERVAL_S = 0.1
 MAX_WATCH_GAP_S = 3.0
 """After a longer time without reads, a changed manager lock does not show that the master is still active."""
+HEALTH_INTERVAL_S = 10.0
+"""How often etcd's members are asked, because one that is down delays the status."""
 
 
 class StatusReader:
@@ -74,7 +78,8 @@ class StatusReader:
     def __init__(self, directory: Path, store: Store) -> None:
         self._directory, self._store = directory, store
         self._tracker, self._documents = ChangeTracker(), DocumentFilter()
-        self._read_s = 0.0
+        self._read_s = self._health_due_s = 0.0
+        self._health: EtcdHealth | None = None
 
     def read(self, *, with_power: bool = True) -> ClusterStatus:
         """Return the status. Without ``with_power``, a local cluster is treated like a real one. Raises StoreError."""
@@ -86,7 +91,15 @@ class StatusReader:
         silent = [name for name in holders if not has_master or status.nodes[name].state == "unknown"]
         if local and silent:
             status.warnings.extend(find_lease_warnings(ask_peers(self._directory, snapshot), silent))
+        if health := self.read_health():
+            status.warnings.extend(find_health_warnings(health))
         return status
+
+    def read_health(self) -> EtcdHealth | None:
+        """Return the health of etcd, at most HEALTH_INTERVAL_S old; None for other stores."""
+        if now_s() >= self._health_due_s:
+            self._health, self._health_due_s = read_health(self._store), now_s() + HEALTH_INTERVAL_S
+        return self._health
 
     def read_documents(self) -> tuple[Snapshot, bool]:
         """Return all documents as they are, and whether a master is active. Raises StoreError."""

@@ -21,6 +21,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 
+from hacore.api.store_redundancy import find_quorum_warnings
 from hacore.config.directory import OPERATOR_TIMEOUT_S, read_members, read_settings, timing_of
 from hacore.config.machine import ConfigError, load_config, open_store, state_path
 from hacore.documents.schema import STATUS, UPDATE, Update, dump
@@ -53,6 +54,8 @@ def update_node(directory: Path, node: str, command: Sequence[str], report: Call
     """
     timing = timing_of(read_settings(directory))
     with closing(open_store(directory, OPERATOR_TIMEOUT_S)) as store:
+        for warning in find_quorum_warnings(store, _read(store), node) if command else ():  # it may restart etcd
+            report(f"warning: {warning.text}")
         try:
             _NodeUpdate(directory, node, store, timing, report).run(command)
         except UpdateIncompleteError as problem:

@@ -206,6 +206,8 @@ def dump_plan(result: Plan) -> JSON:
 
 def format_plan(result: Plan) -> Iterator[tuple[str, ...]]:
     """Yield the rows that describe a plan."""
+    for warning in result.warnings:
+        yield "warning", "", warning
     for event in result.events:
         yield from _format_event(event.kind, event.fields)
     for sid, node in result.unplaced.items():

@@ -62,6 +62,8 @@ class Plan:
     """Whether the cluster reaches a state in which nothing changes any more."""
     resets: Mapping[str, ResetForecast]
     """What an isolation does to the nodes that fail, and afterwards to the nodes on which services start."""
+    warnings: tuple[str, ...] = ()
+    """What the documents do not show: that the store needs the node."""
 
     @property
     def refused_commands(self) -> list[Mapping[str, JSON]]:

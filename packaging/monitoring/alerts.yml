@@ -90,6 +90,19 @@ groups:
         annotations:
           summary: "The cluster is disarmed, so no service is recovered"
           description: "Run: hacore arm"
+      - alert: HacoreEtcdMemberDown
+        expr: min by (job, member) (hacore_etcd_member_up) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "etcd's member {{ $labels.member }} is down; stop no other machine"
+          description: "Run: hacore status"
+      - alert: HacoreCertificateExpiring
+        expr: hacore_warning{code="certificate_expiring"} == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate {{ $labels.subject }}, seen by {{ $labels.instance }}, expires within 60 days"
+          description: "Run: hacore init --tls --rotate certificates"
       - alert: HacoreEtcdFillingUp
         expr: max by (job, endpoint) (hacore_etcd_near_quota == 1 or hacore_etcd_compaction_overdue == 1)
         for: 5m

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from hacore.api.doctor.findings import Finding, fail, ok, unless_accepted, warn
 from hacore.api.doctor.findings import FindingCode as Code
 from hacore.api.store_access import connect_store
+from hacore.api.store_redundancy import EXPIRY_WARNING_DAYS, RENEWAL_ADVICE, read_health
 from hacore.config.corosync import NETWORK_OUTAGE_S, CorosyncError, read_timeouts
 from hacore.config.directory import OPERATOR_TIMEOUT_S, read_settings, timing_of
 from hacore.config.machine import load_config
@@ -28,7 +29,6 @@ from hacore.linux.peer_socket import find_addresses
 from hacore.protocol.requests import Snapshot, Unavailable
 from hacore.protocol.timing import TimingError
 
-EXPIRY_WARNING_DAYS = 60
 LARGE_DOCUMENT_MIB = 1.0
 MAKE_ROOM_ADVICE = 'compact and defragment etcd, or raise its quota: see "Quota and compaction" in docs/etcd.md'
 
@@ -56,25 +56,32 @@ def check_encryption(directory: Path) -> Iterator[Finding]:
         found = fail(Code.ETCD_NO_AUTHENTICATION, text, f'set up users: {advice} = ["no-authentication"]')
         yield unless_accepted("no-authentication", config, found)
     if store.cert:
-        renew = "on the machine that made it: hacore init --tls --rotate certificates"
+        renew = f"renew it, {RENEWAL_ADVICE}"
         try:
             expiry_s = read_expiry_s(*(directory / name for name in (store.ca, store.cert, store.key)))
         except StoreError as problem:
-            yield fail(Code.CERTIFICATE_INVALID, str(problem), f"renew it, {renew}")
+            yield fail(Code.CERTIFICATE_INVALID, str(problem), renew)
             return
         left_days = (expiry_s - time_of_day_s()) / 86400
         text = f"{directory / store.cert} expires in {left_days:.0f} days"
         few = left_days < EXPIRY_WARNING_DAYS
-        yield warn(Code.CERTIFICATE_EXPIRING, text, f"renew it, {renew}") if few else ok("certificate", text)
+        yield warn(Code.CERTIFICATE_EXPIRING, text, renew) if few else ok("certificate", text)
 
 
 def check_endpoints(directory: Path) -> Iterator[Finding]:
     """Check each etcd member separately: the store answers as long as a majority does."""
     engine = load_config(directory).store
-    for url in engine.endpoints if isinstance(engine, EtcdBackend) else ():
+    if not isinstance(engine, EtcdBackend):
+        return
+    fix = "fix this etcd member: losing one more may cost you the quorum (systemctl status etcd)"
+    with connect_store(directory) as store:
+        health = read_health(store)
+    for member in health.members if health else ():
+        if member.problem and member.url not in engine.endpoints:
+            yield warn(Code.ETCD_MEMBER_DOWN, f"{member.name}: {member.problem}", fix)
+    for url in engine.endpoints:
         with closing(replace(engine, endpoints=(url,)).open(directory, OPERATOR_TIMEOUT_S)) as store:
             if isinstance(answer := store.read(("members",)), Unavailable):
-                fix = "fix this etcd member: losing one more may cost you the quorum (systemctl status etcd)"
                 yield warn(Code.ETCD_MEMBER_DOWN, answer.reason, fix)
             elif isinstance(store, EtcdStore) and (risk := find_version_risk(store.version())):
                 yield fail(

@@ -30,6 +30,7 @@ from typing import Any
 from hacore.drivers.stores.encoding import DocumentDecoder, encode_key, encode_value, leave_out_key, prefix_range
 from hacore.drivers.stores.etcd_connection import NoAnswerError, as_no_answer
 from hacore.drivers.stores.etcd_gateway import TRANSACTION_PATH, Gateway
+from hacore.drivers.stores.etcd_health import EtcdHealth, read_health
 from hacore.drivers.stores.etcd_space import SpaceReport, read_space
 from hacore.drivers.stores.etcd_watch import EtcdWatch
 from hacore.drivers.stores.tls_files import TlsFiles
@@ -80,7 +81,7 @@ class EtcdStore:
         self._forbidden_key = self._prefix + forbidden_key.encode() if forbidden_key else b""
         probe = {"success": [self._empty_range()]}
         self._gateway = Gateway(endpoints, timeout_s, tls=tls, login=login, probe=probe, adaptive=adaptive)
-        self._decoder = DocumentDecoder()
+        self._decoder, self._tls = DocumentDecoder(), tls
         self._watch = EtcdWatch(self._gateway, self._prefix, on_change)
         self._backoff_until_s = 0.0
         """Until when ``has_changed`` returns False, because the last call had no answer."""
@@ -153,11 +154,15 @@ class EtcdStore:
         """
         member = self._gateway.members[0]
         with as_no_answer(member, sent=True):
-            return str(json.loads(self._gateway.fetch(member, "/version"))["etcdserver"])
+            return str(json.loads(self._gateway.fetch(member, "/version").text)["etcdserver"])
 
     def read_space(self) -> SpaceReport:
         """Return how much space the members use; works without a quorum, too."""
         return read_space(self._gateway)
+
+    def read_health(self) -> EtcdHealth:
+        """Return which members work, and when the certificates expire."""
+        return read_health(self._gateway, self._tls)
 
     def close(self) -> None:
         """See :meth:`hacore.drivers.stores.Store.close`."""

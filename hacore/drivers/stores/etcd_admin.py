@@ -86,7 +86,7 @@ class EtcdAdmin:
             for member in members:
                 if member.is_learner and now_s() - began_s > ABANDONED_S:
                     call("cluster/member/remove", {"ID": member.id})
-            return _parse_members(call("cluster/member/add", {"peerURLs": [peer_url], "isLearner": True}))
+            return parse_members(call("cluster/member/add", {"peerURLs": [peer_url], "isLearner": True}))
 
         return self._retry("add the etcd member", add)
 
@@ -142,10 +142,11 @@ def _add_user(call: Call, name: str, user: EtcdUser) -> None:
 
 
 def _list_members(call: Call) -> list[EtcdMember]:
-    return _parse_members(call("cluster/member/list", {}))
+    return parse_members(call("cluster/member/list", {}))
 
 
-def _parse_members(answer: Message) -> list[EtcdMember]:
+def parse_members(answer: Message) -> list[EtcdMember]:
+    """Return the members in an answer of etcd."""
     return [
         EtcdMember(
             member["ID"],

@@ -138,6 +138,11 @@ class EtcdConnection:
         self._http.request("GET", path)
         return self._http.getresponse()
 
+    def certificate_expiry_s(self) -> float | None:
+        """Return when the member's certificate expires, in seconds since 1970; None without TLS."""
+        certificate = self._sock.sock.getpeercert() if isinstance(self._sock.sock, ssl.SSLSocket) else None
+        return ssl.cert_time_to_seconds(str(certificate["notAfter"])) if certificate else None
+
     def extend_deadline(self, until_s: float) -> None:
         """Set a later deadline for the response that is being read."""
         self._sock.until_s = until_s

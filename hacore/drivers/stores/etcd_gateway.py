@@ -12,7 +12,7 @@ import json
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from hacore.drivers.stores import StoreError
 from hacore.drivers.stores.etcd_connection import EtcdConnection, Member, Message, NoAnswerError, as_no_answer
@@ -53,6 +53,13 @@ _ADVICE = {
     "`etcdctl role grant-permission ROLE --prefix=true readwrite PREFIX`",
 }
 """How an operator can fix an error, by a part of etcd's message."""
+
+
+class Page(NamedTuple):
+    """A page of a member, and when the member's certificate expires, in seconds since 1970; None without TLS."""
+
+    text: str
+    certificate_expiry_s: float | None
 
 
 class Gateway:
@@ -124,14 +131,14 @@ class Gateway:
                 return answer
         raise problem
 
-    def fetch(self, member: Member, path: str) -> str:
+    def fetch(self, member: Member, path: str) -> Page:
         """Return a page of one member that needs no login. Raises NoAnswerError or StoreError, like :meth:`call`."""
         until_s = now_s() + self.timeout_s
         with as_no_answer(member, sent=True), closing(EtcdConnection(member, self._tls, until_s)) as connection:
             response = connection.get(path, until_s)
             if response.status != http.client.OK:
                 raise StoreError(f"{member.url}{path} answers with HTTP {response.status}")
-            return response.read().decode()
+            return Page(response.read().decode(), connection.certificate_expiry_s())
 
     @contextmanager
     def stream(

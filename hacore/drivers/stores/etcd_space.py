@@ -77,7 +77,7 @@ def read_space(gateway: Gateway) -> SpaceReport:
 
 
 def _read_member(gateway: Gateway, member: Member) -> MemberSpace:
-    values = dict(line.partition(" ")[::2] for line in gateway.fetch(member, "/metrics").splitlines())
+    values = dict(line.partition(" ")[::2] for line in gateway.fetch(member, "/metrics").text.splitlines())
 
     def parse(name: str) -> int:
         try:

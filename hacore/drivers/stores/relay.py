@@ -1,6 +1,6 @@
 """A store for processes without privileges: a relay on a Unix socket reads for them, so they need no credentials.
 
-A request is one line of JSON: the prefixes to read, or null for the space of etcd. The answer is one line, too.
+A request is one line of JSON: a list of prefixes to read, "space" or "health". The answer is one line, too.
 """
 
 from __future__ import annotations
@@ -9,12 +9,14 @@ import socket
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
+from typing import Literal, TypeAlias
 
 import msgspec
 
 from hacore.documents.schema import SECRET_KEY
 from hacore.drivers.stores import Store, StoreError
 from hacore.drivers.stores.etcd import EtcdStore
+from hacore.drivers.stores.etcd_health import EtcdHealth
 from hacore.drivers.stores.etcd_space import SpaceReport
 from hacore.errors import HacoreError
 from hacore.protocol.requests import JSON, Committed, Conflict, Snapshot, Unavailable
@@ -23,11 +25,14 @@ MAX_REQUEST_BYTES = 1024
 ANSWER_TIMEOUT_S = 30.0
 """Longer than the start of the relay and a call to the store."""
 
+_Request: TypeAlias = tuple[str, ...] | Literal["space", "health"]
+
 
 class _Answer(msgspec.Struct, omit_defaults=True):
     snapshot: Snapshot | None = None
     unavailable: Unavailable | None = None
     space: SpaceReport | None = None
+    health: EtcdHealth | None = None
     error: str = ""
 
 
@@ -36,19 +41,21 @@ def serve_client(connection: socket.socket, open_store: Callable[[], Store]) -> 
     with ExitStack() as stack, suppress(OSError, ValueError, msgspec.DecodeError):
         requests, store = stack.enter_context(stack.enter_context(connection).makefile("rb")), None
         while line := requests.readline(MAX_REQUEST_BYTES):
-            prefixes: tuple[str, ...] | None = msgspec.json.decode(line, type=tuple[str, ...] | None)
+            request: _Request = msgspec.json.decode(line, type=_Request)
             try:
                 store = store or stack.enter_context(closing(open_store()))
-                answer = _read(store, prefixes)
+                answer = _read(store, request)
             except HacoreError as problem:
                 answer = _Answer(error=str(problem))
             connection.sendall(msgspec.json.encode(answer) + b"\n")
 
 
-def _read(store: Store, prefixes: tuple[str, ...] | None) -> _Answer:
-    if prefixes is None:
-        return _Answer(space=store.read_space() if isinstance(store, EtcdStore) else None)
-    if isinstance(answer := store.read(prefixes), Unavailable):
+def _read(store: Store, request: _Request) -> _Answer:
+    if isinstance(request, str):
+        if not isinstance(store, EtcdStore):
+            return _Answer()
+        return _Answer(space=store.read_space()) if request == "space" else _Answer(health=store.read_health())
+    if isinstance(answer := store.read(request), Unavailable):
         return _Answer(unavailable=answer)
     documents = {key: document for key, document in answer.documents.items() if key != SECRET_KEY}
     return _Answer(Snapshot(documents, answer.revision))
@@ -68,7 +75,11 @@ class RelayedStore:
 
     def read_space(self) -> SpaceReport | None:
         """Return the size and quota of etcd's members; None for other stores."""
-        return self._ask(None).space
+        return self._ask("space").space
+
+    def read_health(self) -> EtcdHealth | None:
+        """Return which of etcd's members work; None for other stores."""
+        return self._ask("health").health
 
     def transact(self, checks: Mapping[str, int], writes: Mapping[str, JSON]) -> Committed | Conflict | Unavailable:
         raise StoreError(f"the relay at {self._path} only reads; run this as root")
@@ -80,12 +91,12 @@ class RelayedStore:
         self._answers.close()
         self._socket.close()
 
-    def _ask(self, prefixes: tuple[str, ...] | None) -> _Answer:
+    def _ask(self, request: _Request) -> _Answer:
         try:
             if not self._is_connected:
                 self._socket.connect(str(self._path))
                 self._is_connected = True
-            self._socket.sendall(msgspec.json.encode(prefixes) + b"\n")
+            self._socket.sendall(msgspec.json.encode(request) + b"\n")
             answer = msgspec.json.decode(self._answers.readline(), type=_Answer)
         except (OSError, msgspec.DecodeError) as problem:
             raise StoreError(f"{self._path} does not answer: {problem}; see `systemctl status hacore-relay`") from None

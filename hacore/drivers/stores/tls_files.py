@@ -29,6 +29,11 @@ class TlsFiles:
         self._reading.start()
         return self._context.wrap_socket(sock, server_hostname=host)
 
+    def read_expiry_s(self) -> dict[str, float]:
+        """Return the result of :func:`read_expiry_s` by the certificate's path, if there is one. Raises StoreError."""
+        ca, cert, key = self._paths
+        return {str(cert.absolute()): read_expiry_s(ca, cert, key)} if cert and key else {}
+
     def _read_again(self) -> None:
         self._context = _make_context(*self._paths)
 

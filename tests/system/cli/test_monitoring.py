@@ -24,6 +24,7 @@ HEALTHY_MACHINE = {
     'hacore_lease_extenders{node="node1"}': "0",
     'hacore_etcd_size_bytes{endpoint="a"}': "1000",
     'hacore_etcd_near_quota{endpoint="a"}': "0",
+    'hacore_etcd_member_up{member="a"}': "1",
     "hacore_etcd_space_alarm": "0",
 }
 """Series that a local cluster lacks."""
@@ -42,6 +43,8 @@ FAULTS = [
     ("SecondCopyFound", 'hacore_second_copies_total{service="proc:web"}', "0+1"),
     ("LockUnstable", 'hacore_lock_token{lock="manager"}', "0+1"),
     ("Disarmed", "hacore_disarmed", "1"),
+    ("EtcdMemberDown", 'hacore_etcd_member_up{member="a"}', "0"),
+    ("CertificateExpiring", 'hacore_warning{code="certificate_expiring",subject="a"}', "1"),
     ("EtcdFillingUp", 'hacore_etcd_near_quota{endpoint="a"}', "1"),
     ("EtcdFull", "hacore_etcd_space_alarm", "1"),
 ]

@@ -122,6 +122,12 @@ def test_two_nodes_and_a_witness_survive_the_loss_of_a_node(cluster: DeployedClu
     # etcd starts although its address is late.
     address = "10.0.0.3/24 dev eth0"
     cluster.run("gamma", f"ip address del {address}; systemctl restart etcd")
+    assert "etcd's member gamma is down" in cluster.run_ok("alpha", "hacore status")
+    assert "etcd needs beta for its quorum" in cluster.run("alpha", "hacore plan node-down beta").stdout
+    fetch = "curl -fsS --retry 60 --retry-delay 1 --retry-connrefused http://127.0.0.1:9650/metrics"
+    metrics = cluster.run_ok("alpha", f"systemctl start hacore-metrics; {fetch}")
+    assert 'hacore_etcd_member_up{member="gamma"} 0.0' in metrics
+    assert 'hacore_certificate_expiry_timestamp_seconds{certificate="/etc/hacore/client.pem"}' in metrics
     cluster.run_ok(
         "gamma", f"ip address add {address}; timeout 60 sh -c 'until systemctl is-active etcd; do sleep 1; done'"
     )

@@ -34,7 +34,7 @@ def test_monitor_without_a_store_sees_the_cluster(
     with closing(Monitor(tmp_path / "empty")) as monitor:
         assert list(monitor.status(with_power=False).services) == ["proc:web"]
         assert monitor.history().find("proc:web", "added")
-        assert monitor.etcd_space() is None
+        assert (monitor.etcd_space(), monitor.etcd_health()) == (None, None)
 
 
 def test_relay_leaves_out_the_key_of_the_peers(cluster: FakeCluster, relay: Path) -> None:
