@@ -188,6 +188,8 @@ class Status(msgspec.Struct, omit_defaults=True):
     last_request_id: int = 0
     imbalanced_rounds: int = 0
     """For how many consecutive rounds the load has been imbalanced without a move."""
+    outdated_usage: int = 0
+    """The revision of the measured usage when a service was last moving. Rebalancing waits for newer figures."""
     refusals: list[Refusal] = []
     """The last few commands that were refused."""
     failures: dict[str, dict[str, int]] = {}

@@ -129,6 +129,7 @@ def run_round(round_state: RoundState) -> Decision:
     _update_records(round_state)
     commands.drain(round_state)
     disarm.step(round_state)
+    round_state.note_moves()
     if round_state.status.disarm is None and not observations.repeated:
         _rebalance(round_state)
     _step_services(round_state)
@@ -161,7 +162,7 @@ def _update_records(round_state: RoundState) -> None:
 
 def _rebalance(round_state: RoundState) -> None:
     """Command the move that evens out the load, if the imbalance has lasted long enough. Happens once per round."""
-    if not round_state.settings.rebalance:
+    if not round_state.settings.rebalance or round_state.has_outdated_usage():
         return
     status = round_state.status
     imbalanced_rounds, move = rebalance(

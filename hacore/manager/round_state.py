@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from hacore.documents.rules import CompiledRules
 from hacore.documents.schema import (
     ADMITTED,
+    DYNAMIC_STATS,
     RELEASE_MODES,
     SETTINGS,
     UNREADABLE,
@@ -253,6 +254,17 @@ class RoundState:
 
     def is_managed(self, sid: str) -> bool:
         return sid in self.resources and self.resources[sid].state != "ignored"
+
+    def note_moves(self) -> None:
+        """Note the measured usage as outdated while a service moves: it would cause further moves, to and fro."""
+        is_used = self.settings.rebalance and self.settings.scheduler == "dynamic"
+        if is_used and any(record.state in {"migrate", "relocate"} for record in self.status.services.values()):
+            self.status.outdated_usage = self.snapshot[DYNAMIC_STATS].revision
+
+    def has_outdated_usage(self) -> bool:
+        """Whether the scheduler would use figures from before the end of the last move."""
+        revision = self.snapshot[DYNAMIC_STATS].revision
+        return self.settings.scheduler == "dynamic" and 0 < revision == self.status.outdated_usage
 
     def must_keep(self, record: ServiceRecord) -> bool:
         """Whether a service that is no longer managed keeps its record for now.

@@ -51,6 +51,9 @@ class PveRoundState(RoundState):
         """Proxmox VE HA does not search for a service that is added again, so it needs no record of a removed one."""
         return record.state == UNREADABLE
 
+    def note_moves(self) -> None:
+        """Proxmox VE HA rebalances with whatever figures it has."""
+
     def can_skip(self, sid: str) -> bool:
         """The condition of a node does not show whether it was just fenced."""
         return self.status.services[sid].state != "fence" and super().can_skip(sid)

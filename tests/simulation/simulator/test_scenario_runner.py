@@ -152,6 +152,22 @@ def test_measured_loads_cause_a_rebalance(tmp_path: Path) -> None:
     assert {run.operator.find_nodes(sid)[0] for sid in services} != {"node1"}
 
 
+@pytest.mark.parametrize("seed", range(3))
+def test_rebalancing_waits_for_figures_from_after_a_move(tmp_path: Path, seed: int) -> None:
+    """One move evens out the load. By the earlier figures, the target would still be empty, and get a second guest."""
+    nodes = {"vm:1": "node1", "vm:2": "node1", "vm:3": "node3", "vm:4": "node3", "vm:5": "node3"}
+    cpus = {"vm:1": 6, "vm:2": 6, "vm:3": 2, "vm:4": 2, "vm:5": 2}
+    scenario = make_scenario(
+        tmp_path,
+        services={sid: {"node": node, "state": "started"} for sid, node in nodes.items()},
+        dynamic_stats={sid: {"cpu": cpu, "mem": 1} for sid, cpu in cpus.items()},
+        settings={"crs": {"ha": "dynamic", "ha-auto-rebalance": 1, "ha-auto-rebalance-hold-duration": 1}},
+    )
+    run = ScenarioRun(scenario, seed)
+    run.run()
+    assert [event["target"] for event in find_events(run, "rebalance")] == ["node2"]
+
+
 def test_new_service_waits_for_its_node(tmp_path: Path) -> None:
     """The node is never powered on, so it is unknown whether the service runs there."""
     run = ScenarioRun(make_scenario(tmp_path, commands=[["power node2 on", "power node3 on"]]))
