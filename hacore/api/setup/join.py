@@ -12,7 +12,7 @@ from hacore.api.doctor.findings import refuse_failures
 from hacore.api.setup import etcd_member
 from hacore.api.setup.etcd_member import CLIENT_PORT, DATA_DIRECTORY, PEER_PORT, format_url
 from hacore.api.setup.invitation import Invitation
-from hacore.api.setup.node import FAULT_TOLERANT_MEMBERS, Report, Setup, open_admin, start_node
+from hacore.api.setup.node import FAULT_TOLERANT_MEMBERS, Report, Setup, open_admin, start_node, summarise
 from hacore.api.setup.system import check_system
 from hacore.api.store_access import read
 from hacore.config.credentials import has_same_passwords, install_archive
@@ -69,8 +69,8 @@ def join_cluster(
         report(f"starting a member of etcd on {address}")
         install_archive(directory, invitation.archive, with_etcd=True)
         _add_member(admin, invitation.name, address)
-    names = sorted({member.name for member in members if not member.is_learner} | {address and invitation.name} - {""})
-    return Setup(None, names, []) if is_witness else start_node(directory, names, report)
+    names = [member.name for member in admin.list_members() if not member.is_learner or member.name == invitation.name]
+    return summarise(directory, names) if is_witness else start_node(directory, names, report)
 
 
 def _check_invitation(directory: Path, invitation: Invitation, is_witness: bool) -> None:
@@ -116,8 +116,8 @@ def _check_member(directory: Path, address: str, members: list[EtcdMember], repl
 def _write_config(
     directory: Path, invitation: Invitation, members: list[EtcdMember], address: str, is_witness: bool
 ) -> None:
-    urls = {*invitation.endpoints, *(member.client_url for member in members)}
-    endpoints = sorted((urls | {address and format_url(address, CLIENT_PORT)}) - {""})
+    own = [format_url(address, CLIENT_PORT)] if address else []
+    endpoints = sorted({*invitation.endpoints, *own, *(member.client_url for member in members if member.client_url)})
     if is_witness:
         write_config(directory, format_witness_config(endpoints))
     else:

@@ -58,14 +58,16 @@ def start_node(directory: Path, etcd_members: list[str], report: Report) -> Setu
     start_unit("hacore")
     if not wait_until(lambda: _is_online(directory, config.node), START_TIMEOUT_S, POLL_INTERVAL_S):
         raise OperationFailedError(f"{config.node} is not online after {START_TIMEOUT_S:g} s; see journalctl -u hacore")
-    expected = ABOUT_OTHER_MACHINES if _is_incomplete(directory, etcd_members) else set()
+    return summarise(directory, etcd_members)
+
+
+def summarise(directory: Path, etcd_members: list[str]) -> Setup:
+    """Return the result for this machine, with the findings of the doctor."""
+    config = load_config(directory)
+    is_incomplete = isinstance(config.store, EtcdBackend) and len(etcd_members) < len(config.store.endpoints)
+    expected = ABOUT_OTHER_MACHINES if is_incomplete else set()
     warnings = [found for found in run_checks(directory) if found.level != "ok" and found.code not in expected]
-    return Setup(config.node, sorted(etcd_members), warnings)
-
-
-def _is_incomplete(directory: Path, etcd_members: list[str]) -> bool:
-    store = load_config(directory).store
-    return isinstance(store, EtcdBackend) and len(etcd_members) < len(store.endpoints)
+    return Setup(config.node or None, sorted(etcd_members), warnings)
 
 
 def _is_online(directory: Path, node: str) -> bool:
