@@ -20,5 +20,6 @@ hacore ($version) stable; urgency=medium
 END
 echo "Building hacore $version; the log is build/deb/log ..."
 (cd build/deb/source && dpkg-buildpackage --build=binary --no-sign) > build/deb/log 2>&1 || { tail -20 build/deb/log >&2; exit 1; }
-cp build/deb/*.deb dist
+mv build/deb/*.deb dist
+rm -rf build/deb/source
 ls dist/hacore_"$version"_*.deb

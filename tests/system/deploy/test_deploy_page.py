@@ -28,9 +28,11 @@ def test_deployment_guide(cluster: DeployedCluster) -> None:
     cluster.settle()
     check_cluster_file(cluster)
     check_power_loss_of_the_master(cluster)
+    expired = cluster.reset_machines() | {"alpha"}
     move_web_service(cluster, "alpha")
     cluster.follow(steps, "A reset")
     check_reset_recovery(cluster)
+    assert cluster.reset_machines() == expired
     check_upgrades(cluster, steps)
     cluster.follow(steps, "Metrics")
     check_metrics(cluster)
@@ -39,7 +41,7 @@ def test_deployment_guide(cluster: DeployedCluster) -> None:
     cluster.follow(steps, "Removal")
     assert cluster.find_web_service() == {}
     assert cluster.run_ok("alpha", "ls /usr/lib | grep hacore || true") == ""
-    assert cluster.reset_machines() == {"alpha"}
+    assert cluster.reset_machines() == expired
     assert not list(steps)
 
 
@@ -81,6 +83,7 @@ def check_power_loss_of_the_master(cluster: DeployedCluster) -> None:
     assert not is_changed_by_file(cluster, heir)
     check_explanations(cluster, master, heir)
     cluster.boot_and_settle(master)
+    assert cluster.reset_machines() <= {master}, "its emulated watchdog keeps counting without power"
     asked = f"hacore why fenced {master} --json"
     wait_for("the new boot as evidence", lambda: "whole machine" in cluster.run_ok(heir, asked), MAX_WAIT_S)
 
@@ -107,7 +110,6 @@ def check_reset_recovery(cluster: DeployedCluster) -> None:
     wait_for("the reset", lambda: not cluster.machines["alpha"].is_on(), MAX_WAIT_S)
     wait_for("the service elsewhere", cluster.find_web_service, MAX_WAIT_S)
     cluster.boot_and_settle("alpha")
-    assert cluster.reset_machines() == {"alpha"}
     assert any("to=fence" in host.run_ok("journalctl -u hacore -p err") for host in cluster.machines.values())
 
 
