@@ -56,8 +56,8 @@ class WarningCode(StrEnum):
     WILL_NOT_STAY = auto()
     RECOVERED_INSTEAD = auto()
     COROSYNC_TIMING = auto()
-    NODES_DIFFER = auto()
     NEEDED_FOR_QUORUM = auto()
+    NODES_DIFFER = auto()
 
 
 class StatusWarning(Struct, frozen=True):

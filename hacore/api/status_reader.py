@@ -96,9 +96,9 @@ class StatusReader:
         return status
 
     def read_health(self) -> EtcdHealth | None:
-        """Return the health of etcd, at most HEALTH_INTERVAL_S old; None for other stores."""
-        if now_s() >= self._health_due_s:
-            self._health, self._health_due_s = read_health(self._store), now_s() + HEALTH_INTERVAL_S
+        """Return the health of etcd, at most HEALTH_INTERVAL_S older than the last status; None for other stores."""
+        if self._read_s >= self._health_due_s:
+            self._health, self._health_due_s = read_health(self._store), self._read_s + HEALTH_INTERVAL_S
         return self._health
 
     def read_documents(self) -> tuple[Snapshot, bool]:

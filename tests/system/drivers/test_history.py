@@ -24,7 +24,7 @@ def list_services(store: Store) -> list[str]:
     return sorted(sid for entry in read_history(store).entries for sid in entry.services)
 
 
-def test_full_history_fits_beside_large_documents(store: Store) -> None:
+def test_full_history_fits_next_to_large_documents(store: Store) -> None:
     committed_revision(store.transact({}, {"resources": "x" * 900_000}))
     for key in MAX_BYTES:
         append(store, key, [Entry(float(at_s), key, "added", about={"": "x" * 300}) for at_s in range(500)])

@@ -103,7 +103,7 @@ def test_fresh_cluster(cluster: FakeCluster) -> None:
     assert lines[1] == f"store   answered, revision {report['revision']}"
     assert lines[2] == "master  none needed without services"
     assert lines[3] == "node  node1  not seen yet  lrm not seen yet  lock free, token 0  heartbeat 0"
-    assert report["warnings"] == []
+    assert [warning["code"] for warning in report["warning_details"]] == ["local_cluster_stopped"]
 
 
 def test_empty_store(cluster: FakeCluster) -> None:
