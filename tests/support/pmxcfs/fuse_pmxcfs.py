@@ -193,7 +193,8 @@ class FakePmxcfs(mfusepy.Operations):  # type: ignore[misc]
             if faults.is_cut_off:
                 first, faults.has_refused_write = not faults.has_refused_write, True
                 raise_errno(errno.EPERM if first else errno.EACCES)
-            if call == "rename" and faults.cut_at_rename_wait_s is not None:
+            # libfuse renames a file that is removed before its release has arrived, which happens on a busy machine.
+            if call == "rename" and faults.cut_at_rename_wait_s is not None and b".fuse_hidden" not in line:
                 self.pause(faults.cut_at_rename_wait_s)
                 faults.is_cut_off = True
             else:
