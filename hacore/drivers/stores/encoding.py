@@ -145,7 +145,7 @@ def _parse_int(text: str) -> int | str:
 def leave_out_key(keys: tuple[bytes, bytes], key: bytes) -> list[tuple[bytes, bytes]]:
     """Return half-open ranges with the keys of the range ``keys``, but without ``key`` and those that begin with it."""
     start, end = keys
-    parts = [(start, key), (key[:-1] + bytes([key[-1] + 1]), end)] if start <= key < end else [keys]
+    parts = [(start, key), (prefix_range(key.decode())[1], end)] if start <= key < end else [keys]
     return [(start, end) for start, end in parts if start < end]
 
 
