@@ -52,6 +52,10 @@ _OWN_VARIABLES = {
 _OWN_VARIABLES |= {"INVOCATION_ID", "JOURNAL_STREAM", "SYSTEMD_EXEC_PID", "CREDENTIALS_DIRECTORY", "RUNTIME_DIRECTORY"}
 
 
+class HelperTimeoutError(ServiceError):
+    """A helper has not exited in time."""
+
+
 @dataclass(frozen=True, slots=True)
 class ProcessResult:
     """How a helper ended: its exit code (or minus the signal that ended it), and its output."""
@@ -75,9 +79,11 @@ def run(
     group: Path | None = None,
     *,
     leaves_daemons: bool = False,
+    kills_rest: bool = False,
 ) -> ProcessResult:
     """Run a helper until it exits, with ``variables`` added to the environment, in the control group whose file
     cgroup.procs is ``group``. Daemons that the helper leaves are kept in the group if ``leaves_daemons`` is set.
+    With ``kills_rest``, what the helper leaves in its process group is killed.
 
     Raises :class:`ServiceError`, about ``sid``, if it cannot be run or has not exited within ``timeout_s``. Its task
     may have been done all the same. No process of its group is left, unless the kernel cannot kill it.
@@ -104,7 +110,10 @@ def run(
     try:
         if not _read_until_exit(pidfd, received, timeout_s):
             _terminate(child.pid, pidfd, received)
-            raise ServiceError(f"{sid}: '{' '.join(command)}' timed out after {timeout_s:g} s")
+            raise HelperTimeoutError(f"{sid}: '{' '.join(command)}' timed out after {timeout_s:g} s")
+        if kills_rest:
+            with suppress(ProcessLookupError):
+                os.killpg(child.pid, signal.SIGKILL)
         child.wait()
     except CancelledError:
         kill_command(child.pid)

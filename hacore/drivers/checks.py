@@ -1,0 +1,82 @@
+"""Run a check once: a command, an HTTP request or a TCP connection."""
+
+from __future__ import annotations
+
+import errno
+import http.client
+import socket
+import ssl
+from collections.abc import Mapping
+from contextlib import closing
+from urllib.parse import urlsplit
+
+from hacore.documents.checks import Check, CheckResult
+from hacore.drivers.services.base import ServiceError
+from hacore.drivers.services.execution import helper_process
+from hacore.linux.background_task import BackgroundTask
+from hacore.linux.clock import now_s
+
+MAX_REASON_LENGTH = 200
+MAX_OVERRUN_S = helper_process.GRACE_S + helper_process.KILL_WAIT_S + 1.0
+"""If a run ends later than this after its timeout, this process was paused, and probably the checked one, too."""
+
+_SHELL_CANNOT_RUN_CODES = (126, 127)
+_LOCAL_ERRORS = {errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS, errno.EAGAIN}
+_PASSED = CheckResult("passed")
+
+
+def run_check(check: Check, variables: Mapping[str, str] | None = None) -> CheckResult:
+    """Run the check, for up to its timeout. A command gets ``variables`` in its environment."""
+    started_s = now_s()
+    try:
+        result = _run_command(check, variables) if check.command else _run_request(check)
+    except (TimeoutError, helper_process.HelperTimeoutError):
+        if now_s() - started_s > check.timeout_s + MAX_OVERRUN_S:
+            return CheckResult("unknown", "the node was paused during the check")
+        return CheckResult("failed", f"timed out after {check.timeout_s:g} s")
+    except (ServiceError, UnicodeError) as problem:
+        result = CheckResult("unknown", str(problem.__cause__ or problem))
+    except OSError as problem:
+        is_local = bool(check.command) or isinstance(problem, socket.gaierror) or problem.errno in _LOCAL_ERRORS
+        result = CheckResult("unknown" if is_local else "failed", problem.strerror or str(problem))
+    except http.client.HTTPException as problem:
+        result = CheckResult("failed", str(problem) if type(problem) is _StatusError else "the answer is not HTTP")
+    return result._replace(reason=result.reason[-MAX_REASON_LENGTH:])
+
+
+def _run_command(check: Check, variables: Mapping[str, str] | None) -> CheckResult:
+    ended = helper_process.run("check", ["/bin/sh", "-c", check.command], check.timeout_s, variables, kills_rest=True)
+    if ended.code == 0:
+        return _PASSED
+    return CheckResult("unknown" if ended.code in _SHELL_CANNOT_RUN_CODES else "failed", ended.reason)
+
+
+def _run_request(check: Check) -> CheckResult:
+    # In a thread, because a socket's timeout limits neither the lookup of a name nor an answer that trickles in.
+    if not BackgroundTask(lambda: _get(check) if check.http else _connect(check)).finish(now_s() + check.timeout_s):
+        raise TimeoutError
+    return _PASSED
+
+
+class _StatusError(http.client.HTTPException):
+    """The server has answered with the status of an error."""
+
+
+def _connect(check: Check) -> None:
+    host, _, port = check.tcp.rpartition(":")
+    socket.create_connection((host.strip("[]"), int(port)), check.timeout_s).close()
+
+
+def _get(check: Check) -> None:
+    """Like Kubernetes, verify no certificate: it rarely names the local address. Use no proxy, follow no redirect."""
+    url = urlsplit(check.http)
+    connection = http.client.HTTPConnection(url.netloc, timeout=check.timeout_s)
+    if url.scheme == "https":
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        connection = http.client.HTTPSConnection(url.netloc, timeout=check.timeout_s, context=context)
+    with closing(connection):
+        connection.request("GET", (url.path or "/") + (url.query and f"?{url.query}"))
+        with connection.getresponse() as answer:
+            if not http.client.OK <= answer.status < http.client.BAD_REQUEST:
+                raise _StatusError(f"HTTP status {answer.status}")
