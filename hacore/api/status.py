@@ -47,6 +47,7 @@ class WarningCode(StrEnum):
     WAITS_FOR_NODE = auto()
     MAY_RUN_ELSEWHERE = auto()
     WAITS_FOR_START_ORDER = auto()
+    MOVE_FAILED = auto()
     RETURN_DELAYED = auto()
     RESTART_NEEDED = auto()
     BLOCKS_MAINTENANCE = auto()
@@ -153,6 +154,8 @@ class ServiceStatus(Struct, frozen=True):
     comment: str
     returns_to: str | None
     """The preferred node, while the return is delayed because that node has failed recently."""
+    failed_move: str | None
+    """The failure that delays a move."""
     start_order: str | None
     """Why the service waits for another one."""
     conflict: str | None

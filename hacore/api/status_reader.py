@@ -51,7 +51,7 @@ from hacore.documents.schema import (
     started_version,
     status_of,
 )
-from hacore.documents.service_problems import describe_problem, find_last_reason, find_problem
+from hacore.documents.service_problems import describe_failed_move, describe_problem, find_last_reason, find_problem
 from hacore.documents.validation import DocumentFilter
 from hacore.drivers.stores import Store
 from hacore.drivers.stores.etcd_health import EtcdHealth
@@ -245,6 +245,7 @@ def _build_services(snapshot: Snapshot, manager: Status) -> dict[str, ServiceSta
             outcome=lrm_of(snapshot, record.node).results.get(record.request_id),
             comment=resource.comment if resource else "",
             returns_to=returns.get(sid),
+            failed_move=describe_failed_move(sid, record) if sid in returns and record.failed_target else None,
             start_order=waits.get(sid),
             conflict=conflicts.get(sid),
             found=reports_on_new_service(snapshot, manager, sid),

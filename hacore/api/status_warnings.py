@@ -153,6 +153,8 @@ def _start_warnings(sid: str, service: ServiceStatus) -> Conditions:
         yield Code.SERVICE_PROBLEM, f"{service.problem}; see `hacore logs {sid}` and `hacore why waiting {sid}`"
     elif service.start_order:
         yield Code.WAITS_FOR_START_ORDER, service.start_order
+    elif service.failed_move:
+        yield Code.MOVE_FAILED, service.failed_move
     elif later := service.returns_to:
         text = f"{sid} returns to {later} when {later} has been online for a while, because it has failed recently"
         yield Code.RETURN_DELAYED, text

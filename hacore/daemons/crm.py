@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
+from functools import partial
 from math import inf
 from typing import ClassVar
 
@@ -48,7 +49,7 @@ from hacore.protocol.requests import (
 )
 from hacore.protocol.table import Action, Fact, Row, Table
 from hacore.protocol.tables import TABLES
-from hacore.protocol.timing import Timing
+from hacore.protocol.timing import Timing, start_pause_s
 
 ABSENCE_TIMEOUT_S = 3600.0
 """A node that has left the cluster is forgotten when its heartbeat has not changed for this long."""
@@ -253,6 +254,7 @@ class Crm(Daemon):
             elected=self.elected_round_s == self.round_start_s,
             repeated=repeated,
             online=online,
+            fresh_failures=self.failure_timer.find_running(partial(start_pause_s, timing), online, now),
             overcome_failures=self.failure_timer.find_elapsed(timing.failback_wait_s, now),
             forgotten_failures=self.failure_timer.find_elapsed(lambda _: timing.failure_memory_s, now),
             lost=frozenset(node for node in nodes if silent_s[node] >= timing.offline_delay_s),

@@ -29,3 +29,11 @@ class FailureTimer:
         return frozenset(
             failure for failure, (count, since_s) in self._timers.items() if now_s - since_s >= wait_s(count)
         )
+
+    def find_running(
+        self, wait_s: Callable[[int], float], online: Collection[str], now_s: float
+    ) -> frozenset[NodeFailure]:
+        """The other failures, as far as their timers run."""
+        return frozenset(failure for failure in self._timers if failure.node in online) - self.find_elapsed(
+            wait_s, now_s
+        )

@@ -9,6 +9,7 @@ from math import inf
 
 from hacore.daemons.assignments import MAX_CHECKS, MAX_WORKERS, NodeDuties, count_parallel_starts, needs_monitoring
 from hacore.daemons.start_gate import StartGate
+from hacore.daemons.stop_backoff import StopBackoff
 from hacore.documents.schema import LrmStatus, member_key
 from hacore.protocol.requests import EXIT_NOTICE, Job, Outcome, Problem
 from hacore.protocol.timing import Timing, start_pause_s
@@ -44,7 +45,7 @@ class JobQueue:
 
     def __init__(self, timing: Timing) -> None:
         self.timing = timing
-        self.start_gate = StartGate()
+        self.start_gate, self._stop_backoff = StartGate(), StopBackoff(timing)
         self.running: dict[str, Job] = {}
         """By service."""
         self.blocked: set[str] = set()
@@ -106,6 +107,7 @@ class JobQueue:
                 continue
             job = self.running.pop(outcome.sid)
             self._record_problem(job, outcome, duties)
+            self._stop_backoff.record(outcome, now_s)
             self.start_gate.record_outcome(job, outcome, duties)
             is_upkeep = job.request_id.startswith(UPKEEP_PREFIX)
             found_down = (
@@ -172,9 +174,9 @@ class JobQueue:
         """Whether an unexpected exit still counts for any service."""
         return any(self._recent_exits_s(sid, now_s) for sid in self._exits_s)
 
-    def remembers_failed_starts(self) -> bool:
-        """Whether a failed start may still delay the next one."""
-        return bool(self._failed_starts_s)
+    def remembers_failures(self) -> bool:
+        """Whether a failed start, move or stop may still delay the next one."""
+        return bool(self._failed_starts_s or self._stop_backoff.failures)
 
     def _recent_exits_s(self, sid: str, now_s: float) -> list[float]:
         return [exit_s for exit_s in self._exits_s.get(sid, ()) if now_s - exit_s < self.timing.crash_window_s]
@@ -205,6 +207,7 @@ class JobQueue:
         stops = [
             job for job in duties.shutdown_jobs if job.sid not in self._stopped_services and not self._is_busy(job.sid)
         ]
+        stops = [job for job in stops if not self._stop_backoff.is_paused(job.sid, job.request_id, now_s)]
         stops.sort(key=lambda job: job.sid in self.stop_attempted)
         self.stop_job = stops[0] if stops and can_spawn else None
 
@@ -247,6 +250,7 @@ class JobQueue:
             and sid in self._kept_services
             and sid in duties.resources
             and not self._is_busy(sid)
+            and not self._stop_backoff.is_paused(sid, UPKEEP_PREFIX + sid, now_s)
             and now_s - self._last_started_s[sid] >= self.timing.monitor_s
         ]
         self.upkeep_job = None
@@ -281,6 +285,8 @@ class JobQueue:
             check_due = restart or is_awaited or self._is_check_due(sid, record.state, outcome, round_start_s)
             if self._is_busy(sid) or (executed and not check_due):
                 continue
+            if self._stop_backoff.is_paused(sid, record.request_id, now_s):
+                continue
             failed_starts_s = self._failed_starts_s.get(record.request_id, [])
             if failed_starts_s and self._last_started_s.get(sid, 0.0) >= round_start_s:
                 continue  # a failed start is retried in the next round, not at once
@@ -294,11 +300,13 @@ class JobQueue:
             since_s = self._waiting_since_s.get((sid, record.request_id), now_s)
             waiting_since_s[sid, record.request_id] = since_s
             paused_s = now_s - (failed_starts_s[-1] if failed_starts_s else since_s)
-            pause_s = start_pause_s(self.timing, record.failed_cycles + tries) if job.state == "started" else 0.0
+            pause_s = start_pause_s(self.timing, tries + (record.failed_cycles if job.state == "started" else 0))
+            if duties.is_too_early(record) and now_s - since_s >= self.timing.lock_ttl_s:
+                job = replace(job, is_target_overdue=True)
             if self.start_gate.must_wait(job, duties, now_s - since_s):
                 self._early_services.add(sid)
                 self._kept_services.discard(sid)
-            elif paused_s < pause_s or duties.is_too_early(record):
+            elif paused_s < pause_s or (duties.is_too_early(record) and not job.is_target_overdue):
                 self._early_services.add(sid)
             jobs.append((since_s, sid, job))
         self._waiting_since_s = waiting_since_s

@@ -30,6 +30,7 @@ _END_EVENTS = {
     ("stopping", "stuck"): "stop_failed",
     ("moving", "success"): "move_finished",
     ("moving", "stuck"): "move_failed",
+    ("begin", "stuck"): "move_failed",
     ("begin", "down"): "service_exited",
     ("begin", "failed"): "service_crash_looping",
     ("cleaning", "down"): "service_exited",
@@ -75,12 +76,13 @@ class Worker(StateMachine):
             kind = "start_retried" if retried else "start_given_up"
             yield from ask(EmitEvent(kind, {"sid": sid, "tries": tries + retried}))
         elif (last_state, self.state) in _END_EVENTS:
-            move = {"how": self._move_command, "target": self.job.target} if last_state == "moving" else {}
-            yield from ask(EmitEvent(_END_EVENTS[last_state, self.state], {"sid": sid, **move}))
+            kind = _END_EVENTS[last_state, self.state]
+            move = {"how": self._move_command, "target": self.job.target} if kind.startswith("move_") else {}
+            yield from ask(EmitEvent(kind, {"sid": sid, **move}))
 
     @property
     def _move_command(self) -> str:
-        return "migrate" if self.is_live else "relocate"
+        return "migrate" if self.is_live or self.job.is_target_overdue else "relocate"
 
     def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         self.observation = yield from ask(Probe(self.job.sid, self.job.config))
@@ -95,6 +97,7 @@ class Worker(StateMachine):
         protocol.WANT_GUARDED: lambda worker: worker.job.state == "new",
         protocol.ASSIGNED_HERE: lambda worker: worker.job.here,
         protocol.AT_TARGET: lambda worker: worker.job.target == worker.node,
+        protocol.TARGET_OVERDUE: lambda worker: worker.job.is_target_overdue,
         protocol.RETRIES_LEFT: lambda worker: worker.job.retries_left > 0,
         protocol.RESTART_DUE: lambda worker: worker.job.restart,
         protocol.CRASH_LOOPING: lambda worker: worker.job.crash_looping,

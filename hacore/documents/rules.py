@@ -12,7 +12,7 @@
 
 A service without positive rules is a group by itself, so that all lookups can be made by group.
 
-Start-order rules do not affect placement: see :mod:`hacore.manager.start_order`.
+Start-order rules affect placement only through ``needed_by``: see :mod:`hacore.manager.start_order`.
 """
 
 from __future__ import annotations
@@ -162,6 +162,8 @@ class CompiledRules:
     """By service: the leaders of the groups that it must be kept apart from because a rule names it."""
     node_rules: dict[str, NodeAffinity] = field(default_factory=dict)
     """By leader: the one rule about the nodes of its group."""
+    needed_by: dict[str, set[str]] = field(default_factory=dict)
+    """By service: the members of its group that start after it."""
     affected_services: frozenset[str] = frozenset()
     """The services that are named in any of these rules."""
     infeasible: dict[str, list[str]] = field(default_factory=dict)
@@ -201,6 +203,7 @@ def compile_rules(rules: Rules, nodes: Iterable[str]) -> CompiledRules:
         separate_services=_separate_services(kept),
         separate_groups=_separate_groups(kept),
         node_rules=_node_rules_by_leader(kept),
+        needed_by=_needed_by(kept),
         affected_services=frozenset(
             sid for rule in kept.rules.values() if not isinstance(rule, StartOrder) for sid in rule.resources
         ),
@@ -390,6 +393,14 @@ def _separate_groups(rules: _EnabledRules) -> dict[str, frozenset[str]]:
         for sid in rule.resources:
             apart[sid] |= groups - {rules.group(sid)}
     return {sid: frozenset(groups) for sid, groups in apart.items() if groups}
+
+
+def _needed_by(rules: _EnabledRules) -> dict[str, set[str]]:
+    later: dict[str, set[str]] = defaultdict(set)
+    for rule in rules.rules.values():
+        for earlier in rules.leader.keys() & rule.after if isinstance(rule, StartOrder) else ():
+            later[earlier] |= {sid for sid in rule.resources if rules.group(sid) == rules.group(earlier)}
+    return dict(later)
 
 
 def _node_rules_by_leader(rules: _EnabledRules) -> dict[str, NodeAffinity]:

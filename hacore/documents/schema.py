@@ -133,6 +133,10 @@ class ServiceRecord(msgspec.Struct, omit_defaults=True):
     """Nodes on which the start has failed in this cycle."""
     failed_cycles: int = 0
     """How many times the start has failed on every available node since the service last ran."""
+    failed_target: str = ""
+    """The node to which the last move has failed; kept during the next attempt."""
+    move_problem: str = ""
+    """Why that move has failed, for operators."""
     maintenance_node: str = ""
     blocked_reported: bool = False
     """It was reported why the service is not started: in recovery no node was found, in new it runs elsewhere."""
@@ -173,7 +177,7 @@ class NodeFailure(NamedTuple):
 
     node: str
     sid: str = ""
-    """The service that could not be started there; "" if the node went offline or was fenced."""
+    """The service that could not be started or moved there; "" if the node went offline or was fenced."""
 
 
 class Status(msgspec.Struct, omit_defaults=True):

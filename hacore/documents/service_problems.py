@@ -45,6 +45,12 @@ def find_last_reason(snapshot: Snapshot, sid: str, node: str) -> str:
     return problem.reason if problem else ""
 
 
+def describe_failed_move(sid: str, record: ServiceRecord) -> str:
+    """Return why the last move has failed, and what hacore does about it."""
+    reason = record.move_problem or f"see `hacore why moved {sid}`, and `hacore doctor` on {record.failed_target}"
+    return f"{sid} could not be moved to {record.failed_target}, so the move is retried after a pause: {reason}"
+
+
 def describe_problem(sid: str, problem: ServiceProblem, record: ServiceRecord, now_s: float) -> str:
     """Return what is wrong with the service, and what hacore does about it."""
     if problem.is_cleanup:

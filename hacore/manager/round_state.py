@@ -59,6 +59,8 @@ class NodeObservations:
     """Nodes whose power-off was requested since their lock was written last."""
     powered_off: frozenset[str] = frozenset()
     """Those of them that are verified to be off."""
+    fresh_failures: frozenset[NodeFailure] = frozenset()
+    """Failures after which no move may be tried yet."""
     overcome_failures: frozenset[NodeFailure] = frozenset()
     """Failures after which the node has been online for long enough that services may return to it."""
     forgotten_failures: frozenset[NodeFailure] = frozenset()
@@ -115,6 +117,8 @@ class RoundState:
     """Nodes that are verified to be off, and whose lock has not been written since."""
     holders: set[str] = field(default_factory=set)
     """Nodes that were found in this round to have a service that was moved there without hacore."""
+    new_failures: set[NodeFailure] = field(default_factory=set)
+    """The failures that were counted in this decision."""
     released_nodes: list[str] = field(default_factory=list)
     """Nodes whose lock is freed, because everything that required their fencing is decided."""
     events: list[Event] = field(default_factory=list)
@@ -231,7 +235,8 @@ class RoundState:
             self._placement.set_record(sid, record)
 
     def add_failure(self, node: str, sid: str = "") -> None:
-        """Count a failure of the node, or of a service's start there. Placement considers it in later decisions."""
+        """Count a failure of the node, or of a start or move there. Placement considers it in later decisions."""
+        self.new_failures.add(NodeFailure(node, sid))
         counts = self.status.failures.get(node, {})
         self.status.failures = {**self.status.failures, node: {**counts, sid: counts.get(sid, 0) + 1}}
 

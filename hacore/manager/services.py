@@ -7,7 +7,7 @@ from typing import TypeAlias
 
 from msgspec.structs import replace
 
-from hacore.documents.schema import RELEASE_MODES, Resource, ServiceRecord
+from hacore.documents.schema import RELEASE_MODES, NodeFailure, Resource, ServiceRecord
 from hacore.manager.decision_cache import VersionFunction
 from hacore.manager.placement.selection import Placement, Strategy, choose_node
 from hacore.manager.round_state import RoundState
@@ -114,6 +114,12 @@ class ServiceStep:
         problem = self.condition.lrm.problems.get(self.sid)
         return problem is not None and problem.is_cleanup
 
+    def is_move_paused(self) -> bool:
+        if not self.old.failed_target:
+            return False
+        failure, state = NodeFailure(self.old.failed_target, self.sid), self.round_state
+        return failure in state.new_failures or failure in state.observations.fresh_failures
+
     def should_move(self, choose: NodeChooser = choose_node) -> bool:
         return self.find_node(choose) not in {"", self.old.node}
 
@@ -151,6 +157,7 @@ FACTS: dict[Fact, Callable[[ServiceStep], bool]] = {
     table.DISARMING: lambda case: case.round_state.is_disarming(),
     table.REBALANCE: lambda case: case.round_state.settings.rebalance_on_start,
     table.BETTER_NODE_FOUND: ServiceStep.should_move,
+    table.MOVE_PAUSED: ServiceStep.is_move_paused,
     table.LIVE_MIGRATABLE: lambda case: case.round_state.facts[case.sid].can_migrate,
     table.STOP_REQUESTED: lambda case: case.verb == "stop",
     table.MIGRATE_REQUESTED: lambda case: case.is_allowed_to("migrate"),
@@ -210,6 +217,16 @@ def _record_running(case: ServiceStep) -> None:
 def _record_failed_cycle(case: ServiceStep) -> None:
     case.new.failed_nodes.clear()
     case.new.failed_cycles += 1
+    state = case.round_state
+    if state.placement.would_move_companions(case.sid, case.old):  # so these nodes stay avoided while it keeps failing
+        for node in [node for node, counts in state.status.failures.items() if case.sid in counts]:
+            state.add_failure(node, case.sid)
+
+
+def _record_failed_move(case: ServiceStep) -> None:
+    problem = case.condition.lrm.problems.get(case.sid)
+    case.new.failed_target, case.new.move_problem = case.old.target, problem.reason if problem else ""
+    case.round_state.add_failure(case.old.target, case.sid)
 
 
 def _record_failure(case: ServiceStep) -> None:
@@ -243,6 +260,7 @@ ACTIONS: dict[Action, Callable[[ServiceStep], None]] = {
     table.ADOPT_CONFIGURED_NODE: lambda case: _move_to(case, case.resource.node),
     table.RECORD_RUNNING: _record_running,
     table.RECORD_FAILURE: _record_failure,
+    table.RECORD_FAILED_MOVE: _record_failed_move,
     table.RECORD_FAILED_CYCLE: _record_failed_cycle,
     table.CLEAR_FAILURES: _clear_failures,
     table.NEW_REQUEST_ID: _set_new_request_id,
@@ -274,7 +292,7 @@ def _fire(round_state: RoundState, compiled: CompiledTable[ServiceStep], sid: st
     match = compiled.find(old.state, case)
     row = match.row
     if row.target == old.state and not row.do:
-        if not case.verb and not case.depends_on_reports:
+        if not case.verb and not case.depends_on_reports and not case.is_move_paused():
             round_state.add_skipped_step(sid, case.version_of)
         return row
     round_state.add_decision(match, sid)
@@ -304,6 +322,7 @@ def _next_record(round_state: RoundState, old: ServiceRecord, row: Row, *, chang
             round_state.new_request_id(),
             failed_nodes=failed_nodes,
             failed_cycles=old.failed_cycles,
+            failed_target=old.failed_target if row.target in {"migrate", "relocate"} else "",
             maintenance_node=old.maintenance_node,
             released_by=old.released_by,
         )

@@ -280,6 +280,8 @@ class Job:
     """False if the operator has declared that the service uses no shared storage."""
     released_by: tuple[str, ...] = ()
     """The nodes from which the service may be taken over."""
+    is_target_overdue: bool = False
+    """Whether a live move has waited too long for the target's LRM."""
 
 
 @dataclass(frozen=True, slots=True)

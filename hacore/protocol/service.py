@@ -39,7 +39,8 @@ transaction by the row ``crm.master.write``.
 8. If a disabled service cannot be stopped, hacore tries again only after another state was requested in the meantime:
    on a healthy node no service leaves ``error`` by itself.
 9. A start that fails is never given up. Each LRM makes several attempts, then the next node is tried. When every
-   available node has failed, a new cycle begins. The LRMs pause before an attempt, longer in each cycle.
+   available node has failed, a new cycle begins. The LRMs pause before an attempt, longer in each cycle. After a failed
+   move the master pauses, because the service runs on and must be monitored meanwhile.
 10. Some services are registered with one node outside hacore, such as a guest with its configuration file. An LRM takes
     a service over only from the nodes that it has left as in 3, which the record lists until the service runs again.
     Any other node that has it is its *holder*: the service was moved without hacore, and may run there unguarded. So
@@ -140,6 +141,9 @@ REBALANCE = Fact("REBALANCE", FactSource.READ, "The setting rebalance_on_start i
 BETTER_NODE_FOUND = Fact(
     "BETTER_NODE_FOUND", FactSource.READ, "Placement now chooses another node than the service's own."
 )
+MOVE_PAUSED = Fact(
+    "MOVE_PAUSED", FactSource.READ, "The last move has failed, and the pause after it, which grows, has not ended."
+)
 LIVE_MIGRATABLE = Fact("LIVE_MIGRATABLE", FactSource.READ, "The service's type can move while it runs.")
 STOP_REQUESTED = Fact("STOP_REQUESTED", FactSource.READ, "The pending command is stop.")
 MIGRATE_REQUESTED = Fact(
@@ -202,6 +206,9 @@ RECORD_RUNNING = Action(
     "The record shows the service as running, and its failed starts and releases are cleared.",
 )
 RECORD_FAILURE = Action("RECORD_FAILURE", Scope.LOCAL, "The node is added to the record's failed nodes.")
+RECORD_FAILED_MOVE = Action(
+    "RECORD_FAILED_MOVE", Scope.LOCAL, "The record notes the target and the reason, and placement avoids that node."
+)
 RECORD_FAILED_CYCLE = Action(
     "RECORD_FAILED_CYCLE",
     Scope.LOCAL,
@@ -289,6 +296,7 @@ def move_rows(state: str, *success_rows: Row) -> tuple[Row, ...]:
     ``success_rows`` replace the rows for a move after which the service no longer runs on the source.
     """
     keep_target = (KEEP_TARGET,) if state == "migrate" else ()  # where it may run already
+    record_failure = () if state == "request_start_balance" else (RECORD_FAILED_MOVE,)  # that move is not repeated
     return (
         *(
             success_rows
@@ -304,7 +312,7 @@ def move_rows(state: str, *success_rows: Row) -> tuple[Row, ...]:
             f"service.{state}.wrong_node", state, WRONG_NODE, "error", do=keep_target, why="where it runs is not known"
         ),
         *((fence_if_stuck_row(state),) if state == "relocate" else ()),
-        *start_or_stop_rows(state, "failed", ANSWERED, why="it stays where it is"),
+        *start_or_stop_rows(state, "failed", ANSWERED, *record_failure, why="it stays where it is"),
         Row(f"service.{state}.lost", state, NODE_LOST, "fence", do=keep_target),
         Row(f"service.{state}.wait", state, ALWAYS, state),
     )
@@ -432,6 +440,7 @@ STARTED_ROWS = (
         why="if it cannot be monitored, it may run well: it keeps its state, and its LRM continues to check",
     ),
     Row("service.started.record_start", "started", SUCCEEDED & ~START_RECORDED, "started", do=(RECORD_RUNNING,)),
+    Row("service.started.pause_move", "started", MOVE_PAUSED, "started"),
     Row(
         "service.started.drain_live",
         "started",

@@ -93,7 +93,7 @@ def min_offline_s(timing: Any) -> Any:
 
 
 def start_pause_s(timing: Any, failures: int) -> float:
-    """The pause before a start that has failed this many times is tried again: 1, 2, 4 ... max_start_pause_s."""
+    """The pause after this many failed starts, stops or moves: 1, 2, 4 ... max_start_pause_s."""
     return float(min(2.0 ** min(failures - 1, 20), timing.max_start_pause_s)) if failures else 0.0
 
 
@@ -188,7 +188,7 @@ class Timing:
     monitor_s: float = 5.0
     """Time between checks of a running service. Other nodes search for a second copy once per six checks."""
     max_start_pause_s: float = 60.0
-    """The longest pause before a failed start is tried again."""
+    """The longest pause before a failed start, stop or move is tried again."""
     crash_limit: int = 3
     """This many unexpected exits of a service within ``crash_window_s`` count as a failed start on that node."""
     crash_window_s: float = 300.0

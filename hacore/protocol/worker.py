@@ -31,6 +31,9 @@ WANT_GUARDED = Fact(
     "WANT_GUARDED", FactSource.LOCAL, "The record's state is new: confirm that this LRM guards the service now."
 )
 AT_TARGET = Fact("AT_TARGET", FactSource.LOCAL, "The target is this node.")
+TARGET_OVERDUE = Fact(
+    "TARGET_OVERDUE", FactSource.LOCAL, "The target's LRM has not begun to guard its node within lock_ttl_s."
+)
 MOVE_DONE = Fact(
     "MOVE_DONE",
     FactSource.LOCAL,
@@ -136,6 +139,13 @@ WORKER = Table(
         Row("worker.begin.stop", "begin", WANT_STOPPED & RUNNING, "stopping", do=(STOP_SERVICE,)),
         Row("worker.begin.arrived", "begin", AT_TARGET, "success"),
         Row("worker.begin.ignore", "begin", WANT_BALANCED & RUNNING, "ignored"),
+        Row(
+            "worker.begin.no_target",
+            "begin",
+            WANT_MOVED & RUNNING & TARGET_OVERDUE,
+            "stuck",
+            why="until the move is answered, the service is neither monitored nor moved elsewhere",
+        ),
         Row("worker.begin.move", "begin", WANT_MOVED & RUNNING, "moving", do=(MOVE_SERVICE,)),
         Row(
             "worker.begin.hand_over",

@@ -214,6 +214,7 @@ SERVICE_SUBSTITUTIONS = (
                 SERVICE.copy_row("service.started.retry", do=(service.RECORD_FAILURE, service.NEW_REQUEST_ID)),
             ),
             "service.stopped.start": SERVICE.copy_row("service.stopped.start", do=()),
+            "service.started.pause_move": (),
         },
         transforms={"service": _limit_relocations},
     ),

@@ -17,6 +17,7 @@ from hacore.daemons.worker import Worker, undetermined_outcome
 from hacore.drivers.services import (
     Config,
     MemberFailedError,
+    MoveFailedError,
     NotInstalledError,
     ServiceBrokenError,
     ServiceDriver,
@@ -260,7 +261,11 @@ class Workers:
         return self._try(request.sid, stop)
 
     def _migrate(self, request: Migrate) -> bool:
-        has_moved = self._driver(request.sid).migrate(request.sid, self._started_config(request), request.target)
+        try:
+            has_moved = self._driver(request.sid).migrate(request.sid, self._started_config(request), request.target)
+        except MoveFailedError as problem:
+            self.report_problem(request.sid, problem)
+            return False
         if has_moved:
             self.started.remove(request.sid)
         return has_moved

@@ -18,6 +18,7 @@ What is simulated:
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
 from functools import cache, partial
 from typing import Any, Protocol
 
@@ -28,7 +29,18 @@ from hacore.daemons.watchdog_mux import WatchdogMux
 from hacore.daemons.worker import Worker
 from hacore.documents.schema import MEMBERS, RESOURCES, SETTINGS
 from hacore.protocol.locks import MANAGER_LOCK_KEY
-from hacore.protocol.requests import EXIT_NOTICE, JSON, Committed, Conflict, Job, Outcome, Request, Sleep, Transact
+from hacore.protocol.requests import (
+    EXIT_NOTICE,
+    JSON,
+    Committed,
+    Conflict,
+    Job,
+    Outcome,
+    Problem,
+    Request,
+    Sleep,
+    Transact,
+)
 from hacore.protocol.table import Table
 from hacore.protocol.timing import Timing
 from hacore.sim.checks.safety import SafetyChecker
@@ -351,6 +363,8 @@ class Simulator(SimulatorCore):
             process.alive = False
             process.node.workers.remove(process)
             lrm = process.root
+            if process.machine.state == "unknown":
+                result = replace(result, problem=Problem("it could not be stopped", self.now, is_cleanup=True))
             lrm.outcomes.append(result)
             self.checker.on_outcome(lrm, result)
             if lrm.sleep and lrm.sleep.is_ended_by(result):

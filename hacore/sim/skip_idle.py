@@ -71,13 +71,13 @@ def longest_timer_s(sim: Simulator) -> float:
     is_frozen = any(record["state"] == "freeze" for record in services.values())
     lrms = {node.daemons["lrm"].machine: node for node in sim.nodes.values() if "lrm" in node.daemons}
     has_exits = any(lrm.jobs.remembers_exits(sim.read_clock(node)) for lrm, node in lrms.items())
-    has_failed_starts = any(record.get("failed_cycles") for record in services.values()) or any(
-        lrm.jobs.remembers_failed_starts() for lrm in lrms
+    has_pauses = any(record.get("failed_cycles") for record in services.values()) or any(
+        lrm.jobs.remembers_failures() for lrm in lrms
     )
     is_extending = any(lrm.public_state == "lost_agent_lock" for lrm in lrms)
     waits_s: tuple[float, ...] = (
         *(timing.lock_ttl_s, timing.offline_s, timing.offline_delay_s, timing.monitor_s, idle_s),
-        timing.max_start_pause_s if has_failed_starts else 0.0,
+        timing.max_start_pause_s if has_pauses else 0.0,
         timing.crash_window_s if has_exits else 0.0,
         timing.failure_memory_s if status.get("failures") else 0.0,
         timing.search_s if any(node.copies for node in sim.nodes.values()) else 0.0,

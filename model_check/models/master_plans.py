@@ -92,6 +92,7 @@ class MasterPlans:
             service.DISARMING: lambda c, s: c.disarm.isin("disarming", "disarmed"),
             service.REBALANCE: self._if_allowed("move"),
             service.BETTER_NODE_FOUND: self._if_allowed("move"),
+            service.MOVE_PAUSED: self._if_allowed("stop_fails"),
             service.LIVE_MIGRATABLE: lambda c, s: TRUE if self.config.has("live_migration") else FALSE,
             service.STOP_REQUESTED: self._if_allowed("stop"),
             service.MIGRATE_REQUESTED: self._if_allowed("move"),

@@ -55,6 +55,7 @@ def build_semantics(dims: Dimensions, config: ModelConfig) -> TableSemantics:
             protocol.WANT_MONITORED: kind("watch"),
             protocol.WANT_GUARDED: kind("guard"),
             protocol.AT_TARGET: lambda c, n, s: FALSE,
+            protocol.TARGET_OVERDUE: lambda c, n, s: unknown_if(TRUE if config.has("stop_fails") else FALSE),
             protocol.MOVE_DONE: lambda c, n, s: ~c.runs[n, s],
             protocol.RETRIES_LEFT: lambda c, n, s: UNKNOWN if config.has("start_fails") else unknown_if(FALSE),
             protocol.RESTART_DUE: lambda c, n, s: unknown_if(TRUE if config.has("service_dies") else FALSE),

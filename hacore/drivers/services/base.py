@@ -52,6 +52,10 @@ class StartRefusedError(ServiceError):
     """A check before the start has failed, so no part of the service was started."""
 
 
+class MoveFailedError(ServiceError):
+    """A migration has ended without effect: the service is still only on this node."""
+
+
 class ServiceBrokenError(ServiceError):
     """The service has failed, and whether any part of it still runs can be determined only after stopping it."""
 
@@ -255,7 +259,11 @@ class ServiceDriver(ABC):
 
     @abstractmethod
     def migrate(self, sid: str, config: Config, target: str) -> bool:
-        """Migrate the running service to the node ``target``; True if it now runs there and no longer here."""
+        """Migrate the running service to the node ``target``; True if it now runs there and no longer here.
+
+        :class:`MoveFailedError` is like False, with a reason. After any other error the service may be on either node,
+        so the migration is repeated until that is known.
+        """
 
     def probe_without_prerequisites(self, sid: str, config: Config) -> bool:
         """Like :meth:`probe`, for a member of a group that was not started here, while an earlier member is stopped."""

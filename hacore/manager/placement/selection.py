@@ -12,6 +12,9 @@ down in this order, and a step that would leave no candidate is skipped, so a pr
 6. With ``stay``, the service stays on its node if that is a candidate.
 7. Otherwise the best candidate by (score, name) is chosen; with ``next`` the one after the current node in this order.
 
+A service that has failed to start or to move tries other nodes alone. Its companions follow when it runs there, unless
+it starts after them. If it has failed on all nodes recently, it returns to its companions, and is retried there.
+
 Without ``failback``, a service that may stay moves only to join its companions.
 
 If two services on one node must be kept apart, only one of them leaves: see :meth:`Placement.must_leave`.
@@ -45,6 +48,8 @@ class Occupancy(NamedTuple):
     """The one of them on which it already runs."""
     state: str = ""
     """The state of its record, if a rule names the service: other services then depend on it."""
+    is_trying: bool = False
+    """Whether it tries to start or to move after a failure."""
 
 
 _NOWHERE = Occupancy()
@@ -75,7 +80,7 @@ class Placement:
         self._group_nodes: dict[str, Counter[str]] = {leader: Counter() for leader in rules.members}
         """By group: how many members occupy each node, including those that are moving to or from it."""
         self._group_destinations: dict[str, Counter[str]] = {leader: Counter() for leader in rules.members}
-        """By group: how many members are on each node, or will be once they have moved."""
+        """By group: how many members are on each node, or are moving there, except those that are trying."""
         self.update(records)
 
     def update(self, records: Mapping[str, ServiceRecord]) -> None:
@@ -111,10 +116,11 @@ class Placement:
             return None
         runs_on = node if record.running or state != "started" else ""
         nodes = (node, target) if node and target else (node or target,)
-        return Occupancy(nodes, runs_on, state if sid in self.rules.affected_services else "")
+        is_trying = bool(record.failed_nodes or record.failed_cycles or (record.failed_target and record.target))
+        return Occupancy(nodes, runs_on, state if sid in self.rules.affected_services else "", is_trying)
 
     def _add_to_loads(self, sid: str, times: int) -> None:
-        nodes, runs_on, _ = self._occupied[sid]
+        nodes, runs_on, _, is_trying = self._occupied[sid]
         for node in nodes:
             self.load.add(sid, node, running=node == runs_on, times=times)
         if sid in self.rules.affected_services:
@@ -122,7 +128,7 @@ class Placement:
         if sid in self.rules.leader:
             group = self.rules.leader[sid]
             self._change_counts[group] += 1
-            self._group_destinations[group][nodes[-1]] += times
+            self._group_destinations[group][nodes[-1]] += 0 if is_trying else times
             for node in nodes:
                 self._group_nodes[group][node] += times
 
@@ -228,8 +234,18 @@ class Placement:
         if sid not in self.rules.leader:
             return {}
         counts = Counter(self._group_destinations[self.rules.leader[sid]])
-        counts.subtract(self.nodes_of(sid)[-1:])  # the service itself does not count
+        if not self._is_trying(sid):
+            counts.subtract(self.nodes_of(sid)[-1:])  # the service itself does not count
+        counts.update(self.nodes_of(later)[-1] for later in self.rules.needed_by.get(sid, ()) if self._is_trying(later))
         return {node: count for node, count in counts.items() if count}
+
+    def _is_trying(self, sid: str) -> bool:
+        return self._occupied.get(sid, _NOWHERE).is_trying
+
+    def would_move_companions(self, sid: str, record: ServiceRecord) -> bool:
+        """Whether companions would follow a failing service: because it runs for a while, or starts after them."""
+        is_later = any(sid in self.rules.needed_by.get(other, ()) for other in self.rules.companions(sid))
+        return bool(self.companion_counts(sid)) and (record.running or is_later)
 
     def choose_best(self, strategy: Strategy, sid: str, current: str, nodes: Collection[str]) -> str:
         """Return the best node to start the service; with ``next`` the one after its current node, if there is one."""
@@ -253,7 +269,12 @@ def choose_node(
     companions = placement.companion_counts(sid)
     candidates = placement.available_nodes(sid)
     if strategy == "next":
-        candidates = candidates.difference(record.failed_nodes)
+        untried = candidates.difference(record.failed_nodes)
+        if companions:
+            untried = frozenset(node for node in untried if NodeFailure(node, sid) not in placement.recent_failures)
+            if not untried and current not in companions:
+                return most_frequent(companions, candidates)
+        candidates = untried
     if strategy == "stay":
         avoided = placement.avoided_nodes(sid)
         if placement.can_stay(sid, current):

@@ -64,7 +64,7 @@ def test_group_stays_while_one_member_cannot_be_stopped() -> None:
     assert list_running(cluster) == MEMBERS[:1]
     services.stuck.clear()
     services.failing.clear()
-    cluster.wait_until(30, lambda: cluster.operator.is_running(GROUP))
+    cluster.wait_until(cluster.sim.timing.max_start_pause_s + 10, lambda: cluster.operator.is_running(GROUP))
 
 
 @pytest.mark.parametrize("sid", [GROUP, "vm:1"])
@@ -74,7 +74,7 @@ def test_service_that_probes_miss_is_not_moved(sid: str) -> None:
     cluster.sim.schedule(20, lambda: cluster.operator.give_command(f"migrate {sid} n2"))
     cluster.assert_never(60, lambda: cluster.operator.find_nodes(sid) != ["n1"])
     cluster.sim.services.hidden.clear()
-    cluster.wait_until(30, lambda: cluster.operator.is_running(sid))
+    cluster.wait_until(cluster.sim.timing.max_start_pause_s + 10, lambda: cluster.operator.is_running(sid))
 
 
 def test_failed_stop_in_a_shutdown_keeps_the_lock() -> None:

@@ -474,6 +474,8 @@ def test_failed_stop_is_retried() -> None:
     node.spawn(stop=True)
     node.end("proc:a", "stuck")
     assert not node.queue.has_stopped_all(node.duties)
+    assert node.spawn(stop=True) == ""
+    node.now_s += 1
     assert node.spawn(stop=True) == "shutdown proc:a"
 
 

@@ -102,6 +102,8 @@ CASES = [
     WorkerCase("worker.begin.arrived", "migrate", "success", RUNS, {"target": "n1"}),
     WorkerCase("worker.begin.arrived", "relocate", "success", RUNS, {"target": "n1"}),
     WorkerCase("worker.begin.ignore", "request_start_balance", "ignored", RUNS, {"target": "n2"}),
+    WorkerCase("worker.begin.no_target", "migrate", "stuck", RUNS, {"target": "n2", "is_target_overdue": True}, (),
+         ("move_failed",)),
     WorkerCase("worker.begin.move", "migrate", "success", RUNS, {"target": "n2"}, (Migrate,), MOVED),
     WorkerCase("worker.begin.hand_over", "relocate", "success", RUNS, {"target": "n2"}, (Stop,), STOPPED),
     WorkerCase("worker.begin.idle", "request_stop", "success"),

@@ -102,6 +102,7 @@ def move_cases(state: str) -> list[ServiceCase]:
     row, before = f"service.{state}", record(state, target="n2", maintenance_node="n1", failed_nodes=["n3"])
     kept = {"maintenance_node": "n1", "failed_nodes": ["n3"]}
     stayed = {"node": "n1", "failed_nodes": ["n3"]}
+    failed = {} if state == "request_start_balance" else {"failed_target": "n2"}
     moving = {"target": "n2"} if state == "migrate" else {}
     arrived = record("new", arrived=True) if state == "migrate" else record("started")
     stopped = (
@@ -130,11 +131,11 @@ def move_cases(state: str) -> list[ServiceCase]:
             can_migrate_live=True,
         ),
         ServiceCase(f"{row}.wrong_node", before, record("error", **stayed, **moving), lrm_result="wrong_node"),
-        ServiceCase(f"{row}.failed", before, record("started", **stayed), lrm_result="stuck"),
+        ServiceCase(f"{row}.failed", before, record("started", **stayed, **failed), lrm_result="stuck"),
         ServiceCase(
             f"{row}.failed_stop",
             before,
-            record("request_stop", **stayed),
+            record("request_stop", **stayed, **failed),
             lrm_result="ignored",
             requested_state="disabled",
         ),
@@ -320,6 +321,13 @@ CASES = [
         record("started", node="n1", running=True),
         lrm_result="success",
         keeps_request_id=True,
+    ),
+    ServiceCase(
+        "service.started.pause_move",
+        record("migrate", target="n2"),
+        record("started", node="n1", failed_target="n2"),
+        lrm_result="stuck",
+        node="maintenance",
     ),
     ServiceCase(
         "service.started.drain_live",

@@ -1,0 +1,172 @@
+"""Failed moves, stops and starts are retried after growing pauses, and leave other services alone."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from itertools import pairwise
+from typing import Any
+
+import pytest
+
+from hacore.api.status import WarningCode
+from hacore.api.status_reader import build_status
+from hacore.documents.rules import NodeAffinity, ResourceAffinity, Rule, StartOrder
+from hacore.documents.schema import RULES, Resource, dump
+from hacore.protocol.requests import Migrate, Request, Start, Stop
+from hacore.sim.state.processes import Process
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.tracing import traced_in_long_tests
+
+pytestmark = traced_in_long_tests
+APP, DB = "ct:1", "ct:2"
+
+
+class ObservedCluster(SimulatedCluster):
+    """All services are on n1. ``attempts`` has, by kind and service, when and where each was tried."""
+
+    def __init__(self, first: str, *others: str, **rules: Rule) -> None:
+        super().__init__(first)
+        for sid in others:
+            self.operator.configure(sid, Resource("n1"))
+        self.sim.write(RULES, dump(rules))
+        self.wait_until(30, lambda: self.operator.is_running(first, *others))
+        self.attempts: dict[tuple[type, str], list[tuple[float, str]]] = defaultdict(list)
+        self.sim.before_request = self._record
+
+    def _record(self, process: Process, request: Request[Any]) -> None:
+        if isinstance(request, Start | Stop | Migrate):
+            node = request.target if isinstance(request, Migrate) else process.node.name
+            self.attempts[type(request), request.sid].append((self.sim.now, node))
+
+    def list_nodes(self, kind: type, sid: str) -> list[str]:
+        return [node for _, node in self.attempts[kind, sid]]
+
+    def assert_backed_off(self, kind: type, sid: str) -> None:
+        pauses_s = [later - earlier for (earlier, _), (later, _) in pairwise(self.attempts[kind, sid])]
+        assert 2 <= len(pauses_s) <= 12
+        assert pauses_s[-1] >= self.sim.timing.max_start_pause_s
+
+    def find_warning(self, code: WarningCode) -> str:
+        status = build_status(self.sim.store.read(("",)), None, has_master=True)
+        return next((warning.text for warning in status.warnings if warning.code == code), "")
+
+
+@pytest.mark.parametrize(("sid", "kind"), [("vm:1", Migrate), ("ct:1", Stop)])
+def test_drain_backs_off_and_succeeds_later(sid: str, kind: type) -> None:
+    cluster = ObservedCluster(sid)
+    cluster.sim.services.stuck.add(sid)
+    cluster.operator.give_command("enable-node-maintenance n1")
+    cluster.sim.run(200)
+    cluster.assert_backed_off(kind, sid)
+    assert kind is Stop or cluster.list_nodes(kind, sid)[:2] == ["n2", "n3"]
+    cluster.wait_until(10, lambda: f"{sid} could not be moved to n" in cluster.find_warning(WarningCode.MOVE_FAILED))
+    cluster.sim.services.stuck.clear()
+    cluster.wait_until(70, lambda: cluster.operator.is_running(sid) and cluster.operator.find_nodes(sid) != ["n1"])
+    assert not cluster.find_warning(WarningCode.MOVE_FAILED)
+
+
+def test_failback_backs_off() -> None:
+    cluster = ObservedCluster("vm:1")
+    cluster.sim.services.stuck.add("vm:1")
+    cluster.sim.write(RULES, dump({"home": NodeAffinity(["vm:1"], {"n2": 1})}))
+    cluster.sim.run(100)
+    assert cluster.list_nodes(Migrate, "vm:1") == ["n2", "n2"]
+    assert "to n2" in cluster.find_warning(WarningCode.MOVE_FAILED)
+    cluster.sim.services.stuck.clear()
+    cluster.wait_until(130, lambda: cluster.operator.find_nodes("vm:1") == ["n2"])
+
+
+def test_commands_do_not_wait_for_the_pause() -> None:
+    cluster = ObservedCluster("vm:1")
+    cluster.sim.services.stuck.add("vm:1")
+    cluster.operator.give_command("enable-node-maintenance n1")
+    cluster.wait_until(100, lambda: len(cluster.attempts[Migrate, "vm:1"]) == 7)
+    cluster.sim.run(3)
+    cluster.sim.services.stuck.clear()
+    cluster.operator.give_command("migrate vm:1 n3")
+    cluster.wait_until(10, lambda: cluster.operator.find_nodes("vm:1") == ["n3"])
+
+
+def test_live_move_ends_if_its_target_fails_before_it_guards() -> None:
+    cluster = ObservedCluster("vm:1")
+    cluster.sim.pause(cluster.get_daemon("n2", "lrm"), 100)
+    cluster.operator.give_command("enable-node-maintenance n1")
+    cluster.wait_until(10, lambda: cluster.operator.service_state("vm:1") == "migrate")
+    cluster.sim.power_off("n2", "power")
+    cluster.wait_until(60, lambda: cluster.operator.find_nodes("vm:1") == ["n3"])
+    assert cluster.list_nodes(Migrate, "vm:1") == ["n3"]
+
+
+def test_cleanup_backs_off() -> None:
+    cluster = ObservedCluster(APP)
+    cluster.sim.services.hidden.add(APP)
+    cluster.sim.run(200)
+    cluster.assert_backed_off(Stop, APP)
+    cluster.sim.services.hidden.clear()
+    cluster.wait_until(70, lambda: cluster.operator.is_running(APP))
+
+
+def test_stop_for_a_shutdown_backs_off() -> None:
+    cluster = ObservedCluster(APP)
+    cluster.sim.services.stuck.add(APP)
+    cluster.sim.send_signal(cluster.sim.nodes["n1"], "lrm", "shutdown")
+    cluster.sim.run(150)
+    cluster.assert_backed_off(Stop, APP)
+
+
+def make_pair(**rules: Rule) -> ObservedCluster:
+    return ObservedCluster(APP, DB, pair=ResourceAffinity([APP, DB], "positive"), **rules)
+
+
+def break_application(cluster: ObservedCluster) -> None:
+    cluster.sim.services.failing.add(APP)
+    cluster.sim.services.running["n1"].discard(APP)
+
+
+def test_companion_stays_while_a_service_fails_everywhere() -> None:
+    cluster = make_pair()
+    break_application(cluster)
+    cluster.sim.run(150)
+    assert set(cluster.list_nodes(Start, APP)) == {"n1", "n2", "n3"}
+    cluster.wait_until(100, lambda: cluster.operator.status["services"][APP]["node"] == "n1")
+    cluster.sim.services.failing.clear()
+    cluster.wait_until(70, lambda: cluster.operator.is_running(APP))
+    cluster.sim.run(15)
+    assert cluster.operator.find_nodes(APP) == ["n1"]
+    assert not cluster.attempts[Stop, DB]
+
+
+def test_companion_follows_when_the_service_runs_elsewhere() -> None:
+    cluster = make_pair()
+    break_application(cluster)
+    cluster.wait_until(60, lambda: cluster.operator.status["services"][APP]["node"] == "n3")
+    cluster.sim.services.failing.clear()
+    cluster.wait_until(30, lambda: cluster.operator.is_running(APP, DB) and cluster.operator.find_nodes(DB) == ["n3"])
+    assert cluster.list_nodes(Start, DB) == ["n3"]
+
+
+def test_needed_companion_comes_along_once_per_node() -> None:
+    cluster = make_pair(order=StartOrder([APP], [DB]))
+    break_application(cluster)
+    cluster.sim.run(400)
+    assert cluster.list_nodes(Start, DB) == ["n2", "n3"]
+    assert cluster.list_nodes(Start, APP) == sorted(cluster.list_nodes(Start, APP))
+    for at_s, node in cluster.attempts[Start, DB]:
+        assert at_s < min(start_s for start_s, where in cluster.attempts[Start, APP] if where == node)
+
+
+def test_companion_of_a_crash_loop_comes_along_once_per_node() -> None:
+    cluster = make_pair()
+    for _ in range(50):
+        for node in cluster.operator.find_nodes(APP):
+            cluster.sim.services.running[node].discard(APP)
+        cluster.sim.run(8)
+    assert cluster.list_nodes(Start, DB) == ["n2", "n3"]
+
+
+def test_companion_does_not_follow_each_failed_move() -> None:
+    cluster = make_pair()
+    cluster.sim.services.stuck.add(APP)
+    cluster.operator.give_command("enable-node-maintenance n1")
+    cluster.sim.run(100)
+    assert cluster.list_nodes(Start, DB) == ["n2"]
