@@ -21,7 +21,7 @@ from hacore.documents.schema import (
     started_version,
     status_of,
 )
-from hacore.documents.service_problems import find_last_reason
+from hacore.documents.service_problems import find_last_reason, find_lock
 from hacore.manager.start_order import describe_waits
 from hacore.manager.timing_change import TimingChange
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock, heartbeat_key
@@ -72,6 +72,8 @@ def move_progress(sid: str, node: str) -> Goal:
             )
             return Progress(f"{text} ({why})", done=False)
         arrived = record.node == node and (record.state == "stopped" or record.running)
+        if not arrived and (lock := find_lock(snapshot, sid, record.node)):
+            return Progress(f"{text}; {lock}")
         return Progress(f"{text}{', running' if record.running else ''}", done=arrived or None)
 
     return check_progress
@@ -159,7 +161,7 @@ def _start_progress(snapshot: Snapshot, sid: str, record: ServiceRecord, version
 
 
 def _describe_start_delay(snapshot: Snapshot, sid: str, node: str) -> str:
-    if order := describe_waits(snapshot).get(sid):
+    if order := find_lock(snapshot, sid, node) or describe_waits(snapshot).get(sid):
         return f"; {order}"
     reason = find_last_reason(snapshot, sid, node)
     return f"; last failure: {reason}" if reason else ""
@@ -176,6 +178,8 @@ def stop_progress(sid: str, snapshot: Snapshot) -> Progress:
     if record.state == "error":
         reason = find_last_reason(snapshot, sid, record.node)
         return Progress(f"{text} (it may still run){f': {reason}' if reason else ''}", done=False)
+    if record.state != "stopped" and (lock := find_lock(snapshot, sid, record.node)):
+        return Progress(f"{text}; {lock}")
     return Progress(text, done=record.state == "stopped" or None)
 
 

@@ -8,6 +8,7 @@ from typing import Any, Literal
 from msgspec import Struct, to_builtins
 
 from hacore.documents.schema import Command, Disarm, Refusal
+from hacore.protocol.requests import Busy
 
 
 class WarningCode(StrEnum):
@@ -47,6 +48,8 @@ class WarningCode(StrEnum):
     WAITS_FOR_NODE = auto()
     MAY_RUN_ELSEWHERE = auto()
     WAITS_FOR_START_ORDER = auto()
+    WAITS_FOR_OPERATION = auto()
+    SERVICE_LOCKED = auto()
     MOVE_FAILED = auto()
     RETURN_DELAYED = auto()
     RESTART_NEEDED = auto()
@@ -158,6 +161,8 @@ class ServiceStatus(Struct, frozen=True):
     """The failure that delays a move."""
     start_order: str | None
     """Why the service waits for another one."""
+    busy: Busy | None
+    """The lock of an operation outside hacore, such as a backup."""
     conflict: str | None
     """Why the master does not admit the service, or its change."""
     found: dict[str, str]

@@ -247,6 +247,7 @@ def _build_services(snapshot: Snapshot, manager: Status) -> dict[str, ServiceSta
             returns_to=returns.get(sid),
             failed_move=describe_failed_move(sid, record) if sid in returns and record.failed_target else None,
             start_order=waits.get(sid),
+            busy=lrm_of(snapshot, record.node).busy.get(sid),
             conflict=conflicts.get(sid),
             found=reports_on_new_service(snapshot, manager, sid),
         )

@@ -10,6 +10,7 @@ from hacore.api.status import ClusterStatus, NodeStatus, SecondCopy, ServiceStat
 from hacore.api.status import WarningCode as Code
 from hacore.documents.presence_reports import describe_obstacle
 from hacore.documents.schema import UNREADABLE
+from hacore.documents.service_problems import describe_busy
 from hacore.linux.clock import time_of_day_s
 from hacore.manager.registration import advise_refused_machine
 
@@ -149,6 +150,10 @@ def _start_warnings(sid: str, service: ServiceStatus) -> Conditions:
         yield Code.MAY_RUN_ELSEWHERE, obstacle
         if service.problem:
             yield Code.SERVICE_PROBLEM, service.problem
+    elif service.busy and not service.busy.is_in_progress:
+        yield Code.SERVICE_LOCKED, describe_busy(sid, service.node, service.busy)
+    elif service.busy and (service.outcome is None or service.restart == "requested"):
+        yield Code.WAITS_FOR_OPERATION, describe_busy(sid, service.node, service.busy)
     elif service.problem:
         yield Code.SERVICE_PROBLEM, f"{service.problem}; see `hacore logs {sid}` and `hacore why waiting {sid}`"
     elif service.start_order:

@@ -171,7 +171,8 @@ def _service_line(sid: str, service: ServiceStatus, was: str, *, is_read: bool) 
         "service",
         sid,
         (was + service.state if service.state else "ignored" if service.requested == "ignored" else "new")
-        + (", running" if service.running else ""),
+        + (", running" if service.running else "")
+        + (f", busy: {service.busy.operation}" if service.busy else ""),
         service.node + (f" -> {service.target}" if service.target else ""),
         f"requested {service.requested or absent}",
         f"failed on {', '.join(service.failed_nodes)}" if service.failed_nodes else "",

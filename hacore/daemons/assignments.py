@@ -137,6 +137,7 @@ class NodeDuties:
             restart=restart,
             crash_looping=crash_looping,
             released_by=() if executed and record.state == "started" else tuple(record.released_by),
+            is_recovered=record.recovered,
             shared_storage=resource.shared_storage,
         )
 

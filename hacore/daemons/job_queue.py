@@ -8,6 +8,7 @@ from dataclasses import replace
 from math import inf
 
 from hacore.daemons.assignments import MAX_CHECKS, MAX_WORKERS, NodeDuties, count_parallel_starts, needs_monitoring
+from hacore.daemons.busy_services import BusyServices
 from hacore.daemons.start_gate import StartGate
 from hacore.daemons.stop_backoff import StopBackoff
 from hacore.documents.schema import LrmStatus, member_key
@@ -37,7 +38,7 @@ def is_retried(state: str, code: str) -> bool:
 
     After a live move with an unknown outcome, the service may run on either node, so the master must get no answer.
     """
-    return code == "retry" or (state, code) == ("migrate", "unknown")
+    return code in {"retry", "busy"} or (state, code) == ("migrate", "unknown")
 
 
 class JobQueue:
@@ -45,7 +46,7 @@ class JobQueue:
 
     def __init__(self, timing: Timing) -> None:
         self.timing = timing
-        self.start_gate, self._stop_backoff = StartGate(), StopBackoff(timing)
+        self.start_gate, self._stop_backoff, self.busy = StartGate(), StopBackoff(timing), BusyServices()
         self.running: dict[str, Job] = {}
         """By service."""
         self.blocked: set[str] = set()
@@ -69,7 +70,7 @@ class JobQueue:
         self._kept_services: set[str] = set()
         """Services whose last job was a start or a check."""
         self._killed_services: set[str] = set()
-        """Services that this LRM has killed, and not checked since. Their exits are no crashes."""
+        """Services that this LRM has killed, or found locked, and not checked since. Their exits are no crashes."""
         self.chosen_job: Job | None = None
         self.further_jobs: list[Job] = []
         """The jobs that were chosen together with that one."""
@@ -97,7 +98,9 @@ class JobQueue:
     @property
     def has_news(self) -> bool:
         """Whether anything is not yet published."""
-        return bool(self.unpublished or self._new_exits or self._new_problems or self.start_gate.unpublished)
+        return any(
+            (self.unpublished, self._new_exits, self._new_problems, self.busy.unpublished, self.start_gate.unpublished)
+        )
 
     def record_outcomes(self, outcomes: tuple[Outcome, ...], duties: NodeDuties, now_s: float) -> None:
         """Process the outcomes of finished workers, and exit notices."""
@@ -108,6 +111,7 @@ class JobQueue:
             job = self.running.pop(outcome.sid)
             self._record_problem(job, outcome, duties)
             self._stop_backoff.record(outcome, now_s)
+            self.busy.record_outcome(outcome, duties)
             self.start_gate.record_outcome(job, outcome, duties)
             is_upkeep = job.request_id.startswith(UPKEEP_PREFIX)
             found_down = (
@@ -119,9 +123,11 @@ class JobQueue:
                 if outcome.failed_member:
                     self._new_exits[member_key(job.sid, outcome.failed_member)] += 1
             self._killed_services.discard(job.sid)
+            if outcome.busy:  # a backup removes its lock before it starts the service again
+                self._killed_services.add(job.sid)
             if outcome.code == "success" and (outcome.started or job.state == "new"):
                 self._started_versions[outcome.sid] = job.version
-            if is_upkeep:
+            if is_upkeep or outcome.code == "busy":
                 continue
             if outcome.request_id.startswith("shutdown "):
                 self._stopped_services |= {outcome.sid} if outcome.code == "success" else set()
@@ -287,6 +293,9 @@ class JobQueue:
                 continue
             if self._stop_backoff.is_paused(sid, record.request_id, now_s):
                 continue
+            is_locked = self.busy.waiting.get(sid) == record.request_id
+            if is_locked and round_start_s - self._last_started_s.get(sid, -inf) < self.timing.monitor_s:
+                continue
             failed_starts_s = self._failed_starts_s.get(record.request_id, [])
             if failed_starts_s and self._last_started_s.get(sid, 0.0) >= round_start_s:
                 continue  # a failed start is retried in the next round, not at once
@@ -321,11 +330,12 @@ class JobQueue:
         version = self._started_versions.get(sid, duties.lrm_status.versions.get(sid, 0))
         return resource is not None and version < resource.restart_version
 
-    def start_chosen(self, round_start_s: float) -> Job:
+    def start_chosen(self, round_start_s: float, *, is_shutdown: bool = False) -> Job:
         """Mark the chosen job as running, and return it."""
         if self.chosen_job is None:
             raise RuntimeError("no job was chosen")
-        job = self.starting = self.chosen_job
+        is_urgent = is_shutdown and self.chosen_job.state not in {"started", "watch"}
+        job = self.starting = replace(self.chosen_job, is_urgent=True) if is_urgent else self.chosen_job
         self.chosen_job = None
         self.running[job.sid] = job
         self._last_started_s[job.sid] = round_start_s
@@ -384,4 +394,5 @@ class JobQueue:
         self._new_holders.clear()
         self._new_exits.clear()
         self._new_problems.clear()
+        self.busy.unpublished.clear()
         self._started_versions.clear()

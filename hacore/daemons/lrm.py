@@ -69,7 +69,7 @@ from hacore.protocol.requests import (
     Unavailable,
     ask,
 )
-from hacore.protocol.shared_names import MAINTENANCE_REQUESTED
+from hacore.protocol.shared_names import MAINTENANCE_REQUESTED, SHUTDOWN_REQUESTED
 from hacore.protocol.table import Action, Fact, Table
 from hacore.protocol.timing import Timing
 
@@ -450,6 +450,7 @@ class Lrm(Daemon):
             versions=self.jobs.versions_to_publish(self.duties),
             exits=self.jobs.exits_to_publish(self.duties),
             problems=self.jobs.problems_to_publish(self.duties),
+            busy=self.jobs.busy.to_publish(self.duties),
             cleared=self.jobs.start_gate.cleared_to_publish(self.duties),
         )
         yield from self.transact({lrm_key(self.node): dump(status)})
@@ -489,9 +490,10 @@ class Lrm(Daemon):
         if self.jobs.chosen_job is None:
             return  # an exception has interrupted the round before the choice
         jobs, self.jobs.further_jobs = [self.jobs.chosen_job, *self.jobs.further_jobs], []
+        is_shutdown = bool(self.evaluators[SHUTDOWN_REQUESTED](self))
         for job in jobs:
             self.jobs.chosen_job = job
-            yield from ask(Spawn(self.jobs.start_chosen(self.round_start_s)))
+            yield from ask(Spawn(self.jobs.start_chosen(self.round_start_s, is_shutdown=is_shutdown)))
             self.jobs.starting = None
 
 

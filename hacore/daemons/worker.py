@@ -8,6 +8,7 @@ from typing import ClassVar
 from hacore.daemons.base import Evaluators, StateMachine, performs
 from hacore.protocol import worker as protocol
 from hacore.protocol.requests import (
+    AbortOperation,
     CanMigrate,
     EmitEvent,
     Job,
@@ -15,13 +16,14 @@ from hacore.protocol.requests import (
     Observation,
     Outcome,
     Probe,
+    RemoveLock,
     RequestGenerator,
     RestartMembers,
     Start,
     Stop,
     ask,
 )
-from hacore.protocol.table import Fact, Table
+from hacore.protocol.table import Action, Fact, Table
 
 _END_EVENTS = {
     ("starting", "success"): "service_started",
@@ -31,6 +33,8 @@ _END_EVENTS = {
     ("moving", "success"): "move_finished",
     ("moving", "stuck"): "move_failed",
     ("begin", "stuck"): "move_failed",
+    ("sending", "success"): "move_finished",
+    ("sending", "failed"): "move_failed",
     ("begin", "down"): "service_exited",
     ("begin", "failed"): "service_crash_looping",
     ("cleaning", "down"): "service_exited",
@@ -57,7 +61,7 @@ class Worker(StateMachine):
         self.node, self.job = node, job
         self.observation = Observation("stopped")
         self.failed_member = ""
-        self.is_live = self.moved_away = self.started = self.stopped = False
+        self.is_live = self.moved_away = self.started = self.stopped = self.unlocked = False
 
     def work(self) -> RequestGenerator[Outcome]:
         """Execute the job and return its outcome."""
@@ -66,7 +70,8 @@ class Worker(StateMachine):
             last_state = self.state
             yield from self.step()
         yield from self._report_end(last_state)
-        return Outcome(self.job.request_id, self.job.sid, self.state, self.started, failed_member=self.failed_member)
+        job, busy = self.job, None if self.unlocked else self.observation.busy
+        return Outcome(job.request_id, job.sid, self.state, self.started, failed_member=self.failed_member, busy=busy)
 
     def _report_end(self, last_state: str) -> RequestGenerator[None]:
         sid, tries = self.job.sid, self.job.tries
@@ -104,6 +109,11 @@ class Worker(StateMachine):
         protocol.RUNNING: lambda worker: worker.observation.state != "stopped",
         protocol.BROKEN: lambda worker: worker.observation.state == "broken",
         protocol.REPAIRABLE: lambda worker: worker.observation.is_repairable,
+        protocol.BUSY: lambda worker: worker.observation.busy is not None,
+        protocol.OPERATION_RUNS: lambda worker: bool((busy := worker.observation.busy) and busy.is_in_progress),
+        protocol.URGENT: lambda worker: worker.job.is_urgent,
+        protocol.RECOVERED: lambda worker: worker.job.is_recovered,
+        protocol.DATA_TO_SEND: lambda worker: worker.job.target != "" and worker.observation.has_local_data,
         protocol.STOP_DONE: lambda worker: worker.stopped,
         protocol.MOVE_DONE: lambda worker: worker.moved_away,
     }
@@ -133,10 +143,24 @@ class Worker(StateMachine):
             self.failed_member = self.observation.failed_member
             yield from ask(EmitEvent("member_failed", {"sid": self.job.sid, "member": self.failed_member}))
 
-    @performs(protocol.MOVE_SERVICE)
-    def _move_service(self) -> RequestGenerator[None]:
+    @performs(protocol.ABORT_OPERATION)
+    def _abort_operation(self) -> RequestGenerator[None]:
+        yield from self._unlock(AbortOperation(self.job.sid, self.job.config), "operation_aborted")
+
+    @performs(protocol.REMOVE_LOCK)
+    def _remove_lock(self) -> RequestGenerator[None]:
+        yield from self._unlock(RemoveLock(self.job.sid, self.job.config), "service_unlocked")
+
+    def _unlock(self, request: AbortOperation | RemoveLock, event: str) -> RequestGenerator[None]:
+        self.unlocked = yield from ask(request)
+        if self.unlocked and self.observation.busy:
+            yield from ask(EmitEvent(event, {"sid": self.job.sid, "lock": self.observation.busy.operation}))
+
+    @performs(protocol.MOVE_SERVICE, protocol.SEND_DATA)
+    def _move_service(self, action: Action) -> RequestGenerator[None]:
         sid, target = self.job.sid, self.job.target
         is_stopped = self.observation.state == "stopped"
-        self.is_live = self.job.state == "migrate" and (is_stopped or (yield from ask(CanMigrate(sid))))
+        is_migration = action == protocol.MOVE_SERVICE and self.job.state == "migrate"
+        self.is_live = is_migration and (is_stopped or (yield from ask(CanMigrate(sid))))
         yield from ask(EmitEvent("move_started", {"sid": sid, "how": self._move_command, "target": target}))
         self.moved_away = yield from ask(Migrate(sid, self.job.config, target, live=self.is_live))

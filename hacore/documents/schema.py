@@ -30,7 +30,7 @@ import msgspec
 from msgspec.structs import replace
 
 from hacore.errors import InvalidInputError
-from hacore.protocol.requests import JSON, Document, Problem, Snapshot
+from hacore.protocol.requests import JSON, Busy, Document, Problem, Snapshot
 
 RESOURCES, SETTINGS, MEMBERS, COMMANDS, STATUS = "resources", "settings", "members", "commands", "manager/status"
 ADMITTED, UPDATE = "manager/admitted", "update"
@@ -52,6 +52,10 @@ PROPOSAL_PREFIX = "proposal "
 
 NOT_RUNNING_STATES = frozenset({"stopped", "request_start", "recovery"})
 """The states of a record in which its service is known not to run."""
+STALE_LOCKS = frozenset(
+    {"backup", "mounted", "migrate", "clone", "rollback", "snapshot", "snapshot-delete", "suspending", "suspended"}
+)
+"""The locks that are removed after fencing. After any other operation, such as a restore, a guest may be incomplete."""
 UNREADABLE = "unreadable"
 """The state of a record if it or the service's configuration is invalid: see hacore.documents.validation."""
 
@@ -146,6 +150,8 @@ class ServiceRecord(msgspec.Struct, omit_defaults=True):
     """In error: the service was disabled, and could not be stopped."""
     released_by: list[str] = []
     """The nodes that have released the service since it last ran, or were fenced while they had it."""
+    recovered: bool = False
+    """See the worker's fact RECOVERED."""
     followed: bool = False
     """In new: the service was moved to its node without hacore."""
 
@@ -223,6 +229,8 @@ class LrmStatus(msgspec.Struct):
     """By service, and by :func:`member_key`: how many times it has exited unexpectedly on this node."""
     problems: dict[str, Problem] = {}
     """By service that does not run or cannot be monitored: the last operation that failed on this node."""
+    busy: dict[str, Busy] = {}
+    """By service: the lock of an operation outside hacore. No decision depends on it."""
     cleared: dict[str, list[str]] = {}
     """By service: the starts, by request id, for which it was found running. See hacore.manager.start_order."""
     holders: dict[str, str] = {}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from hacore.documents.schema import ServiceRecord, Status, lrm_of
-from hacore.protocol.requests import Snapshot
+from hacore.protocol.requests import Busy, Snapshot
 from hacore.protocol.timing import Timing, start_pause_s
 
 
@@ -49,6 +49,19 @@ def describe_failed_move(sid: str, record: ServiceRecord) -> str:
     """Return why the last move has failed, and what hacore does about it."""
     reason = record.move_problem or f"see `hacore why moved {sid}`, and `hacore doctor` on {record.failed_target}"
     return f"{sid} could not be moved to {record.failed_target}, so the move is retried after a pause: {reason}"
+
+
+def describe_busy(sid: str, node: str, busy: Busy) -> str:
+    """Return what the requests for a locked service wait for."""
+    if busy.is_in_progress:
+        return f"{sid} is left alone on {node} until its {busy.operation} has ended"
+    return f"{sid} is left alone on {node}, because it has the lock '{busy.operation}'; {busy.advice or 'unlock it'}"
+
+
+def find_lock(snapshot: Snapshot, sid: str, node: str) -> str:
+    """Return what :func:`describe_busy` does; "" if the service is not locked. Raises DocumentError."""
+    busy = lrm_of(snapshot, node).busy.get(sid)
+    return describe_busy(sid, node, busy) if busy else ""
 
 
 def describe_problem(sid: str, problem: ServiceProblem, record: ServiceRecord, now_s: float) -> str:

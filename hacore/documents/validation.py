@@ -101,7 +101,7 @@ def _find_unknown_state(status: Status) -> str:
     )
 
 
-_OUTCOMES = frozenset(state.name for state in WORKER.states if state.final)
+_OUTCOMES = frozenset(state.name for state in WORKER.states if state.final) - {"busy"}
 """The outcomes that an LRM can publish: see :class:`hacore.protocol.requests.Outcome`."""
 
 

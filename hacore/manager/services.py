@@ -170,11 +170,6 @@ FACTS: dict[Fact, Callable[[ServiceStep], bool]] = {
     table.STOP_TRIED: lambda case: case.old.stop_tried,
 }
 
-STALE_LOCKS = frozenset(
-    {"backup", "mounted", "migrate", "clone", "rollback", "snapshot", "snapshot-delete", "suspending", "suspended"}
-)
-"""Locks of operations that ended when the service's old node failed."""
-
 
 def _take_command(case: ServiceStep) -> None:
     verb, _, argument = case.command
@@ -188,6 +183,7 @@ def _take_command(case: ServiceStep) -> None:
 def _move_to(case: ServiceStep, node: str) -> None:
     case.new.node = node
     case.new.released_by = sorted({*case.old.released_by, case.old.node} - {node})
+    case.new.recovered |= case.old.state in {"fence", "recovery"}
     case.round_state.configure(case.sid, node=node)
 
 
@@ -241,12 +237,9 @@ def _set_target(case: ServiceStep) -> None:
 
 
 def _assign_found_node(case: ServiceStep) -> None:
-    node, lock = case.find_node(), case.resource.lock
+    node = case.find_node()
     case.round_state.add_event("service_recovered", sid=case.sid, node=case.old.node, target=node)
     _move_to(case, node)
-    if lock in STALE_LOCKS:
-        case.round_state.add_event("service_unlocked", sid=case.sid, lock=lock)
-        case.round_state.configure(case.sid, lock="")
 
 
 ACTIONS: dict[Action, Callable[[ServiceStep], None]] = {
@@ -298,6 +291,8 @@ def _fire(round_state: RoundState, compiled: CompiledTable[ServiceStep], sid: st
     round_state.add_decision(match, sid)
     before, after = (compiled.table.states_by_name[state].public_name for state in (row.state, row.target))
     case.new = _next_record(round_state, old, row, changed=before != after)
+    if old.state in {"started", "request_stop", "stopped"} and case.answer not in {"", "unknown"}:
+        case.new.recovered = False  # its LRM has removed a stale lock, so any lock is a later one
     for action in row.do:
         compiled.actions[action](case)
     if case.new.node == case.new.maintenance_node and case.new.state.partition(".")[0] not in _LEAVING_STATES:
@@ -325,5 +320,6 @@ def _next_record(round_state: RoundState, old: ServiceRecord, row: Row, *, chang
             failed_target=old.failed_target if row.target in {"migrate", "relocate"} else "",
             maintenance_node=old.maintenance_node,
             released_by=old.released_by,
+            recovered=old.recovered,
         )
     return replace(old, state=row.target, failed_nodes=failed_nodes)

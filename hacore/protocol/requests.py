@@ -280,6 +280,10 @@ class Job:
     """False if the operator has declared that the service uses no shared storage."""
     released_by: tuple[str, ...] = ()
     """The nodes from which the service may be taken over."""
+    is_recovered: bool = False
+    """See the worker's fact RECOVERED."""
+    is_urgent: bool = False
+    """See the worker's fact URGENT."""
     is_target_overdue: bool = False
     """Whether a live move has waited too long for the target's LRM."""
 
@@ -298,6 +302,20 @@ class Problem:
 
 
 @dataclass(frozen=True, slots=True)
+class Busy:
+    """A lock on a service by an operation outside hacore, such as a backup."""
+
+    operation: str
+    """Its name, such as ``backup``."""
+    is_in_progress: bool = True
+    """False if the operation has ended, and has left its lock."""
+    advice: str = ""
+    """How an operator can end such a lock."""
+    is_paused: bool = False
+    """Whether the operation has stopped or paused the service, although parts of it may exist."""
+
+
+@dataclass(frozen=True, slots=True)
 class Outcome:
     """The result of a job: a final state of the worker's table. It is ``unknown``, too, if the host could not determine
     whether the service runs."""
@@ -313,6 +331,8 @@ class Outcome:
     """The member of a group that was found to have failed."""
     holder: str = field(default="", compare=False)
     """Added by the host, if nothing of the service is left here: the node to which it was moved without hacore."""
+    busy: Busy | None = None
+    """The lock that the last probe has found, unless the worker has ended it."""
 
 
 EXIT_NOTICE = "may_have_ended"
@@ -409,6 +429,9 @@ class Observation:
     """In a group of which some members run: the first that does not."""
     is_repairable: bool = False
     """Whether :class:`RestartMembers` may be used: see the worker's fact REPAIRABLE."""
+    busy: Busy | None = None
+    has_local_data: bool = False
+    """Only for a move: whether the service has data that no other node can reach."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -444,8 +467,24 @@ class Stop(Request[bool]):
 
 
 @dataclass(frozen=True, slots=True)
+class AbortOperation(Request[bool]):
+    """End the operation that has locked the service. Answers whether that succeeded."""
+
+    sid: str
+    config: Mapping[str, JSON]
+
+
+@dataclass(frozen=True, slots=True)
+class RemoveLock(Request[bool]):
+    """Remove the lock of an operation that has ended with its node. Answers whether that succeeded."""
+
+    sid: str
+    config: Mapping[str, JSON]
+
+
+@dataclass(frozen=True, slots=True)
 class Migrate(Request[bool]):
-    """Move a service to ``target``; ``live``: while it runs.
+    """Move a service to ``target``; ``live``: while it runs. Of a stopped service, only the data is moved.
 
     Answers True if the service no longer runs here and, after a live move, runs on the target.
     """

@@ -16,6 +16,10 @@ A probe only observes: it answers *running*, *stopped* or *broken*. A service th
 only after a stop that succeeded, because a missing sign of life does not show that it has ended. Until then it is
 *broken*, and counts as running. So a crash and a failed start are followed by a stop, the *cleanup*. If the cleanup
 fails, the service stays on the node, and the LRM's next check tries again.
+
+A service is *busy* while something outside hacore has locked it, such as a backup, which may stop it and start it
+again. The outcome ``busy`` is no answer: the LRM does not publish it, and executes the request again later. So the
+master knows no such state, and the service stays guarded.
 """
 
 ASSIGNED_HERE = Fact("ASSIGNED_HERE", FactSource.LOCAL, "The resources document places the service on this node.")
@@ -37,7 +41,7 @@ TARGET_OVERDUE = Fact(
 MOVE_DONE = Fact(
     "MOVE_DONE",
     FactSource.LOCAL,
-    "The move was reported to have succeeded: the service runs on the target and not here.",
+    "The move was reported to have succeeded: the service runs on the target and not here, or its data is there.",
 )
 RETRIES_LEFT = Fact(
     "RETRIES_LEFT", FactSource.LOCAL, "Starts may be retried here: fewer have failed than max_restart allows."
@@ -58,11 +62,28 @@ REPAIRABLE = Fact(
     FactSource.DEVICE,
     "The service is a broken group whose first member runs, and whose configuration is unchanged since its start.",
 )
+BUSY = Fact("BUSY", FactSource.DEVICE, "An operation outside hacore, such as a backup, has locked the service.")
+OPERATION_RUNS = Fact("OPERATION_RUNS", FactSource.DEVICE, "The operation that has locked the service still runs.")
+URGENT = Fact("URGENT", FactSource.LOCAL, "The node shuts down, and the service must be stopped or moved for that.")
+RECOVERED = Fact(
+    "RECOVERED",
+    FactSource.LOCAL,
+    "The service comes from a node that was fenced or has not returned, and no start or stop was answered since.",
+)
+DATA_TO_SEND = Fact(
+    "DATA_TO_SEND", FactSource.DEVICE, "The service is being moved, and has data that only this node can reach."
+)
 
 START_SERVICE = Action("START_SERVICE", Scope.SERVICE, "Start the service here.")
 STOP_SERVICE = Action("STOP_SERVICE", Scope.SERVICE, "Stop the service here, by force after its timeout.")
 RESTART_MEMBERS = Action("RESTART_MEMBERS", Scope.SERVICE, "Stop and start the failed member and those after it.")
 MOVE_SERVICE = Action("MOVE_SERVICE", Scope.SERVICE, "Move the running service to the target.")
+SEND_DATA = Action("SEND_DATA", Scope.SERVICE, "Move the data of the stopped service to the target.")
+ABORT_OPERATION = Action("ABORT_OPERATION", Scope.SERVICE, "End the operation that has locked the service.")
+REMOVE_LOCK = Action("REMOVE_LOCK", Scope.SERVICE, "Remove the lock that an interrupted operation has left.")
+
+MUST_WAIT = BUSY & ~URGENT
+RUNS_AS_WANTED = (WANT_RUNNING | WANT_MONITORED) & RUNNING & ~BROKEN & ~RESTART_DUE
 
 WORKER = Table(
     "worker",
@@ -72,6 +93,7 @@ WORKER = Table(
         State("starting", "The start was requested."),
         State("stopping", "The stop was requested."),
         State("moving", "The move was requested."),
+        State("sending", "The move of the stopped service's data was requested."),
         State("repairing", "The restart of some members of a group was requested."),
         State("cleaning", "The stop of a broken service was requested."),
         State("undoing", "The stop after a failed start was requested."),
@@ -79,7 +101,12 @@ WORKER = Table(
         State(
             "retry", "The start failed; it is retried here before the failure is reported to the master.", final=True
         ),
-        State("failed", "The start failed, and no retries are left; or the service keeps exiting.", final=True),
+        State("busy", "The service is locked outside hacore; the request is executed again later.", final=True),
+        State(
+            "failed",
+            "The start failed, and no retries are left; or the service keeps exiting; or its data could not be moved.",
+            final=True,
+        ),
         State("stuck", "The service could not be stopped or moved.", final=True),
         State("unknown", "The service is broken and could not be stopped; the LRM checks it again.", final=True),
         State("down", "The service ran before, and no longer runs.", final=True),
@@ -101,6 +128,29 @@ WORKER = Table(
             WANT_GUARDED,
             "success",
             why="an LRM starts workers only while it guards its node, so the answer alone proves it",
+        ),
+        Row(
+            "worker.begin.abort",
+            "begin",
+            URGENT & OPERATION_RUNS,
+            "busy",
+            do=(ABORT_OPERATION,),
+            why="a backup may take hours, and may start the service again",
+        ),
+        Row(
+            "worker.begin.unlock",
+            "begin",
+            MUST_WAIT & RECOVERED & ~OPERATION_RUNS,
+            "busy",
+            do=(REMOVE_LOCK,),
+            why="the operation has ended with its node; any other lock is left to an operator",
+        ),
+        Row(
+            "worker.begin.busy",
+            "begin",
+            MUST_WAIT & ~RUNS_AS_WANTED,
+            "busy",
+            why="the operation may have stopped the service, and may start it again",
         ),
         Row(
             "worker.begin.crash_looping",
@@ -155,11 +205,14 @@ WORKER = Table(
             do=(STOP_SERVICE,),
             why="relocate: stop here, then start on the target",
         ),
+        Row("worker.begin.send", "begin", DATA_TO_SEND, "sending", do=(SEND_DATA,)),
         Row("worker.begin.idle", "begin", ALWAYS, "success", why="the service does not run here, as requested"),
+        Row("worker.starting.busy", "starting", BUSY & (BROKEN | ~RUNNING), "busy", why="it was locked just now"),
         Row("worker.starting.undo", "starting", BROKEN, "undoing", do=(STOP_SERVICE,), why="a part may have started"),
         Row("worker.starting.up", "starting", RUNNING, "success"),
         Row("worker.starting.retry", "starting", RETRIES_LEFT, "retry"),
         Row("worker.starting.failed", "starting", ALWAYS, "failed"),
+        Row("worker.stopping.busy", "stopping", MUST_WAIT, "busy", why="it was locked just now"),
         Row("worker.stopping.stuck", "stopping", ~STOP_DONE | RUNNING, "stuck"),
         Row(
             "worker.stopping.restart",
@@ -168,9 +221,12 @@ WORKER = Table(
             "down",
             why="the master then requests a new start, with the usual retries",
         ),
+        Row("worker.stopping.send", "stopping", DATA_TO_SEND, "sending", do=(SEND_DATA,)),
         Row("worker.stopping.done", "stopping", ALWAYS, "success"),
         Row("worker.moving.done", "moving", MOVE_DONE & ~RUNNING, "success"),
         Row("worker.moving.stuck", "moving", ALWAYS, "stuck"),
+        Row("worker.sending.done", "sending", MOVE_DONE & ~RUNNING, "success"),
+        Row("worker.sending.failed", "sending", ALWAYS, "failed", why="the service stays where its data is"),
         Row("worker.repairing.up", "repairing", RUNNING & ~BROKEN, "success"),
         Row("worker.repairing.clean_up", "repairing", ALWAYS, "cleaning", do=(STOP_SERVICE,)),
         Row(
@@ -181,6 +237,7 @@ WORKER = Table(
             why="the service may run well, as while its container engine is unreachable",
         ),
         Row("worker.cleaning.start", "cleaning", WANT_RUNNING, "starting", do=(START_SERVICE,)),
+        Row("worker.cleaning.send", "cleaning", DATA_TO_SEND, "sending", do=(SEND_DATA,)),
         Row("worker.cleaning.hand_over", "cleaning", WANT_MOVED, "success", why="the target starts the service"),
         Row("worker.cleaning.crash_looping", "cleaning", CRASH_LOOPING, "failed"),
         Row("worker.cleaning.down", "cleaning", ALWAYS, "down"),
@@ -188,5 +245,5 @@ WORKER = Table(
         Row("worker.undoing.retry", "undoing", RETRIES_LEFT, "retry"),
         Row("worker.undoing.failed", "undoing", ALWAYS, "failed"),
     ),
-    assumptions=(~(BROKEN & ~RUNNING), ~(REPAIRABLE & ~BROKEN)),
+    assumptions=(~(BROKEN & ~RUNNING), ~(REPAIRABLE & ~BROKEN), ~(OPERATION_RUNS & ~BUSY)),
 )

@@ -112,6 +112,7 @@ SIMULATOR_OPTIONS: Mapping[str, Any] = {
     "lrm": PveLrm,
     "mux": PveMux,
     "stops_cold_moves": True,
+    "finds_locks": False,
     "expires_locks": True,
     "resets_on_any_fault": True,
 }

@@ -6,13 +6,14 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, cast
 
-from hacore.documents.schema import UNREADABLE, Command, ServiceRecord
+from hacore.documents.schema import STALE_LOCKS, UNREADABLE, Command, ServiceRecord
 from hacore.manager import disarm, nodes, services
 from hacore.manager.round import NO_DECISION, Decision, run_round
 from hacore.manager.round_state import Event, RoundState
 from hacore.manager.services import ServiceStep
 from hacore.protocol.compiled_table import CompiledTable
 from hacore.protocol.requests import JSON, ServiceFacts
+from hacore.protocol.service import ASSIGN_FOUND_NODE
 from hacore.protocol.table import Action, Fact
 from hacore.pve import names
 from hacore.pve.placement import choose_pve_node
@@ -90,6 +91,14 @@ def _drop_command(case: ServiceStep) -> None:
         case.round_state.refuse(refused, f"{case.sid} cannot do that now")
 
 
+def _recover_and_unlock(case: ServiceStep) -> None:
+    """In Proxmox VE HA, the master removes a stale lock, not the LRM."""
+    services.ACTIONS[ASSIGN_FOUND_NODE](case)
+    if case.resource.lock in STALE_LOCKS:
+        case.round_state.add_event("service_unlocked", sid=case.sid, lock=case.resource.lock)
+        case.round_state.configure(case.sid, lock="")
+
+
 def _emit_chosen_node(case: ServiceStep) -> None:
     node = case.find_node()
     which = "current" if node in {"", case.old.node} else "new"
@@ -107,6 +116,7 @@ _SERVICE_FACTS: dict[Fact, Callable[[ServiceStep], bool]] = services.FACTS | {
     names.IGNORING: _is_ignoring,
 }
 _SERVICE_ACTIONS: dict[Action, Callable[[ServiceStep], None]] = services.ACTIONS | {
+    ASSIGN_FOUND_NODE: _recover_and_unlock,
     names.KEEP_COMMAND: _keep_command,
     names.DROP_COMMAND: _drop_command,
     names.WITHOUT_EVENT: lambda case: setattr(case.round_state, "is_next_change_hidden", True),

@@ -118,6 +118,7 @@ EVENTS = {
     "member_stopped": EventType("A member of the group was stopped.", "sid member"),
     "move_started": EventType("The service is being moved.", "sid how target"),
     "move_finished": EventType("The service was moved.", "sid how target"),
+    "operation_aborted": EventType("A backup or other operation was aborted for a shutdown.", "sid lock", WARNING),
     "move_failed": EventType("The service could not be moved.", "sid how target", WARNING),
     "second_copy": EventType(
         "A service of another node was `found` here, was `stopped`, is `stuck`, or is `gone` without hacore's stop.",

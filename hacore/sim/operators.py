@@ -132,6 +132,8 @@ class Operator:
             self.cluster.services.on_shared_storage.add(sid)
         elif verb == "uncontained":
             self.cluster.services.uncontained.add(sid)
+        elif verb == "local-data":
+            self.cluster.services.with_local_data.add(sid)
         elif verb == "delete":
             self.configure(sid, None)
         elif verb in {"set-static-stats", "set-dynamic-stats"}:
@@ -145,6 +147,7 @@ class Operator:
             return
         if verb == "lock":
             resource.lock = args[0] if args else "backup"
+            self.cluster.services.abandoned.discard(sid)
         elif verb == "unlock":
             resource.lock = ""
         elif verb == "manual-migrate":

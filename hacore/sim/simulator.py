@@ -87,10 +87,12 @@ class Simulator(SimulatorCore):
         mux: type[WatchdogMux] = WatchdogMux,
         worker: type[Worker] = Worker,
         stops_cold_moves: bool = False,
+        finds_locks: bool = True,
         expires_locks: bool = False,
         resets_on_any_fault: bool = False,
     ) -> None:
         """``stops_cold_moves``: a move that is not requested to be live stops the service, which may also be down.
+        ``finds_locks``: a probe reports the lock of a service, and whether its data is local.
         ``expires_locks``: the store frees a lock that was not written for its lifetime. ``resets_on_any_fault``: a
         failed call to the store or one killed daemon justifies a reset.
         """
@@ -108,7 +110,7 @@ class Simulator(SimulatorCore):
         self.max_off_time_s = 0.0
         """The maximum time after which a node that was shut down or fenced is powered on again; 0: it stays off."""
         self.stops_cold_moves, self.expires_locks = stops_cold_moves, expires_locks
-        self.resets_on_any_fault = resets_on_any_fault
+        self.finds_locks, self.resets_on_any_fault = finds_locks, resets_on_any_fault
         self.checker: SafetyChecker = SafetyChecker(self)
         self.handler = RequestHandler(self)
         self.clones = Clones(self)

@@ -57,6 +57,7 @@ class SimulatorCore(EventQueue, ABC):
 
     checker: ClusterObserver
     stops_cold_moves: bool
+    finds_locks: bool
     resets_on_any_fault: bool
 
     def __init__(self, seed: int, nodes: Iterable[str], timing: Timing) -> None:

@@ -26,6 +26,7 @@ EVENTS = {
     "already_running": "a newly configured service is already running",
     "service_dies": "a service ends unexpectedly, or an operator requests its restart",
     "service_breaks": "a probe finds a service or a member of a group broken, whether or not it still runs",
+    "service_locked": "a probe finds a service locked outside hacore, or finds that its data must move with it",
     "start_fails": "starting a service fails",
     "check_fails": "it cannot be determined whether a service runs, so its worker ends early",
     "stop_fails": "stopping a service fails",
@@ -402,6 +403,18 @@ DEFAULT_CONFIGS = (
             "worker.begin.clean_up",
             "worker.starting.undo",
             *(row.id for row in worker.WORKER.rows if row.state in {"repairing", "cleaning", "undoing"}),
+        ),
+    ),
+    _config(
+        "locked",
+        "A service is locked or broken while it is moved, or while its node is shut down. Nodes do not fail.",
+        "move live_migration service_locked service_breaks shutdown",
+        faulty_nodes=1,
+        services_running=True,
+        new_rows=(
+            "worker.begin.abort",
+            *(row.id for row in worker.WORKER.rows if row.state == "sending" or row.target == "sending"),
+            *(f"worker.{row}" for row in ("begin.unlock", "begin.busy", "starting.busy", "stopping.busy")),
         ),
     ),
     _config(

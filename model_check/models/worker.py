@@ -3,6 +3,9 @@
 With the event ``service_breaks``, any probe may answer *broken*, whether or not anything of the service is left, and
 any stop may be reported as failed. Only *stopped* and a stop that succeeded are reliable. A group runs if any member
 does.
+
+With the event ``service_locked``, any probe may find the service busy, or its data local. Locks and data are not
+modelled. A worker behaves for an urgent move as for one that is not locked, and for a recovered stop as for a start.
 """
 
 from __future__ import annotations
@@ -12,6 +15,8 @@ from model_check.language.model import FALSE, TRUE, Context, Expr, ite
 from model_check.models.configs import ModelConfig
 from model_check.models.fields import OUTCOMES, Dimensions
 from model_check.models.rows import UNKNOWN, ActionOutcome, TableSemantics, ThreeValued, unknown_if
+
+MOVE_JOBS = ("relocate", "migrate", "balance")
 
 
 def build_semantics(dims: Dimensions, config: ModelConfig) -> TableSemantics:
@@ -32,6 +37,10 @@ def build_semantics(dims: Dimensions, config: ModelConfig) -> TableSemantics:
         pass
 
     may_break = TRUE if config.has("service_breaks") else FALSE
+    may_be_locked = TRUE if config.has("service_locked") else FALSE
+
+    def has_data(c: Context, n: Expr, s: Expr) -> ThreeValued:
+        return unknown_if(may_be_locked & c.worker_job[n, s].isin(*MOVE_JOBS))
 
     def running(c: Context, n: Expr, s: Expr) -> ThreeValued:
         # For a live move, BROKEN alone stands for that answer, because its row precedes all that test RUNNING.
@@ -63,6 +72,11 @@ def build_semantics(dims: Dimensions, config: ModelConfig) -> TableSemantics:
             protocol.RUNNING: running,
             protocol.BROKEN: lambda c, n, s: unknown_if(may_break),
             protocol.REPAIRABLE: lambda c, n, s: unknown_if(may_break & c.runs[n, s]),
+            protocol.BUSY: lambda c, n, s: unknown_if(may_be_locked),
+            protocol.OPERATION_RUNS: lambda c, n, s: unknown_if(may_be_locked),
+            protocol.URGENT: kind("halt"),
+            protocol.RECOVERED: kind("start"),
+            protocol.DATA_TO_SEND: has_data,
             protocol.STOP_DONE: lambda c, n, s: ThreeValued(~c.runs[n, s], ~c.runs[n, s] & ~may_break),
         },
         effects={
@@ -80,13 +94,13 @@ def end_worker(c: Context, target: str, n: Expr, s: Expr) -> str:
 
     Returns the worker's next state.
     """
-    if target not in (*OUTCOMES, "retry"):
+    if target not in (*OUTCOMES, "retry", "busy"):
         return target
     halt = c.worker_job[n, s] == "halt"
     unknown_before = (c.outcome[n, s] == "unknown") | (c.published_outcome[s] == "unknown")
     watched = (c.worker_job[n, s] == "watch") & ~unknown_before if target == "success" else FALSE
     moved_live = c.worker_job[n, s] == "migrate" if target == "unknown" else FALSE  # then the LRM looks again
-    if target != "retry":
+    if target in OUTCOMES:
         reported = c.worker_current[n, s] & ~halt & ~watched & ~moved_live
         c.outcome[n, s] = ite(reported, target, c.outcome[n, s])
     if target == "success":

@@ -71,6 +71,8 @@ SMALL_CONFIGS = (
     _config("one restart, confirmed", "restart suspect confirmed_off", "service", nodes=1),
     _config("one disarm, late", "disarm late_requests", "lrm service disarm", nodes=1),
     _config("one broken", "service_dies service_breaks start_fails stop_fails", "worker", nodes=1, faulty_nodes=0),
+    _config("one locked", "service_locked service_breaks stop shutdown", "worker", nodes=1, policy="freeze"),
+    _config("move, locked", "move service_locked", "worker", faulty_nodes=0),
     _config("live, broken", "live_migration move service_breaks stop_fails", "worker", faulty_nodes=0),
     _config("one disarm, restart", "disarm restart", "lrm service disarm", nodes=1, generations=2, large=True),
     _config("update", "suspect restart", "lrm service crm", large=True),

@@ -97,6 +97,13 @@ groups:
         annotations:
           summary: "etcd's member {{ $labels.member }} is down; stop no other machine"
           description: "Run: hacore status"
+      - alert: HacoreServiceLocked
+        expr: max by (job, subject) (hacore_warning{code="service_locked"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.subject }} has a lock that no operation holds, so it is neither restarted nor moved"
+          description: "Run: hacore status"
       - alert: HacoreCertificateExpiring
         expr: hacore_warning{code="certificate_expiring"} == 1
         labels: {severity: warning}

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
 from hacore.daemons.worker import undetermined_outcome
+from hacore.documents.schema import RESOURCES, STALE_LOCKS
 from hacore.documents.service_facts import collect_facts
 from hacore.protocol.locks import Lock
 from hacore.protocol.requests import (
     NO_ANSWER,
+    AbortOperation,
     Accepted,
     AskPeers,
     CanMigrate,
@@ -33,6 +36,7 @@ from hacore.protocol.requests import (
     KillServices,
     Message,
     Migrate,
+    Observation,
     OpenHardware,
     OpenWatchdog,
     Outcome,
@@ -42,6 +46,7 @@ from hacore.protocol.requests import (
     Read,
     Receive,
     Refused,
+    RemoveLock,
     Reply,
     Request,
     RestartMembers,
@@ -131,6 +136,8 @@ class RequestHandler:
             Start: self._start,
             RestartMembers: self._start,
             Stop: self._stop,
+            AbortOperation: self._unlock,
+            RemoveLock: self._unlock,
             DescribeServices: lambda _, request: (False, collect_facts(request.snapshot, describe_service)),
             CanMigrate: lambda _, request: (False, survives_migration(request.sid)),
             Migrate: self._migrate,
@@ -535,16 +542,37 @@ class RequestHandler:
         """Answer at once; if the monitor hangs, answer or end the worker after ``PROBE_GIVE_UP_S``."""
         sid, unresponsive = request.sid, self.sim.services.unresponsive
         if sid not in unresponsive:
-            return False, self.sim.services.probe(process.node.name, sid)
+            return False, self._observe(process.node, sid)
 
         def finish() -> None:
             if sid in unresponsive:
                 self.sim.finish(process, undetermined_outcome(process.machine.job))
             else:
-                self.sim.answer(process, self.sim.services.probe(process.node.name, sid))
+                self.sim.answer(process, self._observe(process.node, sid))
 
         self.sim.schedule(PROBE_GIVE_UP_S, lambda: self.sim.proceed(process, finish))
         return ANSWER_LATER
+
+    def _observe(self, node: Node, sid: str) -> Observation:
+        services = self.sim.services
+        observation, busy = services.probe(node.name, sid), services.find_lock(sid)
+        if self.sim.finds_locks and (busy or sid in services.with_local_data):
+            return replace(observation, busy=busy, has_local_data=sid in services.with_local_data)
+        return observation
+
+    def _unlock(self, process: Process, request: AbortOperation | RemoveLock) -> tuple[bool, Any]:
+        """An operation that is aborted removes its lock."""
+
+        def unlock() -> bool:
+            sid, resources = request.sid, self.sim.store[RESOURCES].value
+            self.sim.checker.on_service_action(process.node, sid, "unlock")
+            busy = self.sim.services.find_lock(sid)
+            if busy is None or (isinstance(request, RemoveLock) and busy.operation not in STALE_LOCKS):
+                return False
+            self.sim.commit(None, Transact({}, {RESOURCES: {**resources, sid: {**resources[sid], "lock": ""}}}))
+            return True
+
+        return self._finish_later(process, self._draw_duration_s(request.sid, 0.01, 0.4), unlock)
 
     def _start(self, process: Process, request: Start) -> tuple[bool, Any]:
         def start() -> None:
@@ -579,13 +607,16 @@ class RequestHandler:
 
         def move() -> bool:
             reachable = target.powered and target.boot_number == boot and process.node.can_reach(target)
-            may_be_down = self.sim.stops_cold_moves and not request.live
+            is_data_only = not request.live and request.sid not in process.node.running
+            may_be_down = is_data_only and (
+                self.sim.stops_cold_moves or request.sid in self.sim.services.with_local_data
+            )
             if not reachable or not (may_be_down or request.sid in process.node.running):
                 return False
             if not self.sim.services.move(process.node.name, request.sid):
                 return False
             self.sim.log(process, f"MOVES {request.sid} to {target.name}")
-            if request.live or (survives_migration(request.sid) and not self.sim.stops_cold_moves):
+            if request.live or (survives_migration(request.sid) and not (self.sim.stops_cold_moves or is_data_only)):
                 target.running.add(request.sid)
                 self.sim.checker.on_service_running(target, request.sid)
             return True

@@ -51,7 +51,7 @@ REQUESTED_STATES = ("started", "stopped", "disabled", "ignored")
 SERVICE_VERB_ARGS = {
     **dict.fromkeys((*REQUESTED_STATES, "delete"), 0),
     **dict.fromkeys(("migrate", "relocate", "stop", "add", "manual-migrate"), 1),
-    **dict.fromkeys(("lock", "unlock", "shared-storage", "uncontained"), 0),
+    **dict.fromkeys(("lock", "unlock", "local-data", "shared-storage", "uncontained"), 0),
     **dict.fromkeys(("set-static-stats", "set-dynamic-stats"), 2),
 }
 """The commands for a service, and the minimum number of arguments of each."""

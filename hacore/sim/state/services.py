@@ -16,10 +16,11 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Collection
+from contextlib import suppress
 from dataclasses import dataclass, field
 
 from hacore.documents.schema import RESOURCES
-from hacore.protocol.requests import Observation
+from hacore.protocol.requests import Busy, Observation
 from hacore.sim.state.store import MemoryStore
 
 MEMBERS = ("ocf:address", "ocf:disk", "proc:server")
@@ -45,6 +46,10 @@ class Services:
     """The services that run, by node."""
     store: MemoryStore
     """Contains the operators' locks. A locked service cannot be started, stopped or moved."""
+    abandoned: set[str] = field(default_factory=set)
+    """Locked services whose operation has ended. They can be stopped."""
+    with_local_data: set[str] = field(default_factory=set)
+    """Services whose data must be moved with them."""
     failing: set[str] = field(default_factory=set)
     """Services whose starts currently fail."""
     stuck: set[str] = field(default_factory=set)
@@ -120,7 +125,7 @@ class Services:
             return False
         running = self.running_members(node, sid)
         stopping = [member for member in running if member in list_members(sid)[position:]]
-        stuck = stopping[:1] if sid in self.stuck or self.is_locked(sid) or failure_digit(sid, 3) else []
+        stuck = stopping[:1] if sid in self.stuck or self._is_in_use(sid) or failure_digit(sid, 3) else []
         self._set_running_members(node, sid, {*running}.difference(stopping).union(stuck))
         return not stuck
 
@@ -137,13 +142,25 @@ class Services:
         for sid in self.running[node].copy():
             self._set_running_members(node, sid, ())
         self.started[node].clear()
+        with suppress(TypeError, KeyError):  # the document may be invalid on purpose
+            resources = self.store[RESOURCES].value
+            self.abandoned |= {sid for sid in resources if self.is_locked(sid) and resources[sid]["node"] == node}
 
     def _is_hidden(self, node: str, sid: str) -> bool:
         """Only a recorded service is hidden: hacore assumes that a probe finds a service that it has not started."""
         return sid in self.hidden and sid in self.started[node]
 
     def is_locked(self, sid: str) -> bool:
-        return bool((self.store[RESOURCES].value or {}).get(sid, {}).get("lock"))
+        return self.find_lock(sid) is not None
+
+    def find_lock(self, sid: str) -> Busy | None:
+        with suppress(TypeError, KeyError):
+            if lock := self.store[RESOURCES].value[sid]["lock"]:
+                return Busy(lock, is_in_progress=sid not in self.abandoned)
+        return None
+
+    def _is_in_use(self, sid: str) -> bool:
+        return self.is_locked(sid) and sid not in self.abandoned
 
     def _should_fail(self, node: str, sid: str, action: str, position: int) -> bool:
         only = failure_digit(sid, 5)

@@ -96,6 +96,9 @@ REQUEST_OF_ACTION = {
     "RESTART_MEMBERS": "RestartMembers",
     "STOP_SERVICE": "Stop",
     "MOVE_SERVICE": "Migrate",
+    "SEND_DATA": "Migrate",
+    "ABORT_OPERATION": "AbortOperation",
+    "REMOVE_LOCK": "RemoveLock",
     "OPEN_HARDWARE": "OpenHardware",
     "SHORTEN_TIMEOUT": "ShortenTimeout",
     "CLOSE_HARDWARE": "CloseHardware",
@@ -258,7 +261,7 @@ def check_steps(process_run: ProcessRun) -> Iterator[Problem]:
             workers[line.worker] = TableChecker(TABLES["worker"], line, process_run.has_start)
         worker = workers[line.worker]
         yield from worker.check_line(line)
-        if worker.state and worker.table.states_by_name[worker.state].final and line.row:
+        if worker.state and worker.table.states_by_name[worker.state].final and worker.pending_row is None:
             del workers[line.worker]
 
 

@@ -11,6 +11,7 @@ from typing import Any
 
 from hacore.documents.presence_reports import describe_obstacle, reports_on_new_service
 from hacore.documents.schema import RESOURCES, RULES, STATUS, DocumentError, lrm_key, status_of
+from hacore.documents.service_problems import find_lock
 from hacore.documents.validation import DocumentFilter
 from hacore.manager.round_state import NodeObservations, RoundState
 from hacore.manager.start_order import describe_waits
@@ -263,6 +264,11 @@ def _find_pending(history: History, sid: str, away: Collection[str]) -> PendingS
         text = f"requested {requested}, but no master has a record of it yet"
         return PendingService(sid, resource["node"], text) if requested != "ignored" else None
     state, node = TABLES["service"].states_by_name[record["state"]], record["node"]
+    with suppress(DocumentError):
+        if state.name not in {"fence", "recovery", "freeze"} and (
+            lock := find_lock(_latest_documents(history), sid, node)
+        ):
+            return PendingService(sid, node, f"requested {requested}, now in state {state.name}; {lock}")
     found = _last_probe(history, sid, node)
     is_running = found is not None and found.line.observed_state == "running"
     if state.name == requested == "started" and _has_succeeded(history, record) and found and is_running:

@@ -11,16 +11,17 @@ from tests.simulation.tracing import traced_in_long_tests
 pytestmark = traced_in_long_tests
 
 
-def lock_service(*, fence_if_stuck: bool) -> SimulatedCluster:
-    """Return a cluster in which ct:1 on n1 cannot be stopped, because a backup has locked it."""
+def block_stops(*, fence_if_stuck: bool) -> SimulatedCluster:
+    """Return a cluster in which ct:1 on n1 cannot be stopped."""
     cluster = SimulatedCluster()
-    cluster.operator.configure("ct:1", Resource("n1", lock="backup", fence_if_stuck=fence_if_stuck))
+    cluster.operator.configure("ct:1", Resource("n1", fence_if_stuck=fence_if_stuck))
+    cluster.sim.services.stuck.add("ct:1")
     return cluster
 
 
 @pytest.mark.parametrize("fence_if_stuck", [False, True])
 def test_stop(fence_if_stuck: bool) -> None:
-    cluster = lock_service(fence_if_stuck=fence_if_stuck)
+    cluster = block_stops(fence_if_stuck=fence_if_stuck)
     cluster.operator.request("ct:1", "stopped")
     cluster.sim.run(60)
     assert cluster.operator.service_state("ct:1") == ("stopped" if fence_if_stuck else "error")
@@ -29,7 +30,7 @@ def test_stop(fence_if_stuck: bool) -> None:
 
 
 def test_move() -> None:
-    cluster = lock_service(fence_if_stuck=True)
+    cluster = block_stops(fence_if_stuck=True)
     cluster.operator.give_command("relocate ct:1 n2")
     cluster.wait_until(60, lambda: cluster.sim.nodes["n1"].boot_number == 2)
     cluster.wait_until(30, lambda: cluster.operator.is_running(*SIDS))

@@ -502,6 +502,9 @@ def test_command_and_exit_codes(tmp_path: Path) -> None:
 
 
 def test_fencing_after_a_failed_stop(tmp_path: Path) -> None:
-    stuck = Resource("n2", "stopped", lock="backup", fence_if_stuck=True)
-    history = simulate(tmp_path, lambda sim: Operator(sim).configure("vm:2", stuck))
+    def request_stop(sim: Simulator) -> None:
+        sim.services.stuck.add("vm:2")
+        Operator(sim).configure("vm:2", Resource("n2", "stopped", fence_if_stuck=True))
+
+    history = simulate(tmp_path, request_stop)
     assert "because vm:2 could not be stopped there" in str(explain_fencing(history, "n2"))

@@ -172,7 +172,8 @@ def test_trace_that_lost_its_end_is_not_trusted(power_cut: tuple[Path, str, str]
 
 
 def configure_stuck(sim: Simulator) -> None:
-    Operator(sim).configure("vm:2", Resource("n2", "stopped", lock="backup", fence_if_stuck=True))
+    Operator(sim).configure("vm:2", Resource("n2", "stopped", fence_if_stuck=True))
+    sim.services.stuck.add("vm:2")
 
 
 @pytest.mark.parametrize(

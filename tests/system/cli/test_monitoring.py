@@ -44,6 +44,7 @@ FAULTS = [
     ("LockUnstable", 'hacore_lock_token{lock="manager"}', "0+1"),
     ("Disarmed", "hacore_disarmed", "1"),
     ("EtcdMemberDown", 'hacore_etcd_member_up{member="a"}', "0"),
+    ("ServiceLocked", 'hacore_warning{code="service_locked",subject="vm:100"}', "1"),
     ("CertificateExpiring", 'hacore_warning{code="certificate_expiring",subject="a"}', "1"),
     ("EtcdFillingUp", 'hacore_etcd_near_quota{endpoint="a"}', "1"),
     ("EtcdFull", "hacore_etcd_space_alarm", "1"),

@@ -142,6 +142,8 @@ def test_json_report(busy_cluster: FakeCluster) -> None:
         "outcome": None,
         "comment": "",
         "returns_to": None,
+        "failed_move": None,
+        "busy": None,
         "conflict": None,
         "found": {},
     }

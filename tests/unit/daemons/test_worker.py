@@ -1,6 +1,6 @@
 """Every row of the worker table fires, and a worker reports the observed state, not the requested one."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import pytest
@@ -9,6 +9,8 @@ from hypothesis import strategies as st
 
 from hacore.daemons.worker import Worker
 from hacore.protocol.requests import (
+    AbortOperation,
+    Busy,
     CanMigrate,
     EmitEvent,
     Job,
@@ -16,6 +18,7 @@ from hacore.protocol.requests import (
     Observation,
     Outcome,
     Probe,
+    RemoveLock,
     Request,
     RestartMembers,
     RowFired,
@@ -44,20 +47,32 @@ class FakeService:
     starts_partly: bool = False
     vanishes: bool = False
     """After a stop that has failed, no probe finds the service."""
+    locked: bool = False
+    abandoned: bool = False
+    """The operation that has locked the service has ended."""
+    gets_locked: bool = False
+    """An operation locks the service just before its start or stop."""
+    has_local_data: bool = False
+
+    def observe(self) -> Observation:
+        busy = Busy("backup", not self.abandoned) if self.locked else None
+        state: Any = "broken" if self.broken else "running" if self.runs else "stopped"
+        member = "proc:db" if self.broken and self.repairable else ""
+        return Observation(state, member, bool(member), busy=busy, has_local_data=self.has_local_data)
 
     def answer(self, request: Request[Any]) -> Any:
         match request:
-            case Probe() if self.broken:
-                return Observation("broken", "proc:db" if self.repairable else "", self.repairable)
             case Probe():
-                return Observation("running" if self.runs else "stopped")
+                return self.observe()
+            case Start() | Stop() if self.gets_locked:
+                self.locked = True
             case Start():
                 self.runs, self.broken = self.starts, self.starts_partly
             case Stop():
                 if self.stops or self.vanishes:
                     self.runs = self.broken = False
                 return self.stops
-            case CanMigrate():
+            case CanMigrate() | AbortOperation() | RemoveLock():
                 return True
             case Migrate():
                 self.runs = self.runs and not self.moves
@@ -83,6 +98,7 @@ STARTED, STOPPED = ("service_starting", "service_started"), ("service_stopping",
 MOVED = ("move_started", "move_finished")
 BROKEN, MEMBER_FAILED = {"broken": True}, {"broken": True, "repairable": True}
 PARTLY, FAILED_START = {"starts_partly": True}, ("service_starting", "start_failed")
+LOCKED, ABANDONED, LOCAL = {"locked": True}, {"locked": True, "abandoned": True}, {"has_local_data": True}
 CASES = [
     WorkerCase("worker.begin.error", "error", "success", RUNS, {"here": False}),
     WorkerCase("worker.begin.wrong_node", "started", "wrong_node", job={"here": False}, events=("wrong_node",)),
@@ -154,6 +170,27 @@ CASES = [
          (*FAILED_START, "start_retried")),
     WorkerCase("worker.undoing.failed", "started", "failed", PARTLY, {}, (Start, Stop),
          (*FAILED_START, "start_given_up")),
+    *(WorkerCase("worker.begin.busy", state, "busy", LOCKED | service, {"is_recovered": True, "restart": True})
+        for state in ("started", "watch", "request_stop", "stopped", "migrate", "relocate")
+        for service in ({}, RUNS, BROKEN)),
+    WorkerCase("worker.begin.busy", "started", "busy", ABANDONED),
+    WorkerCase("worker.begin.running", "started", "success", RUNS | LOCKED),
+    WorkerCase("worker.begin.unlock", "started", "busy", RUNS | ABANDONED, {"is_recovered": True}, (RemoveLock,),
+         ("service_unlocked",)),
+    WorkerCase("worker.begin.abort", "request_stop", "busy", LOCKED, {"is_urgent": True}, (AbortOperation,),
+         ("operation_aborted",)),
+    WorkerCase("worker.begin.stop", "request_stop", "success", RUNS | ABANDONED, {"is_urgent": True}, (Stop,), STOPPED),
+    WorkerCase("worker.starting.busy", "started", "busy", {"gets_locked": True}, {}, (Start,), ("service_starting",)),
+    WorkerCase("worker.stopping.busy", "request_stop", "busy", RUNS | {"gets_locked": True}, {}, (Stop,),
+         ("service_stopping",)),
+    WorkerCase("worker.begin.idle", "stopped", "success", LOCAL),
+    WorkerCase("worker.begin.send", "migrate", "success", LOCAL, {"target": "n2"}, (Migrate,), MOVED),
+    WorkerCase("worker.stopping.send", "relocate", "success", RUNS | LOCAL, {"target": "n2"}, (Stop, Migrate),
+         ("service_stopping", *MOVED)),
+    WorkerCase("worker.cleaning.send", "migrate", "success", BROKEN | LOCAL, {"target": "n2"}, (Stop, Migrate), MOVED),
+    WorkerCase("worker.sending.done", "relocate", "success", LOCAL, {"target": "n2"}, (Migrate,), MOVED),
+    WorkerCase("worker.sending.failed", "relocate", "failed", LOCAL | {"moves": False}, {"target": "n2"}, (Migrate,),
+         ("move_started", "move_failed")),
 ]  # fmt: skip
 
 
@@ -171,7 +208,8 @@ def test_row_fires_with_the_expected_effects(case: WorkerCase) -> None:
         == case.requests
     )
     member = "proc:db" if "member_failed" in case.events else ""
-    assert outcome == Outcome("7", "proc:web", case.code, started=Start in case.requests, failed_member=member)
+    expected = Outcome("7", "proc:web", case.code, started=Start in case.requests, failed_member=member)
+    assert replace(outcome, busy=None) == expected
     assert tuple(each.event for each in asked if isinstance(each, EmitEvent)) == case.events
 
 

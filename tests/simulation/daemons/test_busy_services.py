@@ -1,0 +1,135 @@
+"""A service that is locked outside hacore is left alone, and one with local data moves only with that data."""
+
+from __future__ import annotations
+
+from typing import Any, cast
+
+import pytest
+
+from hacore.api.status import ClusterStatus, LocalPower, WarningCode
+from hacore.api.status_reader import build_status
+from hacore.documents.schema import SETTINGS
+from hacore.protocol.requests import AbortOperation, Migrate, Probe, RemoveLock, Request, Start, Stop
+from hacore.sim.operators import ClusterControls
+from hacore.sim.state.processes import Process
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.tracing import traced_in_long_tests
+
+pytestmark = traced_in_long_tests
+
+
+class GuestCluster(SimulatedCluster):
+    """One service on n1. ``effects`` has the kinds of all requests that change it."""
+
+    def __init__(self, sid: str = "vm:1") -> None:
+        super().__init__(sid)
+        self.sid, self.probes = sid, 0
+        self.effects: list[type] = []
+        self.sim.run(5)
+        self.sim.before_request = self._record
+
+    def _record(self, _: Process, request: Request[Any]) -> None:
+        self.probes += isinstance(request, Probe)
+        if isinstance(request, Start | Stop | Migrate | AbortOperation | RemoveLock):
+            self.effects.append(type(request))
+
+    def run(self, *commands: str) -> None:
+        for command in commands:
+            self.operator.run_command(command.format(self.sid), cast(ClusterControls, None))  # none needs hardware
+
+    def read_status(self) -> ClusterStatus:
+        return build_status(self.sim.store.read(("",)), LocalPower({}), has_master=True)
+
+    def list_codes(self) -> list[WarningCode]:
+        return [warning.code for warning in self.read_status().warnings]
+
+    def wait_for_nodes(self, *allowed: list[str]) -> None:
+        self.wait_until(120, lambda: self.operator.find_nodes(self.sid) in allowed)
+
+
+def test_guest_that_its_backup_stops_has_not_crashed() -> None:
+    """The backup removes its lock before it starts the guest again."""
+    cluster = GuestCluster("ct:1")
+    cluster.run("service {} lock")
+    cluster.sim.services.crash("n1", "ct:1", "ct:1")
+    cluster.assert_never(60, lambda: bool(cluster.effects))
+    assert cluster.read_status().services["ct:1"].busy
+    cluster.run("service {} unlock")
+    cluster.wait_for_nodes(["n1"])
+    cluster.sim.run(5)
+    service = cluster.read_status().services["ct:1"]
+    assert (service.exits, service.busy, cluster.list_codes()) == (0, None, [])
+
+
+@pytest.mark.parametrize(
+    ("command", "nodes"),
+    [("crm n1 enable-node-maintenance", ["n2"]), ("service {} relocate n3", ["n3"]), ("service {} stopped", [])],
+)
+def test_request_waits_for_the_end_of_the_lock(command: str, nodes: list[str]) -> None:
+    cluster = GuestCluster()
+    cluster.run("service {} lock", command)
+    cluster.assert_never(60, lambda: bool(cluster.effects))
+    assert cluster.probes <= 60 / cluster.sim.timing.monitor_s + 2
+    assert WarningCode.WAITS_FOR_OPERATION in cluster.list_codes()
+    assert cluster.sim.nodes["n1"].armed
+    cluster.run("service {} unlock")
+    cluster.wait_for_nodes(nodes)
+
+
+def test_lock_without_an_operation_stays_on_a_live_node() -> None:
+    cluster = GuestCluster()
+    cluster.run("service {} lock")
+    cluster.sim.services.abandoned.add("vm:1")
+    cluster.run("service {} relocate n2")
+    cluster.assert_never(60, lambda: bool(cluster.effects))
+    assert cluster.list_codes() == [WarningCode.SERVICE_LOCKED]
+
+
+@pytest.mark.parametrize("state", ["started", "stopped"])
+def test_stale_lock_is_removed_after_fencing_but_no_later_one(state: str) -> None:
+    cluster = GuestCluster()
+    cluster.run("service {} lock", f"service {{}} {state}")
+    cluster.sim.power_off("n1", "power")
+    cluster.wait_until(120, lambda: cluster.operator.service_state("vm:1") == state and bool(cluster.effects))
+    cluster.sim.run(10)
+    assert cluster.effects == [RemoveLock, Start][: 2 if state == "started" else 1]
+    cluster.run("service {} lock")
+    cluster.sim.services.abandoned.add("vm:1")
+    cluster.assert_never(30, lambda: cluster.effects.count(RemoveLock) > 1)
+
+
+def test_lock_after_a_failed_first_start_is_not_stale() -> None:
+    cluster = GuestCluster()
+    cluster.sim.services.failing.add("vm:1")
+    cluster.sim.power_off("n1", "power")
+    cluster.wait_until(120, lambda: bool(cluster.read_status().services["vm:1"].failed_nodes))
+    cluster.run("service {} lock mounted")
+    cluster.sim.services.abandoned.add("vm:1")
+    cluster.assert_never(60, lambda: RemoveLock in cluster.effects)
+
+
+def test_stale_lock_is_removed_on_the_same_node_after_its_reset() -> None:
+    cluster = GuestCluster()
+    cluster.run("crm n2 enable-node-maintenance", "crm n3 enable-node-maintenance", "service {} lock")
+    cluster.sim.power_off("n1", "power")
+    cluster.wait_until(120, lambda: cluster.operator.service_state("vm:1") == "recovery")
+    cluster.sim.boot("n1")
+    cluster.wait_for_nodes(["n1"])
+
+
+@pytest.mark.parametrize("policy", ["failover", "freeze", "migrate"])
+def test_shutdown_aborts_a_backup(policy: str) -> None:
+    cluster = GuestCluster()
+    cluster.sim.write(SETTINGS, {"shutdown_policy": policy})
+    cluster.run("service {} lock")
+    cluster.sim.shut_down("n1", "shutdown")
+    cluster.wait_until(60, lambda: not cluster.sim.nodes["n1"].powered)
+    assert cluster.effects[:2] == [AbortOperation, Migrate if policy == "migrate" else Stop]
+
+
+@pytest.mark.parametrize(("moves", "node"), [(True, "n2"), (False, "n1")])
+def test_service_runs_where_its_data_is(node: str, *, moves: bool) -> None:
+    cluster = GuestCluster("ct:1" if moves else "fa:109")
+    cluster.run("service {} local-data", "service {} relocate n2")
+    cluster.wait_until(60, lambda: Start in cluster.effects and cluster.operator.is_running(cluster.sid))
+    assert (cluster.effects, cluster.operator.find_nodes(cluster.sid)) == ([Stop, Migrate, Start], [node])
