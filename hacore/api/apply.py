@@ -40,7 +40,7 @@ from hacore.api.status_reader import get_node_state
 from hacore.api.store_access import Connection, describe_service, read_unchecked, update_all
 from hacore.documents.presence_reports import describe_obstacle, reports_on_new_service
 from hacore.documents.redaction import find_masks, mask_secrets
-from hacore.documents.rules import NodeAffinity, Rule, find_cycles, list_named_services, rules_of
+from hacore.documents.rules import Rule, find_cycles, list_named_nodes, list_named_services, rules_of
 from hacore.documents.schema import (
     MEMBERS,
     RESOURCES,
@@ -56,6 +56,7 @@ from hacore.documents.schema import (
     started_version,
     status_of,
 )
+from hacore.documents.sizes import sizes_of
 from hacore.documents.validation import find_invalid_parts, leave_out_invalid
 from hacore.drivers.fencing.agent_rules import AgentMetadata
 from hacore.errors import InvalidInputError, NotFoundError, RefusedError
@@ -116,6 +117,9 @@ def export(cluster: Connection, *, secrets: bool = False) -> Export:
     if not secrets:  # only within these, because a service or a rule may be named like a secret
         for entry in chain(tables["services"].values(), *tables["fence_devices"].values()):
             entry.update(mask_secrets(entry))
+    if any(service.memory for service in resources_of(seen).values()):
+        sizes = sizes_of(seen, {}).nodes
+        tables["node_memory"] = {node: f"{sizes[node].maxmem >> 20}M" for node in members_of(seen) if node in sizes}
     try:
         text = msgspec.toml.encode({"nodes": members_of(seen), **tables}).decode()
     except TypeError:
@@ -237,7 +241,7 @@ def check_configuration(snapshot: Snapshot, file: ClusterFile, new: Configuratio
 
 
 def _check_rule(snapshot: Snapshot, services: dict[str, Resource], rule: Rule, cycle: str) -> None:
-    for node in rule.nodes if isinstance(rule, NodeAffinity) else ():
+    for node in list_named_nodes(rule):
         require_member(snapshot, node)
     for sid in list_named_services(rule):
         refuse_group_member(services, sid)

@@ -21,14 +21,22 @@ from hacore.api.arguments import convert_argument
 from hacore.api.settings import SETTING_TYPES, check_setting
 from hacore.documents.redaction import MASK, find_masks
 from hacore.documents.rules import Rule
-from hacore.documents.schema import ALLOWED_VALUES, REQUESTED_STATES, FenceDevice, Resource, Settings, dump
+from hacore.documents.schema import (
+    ALLOWED_VALUES,
+    REQUESTED_STATES,
+    FenceDevice,
+    Resource,
+    Settings,
+    dump,
+    parse_memory,
+)
 from hacore.drivers.stores.encoding import encode_value
 from hacore.errors import HacoreError, InvalidInputError
 from hacore.protocol.names import check_node, check_sid
 from hacore.protocol.requests import JSON
 
 SERVICE_KEYS = (
-    *("state", "comment", "max_restart", "failback"),
+    *("state", "comment", "max_restart", "failback", "memory", "cpus", "priority", "rebalance"),
     *("fence_if_stuck", "reset_if_fenced", "shared_storage", "config"),
 )
 """The fields of a Resource that a file determines. Its ``node`` counts only when the service is added."""
@@ -56,6 +64,8 @@ class ClusterFile(msgspec.Struct):
     """The node of a service is "" if the file leaves it open."""
     rules: dict[str, Rule] = {}
     fence_devices: dict[str, list[LevelledDevice]] = {}
+    node_memory: dict[str, str] = {}
+    """The memory of each node, for ``hacore plan failures``."""
 
 
 # --------------------------------------------------------------------------------------------------------- reading
@@ -86,6 +96,9 @@ def read_cluster_file(path: Path) -> ClusterFile:
         {sid: _parse_service(sid, entry) for sid, entry in _get_table(raw, "services").items()},
         {id_: _convert(entry, Rule, "rules", id_) for id_, entry in _get_table(raw, "rules").items()},
         {node: _parse_devices(node, entry) for node, entry in _get_table(raw, "fence_devices").items()},
+        node_memory={
+            node: _parse_node_memory(raw, node, text) for node, text in _get_table(raw, "node_memory").items()
+        },
     )
 
 
@@ -138,6 +151,14 @@ def _parse_machines(raw: Mapping[str, JSON], key: str) -> list[str]:
         if twice := [name for name in names if names.count(name) > 1]:
             raise InvalidInputError(f"{twice[0]} is named twice")
     return names
+
+
+def _parse_node_memory(raw: Mapping[str, JSON], node: str, value: JSON) -> str:
+    _check_keys({node: value}, _parse_machines(raw, "nodes"), "node_memory")
+    with locate("node_memory", node):
+        if not parse_memory(text := msgspec.convert(value, str)):
+            raise InvalidInputError("a node must have memory")
+    return text
 
 
 def _parse_settings(table: dict[str, JSON]) -> dict[str, JSON]:

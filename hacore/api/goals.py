@@ -22,6 +22,7 @@ from hacore.documents.schema import (
     status_of,
 )
 from hacore.documents.service_problems import find_last_reason, find_lock
+from hacore.manager.shortages import find_shortages
 from hacore.manager.start_order import describe_waits
 from hacore.manager.timing_change import TimingChange
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock, heartbeat_key
@@ -161,8 +162,8 @@ def _start_progress(snapshot: Snapshot, sid: str, record: ServiceRecord, version
 
 
 def _describe_start_delay(snapshot: Snapshot, sid: str, node: str) -> str:
-    if order := find_lock(snapshot, sid, node) or describe_waits(snapshot).get(sid):
-        return f"; {order}"
+    if wait := find_lock(snapshot, sid, node) or describe_waits(snapshot).get(sid) or find_shortages(snapshot).get(sid):
+        return f"; {wait}"
     reason = find_last_reason(snapshot, sid, node)
     return f"; last failure: {reason}" if reason else ""
 
@@ -215,8 +216,9 @@ def evacuation_progress(node: str, snapshot: Snapshot) -> Progress:
     status = status_of(snapshot)
     if node not in status.maintenance:
         return Progress(f"{node}: maintenance is not requested (refused)", done=False)
+    shortages = find_shortages(snapshot)
     left = [
-        f"{sid} ({record.state})"
+        f"{sid} ({shortages.get(sid, record.state)})"
         for sid, record in sorted(status.services.items())
         if node in {record.node, record.target} and record.state not in IDLE_STATES
     ]

@@ -14,12 +14,26 @@ from hacore.api.apply import Configuration, check_configuration, place
 from hacore.api.cluster_file import ClusterFileError, group_levels, read_cluster_file
 from hacore.api.store_access import describe_service
 from hacore.documents.rules import Rules, StartOrder, compile_rules, rules_of
-from hacore.documents.schema import MEMBERS, Settings, members_of, resources_of
+from hacore.documents.schema import (
+    MEMBERS,
+    STATIC_STATS,
+    Capacity,
+    Settings,
+    StaticStats,
+    dump,
+    members_of,
+    parse_memory,
+    resources_of,
+)
 from hacore.manager.dry_run import plan, settle, with_documents
+from hacore.manager.shortages import find_shortages
 from hacore.protocol.requests import Document, Snapshot
 
 NO_NODE, NO_QUORUM = "no remaining node is allowed", "the store has no majority"
 NO_PREDECESSOR, NO_STABLE_NODE = "a strict start order is never met", "services keep moving"
+NO_ROOM = "too little memory is free"
+ASSUMED_CPUS = 16
+"""Per node. The file does not state them, because they limit nothing."""
 
 
 @dataclass(frozen=True)
@@ -58,7 +72,12 @@ def check_redundancy(
     file = read_cluster_file(path)
     if not file.nodes:
         raise ClusterFileError(f'{path} names no nodes; add a first line such as nodes = ["alpha", "beta", "gamma"]')
-    empty = Snapshot({MEMBERS: Document(file.nodes, 1)}, 1)
+    if any(service.memory for service in file.services.values()) and not file.node_memory:
+        raise ClusterFileError(
+            f'{path} lacks the memory of nodes; add a line such as node_memory.{file.nodes[0]} = "64G"'
+        )
+    sizes = StaticStats({node: Capacity(ASSUMED_CPUS, parse_memory(text)) for node, text in file.node_memory.items()})
+    empty = Snapshot({MEMBERS: Document(file.nodes, 1), STATIC_STATS: Document(dump(sizes), 1)}, 1)
     fencing = {node: group_levels(devices) for node, devices in file.fence_devices.items() if devices}
     settings = replace(convert(file.settings, Settings), fencing=fencing)
     configuration = place(empty, Configuration(settings, file.services, file.rules))
@@ -68,6 +87,8 @@ def check_redundancy(
     store_members = tuple(file.nodes if file.store_members is None else file.store_members)
     never = _add_waiting(file.rules, file.services.keys() - {*started}, started) & {*started}
     losses = [Loss((), tuple(sorted(never)), NO_PREDECESSOR)] if never else []
+    if waiting := tuple(find_shortages(start)):
+        losses.append(Loss((), waiting, NO_ROOM))
     machines = dict.fromkeys((*file.nodes, *store_members))
     for size in range(1, min(node_count, len(machines)) + 1):
         for failed in combinations(machines, size):
@@ -86,7 +107,8 @@ def _simulate(start: Snapshot, failed: Collection[str]) -> Iterator[tuple[str, s
     result = plan(start, lambda seen: seen, {*failed} & {*members_of(start)}, describe=describe_service)
     unplaced = {sid for sid, node in result.nodes.items() if node in failed}
     moved = {sid for sid, node in result.nodes.items() if node != before[sid].node}
-    yield NO_NODE, unplaced
+    yield NO_NODE, unplaced - result.shortages.keys()
+    yield NO_ROOM, unplaced & result.shortages.keys()
     yield NO_PREDECESSOR, _add_waiting(rules_of(start), unplaced, moved) - unplaced
     if not result.converged:
         yield NO_STABLE_NODE, moved

@@ -10,11 +10,11 @@ from typing import IO, Literal
 from hacore.api.lookup import refuse_group_member, require_member
 from hacore.api.store_access import Connection, describe_service, read, update
 from hacore.documents.rules import (
-    NodeAffinity,
     Rule,
     Rules,
     compile_rules,
     find_cycles,
+    list_named_nodes,
     list_named_services,
     parse_rules,
     rules_of,
@@ -54,7 +54,7 @@ def add_rule(cluster: Connection, id_: str, rule: Rule, *, dry_run: bool = False
         current = rules_of(snapshot)
         if id_ in current:
             raise RefusedError(f"rule {id_} already exists; remove it with `hacore rules remove {id_}`")
-        for node in rule.nodes if isinstance(rule, NodeAffinity) else ():
+        for node in list_named_nodes(rule):
             require_member(snapshot, node)
         for sid in list_named_services(rule):
             refuse_group_member(resources_of(snapshot), sid)

@@ -37,6 +37,11 @@ class ServiceOptions(TypedDict, total=False):
     shared_storage: bool
     comment: str
     stop_timeout_s: float
+    memory: str
+    """With a unit, such as ``48G``."""
+    cpus: float
+    priority: int
+    rebalance: bool
 
 
 class ServiceConfig(msgspec.Struct, frozen=True):
@@ -53,6 +58,10 @@ class ServiceConfig(msgspec.Struct, frozen=True):
     shared_storage: bool
     comment: str
     lock: str
+    memory: str
+    cpus: float
+    priority: int
+    rebalance: bool
     config: dict[str, JSON]
     """The settings of the service's type. Environment variables and passwords are hidden."""
 

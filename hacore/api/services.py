@@ -43,6 +43,7 @@ from hacore.manager.change_rules import (
     is_search_needed,
 )
 from hacore.manager.first_nodes import assign_first_nodes
+from hacore.manager.shortages import find_shortages
 from hacore.protocol.names import check_node, check_sid
 from hacore.protocol.requests import Snapshot
 
@@ -182,6 +183,8 @@ def _warn_of_new_service(snapshot: Snapshot, sid: str, node: str) -> Iterator[St
         if obstacle := describe_obstacle(sid, record.node, reports_on_new_service(snapshot, status, sid)):
             yield StatusWarning(Code.MAY_RUN_ELSEWHERE, sid, obstacle)
         yield from _warn_of_unchecked_nodes(snapshot, sid)
+    if shortage := find_shortages(snapshot).get(sid):
+        yield StatusWarning(Code.NO_ROOM, sid, f"{sid} waits for room: {shortage}")
     if reason := forecast_reset(snapshot, node).reasons.get(sid):
         yield StatusWarning(Code.RESET_IF_ISOLATED, sid, f"{node} {describe_reset(reason)}; see `hacore doctor` there")
 

@@ -26,6 +26,7 @@ class WarningCode(StrEnum):
     NODE_FENCING = auto()
     NODE_OFFLINE = auto()
     NODE_MAINTENANCE = auto()
+    NODE_OVERCOMMITTED = auto()
     LEASE_EXTENDED = auto()
     LEASE_NOT_EXTENDED = auto()
     ALL_NODES_NEEDED = auto()
@@ -42,6 +43,7 @@ class WarningCode(StrEnum):
     LAST_FAILURE = auto()
     WAITS_FOR_FENCING = auto()
     NO_RECOVERY_NODE = auto()
+    NO_ROOM = auto()
     STOPPED_FOR_REBOOT = auto()
     SERVICE_FROZEN = auto()
     NO_SUCH_NODE = auto()
@@ -116,6 +118,10 @@ class NodeStatus(Struct, frozen=True):
     """The age of the heartbeat. It compares the clocks of two machines, so it is for display only."""
     refused_machines: list[str]
     """Other machines that have lately tried to run as this node."""
+    memory_limit_bytes: int | None
+    """How much memory its services may declare; None if its size is unknown."""
+    memory_declared_bytes: int
+    """How much those have declared that run there, or are about to."""
 
 
 class MemberStatus(Struct, frozen=True):
@@ -163,6 +169,8 @@ class ServiceStatus(Struct, frozen=True):
     """Why the service waits for another one."""
     busy: Busy | None
     """The lock of an operation outside hacore, such as a backup."""
+    shortage: str | None
+    """How much memory the service lacks to start, or to leave its node."""
     conflict: str | None
     """Why the master does not admit the service, or its change."""
     found: dict[str, str]

@@ -59,6 +59,7 @@ from hacore.linux.clock import now_s, time_of_day_s
 from hacore.manager.change_rules import explain_admissions
 from hacore.manager.dry_run import find_delayed_returns
 from hacore.manager.registration import find_refused_machines
+from hacore.manager.shortages import find_shortages, read_memory
 from hacore.manager.start_order import describe_waits
 from hacore.manager.timing_change import TimingChange
 from hacore.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock, agent_lock_key, heartbeat_key
@@ -155,7 +156,10 @@ def build_status(unchecked: Snapshot, local: LocalPower | None, *, has_master: b
         revision=snapshot.revision,
         local_cluster=local,
         master=MasterStatus(lock.owner or None, has_master, lock.token, lock.renewals, master_age_s),
-        nodes={node: _build_node(snapshot, manager, node) for node in sorted({*members, *manager.nodes})},
+        nodes={
+            node: _build_node(snapshot, manager, node, *memory)
+            for node, memory in sorted(read_memory(snapshot).items())
+        },
         services=_build_services(snapshot, manager),
         second_copies=[
             SecondCopy(sid, node, copy.may_run, copy.problem, copy.state, copy.at_s, copy.count)
@@ -202,7 +206,9 @@ def get_node_state(snapshot: Snapshot, manager: Status, node: str) -> str | None
     return state
 
 
-def _build_node(snapshot: Snapshot, manager: Status, node: str) -> NodeStatus:
+def _build_node(
+    snapshot: Snapshot, manager: Status, node: str, limit_bytes: int | None, declared_bytes: int
+) -> NodeStatus:
     lrm, lock = lrm_of(snapshot, node), Lock.from_document(snapshot[agent_lock_key(node)])
     return NodeStatus(
         state=get_node_state(snapshot, manager, node),
@@ -213,6 +219,8 @@ def _build_node(snapshot: Snapshot, manager: Status, node: str) -> NodeStatus:
         heartbeat=snapshot[heartbeat_key(node)].revision,
         last_seen_s=_heartbeat_age_s(snapshot, node),
         refused_machines=find_refused_machines(snapshot, node, time_of_day_s()),
+        memory_limit_bytes=limit_bytes,
+        memory_declared_bytes=declared_bytes,
     )
 
 
@@ -221,7 +229,7 @@ def _build_services(snapshot: Snapshot, manager: Status) -> dict[str, ServiceSta
     resources, returns, waits = resources_of(snapshot), find_delayed_returns(snapshot), describe_waits(snapshot)
     conflicts, timing = explain_admissions(snapshot, describe_service), timing_or_default(snapshot)
     exits = sum((Counter(lrm_of(snapshot, node).exits) for node in manager.nodes), Counter[str]())
-    services = {}
+    services, shortages = {}, find_shortages(snapshot)
     for sid in sorted({*resources, *manager.services}):
         resource = resources.get(sid)
         record = manager.services.get(sid) or ServiceRecord(state="", node=resources[sid].node, request_id="")
@@ -248,6 +256,7 @@ def _build_services(snapshot: Snapshot, manager: Status) -> dict[str, ServiceSta
             failed_move=describe_failed_move(sid, record) if sid in returns and record.failed_target else None,
             start_order=waits.get(sid),
             busy=lrm_of(snapshot, record.node).busy.get(sid),
+            shortage=shortages.get(sid),
             conflict=conflicts.get(sid),
             found=reports_on_new_service(snapshot, manager, sid),
         )

@@ -9,7 +9,7 @@ from hacore.api.peers import PeerStatus
 from hacore.api.status import ClusterStatus, NodeStatus, SecondCopy, ServiceStatus, StatusWarning
 from hacore.api.status import WarningCode as Code
 from hacore.documents.presence_reports import describe_obstacle
-from hacore.documents.schema import UNREADABLE
+from hacore.documents.schema import UNREADABLE, format_memory
 from hacore.documents.service_problems import describe_busy
 from hacore.linux.clock import time_of_day_s
 from hacore.manager.registration import advise_refused_machine
@@ -92,6 +92,10 @@ def _node_warnings(name: str, node: NodeStatus) -> Conditions:
         yield Code.NODE_OFFLINE, f"{name} is not online; if it is powered on, run `hacore doctor` there"
     elif node.state == "maintenance" or node.maintenance_requested:
         yield Code.NODE_MAINTENANCE, f"{name} is in maintenance until `hacore node-maintenance disable {name}`"
+    if node.memory_limit_bytes is not None and node.memory_declared_bytes > node.memory_limit_bytes:
+        declared, limit = format_memory(node.memory_declared_bytes), format_memory(node.memory_limit_bytes)
+        text = f"the services on {name} have declared {declared} of memory, above its limit of {limit}"
+        yield Code.NODE_OVERCOMMITTED, f"{text}; move one with `hacore migrate`"
 
 
 def _copy_warnings(copy: SecondCopy) -> Conditions:
@@ -114,13 +118,16 @@ def _service_warnings(sid: str, service: ServiceStatus, status: ClusterStatus) -
     is_away = node not in status.nodes or status.nodes[node].state in OFFLINE_STATES
     if service.conflict:
         yield Code.SERVICE_CONFLICT, service.conflict
+    if service.shortage:
+        text = f"{sid} cannot {f'leave {node}' if state == 'started' else 'start'}: {service.shortage}"
+        yield Code.NO_ROOM, f"{text}; to make room, run `hacore stop` or `hacore migrate` for another service"
     if state == "error":
         yield from _error_warnings(sid, service)
     elif state == UNREADABLE:
         yield Code.SERVICE_UNREADABLE, f"{sid} is left alone, because its configuration or record is invalid"
     elif state == "fence":
         yield Code.WAITS_FOR_FENCING, f"{sid} waits for {node} to be fenced"
-    elif state == "recovery":
+    elif state == "recovery" and not service.shortage:
         text = f"{sid} cannot be recovered: no allowed node is online; see `hacore why waiting {sid}`"
         yield Code.NO_RECOVERY_NODE, text
     elif state == "freeze" and service.outcome == "success":

@@ -27,8 +27,8 @@ NAME= (without a value) restores the default.
                        migrate      moved to other nodes before the shutdown
   scheduler            how the load of nodes is compared:
                        basic        by the number of services
-                       static       by the CPUs and memory configured for services (stats/static)
-                       dynamic      by measured usage (stats/dynamic), including services about to start
+                       static       by the CPUs and memory configured for services
+                       dynamic      by measured usage, including services about to start
   rebalance_on_start   true: place a service on the best node when it is started
   rebalance            true: move running services to balance the load (not with scheduler basic)
   rebalance_method     bruteforce   choose the move with the lowest resulting imbalance
@@ -36,6 +36,7 @@ NAME= (without a value) restores the default.
   rebalance_threshold  minimum imbalance (standard deviation / mean of the nodes' loads) for a move
   rebalance_hold_rounds  number of consecutive rounds above the threshold before a move
   rebalance_margin     minimum fraction by which a move must reduce the imbalance
+  memory_ratio         share of each node's memory that services may declare: 0.9 keeps a tenth for the host
   timing.NAME          see `hacore timing`. The nodes restart their daemons one at a time, while services keep
                        running; --wait waits for that
 

@@ -211,7 +211,7 @@ def format_plan(result: Plan) -> Iterator[tuple[str, ...]]:
     for event in result.events:
         yield from _format_event(event.kind, event.fields)
     for sid, node in result.unplaced.items():
-        yield "no node", sid, f"was on {node}; no remaining node is allowed"
+        yield "no node", sid, f"was on {node}; {result.shortages.get(sid, 'no remaining node is allowed')}"
     for sid, reason in result.stranded.items():
         yield "stays", sid, reason
     for id_, reasons in sorted(result.infeasible.items()):

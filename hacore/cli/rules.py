@@ -13,7 +13,7 @@ from hacore.cli.operations import open_cluster
 from hacore.cli.options import json_option
 from hacore.cli.output import format_columns, print_answer
 from hacore.cli.plan import describe_moves
-from hacore.documents.rules import NodeAffinity, ResourceAffinity, Rule, StartOrder, describe_rule
+from hacore.documents.rules import NodeAffinity, NodeAvoidance, ResourceAffinity, Rule, StartOrder, describe_rule
 from hacore.documents.schema import dump
 
 ADD_HELP = """Add the rule ID for one or more services.
@@ -21,6 +21,7 @@ ADD_HELP = """Add the rule ID for one or more services.
 \b
   --on NODE=PRIORITY   run on the node with the highest priority that can take the service (repeat --on for each
                        node); without --strict, on any other node if none of them can
+  --avoid NODE         run on this node only if no other one can take the service; with --strict never
   --together           run all of them on the same node
   --apart              run each of them on a different node
   --after SERVICE      start them when SERVICE runs, on whichever node (may be repeated); after --timeout they start
@@ -36,6 +37,7 @@ Examples:
   hacore rules add spread proc:web1 proc:web2 --apart
   hacore rules add spread proc:web1 proc:web2 --apart --dry-run
   hacore rules add big proc:db --on node1=2 --on node2=1 --strict
+  hacore rules add spare proc:batch --avoid node1
   hacore rules add boot vm:101 --after vm:100 --timeout 120
 """
 
@@ -73,8 +75,9 @@ def _parse_nodes(_: click.Context, __: click.Parameter, values: tuple[str, ...])
     shell_complete=complete_node,
     help="Run the services on this node.",
 )
+@click.option("--avoid", multiple=True, metavar="NODE", shell_complete=complete_node, help="Prefer other nodes.")
 @click.option(
-    "--strict", is_flag=True, help="With --on: never use any other node. With --after: wait without a time limit."
+    "--strict", is_flag=True, help="With --on or --avoid: make no exception. With --after: wait without a time limit."
 )
 @click.option(
     "--after",
@@ -108,17 +111,19 @@ def add(id_: str, sids: tuple[str, ...], dry_run: bool, **options: Any) -> None:
 
 
 def _make_rule(sids: list[str], *, strict: bool, timeout_s: float | None, **options: Any) -> Rule:
-    nodes, affinity, after = (options.pop(name) for name in ("nodes", "affinity", "after"))
-    if sum(map(bool, (nodes, affinity, after))) != 1:
-        raise click.UsageError("give one of --on NODE, --together, --apart and --after SERVICE")
+    nodes, avoid, affinity, after = (options.pop(name) for name in ("nodes", "avoid", "affinity", "after"))
+    if sum(map(bool, (nodes, avoid, affinity, after))) != 1:
+        raise click.UsageError("give one of --on NODE, --avoid NODE, --together, --apart and --after SERVICE")
     if strict and affinity:
-        raise click.UsageError("--strict requires --on or --after")
+        raise click.UsageError("--strict requires --on, --avoid or --after")
     if timeout_s is not None:
         if strict or not after:
             raise click.UsageError("--timeout requires --after, and excludes --strict")
         options["timeout_s"] = timeout_s
     if after:
         return StartOrder(sids, list(after), strict=strict, **options)
+    if avoid:
+        return NodeAvoidance(sids, list(avoid), strict, **options)
     return ResourceAffinity(sids, affinity, **options) if affinity else NodeAffinity(sids, nodes, strict, **options)
 
 

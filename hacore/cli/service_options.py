@@ -80,6 +80,14 @@ _OPTIONS = (
         help="Whether it may write to storage that other nodes reach; an isolated node with such storage is "
         "then reset (default: yes).",
     ),
+    click.option("--memory", metavar="SIZE", help="Memory that a node must have free for it, such as 48G; 0 for none."),
+    click.option(
+        "--cpus", type=click.FloatRange(0), metavar="N", help="Processors that it uses at most, to rank nodes."
+    ),
+    click.option(
+        "--priority", type=int, metavar="N", help="If not all services fit, higher ones come first (default: 0)."
+    ),
+    click.option("--rebalance/--no-rebalance", default=None, help="Allow moves that even out the load (default: yes)."),
     click.option("--comment", metavar="TEXT", help="A note, shown by `hacore config`."),
     click.option(
         "--stop-timeout",

@@ -210,7 +210,7 @@ class NodeDuties:
     def list_reset_reasons(self) -> tuple[str, ...]:
         """Why, according to the documents, a service may run here that only a reset is certain to end."""
         unreadable = [sid for sid, record in self.records if record.state == UNREADABLE]
-        declared = [job.sid for job in self.kill_jobs() if self._resource_or_default(job.sid).reset_if_fenced]
+        declared = [job.sid for job in self.kill_jobs() if self.resource_or_default(job.sid).reset_if_fenced]
         return (
             *(f"{sid} has an invalid record or configuration" for sid in unreadable),
             *(f"{sid} has the option --reset-if-fenced" for sid in declared),
@@ -222,10 +222,10 @@ class NodeDuties:
         return tuple(self._make_stop_job("kill", sid) for sid in sids)
 
     def _make_stop_job(self, purpose: str, sid: str, state: str = "request_stop") -> Job:
-        resource = self._resource_or_default(sid)
+        resource = self.resource_or_default(sid)
         return Job(f"{purpose} {sid}", sid, state, resource.config, shared_storage=resource.shared_storage)
 
-    def _resource_or_default(self, sid: str) -> Resource:
+    def resource_or_default(self, sid: str) -> Resource:
         return self.resources.get(sid) or Resource(self.node)
 
 

@@ -55,10 +55,11 @@ class JobQueue:
         """Outcome by request id."""
         self._new_holders: dict[str, str] = {}
         """By request id: the holder to publish with its outcome."""
+        self._absent: set[str] = set()  # the new entries of LrmStatus.not_running
         self._started_versions: dict[str, int] = {}
         """By service: the version of the configuration with which it was started, if not yet published."""
         self.waiting: list[Job] = []
-        """The jobs for which a worker is free, first the one that has waited longest."""
+        """The jobs for which a worker is free, first the one that has waited longest, then by priority."""
         self.ready_job: Job | None = None
         """The first of them for which it is not too early."""
         self._early_services: set[str] = set()
@@ -146,6 +147,8 @@ class JobQueue:
         elif outcome.code == known or still_runs:
             return
         self.unpublished[outcome.request_id] = outcome.code
+        if outcome.is_absent:
+            self._absent.add(outcome.request_id)
 
     def answer_frozen(self, duties: NodeDuties) -> None:
         """Answer the requests of frozen services that were stopped for the shutdown.
@@ -281,7 +284,7 @@ class JobQueue:
         waiting_since_s: dict[tuple[str, str], float] = {}
         self._early_services.clear()
         self.start_gate.searches.clear()
-        jobs: list[tuple[float, str, Job]] = []
+        jobs: list[tuple[float, int, Job]] = []
         for sid, record in duties.local_records:
             outcome = self.unpublished.get(record.request_id) or duties.lrm_status.results.get(record.request_id, "")
             executed = outcome != ""
@@ -317,7 +320,7 @@ class JobQueue:
                 self._kept_services.discard(sid)
             elif paused_s < pause_s or (duties.is_too_early(record) and not job.is_target_overdue):
                 self._early_services.add(sid)
-            jobs.append((since_s, sid, job))
+            jobs.append((since_s, -duties.resource_or_default(sid).priority, job))
         self._waiting_since_s = waiting_since_s
         return [job for _, _, job in sorted(jobs, key=lambda entry: entry[:2])]
 
@@ -368,6 +371,10 @@ class JobQueue:
         known, results = {**duties.lrm_status.holders, **self._new_holders}, self.results_to_publish(duties)
         return {request_id: node for request_id, node in sorted(known.items()) if request_id in results}
 
+    def not_running_to_publish(self, duties: NodeDuties) -> list[str]:
+        """The requests among these outcomes whose new service was found not to run."""
+        return sorted(self.results_to_publish(duties).keys() & {*duties.lrm_status.not_running, *self._absent})
+
     def versions_to_publish(self, duties: NodeDuties) -> dict[str, int]:
         """The versions with which this node's services were started."""
         known = {**duties.lrm_status.versions, **self._started_versions}
@@ -392,6 +399,7 @@ class JobQueue:
         self.unpublished.clear()
         self.start_gate.unpublished.clear()
         self._new_holders.clear()
+        self._absent.clear()
         self._new_exits.clear()
         self._new_problems.clear()
         self.busy.unpublished.clear()

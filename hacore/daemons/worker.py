@@ -71,7 +71,16 @@ class Worker(StateMachine):
             yield from self.step()
         yield from self._report_end(last_state)
         job, busy = self.job, None if self.unlocked else self.observation.busy
-        return Outcome(job.request_id, job.sid, self.state, self.started, failed_member=self.failed_member, busy=busy)
+        is_absent = job.state == "new" and self.observation.state == "stopped"
+        return Outcome(
+            job.request_id,
+            job.sid,
+            self.state,
+            self.started,
+            failed_member=self.failed_member,
+            busy=busy,
+            is_absent=is_absent,
+        )
 
     def _report_end(self, last_state: str) -> RequestGenerator[None]:
         sid, tries = self.job.sid, self.job.tries

@@ -54,6 +54,24 @@ class NodeAffinity(msgspec.Struct, tag="node-affinity", tag_field="type", omit_d
                 raise InvalidInputError(f"the priority of {node} must be at least 0")
 
 
+class NodeAvoidance(msgspec.Struct, tag="node-avoidance", tag_field="type", omit_defaults=True):
+    """Services run on these nodes only if no other one can take them."""
+
+    resources: list[str]
+    nodes: list[str]
+    strict: bool = False
+    """Whether the services never run there."""
+    disable: bool = False
+    comment: str = ""
+
+    def __post_init__(self) -> None:
+        _check_resources(self.resources)
+        if not self.nodes:
+            raise InvalidInputError("a node-avoidance rule needs nodes")
+        for node in self.nodes:
+            check_node(node)
+
+
 class ResourceAffinity(msgspec.Struct, tag="resource-affinity", tag_field="type", omit_defaults=True):
     """Services belong together on one node (``positive``), or each on a different node (``negative``)."""
 
@@ -85,7 +103,7 @@ class StartOrder(msgspec.Struct, tag="start-order", tag_field="type", omit_defau
             raise InvalidInputError("the timeout must be a number of seconds, 0 or more")
 
 
-Rule: TypeAlias = NodeAffinity | ResourceAffinity | StartOrder
+Rule: TypeAlias = NodeAffinity | NodeAvoidance | ResourceAffinity | StartOrder
 Rules: TypeAlias = Mapping[str, Rule]
 """Rules by their ids."""
 
@@ -128,6 +146,11 @@ def list_named_services(rule: Rule) -> list[str]:
     return [*rule.resources, *(rule.after if isinstance(rule, StartOrder) else ())]
 
 
+def list_named_nodes(rule: Rule) -> list[str]:
+    """Return all nodes that a rule names."""
+    return list(rule.nodes) if isinstance(rule, NodeAffinity | NodeAvoidance) else []
+
+
 def describe_rule(rule: Rule) -> str:
     """Describe a rule in one line, such as ``vm:1 vm:2 apart``."""
     services = " ".join(rule.resources)
@@ -135,6 +158,8 @@ def describe_rule(rule: Rule) -> str:
         return f"{services} after {' '.join(rule.after)}" + ("" if rule.strict else f", or after {rule.timeout_s:g} s")
     if isinstance(rule, ResourceAffinity):
         return f"{services} {'together' if rule.affinity == 'positive' else 'apart'}"
+    if isinstance(rule, NodeAvoidance):
+        return f"{services} {'never' if rule.strict else 'preferably not'} on {' '.join(rule.nodes)}"
     nodes = " ".join(f"{node}={priority}" for node, priority in sorted(rule.nodes.items()))
     return f"{services} on {nodes}{' only' if rule.strict else ''}"
 
@@ -168,6 +193,8 @@ class CompiledRules:
     """The services that are named in any of these rules."""
     infeasible: dict[str, list[str]] = field(default_factory=dict)
     """By id: the reasons why a rule was dropped."""
+    unwanted_nodes: dict[str, dict[str, bool]] = field(default_factory=dict)
+    """By leader: the nodes that its group avoids, and whether strictly."""
 
     def group(self, sid: str) -> str:
         """The leader of the service's group."""
@@ -176,7 +203,8 @@ class CompiledRules:
     def allows(self, sid: str, node: str) -> bool:
         """Whether no strict rule forbids the node."""
         rule = self.node_rules.get(self.group(sid))
-        return rule is None or not rule.strict or node in rule.nodes
+        is_forbidden = self.unwanted_nodes.get(self.group(sid), {}).get(node)
+        return not is_forbidden and (rule is None or not rule.strict or node in rule.nodes)
 
     def companions(self, sid: str) -> tuple[str, ...]:
         """The members of the service's group, including itself, sorted by name."""
@@ -188,15 +216,13 @@ NO_RULES = CompiledRules()
 
 def compile_rules(rules: Rules, nodes: Iterable[str]) -> CompiledRules:
     """Compile the rules for a cluster of these nodes. Takes time linear in the size of the rules."""
-    enabled = _EnabledRules({id_: rules[id_] for id_ in sorted(rules) if not rules[id_].disable}, len(set(nodes)))
+    enabled = _EnabledRules({id_: rules[id_] for id_ in sorted(rules) if not rules[id_].disable}, set(nodes))
     infeasible: dict[str, list[str]] = defaultdict(list)
     for check in CHECKS:
         for id_, reason in check(enabled):
             if reason not in infeasible[id_]:
                 infeasible[id_].append(reason)
-    kept = _EnabledRules(
-        {id_: rule for id_, rule in enabled.rules.items() if id_ not in infeasible}, enabled.node_count
-    )
+    kept = _EnabledRules({id_: rule for id_, rule in enabled.rules.items() if id_ not in infeasible}, enabled.nodes)
     return CompiledRules(
         leader=kept.leader,
         members=kept.members,
@@ -208,15 +234,16 @@ def compile_rules(rules: Rules, nodes: Iterable[str]) -> CompiledRules:
             sid for rule in kept.rules.values() if not isinstance(rule, StartOrder) for sid in rule.resources
         ),
         infeasible=dict(infeasible),
+        unwanted_nodes=_unwanted_nodes(kept),
     )
 
 
 class _EnabledRules:
     """Rules, sorted by kind and indexed by what they name."""
 
-    def __init__(self, rules: Rules, node_count: int) -> None:
+    def __init__(self, rules: Rules, nodes: set[str]) -> None:
         self.rules = rules
-        self.node_count = node_count
+        self.nodes = nodes
         self.node_rules: dict[str, NodeAffinity] = {}
         self.positive: dict[str, ResourceAffinity] = {}
         self.negative: dict[str, ResourceAffinity] = {}
@@ -232,6 +259,12 @@ class _EnabledRules:
         """Ids of the positive rules of a group, by leader."""
         for id_, positive in self.positive.items():
             self.positive_by_leader[self.group(positive.resources[0])].append(id_)
+        self.avoidances: dict[str, dict[str, NodeAvoidance]] = defaultdict(dict)
+        """The node-avoidance rules of a group, by leader and id."""
+        for id_, rule in rules.items():
+            if isinstance(rule, NodeAvoidance):
+                for sid in rule.resources:
+                    self.avoidances[self.group(sid)][id_] = rule
 
     def group(self, sid: str) -> str:
         return self.leader.get(sid, sid)
@@ -287,8 +320,8 @@ def _find_single_resource(rules: _EnabledRules) -> Iterator[RuleProblem]:
 
 def _find_more_than_nodes(rules: _EnabledRules) -> Iterator[RuleProblem]:
     for id_, rule in rules.negative.items():
-        if len(rule.resources) > rules.node_count:
-            yield id_, f"it keeps {len(rule.resources)} resources apart, but there are {rules.node_count} nodes"
+        if len(rule.resources) > len(rules.nodes):
+            yield id_, f"it keeps {len(rule.resources)} resources apart, but there are {len(rules.nodes)} nodes"
 
 
 def _find_contradictions(rules: _EnabledRules) -> Iterator[RuleProblem]:
@@ -337,6 +370,18 @@ def _find_too_few_nodes(rules: _EnabledRules) -> Iterator[RuleProblem]:
                 )
 
 
+def _find_all_nodes_avoided(rules: _EnabledRules) -> Iterator[RuleProblem]:
+    for leader, avoidances in rules.avoidances.items():
+        strict = {id_: rule for id_, rule in avoidances.items() if rule.strict}
+        sids = rules.members.get(leader, (leader,))
+        located = _sort_ids(each for sid in sids for each in rules.node_rules_by_service.get(sid, ()))
+        limiting = [id_ for id_ in located if rules.node_rules[id_].strict]
+        allowed = rules.nodes.intersection(*(rules.node_rules[id_].nodes for id_ in limiting))
+        if allowed and not allowed.difference(*(rule.nodes for rule in strict.values())):
+            for id_ in (ids := [*strict, *limiting]):
+                yield id_, f"no node is left for {leader}: {', '.join(ids)}"
+
+
 def _find_cyclic_orders(rules: _EnabledRules) -> Iterator[RuleProblem]:
     return find_cycles(rules.rules)
 
@@ -371,6 +416,7 @@ CHECKS: tuple[Callable[[_EnabledRules], Iterator[RuleProblem]], ...] = (
     _find_several_priorities,
     _find_split_groups,
     _find_too_few_nodes,
+    _find_all_nodes_avoided,
     _find_cyclic_orders,
 )
 
@@ -401,6 +447,13 @@ def _needed_by(rules: _EnabledRules) -> dict[str, set[str]]:
         for earlier in rules.leader.keys() & rule.after if isinstance(rule, StartOrder) else ():
             later[earlier] |= {sid for sid in rule.resources if rules.group(sid) == rules.group(earlier)}
     return dict(later)
+
+
+def _unwanted_nodes(rules: _EnabledRules) -> dict[str, dict[str, bool]]:
+    return {
+        leader: dict(sorted((node, rule.strict) for rule in found.values() for node in rule.nodes))  # strict wins
+        for leader, found in rules.avoidances.items()
+    }
 
 
 def _node_rules_by_leader(rules: _EnabledRules) -> dict[str, NodeAffinity]:

@@ -5,6 +5,7 @@ rules           operators
 settings        operators
 stats/static    operators or provisioning tools: the sizes of nodes and services
 stats/dynamic   monitoring tools: the measured usage of nodes and services
+stats/nodes/*   each node's LRM: see hacore.documents.sizes
 members         operators
 commands        operators append commands, the master removes them
 update          `hacore update`, while it updates a node
@@ -23,6 +24,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
+from functools import lru_cache
 from math import inf
 from typing import Any, NamedTuple, TypeVar
 
@@ -64,6 +66,25 @@ class DocumentError(InvalidInputError):
     """A document is malformed; the message names the document and the field."""
 
 
+MEMORY_UNITS = {"K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
+MAX_FACTOR = 1e6
+"""A limit for numbers of processors and for ratios, so that products remain finite."""
+
+
+@lru_cache
+def parse_memory(text: str) -> int:
+    """Return the bytes of an amount such as ``512M`` or ``1.5GiB``. Raises InvalidInputError."""
+    if match := re.fullmatch(r"([0-9]{1,12}(?:\.[0-9]+)?) ?([KMGT])(?:I?B)?|0", text.upper()):
+        return round(float(match[1]) * MEMORY_UNITS[match[2]]) if match[1] else 0
+    raise InvalidInputError(f"memory '{text}' is not a number with one of the units K, M, G and T, such as 48G")
+
+
+def format_memory(size_bytes: int) -> str:
+    """Return an amount of memory in its largest unit, rounded."""
+    unit = next((unit for unit in reversed(MEMORY_UNITS) if MEMORY_UNITS[unit] <= size_bytes), "K")
+    return f"{size_bytes / MEMORY_UNITS[unit]:.4g}{unit}" if size_bytes else "0"
+
+
 class Resource(msgspec.Struct, omit_defaults=True):
     """The configuration of one service."""
 
@@ -94,12 +115,23 @@ class Resource(msgspec.Struct, omit_defaults=True):
     """The request id of these reports; empty if no change is proposed."""
     searched_version: int = 0
     """The version for which `hacore set` has collected these reports or waived them, so that the master need not."""
+    memory: str = ""
+    """How much memory a node must have free for it: see :func:`parse_memory`."""
+    cpus: float = 0.0
+    """How many processors it uses at most. They only rank nodes."""
+    priority: int = 0
+    """If not all services fit, those of higher priority get a node first."""
+    rebalance: bool = True
+    """Whether it may be moved while it runs, to even out the load."""
 
     def __post_init__(self) -> None:
         if self.state not in REQUESTED_STATES:
             raise ValueError(f"state '{self.state}' is not one of {', '.join(REQUESTED_STATES)}")
         if self.max_restart < 0 or self.max_relocate < 0:
             raise ValueError("max_restart and max_relocate must be at least 0")
+        if not 0 <= self.cpus <= MAX_FACTOR:
+            raise ValueError(f"cpus must be between 0 and {MAX_FACTOR:.0f}")
+        parse_memory(self.memory or "0")
 
     def member_ids(self) -> list[str]:
         """The members of a group, in start order. Only for display, because traces hide the configuration."""
@@ -235,6 +267,8 @@ class LrmStatus(msgspec.Struct):
     """By service: the starts, by request id, for which it was found running. See hacore.manager.start_order."""
     holders: dict[str, str] = {}
     """By request id: the other node to which the service was moved without hacore."""
+    not_running: list[str] = []
+    """The request ids of new services that were found not to run here."""
 
 
 class CopyReport(msgspec.Struct, omit_defaults=True):
@@ -299,6 +333,8 @@ class Settings(msgspec.Struct, omit_defaults=True):
     """How many rounds in a row the imbalance must have lasted."""
     rebalance_margin: float = 0.1
     """By which fraction a move must reduce the imbalance."""
+    memory_ratio: float = 1.0
+    """The share of each node's memory that services may declare: below 1 keeps some back, above 1 overcommits."""
     timing: dict[str, Any] = {}
     fencing: dict[str, list[list[FenceDevice]]] = {}
     """By node: its fencing devices, in levels that are tried in order. All devices of a level must report off."""
@@ -312,6 +348,8 @@ class Settings(msgspec.Struct, omit_defaults=True):
         for name in ("rebalance_threshold", "rebalance_hold_rounds", "rebalance_margin"):
             if not 0 <= getattr(self, name) < inf:
                 raise ValueError(f"{name} must be at least 0")
+        if not 0 < self.memory_ratio <= MAX_FACTOR:
+            raise ValueError(f"memory_ratio must be above 0, and at most {MAX_FACTOR:.0f}")
 
 
 ALLOWED_VALUES = {

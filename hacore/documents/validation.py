@@ -54,6 +54,7 @@ from hacore.documents.schema import (
     lrm_key,
     presence_key,
 )
+from hacore.documents.sizes import LoadReport, load_key
 from hacore.protocol.disarm import DISARM
 from hacore.protocol.locks import expiry_key
 from hacore.protocol.node import NODE
@@ -145,7 +146,16 @@ DOCUMENT_TYPES: Mapping[str, DocumentType] = {
 }
 _LRM_STATUS = DocumentType(
     LrmStatus,
-    (("results", "*"), ("versions", "*"), ("exits", "*"), ("problems", "*"), ("cleared",), ("holders",), ("mode",)),
+    (
+        ("results", "*"),
+        ("versions", "*"),
+        ("exits", "*"),
+        ("problems", "*"),
+        ("cleared",),
+        ("holders",),
+        ("not_running",),
+        ("mode",),
+    ),
     _find_unknown_outcome,
 )
 
@@ -155,6 +165,7 @@ _TYPES_BY_PREFIX = {
     presence_key(""): DocumentType(dict[str, str], _EACH_ENTRY),
     containment_key(""): DocumentType(ContainmentReport),
     copies_key(""): DocumentType(dict[str, CopyReport], _EACH_ENTRY),
+    load_key(""): DocumentType(LoadReport),
     expiry_key(""): DocumentType(dict[str, int], _EACH_ENTRY),
 }
 

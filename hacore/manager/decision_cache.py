@@ -18,6 +18,7 @@ from hacore.documents.schema import (
     DYNAMIC_STATS,
     RESOURCES,
     RULES,
+    SETTINGS,
     STATIC_STATS,
     STATUS,
     DocumentCache,
@@ -28,17 +29,19 @@ from hacore.documents.schema import (
     ServiceRecord,
     StaticStats,
     Status,
-    dynamic_stats_of,
     lrm_key,
     lrm_of,
+    members_of,
     presence_key,
     presence_of,
     resources_of,
-    static_stats_of,
+    settings_of,
     status_of,
 )
 from hacore.documents.service_facts import Describer, collect_facts, get_facts_basis
+from hacore.documents.sizes import load_key, sizes_of, usages_of
 from hacore.manager.placement.load import Load
+from hacore.manager.placement.room import NO_BUDGET, Budget, make_budget
 from hacore.manager.placement.selection import Placement
 from hacore.protocol.requests import ServiceFacts, Snapshot
 
@@ -76,6 +79,12 @@ class SkippedStep(NamedTuple):
     """The result of ``version_of`` at that step."""
 
 
+class _Figures(NamedTuple):
+    static: StaticStats
+    dynamic: DynamicStats
+    budget: Budget
+
+
 class DecisionCache(DocumentCache):
     """The caches of one CRM, kept for its whole process run. Not thread-safe."""
 
@@ -83,6 +92,7 @@ class DecisionCache(DocumentCache):
         super().__init__()
         self._rules: tuple[tuple[int, frozenset[str]], CompiledRules] = (-1, frozenset()), NO_RULES
         self._facts: tuple[object, dict[str, ServiceFacts]] = None, {}
+        self._figures: tuple[object, _Figures] = None, _Figures(StaticStats(), DynamicStats(), NO_BUDGET)
         self._conditions: dict[str, NodeCondition] = {}
         self.skipped_steps: dict[str, SkippedStep] = {}
         """By service: the inputs of its last step, if that step changed nothing."""
@@ -135,6 +145,19 @@ class DecisionCache(DocumentCache):
             self._rules = basis, compile_rules(rules_of(snapshot), members)
         return self._rules[1]
 
+    def budget(self, snapshot: Snapshot, rules: CompiledRules) -> Budget:
+        """The sizes and priorities that limit placement. Raises DocumentError."""
+        return self._read_figures(snapshot, rules).budget
+
+    def _read_figures(self, snapshot: Snapshot, rules: CompiledRules) -> _Figures:
+        keys = (RESOURCES, RULES, SETTINGS, STATIC_STATS, DYNAMIC_STATS, *map(load_key, members_of(snapshot)))
+        if (basis := {key: snapshot[key].revision for key in keys}) != self._figures[0]:
+            resources = self.resources(snapshot)
+            static = sizes_of(snapshot, resources)
+            budget = make_budget(static, resources, rules, settings_of(snapshot).memory_ratio)
+            self._figures = basis, _Figures(static, usages_of(snapshot), budget)
+        return self._figures[1]
+
     # ----------------------------------------------------------------------------------------- nodes and placement
 
     def intern_condition(self, node: str, current: NodeCondition) -> NodeCondition:
@@ -151,13 +174,22 @@ class DecisionCache(DocumentCache):
         scheduler: str,
         status: Status,
         overcome_failures: frozenset[NodeFailure],
+        *,
+        budget: Budget,
     ) -> Placement:
         """The current placement of all services. Raises DocumentError."""
         online = status.online_nodes()
         recent_failures = status.node_failures() - overcome_failures
-        static = self.read(snapshot, STATIC_STATS, static_stats_of)
-        dynamic = self.read(snapshot, DYNAMIC_STATS, dynamic_stats_of)
-        basis = (rules, static, dynamic if scheduler == "dynamic" else None, scheduler, recent_failures, *online)
+        static, dynamic, _ = self._read_figures(snapshot, rules)
+        basis = (
+            rules,
+            static,
+            budget,
+            dynamic if scheduler == "dynamic" else None,
+            scheduler,
+            recent_failures,
+            *online,
+        )
         cached_basis, placement = self._placement
         if len(basis) == len(cached_basis) and all(
             old is new or old == new for old, new in zip(cached_basis, basis, strict=True)
@@ -167,7 +199,7 @@ class DecisionCache(DocumentCache):
             load = Load(scheduler, online, static, dynamic)
             self._placement = (
                 basis,
-                Placement(rules, load, status.services, recent_failures, version=placement.version + 1),
+                Placement(rules, load, status.services, recent_failures, budget=budget, version=placement.version + 1),
             )
         return self._placement[1]
 

@@ -8,7 +8,7 @@ the time it happens.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from msgspec.structs import replace as changed
 
@@ -32,6 +32,7 @@ from hacore.manager.decision_cache import DecisionCache
 from hacore.manager.placement.selection import choose_node
 from hacore.manager.round import decide
 from hacore.manager.round_state import Event, NodeObservations, RoundState
+from hacore.manager.shortages import find_shortages
 from hacore.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.protocol.requests import JSON, Document, Snapshot
 
@@ -64,6 +65,8 @@ class Plan:
     """What an isolation does to the nodes that fail, and afterwards to the nodes on which services start."""
     warnings: tuple[str, ...] = ()
     """What the documents do not show: that the store needs the node."""
+    shortages: Mapping[str, str] = field(default_factory=dict)
+    """By service: how much memory it would lack at the end."""
 
     @property
     def refused_commands(self) -> list[Mapping[str, JSON]]:
@@ -118,6 +121,7 @@ def plan(
         compile_rules(rules_of(after), members_of(after)).infeasible,
         converged,
         {node: forecast_reset(before if node in failed_nodes else after, node) for node in sorted(affected)},
+        shortages=find_shortages(after),
     )
 
 
@@ -142,10 +146,13 @@ def find_delayed_returns(snapshot: Snapshot) -> dict[str, str]:
 
 def _find_stranded(snapshot: Snapshot) -> dict[str, str]:
     """Find the services that stay on a node which they should leave, and explain why."""
-    status, stranded = status_of(snapshot), dict[str, str]()
+    status, stranded, shortages = status_of(snapshot), dict[str, str](), find_shortages(snapshot)
     for sid, record in sorted(status.services.items()):
         state = status.nodes.get(record.node, "unknown")
-        if record.state == "started" and state == "maintenance":
+        if sid in shortages and record.state != "recovery":
+            action = f"leave {record.node}" if record.state == "started" else "start"
+            stranded[sid] = f"cannot {action}: {shortages[sid]}"
+        elif record.state == "started" and state == "maintenance":
             stranded[sid] = f"cannot leave {record.node}: the rules allow no other node"
         elif record.state == "error" and state == "maintenance":
             stranded[sid] = f"cannot leave {record.node}, because its state is error"
@@ -221,9 +228,12 @@ def _observe_nodes(snapshot: Snapshot, status: Status, failed_nodes: frozenset[s
 
 def _answer_requests(snapshot: Snapshot, online: Collection[str]) -> Snapshot:
     """Publish what the LRMs of these nodes would: every request succeeds, their modes follow maintenance, and no new
-    service runs on another node than its own, unless it was already found there."""
+    service runs, unless it was already found."""
     status = status_of(snapshot)
     published: dict[str, JSON] = {}
+    unstarted = {
+        record.request_id for record in status.services.values() if record.state == "new" and not record.arrived
+    }
     for node in online:
         old = lrm_of(snapshot, node)
         request_ids = {
@@ -233,6 +243,7 @@ def _answer_requests(snapshot: Snapshot, online: Collection[str]) -> Snapshot:
         }
         mode = old.mode if status.disarm else "maintenance" if node in status.maintenance else "active"
         new = LrmStatus(mode, old.generation, {**dict.fromkeys(request_ids, "success"), **old.results})
+        new.not_running = sorted({*old.not_running, *(request_ids & unstarted - old.results.keys())})
         if new != old:
             published[lrm_key(node)] = dump(new)
         found = presence_of(snapshot, node)

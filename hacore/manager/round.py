@@ -171,6 +171,7 @@ def _rebalance(round_state: RoundState) -> None:
         round_state.placement,
         0 if round_state.observations.elected else status.imbalanced_rounds,
         move_pending=any(command.is_move for command in round_state.pending.values()),
+        pinned={sid for sid, resource in round_state.resources.items() if not resource.rebalance},
     )
     status.imbalanced_rounds = imbalanced_rounds
     if move:
@@ -182,18 +183,21 @@ def _rebalance(round_state: RoundState) -> None:
 
 
 def _step_services(round_state: RoundState) -> None:
-    """Take steps with all services, in the order of their ids, until no state changes; then mark nodes for fencing.
+    """Take steps with all services, in the order of rank and id, until no state changes; then mark nodes for fencing.
 
     Fencing takes precedence. If a node was fenced in this round, services that waited for it take their steps first. If
     another node can be fenced at once, all other services wait until that has happened.
     """
     round_state.begin_steps()
+    records = round_state.status.services
+    sids = sorted(records)
+    if round_state.budget.ranks:
+        sids.sort(key=round_state.budget.rank)
     if round_state.observations.repeated:
-        for sid in sorted(sid for sid, record in round_state.status.services.items() if record.state == "fence"):
+        for sid in [sid for sid in sids if records[sid].state == "fence"]:
             _step_service(round_state, sid)
         if nodes.mark_nodes(round_state):
             return
-    sids = sorted(round_state.status.services)
     while True:
         changed = [sid for sid in sids if _step_service(round_state, sid)]
         if nodes.mark_nodes(round_state) or not changed:

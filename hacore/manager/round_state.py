@@ -31,7 +31,9 @@ from hacore.documents.schema import (
     settings_of,
     working_copy,
 )
+from hacore.documents.sizes import has_outdated_report
 from hacore.manager.decision_cache import DecisionCache, NodeCondition, SkippedStep, VersionFunction
+from hacore.manager.placement.room import Budget
 from hacore.manager.placement.selection import Placement
 from hacore.protocol.compiled_table import CompiledTable, Match
 from hacore.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
@@ -125,6 +127,7 @@ class RoundState:
     row_decisions: list[RowDecision] = field(default_factory=list)
     """The rows that have changed something in this round so far."""
     _placement: Placement | None = None
+    _budget: Budget | None = None
     _conditions: dict[str, NodeCondition] = field(default_factory=dict)
 
     @classmethod
@@ -158,11 +161,23 @@ class RoundState:
         )
 
     @property
+    def budget(self) -> Budget:
+        """The sizes and priorities of the documents as read."""
+        if self._budget is None:
+            self._budget = self.cache.budget(self.snapshot, self.rules)
+        return self._budget
+
+    @property
     def placement(self) -> Placement:
         """The current placement of all services. Computed on first use; :meth:`set_record` keeps it up to date."""
         if self._placement is None:
             self._placement = self.cache.placement(
-                self.snapshot, self.rules, self.settings.scheduler, self.status, self.observations.overcome_failures
+                self.snapshot,
+                self.rules,
+                self.settings.scheduler,
+                self.status,
+                self.observations.overcome_failures,
+                budget=self.budget,
             )
         return self._placement
 
@@ -269,7 +284,10 @@ class RoundState:
     def has_outdated_usage(self) -> bool:
         """Whether the scheduler would use figures from before the end of the last move."""
         revision = self.snapshot[DYNAMIC_STATS].revision
-        return self.settings.scheduler == "dynamic" and 0 < revision == self.status.outdated_usage
+        return self.settings.scheduler == "dynamic" and (
+            0 < revision == self.status.outdated_usage
+            or has_outdated_report(self.snapshot, self.status.services, self.online())
+        )
 
     def must_keep(self, record: ServiceRecord) -> bool:
         """Whether a service that is no longer managed keeps its record for now.

@@ -66,8 +66,18 @@ class ServiceStep:
         )
 
     def is_allowed_to(self, verb: str) -> bool:
-        """The same, if no strict rule forbids that node."""
-        return self.is_commanded_to(verb) and self.command[2] in self.round_state.placement.allowed_nodes(self.sid)
+        """The same, if no strict rule forbids that node, and it has room."""
+        if not self.is_commanded_to(verb):
+            return False
+        placement, node = self.round_state.placement, self.command[2]
+        return node in placement.allowed_nodes(self.sid) and placement.room.has_room(self.sid, node)
+
+    def lacks_room(self) -> bool:
+        may_run = self.old.state == "new" and self.old.request_id not in self.condition.lrm.not_running
+        if may_run or self.condition.lost or self.sid not in self.round_state.budget.wanted:
+            return False
+        self.version_of = Placement.overall_version
+        return not self.round_state.placement.room.has_room(self.sid, self.old.node)
 
     def find_node(self, choose: NodeChooser = choose_node) -> str:
         """The node that placement chooses for what the service is about to do; "" if there is none.
@@ -87,7 +97,8 @@ class ServiceStep:
         placement = self.round_state.placement
         node = choose(strategy, self.sid, record, placement, failback=self.resource.failback)
         stays_alone = strategy == "stay" and node == record.node and node not in placement.excluded_nodes(self.sid)
-        self.version_of = Placement.related_version if stays_alone else Placement.overall_version
+        is_settled = stays_alone and placement.room.keep_fitting(self.sid, placement.online) == placement.online
+        self.version_of = Placement.related_version if is_settled else Placement.overall_version
         return node
 
     @property
@@ -166,6 +177,7 @@ FACTS: dict[Fact, Callable[[ServiceStep], bool]] = {
     FENCED: lambda case: case.condition.fenced,
     table.MAY_RUN_AT_TARGET: lambda case: case.old.target != "",
     table.NODE_FOUND: lambda case: case.find_node() != "",
+    table.LACKS_ROOM: ServiceStep.lacks_room,
     table.BLOCKED_REPORTED: lambda case: case.old.blocked_reported,
     table.STOP_TRIED: lambda case: case.old.stop_tried,
 }

@@ -329,6 +329,8 @@ class Outcome:
     """Added by the host: the last operation that failed."""
     failed_member: str = ""
     """The member of a group that was found to have failed."""
+    is_absent: bool = False
+    """Whether a new service was found not to run."""
     holder: str = field(default="", compare=False)
     """Added by the host, if nothing of the service is left here: the node to which it was moved without hacore."""
     busy: Busy | None = None

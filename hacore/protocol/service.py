@@ -149,12 +149,12 @@ STOP_REQUESTED = Fact("STOP_REQUESTED", FactSource.READ, "The pending command is
 MIGRATE_REQUESTED = Fact(
     "MIGRATE_REQUESTED",
     FactSource.READ,
-    "The pending command is migrate, to an online node other than its own that no strict rule forbids.",
+    "The pending command is migrate, to another online node that has room and that no strict rule forbids.",
 )
 RELOCATE_REQUESTED = Fact(
     "RELOCATE_REQUESTED",
     FactSource.READ,
-    "The pending command is relocate, to an online node other than its own that no strict rule forbids.",
+    "The pending command is relocate, to another online node that has room and that no strict rule forbids.",
 )
 CONFIGURED_ELSEWHERE = Fact(
     "CONFIGURED_ELSEWHERE",
@@ -167,6 +167,11 @@ MAY_RUN_AT_TARGET = Fact(
     "The record still names the target of a live move, so the service may already run there.",
 )
 NODE_FOUND = Fact("NODE_FOUND", FactSource.READ, "Placement finds a node for the service.")
+LACKS_ROOM = Fact(
+    "LACKS_ROOM",
+    FactSource.READ,
+    "The service should run and is known not to, and its node, which is not lost, has too little free memory for it.",
+)
 BLOCKED_REPORTED = Fact(
     "BLOCKED_REPORTED",
     FactSource.READ,
@@ -338,7 +343,7 @@ START_ROWS = (
     Row(
         "service.new.start",
         "new",
-        LRM_TOOK_OVER & WANT_STARTED,
+        LRM_TOOK_OVER & WANT_STARTED & ~LACKS_ROOM,
         "started",
         why="from now on it is guarded; request_start would mean that it does not run",
     ),
@@ -365,11 +370,18 @@ START_ROWS = (
         "new",
         why="if its node is lost, there is no way to determine whether it runs there",
     ),
+    Row(
+        "service.request_start.no_room",
+        "request_start",
+        LACKS_ROOM & (DISARMING | (~BETTER_NODE_FOUND & ~STOP_REQUESTED)),
+        "request_start",
+        why="it waits until a node has room; it is not frozen, because a thaw would start it",
+    ),
     Row("service.request_start.disarm", "request_start", DISARMING, "freeze", do=(ACKNOWLEDGE,)),
     Row(
         "service.request_start.balance",
         "request_start",
-        REBALANCE & BETTER_NODE_FOUND,
+        (REBALANCE | LACKS_ROOM) & BETTER_NODE_FOUND,
         "request_start_balance",
         do=(SET_TARGET,),
     ),

@@ -8,6 +8,7 @@ from typing import Any, cast
 
 from hacore.documents.schema import STALE_LOCKS, UNREADABLE, Command, ServiceRecord
 from hacore.manager import disarm, nodes, services
+from hacore.manager.placement.room import NO_BUDGET, Budget
 from hacore.manager.round import NO_DECISION, Decision, run_round
 from hacore.manager.round_state import Event, RoundState
 from hacore.manager.services import ServiceStep
@@ -47,6 +48,11 @@ class PveRoundState(RoundState):
         return replace(
             decision, writes={**decision.writes, KEPT_COMMANDS: kept}, node_to_fence="", node_to_power_off=""
         )
+
+    @property
+    def budget(self) -> Budget:
+        """Proxmox VE HA overcommits memory without a limit, and has no priorities."""
+        return NO_BUDGET
 
     def must_keep(self, record: ServiceRecord) -> bool:
         """Proxmox VE HA does not search for a service that is added again, so it needs no record of a removed one."""

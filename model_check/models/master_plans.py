@@ -101,6 +101,7 @@ class MasterPlans:
             FENCED: lambda c, s: c.lock[c.node_of[s]] == "fencing",
             service.MAY_RUN_AT_TARGET: lambda c, s: ~c.target[s].is_none(),
             service.NODE_FOUND: lambda c, s: UNKNOWN,
+            service.LACKS_ROOM: self._if_allowed("move"),
             service.BLOCKED_REPORTED: lambda c, s: UNKNOWN,
             service.STOP_TRIED: lambda c, s: UNKNOWN,
         }

@@ -52,6 +52,13 @@ groups:
         annotations:
           summary: "{{ $labels.service }} is not running"
           description: "Run: hacore why waiting {{ $labels.service }}"
+      - alert: HacoreMemoryShort
+        expr: max by (job, subject) (hacore_warning{code=~"no_room|node_overcommitted"}) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "There is too little memory for {{ $labels.subject }}"
+          description: "Run: hacore status"
       - alert: HacoreServiceFrozen
         expr: max by (job, service) (hacore_service_state{state="freeze"}) == 1
         for: 15m

@@ -30,13 +30,14 @@ class ResourceDemand(NamedTuple):
 
 
 NO_DEMAND = ResourceDemand()
+NOMINAL_DEMAND = ResourceDemand(NANO // 10, 200 << 20)
+"""That of a service without figures, as in Kubernetes. Otherwise all such services would get the same node."""
 
 
 class Load:
     """The load of the online nodes; :meth:`add` updates it when a service moves.
 
     If the figures of any node are missing, nodes cannot be compared by size, and the scheduler falls back to ``basic``.
-    A service without figures counts as no load.
     """
 
     def __init__(self, scheduler: str, online: Iterable[str], static: StaticStats, dynamic: DynamicStats) -> None:
@@ -103,8 +104,10 @@ class Load:
         return Loads(cpu for cpu, _ in loads), Loads(mem for _, mem in loads)
 
     def _configured_demand(self, sid: str) -> ResourceDemand:
-        size = self._static.services.get(sid)
-        return ResourceDemand(_nano(size.maxcpu), size.maxmem, not size.maxcpu) if size else NO_DEMAND
+        if size := self._static.services.get(sid):
+            return ResourceDemand(_nano(size.maxcpu), size.maxmem, not size.maxcpu)
+        measured = self._measured_demand(sid) if self.scheduler == "dynamic" else NO_DEMAND
+        return NOMINAL_DEMAND if measured == NO_DEMAND else measured
 
     def _measured_demand(self, sid: str) -> ResourceDemand:
         usage = self._dynamic.services.get(sid)

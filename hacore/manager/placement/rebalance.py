@@ -6,9 +6,9 @@ for the first member; the others follow because they are companions.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from math import sqrt, trunc
-from typing import NamedTuple
+from typing import NamedTuple, TypeAlias
 
 from hacore.documents.schema import ServiceRecord, Settings
 from hacore.manager.placement import topsis
@@ -17,6 +17,9 @@ from hacore.manager.placement.topsis import Loads
 
 _ROUNDING_FACTOR = 1e15
 """Imbalances are compared to 15 decimal places; differences beyond that are rounding errors."""
+
+Bundles: TypeAlias = Iterator[tuple[str, Sequence[str], str]]
+"""Each bundle: its first member, all members, and their node."""
 
 
 class RebalanceMove(NamedTuple):
@@ -47,12 +50,13 @@ def rebalance(
     imbalanced_rounds: int,
     *,
     move_pending: bool,
+    pinned: Container[str] = (),
 ) -> tuple[int, RebalanceMove | None]:
     """Check the balance in one round.
 
     Returns for how many rounds an imbalance has now lasted without a move, and the move to command, if any.
     ``imbalanced_rounds`` is the number returned by the previous round, 0 at first. ``move_pending``: a command to move
-    a service is pending.
+    a service is pending. ``pinned``: the services that must not be moved.
     """
     if not settings.rebalance or placement.load.scheduler == "basic":
         return 0, None
@@ -63,15 +67,15 @@ def rebalance(
         return 0, None
     if imbalanced_rounds + 1 < settings.rebalance_hold_rounds:
         return imbalanced_rounds + 1, None
-    return 0, _find_worthwhile_move(settings, records, placement, before)
+    return 0, _find_worthwhile_move(settings, _bundles(records, placement, pinned), placement, before)
 
 
 def _find_worthwhile_move(
-    settings: Settings, records: Mapping[str, ServiceRecord], placement: Placement, before: float
+    settings: Settings, bundles: Bundles, placement: Placement, before: float
 ) -> RebalanceMove | None:
     """The best move, if it reduces the imbalance by at least the margin."""
     cpu, mem = placement.load.loads_to_balance()
-    moves = list(_possible_moves(records, placement, cpu, mem))
+    moves = list(_possible_moves(bundles, placement, cpu, mem))
     if not moves:
         return None
     loads = _node_loads(cpu, mem)
@@ -109,13 +113,12 @@ def _relative_deviation(count: int, total: int, squares: int) -> float:
     return sqrt((count * squares - total * total) / (total * total)) if total else 0.0
 
 
-def _possible_moves(
-    records: Mapping[str, ServiceRecord], placement: Placement, cpu: Loads, mem: Loads
-) -> Iterator[Move]:
-    """All moves of a bundle to a preferred node without services that it must be kept apart from."""
+def _possible_moves(bundles: Bundles, placement: Placement, cpu: Loads, mem: Loads) -> Iterator[Move]:
+    """All moves of a bundle to a preferred node with room, and without services that it must be kept apart from."""
     indices = {node: index for index, node in enumerate(placement.load.nodes)}
-    for sid, bundle, source in _bundles(records, placement):
+    for sid, bundle, source in bundles:
         preferred = placement.keep_preferred(sid, placement.allowed_nodes(sid))
+        preferred = placement.room.keep_fitting(sid, preferred)
         shares = placement.load.shares(placement.load.demand(bundle))
         source_index = indices[source]
         cpu_share, mem_share = shares[source_index]
@@ -125,13 +128,12 @@ def _possible_moves(
             yield Move(sid, source_index, indices[target], decrease, shares[indices[target]])
 
 
-def _bundles(records: Mapping[str, ServiceRecord], placement: Placement) -> Iterator[tuple[str, Sequence[str], str]]:
-    """Each bundle: its first member, all members, and their node."""
+def _bundles(records: Mapping[str, ServiceRecord], placement: Placement, pinned: Container[str]) -> Bundles:
     for leader in sorted({placement.rules.group(sid) for sid, record in records.items() if record.state == "started"}):
         bundle = [sid for sid in placement.rules.companions(leader) if sid in records]
         source = records[bundle[0]].node
         places = {(records[sid].state, records[sid].node) for sid in bundle}
-        if source in placement.online and places == {("started", source)}:
+        if source in placement.online and places == {("started", source)} and not any(sid in pinned for sid in bundle):
             yield bundle[0], bundle, source
 
 

@@ -1,12 +1,13 @@
 """Choose a node for a service.
 
 A service that may stay on its node moves only to a better one; any other service needs a node. Candidates are the
-online nodes that the rules allow and that no service occupies from which this one must be kept apart. They are narrowed
-down in this order, and a step that would leave no candidate is skipped, so a preference never costs a failover:
+online nodes that the rules allow, that have room (:mod:`hacore.manager.placement.room`), and that no service occupies
+from which this one must be kept apart. They are narrowed down in this order, and a step that would leave no candidate
+is skipped, so a preference never costs a failover:
 
 1. With ``next``, nodes on which the service has failed are excluded, even if no candidate is left.
 2. With ``stay``, nodes that have failed recently are avoided: see :meth:`Placement.avoided_nodes`.
-3. Of the remaining nodes, those of the highest priority are kept.
+3. Of the remaining nodes, those that no rule avoids are kept, and of these the ones of the highest priority.
 4. If the service or a companion left one of them because of maintenance, the service returns there.
 5. If companions are on some of them, only the node with most companions is kept (then the first by name).
 6. With ``stay``, the service stays on its node if that is a candidate.
@@ -30,6 +31,7 @@ from typing import Literal, NamedTuple, TypeAlias
 from hacore.documents.rules import CompiledRules
 from hacore.documents.schema import UNREADABLE, NodeFailure, ServiceRecord
 from hacore.manager.placement.load import Load
+from hacore.manager.placement.room import NO_BUDGET, Budget, Room
 
 Strategy: TypeAlias = Literal["stay", "next", "best"]
 
@@ -65,6 +67,7 @@ class Placement:
         records: Mapping[str, ServiceRecord],
         recent_failures: frozenset[NodeFailure] = frozenset(),
         *,
+        budget: Budget = NO_BUDGET,
         version: int = 0,
     ) -> None:
         self.rules = rules
@@ -76,6 +79,7 @@ class Placement:
         """By service, and by the leader of a group: how often the nodes that it occupies have changed."""
         self._records: dict[str, ServiceRecord] = {}
         self.online = frozenset(load.nodes)
+        self.room = Room(budget, rules, self.online, self.available_nodes)
         self._occupied: dict[str, Occupancy] = {}
         self._group_nodes: dict[str, Counter[str]] = {leader: Counter() for leader in rules.members}
         """By group: how many members occupy each node, including those that are moving to or from it."""
@@ -98,6 +102,7 @@ class Placement:
             self._records[sid] = record
         else:
             self._records.pop(sid, None)
+        self.version += self.room.set_record(sid, record)
         if occupied == self._occupied.get(sid):
             return
         self.version += 1
@@ -148,7 +153,7 @@ class Placement:
 
     def allowed_nodes(self, sid: str) -> frozenset[str]:
         """The online nodes that no strict rule forbids."""
-        if self.rules.group(sid) not in self.rules.node_rules:
+        if sid not in self.rules.affected_services:
             return self.online
         return frozenset(node for node in self.online if self.rules.allows(sid, node))
 
@@ -158,6 +163,7 @@ class Placement:
 
     def keep_preferred(self, sid: str, nodes: frozenset[str]) -> frozenset[str]:
         """Keep those of the nodes that have the highest priority. Nodes that a rule does not name have the lowest."""
+        nodes = nodes.difference(self.rules.unwanted_nodes.get(self.rules.group(sid), ())) or nodes
         rule = self.rules.node_rules.get(self.rules.group(sid))
         if rule is None:
             return nodes
@@ -267,7 +273,7 @@ def choose_node(
     """
     current = record.node
     companions = placement.companion_counts(sid)
-    candidates = placement.available_nodes(sid)
+    candidates = placement.room.keep_fitting(sid, placement.available_nodes(sid))
     if strategy == "next":
         untried = candidates.difference(record.failed_nodes)
         if companions:

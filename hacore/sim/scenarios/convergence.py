@@ -71,7 +71,7 @@ class ConvergenceCheck:
             is_correct = failure_digit(sid, 2) > 0
         elif record.state == "started" and not where and failure_digit(sid, 1) > 0:
             is_correct = True
-        elif record.state == "recovery":
+        elif record.state in {"recovery", "request_start"}:
             is_correct = choose_node("best", sid, record, view.placement) == ""
         elif record.node not in online and record.state in UNDETERMINED_STATES:
             is_correct = True
@@ -92,8 +92,7 @@ class ConvergenceCheck:
         better = choose_node("stay", sid, record, view.placement, failback=failback)
         if better not in {"", record.node}:
             return f"runs on {record.node}, but belongs on {better}"
-        rule = view.placement.rules.node_rules.get(view.placement.rules.group(sid))
-        if rule is None or not rule.strict or record.node in rule.nodes:
+        if view.rules.allows(sid, record.node):
             return ""
-        there = [node for node in view.online() if node in rule.nodes and not view.placement.blockers(sid, node)]
+        there = sorted(view.placement.room.keep_fitting(sid, view.placement.available_nodes(sid)))
         return f"runs on {record.node}, where it must not run, but could run on {', '.join(there)}" if there else ""

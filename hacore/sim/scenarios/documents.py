@@ -37,7 +37,14 @@ def initial_documents(scenario: Scenario) -> dict[str, JSON]:
 
 
 def _to_resource(service: Any) -> Resource:
-    return Resource(service.node, service.state, service.max_restart, service.max_relocate, bool(service.failback))
+    return Resource(
+        service.node,
+        service.state,
+        service.max_restart,
+        service.max_relocate,
+        bool(service.failback),
+        priority=service.priority,
+    )
 
 
 _NUMBER_SETTINGS = {

@@ -34,6 +34,7 @@ class ServiceAtStart(msgspec.Struct, forbid_unknown_fields=True):
     max_restart: int = 1
     max_relocate: int = 1
     failback: int = 1
+    priority: int = 0
 
 
 class ServiceLoad(msgspec.Struct, omit_defaults=True):

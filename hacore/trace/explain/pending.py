@@ -14,6 +14,7 @@ from hacore.documents.schema import RESOURCES, RULES, STATUS, DocumentError, lrm
 from hacore.documents.service_problems import find_lock
 from hacore.documents.validation import DocumentFilter
 from hacore.manager.round_state import NodeObservations, RoundState
+from hacore.manager.shortages import find_shortages
 from hacore.manager.start_order import describe_waits
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 from hacore.protocol.requests import Document, Snapshot
@@ -289,7 +290,8 @@ def _describe_pending(history: History, sid: str, record: Mapping[str, Any], req
     if history.document(STATUS).get("disarm"):  # this explains enough
         return PendingService(sid, node, text)
     with suppress(DocumentError):
-        text = describe_waits(_latest_documents(history)).get(sid, text)
+        snapshot = _latest_documents(history)
+        text = describe_waits(snapshot).get(sid) or find_shortages(snapshot).get(sid, text)
     why = [*describe_decisions(history.service_changes(sid)[-1:]), *_explain_delay(history, sid, record)]
     if state.name == "started" and found and _has_succeeded(history, record):
         why.append(evidence(found, f"{sid} was found down on {node}"))
@@ -354,7 +356,7 @@ def _last_probe(history: History, sid: str, node: str) -> TimedLine | None:
 def _explain_delay(history: History, sid: str, record: Mapping[str, Any]) -> Iterator[Evidence]:
     """Yield why a service is late: no node for it, a busy worker, a failed action, or an LRM that cannot act."""
     node = record["node"]
-    if record["state"] == "recovery":
+    if record["state"] in {"recovery", "request_start"}:
         yield from _explain_no_place(history, sid)
     if record["state"] == "new":
         yield from _explain_presence(history, sid, node)
@@ -414,3 +416,5 @@ def _explain_no_place(history: History, sid: str) -> Iterator[Evidence]:
             yield evidence(rules, f"{sid} cannot run on {node}: a strict rule names other nodes")
         elif blockers := round_state.placement.blockers(sid, node):
             yield evidence(rules, f"{sid} cannot run on {node}: it is kept apart from {join_names(blockers)}")
+        elif not (room := round_state.placement.room).has_room(sid, node):
+            yield evidence(status, f"{sid} cannot run on {node}: {room.explain(sid, frozenset({node}))}")

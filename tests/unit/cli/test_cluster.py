@@ -82,6 +82,7 @@ def test_wait_for_disarm_and_arm(populated_cluster: FakeCluster) -> None:
 
 def test_settings_are_shown(cluster: FakeCluster) -> None:
     assert cluster.run_json("settings") == {
+        "memory_ratio": 1,
         "shutdown_policy": "conditional",
         "scheduler": "basic",
         "rebalance_on_start": False,

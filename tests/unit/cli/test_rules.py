@@ -72,8 +72,8 @@ def test_refused_rule_changes_nothing(cluster: FakeCluster, words: str, reason: 
 @pytest.mark.parametrize(
     ("words", "reason"),
     [
-        ("new proc:x", "give one of --on NODE, --together, --apart and --after"),
-        ("new proc:x --on node1 --apart", "give one of --on NODE, --together, --apart and --after"),
+        ("new proc:x", "give one of --on NODE, --avoid NODE, --together, --apart and --after"),
+        ("new proc:x --on node1 --apart", "give one of --on NODE, --avoid NODE, --together, --apart and --after"),
         ("new proc:x proc:y --apart --strict", "--strict requires --on"),
         ("new proc:x --on node1=high", "write NODE or NODE=PRIORITY"),
         ("new --apart", "Missing argument 'SERVICE...'"),

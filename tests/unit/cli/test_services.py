@@ -300,6 +300,10 @@ def test_config(populated_cluster: FakeCluster) -> None:
     assert list(shown) == ["proc:db", "proc:old", "proc:own", "proc:web"]
     assert shown["proc:web"] == {
         **resource("node1"),
+        "memory": "",
+        "cpus": 0,
+        "priority": 0,
+        "rebalance": True,
         "max_restart": 1,
         "max_relocate": 1,
         "failback": True,

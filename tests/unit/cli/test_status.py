@@ -90,6 +90,8 @@ def test_fresh_cluster(cluster: FakeCluster) -> None:
     assert report["commands"] == []
     assert list(report["nodes"]) == ["node1", "node2", "node3"]
     assert report["nodes"]["node1"] == {
+        "memory_limit_bytes": None,
+        "memory_declared_bytes": 0,
         "refused_machines": [],
         "state": None,
         "member": True,
@@ -123,6 +125,7 @@ def test_json_report(busy_cluster: FakeCluster) -> None:
     assert report["nodes"]["node1"]["maintenance_requested"]
     assert report["commands"] == [{"id": 9, "text": "stop proc:a 10"}]
     assert report["services"]["proc:b"] == {
+        "shortage": None,
         "followed": False,
         "members": [],
         "start_order": None,

@@ -209,7 +209,7 @@ def test_row_fires_with_the_expected_effects(case: WorkerCase) -> None:
     )
     member = "proc:db" if "member_failed" in case.events else ""
     expected = Outcome("7", "proc:web", case.code, started=Start in case.requests, failed_member=member)
-    assert replace(outcome, busy=None) == expected
+    assert replace(outcome, busy=None) == replace(expected, is_absent=case.state == "new" and not case.service)
     assert tuple(each.event for each in asked if isinstance(each, EmitEvent)) == case.events
 
 

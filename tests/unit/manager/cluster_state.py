@@ -6,17 +6,21 @@ from dataclasses import dataclass, field
 from typing import Any
 from unittest.mock import patch
 
+from hacore.documents.rules import Rule
 from hacore.documents.schema import (
     COMMANDS,
     MEMBERS,
     RESOURCES,
+    RULES,
     SETTINGS,
+    STATIC_STATS,
     STATUS,
     Commands,
     LrmStatus,
     Resource,
     ServiceRecord,
     Settings,
+    StaticStats,
     Status,
     dump,
     lrm_key,
@@ -54,6 +58,8 @@ class ClusterState:
     """What each node reports about new services of other nodes; "" if nothing yet."""
     locks: dict[str, Lock] = field(default_factory=dict)
     settings: Settings = field(default_factory=Settings)
+    rules: dict[str, Rule] = field(default_factory=dict)
+    static: StaticStats = field(default_factory=StaticStats)
     members: list[str] = field(default_factory=lambda: list(NODES))
     commands: Commands = field(default_factory=Commands)
     observations: NodeObservations = field(default_factory=lambda: NodeObservations(online=frozenset(NODES)))
@@ -91,6 +97,8 @@ class ClusterState:
             STATUS: dump(self.status),
             RESOURCES: dump(self.resources),
             SETTINGS: dump(self.settings),
+            RULES: dump(self.rules),
+            STATIC_STATS: dump(self.static),
             MEMBERS: list(self.members),
             COMMANDS: dump(self.commands),
             **{lrm_key(node): dump(lrm) for node, lrm in self.lrms.items()},

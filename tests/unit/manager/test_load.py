@@ -151,13 +151,13 @@ def test_nodes_without_figures_are_compared_by_number(scheduler: str) -> None:
     assert cluster.load().scheduler == scheduler
 
 
-def test_service_without_figures_counts_as_no_load() -> None:
+def test_service_without_figures_counts_as_a_small_load() -> None:
     cluster = PlacementCase(scheduler="static", records={"vm:1": record("n1")})
     cluster.static.services["vm:new"] = Capacity(1, GIB)
-    assert scores_of(cluster) == [0, 0, 0]
-    assert scores_of(cluster, "vm:1") == [0, 0, 0]
-    cluster.static.services["vm:1"] = Capacity(0, 0)
     assert scores_of(cluster) == [0, -1, -1]
+    cluster.records["vm:2"], cluster.static.services["vm:2"] = record("n2"), Capacity(1, GIB)
+    on_n1, on_n2, on_n3 = scores_of(cluster)
+    assert on_n3 < on_n1 < on_n2
 
 
 # ------------------------------------------------------------------------------------------------- reference cases

@@ -12,6 +12,7 @@ from hacore.documents.rules import (
     NO_RULES,
     CompiledRules,
     NodeAffinity,
+    NodeAvoidance,
     ResourceAffinity,
     Rule,
     StartOrder,
@@ -135,6 +136,7 @@ def test_each_check_is_needed(check: Any, monkeypatch: pytest.MonkeyPatch) -> No
         "_find_several_priorities": {"a": keep_on("x", "n1=1 n2=2"), "b": keep_apart("xy")},
         "_find_split_groups": {"a": keep_on("x", "n1"), "b": keep_on("y", "n2"), "c": keep_together("xy")},
         "_find_too_few_nodes": {"a": keep_on("xy", "n1"), "b": keep_apart("xy")},
+        "_find_all_nodes_avoided": {"a": keep_on("x", "n1", strict=True), "b": NodeAvoidance(["vm:x"], ["n1"], True)},
         "_find_cyclic_orders": {"a": StartOrder(["vm:x"], ["vm:y"]), "b": StartOrder(["vm:y"], ["vm:x"])},
     }
     rules = needed[check.__name__]

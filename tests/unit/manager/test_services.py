@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from hacore.documents.schema import Disarm, LrmStatus, Resource, ServiceRecord, dump, status_of
+from hacore.documents.schema import Capacity, Disarm, LrmStatus, Resource, ServiceRecord, dump, status_of
 from hacore.manager.round_state import RoundState
 from hacore.protocol.requests import Problem
 from hacore.protocol.service import SERVICE
@@ -55,6 +55,8 @@ class ServiceCase:
     presence: str = "absent"
     """What n2 reports, if the service is new."""
     holder: str = ""
+    small_nodes: tuple[str, ...] = ()
+    """Nodes with 1 MiB of memory."""
 
     @property
     def sid(self) -> str:
@@ -72,6 +74,7 @@ class ServiceCase:
             self.sid, record, Resource(**{"node": "n1", "state": self.requested_state, **self.resource})
         )
         cluster.presence["n2"] = self.presence
+        cluster.static.nodes.update(dict.fromkeys(self.small_nodes, Capacity(1, 1 << 20)))
         if self.rebalance:
             cluster.add_service("proc:other", ServiceRecord("started", "n1", "8", running=True))
         if self.disarm:
@@ -235,6 +238,14 @@ CASES = [
         record("request_start", **STALE),
         record("request_start_balance", node="n1", target="n2"),
         rebalance=True,
+    ),
+    ServiceCase(
+        "service.request_start.no_room",
+        record("request_start"),
+        record("request_start", node="n1"),
+        resource={"memory": "1G"},
+        small_nodes=("n1", "n2", "n3"),
+        keeps_request_id=True,
     ),
     ServiceCase("service.request_start.start", record("request_start", **STALE), record("started", node="n1")),
     ServiceCase(
