@@ -386,6 +386,7 @@ DEFAULT_CONFIGS = (
             "service.started.migrate",
             "service.started.move_live",
             "service.stopped.migrate",
+            "worker.begin.no_target",
             "worker.begin.move",
             "worker.moving.done",
             "worker.moving.stuck",
