@@ -4,9 +4,9 @@ Three nodes run two services each, on machines that take 120 s to boot. Each run
 minutes from the beginning of the fault. The profile ``pve`` gets the same faults: the tables of Proxmox VE HA, with its
 timeouts.
 
-A service is down while it should run and runs on no node. It is "never back" if it has been down for the last minute
-of a run or longer. Downtime (the sum over all services), resets and services that are never back are averages per run;
-the longest gap is the longest of all runs. Run it from the repository: ``python -m benchmarks.availability``.
+A service is down while it should run, and runs on no node or hangs. It is "never back" if it has been down for the last
+minute of a run or longer. Downtime (the sum over all services), resets and services that are never back are averages
+per run; the longest gap is the longest of all runs. Run it from the repository: ``python -m benchmarks.availability``.
 
 ``benchmarks/availability_baseline.json`` contains the results from before the work on availability, for comparison.
 """
@@ -25,6 +25,8 @@ from random import Random
 from statistics import mean
 from typing import NamedTuple, TypeAlias
 
+import msgspec
+
 from hacore.config.directory import timing_of
 from hacore.config.store_backends import EtcdBackend
 from hacore.documents.schema import RULES, Settings
@@ -37,11 +39,14 @@ from hacore.sim.operators import Operator
 from hacore.sim.simulator import Simulator
 from hacore.sim.skip_idle import advance
 from hacore.sim.state.processes import Node
+from hacore.sim.state.services import list_members, name_part
 
 NODES, SERVICES = 3, 6
 BOOT_S = 120.0
 OBSERVED_S = 600.0
 SAMPLE_INTERVAL_S = 0.1
+HANG_AFTER_S = 20.0
+"""The time from adding a health check to the hang of its service."""
 NEVER_BACK_S = 60.0
 """A service that has been down for this long at the end of a run counts as never back."""
 MAX_SETTLING_S = 300.0
@@ -97,11 +102,23 @@ def crash_and_fail_starts(target: Target, duration_s: float) -> None:
 
 
 def hang_monitor(target: Target, duration_s: float) -> None:
-    """Let the monitor of a running service hang. The node loses its power later: is the service recovered?"""
+    """Let the manager of a running service hang, such as systemd. Is the service recovered after a later power loss?"""
     sid, sim = target.services[0], target.sim
     sim.services.unresponsive.add(sid)
     sim.schedule(duration_s, lambda: sim.services.unresponsive.discard(sid))
     sim.schedule(2 * duration_s, lambda: lose_power(target))
+
+
+def hang_service(target: Target, *, recurs: bool = False) -> None:
+    """Let a service stop answering until it is restarted; with ``recurs``, whenever it runs on this node.
+
+    It has a health check with the default settings, which has passed before. Proxmox VE HA has no such checks.
+    """
+    sim, sid, operator = target.sim, target.services[0], Operator(target.sim)
+    if sim.timing is not TIMINGS["pve"]:
+        operator.configure(sid, msgspec.structs.replace(operator.resources[sid], health={"tcp": "localhost:80"}))
+    parts = {(target.node.name, name_part(sid, member)) for member in list_members(sid)}
+    sim.schedule(HANG_AFTER_S, lambda: (sim.services.never_healthy if recurs else sim.services.hung).update(parts))
 
 
 def kill_daemon(target: Target, kind: str) -> None:
@@ -199,7 +216,7 @@ SINGLE_FAULTS: FaultTable = {
 }
 LASTING_FAULTS: FaultTable = {
     "start-fails": ("a service crashes, its starts fail for 35 s", partial(crash_and_fail_starts, duration_s=35)),
-    "monitor-hangs": ("a monitor hangs for 90 s, later the node loses power", partial(hang_monitor, duration_s=90)),
+    "monitor-hangs": ("a service's manager hangs for 90 s, later power is lost", partial(hang_monitor, duration_s=90)),
     "crash-loop": ("a service keeps crashing on its node", partial(crash_repeatedly, interval_s=3)),
     "flapping": ("a preferred node crashes three times", partial(flap_preferred_node, crashes=3)),
 }
@@ -208,6 +225,8 @@ ROUGH_CONDITIONS: FaultTable = {
     "all-network-60": ("whole network out for 60 s", partial(lose_whole_network, duration_s=60)),
     "node-frozen-3": ("all daemons of a node frozen for 3 s", partial(freeze_daemons, duration_s=3)),
     "slow-store": ("each call takes 0.5 s, and a node loses power", partial(lose_power_on_slow_store, delay_s=0.5)),
+    "hung": ("a service hangs", hang_service),
+    "hung-on-node": ("a service hangs, also after restarts on its node", partial(hang_service, recurs=True)),
 }
 """These are newer than the baseline."""
 GROUPS = {"single faults": SINGLE_FAULTS, "lasting faults": LASTING_FAULTS, "rough conditions": ROUGH_CONDITIONS}
@@ -246,7 +265,9 @@ class DowntimeMeter:
 
         Idle time that the simulator has skipped is included.
         """
-        running = set().union(*self.sim.services.running.values())
+        services = self.sim.services
+        silent = {(node, part.partition("/")[0]) for node, part in services.hung | services.never_healthy}
+        running = {sid for node, sids in services.running.items() for sid in sids if (node, sid) not in silent}
         elapsed_s, self.sampled_s = self.sim.now - self.sampled_s, self.sim.now
         for sid, gaps_s in self.gaps_s.items():
             if sid not in running:

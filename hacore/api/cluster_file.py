@@ -19,6 +19,7 @@ from msgspec.structs import fields
 
 from hacore.api.arguments import convert_argument
 from hacore.api.settings import SETTING_TYPES, check_setting
+from hacore.documents.checks import Check, validate_checks
 from hacore.documents.redaction import MASK, find_masks
 from hacore.documents.rules import Rule
 from hacore.documents.schema import (
@@ -37,7 +38,7 @@ from hacore.protocol.requests import JSON
 
 SERVICE_KEYS = (
     *("state", "comment", "max_restart", "failback", "memory", "cpus", "priority", "rebalance"),
-    *("fence_if_stuck", "reset_if_fenced", "shared_storage", "config"),
+    *("fence_if_stuck", "reset_if_fenced", "shared_storage", "config", "health", "member_health"),
 )
 """The fields of a Resource that a file determines. Its ``node`` counts only when the service is added."""
 
@@ -180,6 +181,7 @@ def _parse_service(sid: str, entry: JSON) -> Resource:
     with locate("services", sid):
         check_sid(sid)
         resource = msgspec.convert({"node": "", **table}, Resource)
+        validate_checks(sid, resource)
     with locate("services", sid, "config"):
         validate(sid, resource.config)
     return resource
@@ -232,6 +234,8 @@ def make_schema() -> dict[str, JSON]:
         definition["additionalProperties"] = False
     service = {field.name: msgspec.json.schema(field.type) for field in fields(Resource)}
     service["state"] = {"enum": list(REQUESTED_STATES)}
+    service["health"] = msgspec.json.schema(Check)["$defs"]["Check"]
+    service["member_health"]["additionalProperties"] = service["health"]
     types["Resource"] = describe_table({key: service[key] for key in ("node", *SERVICE_KEYS)})
     settings = {name: msgspec.json.schema(kind) for name, kind in SETTING_TYPES.items()}
     settings |= {name: {"enum": list(allowed)} for name, allowed in ALLOWED_VALUES.items()}

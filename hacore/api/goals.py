@@ -21,7 +21,13 @@ from hacore.documents.schema import (
     started_version,
     status_of,
 )
-from hacore.documents.service_problems import find_last_reason, find_lock
+from hacore.documents.service_problems import (
+    describe_health,
+    find_health,
+    find_last_reason,
+    find_lock,
+    summarize_health,
+)
 from hacore.manager.shortages import find_shortages
 from hacore.manager.start_order import describe_waits
 from hacore.manager.timing_change import TimingChange
@@ -164,6 +170,9 @@ def _start_progress(snapshot: Snapshot, sid: str, record: ServiceRecord, version
 def _describe_start_delay(snapshot: Snapshot, sid: str, node: str) -> str:
     if wait := find_lock(snapshot, sid, node) or describe_waits(snapshot).get(sid) or find_shortages(snapshot).get(sid):
         return f"; {wait}"
+    parts = find_health(snapshot, status_of(snapshot).services[sid])
+    if health := describe_health("it", node, summarize_health(parts)):
+        return f"; {health}"
     reason = find_last_reason(snapshot, sid, node)
     return f"; last failure: {reason}" if reason else ""
 

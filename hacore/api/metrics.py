@@ -47,6 +47,10 @@ METRICS = {
     "hacore_services": Metric("gauge", "Number of services by state.", "state"),
     "hacore_service_state": Metric("gauge", "The node and the state of a service.", "service node state"),
     "hacore_service_running": Metric("gauge", "Whether a service in state started has been started.", "service"),
+    "hacore_service_health": Metric("gauge", "The health of a service whose checks run.", "service health"),
+    "hacore_service_monitored": Metric(
+        "gauge", "Whether the monitor and the health checks of a service in state started can be run.", "service"
+    ),
     "hacore_unexpected_exits_total": Metric("counter", "Unexpected exits of a service on all nodes.", "service"),
     "hacore_member_exits_total": Metric("counter", "Failures of a group's member while others ran.", "service member"),
     "hacore_second_copies_total": Metric(
@@ -179,3 +183,6 @@ def _state_samples(status: ClusterStatus) -> Samples:
         yield "hacore_service_state", [sid, service.node, states[sid]], 1
         if service.state == "started":
             yield "hacore_service_running", [sid], service.running
+            yield "hacore_service_monitored", [sid], not service.unmonitored and service.health != "unknown"
+        if service.health:
+            yield "hacore_service_health", [sid, service.health], 1

@@ -10,6 +10,7 @@ from typing import Literal, TypeAlias, TypedDict
 import msgspec
 
 from hacore.api.arguments import convert_argument
+from hacore.documents.checks import KINDS, validate_checks
 from hacore.documents.redaction import refuse_masks
 from hacore.documents.schema import Resource, dump
 from hacore.errors import ArgumentError, InvalidInputError
@@ -42,6 +43,10 @@ class ServiceOptions(TypedDict, total=False):
     cpus: float
     priority: int
     rebalance: bool
+    health: Mapping[str, JSON]
+    """Changes of the health check, such as ``{"tcp": "127.0.0.1:5432", "retries": 5}``. ``{}`` removes the check."""
+    member_health: Mapping[str, Mapping[str, JSON]]
+    """The same for the members of a ``group``, by the name after the colon."""
 
 
 class ServiceConfig(msgspec.Struct, frozen=True):
@@ -64,6 +69,8 @@ class ServiceConfig(msgspec.Struct, frozen=True):
     rebalance: bool
     config: dict[str, JSON]
     """The settings of the service's type. Environment variables and passwords are hidden."""
+    health: dict[str, JSON]
+    member_health: dict[str, JSON]
 
 
 def apply_options(resource: Resource, options: ServiceOptions) -> Resource:
@@ -81,10 +88,31 @@ def apply_options(resource: Resource, options: ServiceOptions) -> Resource:
         _set_path(config, key.split("."), {"file": path})
     config |= {key: value for key, value in options.items() if key in {"command", "members", "stop_timeout_s"}}
     try:
-        config = json.loads(json.dumps(config))  # as the nodes will read it: a tuple becomes a list
-        return msgspec.convert({**dump(resource), **options, "config": config}, Resource)
+        # As the nodes will read them: a tuple becomes a list.
+        changed = json.loads(json.dumps({"config": config, **_change_checks(resource, options)}))
+        return msgspec.convert({**dump(resource), **options, **changed}, Resource)
     except (msgspec.ValidationError, TypeError, UnicodeEncodeError) as problem:
         raise ArgumentError(f"invalid option: {problem}") from None
+
+
+def _change_checks(resource: Resource, options: ServiceOptions) -> dict[str, JSON]:
+    """Return the fields with health checks. The check of a former member is removed with the member."""
+
+    def change(old: JSON, new: Mapping[str, JSON]) -> dict[str, JSON]:
+        refuse_masks(new)
+        replaced = KINDS if any(kind in new for kind in KINDS) else ()
+        kept = old.items() if new and isinstance(old, dict) else ()
+        return {**{key: value for key, value in kept if key not in replaced}, **new}
+
+    health, members = resource.health, resource.member_health
+    if "health" in options:
+        health = change(health, convert_argument("health", options["health"], dict[str, JSON]))
+    if "members" in options:
+        names = {str(member).partition(":")[2] for member in options["members"]}
+        members = {name: check for name, check in members.items() if name in names}
+    changes = convert_argument("member_health", options.get("member_health", {}), dict[str, dict[str, JSON]])
+    members = members | {name: change(members.get(name), new) for name, new in changes.items()}
+    return {"health": health, "member_health": {name: check for name, check in members.items() if check}}
 
 
 def configure(sid: str, resource: Resource, options: ServiceOptions) -> Resource:
@@ -96,6 +124,7 @@ def configure(sid: str, resource: Resource, options: ServiceOptions) -> Resource
         validate(sid, new.config)
     except ServiceError as problem:
         raise InvalidInputError(str(problem)) from None
+    validate_checks(sid, new)
     return new
 
 

@@ -89,7 +89,7 @@ def config(cluster: Connection, sid: str | None = None) -> dict[str, ServiceConf
     """Return the configuration of all services, or of one, by id. Raises NotFoundError."""
     configured = resources_of(read(cluster.store))
     shown = {sid: get_configured(configured, sid)} if sid else dict(sorted(configured.items()))
-    masked = {name: {**asdict(resource), "config": mask_secrets(resource.config)} for name, resource in shown.items()}
+    masked = {name: mask_secrets(asdict(resource)) for name, resource in shown.items()}
     return msgspec.convert(masked, dict[str, ServiceConfig])
 
 

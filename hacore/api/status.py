@@ -38,6 +38,8 @@ class WarningCode(StrEnum):
     SERVICE_UNPROCESSED = auto()
     SERVICE_ERROR = auto()
     SERVICE_PROBLEM = auto()
+    SERVICE_UNHEALTHY = auto()
+    HEALTH_UNKNOWN = auto()
     STOP_FAILED = auto()
     LOCATION_UNCERTAIN = auto()
     LAST_FAILURE = auto()
@@ -129,6 +131,11 @@ class MemberStatus(Struct, frozen=True):
 
     id: str
     exits: int
+    state: str
+    """``running``, ``waiting`` for the health of an earlier member, ``stopped`` or ``unknown``."""
+    health: str | None
+    """As for a service."""
+    health_reason: str | None
 
 
 class ServiceStatus(Struct, frozen=True):
@@ -141,7 +148,15 @@ class ServiceStatus(Struct, frozen=True):
     requested: str | None
     """The configured state; None if the configuration was removed or is invalid."""
     running: bool
-    """Whether the LRM has confirmed the start."""
+    """Whether the LRM has confirmed the start, and health checks have passed since."""
+    has_health_check: bool
+    """Whether the service or one of its members has one."""
+    health: str | None
+    """``starting``, ``healthy``, ``unhealthy``, or ``unknown`` if the check cannot be run; None while no check runs.
+    A group has the worst health of its members."""
+    health_reason: str | None
+    unmonitored: str | None
+    """Why a failure would not be noticed now: ``ignored``, ``disarmed``, ``frozen``, ``error`` or ``monitor fails``."""
     followed: bool
     """Whether a new service was moved to its node without hacore."""
     restart: Literal["needed", "requested"] | None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Literal
@@ -35,8 +35,10 @@ from hacore.config.store_backends import SqliteBackend
 from hacore.documents.presence_reports import describe_failed_check, reports_on_new_service
 from hacore.documents.rules import compile_rules, rules_of
 from hacore.documents.schema import (
+    NOT_RUNNING_STATES,
     RESOURCES,
     SETTINGS,
+    UNREADABLE,
     Resource,
     ServiceRecord,
     Status,
@@ -51,7 +53,14 @@ from hacore.documents.schema import (
     started_version,
     status_of,
 )
-from hacore.documents.service_problems import describe_failed_move, describe_problem, find_last_reason, find_problem
+from hacore.documents.service_problems import (
+    describe_failed_move,
+    describe_problem,
+    find_health,
+    find_last_reason,
+    find_problem,
+    summarize_health,
+)
 from hacore.documents.validation import DocumentFilter
 from hacore.drivers.stores import Store
 from hacore.drivers.stores.etcd_health import EtcdHealth
@@ -63,7 +72,7 @@ from hacore.manager.shortages import find_shortages, read_memory
 from hacore.manager.start_order import describe_waits
 from hacore.manager.timing_change import TimingChange
 from hacore.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock, agent_lock_key, heartbeat_key
-from hacore.protocol.requests import Snapshot
+from hacore.protocol.requests import Health, Snapshot
 from hacore.protocol.timing import Timing, TimingError
 
 POLL_INTERVAL_S = 0.1
@@ -234,12 +243,18 @@ def _build_services(snapshot: Snapshot, manager: Status) -> dict[str, ServiceSta
         resource = resources.get(sid)
         record = manager.services.get(sid) or ServiceRecord(state="", node=resources[sid].node, request_id="")
         members = resource.member_ids() if resource else ()
+        outcome, parts = lrm_of(snapshot, record.node).results.get(record.request_id), find_health(snapshot, record)
+        health = summarize_health(parts) if record.state == "started" else None
         services[sid] = ServiceStatus(
             state=record.state or None,
             node=record.node,
             target=record.target or None,
             requested=resource.state if resource else None,
             running=record.running,
+            has_health_check=bool(resource and (resource.health or resource.member_health)),
+            health=health.state if health else None,
+            health_reason=(health and health.reason) or None,
+            unmonitored=_explain_unmonitored(manager, resource, record, outcome),
             followed=record.followed,
             restart=_pending_restart(snapshot, sid, resource, record),
             failed_nodes=record.failed_nodes,
@@ -247,10 +262,10 @@ def _build_services(snapshot: Snapshot, manager: Status) -> dict[str, ServiceSta
             problem=_describe_problem(snapshot, manager, sid, record, timing),
             last_failure=find_last_reason(snapshot, sid, record.node) or None,
             exits=exits[sid],
-            members=[MemberStatus(member, exits[member_key(sid, member)]) for member in members],
+            members=[_build_member(it, exits[member_key(sid, it)], record, outcome, parts) for it in members],
             maintenance_node=record.maintenance_node or None,
             request_id=record.request_id or None,
-            outcome=lrm_of(snapshot, record.node).results.get(record.request_id),
+            outcome=outcome,
             comment=resource.comment if resource else "",
             returns_to=returns.get(sid),
             failed_move=describe_failed_move(sid, record) if sid in returns and record.failed_target else None,
@@ -261,6 +276,34 @@ def _build_services(snapshot: Snapshot, manager: Status) -> dict[str, ServiceSta
             found=reports_on_new_service(snapshot, manager, sid),
         )
     return services
+
+
+def _build_member(
+    member: str, exits: int, record: ServiceRecord, outcome: str | None, parts: Mapping[str, Health]
+) -> MemberStatus:
+    """Nodes report only members that have a check or do not run. The others are in the state of their group."""
+    health = parts.get(member)
+    if record.state in NOT_RUNNING_STATES:
+        return MemberStatus(member, exits, "stopped", None, None)
+    if health and health.state in {"waiting", "stopped"}:
+        return MemberStatus(member, exits, health.state, None, None)
+    if health and record.state == "started":
+        return MemberStatus(member, exits, "running", health.state, health.reason or None)
+    runs = (record.state, outcome) == ("started", "success") or any(it.state == "stopped" for it in parts.values())
+    return MemberStatus(member, exits, "running" if runs else "unknown", None, None)
+
+
+def _explain_unmonitored(
+    manager: Status, resource: Resource | None, record: ServiceRecord, outcome: str | None
+) -> str | None:
+    reasons = {
+        "ignored": resource is not None and resource.state == "ignored",
+        "disarmed": manager.disarm is not None and record.state in {"freeze", ""},
+        "frozen": record.state == "freeze",
+        "error": record.state in {"error", UNREADABLE},
+        "monitor fails": (record.state, outcome) == ("started", "unknown"),
+    }
+    return next((reason for reason, applies in reasons.items() if applies), None)
 
 
 def _describe_problem(

@@ -8,11 +8,13 @@ from typing import TypeAlias
 from hacore.api.peers import PeerStatus
 from hacore.api.status import ClusterStatus, NodeStatus, SecondCopy, ServiceStatus, StatusWarning
 from hacore.api.status import WarningCode as Code
+from hacore.documents.checks import UNHEALTHY, UNKNOWN
 from hacore.documents.presence_reports import describe_obstacle
 from hacore.documents.schema import UNREADABLE, format_memory
-from hacore.documents.service_problems import describe_busy
+from hacore.documents.service_problems import describe_busy, describe_health
 from hacore.linux.clock import time_of_day_s
 from hacore.manager.registration import advise_refused_machine
+from hacore.protocol.requests import Health
 
 COPY_WARNING_S = 86400.0
 """For how long a second copy that has ended is still a warning: its starter remains, and it may have done damage."""
@@ -42,6 +44,7 @@ def find_warnings(status: ClusterStatus) -> Iterator[StatusWarning]:
         yield StatusWarning(Code.RULE_INFEASIBLE, rule, text)
     for sid, service in status.services.items():
         yield from _about(sid, _service_warnings(sid, service, status))
+        yield from _about(sid, _health_warnings(sid, service))
         yield from _about(sid, _departure_warnings(sid, service, status))
 
 
@@ -172,6 +175,14 @@ def _start_warnings(sid: str, service: ServiceStatus) -> Conditions:
         yield Code.RETURN_DELAYED, text
     if service.restart == "needed" and not service.conflict:
         yield Code.RESTART_NEEDED, f"{sid} still runs with its old configuration; run `hacore restart {sid}`"
+
+
+def _health_warnings(sid: str, service: ServiceStatus) -> Conditions:
+    text = describe_health(sid, service.node, Health(service.health or "", service.health_reason or ""))
+    if service.health == UNHEALTHY:
+        yield Code.SERVICE_UNHEALTHY, f"{text}; see `hacore logs {sid}`"
+    elif service.health == UNKNOWN:
+        yield Code.HEALTH_UNKNOWN, f"{text}; see `hacore config {sid}`"
 
 
 def _error_warnings(sid: str, service: ServiceStatus) -> Conditions:

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 import msgspec
 
+from hacore.cli.check_options import check_options
 from hacore.documents.schema import REQUESTED_STATES
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 
 def _parse_settings(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> dict[str, Any] | None:
@@ -96,10 +95,13 @@ _OPTIONS = (
         metavar="SECONDS",
         help="Time to stop before the service is killed.",
     ),
+    check_options("health", "health-"),
+    click.option("--no-healthcheck", is_flag=True, help="Remove the health check."),
+    click.option("--health-member", metavar="NAME", help="Apply the health options to this member (groups only)."),
 )
 
 
-def service_options(command: F) -> F:
+def service_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add the options that configure a service. Options that are not given are None."""
     for option in reversed(_OPTIONS):
         command = option(command)
@@ -108,4 +110,12 @@ def service_options(command: F) -> F:
 
 def given(options: dict[str, Any]) -> dict[str, Any]:
     """Return the options that were given, as keyword arguments for the API."""
+    health, member = options.pop("health"), options.pop("health_member")
+    if options.pop("no_healthcheck"):
+        if health:
+            raise click.UsageError("--no-healthcheck excludes the options that set a health check")
+        health = {}
+    if member and health is None:
+        raise click.UsageError("--health-member requires another health option, such as --health-tcp")
+    options |= {"member_health": {member.rpartition(":")[2]: health}} if member else {"health": health}
     return {name: value for name, value in options.items() if value is not None}

@@ -47,7 +47,7 @@ Examples:
       --command "exec python3 -m http.server 8000 --bind 127.0.0.1"
   hacore add proc:db --node node2 --command "cd /srv/db && exec ./db" --stop-timeout 60 --max-restart 3
   hacore add proc:old --node node1 --command "exec ./old" --state stopped --comment "see ticket 17"
-  hacore add unit:nginx
+  hacore add unit:nginx --health-http http://127.0.0.1/
   hacore add ocf:ip --node node1 --set agent=heartbeat:IPaddr2 --set parameters.ip=192.0.2.7 \\
       --set parameters.nic=eth0 --set require_link=eth0
   hacore add group:shop --node node1 --members unit:redis,proc:app --set app.command="exec ./app"
@@ -56,9 +56,9 @@ Examples:
 
 SET_HELP = f"""Change the configuration of a service. Options that are not given keep their values.
 
-Timeouts, limits and the comment take effect at once. All other settings of a type, such as --command, take effect when
-the service starts: with --restart now, or whenever it is started next. Until then it is monitored and stopped with the
-configuration with which it was started. `hacore status` shows changes that wait for a restart.
+Timeouts, limits, health checks and the comment take effect at once. All other settings of a type, such as --command,
+take effect when the service starts: with --restart now, or whenever it is started next. Until then it is monitored and
+stopped with the configuration with which it was started. `hacore status` shows changes that wait for a restart.
 
 A change of an ocf, unit or group service is refused if the new configuration, such as an address, already runs on
 another node.
@@ -74,6 +74,7 @@ Examples:
   hacore set proc:web --state started --max-restart 3
   hacore set proc:web --command "exec ./web --port 8000" --restart now
   hacore set ocf:ip --set parameters.cidr_netmask=24 --set monitor_timeout_s=
+  hacore set group:shop --health-member db --health-cmd "pg_isready -q" --health-start-period 600
 """
 
 
@@ -199,7 +200,8 @@ def config(only: str, as_json: bool) -> None:
     for sid, fields in resources.items():
         settings = fields.pop("config")
         click.echo(sid)
-        rows = [("", name, format_value(value)) for name, value in {**fields, **settings}.items() if value != ""]
+        shown = {name: value for name, value in fields.items() if value != {}} | settings
+        rows = [("", name, format_value(value)) for name, value in shown.items() if value != ""]
         click.echo("\n".join(format_columns(rows)))
     if not resources:
         click.echo("no services are configured; see `hacore add --help`")

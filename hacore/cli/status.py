@@ -12,7 +12,7 @@ from msgspec import to_builtins
 
 from hacore.api.cluster import Cluster
 from hacore.api.peers import OUTAGE_WARNING, PeerStatus, ask_peers
-from hacore.api.status import ClusterStatus, NodeStatus, ServiceStatus
+from hacore.api.status import ClusterStatus, MemberStatus, NodeStatus, ServiceStatus
 from hacore.api.status_warnings import format_age
 from hacore.cli.options import json_option
 from hacore.cli.output import format_columns, print_json
@@ -29,9 +29,10 @@ HELP = """Show the state of the cluster: a consistent snapshot of its store.
   master     the owner of the manager lock, and its fencing token, which increases with each new master
   node       its state, the mode of its LRM, the owner and token of its lock, and the revision and age of
              its heartbeat, which is written in each round while the node is alive
-  service    its state, node, target node and requested state, nodes on which it failed to start, how
-             often it has exited unexpectedly, and whether changes of its configuration wait for
-             `hacore restart`
+  service    its state, node, target node and requested state, its health or why it is not monitored,
+             nodes on which it failed to start, how often it has exited unexpectedly, and whether
+             changes of its configuration wait for `hacore restart`
+  member     the place of a member in its group, its state and its health
   command    a queued command that no master has processed yet
   refused    a recent command that the master refused, the reason, and its age
   disarm     whether the watchdogs are released, or about to be
@@ -129,17 +130,30 @@ def _format_status(status: ClusterStatus) -> list[str]:
         *format_columns(head),
         *format_columns(_node_line(name, node, was) for name, node in status.nodes.items()),
         *format_columns(_service_line(sid, service, was, is_read=not unread) for sid, service in services),
-        *format_columns(line for sid, service in services for line in _member_lines(sid, service)),
+        *format_columns(line for sid, service in services for line in _member_lines(sid, service, was)),
         *format_columns(commands),
         *format_columns(_refusal_line(refusal) for refusal in status.refusals),
         *format_columns(("warning", warning.text) for warning in status.warnings[len(outdated) :]),
     ]
 
 
-def _member_lines(sid: str, service: ServiceStatus) -> Iterator[tuple[str, ...]]:
+def _member_lines(sid: str, service: ServiceStatus, was: str) -> Iterator[tuple[str, ...]]:
     for number, member in enumerate(service.members, 1):
         exits = f"unexpected exits: {member.exits}" if member.exits else ""
-        yield "member", member.id, f"{number} of {len(service.members)} in {sid}", exits
+        place = f"{number} of {len(service.members)} in {sid}"
+        yield "member", member.id, place, was + member.state, _format_health(member, was), exits
+
+
+def _format_health(checked: ServiceStatus | MemberStatus, was: str) -> str:
+    state = "health unknown" if checked.health == "unknown" else checked.health
+    return was + ": ".join(filter(None, (state, checked.health_reason))) if state else ""
+
+
+def _format_monitoring(service: ServiceStatus, was: str) -> str:
+    if service.unmonitored:
+        return f"not monitored: {service.unmonitored}"
+    absent = "health not reported" if service.has_health_check else "no health check"
+    return _format_health(service, was) or (absent if service.running else "")
 
 
 def _refusal_line(refusal: Refusal) -> tuple[str, ...]:
@@ -175,6 +189,7 @@ def _service_line(sid: str, service: ServiceStatus, was: str, *, is_read: bool) 
         + (f", busy: {service.busy.operation}" if service.busy else ""),
         service.node + (f" -> {service.target}" if service.target else ""),
         f"requested {service.requested or absent}",
+        _format_monitoring(service, was),
         f"failed on {', '.join(service.failed_nodes)}" if service.failed_nodes else "",
         f"unexpected exits: {service.exits}" if service.exits else "",
         PENDING_RESTARTS[service.restart],

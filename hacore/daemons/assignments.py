@@ -21,7 +21,7 @@ from hacore.documents.schema import (
 )
 from hacore.manager.admission import apply_admitted
 from hacore.manager.start_order import OrderedStarts
-from hacore.protocol.requests import Job
+from hacore.protocol.requests import WHOLE, Job
 
 MAX_WORKERS = 4
 """Workers that may run at the same time: this many checks, and this many other jobs."""
@@ -67,6 +67,11 @@ class NodeDuties:
     def local_records(self) -> Sequence[tuple[str, ServiceRecord]]:
         """The records whose node is this node, by sid."""
         return sorted((sid, record) for sid, record in self.records if record.node == self.node)
+
+    @cached_property
+    def monitored_services(self) -> frozenset[str]:
+        """The services whose health is checked here."""
+        return frozenset(sid for sid, record in self.local_records if record.state == "started")
 
     def is_fence_requested(self) -> bool:
         return self.status.nodes.get(self.node) == "fence" or any(
@@ -139,6 +144,7 @@ class NodeDuties:
             released_by=() if executed and record.state == "started" else tuple(record.released_by),
             is_recovered=record.recovered,
             shared_storage=resource.shared_storage,
+            checks=resource.member_health | ({WHOLE: resource.health} if resource.health else {}),
         )
 
     def is_too_early(self, record: ServiceRecord) -> bool:

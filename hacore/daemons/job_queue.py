@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from math import inf
 
 from hacore.daemons.assignments import MAX_CHECKS, MAX_WORKERS, NodeDuties, count_parallel_starts, needs_monitoring
 from hacore.daemons.busy_services import BusyServices
+from hacore.daemons.crash_window import CrashWindow
 from hacore.daemons.start_gate import StartGate
 from hacore.daemons.stop_backoff import StopBackoff
+from hacore.documents.checks import is_ready
 from hacore.documents.schema import LrmStatus, member_key
-from hacore.protocol.requests import EXIT_NOTICE, Job, Outcome, Problem
+from hacore.protocol.requests import EXIT_NOTICE, Health, Job, Outcome, Problem
 from hacore.protocol.timing import Timing, start_pause_s
 
 UPKEEP_PREFIX = "upkeep "
@@ -45,7 +47,7 @@ class JobQueue:
     """The jobs of one LRM. A service has at most one worker at a time."""
 
     def __init__(self, timing: Timing) -> None:
-        self.timing = timing
+        self.timing, self._crashes = timing, CrashWindow(timing)
         self.start_gate, self._stop_backoff, self.busy = StartGate(), StopBackoff(timing), BusyServices()
         self.running: dict[str, Job] = {}
         """By service."""
@@ -89,23 +91,23 @@ class JobQueue:
         """By service: when the round began that started its last worker; -inf if it may have ended since."""
         self._notices_s: dict[str, list[float]] = {}
         """By service: when notices of its exit have made a check due."""
-        self._exits_s: dict[str, list[float]] = {}
-        """By service: when it was found to have exited unexpectedly, within the last ``crash_window_s``."""
         self._new_exits: Counter[str] = Counter()
         """By service: how many unexpected exits are not yet published."""
         self._new_problems: dict[str, Problem | None] = {}
         """By service: what has failed, or None if that is over, if not yet published."""
+        self._new_health: dict[str, Mapping[str, Health]] = {}
+        """By request id, if not yet published."""
 
     @property
     def has_news(self) -> bool:
         """Whether anything is not yet published."""
-        return any(
-            (self.unpublished, self._new_exits, self._new_problems, self.busy.unpublished, self.start_gate.unpublished)
-        )
+        news = self.unpublished, self._new_exits, self._new_problems, self._new_health
+        return any((*news, self.busy.unpublished, self.start_gate.unpublished))
 
     def record_outcomes(self, outcomes: tuple[Outcome, ...], duties: NodeDuties, now_s: float) -> None:
         """Process the outcomes of finished workers, and exit notices."""
         for outcome in outcomes:
+            self._record_health(outcome, duties)
             if outcome.code == EXIT_NOTICE:
                 self._record_notice(outcome.sid, now_s)
                 continue
@@ -119,8 +121,11 @@ class JobQueue:
                 job.state == "watch" and outcome.code in {"down", "failed"} and not (job.restart or outcome.holder)
             )
             restarted = outcome.code == "success" and ((is_upkeep and outcome.started) or outcome.failed_member)
+            if found_down or restarted or outcome.started:
+                self._crashes.extend(job.sid, now_s)
             if (found_down or restarted) and job.sid not in self._killed_services:
-                self._record_exit(job, now_s)
+                self._crashes.record_exit(job, outcome, now_s)
+                self._new_exits[job.sid] += 1
                 if outcome.failed_member:
                     self._new_exits[member_key(job.sid, outcome.failed_member)] += 1
             self._killed_services.discard(job.sid)
@@ -170,9 +175,13 @@ class JobQueue:
             tries = job.tries + 1 if outcome.code == "retry" else 0
             self._new_problems[job.sid] = replace(outcome.problem, tries=tries)
 
-    def _record_exit(self, job: Job, now_s: float) -> None:
-        self._new_exits[job.sid] += 1
-        self._exits_s[job.sid] = [] if job.crash_looping else [*self._recent_exits_s(job.sid, now_s), now_s]
+    def _record_health(self, outcome: Outcome, duties: NodeDuties) -> None:
+        record = duties.status.services.get(outcome.sid)
+        if record and record.node == duties.node and outcome.health != self._get_health(record.request_id, duties):
+            self._new_health[record.request_id] = outcome.health
+
+    def _get_health(self, request_id: str, duties: NodeDuties) -> Mapping[str, Health]:
+        return self._new_health.get(request_id, duties.lrm_status.health.get(request_id, {}))
 
     def _record_notice(self, sid: str, now_s: float) -> None:
         recent_s = [at_s for at_s in self._notices_s.get(sid, ()) if now_s - at_s < self.timing.monitor_s]
@@ -181,14 +190,11 @@ class JobQueue:
 
     def remembers_exits(self, now_s: float) -> bool:
         """Whether an unexpected exit still counts for any service."""
-        return any(self._recent_exits_s(sid, now_s) for sid in self._exits_s)
+        return any(self._crashes.list_counted(sid, now_s) for sid in self._crashes.expiries_s)
 
     def remembers_failures(self) -> bool:
         """Whether a failed start, move or stop may still delay the next one."""
         return bool(self._failed_starts_s or self._stop_backoff.failures)
-
-    def _recent_exits_s(self, sid: str, now_s: float) -> list[float]:
-        return [exit_s for exit_s in self._exits_s.get(sid, ()) if now_s - exit_s < self.timing.crash_window_s]
 
     def restore_lost_status(self, published: LrmStatus, duties: NodeDuties) -> None:
         """Keep what was published before and is missing now, because the document was damaged.
@@ -275,9 +281,10 @@ class JobQueue:
     def record_kill(self, sids: Iterable[str]) -> None:
         """Forget all workers and their outcomes, and check these services as soon as the node is guarded again."""
         self._killed_services = set(sids)
-        for memory in (self.running, self.unpublished, self._last_started_s, self._kept_services, self._exits_s):
+        for memory in (self.running, self.unpublished, self._last_started_s, self._kept_services, self._new_health):
             memory.clear()
         self._new_holders.clear()
+        self._crashes.expiries_s.clear()
         self.start_gate = StartGate()
 
     def _waiting_jobs(self, duties: NodeDuties, now_s: float, round_start_s: float) -> list[Job]:
@@ -291,6 +298,7 @@ class JobQueue:
             runs = (record.state, outcome) == ("started", "success")
             restart = runs and self._is_restart_due(sid, duties)
             is_awaited = runs and self.start_gate.is_check_due(sid, duties)
+            is_awaited = is_awaited and is_ready(self._get_health(record.request_id, duties))
             check_due = restart or is_awaited or self._is_check_due(sid, record.state, outcome, round_start_s)
             if self._is_busy(sid) or (executed and not check_due):
                 continue
@@ -303,7 +311,7 @@ class JobQueue:
             if failed_starts_s and self._last_started_s.get(sid, 0.0) >= round_start_s:
                 continue  # a failed start is retried in the next round, not at once
             tries = len(failed_starts_s)
-            crash_looping = len(self._recent_exits_s(sid, now_s)) + 1 >= self.timing.crash_limit
+            crash_looping = len(self._crashes.list_counted(sid, now_s)) + 1 >= self.timing.crash_limit
             job = duties.make_job(
                 sid, record, executed=executed, tries=tries, restart=restart, crash_looping=crash_looping
             )
@@ -341,7 +349,7 @@ class JobQueue:
         job = self.starting = replace(self.chosen_job, is_urgent=True) if is_urgent else self.chosen_job
         self.chosen_job = None
         self.running[job.sid] = job
-        self._last_started_s[job.sid] = round_start_s
+        self._last_started_s[job.sid] = self._crashes.spawned_s[job.sid] = round_start_s
         self._stopped_services.discard(job.sid)
         self._kept_services.discard(job.sid)
         if job.state in {"started", "watch"}:
@@ -375,6 +383,11 @@ class JobQueue:
         """The requests among these outcomes whose new service was found not to run."""
         return sorted(self.results_to_publish(duties).keys() & {*duties.lrm_status.not_running, *self._absent})
 
+    def health_to_publish(self, duties: NodeDuties) -> dict[str, dict[str, Health]]:
+        """The health that belongs to this node's current requests."""
+        known = {record.request_id: self._get_health(record.request_id, duties) for _, record in duties.local_records}
+        return {request_id: dict(health) for request_id, health in known.items() if health}
+
     def versions_to_publish(self, duties: NodeDuties) -> dict[str, int]:
         """The versions with which this node's services were started."""
         known = {**duties.lrm_status.versions, **self._started_versions}
@@ -403,4 +416,5 @@ class JobQueue:
         self._new_exits.clear()
         self._new_problems.clear()
         self.busy.unpublished.clear()
+        self._new_health.clear()
         self._started_versions.clear()

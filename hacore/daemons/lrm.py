@@ -448,6 +448,7 @@ class Lrm(Daemon):
             results=self.jobs.results_to_publish(self.duties),
             holders=self.jobs.holders_to_publish(self.duties),
             not_running=self.jobs.not_running_to_publish(self.duties),
+            health=self.jobs.health_to_publish(self.duties),
             versions=self.jobs.versions_to_publish(self.duties),
             exits=self.jobs.exits_to_publish(self.duties),
             problems=self.jobs.problems_to_publish(self.duties),

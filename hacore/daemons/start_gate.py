@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from hacore.daemons.assignments import NodeDuties
+from hacore.documents.checks import is_ready
 from hacore.protocol.requests import Job, Outcome
 
 
@@ -46,8 +47,9 @@ class StartGate:
         return any(id_ not in self.unpublished.get(sid, duties.lrm_status.cleared.get(sid, ())) for id_ in requests)
 
     def record_outcome(self, job: Job, outcome: Outcome, duties: NodeDuties) -> None:
-        """Clear the starts that wait for the job's service, if it runs."""
-        if job.state in {"started", "watch"} and outcome.code == "success" and self.is_check_due(job.sid, duties):
+        """Clear the starts that wait for the job's service, if it runs and is ready."""
+        runs = job.state in {"started", "watch"} and outcome.code == "success"
+        if runs and is_ready(outcome.health) and self.is_check_due(job.sid, duties):
             self.unpublished[job.sid] = duties.ordered_starts.requests[job.sid]
 
     def cleared_to_publish(self, duties: NodeDuties) -> dict[str, list[str]]:

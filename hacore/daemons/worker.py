@@ -98,6 +98,10 @@ class Worker(StateMachine):
     def _move_command(self) -> str:
         return "migrate" if self.is_live or self.job.is_target_overdue else "relocate"
 
+    def _continues_start(self) -> bool:
+        """Whether the group is broken only because its start has waited for a member, which is no exit."""
+        return self.state == "begin" and self.observation.next_member != ""
+
     def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         self.observation = yield from ask(Probe(self.job.sid, self.job.config))
 
@@ -114,7 +118,7 @@ class Worker(StateMachine):
         protocol.TARGET_OVERDUE: lambda worker: worker.job.is_target_overdue,
         protocol.RETRIES_LEFT: lambda worker: worker.job.retries_left > 0,
         protocol.RESTART_DUE: lambda worker: worker.job.restart,
-        protocol.CRASH_LOOPING: lambda worker: worker.job.crash_looping,
+        protocol.CRASH_LOOPING: lambda worker: worker.job.crash_looping and not worker._continues_start(),
         protocol.RUNNING: lambda worker: worker.observation.state != "stopped",
         protocol.BROKEN: lambda worker: worker.observation.state == "broken",
         protocol.REPAIRABLE: lambda worker: worker.observation.is_repairable,
@@ -145,7 +149,9 @@ class Worker(StateMachine):
     @performs(protocol.RESTART_MEMBERS)
     def _restart_members(self) -> RequestGenerator[None]:
         yield from self._report_failed_member()
-        yield from ask(RestartMembers(self.job.sid, self.job.config, self.failed_member))
+        yield from ask(
+            RestartMembers(self.job.sid, self.job.config, self.failed_member or self.observation.next_member)
+        )
 
     def _report_failed_member(self) -> RequestGenerator[None]:
         if self.observation.failed_member and not self.failed_member:

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from dataclasses import dataclass
 from math import inf
 from typing import Literal, NamedTuple
 
 import msgspec
 
+from hacore.documents.schema import Resource
 from hacore.errors import InvalidInputError
+from hacore.protocol.requests import Health
 
-STARTING, HEALTHY, UNHEALTHY = "starting", "healthy", "unhealthy"
+STARTING, HEALTHY, UNHEALTHY, UNKNOWN = "starting", "healthy", "unhealthy", "unknown"
 KINDS = ("command", "http", "tcp")
 START_INTERVAL_S = 1.0
 """The longest interval in the start period, so that what waits for the first success is not delayed."""
@@ -66,6 +69,22 @@ def parse_check(value: object, subject: str) -> Check:
         return msgspec.convert(value, Check)
     except msgspec.ValidationError as problem:
         raise InvalidInputError(f"{subject}: {problem}") from None
+
+
+def validate_checks(sid: str, resource: Resource) -> None:
+    """Raise InvalidInputError if a health check of the service is invalid, or belongs to no member."""
+    if resource.health:
+        parse_check(resource.health, f"the health check of {sid}")
+    names = [member.partition(":")[2] for member in resource.member_ids()]
+    for name, settings in resource.member_health.items():
+        if name not in names:
+            raise InvalidInputError(f"{sid} has no member {name!r}; its members: {', '.join(names) or 'none'}")
+        parse_check(settings, f"the health check of {name} in {sid}")
+
+
+def is_ready(health: Mapping[str, Health]) -> bool:
+    """Whether all parts of a service run, and have passed their checks. A check that cannot be run delays nothing."""
+    return all(part.state in {HEALTHY, UNKNOWN} for part in health.values())
 
 
 class CheckResult(NamedTuple):

@@ -22,7 +22,7 @@ from hacore.protocol.requests import JSON, Document, Job, Request, Snapshot, Tra
 MASK = "***"
 """Stands for a hidden text."""
 
-_CONFIG_FIELDS = {"config", "proposed_config", "earlier_configs"}
+_CONFIG_FIELDS = {"config", "proposed_config", "earlier_configs", "health", "member_health"}
 _PUBLIC_SERVICE_FIELDS = {*Resource.__struct_fields__, *Admitted.__struct_fields__} - _CONFIG_FIELDS
 _PUBLIC_SETTINGS = {*Settings.__struct_fields__} - {"fencing"}
 _PUBLIC_DEVICE_FIELDS = {"agent"}
@@ -73,7 +73,7 @@ def hide_request(request: R) -> R:
 def _hide_jobs(value: object) -> object:
     if isinstance(value, tuple) and value and isinstance(value[0], Job):
         return tuple([_hide_jobs(item) for item in value])
-    return replace(value, config=hide(value.config)) if isinstance(value, Job) else value
+    return replace(value, config=hide(value.config), checks=hide(value.checks)) if isinstance(value, Job) else value
 
 
 class SnapshotHider:

@@ -32,7 +32,7 @@ import msgspec
 from msgspec.structs import replace
 
 from hacore.errors import InvalidInputError
-from hacore.protocol.requests import JSON, Busy, Document, Problem, Snapshot
+from hacore.protocol.requests import JSON, Busy, Document, Health, Problem, Snapshot
 
 RESOURCES, SETTINGS, MEMBERS, COMMANDS, STATUS = "resources", "settings", "members", "commands", "manager/status"
 ADMITTED, UPDATE = "manager/admitted", "update"
@@ -105,6 +105,11 @@ class Resource(msgspec.Struct, omit_defaults=True):
     """The operation that currently locks the service, such as a backup. A locked service cannot be started, stopped or
     moved."""
     config: dict[str, Any] = {}
+    health: dict[str, Any] = {}
+    """The settings of its health check: see hacore.documents.checks. Only hosts examine them, because traces hide them.
+    They are not in ``config``, because a node of version 0.1.0 would refuse to start the service."""
+    member_health: dict[str, Any] = {}
+    """The same for the members of a group, by name."""
     version: int = 0
     """Increases with each change that takes effect when the service starts, and with each requested restart."""
     restart_version: int = 0
@@ -269,6 +274,8 @@ class LrmStatus(msgspec.Struct):
     """By request id: the other node to which the service was moved without hacore."""
     not_running: list[str] = []
     """The request ids of new services that were found not to run here."""
+    health: dict[str, dict[str, Health]] = {}
+    """By request id: ``Outcome.health``, unless it is empty."""
 
 
 class CopyReport(msgspec.Struct, omit_defaults=True):

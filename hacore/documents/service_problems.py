@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import NamedTuple
 
+from hacore.documents.checks import HEALTHY, STARTING, UNHEALTHY, UNKNOWN
 from hacore.documents.schema import ServiceRecord, Status, lrm_of
-from hacore.protocol.requests import Busy, Snapshot
+from hacore.protocol.requests import Busy, Health, Snapshot
 from hacore.protocol.timing import Timing, start_pause_s
 
 
@@ -43,6 +45,30 @@ def find_last_reason(snapshot: Snapshot, sid: str, node: str) -> str:
     """Return why the last operation on the service failed on this node; "" if none did. Raises DocumentError."""
     problem = lrm_of(snapshot, node).problems.get(sid)
     return problem.reason if problem else ""
+
+
+def find_health(snapshot: Snapshot, record: ServiceRecord) -> dict[str, Health]:
+    """Return what the service's node reports, by member or WHOLE. Raises DocumentError."""
+    return lrm_of(snapshot, record.node).health.get(record.request_id, {})
+
+
+def summarize_health(parts: Mapping[str, Health]) -> Health | None:
+    """Return the worst result of the checks, with its member in the reason; None if no check has begun."""
+    for state in (UNHEALTHY, STARTING, UNKNOWN, HEALTHY):
+        for part, health in parts.items():
+            if health.state == state:
+                return Health(state, f"{part}: {health.reason}" if part and health.reason else health.reason)
+    return None
+
+
+def describe_health(sid: str, node: str, health: Health | None) -> str:
+    """Return what is wrong with the health of a service, or what it waits for; "" if nothing."""
+    texts = {
+        UNHEALTHY: f"{sid} is unhealthy on {node}, so it is restarted",
+        STARTING: f"{sid} has been started on {node}, but has not passed its health check yet",
+        UNKNOWN: f"{sid} has a health check that cannot be run on {node}, so a hang would not be noticed",
+    }
+    return ": ".join(filter(None, (texts[health.state], health.reason))) if health and health.state in texts else ""
 
 
 def describe_failed_move(sid: str, record: ServiceRecord) -> str:

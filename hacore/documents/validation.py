@@ -154,6 +154,8 @@ _LRM_STATUS = DocumentType(
         ("cleared",),
         ("holders",),
         ("not_running",),
+        ("health", "*"),
+        ("health",),
         ("mode",),
     ),
     _find_unknown_outcome,

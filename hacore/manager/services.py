@@ -7,6 +7,7 @@ from typing import TypeAlias
 
 from msgspec.structs import replace
 
+from hacore.documents.checks import is_ready
 from hacore.documents.schema import RELEASE_MODES, NodeFailure, Resource, ServiceRecord
 from hacore.manager.decision_cache import VersionFunction
 from hacore.manager.placement.selection import Placement, Strategy, choose_node
@@ -49,6 +50,8 @@ class ServiceStep:
         self.resource: Resource = round_state.resources[sid]
         self.condition = round_state.node_condition(self.old.node)
         self.answer = self.condition.lrm.results.get(self.old.request_id, "")
+        if (self.old.state, self.answer) == ("started", "success"):  # a start lasts until the service is healthy
+            self.answer = self.answer if is_ready(self.condition.lrm.health.get(self.old.request_id, {})) else ""
         self.command = round_state.pending[sid].text.split() if sid in round_state.pending else _NO_COMMAND
         self.verb = self.command[0]
         self.chosen_node: str | None = None

@@ -284,6 +284,8 @@ class Job:
     """See the worker's fact RECOVERED."""
     is_urgent: bool = False
     """See the worker's fact URGENT."""
+    checks: Mapping[str, JSON] = field(default_factory=dict)
+    """The settings of its health checks, by the name of a member or WHOLE."""
     is_target_overdue: bool = False
     """Whether a live move has waited too long for the target's LRM."""
 
@@ -299,6 +301,19 @@ class Problem:
     """How many starts of the same request had failed on that node by then, if more are to follow there."""
     is_cleanup: bool = False
     """Whether the operation was the stop of a service that a probe had found broken."""
+
+
+WHOLE = ""
+"""Stands for a service itself, in place of a member."""
+
+
+@dataclass(frozen=True, slots=True)
+class Health:
+    """The state of a service or a member that has a health check, or of a member that does not run."""
+
+    state: str
+    """``starting``, ``healthy``, ``unhealthy``, ``unknown`` if the check cannot be run; ``waiting`` or ``stopped``."""
+    reason: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -335,10 +350,15 @@ class Outcome:
     """Added by the host, if nothing of the service is left here: the node to which it was moved without hacore."""
     busy: Busy | None = None
     """The lock that the last probe has found, unless the worker has ended it."""
+    health: Mapping[str, Health] = field(default_factory=dict, compare=False)
+    """Added by the host, by member or WHOLE: see :mod:`hacore.daemons.health`."""
+    detection_s: float = field(default=0.0, compare=False)
+    """Added by the host: how long the health checks may need, from a start, to find the service unhealthy."""
 
 
 EXIT_NOTICE = "may_have_ended"
-"""The code of an outcome without a job or a request id, by which the host reports that a service may have ended.
+"""The code of an outcome without a job or a request id, by which the host reports that a service may have ended,
+or that its health has changed.
 
 Such a notice may be missing or false, so it only makes the next check of the service due at once."""
 
@@ -434,6 +454,10 @@ class Observation:
     busy: Busy | None = None
     has_local_data: bool = False
     """Only for a move: whether the service has data that no other node can reach."""
+    next_member: str = ""
+    """In place of ``failed_member``: the first member whose start has waited for the health of the one before it."""
+    running_members: tuple[str, ...] = ()
+    """In a group of which some members run: these members."""
 
 
 @dataclass(frozen=True, slots=True)

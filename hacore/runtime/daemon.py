@@ -168,6 +168,7 @@ class _DaemonHost:
             systemd.notify(STATUS=f"{self.daemon.public_state}.")
             if isinstance(self.daemon, Lrm) and self.daemon.quorate:
                 self.containment.observe(self.daemon.duties)
+                self.workers.follow(self.daemon.duties)
             if self.store.is_replaced and init_pid and not self.pending_signals:
                 os.kill(init_pid, signal.SIGUSR2)  # after that restart, the machine is refused and reported
             self._sleep(sleep)

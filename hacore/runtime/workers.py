@@ -11,12 +11,15 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from hacore.daemons.assignments import MAX_WORKERS
+from hacore.daemons.assignments import MAX_WORKERS, NodeDuties
+from hacore.daemons.health import HealthTracker, find_check, find_detection_s, find_last_to_start
 from hacore.daemons.job_queue import is_check
 from hacore.daemons.worker import Worker, undetermined_outcome
+from hacore.documents.checks import UNHEALTHY
 from hacore.drivers.services import (
     Config,
     MemberFailedError,
+    MonitorTimeoutError,
     MoveFailedError,
     NotInstalledError,
     ServiceBrokenError,
@@ -25,14 +28,16 @@ from hacore.drivers.services import (
     StartRefusedError,
     create_driver,
     describe_service,
+    list_members,
     split_config,
 )
 from hacore.drivers.services.effects.storage_flush import flush_shared_file_systems
 from hacore.drivers.services.execution.operation import OperationThread, pause, raise_if_cancelled
 from hacore.drivers.services.started_configs import StartedConfigs, possible_configs, with_timeouts_of
-from hacore.linux.clock import time_of_day_s
+from hacore.linux.clock import now_s, time_of_day_s
 from hacore.protocol.requests import (
     EXIT_NOTICE,
+    WHOLE,
     CanMigrate,
     CollectOutcomes,
     EmitEvent,
@@ -50,6 +55,7 @@ from hacore.protocol.requests import (
     Stop,
 )
 from hacore.runtime.exit_watcher import ExitWatcher
+from hacore.runtime.health_checks import HealthChecks
 from hacore.runtime.request_loop import Handlers, drain, run_requests
 from hacore.trace.recorder import Trace
 
@@ -76,6 +82,9 @@ class Workers:
     ) -> None:
         self.node, self.home, self.trace, self.emit = node, home.resolve(), trace, emit
         self._wake, self._exits = wake, ExitWatcher(self._give_notice)
+        self._health = HealthTracker(HealthChecks(node, self.home, self._give_notice).run)
+        self._timed_out: set[str] = set()
+        """Services that have failed because their monitor kept timing out, and whose monitor has not answered since."""
         self._check_turns = threading.Semaphore(MAX_WORKERS)
         self.started = StartedConfigs(home)
         self._outcomes: deque[Outcome] = deque()
@@ -98,9 +107,17 @@ class Workers:
         """Return the jobs whose workers may still start their service, or a member of it."""
         return [job for worker, job in self._threads.items() if worker.is_alive() and job.state in {"started", "watch"}]
 
+    def follow(self, duties: NodeDuties) -> None:
+        """End the health checks that the records no longer call for, and forget stops that operators may undo."""
+        self._health.retain(duties.monitored_services)
+        for sid in self._timed_out.copy():
+            if not (duties.is_managed(sid) and duties.belongs_here(sid)):
+                self._timed_out.discard(sid)
+
     def cancel(self) -> list[OperationThread]:
         """Cancel all workers, discard their outcomes, and return their threads, which may not have ended yet."""
         self._exits.forget_all()
+        self._health.retain(())
         self._outcomes = deque()  # the workers keep the old queue
         threads = [*self._threads, *self.copy_threads.copy().values()]
         for thread in threads:
@@ -130,9 +147,8 @@ class Workers:
             outcome = undetermined_outcome(job)
         if outcome.code == "success" and job.state in {"started", "watch"}:
             self._watch_exit(job)
-        outcomes.append(
-            replace(outcome, problem=self._problems.pop(job.sid, None), holder=self._find_holder(job, outcome))
-        )
+        outcome = replace(outcome, problem=self._problems.pop(job.sid, None), holder=self._find_holder(job, outcome))
+        outcomes.append(replace(outcome, health=self._health.report(job.sid), detection_s=find_detection_s(job)))
         self._wake()
 
     def _watch_exit(self, job: Job) -> None:
@@ -144,7 +160,7 @@ class Workers:
             self._exits.watch(job.sid, list_pids)
 
     def _give_notice(self, sid: str) -> None:
-        self._outcomes.append(Outcome("", sid, EXIT_NOTICE))
+        self._outcomes.append(Outcome("", sid, EXIT_NOTICE, health=self._health.report(sid)))
         self._wake()
 
     def _find_holder(self, job: Job, outcome: Outcome) -> str:
@@ -159,7 +175,7 @@ class Workers:
         handlers: Handlers = {
             Probe: partial(self._probe, job),
             Start: partial(self._start, job),
-            RestartMembers: self._restart_members,
+            RestartMembers: partial(self._restart_members, job),
             Stop: partial(self._stop, job),
             CanMigrate: lambda _: describe_service(job.sid, job.config).can_migrate,
             Migrate: self._migrate,
@@ -186,7 +202,7 @@ class Workers:
         sid, recorded = request.sid, self._read_record(request)
         for config in possible_configs(request.config, recorded):
             try:
-                observation = self._observe_with_retries(job, config)
+                observation = self._observe_with_retries(job, config, was_started=recorded is not None)
             except NotInstalledError:
                 if job.state == "watch" or recorded is not None:
                     raise
@@ -194,31 +210,59 @@ class Workers:
             replaces_record = recorded not in (None, split_config(config)[0])
             if observation.state == "running" or (observation.state == "broken" and not replaces_record):
                 self._try(sid, partial(self._adopt, sid, config))
-                return observation
-        return Observation("stopped" if recorded is None else "broken")
+                return self._assess(job, config, observation)
+        return self._assess(job, request.config, Observation("stopped" if recorded is None else "broken"))
 
-    def _observe_with_retries(self, job: Job, config: Config) -> Observation:
+    def _assess(self, job: Job, config: Config, found: Observation) -> Observation:
+        """Add the results of the health checks."""
+        judged = self._health.assess(job, _list_member_ids(job.sid, config), found, now_s())
+        for part, health in self._health.report(job.sid).items():
+            if health.state == UNHEALTHY and judged.state == "broken":
+                self.report_problem(job.sid, ServiceError(f"{part or job.sid}: health check failed: {health.reason}"))
+        # After a change, a former member may belong to another service.
+        is_current = split_config(config)[0] == split_config(job.config)[0]
+        return judged if is_current else replace(judged, is_repairable=False)
+
+    def _observe_with_retries(self, job: Job, config: Config, *, was_started: bool) -> Observation:
         """Retry failed probes, because a transient error must not put a service into state error."""
-        for _ in range(PROBE_TRIES - 1):
+        sid, problems = job.sid, list[ServiceError]()
+        while len(problems) < PROBE_TRIES and not (problems and self._health.is_unhealthy(job)):
+            if problems:
+                self.report_problem(sid, problems[-1])
+                pause(PROBE_RETRY_DELAY_S)
             try:
                 return self._observe(job, config)
             except ServiceError as problem:
-                self.report_problem(job.sid, problem)
-                pause(PROBE_RETRY_DELAY_S)
-        with self._naming_outdated_record(job.sid, config, job.config):
-            return self._observe(job, config)
+                problems.append(problem)
+        last = problems[-1]
+        if isinstance(last, MonitorTimeoutError) and all(isinstance(it, MonitorTimeoutError) for it in problems):
+            if was_started:
+                self._timed_out.add(sid)
+                return self._observe_failure(job, config, last.failure)
+            if sid in self._timed_out and not isinstance(last.failure, MemberFailedError):
+                return Observation("stopped")  # a stop has verified that; otherwise it could never leave this node
+        if self._health.is_unhealthy(job):
+            return self._observe_failure(job, config, last)
+        with self._naming_outdated_record(sid, config, job.config):
+            raise last
 
     def _observe(self, job: Job, config: Config) -> Observation:
         try:
-            return Observation("running" if self._driver(job.sid).probe(job.sid, config) else "stopped")
-        except MemberFailedError as problem:
-            self.report_problem(job.sid, problem)
-            # After a change, a former member may belong to another service.
-            is_current = split_config(config)[0] == split_config(job.config)[0]
-            return Observation("broken", problem.member, is_repairable=problem.position > 0 and is_current)
+            found = Observation("running" if self._driver(job.sid).probe(job.sid, config) else "stopped")
         except ServiceBrokenError as problem:
-            self.report_problem(job.sid, problem)
-            return Observation("broken")
+            found = self._observe_failure(job, config, problem)
+        self._timed_out.discard(job.sid)
+        return found
+
+    def _observe_failure(self, job: Job, config: Config, problem: ServiceError) -> Observation:
+        found = Observation("broken")
+        if isinstance(problem, MemberFailedError):
+            found = Observation("broken", problem.member, problem.position > 0, running_members=problem.running)
+            previous = _list_member_ids(job.sid, config)[problem.position - 1]
+            if problem.position and not problem.was_started and find_check(job, previous):
+                return replace(found, failed_member="", next_member=problem.member)
+        self.report_problem(job.sid, problem)
+        return found
 
     def _adopt(self, sid: str, config: Config) -> None:
         """Record a service that was found here as started, unless the disk has that record."""
@@ -233,32 +277,43 @@ class Workers:
 
     def _start(self, job: Job, request: Start) -> None:
         sid, config = request.sid, request.config
+        self._health.forget(sid)
         if not self._try(sid, lambda: self._driver(sid).take_over(sid, config, job.released_by)):
             return
         if not self._try(sid, partial(self.started.write, sid, split_config(config)[0])):  # first: a kill may follow
             self.started.remove(sid)
             return
         try:
-            self._driver(sid).start(sid, config)
+            self._driver(sid).start_until(sid, config, find_last_to_start(job, _list_member_ids(sid, config)))
         except ServiceError as problem:
             self.report_problem(sid, problem)
             if isinstance(problem, NotInstalledError | StartRefusedError):
                 self.started.remove(sid)
 
-    def _restart_members(self, request: RestartMembers) -> None:
-        sid = request.sid
-        self._try(sid, partial(self._driver(sid).restart_members, sid, request.config, request.member))
+    def _restart_members(self, job: Job, request: RestartMembers) -> None:
+        sid, members = request.sid, _list_member_ids(request.sid, request.config)
+        affected = members[members.index(request.member) :]
+        last = find_last_to_start(job, affected)
+        self._health.prepare_stop(sid, (*affected, WHOLE))
+        if self._try(sid, partial(self._driver(sid).restart_members, sid, request.config, request.member, last)):
+            self._health.forget(sid, (*affected, WHOLE))
 
     def _stop(self, job: Job, request: Stop) -> bool:
         def stop() -> None:
-            config = self._started_config(request)
-            with self._naming_outdated_record(request.sid, config, request.config):
-                self._driver(request.sid).stop(request.sid, config, request.timeout_s)
+            driver, config = self._driver(sid), self._started_config(request)
+            with self._naming_outdated_record(sid, config, request.config):
+                driver.stop(sid, driver.add_running_members(sid, config, request.config), request.timeout_s)
+            # The instance of a changed configuration may have been started by hand.
+            if request.config not in ({}, config) and _is_found(driver, sid, request.config):
+                driver.stop(sid, request.config, request.timeout_s)
             if job.shared_storage:
-                flush_shared_file_systems(request.sid)
-            self.started.remove(request.sid)
+                flush_shared_file_systems(sid)
+            self.started.remove(sid)
+            self._health.forget(sid)
 
-        return self._try(request.sid, stop)
+        sid = request.sid
+        self._health.prepare_stop(sid)
+        return self._try(sid, stop)
 
     def _migrate(self, request: Migrate) -> bool:
         try:
@@ -314,6 +369,21 @@ class Workers:
     def _report(self, event: EmitEvent) -> None:
         self.trace.write_request(event, None)
         self.emit(event)
+
+
+def _list_member_ids(sid: str, config: Config) -> list[str]:
+    """Return the members of a group; none for other services, or if the configuration is invalid."""
+    with suppress(ServiceError):
+        return [member.sid for member in list_members(sid, config) if member.sid != sid]
+    return []
+
+
+def _is_found(driver: ServiceDriver, sid: str, config: Config) -> bool:
+    """Whether a probe finds any part of the service. After other errors, the worker's own probe decides."""
+    try:
+        return driver.probe(sid, config)
+    except ServiceError as problem:
+        return isinstance(problem, ServiceBrokenError)
 
 
 def make_problem(error: Exception) -> Problem:

@@ -183,6 +183,7 @@ class Operator:
             and records[sid]["state"] == "started"
             and self.find_nodes(sid) == [records[sid]["node"]]
             and not self.cluster.services.down_members.get((records[sid]["node"], sid))
+            and self.cluster.services.answers(records[sid]["node"], sid)
             for sid in sids
         )
 

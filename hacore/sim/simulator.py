@@ -24,6 +24,7 @@ from typing import Any, Protocol
 
 from hacore.daemons.base import use_table_stepper
 from hacore.daemons.crm import Crm
+from hacore.daemons.health import find_detection_s
 from hacore.daemons.lrm import Lrm
 from hacore.daemons.watchdog_mux import WatchdogMux
 from hacore.daemons.worker import Worker
@@ -45,6 +46,7 @@ from hacore.protocol.table import Table
 from hacore.protocol.timing import Timing
 from hacore.sim.checks.safety import SafetyChecker
 from hacore.sim.handlers.clones import Clones
+from hacore.sim.handlers.health_checks import track_health
 from hacore.sim.handlers.requests import RequestHandler
 from hacore.sim.simulator_core import SimulatorCore
 from hacore.sim.state.processes import Node, Process
@@ -148,6 +150,8 @@ class Simulator(SimulatorCore):
             observer.on_daemon_started(process)
         if kind == "mux":
             self.handler.hand_over_clients(process)
+        elif kind == "lrm":
+            process.health = track_health(self, process)
         self.log_event(process.actor, "daemon_state", {"from": "startup", "to": process.machine.public_state})
         self.schedule(self.rng.uniform(0, 0.2), lambda: self._start_round(process))
 
@@ -299,7 +303,7 @@ class Simulator(SimulatorCore):
     def notify_exit(self, node: Node, sid: str) -> None:
         """Give the node's LRM a notice that the service may have ended."""
         if lrm := node.daemons.get("lrm"):
-            lrm.outcomes.append(Outcome("", sid, EXIT_NOTICE))
+            lrm.outcomes.append(Outcome("", sid, EXIT_NOTICE, health=lrm.health.report(sid)))
             self.wake(lrm)
 
     # --------------------------------------------------------------------------------------------------- processes
@@ -367,6 +371,8 @@ class Simulator(SimulatorCore):
             lrm = process.root
             if process.machine.state == "unknown":
                 result = replace(result, problem=Problem("it could not be stopped", self.now, is_cleanup=True))
+            if (job := process.machine.job).checks or lrm.health.report(job.sid):
+                result = replace(result, health=lrm.health.report(job.sid), detection_s=find_detection_s(job))
             lrm.outcomes.append(result)
             self.checker.on_outcome(lrm, result)
             if lrm.sleep and lrm.sleep.is_ended_by(result):
@@ -384,6 +390,8 @@ class Simulator(SimulatorCore):
 
     def _sleep(self, process: Process, sleep: Sleep) -> None:
         process.sleep = sleep
+        if process.health.monitors:
+            process.health.retain(process.machine.duties.monitored_services)
         delay_s = (sleep.until_s - self.read_clock(process.node)) / process.node.clock_rate
         self.schedule(max(0.0, delay_s), lambda: self._wake_if(process, sleep))
         if process.kind == "crm" and process.lease_messages:

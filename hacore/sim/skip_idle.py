@@ -56,7 +56,18 @@ def state_fingerprint(sim: Simulator) -> Any:
     nodes = [
         (node.powered, node.armed, node.running.copy(), _daemon_states(node.daemons)) for node in sim.nodes.values()
     ]
-    return documents, nodes, sim.services.down_members.copy()
+    return documents, nodes, sim.services.down_members.copy(), sim.now if _awaits_failed_check(sim) else 0.0
+
+
+def _awaits_failed_check(sim: Simulator) -> bool:
+    """Whether a service that does not answer has a check, so that it will be found unhealthy."""
+    return any(
+        not sim.services.answers(name, sid, part)
+        for name, node in sim.nodes.items()
+        for process in node.daemons.values()
+        for sid, monitors in process.health.monitors.items()
+        for part in monitors
+    )
 
 
 def _daemon_states(daemons: Any) -> Any:

@@ -59,6 +59,19 @@ groups:
         annotations:
           summary: "There is too little memory for {{ $labels.subject }}"
           description: "Run: hacore status"
+      - alert: HacoreServiceUnhealthy
+        expr: max by (job, service) (max_over_time(hacore_service_health{health="unhealthy"}[5m])) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.service }} has failed its health check"
+          description: "Run: hacore history {{ $labels.service }}"
+      - alert: HacoreServiceUnmonitored
+        expr: max by (job, service) (hacore_service_monitored) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.service }} cannot be monitored, so its failure would not be noticed"
+          description: "Run: hacore why waiting {{ $labels.service }}"
       - alert: HacoreServiceFrozen
         expr: max by (job, service) (hacore_service_state{state="freeze"}) == 1
         for: 15m

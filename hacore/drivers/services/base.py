@@ -63,9 +63,17 @@ class ServiceBrokenError(ServiceError):
 class MemberFailedError(ServiceBrokenError):
     """Some members of a group run. ``member`` is the first that does not, and ``position`` its index."""
 
-    def __init__(self, message: str, member: str, position: int) -> None:
+    def __init__(self, message: str, member: str, position: int, running: Iterable[str], *, was_started: bool) -> None:
         super().__init__(message)
-        self.member, self.position = member, position
+        self.member, self.position, self.running, self.was_started = member, position, tuple(running), was_started
+
+
+class MonitorTimeoutError(ServiceError):
+    """The service itself, not its manager, has not answered a probe. If that is repeated, it has failed."""
+
+    def __init__(self, failure: ServiceBrokenError) -> None:
+        super().__init__(str(failure))
+        self.failure = failure
 
 
 @contextmanager
@@ -276,6 +284,14 @@ class ServiceDriver(ABC):
     def adopt(self, sid: str, config: Config) -> None:  # noqa: B027 - most drivers record nothing
         """Record what :meth:`start` records, for a service that was found running. Raises :class:`ServiceError`."""
 
-    def restart_members(self, sid: str, config: Config, member: str) -> None:
-        """Restart the member that :meth:`probe` has found failed, and those after it. Raises :class:`ServiceError`."""
+    def start_until(self, sid: str, config: Config, last: str) -> None:
+        """Like :meth:`start`, but start no member after ``last``, unless that is ""."""
+        self.start(sid, config)
+
+    def add_running_members(self, sid: str, started: Config, current: Config) -> Config:
+        """Return the configuration with which the service was started, with later members that run all the same."""
+        return started
+
+    def restart_members(self, sid: str, config: Config, member: str, last: str = "") -> None:
+        """Stop ``member`` and those after it, and start them like :meth:`start_until`. Raises :class:`ServiceError`."""
         raise ServiceError(f"{sid}: it has no member {member}")

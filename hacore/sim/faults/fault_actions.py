@@ -10,9 +10,11 @@ from hacore.documents.schema import SETTINGS, SHUTDOWN_POLICIES, Resource
 from hacore.sim.operators import Operator
 from hacore.sim.simulator import Simulator
 from hacore.sim.state.processes import Process
+from hacore.sim.state.services import name_part
 
 DAEMON_KINDS = ("crm", "lrm", "mux")
 COIN_FLIP = 0.5
+QUICK_CHECK = {"tcp": "localhost:80", "interval_s": 1, "timeout_s": 1, "retries": 2, "start_period_s": 2}
 
 
 class FaultActions:
@@ -58,6 +60,7 @@ class FaultActions:
         self.default_kinds = list(self.actions)
         """The kinds that occur unless others are selected. They do not violate the protocol's assumptions."""
         self.actions["copy"] = self._start_copy
+        self.actions["hung"] = self._stop_answering
 
     def _pause_process(self, process: Process | None) -> str:
         if not process:
@@ -224,6 +227,24 @@ class FaultActions:
         member = self.rng.choice(self.sim.services.running_members(node.name, sid))
         self.sim.services.crash(node.name, sid, member)
         return f"{sid if member == sid else f'{member} of {sid}'} crashes on {node.name}"
+
+    def _stop_answering(self) -> str:
+        """Let a running service, or a member of a group, hang until it is stopped. It gets a health check, too."""
+        node = self.sim.nodes[self._pick_node()]
+        if not (sids := sorted(node.running & self.operator.resources.keys())):
+            return ""
+        sid = self.rng.choice(sids)
+        member, resource = (
+            self.rng.choice(self.sim.services.running_members(node.name, sid)),
+            self.operator.resources[sid],
+        )
+        if member == sid:
+            resource.health = QUICK_CHECK
+        else:
+            resource.member_health = {**resource.member_health, member.partition(":")[2]: QUICK_CHECK}
+        self.operator.configure(sid, resource)
+        self.sim.services.hung.add((node.name, name_part(sid, member)))
+        return f"{name_part(sid, member)} stops answering on {node.name}"
 
     def _start_copy(self) -> str:
         """Start a second copy, at once or at the next boot. Proxmox prevents that for services that can move live."""

@@ -65,6 +65,7 @@ from hacore.protocol.requests import (
     Unavailable,
     WallClock,
 )
+from hacore.sim.handlers import health_checks
 from hacore.sim.handlers.drivers import describe_service, name_instance, survives_migration
 from hacore.sim.handlers.fence_devices import FenceDevices
 from hacore.sim.handlers.peer_network import PeerNetwork
@@ -523,6 +524,7 @@ class RequestHandler:
         for ended in (node.workers, node.operations, lrm.outcomes):
             ended.clear()
         self.sim.checker.on_workers_ended(lrm)
+        lrm.health.retain(())
         node.survivors |= sids & node.running & services.uncontained
         node.pending_writes |= sids & node.running & services.on_shared_storage
         self._retransmit_later(node)
@@ -542,13 +544,13 @@ class RequestHandler:
         """Answer at once; if the monitor hangs, answer or end the worker after ``PROBE_GIVE_UP_S``."""
         sid, unresponsive = request.sid, self.sim.services.unresponsive
         if sid not in unresponsive:
-            return False, self._observe(process.node, sid)
+            return False, health_checks.assess(self.sim, process, self._observe(process.node, sid))
 
         def finish() -> None:
             if sid in unresponsive:
                 self.sim.finish(process, undetermined_outcome(process.machine.job))
             else:
-                self.sim.answer(process, self._observe(process.node, sid))
+                self.sim.answer(process, health_checks.assess(self.sim, process, self._observe(process.node, sid)))
 
         self.sim.schedule(PROBE_GIVE_UP_S, lambda: self.sim.proceed(process, finish))
         return ANSWER_LATER
@@ -577,10 +579,8 @@ class RequestHandler:
     def _start(self, process: Process, request: Start) -> tuple[bool, Any]:
         def start() -> None:
             self.sim.checker.on_service_action(process.node, request.sid, "start")
-            if isinstance(request, RestartMembers):
-                self.sim.services.restart_members(process.node.name, request.sid, request.member)
-            else:
-                self.sim.services.start(process.node.name, request.sid)
+            health_checks.start(self.sim, process, request.member if isinstance(request, RestartMembers) else "")
+            if not isinstance(request, RestartMembers):
                 process.node.instances[request.sid] = name_instance(request.sid, request.config)
             if request.sid in process.node.running:
                 process.node.copies.discard(request.sid)  # it is the legitimate instance now
@@ -595,8 +595,10 @@ class RequestHandler:
             has_stopped = self.sim.services.stop(process.node.name, request.sid)
             if has_stopped:
                 self.sim.log(process, f"STOPS {request.sid}")
+                process.root.health.forget(request.sid)
             return has_stopped
 
+        process.root.health.prepare_stop(request.sid)
         if request.sid not in process.node.running:
             return False, stop()
         return self._finish_later(process, self._draw_duration_s(request.sid, 0.01, 1.5), stop)

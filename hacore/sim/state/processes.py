@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from math import inf
 from typing import Any, TypeAlias
 
+from hacore.daemons.health import HealthTracker
 from hacore.protocol.requests import Message, Outcome, PowerOutcome, Request, RequestGenerator, Sleep, Unavailable
 
 BOOT_S = 2.0
@@ -39,6 +40,8 @@ class Process:
     signals: set[str] = field(default_factory=set)
     outcomes: list[Outcome] = field(default_factory=list)
     """Outcomes of an LRM's workers that it has not yet collected."""
+    health: HealthTracker = field(default_factory=lambda: HealthTracker(lambda _: None))
+    """The health checks of an LRM."""
     power_outcomes: list[PowerOutcome] = field(default_factory=list)
     """Outcomes of a CRM's power-offs that it has not yet collected."""
     lease_messages: dict[str, tuple[Process, int]] = field(default_factory=dict)

@@ -19,7 +19,7 @@ from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from hacore.documents.schema import RESOURCES
+from hacore.documents.schema import RESOURCES, member_key
 from hacore.protocol.requests import Busy, Observation
 from hacore.sim.state.store import MemoryStore
 
@@ -30,6 +30,11 @@ MEMBERS = ("ocf:address", "ocf:disk", "proc:server")
 def list_members(sid: str) -> tuple[str, ...]:
     """Return the members of a group, or else the service itself."""
     return MEMBERS if sid.startswith("group:") else (sid,)
+
+
+def name_part(sid: str, member: str) -> str:
+    """Return a name for a member that is unique among all groups; for any other service, its id."""
+    return sid if member == sid else member_key(sid, member)
 
 
 def failure_digit(sid: str, position: int) -> int:
@@ -57,7 +62,7 @@ class Services:
     hanging: set[str] = field(default_factory=set)
     """Services that currently take long to start, stop or move."""
     unresponsive: set[str] = field(default_factory=set)
-    """Services whose monitor currently hangs, whether they run or not."""
+    """Services whose manager currently hangs, so that probes get no answer."""
     on_shared_storage: set[str] = field(default_factory=set)
     """Services whose kill leaves a write pending."""
     uncontained: set[str] = field(default_factory=set)
@@ -68,6 +73,12 @@ class Services:
     """By node: the services that were started or found there, and not stopped since."""
     down_members: dict[tuple[str, str], set[str]] = field(default_factory=dict)
     """By node and running service: the members that do not run."""
+    held_members: dict[tuple[str, str], Collection[str]] = field(default_factory=dict)
+    """By node and group: the members that its last start has left out, to wait for the health of another."""
+    hung: set[tuple[str, str]] = field(default_factory=set)
+    """Nodes, each with a service or member that runs there but does not answer, until it is stopped."""
+    never_healthy: set[tuple[str, str]] = field(default_factory=set)
+    """The same, but also after a restart."""
     failed_tries: Counter[tuple[str, str]] = field(default_factory=Counter)
     """The number of failed attempts in a row, by service and action."""
 
@@ -79,7 +90,14 @@ class Services:
         down = self.down_members.get((node, sid), ())
         return [member for member in list_members(sid) if member not in down] if self.is_running(node, sid) else []
 
+    def answers(self, node: str, sid: str, member: str = "") -> bool:
+        """Whether a health check of the service, or of one member, passes."""
+        running, silent = self.running_members(node, sid), self.hung | self.never_healthy
+        parts = [member] if member else list_members(sid)
+        return all(part in running and (node, name_part(sid, part)) not in silent for part in parts)
+
     def _set_running_members(self, node: str, sid: str, members: Collection[str]) -> None:
+        self.hung -= {(node, name_part(sid, part)) for part in list_members(sid) if part not in members}
         if members:
             self.running[node].add(sid)
             self.down_members[node, sid] = {*list_members(sid)}.difference(members)
@@ -94,23 +112,29 @@ class Services:
         self.started[node].add(sid)
         if down := self.down_members.get((node, sid)):
             failed = min(down, key=MEMBERS.index)
-            return Observation("broken", failed, is_repairable=failed != MEMBERS[0])
+            return Observation(
+                "broken", failed, failed != MEMBERS[0], running_members=(*self.running_members(node, sid),)
+            )
         return Observation("running")
 
     def crash(self, node: str, sid: str, member: str) -> None:
         """End one member without a stop."""
         self._set_running_members(node, sid, {*self.running_members(node, sid)} - {member})
 
-    def start(self, node: str, sid: str, position: int = 0) -> None:
-        """Start the members from this position on. If the start fails, it fails at the last member."""
+    def start(self, node: str, sid: str, position: int = 0, last: str = "") -> None:
+        """Start the members from this position on, up to ``last`` if given. A start that fails does so at its end."""
         self.started[node].add(sid)
         fails = sid in self.failing or self.is_locked(sid) or self._should_fail(node, sid, "start", 1)
-        starting = list_members(sid)[position : -1 if fails else None]
+        members = list_members(sid)
+        end = members.index(last) + 1 if last else len(members)
+        starting, self.held_members[node, sid] = members[position : end - fails], members[end:]
         self._set_running_members(node, sid, {*self.running_members(node, sid), *starting})
 
-    def restart_members(self, node: str, sid: str, member: str) -> None:
-        if self._stop_members(node, sid, MEMBERS.index(member)):
-            self.start(node, sid, MEMBERS.index(member))
+    def restart_members(self, node: str, sid: str, member: str, last: str = "") -> bool:
+        """Returns whether the members could be stopped."""
+        if has_stopped := self._stop_members(node, sid, MEMBERS.index(member)):
+            self.start(node, sid, MEMBERS.index(member), last)
+        return has_stopped
 
     def stop(self, node: str, sid: str) -> bool:
         """Stop a service. Returns whether it succeeded."""

@@ -10,8 +10,8 @@ from math import inf
 from typing import Any
 
 from hacore.documents.presence_reports import describe_obstacle, reports_on_new_service
-from hacore.documents.schema import RESOURCES, RULES, STATUS, DocumentError, lrm_key, status_of
-from hacore.documents.service_problems import find_lock
+from hacore.documents.schema import RESOURCES, RULES, STATUS, DocumentError, lrm_key, lrm_of, status_of
+from hacore.documents.service_problems import describe_health, find_health, find_lock, summarize_health
 from hacore.documents.validation import DocumentFilter
 from hacore.manager.round_state import NodeObservations, RoundState
 from hacore.manager.shortages import find_shortages
@@ -266,10 +266,13 @@ def _find_pending(history: History, sid: str, away: Collection[str]) -> PendingS
         return PendingService(sid, resource["node"], text) if requested != "ignored" else None
     state, node = TABLES["service"].states_by_name[record["state"]], record["node"]
     with suppress(DocumentError):
-        if state.name not in {"fence", "recovery", "freeze"} and (
-            lock := find_lock(_latest_documents(history), sid, node)
-        ):
-            return PendingService(sid, node, f"requested {requested}, now in state {state.name}; {lock}")
+        snapshot, text = _latest_documents(history), ""
+        if state.name not in {"fence", "recovery", "freeze"} and (lock := find_lock(snapshot, sid, node)):
+            text = f"requested {requested}, now in state {state.name}; {lock}"
+        elif state.name == requested == "started" and node not in away:
+            text = _explain_health(snapshot, sid)
+        if text:
+            return PendingService(sid, node, text)
     found = _last_probe(history, sid, node)
     is_running = found is not None and found.line.observed_state == "running"
     if state.name == requested == "started" and _has_succeeded(history, record) and found and is_running:
@@ -278,6 +281,15 @@ def _find_pending(history: History, sid: str, away: Collection[str]) -> PendingS
         return _find_pending_unseen(history, sid, node)
     is_settled = state.name == "stopped" and requested in {"stopped", "disabled"}
     return None if is_settled else _describe_pending(history, sid, record, requested)
+
+
+def _explain_health(snapshot: Snapshot, sid: str) -> str:
+    """Return why a started service is not known to be well; "" if there is no such report. Raises DocumentError."""
+    record = status_of(snapshot).services[sid]
+    lrm = lrm_of(snapshot, record.node)
+    if lrm.results.get(record.request_id) == "unknown" and (problem := lrm.problems.get(sid)):
+        return f"it cannot be {'stopped' if problem.is_cleanup else 'monitored'}: {problem.reason}"
+    return describe_health("it", record.node, summarize_health(find_health(snapshot, record)))
 
 
 def _describe_pending(history: History, sid: str, record: Mapping[str, Any], requested: str) -> PendingService:

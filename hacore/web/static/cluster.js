@@ -82,16 +82,26 @@ function peerCard([name, peer]) {
   return h("div.card", h("div.row", h("h3", name), state), facts({ Lease: lease }));
 }
 
+const health = (it) => it.health && [it.health === "unknown" ? "health unknown" : it.health, it.health_reason].filter(Boolean).join(": ");
+
+function monitoring(service) {
+  if (service.unmonitored) return `not monitored: ${service.unmonitored}`;
+  return health(service) || (service.running && (service.has_health_check ? "health not reported" : "no health check"));
+}
+
 function serviceRow([sid, service], report) {
   const state = service.state ?? (service.requested === "ignored" ? "ignored" : "new");
   const label = isRunning(service, report) ? "running" : state === "started" ? "started, unconfirmed" : state;
   const notes = [
     service.comment,
+    monitoring(service),
     service.failed_nodes.length && `failed on ${service.failed_nodes.join(", ")}`,
     service.exits && `unexpected exits: ${service.exits}`,
     RESTARTS[service.restart],
   ];
-  const members = service.members.map((it) => h("small", `↳ ${it.id}`, it.exits && `, unexpected exits: ${it.exits}`));
+  const members = service.members.map((it) =>
+    h("small", [`↳ ${it.id}`, it.state, health(it), it.exits && `unexpected exits: ${it.exits}`].filter(Boolean).join(", ")),
+  );
   return h(
     "tr",
     { id: `service-${sid}` },

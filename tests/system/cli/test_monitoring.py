@@ -38,6 +38,8 @@ FAULTS = [
     ("ServiceDown", 'hacore_service_running{service="proc:web"}', "0"),
     ("ServiceDown", 'hacore_service_state{service="proc:web",node="node1",state="error"}', "1"),
     ("MemoryShort", 'hacore_warning{code="no_room",subject="proc:web"}', "1"),
+    ("ServiceUnhealthy", 'hacore_service_health{service="proc:web",health="unhealthy"}', "1"),
+    ("ServiceUnmonitored", 'hacore_service_monitored{service="proc:web"}', "0"),
     ("ServiceFrozen", 'hacore_service_state{service="proc:web",node="node1",state="freeze"}', "1"),
     ("ServiceCrashing", 'hacore_unexpected_exits_total{service="proc:web"}', "0+1"),
     ("SecondCopyRunning", 'hacore_second_copy_running{service="proc:web",node="node2"}', "1"),

@@ -84,7 +84,7 @@ def test_postgresql(cluster: GuideCluster) -> None:
         workload.wait_for_rows()
         cluster.fail_disk("node2")
         cluster.wait_for("a new mount", lambda: find_starts()[4:] == ["ocf:shop-disk", "ocf:shop-db"])
-        counted = "2 of 3 in group:shop  unexpected exits: 1"
+        counted = "2 of 3 in group:shop  running  unexpected exits: 1"
         cluster.wait_for("the count", lambda: counted in cluster.run_on("node1", "hacore status"))
         for fault in FAULTS:
             workload.measure_gap_s(fault)

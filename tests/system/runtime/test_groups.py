@@ -233,6 +233,13 @@ def test_search_finds_a_member_that_a_start_has_not_reached_yet(node: Node) -> N
     assert answers == ["running", "running"]
 
 
+def test_stop_includes_a_running_member_that_was_added_since_the_start(node: Node) -> None:
+    assert node.run("started", make_group("ip", "db")).code == "success"
+    node.set_running("ip", "disk", "db", "app")
+    outcome = node.run("request_stop", make_group("ip", "disk", "db", "unused", "app"))
+    assert (outcome.code, node.calls()) == ("success", "stop app, stop db, stop disk, stop ip")
+
+
 def test_timeouts_of_members_take_effect_at_once() -> None:
     started, current = make_group("db", stop_timeout_s=1), make_group("db", stop_timeout_s=2, check_level=10)
     assert join_config(split_config(started)[0], split_config(current)[1]) == make_group("db", stop_timeout_s=2)

@@ -312,6 +312,8 @@ def test_config(populated_cluster: FakeCluster) -> None:
         "shared_storage": True,
         "comment": "",
         "lock": "",
+        "health": {},
+        "member_health": {},
     }
     lines = populated_cluster.run_ok("config").splitlines()
     assert [line for line in lines if not line.startswith(" ")] == list(shown)

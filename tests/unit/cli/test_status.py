@@ -135,6 +135,10 @@ def test_json_report(busy_cluster: FakeCluster) -> None:
         "target": "node2",
         "requested": "started",
         "running": False,
+        "has_health_check": False,
+        "health": None,
+        "health_reason": None,
+        "unmonitored": None,
         "restart": None,
         "failed_nodes": [],
         "failed_cycles": 0,
@@ -195,12 +199,12 @@ def test_text_report(active_cluster: FakeCluster) -> None:
         "master node2, token 7",
         "node node1 maintenance, maintenance requested lrm not seen yet lock free, token 0 heartbeat 0",
         "node node3 fence lrm not seen yet lock held for fencing, token 5 heartbeat 0",
-        "service proc:a started, running node1 requested started",
+        "service proc:a started, running node1 requested started no health check",
         "service proc:b migrate node1 -> node2 requested started",
-        "service proc:c error node2 requested started failed on node1, node2",
+        "service proc:c error node2 requested started not monitored: error failed on node1, node2",
         "service proc:g started node2 requested nothing: removed failed on node1",
         "service proc:new new node1 requested started",
-        "service proc:own ignored node1 requested ignored",
+        "service proc:own ignored node1 requested ignored not monitored: ignored",
         "command 9: stop proc:a 10",
     ):
         assert line in lines
@@ -225,7 +229,7 @@ def test_pending_restarts(cluster: FakeCluster, versions: dict[str, int], restar
         }
     )
     (line,) = [line for line in cluster.run_ok("status").splitlines() if line.startswith("service")]
-    assert line.partition("requested started")[2].strip() == shown
+    assert line.partition("no health check")[2].strip() == shown
     assert bool(cluster.run_json("status")["services"]["proc:a"]["restart"]) == bool(shown)
 
 
@@ -266,7 +270,7 @@ def test_dead_master_is_not_shown_as_active(busy_cluster: FakeCluster, monkeypat
     lines = [" ".join(line.split()) for line in busy_cluster.run_ok("status").splitlines()]
     assert lines[0].startswith("warning no master is active: this is the last known state, 3 h old; no services are")
     assert "master was node2, token 7" in lines
-    assert "service proc:a was started, running node1 requested started" in lines
+    assert "service proc:a was started, running node1 requested started no health check" in lines
     assert sum("no master" in line for line in lines) == 1
 
 
@@ -395,7 +399,7 @@ def test_active_master_and_unreadable_services(active_cluster: FakeCluster) -> N
     lines = active_cluster.run_ok("status").splitlines()
     assert "master  node2, token 7" in lines
     (service,) = [line.split() for line in lines if line.startswith("service  proc:a")]
-    assert service[-2:] == ["requested", "unknown"]
+    assert service[-5:] == ["requested", "unknown", "no", "health", "check"]
     assert any("run `hacore document set resources VALUE`" in line for line in lines)
 
 

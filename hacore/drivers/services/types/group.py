@@ -23,6 +23,7 @@ from hacore.drivers.services.base import (
     Containment,
     Member,
     MemberFailedError,
+    MonitorTimeoutError,
     NotInstalledError,
     ServiceBrokenError,
     ServiceDriver,
@@ -43,6 +44,10 @@ MAX_START_S = 3600.0
 
 def _name(sid: str) -> str:
     return sid.partition(":")[2]
+
+
+def _cut_after(members: list[Member], last: str) -> list[Member]:
+    return members[: [member.sid for member in members].index(last) + 1] if last else members
 
 
 class GroupDriver(ServiceDriver):
@@ -137,10 +142,12 @@ class GroupDriver(ServiceDriver):
                 raise problem
             return False
         position, state = next((number, state) for number, state in enumerate(states) if state is not True)
-        if isinstance(state, ServiceError) and not isinstance(state, ServiceBrokenError):
+        if isinstance(state, ServiceError) and not isinstance(state, ServiceBrokenError | MonitorTimeoutError):
             raise state
-        failed = members[position].sid
-        raise MemberFailedError(str(state or f"{failed}: it is not running"), failed, position)
+        failed, running = members[position], (it.sid for it, runs in zip(members, states, strict=True) if runs is True)
+        text, was_started = str(state or f"{failed.sid}: it is not running"), self._was_started(failed)
+        failure = MemberFailedError(text, failed.sid, position, running, was_started=was_started)
+        raise MonitorTimeoutError(failure) if isinstance(state, MonitorTimeoutError) else failure
 
     def list_main_pids(self, sid: str, config: Config) -> list[int]:
         """Return those of all members."""
@@ -158,7 +165,11 @@ class GroupDriver(ServiceDriver):
 
     def start(self, sid: str, config: Config) -> None:
         """Start each member when the one before it runs. If one fails, stop them all again."""
-        members = list_members(sid, config)
+        self.start_until(sid, config, "")
+
+    def start_until(self, sid: str, config: Config, last: str) -> None:
+        """See :meth:`ServiceDriver.start_until`."""
+        members = _cut_after(list_members(sid, config), last)
         for position, member in enumerate(members):
             try:
                 self._start_member(sid, member)
@@ -177,14 +188,28 @@ class GroupDriver(ServiceDriver):
             if state is True:
                 self._record_start(member)
 
-    def restart_members(self, sid: str, config: Config, member: str) -> None:
+    def add_running_members(self, sid: str, started: Config, current: Config) -> Config:
+        """Insert each after the members that precede it now, because it may use them."""
+        merged, order, position = dict(started), [member.sid for member in list_members(sid, started)], 0
+        with suppress(ServiceError):  # an invalid change must not prevent a stop
+            members = list_members(sid, current)
+            states = self._probe_all(members) if any(member.sid not in order for member in members) else ()
+            for member, state in zip(members, states, strict=False):
+                if member.sid in order:
+                    position = max(position, order.index(member.sid) + 1)
+                elif state is True and _name(member.sid) not in map(_name, order):
+                    order.insert(position, member.sid)
+                    merged[_name(member.sid)], position = member.config, position + 1
+        return merged | {"members": order}
+
+    def restart_members(self, sid: str, config: Config, member: str, last: str = "") -> None:
         """See :meth:`ServiceDriver.restart_members`."""
         members = list_members(sid, config)
         affected = members[config["members"].index(member) :]
         for unstopped in self._find_unstopped(members):
             if unstopped in affected:
                 self._stop_member(sid, unstopped, None)
-        for stopped in affected:
+        for stopped in _cut_after(affected, last):
             self._start_member(sid, stopped)
 
     def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
@@ -240,8 +265,9 @@ class GroupDriver(ServiceDriver):
             if not self._was_started(member):
                 self._record_start(member)
         self._driver(member).stop(*member, timeout_s)
-        if self._probe_member(member):
-            raise ServiceError(f"{member.sid}: it still runs after its stop")
+        with suppress(MonitorTimeoutError):  # the stop has verified its end
+            if self._probe_member(member):
+                raise ServiceError(f"{member.sid}: it still runs after its stop")
         self._forget_start(member)
         self.emit(EmitEvent("member_stopped", {"sid": sid, "member": member.sid}))
 

@@ -33,6 +33,7 @@ from xml.etree import ElementTree
 from hacore.drivers.services.base import (
     Config,
     Containment,
+    MonitorTimeoutError,
     NotInstalledError,
     ServiceBrokenError,
     ServiceDriver,
@@ -45,7 +46,7 @@ from hacore.drivers.services.effects import held_resources, side_effects, starte
 from hacore.drivers.services.effects.exclusive_use import list_agent_uses
 from hacore.drivers.services.effects.footprint import Footprint
 from hacore.drivers.services.execution import service_processes
-from hacore.drivers.services.execution.helper_process import ProcessResult, run
+from hacore.drivers.services.execution.helper_process import HelperTimeoutError, ProcessResult, run
 from hacore.drivers.services.execution.service_processes import ServiceProcesses
 from hacore.drivers.services.settings import get_duration_s, read_text, validate_durations, validate_keys
 from hacore.linux import process_search
@@ -87,6 +88,8 @@ PROCESS_AGENTS = {
 elsewhere."""
 DOCKER_AGENTS = {"heartbeat:docker", "heartbeat:docker-compose"}
 """The agents that report "not running" if their engine does not answer."""
+ENGINE_AGENTS = {*DOCKER_AGENTS, "heartbeat:podman", "heartbeat:VirtualDomain"}
+"""The agents whose monitor hangs with their engine, while the service may run well."""
 PROMOTABLE_AGENTS = {"heartbeat:galera", "heartbeat:mariadb", "heartbeat:rabbitmq-server-ha"}
 """The agents that work only as promotable clones, although their meta-data offers a monitor without a role."""
 
@@ -193,7 +196,13 @@ class OcfDriver(ServiceDriver):
         return [*super().list_probed_names(sid, config), *held]
 
     def _monitor(self, sid: str, config: Config) -> ProcessResult:
-        return self._run_agent(sid, config, "monitor", get_duration_s(config, "monitor_timeout_s", MONITOR_TIMEOUT_S))
+        timeout_s = get_duration_s(config, "monitor_timeout_s", MONITOR_TIMEOUT_S)
+        try:
+            return self._run_agent(sid, config, "monitor", timeout_s)
+        except HelperTimeoutError as problem:
+            if agent_id(sid, config) in ENGINE_AGENTS:
+                raise
+            raise MonitorTimeoutError(ServiceBrokenError(str(problem))) from problem
 
     def start(self, sid: str, config: Config) -> None:
         """Run the agent's actions ``validate-all`` and ``start``, which returns when the service is up."""

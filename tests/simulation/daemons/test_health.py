@@ -1,0 +1,178 @@
+"""Services with health checks, in the simulator."""
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from hacore.api.status import LocalPower, ServiceStatus
+from hacore.api.status_reader import build_status
+from hacore.documents.schema import RULES, Resource, lrm_key
+from hacore.protocol.requests import Snapshot
+from hacore.protocol.timing import Timing
+from hacore.sim.faults.fault_actions import QUICK_CHECK
+from hacore.sim.faults.fault_injection import FaultRun
+from hacore.sim.state.services import MEMBERS
+from hacore.sim.trace_writer import record_in_memory
+from hacore.trace.check.runner import check_merged
+from hacore.trace.explain.pending import explain_pending
+from hacore.trace.history import History
+from hacore.trace.merge import merge_traces
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.tracing import traced_in_long_tests
+
+pytestmark = traced_in_long_tests
+SID, GROUP = "ct:1", "group:1"
+PATIENT_CHECK = {**QUICK_CHECK, "start_period_s": 1000}
+
+
+class Cluster(SimulatedCluster):
+    def change(self, sid: str, **fields: Any) -> None:
+        self.operator.configure(sid, replace(self.operator.resources[sid], **fields))
+
+    @property
+    def snapshot(self) -> Snapshot:
+        return Snapshot(dict(self.sim.store.documents), self.sim.store.revision)
+
+    def show(self, sid: str) -> ServiceStatus:
+        return build_status(self.snapshot, LocalPower({}), has_master=True).services[sid]
+
+    def wait_for_health(self, sid: str, health: str | None, within_s: float = 20) -> None:
+        for _ in range(int(within_s * 5)):
+            self.sim.run(0.2)
+            if self.show(sid).health == health:
+                return
+        pytest.fail(f"{sid} is not {health}\n{self.sim.format_log()}")
+
+    def list_events(self, *kinds: str) -> list[str]:
+        return [entry["event"] for entry in self.sim.events.entries if entry["event"] in kinds]
+
+
+@pytest.fixture
+def cluster() -> Cluster:
+    cluster = Cluster(SID, timing=Timing(crash_window_s=1))
+    cluster.change(SID, health=QUICK_CHECK)
+    cluster.wait_for_health(SID, "healthy")
+    return cluster
+
+
+def test_hung_service_is_restarted_on_its_node(cluster: Cluster) -> None:
+    cluster.sim.services.hung.add(("n1", SID))
+    cluster.wait_until(20, lambda: cluster.operator.is_running(SID))
+    cluster.wait_for_health(SID, "healthy")
+    assert (cluster.show(SID).node, cluster.show(SID).exits) == ("n1", 1)
+
+
+def test_service_moves_although_its_check_needs_longer_than_the_crash_window(cluster: Cluster) -> None:
+    cluster.sim.services.never_healthy.add(("n1", SID))
+    cluster.wait_until(40, lambda: cluster.operator.is_running(SID))
+    assert cluster.list_events("service_exited", "service_crash_looping") == [
+        *("service_exited", "service_exited", "service_crash_looping")
+    ]
+
+
+@pytest.mark.slow
+def test_service_that_is_healthy_nowhere_tries_all_nodes_and_backs_off(cluster: Cluster) -> None:
+    cluster.sim.services.never_healthy |= {(node, SID) for node in cluster.sim.nodes}
+    cluster.wait_until(300, lambda: cluster.operator.status["services"][SID].get("failed_cycles") == 2)
+    assert len(cluster.list_events("service_crash_looping")) == 6
+    cluster.sim.services.never_healthy.clear()
+    cluster.wait_for_health(SID, "healthy")
+    cluster.wait_until(5, lambda: "failed_cycles" not in cluster.operator.status["services"][SID])
+
+
+def test_hung_service_is_restarted_without_the_store(cluster: Cluster) -> None:
+    for node in cluster.sim.nodes.values():
+        node.store_fails = True
+    cluster.sim.services.hung.add(("n1", SID))
+    cluster.wait_until(20, lambda: cluster.operator.is_running(SID))
+    assert cluster.list_events("services_killed") == []
+
+
+def test_failures_while_disarmed_do_not_count(cluster: Cluster) -> None:
+    cluster.operator.give_command("disarm-ha freeze")
+    cluster.wait_until(20, lambda: cluster.operator.service_state(SID) == "freeze")
+    cluster.sim.services.hung.add(("n1", SID))
+    cluster.sim.run(8)
+    assert (cluster.show(SID).health, cluster.show(SID).unmonitored) == (None, "disarmed")
+    cluster.operator.give_command("arm-ha")
+    cluster.wait_for_health(SID, "starting")
+    cluster.sim.services.hung.clear()
+    cluster.wait_for_health(SID, "healthy")
+    assert cluster.list_events("service_starting") == ["service_starting"]
+
+
+def test_failures_during_a_backup_do_not_count(cluster: Cluster) -> None:
+    cluster.change(SID, lock="backup")
+    cluster.sim.services.hung.add(("n1", SID))
+    cluster.sim.run(15)
+    assert cluster.show(SID).health is None
+    cluster.sim.services.hung.clear()
+    cluster.change(SID, lock="")
+    cluster.wait_for_health(SID, "healthy")
+    assert cluster.list_events("service_starting") == ["service_starting"]
+
+
+def test_healthy_service_causes_no_writes_and_a_removed_check_has_no_effect(cluster: Cluster) -> None:
+    revision = cluster.sim.store[lrm_key("n1")].revision
+    cluster.assert_never(8, lambda: cluster.sim.store[lrm_key("n1")].revision != revision)
+    cluster.change(SID, health={})
+    cluster.wait_for_health(SID, None)
+    cluster.sim.services.hung.add(("n1", SID))
+    cluster.assert_never(10, lambda: cluster.operator.is_running(SID))
+
+
+def test_start_order_waits_for_health_and_a_stop_does_not() -> None:
+    cluster = Cluster(SID)
+    cluster.sim.write(
+        RULES, {"order": {"type": "start-order", "resources": ["ct:3"], "after": ["ct:2"], "strict": True}}
+    )
+    cluster.sim.services.never_healthy.add(("n2", "ct:2"))
+    cluster.operator.configure("ct:2", Resource("n2", health=PATIENT_CHECK))
+    cluster.operator.configure("ct:3", Resource("n3"))
+    cluster.assert_never(15, lambda: bool(cluster.operator.find_nodes("ct:3")))
+    assert (cluster.show("ct:2").health, cluster.show("ct:2").running) == ("starting", False)
+    answer = explain_pending(History.of_snapshot(cluster.snapshot, 0), "ct:2")
+    assert "has not passed its health check yet: timed out" in answer.short
+    cluster.operator.request("ct:2", "stopped")
+    cluster.wait_until(5, lambda: cluster.operator.service_state("ct:2") == "stopped")
+    cluster.sim.services.never_healthy.clear()
+    cluster.operator.request("ct:2", "started")
+    cluster.wait_until(10, lambda: cluster.operator.is_running("ct:2", "ct:3"))
+
+
+class TracedCluster(Cluster):
+    def start(self) -> None:
+        self.traces = record_in_memory(self.sim)
+        super().start()
+
+
+def test_later_members_wait_for_the_health_of_a_restarted_member_also_across_a_killed_lrm() -> None:
+    cluster = TracedCluster(GROUP, timing=Timing(crash_limit=2))
+    cluster.change(GROUP, config={"members": [*MEMBERS]}, member_health={"disk": PATIENT_CHECK})
+    cluster.wait_for_health(GROUP, "healthy")
+    cluster.sim.services.never_healthy.add(("n1", f"{GROUP}/ocf:disk"))
+    cluster.wait_for_health(GROUP, "starting")
+    states = [(member.state, member.health) for member in cluster.show(GROUP).members]
+    assert states == [("running", None), ("running", "starting"), ("waiting", None)]
+    cluster.sim.kill(cluster.get_daemon("n1", "lrm"))
+    cluster.assert_never(6, lambda: "proc:server" in cluster.sim.services.running_members("n1", GROUP))
+    cluster.sim.services.never_healthy.clear()
+    cluster.wait_until(10, lambda: cluster.operator.is_running(GROUP))
+    assert cluster.list_events("member_failed", "service_exited", "service_crash_looping") == ["member_failed"]
+    assert check_merged(cluster.traces, merge_traces(cluster.traces)).problems == ()
+
+
+def test_start_of_a_group_continues_although_one_more_exit_would_move_it() -> None:
+    cluster = Cluster(GROUP, timing=Timing(crash_limit=2))
+    cluster.change(GROUP, member_health={"disk": QUICK_CHECK})
+    cluster.wait_for_health(GROUP, "healthy")
+    cluster.sim.services.hung.add(("n1", f"{GROUP}/ocf:disk"))
+    cluster.wait_until(20, lambda: cluster.operator.is_running(GROUP))
+    assert cluster.list_events("member_failed", "service_exited", "service_crash_looping") == ["member_failed"]
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 20))])
+def test_hung_services_recover_among_other_faults(seed: int) -> None:
+    kinds = ("hung", "hung", "hung", "crash", "power", "relocate", "failing", "stuck", "kill", "update", "disarm")
+    FaultRun(seed, fault_kinds=(*kinds, "outage", "request", "pause_node")).run()

@@ -1,0 +1,67 @@
+"""The options for health checks, and health in the output."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from hacore.documents.schema import lrm_key
+from tests.unit.cli.fake_cluster import RESOURCES, STATUS, FakeCluster
+
+ADD = ("add", "proc:new", "--node", "node1", "--command", "exec ./new")
+ADD_GROUP = ("add", "group:new", "--node", "node1", "--members", "unit:db,unit:app")
+
+
+def test_check_is_changed_and_removed_without_a_restart(cluster: FakeCluster) -> None:
+    cluster.run_ok(*ADD, "--health-cmd", "true", "--health-retries", "5")
+    assert "takes effect at once" in cluster.run_ok("set", "proc:new", "--health-tcp", "[::1]:80")
+    assert cluster.value(RESOURCES)["proc:new"]["health"] == {"tcp": "[::1]:80", "retries": 5}
+    cluster.run_ok("set", "proc:new", "--no-healthcheck")
+    assert cluster.value(RESOURCES)["proc:new"] == {"node": "node1", "config": {"command": "exec ./new"}}
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        (("--health-retries", "2"), "exactly one of"),
+        (("--health-cmd", "true", "--health-tcp", "a:1"), "exactly one of"),
+        (("--health-tcp", "a:65536"), "HOST:PORT"),
+        (("--health-http", "localhost/health"), "must be a URL"),
+        (("--health-cmd", "true", "--health-interval", "0"), "greater than 0"),
+        (("--health-cmd", "true", "--health-member", "db"), "has no member 'db'"),
+        (("--health-member", "db"), "requires another health option"),
+    ],
+)
+def test_invalid_check_is_refused(cluster: FakeCluster, options: tuple[str, ...], message: str) -> None:
+    result = cluster.run(*ADD, *options)
+    assert result.exit_code
+    assert message in result.output
+    assert not cluster.value(RESOURCES)
+
+
+def test_check_of_a_member_is_exported_and_leaves_with_the_member(cluster: FakeCluster, tmp_path: Path) -> None:
+    cluster.run_ok(*ADD_GROUP, "--health-member", "unit:db", "--health-tcp", "localhost:5432")
+    file = tmp_path / "cluster.toml"
+    file.write_text(cluster.run_ok("export").replace("5432", "5433"))
+    cluster.run_ok("apply", str(file))
+    assert cluster.value(RESOURCES)["group:new"]["member_health"] == {"db": {"tcp": "localhost:5433"}}
+    file.write_text(file.read_text().replace("tcp", "tpc"))
+    assert "unknown field `tpc`" in cluster.run("apply", str(file)).output
+    cluster.run_ok("set", "group:new", "--members", "unit:app", "--no-check")
+    assert "member_health" not in cluster.value(RESOURCES)["group:new"]
+
+
+def test_status_and_metrics_show_the_health(cluster: FakeCluster) -> None:
+    cluster.run_ok(*ADD_GROUP, "--health-member", "db", "--health-cmd", "pg_isready")
+    record = {"state": "started", "node": "node1", "request_id": "1", "running": True}
+    cluster.put(STATUS, {"master": "node1", "nodes": {"node1": "online"}, "services": {"group:new": record}})
+    for state, code in (("unknown", "health_unknown"), ("unhealthy", "service_unhealthy")):
+        health = {"1": {"unit:db": {"state": state, "reason": "no answer"}}}
+        cluster.put(lrm_key("node1"), {"results": {"1": "success"}, "health": health})
+        status = json.loads(cluster.run("status", "--json").stdout)
+        assert code in [warning["code"] for warning in status["warning_details"]]
+        assert f'hacore_warning{{code="{code}",subject="group:new"}} 1' in cluster.run("metrics").stdout
+    lines = [" ".join(line.replace("was ", "").split()) for line in cluster.run("status").stdout.splitlines()]
+    assert "service group:new started, running node1 requested started unhealthy: unit:db: no answer" in lines
+    assert "member unit:db 1 of 2 in group:new running unhealthy: no answer" in lines
+    assert "member unit:app 2 of 2 in group:new running" in lines
