@@ -9,6 +9,8 @@ from typing import Literal
 from hacore.api import goals
 from hacore.api.lookup import require_member
 from hacore.api.operation import Operation, queue_command
+from hacore.api.planner import Planner
+from hacore.api.status import StatusWarning, WarningCode
 from hacore.api.store_access import Connection, read
 from hacore.api.store_redundancy import find_quorum_warnings
 from hacore.documents.schema import commands_of, status_of
@@ -18,7 +20,8 @@ from hacore.protocol.requests import Snapshot
 
 def enable_maintenance(cluster: Connection, node: str) -> Operation:
     """Move all services away from a node; done when it can be powered off. Raises RefusedError while disarmed."""
-    warnings = find_quorum_warnings(cluster.store, read(cluster.store), node)
+    seen = read(cluster.store)
+    warnings = find_quorum_warnings(cluster.store, seen, node)
 
     def make_command(snapshot: Snapshot) -> str:
         require_member(snapshot, node)
@@ -28,6 +31,9 @@ def enable_maintenance(cluster: Connection, node: str) -> Operation:
         return f"enable-node-maintenance {node}"
 
     operation = queue_command(cluster, make_command, partial(goals.evacuation_progress, node))
+    expected = Planner(seen).maintenance(node)
+    short = sorted(expected.stranded.keys() & expected.shortages.keys())
+    warnings += tuple(StatusWarning(WarningCode.NO_ROOM, sid, f"{sid} {expected.stranded[sid]}") for sid in short)
     return replace(operation, warnings=warnings)
 
 

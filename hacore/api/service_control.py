@@ -19,6 +19,7 @@ from hacore.documents.rules import compile_rules, rules_of
 from hacore.documents.schema import Resource, members_of, status_of
 from hacore.errors import ArgumentError, RefusedError
 from hacore.manager.dry_run import Plan
+from hacore.manager.shortages import explain_shortage
 from hacore.protocol.requests import Snapshot
 
 
@@ -76,7 +77,7 @@ def migrate(cluster: Connection, sid: str, node: str) -> Operation:
 def relocate(cluster: Connection, sid: str, node: str) -> Operation:
     """Stop a service and start it on ``node``. A stopped service is assigned to ``node``, and stays stopped.
 
-    Raises RefusedError if the service is ignored or already there, or if a strict rule forbids the node.
+    Raises RefusedError if the service is ignored or already there, or if the node is forbidden or has no room.
     """
     return _move(cluster, "relocate", sid, node)
 
@@ -90,6 +91,8 @@ def _move(cluster: Connection, verb: str, sid: str, node: str) -> Operation:
             raise RefusedError(f"{sid} is already on {node}; to restart it there, run `hacore restart {sid}`")
         if not compile_rules(rules_of(snapshot), members_of(snapshot)).allows(sid, node):
             raise RefusedError(f"a strict rule does not allow {sid} on {node}; see `hacore rules`")
+        if shortage := explain_shortage(snapshot, sid, node):
+            raise RefusedError(f"{sid} does not fit: {shortage}; stop or move another service first")
         return f"{verb} {sid} {node}"
 
     seen = read(cluster.store)

@@ -105,8 +105,8 @@ def _explain_refusal(round_state: RoundState, sid: str, command: Command) -> str
             return (
                 f"a strict rule does not allow {sid} on {node}, only on {', '.join(sorted(allowed)) or 'other nodes'}"
             )
-        if not round_state.placement.room.has_room(sid, node):
-            return f"{sid} does not fit: {round_state.placement.room.explain(sid, frozenset({node}))}"
+        if shortage := round_state.placement.room.explain_shortage(sid, [node]):
+            return f"{sid} does not fit: {shortage}"
     return f"{sid} is in state {record.state}"
 
 

@@ -77,10 +77,12 @@ class ServiceStep:
 
     def lacks_room(self) -> bool:
         may_run = self.old.state == "new" and self.old.request_id not in self.condition.lrm.not_running
-        if may_run or self.condition.lost or self.sid not in self.round_state.budget.wanted:
+        if may_run or self.sid not in self.round_state.budget.wanted:
             return False
-        self.version_of = Placement.overall_version
-        return not self.round_state.placement.room.has_room(self.sid, self.old.node)
+        placement, self.version_of = self.round_state.placement, Placement.overall_version
+        if self.condition.in_maintenance and (others := placement.available_nodes(self.sid)):
+            return not placement.room.keep_fitting(self.sid, others)
+        return not (self.condition.lost or placement.room.has_room(self.sid, self.old.node))
 
     def find_node(self, choose: NodeChooser = choose_node) -> str:
         """The node that placement chooses for what the service is about to do; "" if there is none.

@@ -27,7 +27,11 @@ def find_shortages(snapshot: Snapshot) -> dict[str, str]:
         is_reachable = view.node_state(record.node) in {"online", "maintenance"}
         must_leave = record.state == "started" and is_reachable and not placement.can_stay(sid, record.node)
         if must_leave or record.state in {"recovery", "request_start"}:
-            nodes = placement.available_nodes(sid)
-            if nodes and not placement.room.keep_fitting(sid, nodes):
-                shortages[sid] = placement.room.explain(sid, nodes)
-    return shortages
+            nodes = placement.available_nodes(sid) or ([record.node] if record.state == "request_start" else [])
+            shortages[sid] = placement.room.explain_shortage(sid, nodes)
+    return {sid: shortage for sid, shortage in shortages.items() if shortage}
+
+
+def explain_shortage(snapshot: Snapshot, sid: str, node: str) -> str:
+    """Return why the node has no room for the service; "" if it has. Raises DocumentError."""
+    return RoundState.from_snapshot("", snapshot, NodeObservations()).placement.room.explain_shortage(sid, [node])

@@ -170,7 +170,8 @@ NODE_FOUND = Fact("NODE_FOUND", FactSource.READ, "Placement finds a node for the
 LACKS_ROOM = Fact(
     "LACKS_ROOM",
     FactSource.READ,
-    "The service should run and is known not to, and its node, which is not lost, has too little free memory for it.",
+    "The service should run and is known not to. Too little memory is free on its node, which is not lost, or on all "
+    "the nodes that could take it from a node in maintenance.",
 )
 BLOCKED_REPORTED = Fact(
     "BLOCKED_REPORTED",

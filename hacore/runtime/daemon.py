@@ -66,6 +66,7 @@ from hacore.runtime.copy_finder import CopyFinder
 from hacore.runtime.fencing import FencingWorkers
 from hacore.runtime.history import HistoryWriter
 from hacore.runtime.incidents import IncidentKeeper
+from hacore.runtime.load_reporter import LoadReporter
 from hacore.runtime.log import WARNING, Log
 from hacore.runtime.node import INSTANCE_VARIABLE, SIGNALS
 from hacore.runtime.node_timing import TimingWatch, read_timing
@@ -135,6 +136,7 @@ class _DaemonHost:
         self.workers = Workers(daemon.node, home, self.trace, self.emit, self._check_sleep)
         self.service_killer = ServiceKiller(self.workers)
         self.containment = ContainmentReporter(self.service_killer.examiner, connect)
+        self.load = LoadReporter(home, daemon.timing.monitor_s, connect, shares_machine=config.is_local)
         self.service_finder = ServiceFinder(self.workers, self.wake)
         self.copy_finder = CopyFinder(self.workers, self.wake, shares_machine=config.is_local)
         self.peers = (
@@ -169,6 +171,7 @@ class _DaemonHost:
             if isinstance(self.daemon, Lrm) and self.daemon.quorate:
                 self.containment.observe(self.daemon.duties)
                 self.workers.follow(self.daemon.duties)
+                self.load.observe(self.daemon.duties)
             if self.store.is_replaced and init_pid and not self.pending_signals:
                 os.kill(init_pid, signal.SIGUSR2)  # after that restart, the machine is refused and reported
             self._sleep(sleep)

@@ -55,7 +55,7 @@ for line in sys.stdin:
     do, sid, *arguments = json.loads(line)
     try:
         answer = getattr(create_driver(sid, Path("/run/hacore"), "node1"), do)(sid, *arguments)
-        print(json.dumps([answer, ""], default=vars), flush=True)
+        print(json.dumps([str(answer) if isinstance(answer, Path) else answer, ""], default=vars), flush=True)
     except ServiceError as problem:
         print(json.dumps([None, str(problem)]), flush=True)
 """

@@ -224,6 +224,17 @@ class ServiceDriver(ABC):
         """
         return []
 
+    def find_control_group(self, sid: str, config: Config) -> Path | None:
+        """Return the directory of the control group that shows the service's usage. Raises :class:`ServiceError`."""
+        return None
+
+    def read_size(self, sid: str, config: Config) -> tuple[float, int] | None:
+        """Return the processors (0 for all) and bytes of memory that are configured for the service outside hacore.
+
+        Raises :class:`ServiceError`.
+        """
+        return None
+
     def probe_copy(self, sid: str, config: Config) -> bool:
         """A cheap :meth:`probe` where the service does not belong. True leads to :meth:`stop`; False proves nothing."""
         return self.probe(sid, config)

@@ -10,7 +10,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from math import inf
 from typing import NamedTuple
@@ -107,8 +107,10 @@ class Room:
     def has_room(self, sid: str, node: str) -> bool:
         return bool(self.keep_fitting(sid, frozenset({node})))
 
-    def explain(self, sid: str, nodes: frozenset[str]) -> str:
-        """Return why none of the nodes has room for the service."""
+    def explain_shortage(self, sid: str, candidates: Iterable[str]) -> str:
+        """Return why none of these nodes has room for the service; "" if one has, or if there are none."""
+        if not (nodes := frozenset(candidates)) or self.keep_fitting(sid, nodes):
+            return ""
         used = self._add_claims(sid)
         node = min(self._find_joined(sid, nodes) or nodes, key=lambda node: (-self._free(node, used), node))
         subject = "it and its companions need" if self._need(sid, node) > self.budget.memory[sid] else "it needs"

@@ -428,5 +428,5 @@ def _explain_no_place(history: History, sid: str) -> Iterator[Evidence]:
             yield evidence(rules, f"{sid} cannot run on {node}: a strict rule names other nodes")
         elif blockers := round_state.placement.blockers(sid, node):
             yield evidence(rules, f"{sid} cannot run on {node}: it is kept apart from {join_names(blockers)}")
-        elif not (room := round_state.placement.room).has_room(sid, node):
-            yield evidence(status, f"{sid} cannot run on {node}: {room.explain(sid, frozenset({node}))}")
+        elif shortage := round_state.placement.room.explain_shortage(sid, [node]):
+            yield evidence(status, f"{sid} cannot run on {node}: {shortage}")

@@ -456,3 +456,19 @@ def test_kill_powers_a_guest_off_but_is_not_verified_during_a_migration(proxmox_
         resource.kill("vm:100", {})
     resource.kill("vm:100", {})
     assert proxmox_cluster.calls() == ["qm start 100", "qm stop 100 --skiplock 1"]
+
+
+@pytest.mark.parametrize(
+    ("file", "text", "size"),
+    [
+        ("qemu-server/100.conf", "cores: 2\nmemory: 4096\nsockets: 2\n\n[old]\nmemory: 1024\n", (4, 4 << 30)),
+        ("qemu-server/100.conf", "#memory: 1\nmemory: current=2048\n", (1, 2 << 30)),
+        ("lxc/101.conf", "hostname: web\n", (0, 512 << 20)),
+    ],
+)
+def test_size_is_that_of_the_current_configuration(
+    proxmox_cluster: FakeProxmox, file: str, text: str, size: tuple[int, int]
+) -> None:
+    sid = "ct:101" if "lxc" in file else "vm:100"
+    proxmox_cluster.write(f"pve/nodes/pve1/{file}", text)
+    assert proxmox_cluster.resource(sid).read_size(sid, {}) == size

@@ -61,6 +61,7 @@ def test_start_probe_stop(machine: SystemdMachine) -> None:
     machine.call_resource("start", "unit:it", {})
     assert is_running(machine)
     machine.call_resource("start", "unit:it", {})
+    assert machine.call_resource("find_control_group", "unit:it", {}) == "/sys/fs/cgroup/system.slice/it.service"
     machine.call_resource("stop", "unit:it", {}, None)
     assert not is_running(machine)
     machine.call_resource("stop", "unit:it", {}, None)

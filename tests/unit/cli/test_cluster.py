@@ -104,6 +104,7 @@ def test_settings_are_shown(cluster: FakeCluster) -> None:
         ["rebalance_threshold", "0.3"],
         ["rebalance_hold_rounds", "3"],
         ["rebalance_margin", "0.1"],
+        ["memory_ratio", "1.0"],
         ["timing.round_s", "0.5"],
     ]
 

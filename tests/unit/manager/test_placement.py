@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.documents.rules import NodeAffinity, ResourceAffinity, Rule, compile_rules
+from hacore.documents.rules import NodeAffinity, NodeAvoidance, ResourceAffinity, Rule, compile_rules
 from hacore.documents.schema import NodeFailure, ServiceRecord
 from hacore.manager.placement.selection import Strategy, choose_node
 from hacore.pve.placement import choose_pve_node
@@ -454,3 +454,21 @@ def test_service_without_rules_moves_only_to_its_home_node(
 def test_of_two_services_kept_apart_the_one_on_its_preferred_node_stays() -> None:
     rules: dict[str, Rule] = {"apart": keep_apart("vm:2"), "home": NodeAffinity(["vm:2"], {"n1": 0})}
     assert move_services(PlacementCase(records={VM: record("n1"), "vm:2": record("n1")}, rules=rules)) == {VM: "n2"}
+
+
+@pytest.mark.parametrize(
+    ("online", "strict", "expected"),
+    [("n1 n2 n3", False, "n3"), ("n1 n2", False, "n2"), ("n1", False, "n1"), ("n1 n2", True, "n2"), ("n1", True, "")],
+)
+def test_avoided_node_is_the_last_choice_even_if_a_companion_avoids_it(
+    online: str, strict: bool, expected: str
+) -> None:
+    rules: dict[str, Rule] = {
+        "home": NodeAffinity([VM], {"n1": 1, "n3": 1}),
+        "near": ResourceAffinity([VM, "ct:1"], "positive"),
+        "spare": NodeAvoidance(["ct:1"], ["n1"], strict),
+        "spare too": NodeAvoidance(["ct:1"], ["n1"]),
+    }
+    places = PlacementCase(online.split(), rules=rules).placement()
+    assert choose_node("best", VM, record("n1", state="recovery"), places) == expected
+    assert choose_node("stay", VM, record("n1"), places) == expected

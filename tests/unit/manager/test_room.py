@@ -234,6 +234,22 @@ def test_stopped_service_starts_where_it_fits(free_gib: tuple[int, ...], expecte
     assert cluster.find("proc:a") == expected
 
 
+def test_start_does_not_use_the_room_of_a_drained_node() -> None:
+    cluster = SizedCluster(64, 8, 8)
+    cluster.add("proc:a", "n1", 16, "request_start")
+    cluster.drain("n1")
+    assert cluster.find("proc:a") == "request_start n1"
+    cluster.resources["proc:a"].memory = "8G"
+    assert cluster.find("proc:a") == "relocate n1 n2"
+
+
+def test_waiting_start_leaves_a_lost_node() -> None:
+    cluster = SizedCluster(8, 8, 8)
+    cluster.add("proc:a", "n1", 16, "request_start")
+    cluster.lose_nodes("n1")
+    assert cluster.find("proc:a") == "fence n1"
+
+
 def test_waiting_start_can_be_stopped_and_is_not_frozen() -> None:
     cluster = SizedCluster(8, 8, 8)
     cluster.add("proc:a", "n1", 16, "request_start")

@@ -148,6 +148,9 @@ class OcfDriver(ServiceDriver):
         with as_service_error(sid):
             return self._footprint(sid, config).check_containment(ServiceProcesses(self.home, sid).find_pids())
 
+    def find_control_group(self, sid: str, config: Config) -> Path | None:
+        return ServiceProcesses(self.home, sid).group.path
+
     def check_starters(self, sid: str, config: Config) -> Starters:
         """Search the container or guest that the parameters name, and those that the agent has started."""
         plain = {

@@ -95,6 +95,9 @@ class ProcessDriver(ServiceDriver):
         with as_service_error(sid):
             return self._footprint(sid, config).check_containment(ServiceProcesses(self.home, sid).find_pids())
 
+    def find_control_group(self, sid: str, config: Config) -> Path | None:
+        return ServiceProcesses(self.home, sid).group.path
+
     def check_starters(self, sid: str, config: Config) -> Starters:
         """Search the containers and guests that the command names, and those that it has started."""
         settings = ProcConfig.from_config(sid, config)

@@ -19,6 +19,7 @@ from __future__ import annotations
 import json
 import math
 import os
+import re
 import signal
 from collections.abc import Collection
 from contextlib import suppress
@@ -31,6 +32,7 @@ from hacore.drivers.services.execution.operation import wait_until
 from hacore.drivers.services.execution.orphans import MUST_FINISH_VARIABLE
 from hacore.drivers.services.settings import get_duration_s, validate_durations, validate_keys
 from hacore.linux import process_search
+from hacore.linux.control_group import find_root
 from hacore.linux.procfs import Process, send_signal
 
 PVE_ROOT = Path("/etc/pve")
@@ -58,6 +60,7 @@ class _Guest(ServiceDriver):
     """The name of Proxmox's task that starts a guest."""
     cgroup: ClassVar[str]
     """The control group of a running guest."""
+    default_cores: ClassVar[int] = 0
     migrate_options: ClassVar[tuple[str, ...]] = ()
 
     @staticmethod
@@ -102,6 +105,17 @@ class _Guest(ServiceDriver):
             if process_search.in_cgroup(processes, self.cgroup.format(number)):
                 return True
         return self._find_node(sid) == self.node and self._status(sid) != "stopped"
+
+    def find_control_group(self, sid: str, config: Config) -> Path | None:
+        return (root := find_root()) and root / self.cgroup.format(_guest_id(sid)).removeprefix("/")
+
+    def read_size(self, sid: str, config: Config) -> tuple[float, int] | None:
+        """Read the guest's file, because Proxmox's tools take a second to start. Snapshots follow in sections."""
+        path = PVE_ROOT / "nodes" / self.node / self.config_dir / f"{_guest_id(sid)}.conf"
+        current = _run_checked(sid, CALL_TIMEOUT_S, "sed", r"/^\[/q", str(path)).output
+        found = re.findall(r"^(memory|cores|sockets): (?:current=)?(\d+)", current, re.MULTILINE)
+        numbers = {"memory": 512, "cores": self.default_cores, "sockets": 1} | {key: int(text) for key, text in found}
+        return numbers["cores"] * numbers["sockets"], numbers["memory"] << 20
 
     def probe_copy(self, sid: str, config: Config) -> bool:
         """Return False: Proxmox runs a guest only where its configuration is, or is migrating to. That is no copy."""
@@ -215,6 +229,7 @@ class VmDriver(_Guest):
 
     usage = ("vm:NUMBER   a virtual machine of Proxmox VE    start_timeout_s, migrate_timeout_s",)
     can_migrate = True
+    default_cores = 1
     stop_timeout_s = 180.0
     migrate_options = ("--online", "1")
     tool, config_dir, api_type, start_task, cgroup = "qm", "qemu-server", "qemu", "qmstart", "/qemu.slice/{}.scope"

@@ -166,6 +166,10 @@ class SystemdDriver(ServiceDriver):
             footprint.require_no_remains()
             return False
 
+    def find_control_group(self, sid: str, config: Config) -> Path | None:
+        root, paths = find_root(), _cgroup_paths(_read_properties(sid, unit_name(sid, config)))
+        return root and next(filter(Path.exists, (root / path.removeprefix("/") for path in paths)), None)
+
     def list_main_pids(self, sid: str, config: Config) -> list[int]:
         """Return the unit's main process, if it has one."""
         (properties,) = systemctl.show(sid, [unit_name(sid, config)], ["MainPID"])

@@ -1,0 +1,103 @@
+"""Measure this node and its services for placement: see :mod:`hacore.documents.sizes`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from contextlib import closing, suppress
+from pathlib import Path
+
+from hacore.daemons.assignments import NodeDuties
+from hacore.documents.schema import Capacity, Usage, dump
+from hacore.documents.sizes import LoadReport, is_active, load_key
+from hacore.drivers.services import create_driver, list_members
+from hacore.drivers.stores import Store
+from hacore.linux.background_task import BackgroundTask
+from hacore.linux.clock import now_s
+from hacore.linux.control_group import find_root
+from hacore.linux.load import Reading, read_group, read_machine, read_size
+from hacore.protocol.requests import Committed
+
+MONITORS_PER_INTERVAL = 3
+"""Usage is averaged over this many ``monitor_s``."""
+SIZE_INTERVAL_S = 300.0
+"""How often drivers are asked again for the sizes of services."""
+_NODE = ""
+
+
+class LoadReporter:
+    """Keeps the node's :class:`LoadReport` up to date, in a thread with its own connection to the store."""
+
+    def __init__(self, home: Path, monitor_s: float, open_store: Callable[[], Store], *, shares_machine: bool) -> None:
+        self._home, self._open_store, self._shares_machine = home, open_store, shares_machine
+        self._interval_s = MONITORS_PER_INTERVAL * monitor_s
+        self._task = BackgroundTask(self._update)
+        self._duties: NodeDuties | None = None
+        self._due_s = self._read_s = self._sizes_due_s = 0.0
+        self._readings: dict[str, Reading] = {}
+        self._sizes: dict[str, Capacity] = {}
+        self._asked: set[str] = set()
+        self._published: LoadReport | None = None
+
+    def observe(self, duties: NodeDuties) -> None:
+        """Begin an update if one is due. Does not wait. With the scheduler ``basic``, one report is enough."""
+        self._duties, last = duties, self._published
+        is_needed = duties.settings.scheduler != "basic" or last is None or last.usage
+        if is_needed and now_s() >= self._due_s:
+            self._due_s = now_s() + self._interval_s
+            self._task.start()
+
+    def _update(self) -> None:
+        """After an exception, the next update tries again."""
+        if (duties := self._duties) is None:
+            return
+        scheduler = duties.settings.scheduler
+        report = LoadReport(Capacity(*read_size(find_root())), {} if scheduler == "basic" else self._find_sizes(duties))
+        if scheduler == "dynamic":
+            if not (usages := self._measure(duties)):
+                return
+            report.usage, report.service_usages = usages.pop(_NODE), usages
+        if self._published is None or report.differs_from(self._published):
+            self._published = None  # a write without an answer may take effect
+            with closing(self._open_store()) as store:
+                if isinstance(store.transact({}, {load_key(duties.node): dump(report)}), Committed):
+                    self._published = report
+
+    def _find_sizes(self, duties: NodeDuties) -> dict[str, Capacity]:
+        """Services that have left are kept, because their new node may not have reported them yet."""
+        if now_s() >= self._sizes_due_s:
+            self._asked, self._sizes_due_s = set(), now_s() + SIZE_INTERVAL_S
+        local = {sid for sid, _ in duties.local_records}
+        for sid in local - self._asked:
+            with suppress(Exception):  # one driver must not prevent the report
+                members = list_members(sid, duties.resources[sid].config)
+                sizes = [create_driver(member.sid, self._home, duties.node).read_size(*member) for member in members]
+                if known := [size for size in sizes if size]:
+                    self._sizes[sid] = Capacity(sum(cpus for cpus, _ in known), sum(memory for _, memory in known))
+                self._asked.add(sid)
+        self._asked &= local
+        return {sid: size for sid, size in self._sizes.items() if sid in duties.resources}
+
+    def _measure(self, duties: NodeDuties) -> dict[str, Usage]:
+        """Return the usage since the last call; nothing if the node had other services then."""
+        readings = {sid: self._read(duties, sid) for sid, record in duties.local_records if is_active(record)}
+        readings[_NODE] = _add(readings.values()) if self._shares_machine else read_machine(find_root())
+        before, began_s, self._readings, self._read_s = self._readings, self._read_s, readings, now_s()
+        if before.keys() != readings.keys():
+            return {}
+        return {
+            name: Usage(round(max(0.0, cpu_s - before[name].cpu_s) / (self._read_s - began_s), 3), memory_bytes)
+            for name, (cpu_s, memory_bytes) in readings.items()
+        }
+
+    def _read(self, duties: NodeDuties, sid: str) -> Reading:
+        readings = []
+        with suppress(Exception):  # a service that cannot be measured counts as using nothing
+            for member in list_members(sid, duties.resources[sid].config):
+                group = create_driver(member.sid, self._home, duties.node).find_control_group(*member)
+                if group and group.exists():
+                    readings.append(read_group(group))
+        return _add(readings)
+
+
+def _add(readings: Iterable[Reading]) -> Reading:
+    return Reading(*map(sum, zip(Reading(0.0, 0), *readings, strict=True)))

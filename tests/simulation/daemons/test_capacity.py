@@ -1,0 +1,108 @@
+"""Simulated nodes never run more than their memory allows, and use room as soon as it appears."""
+
+from pathlib import Path
+
+import pytest
+
+from hacore.documents.schema import STATIC_STATS, Capacity, Resource, StaticStats, dump
+from hacore.manager.shortages import find_shortages
+from hacore.protocol.requests import Snapshot
+from hacore.sim.scenarios.runner import ScenarioRun
+from hacore.sim.trace_writer import record_in_memory
+from hacore.trace.check.runner import check_merged
+from hacore.trace.explain.pending import explain_pending
+from hacore.trace.history import History
+from hacore.trace.merge import merge_traces
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.simulator.make_scenario import make_scenario
+from tests.simulation.tracing import untraced
+
+GIB = 1 << 30
+SHORTAGE = "it needs 48G of memory, but only 16G is free on n2"
+
+
+class FullCluster(SimulatedCluster):
+    """Three nodes of 64 GiB, each with a guest of 48 GiB."""
+
+    def __init__(self, *, is_traced: bool = False) -> None:
+        self.is_traced = is_traced
+        super().__init__("vm:1", "vm:2", "vm:3")
+
+    def start(self) -> None:
+        self.traces = record_in_memory(self.sim) if self.is_traced else None
+        self.sim.start_cluster({})
+        guests = {f"vm:{number}": Capacity(4, 48 * GIB) for number in (1, 2, 3)}
+        self.sim.write(STATIC_STATS, dump(StaticStats(dict.fromkeys(self.sim.nodes, Capacity(16, 64 * GIB)), guests)))
+
+    def shortages(self) -> dict[str, str]:
+        return find_shortages(Snapshot(self.sim.store.documents, self.sim.store.revision))
+
+
+@pytest.mark.parametrize("how", ["maintenance", "shutdown"])
+def test_drain_leaves_the_guest_running_until_room_appears(how: str) -> None:
+    cluster = FullCluster()
+    if how == "maintenance":
+        cluster.operator.give_command("enable-node-maintenance n1")
+    else:
+        cluster.sim.write("settings", {"shutdown_policy": "migrate"})
+        cluster.sim.shut_down("n1", "shutdown")
+    cluster.assert_never(30, lambda: cluster.operator.find_nodes("vm:1") != ["n1"])
+    assert cluster.shortages() == {"vm:1": SHORTAGE}
+    cluster.operator.request("vm:3", "stopped")
+    cluster.wait_until(30, lambda: cluster.operator.find_nodes("vm:1") == ["n3"])
+    assert cluster.operator.find_nodes("vm:3") == []
+
+
+@untraced
+def test_failover_waits_until_the_node_returns_and_the_traces_explain_why() -> None:
+    cluster = FullCluster(is_traced=True)
+    cluster.sim.power_off("n1", "power")
+    cluster.wait_until(60, lambda: cluster.operator.service_state("vm:1") == "recovery")
+    cluster.assert_never(3, lambda: bool(cluster.operator.find_nodes("vm:1")))
+    assert cluster.traces
+    merged = merge_traces(cluster.traces)
+    assert SHORTAGE in explain_pending(History.of(cluster.traces, merged), "vm:1").short
+    assert check_merged(cluster.traces, merged).problems == ()
+    cluster.sim.boot("n1")
+    cluster.wait_until(60, lambda: cluster.operator.find_nodes("vm:1") == ["n1"])
+
+
+def test_new_service_waits_for_room_unless_it_runs_already() -> None:
+    cluster = FullCluster()
+    cluster.sim.nodes["n2"].running.add("ct:5")
+    cluster.operator.configure("ct:4", Resource("n1", memory="32G"))
+    cluster.operator.configure("ct:5", Resource("n2", memory="32G"))
+    cluster.assert_never(20, lambda: [cluster.operator.find_nodes(sid) for sid in ("ct:4", "ct:5")] != [[], ["n2"]])
+    assert (cluster.operator.is_running("ct:5"), list(cluster.shortages())) == (True, ["ct:4"])
+    cluster.operator.request("vm:3", "stopped")
+    cluster.wait_until(30, lambda: cluster.operator.find_nodes("ct:4") == ["n3"])
+
+
+def test_node_starts_services_of_higher_priority_first() -> None:
+    cluster = SimulatedCluster()
+    for number in range(10, 20):
+        cluster.operator.configure(f"ct:{number}", Resource("n1", priority=int(number == 19)))
+    cluster.wait_until(30, lambda: cluster.operator.is_running(*(f"ct:{number}" for number in range(10, 20))))
+    cluster.operator.give_command("enable-node-maintenance n3")
+    cluster.sim.run(10)
+    known = len(cluster.sim.events.entries)
+    cluster.sim.power_off("n1", "power")
+    cluster.wait_until(60, lambda: cluster.operator.find_nodes("ct:19") == ["n2"])
+    starts = [event["sid"] for event in cluster.sim.events.entries[known:] if event["event"] == "service_starting"]
+    assert "ct:19" in starts[:4]
+
+
+@pytest.mark.slow
+def test_scenario_in_which_only_the_guest_of_higher_priority_fits(tmp_path: Path) -> None:
+    guests = {"vm:1": ("node1", 0), "vm:2": ("node1", 1), "vm:3": ("node2", 0), "vm:4": ("node3", 0)}
+    scenario = make_scenario(
+        tmp_path,
+        ("power node1 off",),
+        nodes={f"node{number}": {"maxmem": size * GIB} for number, size in ((1, 64), (2, 64), (3, 48))},
+        settings={"crs": {"ha": "static"}},
+        services={sid: {"node": node, "state": "started", "priority": rank} for sid, (node, rank) in guests.items()},
+        static_stats={sid: {"maxmem": 32 * GIB} for sid in guests},
+    )
+    run = ScenarioRun(scenario)
+    run.run()
+    assert [run.operator.find_nodes(sid) for sid in guests] == [[], ["node2"], ["node2"], ["node3"]]

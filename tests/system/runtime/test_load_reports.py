@@ -1,0 +1,62 @@
+"""Nodes of real processes report their size and usage, and the master places services by these reports."""
+
+import shlex
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from hacore.api.store_access import update
+from hacore.documents.schema import RESOURCES, Resource
+from hacore.documents.sizes import LoadReport, load_key, load_reports_of
+from hacore.linux.control_group import find_root
+from hacore.linux.load import read_machine, read_size
+from tests.support.clusters.process_cluster import PATIENT_TIMING, ProcessCluster
+from tests.support.needs import needs_control_groups
+
+HELD_BYTES = 100 << 20
+HOLD = shlex.join([sys.executable, "-c", f"import time; held = b'x' * {HELD_BYTES}; time.sleep(1000)"])
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[ProcessCluster]:
+    cluster = ProcessCluster(tmp_path, timing={**PATIENT_TIMING, "round_s": 0.3, "monitor_s": 0.5})
+    services = {sid: Resource("node1", config={"command": f"exec {HOLD}"}) for sid in ("proc:a", "proc:b")}
+    update(cluster.store, RESOURCES, lambda _: services)
+    cluster.bring_up()
+    yield cluster
+    cluster.close()
+
+
+def test_machine_uses_a_part_of_its_size() -> None:
+    before = read_machine(find_root())
+    assert 0 < before.memory_bytes < read_size(find_root())[1]
+    assert 0 < before.cpu_s <= read_machine(find_root()).cpu_s
+
+
+@needs_control_groups
+@pytest.mark.slow
+def test_reported_sizes_limit_a_start_and_reported_usage_causes_one_move(cluster: ProcessCluster) -> None:
+    def read_reports() -> dict[str, LoadReport]:
+        return load_reports_of(cluster.read())
+
+    def has_measured(count: int) -> bool:
+        usages = [usage for report in read_reports().values() for usage in report.service_usages.values()]
+        nodes = [report for report in read_reports().values() if report.service_usages]
+        return len(nodes) == count and [usage.mem >= HELD_BYTES for usage in usages] == [True, True]
+
+    cluster.wait_for("the sizes", lambda: len(read_reports()) == 3)
+    cluster.wait_for("the services", lambda: sum(record.running for record in cluster.status().services.values()) == 2)
+    written, size = cluster.read()[load_key("node1")], read_reports()["node1"].size
+    assert (size.maxcpu, size.maxmem) == read_size(find_root())
+    cluster.run_ok("add", "proc:huge", "--command", "sleep 1000", "--memory", f"{size.maxmem // 1024 + 1}K")
+    cluster.wait_for("the warning", lambda: "proc:huge cannot start: it needs" in cluster.run_hacore("status").stdout)
+    assert cluster.read()[load_key("node1")] == written
+
+    cluster.run_ok("settings", "set", "scheduler=dynamic")
+    cluster.wait_for("the usage", lambda: has_measured(1))
+    cluster.run_ok("set", "proc:a", "--no-rebalance")
+    cluster.run_ok("settings", "set", "rebalance=true")
+    cluster.wait_for("the usage after a move", lambda: has_measured(2))
+    assert list(read_reports()["node1"].service_usages) == ["proc:a"]

@@ -1,0 +1,67 @@
+"""Sizes, priorities and avoided nodes, as operators set them and see their effects."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from hacore.api.goals import evacuation_progress
+from hacore.documents.schema import RULES
+from hacore.documents.sizes import load_key
+from tests.unit.cli.fake_cluster import NODES, RESOURCES, FakeCluster, resource
+
+SHORTAGE = "it needs 48G of memory, but only 16G is free on node2"
+
+
+@pytest.fixture
+def full(cluster: FakeCluster) -> FakeCluster:
+    """Three nodes of 64 GiB, each with a service of 48 GiB."""
+    for node in NODES:
+        cluster.put(load_key(node), {"size": {"maxcpu": 16, "maxmem": 64 << 30}})
+    cluster.put(RESOURCES, {f"proc:{node}": resource(node, memory="48G") for node in NODES})
+    return cluster
+
+
+def list_warnings(cluster: FakeCluster, code: str) -> dict[str, str]:
+    with cluster.renew_manager_lock():
+        warnings = json.loads(cluster.run("status", "--json").stdout)["warning_details"]
+    return {warning["subject"]: warning["text"] for warning in warnings if warning["code"] == code}
+
+
+def test_options_are_checked_and_exported(full: FakeCluster, tmp_path: Path) -> None:
+    for bad in ("--memory", "4096"), ("--cpus", "inf"), ("--cpus", "nan"):
+        assert full.run("set", "proc:node1", *bad).exit_code in {1, 2}
+    assert full.value(RESOURCES)["proc:node1"] == resource("node1", memory="48G")
+    full.run_ok("set", "proc:node1", "--memory", "20G", "--cpus", "1.5", "--priority", "-1", "--no-rebalance")
+    full.run_ok("rules", "add", "spare", "proc:node1", "--avoid", "node2", "--strict")
+    before = full.run_json("config"), full.value(RULES)
+    (file := tmp_path / "cluster.toml").write_text(full.run_ok("export"))
+    full.run_ok("set", "proc:node1", "--memory", "0", "--cpus", "0", "--priority", "0", "--rebalance")
+    full.run_ok("rules", "remove", "spare")
+    full.run_ok("apply", str(file))
+    assert (full.run_json("config"), full.value(RULES)) == before
+    lost = json.loads(full.run("plan", "failures", str(file), "--json").stdout)["losses"]
+    assert [(loss["services"], loss["reason"]) for loss in lost] == [
+        ([f"proc:{node}"], "too little memory is free") for node in NODES
+    ]
+
+
+def test_commands_name_the_service_that_does_not_fit(full: FakeCluster) -> None:
+    with full.run_master():
+        assert f"was on node1; {SHORTAGE}" in full.run("plan", "node-down", "node1").stdout
+        assert f"cannot leave node1: {SHORTAGE}" in full.run("plan", "node-maintenance", "node1").stdout
+        assert SHORTAGE in full.run_refused("relocate", "proc:node1", "node2")
+        assert SHORTAGE in full.run("node-maintenance", "enable", "node1").output
+        for _ in range(3):
+            full.run_round({}, frozenset(NODES))
+    assert SHORTAGE in evacuation_progress("node1", full.snapshot()).text
+    assert SHORTAGE in list_warnings(full, "no_room")["proc:node1"]
+
+
+def test_overcommitted_node_is_only_reported(full: FakeCluster) -> None:
+    with full.run_master():
+        full.run_ok("set", "proc:node1", "--memory", "65G")
+        full.run_round({}, frozenset(NODES))
+    assert list(list_warnings(full, "node_overcommitted")) == ["node1"]
+    with full.renew_manager_lock():
+        assert 'hacore_node_memory_limit_bytes{node="node1"} 6.8719476736e+10' in full.run_ok("metrics")
