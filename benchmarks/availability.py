@@ -4,9 +4,10 @@ Three nodes run two services each, on machines that take 120 s to boot. Each run
 minutes from the beginning of the fault. The profile ``pve`` gets the same faults: the tables of Proxmox VE HA, with its
 timeouts.
 
-A service is down while it should run, and runs on no node or hangs. It is "never back" if it has been down for the last
-minute of a run or longer. Downtime (the sum over all services), resets and services that are never back are averages
-per run; the longest gap is the longest of all runs. Run it from the repository: ``python -m benchmarks.availability``.
+A service is down while it should run, and runs on no node, hangs, or its node has lost its gateway. It is "never back"
+if it has been down for the last minute of a run or longer. Downtime (the sum over all services), resets and services
+that are never back are averages per run; the longest gap is the longest of all runs. Run it from the repository:
+``python -m benchmarks.availability``.
 
 ``benchmarks/availability_baseline.json`` contains the results from before the work on availability, for comparison.
 """
@@ -29,7 +30,8 @@ import msgspec
 
 from hacore.config.directory import timing_of
 from hacore.config.store_backends import EtcdBackend
-from hacore.documents.schema import RULES, Settings
+from hacore.documents.rules import CheckOfNode, NodeCheck
+from hacore.documents.schema import RULES, Settings, dump
 from hacore.protocol import properties
 from hacore.protocol.timing import PRESETS, Timing
 from hacore.pve.daemons import SIMULATOR_OPTIONS
@@ -46,7 +48,7 @@ BOOT_S = 120.0
 OBSERVED_S = 600.0
 SAMPLE_INTERVAL_S = 0.1
 HANG_AFTER_S = 20.0
-"""The time from adding a health check to the hang of its service."""
+"""The time from adding a check to the fault that it detects."""
 NEVER_BACK_S = 60.0
 """A service that has been down for this long at the end of a run counts as never back."""
 MAX_SETTLING_S = 300.0
@@ -119,6 +121,18 @@ def hang_service(target: Target, *, recurs: bool = False) -> None:
         operator.configure(sid, msgspec.structs.replace(operator.resources[sid], health={"tcp": "localhost:80"}))
     parts = {(target.node.name, name_part(sid, member)) for member in list_members(sid)}
     sim.schedule(HANG_AFTER_S, lambda: (sim.services.never_healthy if recurs else sim.services.hung).update(parts))
+
+
+def fail_node_check(target: Target) -> None:
+    """Let a node lose its gateway, and so its clients. It still reaches the store and the other nodes.
+
+    All services need a node check with the default settings, which has passed before. Proxmox VE HA has no such checks.
+    """
+    sim = target.sim
+    if sim.timing is not TIMINGS["pve"]:
+        sim.write(RULES, dump({"gateway": NodeCheck([*Operator(sim).resources], CheckOfNode("ping"))}))
+    failure = {(target.node.name, "gateway"): "failed"}
+    sim.schedule(HANG_AFTER_S + sim.rng.uniform(0, 10), lambda: sim.services.check_outcomes.update(failure))
 
 
 def kill_daemon(target: Target, kind: str) -> None:
@@ -227,6 +241,7 @@ ROUGH_CONDITIONS: FaultTable = {
     "slow-store": ("each call takes 0.5 s, and a node loses power", partial(lose_power_on_slow_store, delay_s=0.5)),
     "hung": ("a service hangs", hang_service),
     "hung-on-node": ("a service hangs, also after restarts on its node", partial(hang_service, recurs=True)),
+    "node-check": ("a node loses its gateway, and its check fails", fail_node_check),
 }
 """These are newer than the baseline."""
 GROUPS = {"single faults": SINGLE_FAULTS, "lasting faults": LASTING_FAULTS, "rough conditions": ROUGH_CONDITIONS}
@@ -267,6 +282,7 @@ class DowntimeMeter:
         """
         services = self.sim.services
         silent = {(node, part.partition("/")[0]) for node, part in services.hung | services.never_healthy}
+        silent |= {(node, sid) for node, _ in services.check_outcomes for sid in services.running[node]}
         running = {sid for node, sids in services.running.items() for sid in sids if (node, sid) not in silent}
         elapsed_s, self.sampled_s = self.sim.now - self.sampled_s, self.sim.now
         for sid, gaps_s in self.gaps_s.items():

@@ -115,7 +115,8 @@ def export(cluster: Connection, *, secrets: bool = False) -> Export:
     seen = _read_valid(cluster)
     tables = to_tables(*Configuration.from_snapshot(seen))
     if not secrets:  # only within these, because a service or a rule may be named like a secret
-        for entry in chain(tables["services"].values(), *tables["fence_devices"].values()):
+        checks = [rule["check"] for rule in tables["rules"].values() if "check" in rule]
+        for entry in chain(tables["services"].values(), checks, *tables["fence_devices"].values()):
             entry.update(mask_secrets(entry))
     if any(service.memory for service in resources_of(seen).values()):
         sizes = sizes_of(seen, {}).nodes

@@ -28,6 +28,7 @@ from hacore.documents.service_problems import (
     find_lock,
     summarize_health,
 )
+from hacore.manager.node_checks import describe_held_starts
 from hacore.manager.shortages import find_shortages
 from hacore.manager.start_order import describe_waits
 from hacore.manager.timing_change import TimingChange
@@ -168,7 +169,8 @@ def _start_progress(snapshot: Snapshot, sid: str, record: ServiceRecord, version
 
 
 def _describe_start_delay(snapshot: Snapshot, sid: str, node: str) -> str:
-    if wait := find_lock(snapshot, sid, node) or describe_waits(snapshot).get(sid) or find_shortages(snapshot).get(sid):
+    waits = find_shortages(snapshot) | describe_waits(snapshot) | describe_held_starts(snapshot)
+    if wait := find_lock(snapshot, sid, node) or waits.get(sid):
         return f"; {wait}"
     parts = find_health(snapshot, status_of(snapshot).services[sid])
     if health := describe_health("it", node, summarize_health(parts)):

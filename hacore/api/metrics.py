@@ -43,6 +43,7 @@ METRICS = {
     "hacore_node_state": Metric("gauge", "The state of a node, as decided by the master.", "node state"),
     "hacore_node_memory_limit_bytes": Metric("gauge", "How much memory a node's services may declare.", "node"),
     "hacore_node_memory_declared_bytes": Metric("gauge", "How much its started services have declared.", "node"),
+    "hacore_node_check_passing": Metric("gauge", "Whether a node check passes on an online node.", "node check"),
     "hacore_lrm_mode": Metric("gauge", "The mode that a node's LRM reports.", "node mode"),
     "hacore_services": Metric("gauge", "Number of services by state.", "state"),
     "hacore_service_state": Metric("gauge", "The node and the state of a service.", "service node state"),
@@ -174,6 +175,8 @@ def _state_samples(status: ClusterStatus) -> Samples:
         if node.memory_limit_bytes is not None:
             yield "hacore_node_memory_limit_bytes", [name], node.memory_limit_bytes
             yield "hacore_node_memory_declared_bytes", [name], node.memory_declared_bytes
+        for check, result in node.checks.items():
+            yield "hacore_node_check_passing", [name, check], result.state == "passing"
         if node.lrm:
             yield "hacore_lrm_mode", [name, node.lrm.mode or "silent"], 1
     states = {sid: service.state or service.requested or "new" for sid, service in status.services.items()}

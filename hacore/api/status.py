@@ -27,6 +27,7 @@ class WarningCode(StrEnum):
     NODE_OFFLINE = auto()
     NODE_MAINTENANCE = auto()
     NODE_OVERCOMMITTED = auto()
+    NODE_CHECK_FAILING = auto()
     LEASE_EXTENDED = auto()
     LEASE_NOT_EXTENDED = auto()
     ALL_NODES_NEEDED = auto()
@@ -51,6 +52,7 @@ class WarningCode(StrEnum):
     NO_SUCH_NODE = auto()
     WAITS_FOR_NODE = auto()
     MAY_RUN_ELSEWHERE = auto()
+    WAITS_FOR_NODE_CHECK = auto()
     WAITS_FOR_START_ORDER = auto()
     WAITS_FOR_OPERATION = auto()
     SERVICE_LOCKED = auto()
@@ -103,6 +105,13 @@ class NodeLock(Struct, frozen=True):
     token: int
 
 
+class NodeCheckStatus(Struct, frozen=True):
+    """A check on one node. ``state`` is ``passing``, ``failing``, ``unknown`` if it cannot be run, or ``pending``."""
+
+    state: str
+    problem: str | None
+
+
 class NodeStatus(Struct, frozen=True):
     """A node. ``state`` is a state of the node table; None until a master has seen the node.
 
@@ -124,6 +133,8 @@ class NodeStatus(Struct, frozen=True):
     """How much memory its services may declare; None if its size is unknown."""
     memory_declared_bytes: int
     """How much those have declared that run there, or are about to."""
+    checks: dict[str, NodeCheckStatus] = {}
+    """By name; empty while the node is offline."""
 
 
 class MemberStatus(Struct, frozen=True):
@@ -186,6 +197,8 @@ class ServiceStatus(Struct, frozen=True):
     """The lock of an operation outside hacore, such as a backup."""
     shortage: str | None
     """How much memory the service lacks to start, or to leave its node."""
+    node_check: str | None
+    """For which node checks the start waits."""
     conflict: str | None
     """Why the master does not admit the service, or its change."""
     found: dict[str, str]

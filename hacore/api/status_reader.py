@@ -19,6 +19,7 @@ from hacore.api.status import (
     LrmMode,
     MasterStatus,
     MemberStatus,
+    NodeCheckStatus,
     NodeLock,
     NodeStatus,
     SecondCopy,
@@ -67,6 +68,7 @@ from hacore.drivers.stores.etcd_health import EtcdHealth
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.manager.change_rules import explain_admissions
 from hacore.manager.dry_run import find_delayed_returns
+from hacore.manager.node_checks import NO_REPORT, CheckReports, describe_held_starts, read_checks
 from hacore.manager.registration import find_refused_machines
 from hacore.manager.shortages import find_shortages, read_memory
 from hacore.manager.start_order import describe_waits
@@ -161,12 +163,13 @@ def build_status(unchecked: Snapshot, local: LocalPower | None, *, has_master: b
         InvalidDocument(part.key, part.path, part.reason, part.blocks, repair_command(unchecked, part))
         for part in documents.invalid_parts
     ]
+    checks = read_checks(snapshot)
     status = ClusterStatus(
         revision=snapshot.revision,
         local_cluster=local,
         master=MasterStatus(lock.owner or None, has_master, lock.token, lock.renewals, master_age_s),
         nodes={
-            node: _build_node(snapshot, manager, node, *memory)
+            node: _build_node(snapshot, manager, node, checks, memory)
             for node, memory in sorted(read_memory(snapshot).items())
         },
         services=_build_services(snapshot, manager),
@@ -216,11 +219,13 @@ def get_node_state(snapshot: Snapshot, manager: Status, node: str) -> str | None
 
 
 def _build_node(
-    snapshot: Snapshot, manager: Status, node: str, limit_bytes: int | None, declared_bytes: int
+    snapshot: Snapshot, manager: Status, node: str, checks: CheckReports, memory: tuple[int | None, int]
 ) -> NodeStatus:
     lrm, lock = lrm_of(snapshot, node), Lock.from_document(snapshot[agent_lock_key(node)])
+    state, (limit_bytes, declared_bytes) = get_node_state(snapshot, manager, node), memory
+    reports = {name: reports.get(node, NO_REPORT) for name, reports in checks.by_check.items()}
     return NodeStatus(
-        state=get_node_state(snapshot, manager, node),
+        state=state,
         member=node in members_of(snapshot),
         maintenance_requested=node in manager.maintenance,
         lrm=LrmMode(lrm.mode or None, lrm.generation) if snapshot[lrm_key(node)].revision else None,
@@ -230,6 +235,11 @@ def _build_node(
         refused_machines=find_refused_machines(snapshot, node, time_of_day_s()),
         memory_limit_bytes=limit_bytes,
         memory_declared_bytes=declared_bytes,
+        checks={
+            name: NodeCheckStatus(report.state, None if report.state == "passing" else report.describe(name, node))
+            for name, report in reports.items()
+            if state in {"online", "maintenance"}
+        },
     )
 
 
@@ -238,7 +248,7 @@ def _build_services(snapshot: Snapshot, manager: Status) -> dict[str, ServiceSta
     resources, returns, waits = resources_of(snapshot), find_delayed_returns(snapshot), describe_waits(snapshot)
     conflicts, timing = explain_admissions(snapshot, describe_service), timing_or_default(snapshot)
     exits = sum((Counter(lrm_of(snapshot, node).exits) for node in manager.nodes), Counter[str]())
-    services, shortages = {}, find_shortages(snapshot)
+    services, shortages, held = {}, find_shortages(snapshot), describe_held_starts(snapshot)
     for sid in sorted({*resources, *manager.services}):
         resource = resources.get(sid)
         record = manager.services.get(sid) or ServiceRecord(state="", node=resources[sid].node, request_id="")
@@ -272,6 +282,7 @@ def _build_services(snapshot: Snapshot, manager: Status) -> dict[str, ServiceSta
             start_order=waits.get(sid),
             busy=lrm_of(snapshot, record.node).busy.get(sid),
             shortage=shortages.get(sid),
+            node_check=held.get(sid),
             conflict=conflicts.get(sid),
             found=reports_on_new_service(snapshot, manager, sid),
         )

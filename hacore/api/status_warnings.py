@@ -43,6 +43,8 @@ def find_warnings(status: ClusterStatus) -> Iterator[StatusWarning]:
         text = f"rule {rule} is not followed: {reasons[0]}; see `hacore rules check`"
         yield StatusWarning(Code.RULE_INFEASIBLE, rule, text)
     for sid, service in status.services.items():
+        if service.node_check:
+            yield StatusWarning(Code.WAITS_FOR_NODE_CHECK, sid, service.node_check)
         yield from _about(sid, _service_warnings(sid, service, status))
         yield from _about(sid, _health_warnings(sid, service))
         yield from _about(sid, _departure_warnings(sid, service, status))
@@ -91,7 +93,7 @@ def _node_warnings(name: str, node: NodeStatus) -> Conditions:
         yield Code.MACHINE_REFUSED, f"{text}; {advise_refused_machine(name)}"
     if node.state == "fence":
         yield Code.NODE_FENCING, f"{name} is being fenced: its services are recovered when its lock has expired"
-    elif node.state in OFFLINE_STATES:
+    elif node.state in OFFLINE_STATES and node.member:
         yield Code.NODE_OFFLINE, f"{name} is not online; if it is powered on, run `hacore doctor` there"
     elif node.state == "maintenance" or node.maintenance_requested:
         yield Code.NODE_MAINTENANCE, f"{name} is in maintenance until `hacore node-maintenance disable {name}`"
@@ -99,6 +101,9 @@ def _node_warnings(name: str, node: NodeStatus) -> Conditions:
         declared, limit = format_memory(node.memory_declared_bytes), format_memory(node.memory_limit_bytes)
         text = f"the services on {name} have declared {declared} of memory, above its limit of {limit}"
         yield Code.NODE_OVERCOMMITTED, f"{text}; move one with `hacore migrate`"
+    for check in node.checks.values():
+        if check.state in {"failing", "unknown"}:
+            yield Code.NODE_CHECK_FAILING, f"{check.problem}; see `hacore rules`"
 
 
 def _copy_warnings(copy: SecondCopy) -> Conditions:

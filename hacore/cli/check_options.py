@@ -11,29 +11,25 @@ import click
 from hacore.documents.checks import Check
 
 _SECONDS = click.FloatRange(0)
-_DEFAULTS = Check(command="true")
 _OPTIONS: dict[str, tuple[str, str, Any, str]] = {
     "command": ("cmd", "TEXT", str, "Check with a shell command, which must exit with 0."),
     "http": ("http", "URL", str, "Check with a GET request, whose status must be 200 to 399."),
     "tcp": ("tcp", "HOST:PORT", str, "Check that a connection is accepted."),
-    "interval_s": ("interval", "SECONDS", _SECONDS, f"Time between checks (default: {_DEFAULTS.interval_s:g})."),
-    "timeout_s": (
-        "timeout",
-        "SECONDS",
-        _SECONDS,
-        f"Time after which a check fails (default: {_DEFAULTS.timeout_s:g}).",
-    ),
-    "retries": ("retries", "N", int, f"Consecutive failures that mean unhealthy (default: {_DEFAULTS.retries})."),
+    "interval_s": ("interval", "SECONDS", _SECONDS, "Time between checks (default: {:g})."),
+    "timeout_s": ("timeout", "SECONDS", _SECONDS, "Time after which a check fails (default: {:g})."),
+    "retries": ("retries", "N", int, "Consecutive failures that mean unhealthy (default: {})."),
     "start_period_s": (
         "start-period",
         "SECONDS",
         _SECONDS,
-        f"Time after a start in which failures do not count (default: {_DEFAULTS.start_period_s:g}).",
+        "Time after a start in which failures do not count (default: {:g}).",
     ),
 }
 
 
-def check_options(parameter: str, prefix: str = "") -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+def check_options(
+    parameter: str, prefix: str = "", defaults: type[Check] = Check
+) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     """Add the options ``--<prefix>cmd`` and so on. The command gets those that were given as one argument,
     ``parameter``: a dictionary by field of :class:`Check`, or None."""
 
@@ -44,7 +40,8 @@ def check_options(parameter: str, prefix: str = "") -> Callable[[Callable[..., A
             return command(*arguments, **options, **{parameter: given or None})
 
         for field, (name, metavar, kind, text) in reversed(_OPTIONS.items()):
-            click.option(f"--{prefix}{name}", f"check_{field}", metavar=metavar, type=kind, help=text)(collect)
+            help_ = text.format(getattr(defaults(command="true"), field))
+            click.option(f"--{prefix}{name}", f"check_{field}", metavar=metavar, type=kind, help=help_)(collect)
         return collect
 
     return decorate

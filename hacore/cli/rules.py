@@ -8,13 +8,24 @@ from typing import IO, Any
 import click
 
 from hacore.api.rules import check_rules_file
+from hacore.cli.check_options import check_options
 from hacore.cli.completion import complete_node, complete_service
 from hacore.cli.operations import open_cluster
 from hacore.cli.options import json_option
 from hacore.cli.output import format_columns, print_answer
 from hacore.cli.plan import describe_moves
-from hacore.documents.rules import NodeAffinity, NodeAvoidance, ResourceAffinity, Rule, StartOrder, describe_rule
-from hacore.documents.schema import dump
+from hacore.documents.redaction import MASK, is_secret, mask_document
+from hacore.documents.rules import (
+    CheckOfNode,
+    NodeAffinity,
+    NodeAvoidance,
+    NodeCheck,
+    ResourceAffinity,
+    Rule,
+    StartOrder,
+    describe_rule,
+)
+from hacore.documents.schema import RULES, dump
 
 ADD_HELP = """Add the rule ID for one or more services.
 
@@ -26,6 +37,8 @@ ADD_HELP = """Add the rule ID for one or more services.
   --apart              run each of them on a different node
   --after SERVICE      start them when SERVICE runs, on whichever node (may be repeated); after --timeout they start
                        anyway, with --strict never. Running services are not restarted, and stops are not ordered
+  --check-cmd TEXT     run them only on nodes where this check passes (or --check-http, --check-tcp); every node
+                       runs it, as root. If it fails everywhere, nothing is stopped
 
 Running services are moved at once if the rule requires it; the command lists them. With --dry-run it only shows what
 would happen. The services may be added later. Rules that contradict each other are ignored, with a message; see `hacore
@@ -39,6 +52,7 @@ Examples:
   hacore rules add big proc:db --on node1=2 --on node2=1 --strict
   hacore rules add spare proc:batch --avoid node1
   hacore rules add boot vm:101 --after vm:100 --timeout 120
+  hacore rules add gateway ocf:vip --check-cmd 'ping -c 1 -W 2 192.0.2.1'
 """
 
 
@@ -49,8 +63,13 @@ def rules(ctx: click.Context, as_json: bool) -> None:
     """Show the rules; `hacore rules add --help` explains them."""
     if ctx.invoked_subcommand is None:
         report = open_cluster().rules()
-        rows = [(id_, report.status_of(id_), describe_rule(rule), rule.comment) for id_, rule in report.rules.items()]
-        print_answer(dump(report.rules), format_columns(sorted(rows)) or ["no rules"], as_json)
+        rows = [(id_, report.status_of(id_), _describe(rule), rule.comment) for id_, rule in report.rules.items()]
+        print_answer(mask_document(RULES, dump(report.rules)), format_columns(sorted(rows)) or ["no rules"], as_json)
+
+
+def _describe(rule: Rule) -> str:
+    text = describe_rule(rule)
+    return f"{' '.join(rule.resources)} where {MASK} passes" if is_secret("", text) else text
 
 
 def _parse_nodes(_: click.Context, __: click.Parameter, values: tuple[str, ...]) -> dict[str, int]:
@@ -95,6 +114,7 @@ def _parse_nodes(_: click.Context, __: click.Parameter, values: tuple[str, ...])
 )
 @click.option("--together", "affinity", flag_value="positive", help="Run all services on the same node.")
 @click.option("--apart", "affinity", flag_value="negative", help="Run each service on a different node.")
+@check_options("check", "check-", CheckOfNode)
 @click.option("--disable", is_flag=True, help="Add the rule without applying it.")
 @click.option("--dry-run", is_flag=True, help="Only show which services would be moved.")
 @click.option("--comment", default="", metavar="TEXT", help="A note, shown by `hacore rules`.")
@@ -111,15 +131,18 @@ def add(id_: str, sids: tuple[str, ...], dry_run: bool, **options: Any) -> None:
 
 
 def _make_rule(sids: list[str], *, strict: bool, timeout_s: float | None, **options: Any) -> Rule:
-    nodes, avoid, affinity, after = (options.pop(name) for name in ("nodes", "avoid", "affinity", "after"))
-    if sum(map(bool, (nodes, avoid, affinity, after))) != 1:
-        raise click.UsageError("give one of --on NODE, --avoid NODE, --together, --apart and --after SERVICE")
-    if strict and affinity:
+    kinds = [options.pop(name) for name in ("nodes", "avoid", "affinity", "after", "check")]
+    nodes, avoid, affinity, after, check = kinds
+    if sum(map(bool, kinds)) != 1:
+        raise click.UsageError("give one of --on NODE, --avoid NODE, --together, --apart, --after SERVICE and a check")
+    if strict and (affinity or check):
         raise click.UsageError("--strict requires --on, --avoid or --after")
     if timeout_s is not None:
         if strict or not after:
             raise click.UsageError("--timeout requires --after, and excludes --strict")
         options["timeout_s"] = timeout_s
+    if check:
+        return NodeCheck(sids, CheckOfNode(**check), **options)
     if after:
         return StartOrder(sids, list(after), strict=strict, **options)
     if avoid:

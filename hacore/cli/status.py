@@ -28,7 +28,7 @@ HELP = """Show the state of the cluster: a consistent snapshot of its store.
   local      a cluster of `hacore local up`: whether it runs, and nodes that are powered off
   master     the owner of the manager lock, and its fencing token, which increases with each new master
   node       its state, the mode of its LRM, the owner and token of its lock, and the revision and age of
-             its heartbeat, which is written in each round while the node is alive
+             its heartbeat, which is written in each round while the node is alive; the states of its checks
   service    its state, node, target node and requested state, its health or why it is not monitored,
              nodes on which it failed to start, how often it has exited unexpectedly, and whether
              changes of its configuration wait for `hacore restart`
@@ -175,6 +175,7 @@ def _node_line(name: str, node: NodeStatus, was: str) -> tuple[str, ...]:
         f"lrm {lrm_was}{lrm.mode or 'no mode'}" if lrm else no_lrm,
         f"lock {held}, token {lock.token}",
         f"heartbeat {node.heartbeat}" + ("" if node.last_seen_s is None else f", {format_age(node.last_seen_s)} ago"),
+        ", ".join(f"check {check} {result.state}" for check, result in node.checks.items()),
     )
 
 

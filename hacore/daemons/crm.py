@@ -14,6 +14,7 @@ from hacore.documents.schema import STATUS, dump, members_of, settings_of, statu
 from hacore.documents.service_facts import get_facts_basis
 from hacore.documents.validation import keep_unread_parts
 from hacore.manager.decision_cache import DecisionCache
+from hacore.manager.node_checks import read_checks
 from hacore.manager.round import NO_DECISION, Decision, can_be_master, decide, has_pending_work
 from hacore.manager.round_state import Event, NodeObservations
 from hacore.protocol import crm as protocol
@@ -74,6 +75,7 @@ class Crm(Daemon):
         "commands",
         "lrm/",
         "presence/",
+        "checks/",
         "expiry/",
     )
 
@@ -249,11 +251,15 @@ class Crm(Daemon):
             for node in nodes
         }
         online = frozenset(node for node in nodes if self._is_online(node, silent_s[node]))
-        self.failure_timer.observe(status_summary_of(snapshot).failures, online, now)
+        rules = self.cache.rules(snapshot, frozenset(members_of(snapshot)))
+        failing_checks = read_checks(snapshot, rules).find_failures(online)
+        lasting = failing_checks - self.observations.overcome_failures  # the master counts the others again
+        self.failure_timer.observe(status_summary_of(snapshot).failures, online, now, lasting)
         return NodeObservations(
             elected=self.elected_round_s == self.round_start_s,
             repeated=repeated,
             online=online,
+            failing_checks=failing_checks,
             fresh_failures=self.failure_timer.find_running(partial(start_pause_s, timing), online, now),
             overcome_failures=self.failure_timer.find_elapsed(timing.failback_wait_s, now),
             forgotten_failures=self.failure_timer.find_elapsed(lambda _: timing.failure_memory_s, now),

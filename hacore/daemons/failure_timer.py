@@ -14,14 +14,21 @@ class FailureTimer:
         self._timers: dict[NodeFailure, tuple[int, float]] = {}
         """How often the failure has occurred, and since when the node has been online after the last time."""
 
-    def observe(self, failures: Mapping[str, Mapping[str, int]], online: Collection[str], now_s: float) -> None:
-        """Record the failures of the manager status, and which nodes are online now."""
+    def observe(
+        self,
+        failures: Mapping[str, Mapping[str, int]],
+        online: Collection[str],
+        now_s: float,
+        lasting: Collection[NodeFailure] = (),
+    ) -> None:
+        """Record the failures of the manager status, which nodes are online now, and which failures still last."""
         timers = {}
         for node, counts in failures.items():
             for sid, count in counts.items():
                 failure = NodeFailure(node, sid)
                 known_count, since_s = self._timers.get(failure, (0, now_s))
-                timers[failure] = count, since_s if known_count == count and node in online else now_s
+                is_over = known_count == count and node in online and failure not in lasting
+                timers[failure] = count, since_s if is_over else now_s
         self._timers = timers
 
     def find_elapsed(self, wait_s: Callable[[int], float], now_s: float) -> frozenset[NodeFailure]:

@@ -10,6 +10,7 @@ from math import inf
 from hacore.daemons.assignments import MAX_CHECKS, MAX_WORKERS, NodeDuties, count_parallel_starts, needs_monitoring
 from hacore.daemons.busy_services import BusyServices
 from hacore.daemons.crash_window import CrashWindow
+from hacore.daemons.node_checks import NodeChecks
 from hacore.daemons.start_gate import StartGate
 from hacore.daemons.stop_backoff import StopBackoff
 from hacore.documents.checks import is_ready
@@ -47,8 +48,13 @@ class JobQueue:
     """The jobs of one LRM. A service has at most one worker at a time."""
 
     def __init__(self, timing: Timing) -> None:
-        self.timing, self._crashes = timing, CrashWindow(timing)
-        self.start_gate, self._stop_backoff, self.busy = StartGate(), StopBackoff(timing), BusyServices()
+        self.timing, self._crashes, self.node_checks, self.busy = (
+            timing,
+            CrashWindow(timing),
+            NodeChecks(),
+            BusyServices(),
+        )
+        self.start_gate, self._stop_backoff = StartGate(self.node_checks), StopBackoff(timing)
         self.running: dict[str, Job] = {}
         """By service."""
         self.blocked: set[str] = set()
@@ -264,6 +270,7 @@ class JobQueue:
             if record.state == "started"
             and sid in self._kept_services
             and sid in duties.resources
+            and self.node_checks.are_passing(sid)
             and not self._is_busy(sid)
             and not self._stop_backoff.is_paused(sid, UPKEEP_PREFIX + sid, now_s)
             and now_s - self._last_started_s[sid] >= self.timing.monitor_s
@@ -285,12 +292,13 @@ class JobQueue:
             memory.clear()
         self._new_holders.clear()
         self._crashes.expiries_s.clear()
-        self.start_gate = StartGate()
+        self.start_gate = StartGate(self.node_checks)
 
     def _waiting_jobs(self, duties: NodeDuties, now_s: float, round_start_s: float) -> list[Job]:
         waiting_since_s: dict[tuple[str, str], float] = {}
         self._early_services.clear()
         self.start_gate.searches.clear()
+        self.start_gate.checked.clear()
         jobs: list[tuple[float, int, Job]] = []
         for sid, record in duties.local_records:
             outcome = self.unpublished.get(record.request_id) or duties.lrm_status.results.get(record.request_id, "")

@@ -15,6 +15,7 @@ from hacore.daemons.job_queue import JobQueue
 from hacore.daemons.leases import LeaseExtension, PeerSelection
 from hacore.daemons.presence_checks import PresenceChecks
 from hacore.daemons.second_copies import SecondCopies
+from hacore.documents.rules import compile_rules, rules_of
 from hacore.documents.schema import (
     ADMITTED,
     MEMBERS,
@@ -27,16 +28,20 @@ from hacore.documents.schema import (
     DocumentCache,
     LrmStatus,
     admitted_of,
+    checks_key,
     copies_key,
     copies_of,
     dump,
     lrm_key,
     lrm_of,
+    members_of,
     presence_key,
     resources_of,
     settings_of,
     status_of,
 )
+from hacore.manager.node_checks import check_reports_of
+from hacore.manager.registration import machine_key
 from hacore.manager.start_order import find_ordered_starts, start_orders_of
 from hacore.protocol import lrm as protocol
 from hacore.protocol.copy import COPY
@@ -110,6 +115,8 @@ class Lrm(Daemon):
         self.lock_sent_s = 0.0
         """The clock before the last lock request was sent."""
         self.accepted = self.release_published = False
+        self.is_start_cleared = False
+        """Whether a start no longer waits for node checks, so that the next round is due at once."""
         self.jobs = JobQueue(timing)
         self.outcomes: tuple[Outcome, ...] = ()
         """Collected outcomes that are not yet recorded."""
@@ -148,7 +155,9 @@ class Lrm(Daemon):
             return
         self.outcomes += yield from ask(CollectOutcomes())
         keys = (STATUS, RESOURCES, SETTINGS, MEMBERS, PEERS, lrm_key(""), agent_lock_key(""), heartbeat_key(""))
-        answer = yield from ask(Read((*keys, ADMITTED, RULES, presence_key(self.node), copies_key(self.node))))
+        has_checks = self.jobs.node_checks.checks or self.snapshot[checks_key(self.node)].value
+        more = (checks_key(""), machine_key(self.node)) if has_checks else ()
+        answer = yield from ask(Read((*keys, ADMITTED, RULES, presence_key(self.node), copies_key(self.node), *more)))
         self.now_s = yield from ask(Clock())
         self.quorate = not isinstance(answer, Unavailable)
         if isinstance(answer, Unavailable):
@@ -160,6 +169,8 @@ class Lrm(Daemon):
             self.quorate = False  # the lock is renewed, and services are left alone
         else:
             published, self.duties = self.duties.lrm_status, self._read_duties(valid)
+            if valid[RULES].revision != self.snapshot[RULES].revision:
+                self.jobs.node_checks.follow_rules(compile_rules(rules_of(valid), members_of(valid)), self.now_s)
             self.jobs.restore_lost_status(published, self.duties)
             self.snapshot, self.snapshot_s, self.status_to_publish = valid, self.now_s, self.duties.lrm_status
             self.lock = valid[agent_lock_key(self.node)] if not self._holds_lock() else self.lock
@@ -195,12 +206,14 @@ class Lrm(Daemon):
         self.is_recovering, self.was_interrupted = self.was_interrupted, False
         self.is_retrying, self.has_worked = self.retry_s < inf, False
         self.resume_due, self.retry_s = self.may_have_orphan, inf
+        self.is_start_cleared = False
         sleep = yield from super().run_round()
         if self.state == "lost.killing":  # reads nothing, so one changed document would end every sleep at once
             return sleep and Sleep(sleep.until_s)
         # In other modes, the LRM releases its lock as soon as no worker is left.
         checks = self.jobs.find_routine_checks(self.duties) if self.duties.lrm_status.mode == "active" else frozenset()
-        return sleep and Sleep(min(sleep.until_s, self.retry_s), sleep.since, sleep.wake_on, checks)
+        due_s = self.now_s if self.is_start_cleared else self.retry_s
+        return sleep and Sleep(min(sleep.until_s, due_s), sleep.since, sleep.wake_on, checks)
 
     def abandon_round(self, problem: Exception) -> RequestGenerator[Sleep]:
         """End a round that an unexpected exception has interrupted. Returns when the next one is due.
@@ -461,7 +474,18 @@ class Lrm(Daemon):
             self.jobs.mark_published()
 
     def make_reports(self) -> RequestGenerator[dict[str, JSON]]:
-        return (yield from self._check_presence()) | (yield from self._check_copies())
+        unchecked = self.jobs.start_gate.list_unchecked()
+        reports = (yield from self._check_presence()) | (yield from self._check_copies())
+        reports |= yield from self._run_node_checks()
+        self.is_start_cleared = self.jobs.start_gate.list_unchecked() != unchecked
+        return reports
+
+    def _run_node_checks(self) -> RequestGenerator[dict[str, JSON]]:
+        checks, gate = self.jobs.node_checks, self.jobs.start_gate
+        yield from checks.collect_results(self.now_s, self.read_revision)
+        yield from checks.begin_runs(self.node, self.snapshot, gate.list_unchecked(), self.now_s)
+        reports = checks.make_reports(gate.list_held())
+        return {checks_key(self.node): dump(reports)} if reports != check_reports_of(self.snapshot, self.node) else {}
 
     def _check_copies(self) -> RequestGenerator[dict[str, JSON]]:
         published = copies_of(self.snapshot, self.node)

@@ -1,10 +1,11 @@
-"""An LRM's part in the start order: see :mod:`hacore.manager.start_order`."""
+"""Delay starts for the start order and for node checks: see :mod:`hacore.manager.start_order`."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 
 from hacore.daemons.assignments import NodeDuties
+from hacore.daemons.node_checks import NodeChecks
 from hacore.documents.checks import is_ready
 from hacore.protocol.requests import Job, Outcome
 
@@ -17,7 +18,10 @@ class StartGate:
     a search must not run at the same time as a start.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, checks: NodeChecks) -> None:
+        self.checks = checks
+        self.checked: list[Job] = []
+        """The requested starts that need node checks."""
         self.searches: list[Job] = []
         """The searches that delayed starts wait for."""
         self._found: dict[str, str] = {}
@@ -26,14 +30,31 @@ class StartGate:
         """New entries of ``LrmStatus.cleared``."""
 
     def must_wait(self, job: Job, duties: NodeDuties, waited_s: float) -> bool:
-        """Whether the start order delays the job; adds to ``searches`` if it needs one. Retries do not wait again."""
-        waits_s = duties.ordered_starts.waits_s.get(job.sid)
-        if waits_s is None or job.state != "started" or job.tries:
+        """Whether the job is delayed; adds to ``searches`` if it needs one. Retries wait only for node checks."""
+        waits_s = None if job.tries else duties.ordered_starts.waits_s.get(job.sid)
+        has_checks = bool(self.checks.rules.checks_of(job.sid))
+        if job.state != "started" or (waits_s is None and not has_checks):
             return False
-        if job.request_id not in self._found:
+        if has_checks:
+            self.checked.append(job)
+        if not job.tries and job.request_id not in self._found:
             self.searches.append(job)
             return True
-        return self._found[job.request_id] != "running" and waited_s < max(waits_s.values(), default=0.0)
+        is_early = waited_s < max((waits_s or {}).values(), default=0.0) or not self.checks.has_cleared(job)
+        return is_early and not self._runs(job)
+
+    def _runs(self, job: Job) -> bool:
+        return not job.tries and self._found.get(job.request_id) == "running"
+
+    def list_unchecked(self) -> list[Job]:
+        """The starts that still wait for their search, or for node checks."""
+        return [
+            job for job in self.checked if job in self.searches or not (self._runs(job) or self.checks.has_cleared(job))
+        ]
+
+    def list_held(self) -> list[str]:
+        """The services that wait for node checks, and are known not to run."""
+        return [job.sid for job in self.list_unchecked() if job.tries or self._found.get(job.request_id) == "absent"]
 
     def record_searches(self, answers: Mapping[str, str], duties: NodeDuties) -> None:
         """Keep the answers for this node's current requests."""

@@ -11,10 +11,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
 from dataclasses import fields, replace
 from typing import Any, TypeVar
 
-from hacore.documents.schema import ADMITTED, RESOURCES, SETTINGS, Admitted, Resource, Settings
+from hacore.documents.checks import Check
+from hacore.documents.schema import ADMITTED, RESOURCES, RULES, SETTINGS, Admitted, Resource, Settings
 from hacore.documents.validation import type_of
 from hacore.errors import InvalidInputError
 from hacore.protocol.requests import JSON, Document, Job, Request, Snapshot, Transact
@@ -26,6 +28,7 @@ _CONFIG_FIELDS = {"config", "proposed_config", "earlier_configs", "health", "mem
 _PUBLIC_SERVICE_FIELDS = {*Resource.__struct_fields__, *Admitted.__struct_fields__} - _CONFIG_FIELDS
 _PUBLIC_SETTINGS = {*Settings.__struct_fields__} - {"fencing"}
 _PUBLIC_DEVICE_FIELDS = {"agent"}
+_PUBLIC_CHECK_FIELDS = {*Check.__struct_fields__} - {"command", "http"}
 _DAEMONS_DOCUMENTS = ("lock/", "heartbeat/", "machine/")
 """Prefixes of documents whose content is public, although :func:`type_of` does not know them."""
 
@@ -55,6 +58,8 @@ def hide_document(key: str, value: JSON) -> JSON:
         return value
     if key in {RESOURCES, ADMITTED} and isinstance(value, dict):
         return {sid: _hide_fields(service, _PUBLIC_SERVICE_FIELDS) for sid, service in value.items()}
+    if key == RULES and isinstance(value, dict):
+        return {id_: _hide_check(rule) for id_, rule in value.items()}
     if key == SETTINGS and isinstance(value, dict):
         hidden = _hide_fields(value, _PUBLIC_SETTINGS)
         return {**hidden, "fencing": _hide_fencing(value["fencing"])} if "fencing" in value else hidden
@@ -101,6 +106,17 @@ def _hide_fencing(nodes: JSON) -> JSON:
     return {node: _hide_items(levels, hide_level) for node, levels in nodes.items()}
 
 
+def _hide_check(rule: JSON) -> JSON:
+    """Hide what a rule's check runs. A valid URL is replaced by another, so that the rule stays valid."""
+    if not isinstance(rule, dict) or "check" not in rule:
+        return rule
+    hidden = _hide_fields(rule["check"], _PUBLIC_CHECK_FIELDS)
+    with suppress(InvalidInputError, AttributeError, KeyError, TypeError):
+        Check(http=rule["check"]["http"])
+        hidden["http"] = "http://hidden"
+    return {**rule, "check": hidden}
+
+
 def _hide_items(value: JSON, hide_item: Callable[[JSON], JSON]) -> JSON:
     return [hide_item(item) for item in value] if isinstance(value, list) else hide(value)
 
@@ -113,7 +129,7 @@ def _hide_fields(value: JSON, public: Collection[str]) -> JSON:
 
 def _is_public(key: str) -> bool:
     """Whether a document contains no secrets. An unknown one may be a copy of another, made by an operator."""
-    return key not in {RESOURCES, ADMITTED, SETTINGS} and (
+    return key not in {RESOURCES, ADMITTED, SETTINGS, RULES} and (
         type_of(key) is not None or key.startswith(_DAEMONS_DOCUMENTS)
     )
 

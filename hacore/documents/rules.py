@@ -12,13 +12,15 @@
 
 A service without positive rules is a group by itself, so that all lookups can be made by group.
 
+All members of a group need the node checks of each: see :mod:`hacore.manager.node_checks`.
+
 Start-order rules affect placement only through ``needed_by``: see :mod:`hacore.manager.start_order`.
 """
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from graphlib import CycleError, TopologicalSorter
 from itertools import pairwise
@@ -27,6 +29,7 @@ from typing import Any, Literal, TypeAlias
 
 import msgspec
 
+from hacore.documents.checks import Check
 from hacore.documents.schema import RULES, DocumentError, parse
 from hacore.errors import InvalidInputError
 from hacore.protocol.names import check_node, check_sid
@@ -103,7 +106,25 @@ class StartOrder(msgspec.Struct, tag="start-order", tag_field="type", omit_defau
             raise InvalidInputError("the timeout must be a number of seconds, 0 or more")
 
 
-Rule: TypeAlias = NodeAffinity | NodeAvoidance | ResourceAffinity | StartOrder
+class CheckOfNode(Check, frozen=True):
+    """A check without a start period, unless one is set: a service need not wait for a node that is not ready."""
+
+    start_period_s: float = 0.0
+
+
+class NodeCheck(msgspec.Struct, tag="node-check", tag_field="type", omit_defaults=True):
+    """Services run only on nodes on which the check passes. The rule's id is the name of the check."""
+
+    resources: list[str]
+    check: CheckOfNode
+    disable: bool = False
+    comment: str = ""
+
+    def __post_init__(self) -> None:
+        _check_resources(self.resources)
+
+
+Rule: TypeAlias = NodeAffinity | NodeAvoidance | ResourceAffinity | StartOrder | NodeCheck
 Rules: TypeAlias = Mapping[str, Rule]
 """Rules by their ids."""
 
@@ -156,6 +177,8 @@ def describe_rule(rule: Rule) -> str:
     services = " ".join(rule.resources)
     if isinstance(rule, StartOrder):
         return f"{services} after {' '.join(rule.after)}" + ("" if rule.strict else f", or after {rule.timeout_s:g} s")
+    if isinstance(rule, NodeCheck):
+        return f"{services} where `{rule.check.command or rule.check.http or rule.check.tcp}` passes"
     if isinstance(rule, ResourceAffinity):
         return f"{services} {'together' if rule.affinity == 'positive' else 'apart'}"
     if isinstance(rule, NodeAvoidance):
@@ -195,6 +218,10 @@ class CompiledRules:
     """By id: the reasons why a rule was dropped."""
     unwanted_nodes: dict[str, dict[str, bool]] = field(default_factory=dict)
     """By leader: the nodes that its group avoids, and whether strictly."""
+    checks: dict[str, Check] = field(default_factory=dict)
+    """The node checks, by name."""
+    needed_checks: dict[str, list[str]] = field(default_factory=dict)
+    """By leader: the names of the node checks that its group needs."""
 
     def group(self, sid: str) -> str:
         """The leader of the service's group."""
@@ -205,6 +232,10 @@ class CompiledRules:
         rule = self.node_rules.get(self.group(sid))
         is_forbidden = self.unwanted_nodes.get(self.group(sid), {}).get(node)
         return not is_forbidden and (rule is None or not rule.strict or node in rule.nodes)
+
+    def checks_of(self, sid: str) -> Sequence[str]:
+        """The names of the node checks that the service needs."""
+        return self.needed_checks.get(self.group(sid), ())
 
     def companions(self, sid: str) -> tuple[str, ...]:
         """The members of the service's group, including itself, sorted by name."""
@@ -235,6 +266,8 @@ def compile_rules(rules: Rules, nodes: Iterable[str]) -> CompiledRules:
         ),
         infeasible=dict(infeasible),
         unwanted_nodes=_unwanted_nodes(kept),
+        checks={id_: rule.check for id_, rule in kept.rules.items() if isinstance(rule, NodeCheck)},
+        needed_checks=_needed_checks(kept),
     )
 
 
@@ -454,6 +487,14 @@ def _unwanted_nodes(rules: _EnabledRules) -> dict[str, dict[str, bool]]:
         leader: dict(sorted((node, rule.strict) for rule in found.values() for node in rule.nodes))  # strict wins
         for leader, found in rules.avoidances.items()
     }
+
+
+def _needed_checks(rules: _EnabledRules) -> dict[str, list[str]]:
+    needed: dict[str, list[str]] = defaultdict(list)
+    for id_, rule in rules.rules.items():
+        for leader in {*map(rules.group, rule.resources)} if isinstance(rule, NodeCheck) else ():
+            needed[leader].append(id_)
+    return dict(needed)
 
 
 def _node_rules_by_leader(rules: _EnabledRules) -> dict[str, NodeAffinity]:

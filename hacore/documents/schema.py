@@ -14,6 +14,7 @@ lrm/<node>      that node's LRM
 presence/<node> that node's LRM, while services are new or about to be changed
 containment/*   each node's LRM: see hacore.documents.reset_forecast
 copies/<node>   that node's LRM, when it finds or stops a second copy
+checks/<node>   that node's LRM: see hacore.manager.node_checks
 lock/*          see hacore.protocol.locks
 machine/*       see hacore.manager.registration, also for refused/*
 expiry/*        each node's CRM, for its own node
@@ -220,7 +221,7 @@ class NodeFailure(NamedTuple):
 
     node: str
     sid: str = ""
-    """The service that could not be started or moved there; "" if the node went offline or was fenced."""
+    """The service that could not be started or moved there, or a check; "" if the node was offline or fenced."""
 
 
 class Status(msgspec.Struct, omit_defaults=True):
@@ -292,6 +293,28 @@ class CopyReport(msgspec.Struct, omit_defaults=True):
     @property
     def may_run(self) -> bool:
         return self.state in {"found", "stuck"}
+
+
+class CheckReport(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The state of a node check on one node: see hacore.manager.node_checks."""
+
+    state: str
+    """``passing`` if the last run has passed, ``failing`` after ``retries`` failures in a row, ``unknown`` if the
+    check cannot be run, otherwise ``pending``."""
+    reason: str = ""
+    id: int = 0
+    """Identifies this failure among those of the node."""
+    passed_after: dict[str, int] = {}
+    """By other node: the id of its failure, if that was read before the last run began."""
+    failed_after: list[str] = []
+    """The nodes that had passed after this failure when the last run began."""
+    held: list[str] = []
+    """The services that do not run, and whose start waits for the check."""
+
+    def describe(self, name: str, node: str) -> str:
+        """Describe a check that does not pass."""
+        verb = {"failing": "fails", "unknown": "cannot be run"}.get(self.state, "has not passed")
+        return f"the check {name} {verb} on {node}" + (f": {self.reason}" if self.reason else " yet")
 
 
 class Secret(msgspec.Struct, forbid_unknown_fields=True):
@@ -531,6 +554,11 @@ def presence_key(node: str) -> str:
 def copies_key(node: str) -> str:
     """The key of a node's reports of second copies."""
     return f"copies/{node}"
+
+
+def checks_key(node: str) -> str:
+    """The key of a node's reports on the node checks."""
+    return f"checks/{node}"
 
 
 def copies_of(snapshot: Snapshot, node: str) -> dict[str, CopyReport]:

@@ -38,6 +38,7 @@ from hacore.documents.schema import (
     UNREADABLE,
     UPDATE,
     Admitted,
+    CheckReport,
     Commands,
     CopyReport,
     DocumentError,
@@ -49,6 +50,7 @@ from hacore.documents.schema import (
     StaticStats,
     Status,
     Update,
+    checks_key,
     copies_key,
     dump,
     lrm_key,
@@ -168,6 +170,7 @@ _TYPES_BY_PREFIX = {
     containment_key(""): DocumentType(ContainmentReport),
     copies_key(""): DocumentType(dict[str, CopyReport], _EACH_ENTRY),
     load_key(""): DocumentType(LoadReport),
+    checks_key(""): DocumentType(dict[str, CheckReport], _EACH_ENTRY),
     expiry_key(""): DocumentType(dict[str, int], _EACH_ENTRY),
 }
 

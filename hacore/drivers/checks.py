@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import http.client
+import signal
 import socket
 import ssl
 from collections.abc import Mapping
@@ -13,6 +14,7 @@ from urllib.parse import urlsplit
 from hacore.documents.checks import Check, CheckResult
 from hacore.drivers.services.base import ServiceError
 from hacore.drivers.services.execution import helper_process
+from hacore.linux import procfs
 from hacore.linux.background_task import BackgroundTask
 from hacore.linux.clock import now_s
 
@@ -23,6 +25,8 @@ MAX_OVERRUN_S = helper_process.GRACE_S + helper_process.KILL_WAIT_S + 1.0
 _SHELL_CANNOT_RUN_CODES = (126, 127)
 _LOCAL_ERRORS = {errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS, errno.EAGAIN}
 _PASSED = CheckResult("passed")
+_survivors: dict[tuple[str, str], list[procfs.Process]] = {}
+"""By command and variables: what the last run has left at its timeout. On a dead mount, processes outlast SIGKILL."""
 
 
 def run_check(check: Check, variables: Mapping[str, str] | None = None) -> CheckResult:
@@ -45,10 +49,26 @@ def run_check(check: Check, variables: Mapping[str, str] | None = None) -> Check
 
 
 def _run_command(check: Check, variables: Mapping[str, str] | None) -> CheckResult:
-    ended = helper_process.run("check", ["/bin/sh", "-c", check.command], check.timeout_s, variables, kills_rest=True)
+    key, command = (check.command, str(variables)), ["/bin/sh", "-c", check.command]
+    if hanging := list(filter(procfs.is_alive, _survivors.pop(key, ()))):
+        _survivors[key] = hanging
+        return CheckResult("failed", "an earlier run still hangs")
+    try:
+        ended = helper_process.run("check", command, check.timeout_s, variables, kills_rest=True)
+    except helper_process.HelperTimeoutError as timeout:
+        _survivors[key] = _kill_session(timeout.session)
+        raise
     if ended.code == 0:
         return _PASSED
     return CheckResult("unknown" if ended.code in _SHELL_CANNOT_RUN_CODES else "failed", ended.reason)
+
+
+def _kill_session(session: int) -> list[procfs.Process]:
+    """Kill and return the processes of a session. Programs such as timeout(1) leave the helper's process group."""
+    left = [process for process in map(procfs.read_process, procfs.pids()) if process and process.session == session]
+    for process in left:
+        procfs.send_signal(process, signal.SIGKILL)
+    return left
 
 
 def _run_request(check: Check) -> CheckResult:

@@ -9,11 +9,12 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from hacore.documents.rules import StartOrder, describe_rule, rules_of
+from hacore.documents.rules import NodeCheck, StartOrder, describe_rule, rules_of
 from hacore.documents.schema import STATUS, Command, commands_of, lrm_of
 from hacore.documents.service_problems import find_last_reason
 from hacore.documents.validation import DocumentFilter, valid_value
 from hacore.history.entries import MOVING_STATES, Entry, TimeOfDay, shorten
+from hacore.manager.node_checks import read_checks
 from hacore.manager.registration import machine_of
 from hacore.protocol.locks import heartbeat_key
 from hacore.protocol.requests import JSON, RowDecision, Snapshot
@@ -180,11 +181,13 @@ def _explain_command(sid: str, target: str, queue: Sequence[Command]) -> str:
 
 
 def list_placement_reasons(sid: str, record: Mapping[str, Any], target: str, snapshot: Snapshot) -> list[str]:
-    """Return why placement may prefer ``target`` for a service: the end of a maintenance, or the service's rules."""
+    """Return why placement may prefer ``target`` for a service: a check, the end of a maintenance, or its rules."""
+    if failed := read_checks(snapshot).find_failed(sid, record["node"]):
+        return [report.describe(name, record["node"]) for name, report in failed.items()]
     if record.get("maintenance_node") == target:
         return [f"the maintenance of {target} ended, and {sid} returns"]
     return [
         f"rule {name}: {describe_rule(rule)}"
         for name, rule in rules_of(snapshot).items()
-        if sid in rule.resources and not rule.disable and not isinstance(rule, StartOrder)
+        if sid in rule.resources and not rule.disable and not isinstance(rule, StartOrder | NodeCheck)
     ]

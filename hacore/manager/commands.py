@@ -101,6 +101,8 @@ def _explain_refusal(round_state: RoundState, sid: str, command: Command) -> str
         return f"{sid} is not managed"
     if command.is_move:
         node, allowed = command.text.split()[2], round_state.placement.allowed_nodes(sid)
+        if obstacle := round_state.placement.checks.explain_obstacle(sid, node):
+            return obstacle
         if node in round_state.placement.online - allowed:
             return (
                 f"a strict rule does not allow {sid} on {node}, only on {', '.join(sorted(allowed)) or 'other nodes'}"

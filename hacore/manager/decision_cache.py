@@ -40,6 +40,7 @@ from hacore.documents.schema import (
 )
 from hacore.documents.service_facts import Describer, collect_facts, get_facts_basis
 from hacore.documents.sizes import load_key, sizes_of, usages_of
+from hacore.manager.node_checks import read_checks
 from hacore.manager.placement.load import Load
 from hacore.manager.placement.room import NO_BUDGET, Budget, make_budget
 from hacore.manager.placement.selection import Placement
@@ -181,6 +182,7 @@ class DecisionCache(DocumentCache):
         online = status.online_nodes()
         recent_failures = status.node_failures() - overcome_failures
         static, dynamic, _ = self._read_figures(snapshot, rules)
+        checks = read_checks(snapshot, rules)
         basis = (
             rules,
             static,
@@ -188,6 +190,7 @@ class DecisionCache(DocumentCache):
             dynamic if scheduler == "dynamic" else None,
             scheduler,
             recent_failures,
+            checks,
             *online,
         )
         cached_basis, placement = self._placement
@@ -199,7 +202,15 @@ class DecisionCache(DocumentCache):
             load = Load(scheduler, online, static, dynamic)
             self._placement = (
                 basis,
-                Placement(rules, load, status.services, recent_failures, budget=budget, version=placement.version + 1),
+                Placement(
+                    rules,
+                    load,
+                    status.services,
+                    recent_failures,
+                    budget=budget,
+                    checks=checks,
+                    version=placement.version + 1,
+                ),
             )
         return self._placement[1]
 

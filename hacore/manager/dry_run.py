@@ -1,5 +1,7 @@
 """Preview the effect of a change: run the master's rounds on a copy of the documents, with LRMs that always succeed.
 
+A node check passes where it has no report.
+
 First the rounds run until nothing changes any more. Then the change is made, and what follows from it is the plan. Only
 the copy is read and written. Automatic rebalancing is left out, because it depends on loads that will have changed by
 the time it happens.
@@ -29,6 +31,7 @@ from hacore.documents.schema import (
 )
 from hacore.documents.service_facts import Describer
 from hacore.manager.decision_cache import DecisionCache
+from hacore.manager.node_checks import assume_passing
 from hacore.manager.placement.selection import choose_node
 from hacore.manager.round import decide
 from hacore.manager.round_state import Event, NodeObservations, RoundState
@@ -197,7 +200,7 @@ def _run_until_idle(
     ``after_delays``: nodes that have failed recently are no longer avoided.
     """
     events: list[Event] = []
-    cache = DecisionCache()
+    cache, snapshot = DecisionCache(), with_documents(snapshot, assume_passing(snapshot))
     for _ in range(MAX_ROUNDS):
         status = status_of(snapshot)
         observations = _observe_nodes(snapshot, status, failed_nodes)

@@ -11,6 +11,7 @@ from hacore.documents.schema import RESOURCES, Resource, ServiceRecord, dump, me
 from hacore.errors import RefusedError
 from hacore.manager.decision_cache import DecisionCache
 from hacore.manager.dry_run import with_documents
+from hacore.manager.node_checks import assume_passing
 from hacore.manager.placement.selection import choose_node
 from hacore.protocol.requests import Snapshot
 
@@ -28,7 +29,10 @@ def assign_first_nodes(snapshot: Snapshot, services: Mapping[str, Resource]) -> 
         raise RefusedError("the cluster has no nodes; run `hacore member add NODE`")
     usable = [node for node in members if status.nodes.get(node, "online") == "online"] or members
     rules = compile_rules(rules_of(snapshot), members)
-    cache, snapshot = DecisionCache(), with_documents(snapshot, {RESOURCES: dump(dict(services))})
+    cache, snapshot = (
+        DecisionCache(),
+        with_documents(snapshot, {RESOURCES: dump(dict(services)), **assume_passing(snapshot)}),
+    )
     budget = cache.budget(snapshot, rules)
     states = dict.fromkeys(services, "started") | dict.fromkeys(budget.memory.keys() - budget.wanted, "stopped")
     records = {sid: ServiceRecord(states[sid], node, "") for sid, node in nodes.items()}

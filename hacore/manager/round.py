@@ -126,6 +126,7 @@ def run_round(round_state: RoundState) -> Decision:
         return NO_DECISION
     if not observations.repeated:
         round_state.forget_failures()
+        round_state.count_failing_checks()
     _update_records(round_state)
     commands.drain(round_state)
     disarm.step(round_state)

@@ -67,6 +67,8 @@ class NodeObservations:
     """Failures after which the node has been online for long enough that services may return to it."""
     forgotten_failures: frozenset[NodeFailure] = frozenset()
     """Failures after which the node has been online for so long that they no longer count."""
+    failing_checks: frozenset[NodeFailure] = frozenset()
+    """The node checks that are failing on online nodes."""
     elected: bool = False
     """Whether this CRM has become master in this round."""
     repeated: bool = False
@@ -254,6 +256,12 @@ class RoundState:
         self.new_failures.add(NodeFailure(node, sid))
         counts = self.status.failures.get(node, {})
         self.status.failures = {**self.status.failures, node: {**counts, sid: counts.get(sid, 0) + 1}}
+
+    def count_failing_checks(self) -> None:
+        """Count a failing check as a failure of its node; again only if services were already allowed to return."""
+        delayed = self.status.node_failures() - self.observations.overcome_failures
+        for failure in sorted(self.observations.failing_checks - delayed):
+            self.add_failure(*failure)
 
     def forget_failures(self) -> None:
         """Remove the failures that no longer count, and those of nodes that were removed."""

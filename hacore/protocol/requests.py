@@ -521,6 +521,23 @@ class Migrate(Request[bool]):
     live: bool = True
 
 
+# ----------------------------------------------------------------------------------------------------- node checks
+
+
+@dataclass(frozen=True, slots=True)
+class RunCheck(Request[None]):
+    """Run a node check once, in the background. If it ``is_awaited``, its result ends a :class:`Sleep`."""
+
+    name: str
+    is_awaited: bool
+    check: JSON = field(repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class CollectCheckResults(Request[Mapping[str, tuple[Any, str]]]):
+    """By name: outcome and reason of the runs that have ended since the last request, each once."""
+
+
 # ------------------------------------------------------------------------------------------- the types of services
 
 

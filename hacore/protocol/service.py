@@ -149,12 +149,12 @@ STOP_REQUESTED = Fact("STOP_REQUESTED", FactSource.READ, "The pending command is
 MIGRATE_REQUESTED = Fact(
     "MIGRATE_REQUESTED",
     FactSource.READ,
-    "The pending command is migrate, to another online node that has room and that no strict rule forbids.",
+    "The pending command is migrate, to another online node that has room and that the rules allow.",
 )
 RELOCATE_REQUESTED = Fact(
     "RELOCATE_REQUESTED",
     FactSource.READ,
-    "The pending command is relocate, to another online node that has room and that no strict rule forbids.",
+    "The pending command is relocate, to another online node that has room and that the rules allow.",
 )
 CONFIGURED_ELSEWHERE = Fact(
     "CONFIGURED_ELSEWHERE",

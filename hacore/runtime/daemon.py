@@ -36,6 +36,7 @@ from hacore.linux.sd_notify import SystemdNotifier
 from hacore.protocol.requests import (
     Clock,
     CloseWatchdog,
+    CollectCheckResults,
     CollectOutcomes,
     CollectPowerOutcomes,
     DescribeServices,
@@ -53,6 +54,7 @@ from hacore.protocol.requests import (
     ResumeWatchdog,
     RowFired,
     RowsDecided,
+    RunCheck,
     Sleep,
     Snapshot,
     Spawn,
@@ -69,6 +71,7 @@ from hacore.runtime.incidents import IncidentKeeper
 from hacore.runtime.load_reporter import LoadReporter
 from hacore.runtime.log import WARNING, Log
 from hacore.runtime.node import INSTANCE_VARIABLE, SIGNALS
+from hacore.runtime.node_checks import CheckRunner
 from hacore.runtime.node_timing import TimingWatch, read_timing
 from hacore.runtime.notify import Notifier
 from hacore.runtime.peers import LeaseClient, LeaseServer
@@ -139,6 +142,7 @@ class _DaemonHost:
         self.load = LoadReporter(home, daemon.timing.monitor_s, connect, shares_machine=config.is_local)
         self.service_finder = ServiceFinder(self.workers, self.wake)
         self.copy_finder = CopyFinder(self.workers, self.wake, shares_machine=config.is_local)
+        self.check_runner = CheckRunner(daemon.node, self.wake)
         self.peers = (
             LeaseServer(daemon.node, config, home, self.store, wake=self.wake, watchdog_s=daemon.timing.watchdog_s)
             if isinstance(daemon, Crm)
@@ -236,6 +240,8 @@ class _DaemonHost:
             DescribeServices: lambda request: collect_facts(request.snapshot, describe_service),
             FindCopies: self.copy_finder.find,
             StopCopy: self.copy_finder.stop,
+            RunCheck: self.check_runner.start,
+            CollectCheckResults: self.check_runner.collect_results,
             RowsDecided: lambda _: None,
             PowerOff: self.fencing.power_off,
             CollectPowerOutcomes: self.fencing.collect_outcomes,

@@ -67,6 +67,9 @@ EVENTS = {
     "lrm_resumed": EventType("The LRM was killed, and a new one took over its deadline in time.", "", WARNING),
     # nodes and fencing
     "node_state": EventType("The master changed the state of a node.", "node from to"),
+    "node_check": EventType(
+        "A check of this node is `failing`, is `unknown` because it cannot be run, or no longer is.", "check to problem"
+    ),
     "node_removed": EventType("The master forgot a node that is no longer a member.", "node"),
     "fencing_requested": EventType("An operator requested that a node be fenced.", "node", NOTICE),
     "fence_started": EventType("The master began to fence a node that is lost.", "node"),
@@ -139,6 +142,9 @@ STATE_SEVERITY = {
     ("daemon_state", "lost_agent_lock"): WARNING,
     ("daemon_state", "lost_manager_lock"): WARNING,
     ("node_state", "unknown"): WARNING,
+    ("node_check", "failing"): WARNING,
+    ("node_check", "unknown"): WARNING,
+    ("node_check", "passing"): NOTICE,
     ("daemon_state", "master"): NOTICE,
     ("node_state", "online"): NOTICE,
 }

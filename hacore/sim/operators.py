@@ -78,13 +78,13 @@ class Operator:
                 controls.restart_lrm(node)
             case "crm", node, ("start" | "stop") as action:
                 (controls.start_crm if action == "start" else controls.stop_crm)(node)
-            case "crm", node, ("enable-node-maintenance" | "disable-node-maintenance") as action:
-                self.queue_command(f"{action} {node}")
-            case "crm", _, *command:
-                self.queue_command(" ".join(command))
+            case "crm", node, action, *args:
+                self.queue_command(" ".join([action, *([node] if action.endswith("-node-maintenance") else args)]))
             case "member", node, action:
                 others = [member for member in self.cluster.store[MEMBERS].value or [] if member != node]
                 self.cluster.write(MEMBERS, [*others, node] if action == "add" else others)
+            case "check", node, name, outcome:
+                self.cluster.services.check_outcomes[node, name] = outcome
             case "service", sid, action, *args:
                 self._run_service_command(sid, action, *args)
         return 0

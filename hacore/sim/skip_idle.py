@@ -56,7 +56,8 @@ def state_fingerprint(sim: Simulator) -> Any:
     nodes = [
         (node.powered, node.armed, node.running.copy(), _daemon_states(node.daemons)) for node in sim.nodes.values()
     ]
-    return documents, nodes, sim.services.down_members.copy(), sim.now if _awaits_failed_check(sim) else 0.0
+    faults = sim.services.down_members.copy(), sim.services.check_outcomes.copy()
+    return documents, nodes, faults, sim.now if _awaits_failed_check(sim) else 0.0
 
 
 def _awaits_failed_check(sim: Simulator) -> bool:
@@ -94,6 +95,11 @@ def longest_timer_s(sim: Simulator) -> float:
         timing.search_s if any(node.copies for node in sim.nodes.values()) else 0.0,
         timing.reboot_s if is_frozen else 0.0,
         timing.outage_s + timing.isolation_s + timing.lock_ttl_s if is_extending else 0.0,
+        *(
+            check.start_period_s + (check.retries + 1) * (check.interval_s + check.timeout_s + timing.heartbeat_s)
+            for lrm in lrms
+            for check in lrm.jobs.node_checks.rules.checks.values()
+        ),
         *(
             wait_s
             for lrm in lrms

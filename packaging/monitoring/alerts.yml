@@ -38,6 +38,13 @@ groups:
         annotations:
           summary: "{{ $labels.node }} is not online"
           description: "Run: hacore why fenced {{ $labels.node }}"
+      - alert: HacoreNodeCheckFailing
+        expr: max by (job, node, check) (hacore_node_check_passing) == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The check {{ $labels.check }} does not pass on {{ $labels.node }}"
+          description: "Run: hacore status"
       - alert: HacorePeerUnreachable
         expr: min by (job, node) (hacore_peer_paths) == 0
         for: 5m

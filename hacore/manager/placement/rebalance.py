@@ -117,7 +117,7 @@ def _possible_moves(bundles: Bundles, placement: Placement, cpu: Loads, mem: Loa
     """All moves of a bundle to a preferred node with room, and without services that it must be kept apart from."""
     indices = {node: index for index, node in enumerate(placement.load.nodes)}
     for sid, bundle, source in bundles:
-        preferred = placement.keep_preferred(sid, placement.allowed_nodes(sid))
+        preferred = placement.keep_preferred(sid, placement.allowed_nodes(sid) | {source})
         preferred = placement.room.keep_fitting(sid, preferred)
         shares = placement.load.shares(placement.load.demand(bundle))
         source_index = indices[source]

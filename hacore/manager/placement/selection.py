@@ -18,6 +18,9 @@ it starts after them. If it has failed on all nodes recently, it returns to its 
 
 Without ``failback``, a service that may stay moves only to join its companions.
 
+Only nodes that pass the service's checks are candidates. A service stays on a node that does not, until there is
+evidence that the remaining candidates are better: see :mod:`hacore.manager.node_checks`.
+
 If two services on one node must be kept apart, only one of them leaves: see :meth:`Placement.must_leave`.
 """
 
@@ -30,6 +33,7 @@ from typing import Literal, NamedTuple, TypeAlias
 
 from hacore.documents.rules import CompiledRules
 from hacore.documents.schema import UNREADABLE, NodeFailure, ServiceRecord
+from hacore.manager.node_checks import NO_CHECKS, CheckReports, failure_of_check
 from hacore.manager.placement.load import Load
 from hacore.manager.placement.room import NO_BUDGET, Budget, Room
 
@@ -68,10 +72,12 @@ class Placement:
         recent_failures: frozenset[NodeFailure] = frozenset(),
         *,
         budget: Budget = NO_BUDGET,
+        checks: CheckReports = NO_CHECKS,
         version: int = 0,
     ) -> None:
         self.rules = rules
         self.load = load
+        self.checks = checks
         self.recent_failures = recent_failures
         self.version = self._first_version = version
         """Changes whenever any service occupies other nodes than before."""
@@ -152,10 +158,12 @@ class Placement:
         return self._occupied.get(sid, _NOWHERE).nodes
 
     def allowed_nodes(self, sid: str) -> frozenset[str]:
-        """The online nodes that no strict rule forbids."""
+        """The online nodes that no strict rule forbids, and that pass the service's checks."""
         if sid not in self.rules.affected_services:
             return self.online
-        return frozenset(node for node in self.online if self.rules.allows(sid, node))
+        return frozenset(
+            node for node in self.online if self.rules.allows(sid, node) and not self.checks.explain_obstacle(sid, node)
+        )
 
     def available_nodes(self, sid: str) -> frozenset[str]:
         """The allowed nodes without services that this one must be kept apart from."""
@@ -174,7 +182,7 @@ class Placement:
         """The nodes that have failed recently, or on which the service or a companion could not be started."""
         if not self.recent_failures:
             return frozenset()
-        sids = ("", *self.rules.companions(sid))
+        sids = ("", *self.rules.companions(sid), *map(failure_of_check, self.rules.checks_of(sid)))
         return frozenset(failure.node for failure in self.recent_failures if failure.sid in sids)
 
     def excluded_nodes(self, sid: str) -> set[str]:
@@ -192,7 +200,8 @@ class Placement:
 
     def can_stay(self, sid: str, node: str) -> bool:
         """Whether the rules let the service stay on its node."""
-        return node in self.allowed_nodes(sid) and not self.must_leave(sid, node)
+        is_allowed = node in self.online and self.rules.allows(sid, node) and not self.checks.find_failed(sid, node)
+        return is_allowed and not self.must_leave(sid, node)
 
     def must_leave(self, sid: str, node: str) -> bool:
         """Whether the service must leave its node, because another one stays from which it must be kept apart.
@@ -291,6 +300,8 @@ def choose_node(
                 return most_frequent(companions, candidates - avoided or candidates) or current
         candidates = candidates - avoided or candidates
     candidates = placement.keep_preferred(sid, candidates)
+    if strategy == "stay" and current in placement.online and placement.checks.lacks_evidence(sid, current, candidates):
+        candidates = frozenset({current})
     if home := most_frequent(placement.home_counts(sid, record), candidates):
         return home
     if together := most_frequent(companions, candidates):

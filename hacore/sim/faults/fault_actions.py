@@ -6,7 +6,8 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from random import Random
 
-from hacore.documents.schema import SETTINGS, SHUTDOWN_POLICIES, Resource
+from hacore.documents.rules import CheckOfNode, NodeCheck
+from hacore.documents.schema import RULES, SETTINGS, SHUTDOWN_POLICIES, Resource, dump
 from hacore.sim.operators import Operator
 from hacore.sim.simulator import Simulator
 from hacore.sim.state.processes import Process
@@ -61,6 +62,7 @@ class FaultActions:
         """The kinds that occur unless others are selected. They do not violate the protocol's assumptions."""
         self.actions["copy"] = self._start_copy
         self.actions["hung"] = self._stop_answering
+        self.actions["node_check"] = self._fail_node_check
 
     def _pause_process(self, process: Process | None) -> str:
         if not process:
@@ -254,6 +256,18 @@ class FaultActions:
         at_boot = self.rng.random() < COIN_FLIP
         (node.autostart if at_boot else node.copies).add(sid)
         return f"a copy of {sid} is started on {node.name} {'at its next boot' if at_boot else 'by hand'}"
+
+    def _fail_node_check(self) -> str:
+        """Let all services need a check, and let it fail on some nodes."""
+        rule = NodeCheck([*self.operator.resources, "vm:none"], CheckOfNode("true", interval_s=1, timeout_s=3))
+        if not self.sim.store[RULES].value:
+            self.sim.write(RULES, dump({"gateway": rule}))
+        names = self.rng.sample(sorted(self.sim.nodes), self.rng.randint(1, len(self.sim.nodes)))
+        fault, duration_s = self.rng.choice(["failed", "failed", "hangs", "unknown"]), self.rng.uniform(1, 30)
+        outcomes, keys = self.sim.services.check_outcomes, [(name, "gateway") for name in names]
+        outcomes.update(dict.fromkeys(keys, fault))
+        self.sim.schedule(duration_s, lambda: outcomes.update(dict.fromkeys(keys, "passed")))
+        return f"a check on {', '.join(names)} has the fault '{fault}' for {duration_s:.2f} s"
 
     def _give_command(self, text: str) -> str:
         self.operator.give_command(text)

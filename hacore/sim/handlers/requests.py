@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any
 
 from hacore.daemons.worker import undetermined_outcome
+from hacore.documents.checks import parse_check
 from hacore.documents.schema import RESOURCES, STALE_LOCKS
 from hacore.documents.service_facts import collect_facts
 from hacore.protocol.locks import Lock
@@ -22,6 +23,7 @@ from hacore.protocol.requests import (
     CloseHardware,
     CloseWatchdog,
     CollectAgreements,
+    CollectCheckResults,
     CollectLeaseRequests,
     CollectOutcomes,
     CollectPowerOutcomes,
@@ -53,6 +55,7 @@ from hacore.protocol.requests import (
     ResumeWatchdog,
     RowFired,
     RowsDecided,
+    RunCheck,
     SaveDeadlines,
     SendAgreement,
     ShortenTimeout,
@@ -130,6 +133,8 @@ class RequestHandler:
             FindServices: self._find_services,
             FindCopies: self._find_copies,
             StopCopy: self._stop_copy,
+            RunCheck: self._run_check,
+            CollectCheckResults: self._collect_check_results,
             RowsDecided: lambda *_: (False, None),
             PowerOff: self.fence_devices.power_off,
             CollectPowerOutcomes: self.fence_devices.collect_outcomes,
@@ -172,6 +177,23 @@ class RequestHandler:
 
     def _collect_outcomes(self, process: Process, _: CollectOutcomes) -> tuple[bool, Any]:
         ended, process.outcomes = tuple(process.outcomes), []
+        return False, ended
+
+    def _run_check(self, lrm: Process, request: RunCheck) -> tuple[bool, None]:
+        outcome = self.sim.services.check_outcomes.get((lrm.node.name, request.name), "passed")
+
+        def finish() -> None:
+            reason = "" if outcome == "passed" else "injected fault"
+            lrm.check_results[request.name] = "failed" if outcome == "hangs" else outcome, reason
+            if request.is_awaited:
+                self.sim.wake(lrm)
+
+        timeout_s = parse_check(request.check, request.name).timeout_s
+        self.sim.schedule(timeout_s if outcome == "hangs" else self.sim.rng.uniform(0.01, 0.2), finish)
+        return False, None
+
+    def _collect_check_results(self, lrm: Process, _: CollectCheckResults) -> tuple[bool, Any]:
+        ended, lrm.check_results = lrm.check_results, {}
         return False, ended
 
     def _find_copies(self, lrm: Process, request: FindCopies) -> tuple[bool, Any]:

@@ -71,6 +71,8 @@ class ConvergenceCheck:
             is_correct = failure_digit(sid, 2) > 0
         elif record.state == "started" and not where and failure_digit(sid, 1) > 0:
             is_correct = True
+        elif record.state == "started" and not where and view.placement.checks.explain_obstacle(sid, record.node):
+            is_correct = not view.placement.available_nodes(sid)
         elif record.state in {"recovery", "request_start"}:
             is_correct = choose_node("best", sid, record, view.placement) == ""
         elif record.node not in online and record.state in UNDETERMINED_STATES:

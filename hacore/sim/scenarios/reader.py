@@ -45,7 +45,7 @@ def _check_start(scenario: Scenario) -> None:
             raise ScenarioError(f"services: {sid}: there is no node {service.node}")
 
 
-NODE_COMMANDS = ("power", "network", "reboot", "shutdown", "restart-lrm", "crm", "cfs", "member")
+NODE_COMMANDS = ("power", "network", "reboot", "shutdown", "restart-lrm", "crm", "cfs", "member", "check")
 CRM_VERBS = ("start", "stop", "enable-node-maintenance", "disable-node-maintenance", "disarm-ha", "arm-ha")
 REQUESTED_STATES = ("started", "stopped", "disabled", "ignored")
 SERVICE_VERB_ARGS = {
@@ -73,7 +73,7 @@ def _check_command(words: Sequence[str], scenario: Scenario, number: int) -> Non
             pass
         case ("cfs", _, "rw" | "update", "work" | "fail"):
             pass
-        case ("member", _, "add" | "remove"):
+        case ("member", _, "add" | "remove") | ("check", _, _, "passed" | "failed" | "unknown" | "hangs"):
             pass
         case ("delay", seconds) if seconds.isdecimal():
             pass

@@ -44,6 +44,8 @@ class Process:
     """The health checks of an LRM."""
     power_outcomes: list[PowerOutcome] = field(default_factory=list)
     """Outcomes of a CRM's power-offs that it has not yet collected."""
+    check_results: dict[str, tuple[str, str]] = field(default_factory=dict)
+    """Results of an LRM's node checks that it has not yet collected."""
     lease_messages: dict[str, tuple[Process, int]] = field(default_factory=dict)
     """By node: sender and number of its last request or agreement, if the daemon has not yet collected it."""
     requesters: dict[str, Process] = field(default_factory=dict)

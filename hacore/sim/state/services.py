@@ -69,6 +69,8 @@ class Services:
     """Services that survive a kill unnoticed."""
     hidden: set[str] = field(default_factory=set)
     """Services that currently seem not to run and cannot be stopped, as while their container engine is unreachable."""
+    check_outcomes: dict[tuple[str, str], str] = field(default_factory=dict)
+    """By node and node check: ``failed``, ``unknown``, ``hangs``, or the default, ``passed``."""
     started: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
     """By node: the services that were started or found there, and not stopped since."""
     down_members: dict[tuple[str, str], set[str]] = field(default_factory=dict)

@@ -77,7 +77,8 @@ ALLOWED_WRITES: dict[str, Callable[[str, Writes], bool]] = {
     "WRITE_CHANGES": _writes_changes,
     "PUBLISH": lambda node, writes: writes.keys() == {f"lrm/{node}"},
     "HEARTBEAT": lambda node, writes: (
-        writes.keys() - {f"presence/{node}", f"copies/{node}", expiry_key(node)} == {heartbeat_key(node)}
+        writes.keys() - {f"presence/{node}", f"copies/{node}", f"checks/{node}", expiry_key(node)}
+        == {heartbeat_key(node)}
     ),
 }
 """Checks what each of these actions writes, given the node."""

@@ -6,7 +6,8 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
 from math import inf
 
-from hacore.documents.schema import RULES, STATUS
+from hacore.documents.schema import STATUS
+from hacore.documents.validation import DocumentFilter
 from hacore.errors import NotFoundError
 from hacore.history.decisions import list_placement_reasons
 from hacore.history.entries import MOVING_STATES
@@ -426,9 +427,7 @@ def _move_reasons(history: History, begin: StateChange, facts: Collection[str], 
         ]
         read = max((moment for moment in reads if moment.at <= begin.moment.at), key=lambda moment: moment.at)
         documents = read.line.answer("Snapshot")["documents"]
-        seen = Snapshot(
-            {key: Document(**documents[key]) for key in {RULES} & documents.keys()}, read.line.read_revision
-        )
+        seen = DocumentFilter().apply(Snapshot({key: Document(**raw) for key, raw in documents.items()}, 0))
         yield from (evidence(read, text) for text in list_placement_reasons(sid, begin.before, target, seen))
 
 

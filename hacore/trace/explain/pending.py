@@ -13,6 +13,7 @@ from hacore.documents.presence_reports import describe_obstacle, reports_on_new_
 from hacore.documents.schema import RESOURCES, RULES, STATUS, DocumentError, lrm_key, lrm_of, status_of
 from hacore.documents.service_problems import describe_health, find_health, find_lock, summarize_health
 from hacore.documents.validation import DocumentFilter
+from hacore.manager.node_checks import describe_held_starts
 from hacore.manager.round_state import NodeObservations, RoundState
 from hacore.manager.shortages import find_shortages
 from hacore.manager.start_order import describe_waits
@@ -303,7 +304,7 @@ def _describe_pending(history: History, sid: str, record: Mapping[str, Any], req
         return PendingService(sid, node, text)
     with suppress(DocumentError):
         snapshot = _latest_documents(history)
-        text = describe_waits(snapshot).get(sid) or find_shortages(snapshot).get(sid, text)
+        text = (find_shortages(snapshot) | describe_waits(snapshot) | describe_held_starts(snapshot)).get(sid, text)
     why = [*describe_decisions(history.service_changes(sid)[-1:]), *_explain_delay(history, sid, record)]
     if state.name == "started" and found and _has_succeeded(history, record):
         why.append(evidence(found, f"{sid} was found down on {node}"))
@@ -424,6 +425,8 @@ def _explain_no_place(history: History, sid: str) -> Iterator[Evidence]:
     for node in sorted(round_state.members):
         if round_state.node_state(node) != "online":
             yield evidence(status, f"{sid} cannot run on {node}, which is in state {round_state.node_state(node)}")
+        elif obstacle := round_state.placement.checks.explain_obstacle(sid, node):
+            yield evidence(rules, f"{sid} cannot run on {node}: {obstacle}")
         elif node not in allowed:
             yield evidence(rules, f"{sid} cannot run on {node}: a strict rule names other nodes")
         elif blockers := round_state.placement.blockers(sid, node):

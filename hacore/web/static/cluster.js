@@ -71,6 +71,9 @@ function nodeCard([name, node], report) {
       Services: String(Object.values(report.services).filter((it) => it.node === name).length),
       LRM: node.lrm?.mode && (["online", "maintenance"].includes(node.state) ? "" : "was ") + node.lrm.mode,
       Lock: `${!owner ? "free" : owner === name ? "held" : "held for fencing"}, token ${token}`,
+      Checks: Object.entries(node.checks ?? {})
+        .map(([check, { state }]) => `${check} ${state}`)
+        .join(", "),
       Heartbeat: isLive && node.last_seen_s !== null && `${formatAge(node.last_seen_s)} ago`,
     }),
   );

@@ -25,6 +25,7 @@ HEALTHY_MACHINE = {
     'hacore_etcd_size_bytes{endpoint="a"}': "1000",
     'hacore_etcd_near_quota{endpoint="a"}': "0",
     'hacore_etcd_member_up{member="a"}': "1",
+    'hacore_node_check_passing{node="node1",check="gateway"}': "1",
     "hacore_etcd_space_alarm": "0",
 }
 """Series that a local cluster lacks."""
@@ -42,6 +43,7 @@ FAULTS = [
     ("ServiceUnmonitored", 'hacore_service_monitored{service="proc:web"}', "0"),
     ("ServiceFrozen", 'hacore_service_state{service="proc:web",node="node1",state="freeze"}', "1"),
     ("ServiceCrashing", 'hacore_unexpected_exits_total{service="proc:web"}', "0+1"),
+    ("NodeCheckFailing", 'hacore_node_check_passing{node="node1",check="gateway"}', "0"),
     ("SecondCopyRunning", 'hacore_second_copy_running{service="proc:web",node="node2"}', "1"),
     ("SecondCopyFound", 'hacore_second_copies_total{service="proc:web"}', "0+1"),
     ("LockUnstable", 'hacore_lock_token{lock="manager"}', "0+1"),

@@ -5,6 +5,7 @@ import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -39,6 +40,17 @@ def test_command_leaves_no_process(tmp_path: Path) -> None:
     assert run_check(Check(command=f"sleep 600 & echo $! > {tmp_path}/pid")).outcome == "passed"
     child = procfs.read_process(int((tmp_path / "pid").read_text()))
     assert wait_until(lambda: child is None or not procfs.is_alive(child), 30, 0.01)
+
+
+def test_command_is_not_run_again_while_a_killed_process_is_left(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A signal that is held back stands for a process in an uninterruptible sleep."""
+    check, signals = Check(command="timeout 60 sleep 60; true", timeout_s=0.5), list[Any]()
+    with monkeypatch.context() as patch:
+        patch.setattr(procfs, "send_signal", lambda *arguments: signals.append(arguments))
+        assert wait_until(lambda: run_check(check) == ("failed", "an earlier run still hangs"), 30, 0.01)
+    for arguments in signals:
+        procfs.send_signal(*arguments)
+    assert wait_until(lambda: run_check(check) == ("failed", "timed out after 0.5 s"), 30, 0.01)
 
 
 def test_http_status_decides_and_no_proxy_is_used(address: str, monkeypatch: pytest.MonkeyPatch) -> None:

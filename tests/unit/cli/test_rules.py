@@ -35,6 +35,21 @@ def test_rules_are_added_shown_and_removed(cluster: FakeCluster) -> None:
     assert sorted(cluster.value(RULES)) == ["home", "later"]
 
 
+def test_node_check_is_exported_applied_and_masked(cluster: FakeCluster, tmp_path: Path) -> None:
+    cluster.put(RESOURCES, {"proc:web": resource("node2")})
+    cluster.run_ok(
+        "rules", "add", "proxy", "proc:web", "--check-cmd", "curl http://me:s3cret@host", "--check-retries", "2"
+    )
+    check = {"command": "curl http://me:s3cret@host", "retries": 2}
+    assert cluster.value(RULES) == {"proxy": {"type": "node-check", "resources": ["proc:web"], "check": check}}
+    for words in ("rules", "rules --json", "export", "plan documents"):
+        assert "s3cret" not in cluster.run_ok(*words.split())
+    (tmp_path / "cluster.toml").write_text(cluster.run_ok("export", "--secrets"))
+    cluster.run_ok("rules", "remove", "proxy")
+    cluster.run_ok("apply", str(tmp_path / "cluster.toml"))
+    assert cluster.value(RULES)["proxy"]["check"] == check
+
+
 def test_adding_a_rule_reports_contradictions(cluster: FakeCluster) -> None:
     cluster.put(RULES, {"pair": PAIR})
     assert cluster.run_ok("rules", "add", "apart", "proc:web", "proc:db", "--apart").splitlines() == [
@@ -62,6 +77,7 @@ def test_adding_a_rule_announces_the_moves(cluster: FakeCluster) -> None:
         ("new proc:x --on node9", "node9 is not a node of this cluster; its nodes: node1, node2, node3"),
         ("new x --on node1", "bad service id 'x'"),
         ("new proc:x proc:x --together", "proc:x is named twice"),
+        ("new proc:x --check-interval 5", "a check needs exactly one of command, http and tcp"),
     ],
 )
 def test_refused_rule_changes_nothing(cluster: FakeCluster, words: str, reason: str) -> None:
@@ -72,8 +88,8 @@ def test_refused_rule_changes_nothing(cluster: FakeCluster, words: str, reason: 
 @pytest.mark.parametrize(
     ("words", "reason"),
     [
-        ("new proc:x", "give one of --on NODE, --avoid NODE, --together, --apart and --after"),
-        ("new proc:x --on node1 --apart", "give one of --on NODE, --avoid NODE, --together, --apart and --after"),
+        ("new proc:x", "give one of --on NODE, --avoid NODE, --together, --apart, --after"),
+        ("new proc:x --on node1 --apart", "give one of --on NODE, --avoid NODE, --together, --apart, --after"),
         ("new proc:x proc:y --apart --strict", "--strict requires --on"),
         ("new proc:x --on node1=high", "write NODE or NODE=PRIORITY"),
         ("new --apart", "Missing argument 'SERVICE...'"),

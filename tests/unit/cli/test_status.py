@@ -93,6 +93,7 @@ def test_fresh_cluster(cluster: FakeCluster) -> None:
         "memory_limit_bytes": None,
         "memory_declared_bytes": 0,
         "refused_machines": [],
+        "checks": {},
         "state": None,
         "member": True,
         "maintenance_requested": False,
@@ -129,6 +130,7 @@ def test_json_report(busy_cluster: FakeCluster) -> None:
         "followed": False,
         "members": [],
         "start_order": None,
+        "node_check": None,
         "last_failure": None,
         "state": "migrate",
         "node": "node1",
@@ -238,7 +240,6 @@ def test_warnings(active_cluster: FakeCluster) -> None:
     assert [(warning["code"], warning["subject"]) for warning in report["warning_details"]] == [
         ("node_maintenance", "node1"),
         ("node_fencing", "node3"),
-        ("node_offline", "node4"),
         ("blocks_maintenance", "proc:a"),
         ("blocks_maintenance", "proc:b"),
         ("service_error", "proc:c"),
@@ -253,7 +254,13 @@ def test_warnings(active_cluster: FakeCluster) -> None:
     assert "`hacore set proc:c --state disabled`" in texts["proc:c"]
     assert "`hacore set proc:h --state stopped`" in texts["proc:h"]
     assert report["warnings"] == list(texts.values())
-    assert active_cluster.run_ok("status").splitlines()[-12:] == [f"warning  {text}" for text in texts.values()]
+    assert active_cluster.run_ok("status").splitlines()[-11:] == [f"warning  {text}" for text in texts.values()]
+
+
+def test_node_that_is_not_online_is_a_warning_only_while_it_is_a_member(active_cluster: FakeCluster) -> None:
+    assert "node4 is not online" not in active_cluster.run_ok("status")
+    active_cluster.write(members=["node1", "node2", "node3", "node4"])
+    assert "node4 is not online" in active_cluster.run_ok("status")
 
 
 def test_active_master(active_cluster: FakeCluster) -> None:

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from hacore.documents.redaction import SnapshotHider, hide_document, hide_request, is_secret, mask_secrets
-from hacore.documents.schema import MEMBERS, RESOURCES, SETTINGS, STATUS
+from hacore.documents.schema import MEMBERS, RESOURCES, RULES, SETTINGS, STATUS
 from hacore.documents.validation import find_invalid_parts
 from hacore.protocol.requests import (
     JSON,
@@ -53,6 +53,17 @@ DOCUMENTS: dict[str, tuple[str, JSON]] = {
         SETTINGS,
         {"fencing": {"node1": [[{"agent": "fence_pdu", "parameters": {"a": PIN}}]]}},
     ),
+    **{
+        f"check {name}": (RULES, {"gateway": {"type": "node-check", "resources": ["proc:db"], "check": check}})
+        for name, check in {
+            "by command": {"command": f"login {SECRET}", "retries": 2},
+            "by HTTP": {"http": f"http://host/?key={SECRET}"},
+            "with an invalid URL": {"http": SECRET},
+            "with a URL that is a number": {"http": PIN},
+            "with a misspelled key": {"comand": SECRET},
+            "that is a text": SECRET,
+        }.items()
+    },
     "copy made by an operator": ("resources.old", {"proc:db": SERVICE}),
 }
 

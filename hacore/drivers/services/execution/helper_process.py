@@ -55,6 +55,10 @@ _OWN_VARIABLES |= {"INVOCATION_ID", "JOURNAL_STREAM", "SYSTEMD_EXEC_PID", "CREDE
 class HelperTimeoutError(ServiceError):
     """A helper has not exited in time."""
 
+    def __init__(self, text: str, session: int = 0) -> None:
+        super().__init__(text)
+        self.session = session
+
 
 @dataclass(frozen=True, slots=True)
 class ProcessResult:
@@ -110,7 +114,7 @@ def run(
     try:
         if not _read_until_exit(pidfd, received, timeout_s):
             _terminate(child.pid, pidfd, received)
-            raise HelperTimeoutError(f"{sid}: '{' '.join(command)}' timed out after {timeout_s:g} s")
+            raise HelperTimeoutError(f"{sid}: '{' '.join(command)}' timed out after {timeout_s:g} s", child.pid)
         if kills_rest:
             with suppress(ProcessLookupError):
                 os.killpg(child.pid, signal.SIGKILL)

@@ -1,0 +1,111 @@
+"""Node checks: a service runs only where its checks pass. Each LRM runs all checks, and publishes ``checks/<node>``.
+
+Nodes notice at different times that a shared gateway has failed, or has returned. So one node's failure and another's
+success may be the same fault, and a service leaves its node A for B only on evidence in this order:
+
+1. A reports that the check is failing, with an id for this failure.
+2. B reads that, then passes the check, and lists the id in ``passed_after``.
+3. A reads that, then fails again, and lists B in ``failed_after``. A must also have failed ``retries`` times in a row
+   since B reports the check as passing.
+
+No clocks are compared, and a node that has died confirms nothing. The protocol allows placement to choose any node, and
+any start to be late, so no table has a row for node checks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from hacore.documents.rules import NO_RULES, CompiledRules, compile_rules, rules_of
+from hacore.documents.schema import CheckReport, NodeFailure, checks_key, dump, members_of, parse, status_of
+from hacore.manager.registration import machine_key
+from hacore.protocol.requests import JSON, Snapshot
+
+NO_REPORT = CheckReport("pending")
+
+
+def check_reports_of(snapshot: Snapshot, node: str) -> dict[str, CheckReport]:
+    """The node's reports by check, unless they are from before its last boot. Raises DocumentError."""
+    key = checks_key(node)
+    is_current = snapshot[key].revision >= snapshot[machine_key(node)].revision
+    return parse(snapshot[key], dict[str, CheckReport], key, {}) if is_current else {}
+
+
+def failure_of_check(name: str) -> str:
+    """Return what stands for a check in ``NodeFailure.sid``."""
+    return f"check {name}"
+
+
+@dataclass(frozen=True)
+class CheckReports:
+    """The reports of all nodes on the checks in force."""
+
+    rules: CompiledRules
+    by_check: Mapping[str, Mapping[str, CheckReport]]
+    """By check and node."""
+
+    def of_service(self, sid: str, node: str) -> dict[str, CheckReport]:
+        """The node's reports on the checks that the service needs."""
+        return {name: self.by_check[name].get(node, NO_REPORT) for name in self.rules.checks_of(sid)}
+
+    def explain_obstacle(self, sid: str, node: str) -> str:
+        """Return why the service must not be started on the node; "" if all its checks pass there."""
+        reports = self.of_service(sid, node).items()
+        return "; ".join(report.describe(name, node) for name, report in reports if report.state != "passing")
+
+    def find_failed(self, sid: str, node: str) -> dict[str, CheckReport]:
+        """The checks because of which the service should leave. One that cannot be run moves no running service."""
+        return {
+            name: report
+            for name, report in self.of_service(sid, node).items()
+            if report.state == "failing" or (report.state == "unknown" and sid in report.held)
+        }
+
+    def lacks_evidence(self, sid: str, node: str, targets: frozenset[str]) -> bool:
+        """Whether a check fails on the service's node, and may be failing on one of the targets, too."""
+        failed = self.find_failed(sid, node).values()
+        return bool(failed) and not targets <= {other for report in failed for other in report.failed_after}
+
+    def find_failures(self, nodes: frozenset[str]) -> frozenset[NodeFailure]:
+        """The checks that are failing on these nodes."""
+        return frozenset(
+            NodeFailure(node, failure_of_check(name))
+            for name, reports in self.by_check.items()
+            for node in nodes
+            if reports.get(node, NO_REPORT).state == "failing"
+        )
+
+
+NO_CHECKS = CheckReports(NO_RULES, {})
+
+
+def read_checks(snapshot: Snapshot, rules: CompiledRules | None = None) -> CheckReports:
+    """Return the reports of all members, by default for the snapshot's rules. Raises DocumentError."""
+    rules = rules or compile_rules(rules_of(snapshot), members_of(snapshot))
+    if not rules.checks:
+        return NO_CHECKS
+    reports = {node: check_reports_of(snapshot, node) for node in members_of(snapshot)}
+    return CheckReports(
+        rules, {name: {node: own[name] for node, own in reports.items() if name in own} for name in rules.checks}
+    )
+
+
+def assume_passing(snapshot: Snapshot) -> dict[str, JSON]:
+    """Return the documents to replace in a preview, in which a check passes on each node that has not reported it."""
+    passing = dict.fromkeys(read_checks(snapshot).by_check, CheckReport("passing"))
+    reports = {node: check_reports_of(snapshot, node) for node in members_of(snapshot)}
+    return {checks_key(node): dump(passing | own) for node, own in reports.items() if passing.keys() - own.keys()}
+
+
+def describe_held_starts(snapshot: Snapshot) -> dict[str, str]:
+    """Return for each service that is not started because of a check what it waits for. Raises DocumentError."""
+    checks, status, texts = read_checks(snapshot), status_of(snapshot), dict[str, str]()
+    for sid, record in status.services.items():
+        is_held = record.state == "started" and any(
+            sid in report.held for report in checks.of_service(sid, record.node).values()
+        )
+        nodes = [record.node] if is_held else status.online_nodes() if record.state == "recovery" else []
+        if obstacles := "; ".join(filter(None, (checks.explain_obstacle(sid, node) for node in nodes))):
+            texts[sid] = f"{sid} starts when a node passes its checks: {obstacles}; see `hacore rules`"
+    return texts

@@ -1,0 +1,277 @@
+"""Node checks, with the real daemons in the simulator. The service that needs the check is on n1."""
+
+from __future__ import annotations
+
+from itertools import permutations
+from typing import Any
+
+import pytest
+
+from hacore.api.planner import Planner
+from hacore.api.status import ClusterStatus, LocalPower
+from hacore.api.status_reader import build_status
+from hacore.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, ResourceAffinity, Rule
+from hacore.documents.schema import RULES, checks_key, dump
+from hacore.manager.registration import machine_key
+from hacore.protocol.requests import Request, Start, Stop
+from hacore.sim.faults.fault_injection import FaultRun
+from hacore.sim.state.processes import Process
+from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
+from tests.simulation.tracing import traced_in_long_tests
+
+pytestmark = traced_in_long_tests
+APP, OTHER, _ = SIDS
+NODES = ("n1", "n2", "n3")
+HOME = NodeAffinity([APP], {"n1": 2, "n3": 1})
+slow = pytest.mark.slow
+
+
+class CheckedCluster(SimulatedCluster):
+    def __init__(self, seed: int = 1, *, interval_s: float = 3, retries: int = 2, **rules: Rule) -> None:
+        super().__init__(seed=seed)
+        self.check = NodeCheck([APP], CheckOfNode("ping", interval_s=interval_s, retries=retries))
+        self.sim.write(RULES, dump({"gateway": self.check, **rules}))
+        self.sim.run(8)
+        self.actions: list[str] = []
+        """The starts and stops of the service since then."""
+        self.sim.before_request = self._record_action
+
+    def _record_action(self, process: Process, request: Request[Any]) -> None:
+        if isinstance(request, Start | Stop) and request.sid == APP:
+            self.actions.append(f"{type(request).__name__.lower()} {process.node.name}")
+
+    def fail(self, *nodes: str, fault: str = "failed") -> None:
+        self.sim.services.check_outcomes.update({(node, "gateway"): fault for node in nodes})
+
+    def repair(self, *nodes: str) -> None:
+        self.fail(*nodes, fault="passed")
+
+    def wait_for_node(self, node: str, within_s: float = 60) -> float:
+        return self.wait_until(
+            within_s, lambda: self.operator.is_running(APP) and self.operator.find_nodes(APP) == [node]
+        )
+
+    def assert_left_alone(self, duration_s: float) -> None:
+        self.actions.clear()
+        self.assert_never(duration_s, lambda: bool(self.actions))
+
+    def read_status(self) -> ClusterStatus:
+        return build_status(self.sim.store.read(("",)), LocalPower({}), has_master=True)
+
+    def list_warnings(self, code: str) -> list[str]:
+        return [warning.text for warning in self.read_status().warnings if warning.code == code]
+
+
+@pytest.mark.parametrize("fault", ["failed", pytest.param("hangs", marks=slow)])
+def test_service_leaves_for_the_best_node_that_passes(fault: str) -> None:
+    cluster = CheckedCluster(home=HOME)
+    cluster.fail("n1", fault=fault)
+    cluster.wait_for_node("n3")
+    assert cluster.actions == ["stop n1", "start n3"]
+    assert cluster.list_warnings("node_check_failing") == [
+        "the check gateway fails on n1: injected fault; see `hacore rules`"
+    ]
+
+
+@slow
+@pytest.mark.parametrize("seed", range(4))
+def test_service_skips_a_node_that_notices_the_same_fault_later(seed: int) -> None:
+    cluster = CheckedCluster(seed, interval_s=10, home=HOME)
+    cluster.fail("n1")
+    cluster.sim.run(8)
+    cluster.fail("n3", fault="hangs")
+    cluster.wait_for_node("n2", 90)
+    assert cluster.actions == ["stop n1", "start n2"]
+
+
+@pytest.mark.parametrize(
+    ("seed", "retries"), [(0, 2), *(pytest.param(seed, 1 + seed % 3, marks=slow) for seed in range(1, 13))]
+)
+def test_nothing_is_stopped_if_the_check_fails_everywhere(seed: int, retries: int) -> None:
+    """The other nodes notice the fault late, because their runs hang, and its end early."""
+    cluster = CheckedCluster(seed, interval_s=2 + seed % 4 * 3, retries=retries, home=HOME)
+    cluster.sim.run(seed * 0.7)
+    cluster.fail("n1", fault="hangs" if seed % 2 else "failed")
+    cluster.fail("n2", "n3", fault="failed" if seed % 2 else "hangs")
+    cluster.assert_left_alone(50 + seed)
+    assert len(cluster.list_warnings("node_check_failing")) == len(NODES)
+    cluster.repair(*NODES)
+    cluster.assert_left_alone(40)
+    assert not cluster.list_warnings("node_check_failing")
+
+
+@slow
+@pytest.mark.parametrize("order", list(permutations(NODES)))
+def test_fault_may_reach_and_leave_the_nodes_at_different_times(order: tuple[str, ...]) -> None:
+    cluster = CheckedCluster(interval_s=5, retries=3)
+    for change in (cluster.fail, cluster.repair):
+        for node in order:
+            change(node)
+            cluster.assert_left_alone(4)
+        cluster.assert_left_alone(40)
+
+
+@slow
+def test_report_of_a_node_whose_lrm_has_stalled_is_no_evidence() -> None:
+    cluster = CheckedCluster(home=HOME)
+    cluster.operator.give_command("enable-node-maintenance n2")
+    cluster.operator.configure(SIDS[2], None)
+    cluster.operator.configure(OTHER, None)
+    cluster.wait_until(700, lambda: not cluster.sim.nodes["n3"].armed)
+    cluster.sim.run(5)
+    cluster.sim.pause(cluster.get_daemon("n3", "lrm"), 60)
+    cluster.fail("n1")
+    cluster.assert_left_alone(59)
+    cluster.wait_for_node("n3")
+
+
+@slow
+def test_failback_waits_longer_after_each_failure_and_not_for_a_flapping_check() -> None:
+    cluster = CheckedCluster(home=HOME)
+    delay_s = cluster.sim.timing.failback_delay_s
+    cluster.fail("n1")
+    cluster.wait_for_node("n3")
+    for _ in range(4):
+        cluster.repair("n1")
+        cluster.assert_left_alone(delay_s / 2)
+        cluster.fail("n1")
+        cluster.assert_left_alone(delay_s / 2)
+    cluster.repair("n1")
+    cluster.wait_for_node("n1", 1.5 * delay_s)
+    cluster.fail("n1")
+    cluster.wait_for_node("n3")
+    cluster.repair("n1")
+    cluster.assert_left_alone(1.5 * delay_s)
+    cluster.wait_for_node("n1", delay_s)
+
+
+@slow
+def test_no_failback_to_a_node_that_has_booted_and_has_no_result() -> None:
+    cluster = CheckedCluster(home=HOME)
+    cluster.operator.give_command("enable-node-maintenance n1")
+    cluster.wait_for_node("n3")
+    cluster.sim.power_off("n1", "power")
+    cluster.sim.write(machine_key("n1"), {"instance": "next boot"})
+    cluster.fail("n1", fault="hangs")
+    cluster.operator.give_command("disable-node-maintenance n1")
+    assert cluster.sim.store[checks_key("n1")].value["gateway"]["state"] == "passing"
+    assert cluster.read_status().nodes["n1"].checks["gateway"].state == "pending"
+    cluster.sim.boot("n1")
+    cluster.assert_left_alone(150)
+    cluster.repair("n1")
+    cluster.wait_for_node("n1", 300)
+
+
+@pytest.mark.parametrize("fault", ["failed", pytest.param("unknown", marks=slow)])
+def test_crashed_service_is_not_restarted_on_an_old_result(fault: str) -> None:
+    cluster = CheckedCluster(interval_s=20, home=HOME)
+    cluster.fail("n1", fault=fault)
+    cluster.sim.services.crash("n1", APP, APP)
+    cluster.wait_for_node("n3", 90)
+    assert "start n1" not in cluster.actions
+
+
+@slow
+@pytest.mark.parametrize("first", ["n1", "n2"])
+def test_cold_start_waits_for_the_first_node_that_passes(first: str) -> None:
+    cluster = CheckedCluster()
+    for node in NODES:
+        cluster.sim.power_off(node, "power")
+        cluster.sim.boot(node)
+    cluster.fail(*NODES)
+    cluster.sim.run(60)
+    assert cluster.list_warnings("waits_for_node_check") == [
+        "ct:1 starts when a node passes its checks: the check gateway fails on n1: injected fault; see `hacore rules`"
+    ]
+    assert cluster.operator.is_running(*SIDS[1:])
+    cluster.repair(first)
+    cluster.wait_for_node(first)
+    assert [action for action in cluster.actions if "start" in action] == [f"start {first}"]
+
+
+@slow
+def test_recovery_waits_for_a_node_that_passes() -> None:
+    cluster = CheckedCluster()
+    cluster.fail("n2", "n3")
+    cluster.sim.run(15)
+    assert Planner(cluster.sim.store.read(("",))).node_down("n1").unplaced == {APP: "n1"}
+    cluster.sim.power_off("n1", "power")
+    cluster.assert_left_alone(60)
+    assert "fails on n2" in cluster.list_warnings("waits_for_node_check")[0]
+    cluster.repair("n3")
+    cluster.wait_for_node("n3")
+
+
+@slow
+def test_no_restart_without_the_store_while_the_check_fails() -> None:
+    cluster = CheckedCluster()
+    cluster.fail("n1")
+    for node in cluster.sim.nodes.values():
+        node.store_fails = True
+    cluster.sim.run(15)
+    cluster.sim.services.crash("n1", APP, APP)
+    cluster.assert_left_alone(30)
+    cluster.repair("n1")
+    cluster.wait_for_node("n1")
+
+
+@slow
+@pytest.mark.parametrize("failing", [("n1",), NODES])
+def test_running_service_is_monitored_after_a_restart_of_its_lrm(failing: tuple[str, ...]) -> None:
+    """A check that cannot be run on its node is no reason to stop it."""
+    cluster = CheckedCluster()
+    cluster.fail(*failing, fault="failed" if failing == NODES else "unknown")
+    cluster.sim.send_signal(cluster.sim.nodes["n1"], "lrm", "restart")
+    cluster.assert_left_alone(60)
+    assert cluster.read_status().services[APP].running
+    cluster.sim.services.crash("n1", APP, APP)
+    cluster.wait_until(30, lambda: cluster.read_status().services[APP].exits == 1)
+
+
+def test_move_to_a_failing_node_is_refused_and_drain_avoids_it() -> None:
+    cluster = CheckedCluster(home=HOME)
+    cluster.fail("n3")
+    cluster.sim.run(10)
+    cluster.operator.give_command(f"relocate {APP} n3")
+    cluster.assert_left_alone(3)
+    assert cluster.read_status().refusals[0].reason == "the check gateway fails on n3: injected fault"
+    cluster.operator.give_command("enable-node-maintenance n1")
+    cluster.wait_for_node("n2")
+
+
+@slow
+def test_companions_need_the_checks_of_each_other() -> None:
+    cluster = CheckedCluster(near=ResourceAffinity([APP, OTHER], "positive"))
+    cluster.wait_until(30, lambda: cluster.operator.find_nodes(OTHER) == cluster.operator.find_nodes(APP) != [])
+    cluster.sim.run(5)
+    cluster.fail("n1", "n2")
+    cluster.wait_for_node("n3")
+    cluster.wait_until(30, lambda: cluster.operator.find_nodes(OTHER) == ["n3"])
+    cluster.operator.give_command(f"relocate {OTHER} n1")
+    cluster.assert_left_alone(10)
+    assert cluster.operator.find_nodes(OTHER) == ["n3"]
+
+
+@slow
+def test_reports_are_written_on_change_only_and_removed_with_the_rule() -> None:
+    cluster = CheckedCluster()
+    cluster.fail("n2")
+    cluster.sim.run(30)
+    written = [cluster.sim.store[checks_key(node)] for node in NODES]
+    cluster.assert_never(100, lambda: [cluster.sim.store[checks_key(node)] for node in NODES] != written)
+    cluster.sim.write(RULES, {})
+    cluster.wait_until(10, lambda: not any(cluster.sim.store[checks_key(node)].value for node in NODES))
+
+
+def test_plan_assumes_that_a_new_check_passes() -> None:
+    cluster = SimulatedCluster()
+    snapshot = cluster.sim.store.read(("",))
+    rules: dict[str, Rule] = {"gateway": NodeCheck([APP], CheckOfNode("ping")), "home": NodeAffinity([APP], {"n2": 1})}
+    assert Planner(snapshot).rules(rules).nodes[APP] == "n2"
+
+
+@slow
+@pytest.mark.parametrize("seed", range(6))
+def test_random_faults(seed: int) -> None:
+    kinds = ["node_check", "node_check", "crash", "power", "update", "kill", "relocate", "maintenance", "outage"]
+    FaultRun(seed, fault_kinds=kinds).run()
