@@ -24,6 +24,8 @@ class LockstepSimulator:
     """One run of a scenario."""
 
     def __init__(self, scenario: Scenario) -> None:
+        if any(rule.get("type") == "node-check" for rule in scenario.rules):
+            raise ScenarioError("Proxmox VE HA has no node checks; use the profile hacore")
         self.scenario, self.loop_s = scenario, scenario.loop_s
         self.rounds_to_skip = dict.fromkeys(DAEMON_CLASSES, 0)
         """How many rounds all daemons of a kind still have to skip."""

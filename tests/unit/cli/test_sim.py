@@ -43,6 +43,23 @@ def test_documented_example_runs(tmp_path: Path) -> None:
     assert result["scenario"] == "failover"
 
 
+@pytest.mark.slow
+def test_scenario_with_a_failing_node_check(tmp_path: Path) -> None:
+    rule = {"id": "gateway", "type": "node-check", "resources": ["vm:1"], "check": {"command": "ping"}}
+    scenario = {
+        "nodes": {"n1": {}, "n2": {}},
+        "services": {"vm:1": {"node": "n1", "state": "started"}},
+        "rules": [rule],
+        "commands": [["power n1 on", "power n2 on"], ["check n1 gateway failed"]],
+    }
+    path = tmp_path / "gateway.json"
+    path.write_text(json.dumps(scenario))
+    result = run("run", path)
+    assert result.exit_code == 0
+    assert "sid=vm:1 how=migrate target=n2" in result.stdout
+    assert "has no node checks" in run("run", path, "--profile", "pve").output
+
+
 def test_run_prints_its_result_as_json(tmp_path: Path) -> None:
     result = json.loads(run("run", write_scenario(tmp_path), "--seed", "3", "--json").stdout)
     assert (result["ok"], result["profile"], result["seed"], result["violation"]) == (True, "hacore", 3, "")
