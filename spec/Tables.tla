@@ -12,6 +12,7 @@ CrmWithin == [
   exited |-> {"exited"}]
 CrmStates == UNION {CrmWithin[shown] : shown \in DOMAIN CrmWithin}
 CrmRows == {
+  <<"crm.wait.depart", "wait_for_quorum", "wait.round_done", "">>,
   <<"crm.wait.quit", "wait_for_quorum", "exited", "">>,
   <<"crm.wait.no_quorum", "wait_for_quorum", "wait.round_done", "">>,
   <<"crm.wait.eligible", "wait_for_quorum", "wait.watching", "">>,
@@ -23,6 +24,7 @@ CrmRows == {
   <<"crm.wait.extend_lease", "wait.round_done", "wait.round_done", "AGREE">>,
   <<"crm.wait.refuse_lease", "wait.round_done", "wait.round_done", "">>,
   <<"crm.wait.end_round", "wait.round_done", "wait_for_quorum", "HEARTBEAT">>,
+  <<"crm.standby.depart", "standby", "wait.round_done", "">>,
   <<"crm.standby.quit", "standby", "exited", "">>,
   <<"crm.standby.no_quorum", "standby", "wait.round_done", "">>,
   <<"crm.standby.eligible", "standby", "standby.watching", "">>,
@@ -34,6 +36,7 @@ CrmRows == {
   <<"crm.standby.extend_lease", "standby.round_done", "standby.round_done", "AGREE">>,
   <<"crm.standby.refuse_lease", "standby.round_done", "standby.round_done", "">>,
   <<"crm.standby.end_round", "standby.round_done", "standby", "HEARTBEAT">>,
+  <<"crm.master.depart", "master", "wait_for_quorum", "RELEASE_MANAGER_LOCK">>,
   <<"crm.master.quit", "master", "exited", "RELEASE_MANAGER_LOCK">>,
   <<"crm.master.renew", "master", "master.lock_answered", "RENEW_MANAGER_LOCK">>,
   <<"crm.master.confirmed", "master.lock_answered", "master.deciding", "">>,
@@ -63,7 +66,7 @@ LrmWithin == [
   wait_for_agent_lock |-> {"wait_for_agent_lock", "wait.orphans_answered", "wait.resume_answered", "wait.publishing", "wait.releasing", "wait.arming", "wait.watchdog_answered", "wait.lock_answered", "wait.round_done"},
   active |-> {"active", "active.renewing", "active.lock_answered", "active.deadline_answered", "active.working", "active.spawning", "active.publishing", "active.publish_answered", "active.closing", "active.releasing", "active.closing_to_exit", "active.releasing_to_exit", "active.round_done"},
   maintenance |-> {"maintenance", "maintenance.renewing", "maintenance.lock_answered", "maintenance.deadline_answered", "maintenance.working", "maintenance.spawning", "maintenance.publishing", "maintenance.publish_answered", "maintenance.closing", "maintenance.releasing", "maintenance.round_done", "maintenance.empty", "maintenance.empty_round_done"},
-  lost_agent_lock |-> {"lost_agent_lock", "lost.retaking_lock", "lost.retake_answered", "lost.closing_to_exit", "lost.extending", "lost.deadline_answered", "lost.working", "lost.spawning", "lost.killing", "lost.kill_answered", "lost.releasing", "lost.round_done"},
+  lost_agent_lock |-> {"lost_agent_lock", "lost.retaking_lock", "lost.retake_answered", "lost.closing_to_exit", "lost.extending", "lost.deadline_answered", "lost.working", "lost.spawning", "lost.stopping", "lost.killing", "lost.kill_answered", "lost.releasing", "lost.round_done"},
   exited |-> {"exited"}]
 LrmStates == UNION {LrmWithin[shown] : shown \in DOMAIN LrmWithin}
 LrmRows == {
@@ -73,6 +76,9 @@ LrmRows == {
   <<"lrm.wait.orphans_left", "wait.orphans_answered", "wait_for_agent_lock", "">>,
   <<"lrm.wait.resumed", "wait.resume_answered", "lost_agent_lock", "">>,
   <<"lrm.wait.not_resumed", "wait.resume_answered", "wait_for_agent_lock", "">>,
+  <<"lrm.wait.guard_to_stop", "wait_for_agent_lock", "wait.arming", "">>,
+  <<"lrm.wait.await_store", "wait_for_agent_lock", "wait.round_done", "">>,
+  <<"lrm.wait.stop", "wait_for_agent_lock", "wait.round_done", "STOP_UNGUARDED">>,
   <<"lrm.wait.quit", "wait_for_agent_lock", "exited", "">>,
   <<"lrm.wait.no_quorum", "wait_for_agent_lock", "wait.round_done", "">>,
   <<"lrm.wait.set_mode_disarm", "wait_for_agent_lock", "wait.publishing", "">>,
@@ -165,6 +171,9 @@ LrmRows == {
   <<"lrm.lost.end_round", "lost.round_done", "lost_agent_lock", "HEARTBEAT">>,
   <<"lrm.lost.extend", "lost.extending", "lost.deadline_answered", "EXTEND_DEADLINE">>,
   <<"lrm.lost.give_up", "lost.extending", "lost.killing", "">>,
+  <<"lrm.lost.stopped", "lost.extending", "lost.killing", "">>,
+  <<"lrm.lost.stop", "lost.extending", "lost.stopping", "">>,
+  <<"lrm.lost.spawn_stop", "lost.stopping", "lost.extending", "SPAWN_WORKER">>,
   <<"lrm.lost.ask_peers", "lost.extending", "lost.round_done", "ASK_PEERS">>,
   <<"lrm.lost.no_peers", "lost.extending", "lost.round_done", "">>,
   <<"lrm.lost.extended", "lost.deadline_answered", "lost.working", "">>,
@@ -199,6 +208,7 @@ ServiceRows == {
   <<"service.new.found_elsewhere", "new", "new", "">>,
   <<"service.new.node_off", "new", "recovery", "">>,
   <<"service.new.wait", "new", "new", "">>,
+  <<"service.request_start.no_room", "request_start", "request_start", "">>,
   <<"service.request_start.disarm", "request_start", "freeze", "">>,
   <<"service.request_start.balance", "request_start", "request_start_balance", "">>,
   <<"service.request_start.start", "request_start", "started", "">>,

@@ -9,6 +9,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 
+from hacore.documents.rules import StartOrder
 from hacore.documents.schema import (
     NOT_RUNNING_STATES,
     UNREADABLE,
@@ -20,7 +21,7 @@ from hacore.documents.schema import (
     Status,
 )
 from hacore.manager.admission import apply_admitted
-from hacore.manager.start_order import OrderedStarts
+from hacore.manager.start_order import OrderedStarts, find_dependents
 from hacore.protocol.requests import WHOLE, Job
 
 MAX_WORKERS = 4
@@ -49,6 +50,18 @@ class NodeDuties:
     """Nodes whose LRM owns its lock and has published a mode in which it guards services that arrive."""
     ordered_starts: OrderedStarts = field(default_factory=OrderedStarts)
     admitted: Mapping[str, Admitted] = field(default_factory=dict)
+    start_orders: Sequence[StartOrder] = ()
+
+    @classmethod
+    def of_started(cls, node: str, sids: Collection[str]) -> NodeDuties:
+        """Return the duties of an LRM without documents, which can only stop the services that were started here."""
+        status = Status(services={sid: ServiceRecord("started", node, "") for sid in sids})
+        return cls(node, status, {sid: Resource(node) for sid in sids}, LrmStatus(), Settings())
+
+    @cached_property
+    def dependents(self) -> Mapping[str, Collection[str]]:
+        """By service: those that start after it."""
+        return find_dependents(self.start_orders)
 
     @cached_property
     def resources(self) -> Mapping[str, Resource]:
@@ -206,26 +219,31 @@ class NodeDuties:
         """Jobs that stop every service on this node, because the node shuts down.
 
         A service whose configuration is invalid is stopped, too: with the one that was recorded when it started.
+        During a disarm, an operator may have moved a service here, and named this node only in its configuration.
         """
+        moved = filter(self.belongs_here, self.status.services) if self.status.disarm else ()
         return [
             self._make_stop_job("shutdown", sid)
-            for sid in self.possibly_running
+            for sid in sorted({*self.possibly_running, *moved})
             if sid in self.resources or self.status.services[sid].state == UNREADABLE
         ]
 
-    def list_reset_reasons(self) -> tuple[str, ...]:
+    def list_reset_reasons(self, stopped: Collection[str] = ()) -> tuple[str, ...]:
         """Why, according to the documents, a service may run here that only a reset is certain to end."""
-        unreadable = [sid for sid, record in self.records if record.state == UNREADABLE]
-        declared = [job.sid for job in self.kill_jobs() if self.resource_or_default(job.sid).reset_if_fenced]
+        unreadable = [sid for sid, record in self.records if record.state == UNREADABLE and sid not in stopped]
+        declared = [job.sid for job in self.kill_jobs(stopped) if self.resource_or_default(job.sid).reset_if_fenced]
         return (
             *(f"{sid} has an invalid record or configuration" for sid in unreadable),
             *(f"{sid} has the option --reset-if-fenced" for sid in declared),
         )
 
-    def kill_jobs(self) -> tuple[Job, ...]:
-        """Jobs for all services that may run here. Without a configuration, the one of the last start is used."""
+    def kill_jobs(self, stopped: Collection[str] = ()) -> tuple[Job, ...]:
+        """Jobs for all services that may run here. Without a configuration, the one of the last start is used.
+
+        ``stopped``: the services that were stopped for the shutdown.
+        """
         sids = [sid for sid in self.possibly_running if self.status.services[sid].state not in NOT_RUNNING_STATES]
-        return tuple(self._make_stop_job("kill", sid) for sid in sids)
+        return tuple(self._make_stop_job("kill", sid) for sid in sids if sid not in stopped)
 
     def _make_stop_job(self, purpose: str, sid: str, state: str = "request_stop") -> Job:
         resource = self.resource_or_default(sid)

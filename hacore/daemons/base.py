@@ -224,6 +224,10 @@ class Daemon(StateMachine):
         """The daemon's place when idle daemons take turns: after those whose locks it observes."""
         return 0
 
+    @property
+    def is_shutting_down(self) -> bool:
+        return "shutdown" in self.signals or "reboot" in self.signals
+
     def get_call_limit_s(self) -> float:
         """Return the time of the clock after which a slow store is no reason to wait for longer than usual."""
         return inf
@@ -273,8 +277,8 @@ class Daemon(StateMachine):
     evaluators: ClassVar[Evaluators[Any]] = {
         QUORATE: lambda daemon: daemon.quorate,
         GRANTED: lambda daemon: daemon.granted,
-        RESTART_REQUESTED: lambda daemon: "restart" in daemon.signals,
-        SHUTDOWN_REQUESTED: lambda daemon: bool(daemon.signals & {"shutdown", "reboot"}),
+        RESTART_REQUESTED: lambda daemon: "restart" in daemon.signals and not daemon.is_shutting_down,
+        SHUTDOWN_REQUESTED: lambda daemon: daemon.is_shutting_down,
     }
 
     @performs(HEARTBEAT)

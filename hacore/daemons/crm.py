@@ -10,6 +10,7 @@ from typing import ClassVar
 
 from hacore.daemons.base import Daemon, Evaluators, performs, store_checks
 from hacore.daemons.failure_timer import FailureTimer
+from hacore.daemons.shutdown import Departure
 from hacore.documents.schema import STATUS, dump, members_of, settings_of, status_summary_of
 from hacore.documents.service_facts import get_facts_basis
 from hacore.documents.validation import keep_unread_parts
@@ -19,12 +20,14 @@ from hacore.manager.round import NO_DECISION, Decision, can_be_master, decide, h
 from hacore.manager.round_state import Event, NodeObservations
 from hacore.protocol import crm as protocol
 from hacore.protocol.locks import (
+    DEPARTED,
     FENCING_OWNER,
     MANAGER_LOCK_KEY,
     ChangeTracker,
     Lock,
     agent_lock_key,
     expiry_key,
+    has_departed,
     heartbeat_key,
 )
 from hacore.protocol.requests import (
@@ -83,7 +86,7 @@ class Crm(Daemon):
         super().__init__(node, timing, tables)
         self.tables = tables or TABLES
         self.tracker = ChangeTracker()
-        self.failure_timer = FailureTimer()
+        self.failure_timer, self.departure = FailureTimer(), Departure(node, timing)
         self.can_be_master = False
         self.snapshot = Snapshot({}, 0)
         """The last read documents, without their invalid parts."""
@@ -161,6 +164,12 @@ class Crm(Daemon):
         if protocol.LEASE_REQUESTED in facts:
             yield from self._collect_lease_requests()
             return
+        yield from self._read_documents(facts)
+        if self.is_shutting_down and protocol.DEPARTURE_PENDING in facts:
+            self.departure.observe(self.snapshot if self.quorate else None, self.observations.online, self.now_s)
+            self.has_written_heartbeat = self.departure.is_silent
+
+    def _read_documents(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         if self.outage_since_s is not None:
             self.tracker.record_outage(self.outage_since_s, self.round_start_s)
             self.last_outage_s, self.outage_since_s = self.outage_since_s, None
@@ -250,7 +259,8 @@ class Crm(Daemon):
             )
             for node in nodes
         }
-        online = frozenset(node for node in nodes if self._is_online(node, silent_s[node]))
+        departed = frozenset(node for node in nodes if has_departed(snapshot, node))
+        online = frozenset(node for node in nodes if self._is_online(node, silent_s[node])) - departed
         rules = self.cache.rules(snapshot, frozenset(members_of(snapshot)))
         failing_checks = read_checks(snapshot, rules).find_failures(online)
         lasting = failing_checks - self.observations.overcome_failures  # the master counts the others again
@@ -259,6 +269,7 @@ class Crm(Daemon):
             elected=self.elected_round_s == self.round_start_s,
             repeated=repeated,
             online=online,
+            departed=departed,
             failing_checks=failing_checks,
             fresh_failures=self.failure_timer.find_running(partial(start_pause_s, timing), online, now),
             overcome_failures=self.failure_timer.find_elapsed(timing.failback_wait_s, now),
@@ -293,6 +304,10 @@ class Crm(Daemon):
             lock.is_timed_by(self.node) or any(report.get(node) == self.snapshot[key].revision for report in reports)
         )
 
+    def make_heartbeat(self) -> RequestGenerator[dict[str, JSON]]:
+        heartbeats = yield from super().make_heartbeat()
+        return {key: value | {DEPARTED: True} if self.is_shutting_down else value for key, value in heartbeats.items()}
+
     def make_reports(self) -> RequestGenerator[dict[str, JSON]]:
         """Report the expired locks that do not list the master."""
         yield from ()
@@ -318,6 +333,7 @@ class Crm(Daemon):
         protocol.FENCE_LOCK_DUE: lambda crm: crm.decision.node_to_fence in crm.observations.expired,
         protocol.POWERED_OFF: lambda crm: crm.decision.node_to_fence in crm.observations.powered_off,
         protocol.POWER_OFF_DUE: lambda crm: bool(crm.decision.node_to_power_off),
+        protocol.DEPARTURE_PENDING: lambda crm: crm.departure.is_pending,
         protocol.LEASE_REQUESTED: lambda crm: bool(crm.lease_requests),
         protocol.REQUESTER_MARKED: lambda crm: crm._requester_marked(),
         protocol.REQUESTER_ISOLATED: lambda crm: crm._requester_isolated(),
@@ -465,6 +481,7 @@ class Crm(Daemon):
     @performs(protocol.AGREE)
     def _agree(self) -> RequestGenerator[None]:
         request = self.lease_requests.pop(0)
+        self.departure.record_lease_request(request.node, self.now_s)
         yield from ask(SendAgreement(request.node, request.number))
 
     @performs(protocol.DROP_LEASE_REQUEST)

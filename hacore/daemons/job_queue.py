@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
 from math import inf
 
@@ -34,6 +34,11 @@ def is_check(job: Job) -> bool:
 def is_start(job: Job) -> bool:
     """Whether the job starts a service, or confirms that a new one is guarded."""
     return job.state in {"new", "started"}
+
+
+def is_shutdown_stop(request_id: str) -> bool:
+    """Whether the job with this request id stops a service because its node shuts down."""
+    return request_id.startswith("shutdown ")
 
 
 def is_retried(state: str, code: str) -> bool:
@@ -78,14 +83,14 @@ class JobQueue:
         """Starts a service of this node again if it has crashed, without a request of the master."""
         self._kept_services: set[str] = set()
         """Services whose last job was a start or a check."""
-        self._killed_services: set[str] = set()
-        """Services that this LRM has killed, or found locked, and not checked since. Their exits are no crashes."""
+        self._watched_services: set[str] = set()
+        """Services whose exit is a crash: this LRM has handled them, and has neither killed nor found them locked."""
         self.chosen_job: Job | None = None
         self.further_jobs: list[Job] = []
         """The jobs that were chosen together with that one."""
         self.starting: Job | None = None
         """The job whose worker is being started."""
-        self._stopped_services: set[str] = set()
+        self.stopped_services: set[str] = set()
         """Services stopped for the shutdown."""
         self.stop_attempted: set[str] = set()
         """Services for which a stop for the shutdown was attempted."""
@@ -129,20 +134,20 @@ class JobQueue:
             restarted = outcome.code == "success" and ((is_upkeep and outcome.started) or outcome.failed_member)
             if found_down or restarted or outcome.started:
                 self._crashes.extend(job.sid, now_s)
-            if (found_down or restarted) and job.sid not in self._killed_services:
+            if (found_down or restarted) and job.sid in self._watched_services:
                 self._crashes.record_exit(job, outcome, now_s)
                 self._new_exits[job.sid] += 1
                 if outcome.failed_member:
                     self._new_exits[member_key(job.sid, outcome.failed_member)] += 1
-            self._killed_services.discard(job.sid)
+            self._watched_services.add(job.sid)
             if outcome.busy:  # a backup removes its lock before it starts the service again
-                self._killed_services.add(job.sid)
+                self._watched_services.remove(job.sid)
             if outcome.code == "success" and (outcome.started or job.state == "new"):
                 self._started_versions[outcome.sid] = job.version
             if is_upkeep or outcome.code == "busy":
                 continue
-            if outcome.request_id.startswith("shutdown "):
-                self._stopped_services |= {outcome.sid} if outcome.code == "success" else set()
+            if is_shutdown_stop(outcome.request_id):
+                self.stopped_services |= {outcome.sid} if outcome.code == "success" else set()
             elif is_retried(job.state, outcome.code):
                 self._failed_starts_s.setdefault(outcome.request_id, []).append(now_s)
             else:
@@ -168,7 +173,7 @@ class JobQueue:
         """
         for sid, record in duties.local_records:
             id_ = record.request_id
-            if record.state == "freeze" and sid in self._stopped_services and id_ not in duties.lrm_status.results:
+            if record.state == "freeze" and sid in self.stopped_services and id_ not in duties.lrm_status.results:
                 self.unpublished[id_] = "success"
 
     def _record_problem(self, job: Job, outcome: Outcome, duties: NodeDuties) -> None:
@@ -215,7 +220,7 @@ class JobQueue:
             self._started_versions = {**{sid: published.versions[sid] for sid in lost & here}, **self._started_versions}
 
     def select_jobs(self, duties: NodeDuties, now_s: float, round_start_s: float) -> None:
-        """Select the job that has waited longest, and a service that must still be stopped for a shutdown."""
+        """Select the job that has waited longest."""
         checks = sum(map(is_check, self.running.values()))
         can_spawn, can_check = len(self.running) - checks < MAX_WORKERS, checks < MAX_CHECKS
         waiting = list(self._waiting_jobs(duties, now_s, round_start_s))
@@ -225,12 +230,26 @@ class JobQueue:
             job for job in waiting if (can_check if is_check(job) else can_start if is_start(job) else can_spawn)
         ]
         self.ready_job = next((job for job in self.waiting if job.sid not in self._early_services), None)
+
+    def select_stop(self, duties: NodeDuties, now_s: float) -> None:
+        """Select a service to stop for the shutdown: in the reverse of the start order, and failed stops last."""
+        untried = self.find_untried_stops(duties)
         stops = [
-            job for job in duties.shutdown_jobs if job.sid not in self._stopped_services and not self._is_busy(job.sid)
+            job
+            for job in duties.shutdown_jobs
+            if job.sid not in self.stopped_services
+            and not self._is_busy(job.sid)
+            and not self._stop_backoff.is_paused(job.sid, job.request_id, now_s)
+            and untried.isdisjoint(duties.dependents.get(job.sid, ()))
         ]
-        stops = [job for job in stops if not self._stop_backoff.is_paused(job.sid, job.request_id, now_s)]
-        stops.sort(key=lambda job: job.sid in self.stop_attempted)
-        self.stop_job = stops[0] if stops and can_spawn else None
+        can_spawn = sum(not is_check(job) for job in self.running.values()) < MAX_WORKERS
+        self.stop_job = min(stops, key=lambda job: job.sid in self.stop_attempted) if stops and can_spawn else None
+
+    def find_untried_stops(self, duties: NodeDuties) -> set[str]:
+        """Return the services for which no attempt to stop them for the shutdown has ended."""
+        return {
+            job.sid for job in duties.shutdown_jobs if job.sid not in self.stop_attempted or job.sid in self.running
+        }
 
     def _count_free_starts(self, duties: NodeDuties) -> int:
         busy = sum(not is_check(job) for job in self.running.values())
@@ -285,9 +304,9 @@ class JobQueue:
         """Start no service without a request any more: unguarded, this node may lose any of them."""
         self._kept_services.clear()
 
-    def record_kill(self, sids: Iterable[str]) -> None:
-        """Forget all workers and their outcomes, and check these services as soon as the node is guarded again."""
-        self._killed_services = set(sids)
+    def record_kill(self) -> None:
+        """Forget all workers and their outcomes, and check the services as soon as the node is guarded again."""
+        self._watched_services.clear()
         for memory in (self.running, self.unpublished, self._last_started_s, self._kept_services, self._new_health):
             memory.clear()
         self._new_holders.clear()
@@ -325,6 +344,8 @@ class JobQueue:
             )
             if job is None:
                 continue
+            if job.state == "watch" and sid not in self._watched_services:
+                job = replace(job, is_exit_expected=True, crash_looping=False)
             since_s = self._waiting_since_s.get((sid, record.request_id), now_s)
             waiting_since_s[sid, record.request_id] = since_s
             paused_s = now_s - (failed_starts_s[-1] if failed_starts_s else since_s)
@@ -358,11 +379,11 @@ class JobQueue:
         self.chosen_job = None
         self.running[job.sid] = job
         self._last_started_s[job.sid] = self._crashes.spawned_s[job.sid] = round_start_s
-        self._stopped_services.discard(job.sid)
+        self.stopped_services.discard(job.sid)
         self._kept_services.discard(job.sid)
         if job.state in {"started", "watch"}:
             self._kept_services.add(job.sid)
-        if job.request_id.startswith("shutdown "):
+        if is_shutdown_stop(job.request_id):
             self.stop_attempted.add(job.sid)
         return job
 
@@ -374,7 +395,7 @@ class JobQueue:
 
     def has_stopped_all(self, duties: NodeDuties) -> bool:
         """Whether every service of this node was stopped for the shutdown."""
-        return all(sid in self._stopped_services for sid in duties.possibly_running)
+        return all(sid in self.stopped_services for sid in duties.possibly_running)
 
     def results_to_publish(self, duties: NodeDuties) -> dict[str, str]:
         """All outcomes that the master may still need: those of request ids in the manager status."""

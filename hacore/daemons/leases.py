@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from hacore.documents.schema import members_of, status_summary_of
-from hacore.protocol.locks import EXTENDS_LEASES, ChangeTracker, heartbeat_key
+from hacore.protocol.locks import EXTENDS_LEASES, ChangeTracker, has_departed, heartbeat_key
 from hacore.protocol.requests import AskPeers, LeaseMessage, Snapshot
 from hacore.protocol.timing import Timing
 
@@ -32,6 +32,9 @@ class PeerSelection:
 
         After an outage of the store, other nodes may reach it later than this one. So the last majority still counts
         for ``isolation_s``. Otherwise a node that is down would be listed, and a second outage would end the lease.
+
+        A node that has shut down in order counts for the majority, but is not listed, because its absence must not end
+        this node's services. If no listed node returns, an operator or a fence device must confirm that they are off.
         """
         # A node that was removed from the members while it runs can still be master.
         running = (
@@ -48,12 +51,14 @@ class PeerSelection:
             if node == self.node
             or self._tracker.unchanged_s(heartbeat_key(node), now_s) < self.timing.offline_s
             or _has_older_version(snapshot, node)
+            or has_departed(snapshot, node)
         ]
         if 2 * len(selected) > len(members):
             self._majority = selected
         else:
             selected = [node for node in members if node in selected or self._may_be_late(node, now_s)]
-        return tuple(selected if 2 * len(selected) > len(members) else members)
+        listed = selected if 2 * len(selected) > len(members) else members
+        return tuple(node for node in listed if node == self.node or not has_departed(snapshot, node))
 
     def _may_be_late(self, node: str, now_s: float) -> bool:
         return node in self._majority and self._tracker.silent_s(heartbeat_key(node), now_s) < self.timing.isolation_s

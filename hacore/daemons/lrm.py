@@ -15,6 +15,7 @@ from hacore.daemons.job_queue import JobQueue
 from hacore.daemons.leases import LeaseExtension, PeerSelection
 from hacore.daemons.presence_checks import PresenceChecks
 from hacore.daemons.second_copies import SecondCopies
+from hacore.daemons.shutdown import MAX_GUARD_ATTEMPTS, Drain
 from hacore.documents.rules import compile_rules, rules_of
 from hacore.documents.schema import (
     ADMITTED,
@@ -63,6 +64,7 @@ from hacore.protocol.requests import (
     Job,
     KeepAlive,
     KillServices,
+    ListStarted,
     OpenWatchdog,
     Outcome,
     Read,
@@ -143,13 +145,31 @@ class Lrm(Daemon):
         """Whether the round before has tried that."""
         self.has_worked = False
         """Whether this round has published, or started a worker."""
+        self.drain = Drain(node, timing)
+        self.guard_attempts = 0
+        """How many rounds have ended without a watchdog since the shutdown was requested."""
 
     # -------------------------------------------------------------------------------------------------- facts
 
     def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         if not _OUTAGE_FACTS.isdisjoint(facts):
             yield from self._read_without_store(facts)
-            return
+        else:
+            yield from self._read_with_store(facts)
+        if self.is_shutting_down:
+            yield from self._plan_shutdown(facts)
+
+    def _plan_shutdown(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
+        if self.snapshot_s is None and not self.jobs.stop_attempted:
+            self.duties = NodeDuties.of_started(self.node, (yield from ask(ListStarted())))
+        is_moving = any(job.state in {"migrate", "relocate"} for job in self.jobs.running.values())
+        if self.snapshot_s is not None:
+            self.drain.observe(self.snapshot, self.now_s, is_moving=is_moving)
+        if protocol.STOP_DUE in facts and not self.extension.is_agreed:  # the services may soon be killed
+            self.drain.has_failed |= self.deadline_s - self.now_s < (self.timing.watchdog_s + self.timing.kill_s) / 2
+        self.jobs.select_stop(self.duties, self.now_s)
+
+    def _read_with_store(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         if self.is_recovering or self._is_out_of_time():
             self.quorate, self.now_s = False, (yield from ask(Clock()))
             return
@@ -208,6 +228,7 @@ class Lrm(Daemon):
         self.resume_due, self.retry_s = self.may_have_orphan, inf
         self.is_start_cleared = False
         sleep = yield from super().run_round()
+        self.guard_attempts += self.is_shutting_down and self.state == "wait_for_agent_lock"
         if self.state == "lost.killing":  # reads nothing, so one changed document would end every sleep at once
             return sleep and Sleep(sleep.until_s)
         # In other modes, the LRM releases its lock as soon as no worker is left.
@@ -242,9 +263,10 @@ class Lrm(Daemon):
         settings = self.cache.read(snapshot, SETTINGS, settings_of)
         targets = {record.target for record in status.services.values() if record.state == "migrate"}
         guarding_nodes = frozenset([node for node in targets if _is_guarding(snapshot, node)])
-        ordered_starts = find_ordered_starts(snapshot, status, self.cache.read(snapshot, RULES, start_orders_of))
+        start_orders = self.cache.read(snapshot, RULES, start_orders_of)
+        ordered_starts = find_ordered_starts(snapshot, status, start_orders)
         admitted = self.cache.read(snapshot, ADMITTED, admitted_of)
-        inputs = (status, resources, lrm_status, settings, guarding_nodes, ordered_starts, admitted)
+        inputs = (status, resources, lrm_status, settings, guarding_nodes, ordered_starts, admitted, start_orders)
         if self._cached_duties is None or inputs != self._cached_duties[0]:
             self._cached_duties = inputs, NodeDuties(self.node, *inputs)
         return self._cached_duties[1]
@@ -270,7 +292,7 @@ class Lrm(Daemon):
         MAINTENANCE_REQUESTED: lambda lrm: lrm.node in lrm.duties.status.maintenance,
         protocol.DISARM_REQUESTED: lambda lrm: lrm._disarm_requested(),
         protocol.POLICY_FREEZE: lambda lrm: lrm.duties.policy_freezes(lrm.signals),
-        protocol.POLICY_MIGRATE: lambda lrm: lrm.duties.settings.shutdown_policy == "migrate",
+        protocol.POLICY_MIGRATE: lambda lrm: lrm._can_move_services(),
         protocol.MODE_ACTIVE: lambda lrm: lrm.duties.lrm_status.mode == "active",
         protocol.MODE_IDLE: lambda lrm: lrm.duties.lrm_status.mode == "idle",
         protocol.MODE_RESTART: lambda lrm: lrm.duties.lrm_status.mode == "restart",
@@ -290,8 +312,24 @@ class Lrm(Daemon):
         protocol.PEERS_KNOWN: lambda lrm: bool(lrm.extension.needed),
         protocol.PEERS_AGREED: lambda lrm: lrm.extension.is_agreed,
         protocol.KILL_DUE: lambda lrm: lrm.now_s >= lrm.deadline_s - lrm.timing.kill_s,
-        protocol.UPKEEP_READY: lambda lrm: lrm.jobs.upkeep_job is not None and not lrm.is_recovering,
+        protocol.UPKEEP_READY: lambda lrm: (
+            lrm.jobs.upkeep_job is not None and not (lrm.is_recovering or lrm._must_stop())
+        ),
+        protocol.GUARD_ATTEMPTS_LEFT: lambda lrm: lrm.is_shutting_down and lrm.guard_attempts < MAX_GUARD_ATTEMPTS,
+        protocol.SERVICES_LEFT: lambda lrm: lrm.is_shutting_down and bool(lrm.jobs.find_untried_stops(lrm.duties)),
+        protocol.STOP_DUE: lambda lrm: lrm._must_stop() and lrm.jobs.stop_job is not None and not lrm.is_recovering,
+        protocol.STOPS_DONE: lambda lrm: lrm.is_shutting_down and lrm._has_ended_stops(),
     }
+
+    def _can_move_services(self) -> bool:
+        return self.duties.settings.shutdown_policy == "migrate" and not self.drain.has_failed
+
+    def _must_stop(self) -> bool:
+        return self.is_shutting_down and not self._can_move_services()
+
+    def _has_ended_stops(self) -> bool:
+        has_stopped = all(job.sid in self.jobs.stopped_services for job in self.duties.shutdown_jobs)
+        return self.snapshot_s is not None and has_stopped and not self.jobs.running
 
     def _lock_left_behind(self) -> bool:
         return Lock.from_document(self.snapshot[agent_lock_key(self.node)]).owner == self.node
@@ -414,21 +452,23 @@ class Lrm(Daemon):
     @performs(protocol.KILL_SERVICES)
     def _kill_services(self) -> RequestGenerator[None]:
         """Without documents, the services of this node are unknown, so their end cannot be verified."""
-        jobs = self.duties.kill_jobs()
+        jobs = self.duties.kill_jobs(self.jobs.stopped_services)
         self.outcomes = ()
-        self.jobs.record_kill([job.sid for job in jobs])
+        self.jobs.record_kill()
         yield from self._find_reset_reasons(jobs)
         self.nothing_left = self.snapshot_s is not None and (yield from ask(KillServices(jobs, self.deadline_s)))
         if self.nothing_left:  # until the kill, a worker could still start a service that mounts shared storage
             yield from self._find_reset_reasons(jobs)
-        if not self.reset_reasons:
+        is_orderly = self.is_shutting_down and self.nothing_left and not jobs
+        if not (self.reset_reasons or is_orderly):
             yield from self._report_kill("services_killed" if self.nothing_left else "kill_failed", jobs)
 
     def _find_reset_reasons(self, jobs: tuple[Job, ...]) -> RequestGenerator[None]:
         """The reasons are reported at once, because the kill may last until the reset."""
         if self.reset_reasons:
             return
-        self.reset_reasons = yield from ask(FindResetReasons(jobs, self.deadline_s, self.duties.list_reset_reasons()))
+        known = self.duties.list_reset_reasons(self.jobs.stopped_services)
+        self.reset_reasons = yield from ask(FindResetReasons(jobs, self.deadline_s, known))
         if self.reset_reasons:
             yield from self._report_kill("reset_needed", jobs, reasons=list(self.reset_reasons))
 
@@ -509,6 +549,15 @@ class Lrm(Daemon):
     @performs(protocol.CHOOSE_STOP)
     def _choose_stop(self) -> None:
         self.jobs.chosen_job = self.jobs.stop_job
+
+    @performs(protocol.STOP_UNGUARDED)
+    def _stop_unguarded(self) -> RequestGenerator[None]:
+        """Each stop is tried once, because this LRM cannot protect the cluster from a service by staying."""
+        self.guard_attempts = MAX_GUARD_ATTEMPTS
+        while (job := self.jobs.stop_job) and job.sid not in self.jobs.stop_attempted:
+            self.jobs.chosen_job = job
+            yield from self._spawn_worker()
+            self.jobs.select_stop(self.duties, self.now_s)
 
     @performs(protocol.SPAWN_WORKER)
     def _spawn_worker(self) -> RequestGenerator[None]:

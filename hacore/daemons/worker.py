@@ -89,6 +89,8 @@ class Worker(StateMachine):
             retried = self.state == "retry"
             kind = "start_retried" if retried else "start_given_up"
             yield from ask(EmitEvent(kind, {"sid": sid, "tries": tries + retried}))
+        elif (last_state, self.state) == ("begin", "down") and self.job.is_exit_expected:
+            return
         elif (last_state, self.state) in _END_EVENTS:
             kind = _END_EVENTS[last_state, self.state]
             move = {"how": self._move_command, "target": self.job.target} if kind.startswith("move_") else {}

@@ -244,6 +244,8 @@ class Status(msgspec.Struct, omit_defaults=True):
     """By node and service (see :class:`NodeFailure`): how often the node has failed recently."""
     held_back: dict[str, str] = {}
     """By service: why the master has not admitted the service, or its change."""
+    shutdown: bool = False
+    """Whether all services are stopped for a shutdown: see hacore.manager.cluster_shutdown."""
 
     def online_nodes(self) -> list[str]:
         """The nodes on which services may be placed."""
@@ -474,6 +476,7 @@ class StatusSummary(msgspec.Struct):
 
     nodes: dict[str, str] = {}
     services: dict[str, Any] = {}
+    maintenance: list[str] = []
     disarm: Any = None
     failures: dict[str, dict[str, int]] = {}
 

@@ -21,6 +21,8 @@ COMMAND_ARGUMENTS = {
     "confirm-off": ("NODE", "REVISION"),
     "disarm-ha": ("MODE",),
     "arm-ha": (),
+    "shutdown-cluster": (),
+    "resume-cluster": (),
 }
 
 
@@ -124,8 +126,19 @@ def _handle(round_state: RoundState, command: Command) -> None:
         _request_fencing(round_state, command, arguments[0])
     elif verb == "confirm-off":
         _confirm_off(round_state, *arguments)
+    elif verb in {"shutdown-cluster", "resume-cluster"}:
+        _set_shutdown(round_state, command, is_requested=verb == "shutdown-cluster")
     else:
         _handle_cluster_command(round_state, command)
+
+
+def _set_shutdown(round_state: RoundState, command: Command, *, is_requested: bool) -> None:
+    """A shutdown arms the cluster, because frozen services would neither stop nor return."""
+    if is_requested and round_state.status.disarm is not None:
+        _handle_cluster_command(round_state, Command(command.id, "arm-ha"))
+    if is_requested != round_state.status.shutdown:
+        round_state.add_event("cluster_shutdown" if is_requested else "cluster_resumed")
+    round_state.status.shutdown = is_requested
 
 
 def _request_fencing(round_state: RoundState, command: Command, node: str) -> None:

@@ -124,6 +124,8 @@ def _step(case: NodeStep) -> None:
 
 def _count_failure(round_state: RoundState, node: str, old: str, new: str) -> None:
     """Count each outage once. Fencing alone would miss some, because a node without services is not fenced."""
+    if node in round_state.observations.departed:
+        return
     is_counted = "" in round_state.status.failures.get(node, {})
     if (old == "online" and new in {"unknown", "fence"}) or (old == "fence" and not is_counted):
         round_state.add_failure(node)

@@ -27,6 +27,7 @@ from hacore.documents.schema import (
 from hacore.documents.validation import keep_unread_parts
 from hacore.manager import commands, disarm, nodes, services
 from hacore.manager.admission import admit
+from hacore.manager.cluster_shutdown import find_due_stops
 from hacore.manager.decision_cache import DecisionCache
 from hacore.manager.placement.rebalance import rebalance
 from hacore.manager.round_state import Event, NodeObservations, RoundState
@@ -189,6 +190,7 @@ def _step_services(round_state: RoundState) -> None:
     Fencing takes precedence. If a node was fenced in this round, services that waited for it take their steps first. If
     another node can be fenced at once, all other services wait until that has happened.
     """
+    round_state.due_stops = find_due_stops(round_state)
     round_state.begin_steps()
     records = round_state.status.services
     sids = sorted(records)

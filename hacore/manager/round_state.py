@@ -49,6 +49,8 @@ class NodeObservations:
 
     online: frozenset[str] = frozenset()
     """Nodes whose heartbeat was seen to change within ``offline_s``, or that are returning from a store outage."""
+    departed: frozenset[str] = frozenset()
+    """Nodes that have shut down in order. They are not online."""
     lost: frozenset[str] = frozenset()
     """Nodes whose heartbeat has not changed for at least ``offline_delay_s``."""
     overdue: frozenset[str] = frozenset()
@@ -119,6 +121,8 @@ class RoundState:
     """This round's command to disarm or to arm, until a row takes it."""
     powered_off: set[str] = field(default_factory=set)
     """Nodes that are verified to be off, and whose lock has not been written since."""
+    due_stops: frozenset[str] = frozenset()
+    """The services that a shutdown of the cluster stops now."""
     holders: set[str] = field(default_factory=set)
     """Nodes that were found in this round to have a service that was moved there without hacore."""
     new_failures: set[NodeFailure] = field(default_factory=set)
@@ -213,7 +217,8 @@ class RoundState:
     def begin_steps(self) -> None:
         """Prepare for the steps of services: everything that all of them depend on is final now."""
         disarm = self.status.disarm and replace(self.status.disarm)
-        self.cache.set_skip_basis((self.tables["service"], self.rules, self.settings, disarm, self.status.held_back))
+        basis = (self.tables["service"], self.rules, self.settings, disarm, self.status.held_back, self.due_stops)
+        self.cache.set_skip_basis(basis)
 
     def can_skip(self, sid: str) -> bool:
         """Whether a step would change nothing, because the last one changed nothing and all its inputs are the same."""

@@ -60,6 +60,10 @@ class ServiceStep:
         """How far the result depends on the placement of other services."""
         self._reports: dict[str, str] | None = None
 
+    @property
+    def requested_state(self) -> str:
+        return "disabled" if self.sid in self.round_state.due_stops else self.resource.state
+
     def is_commanded_to(self, verb: str) -> bool:
         """Whether the pending command is ``verb``, to an online node other than the service's own."""
         return (
@@ -141,8 +145,8 @@ class ServiceStep:
 
 
 FACTS: dict[Fact, Callable[[ServiceStep], bool]] = {
-    table.WANT_STARTED: lambda case: case.resource.state == "started",
-    table.WANT_DISABLED: lambda case: case.resource.state == "disabled",
+    table.WANT_STARTED: lambda case: case.requested_state == "started",
+    table.WANT_DISABLED: lambda case: case.requested_state == "disabled",
     table.SUCCEEDED: lambda case: case.answer == "success",
     table.START_FAILED: lambda case: case.answer in {"failed", "wrong_node"},
     table.WRONG_NODE: lambda case: case.answer == "wrong_node",
@@ -162,7 +166,9 @@ FACTS: dict[Fact, Callable[[ServiceStep], bool]] = {
     ),
     table.NODE_ONLINE: lambda case: case.condition.online,
     table.NODE_LOST: lambda case: case.condition.lost,
-    table.NODE_OVERDUE: lambda case: case.condition.overdue,
+    table.NODE_OVERDUE: lambda case: (
+        case.condition.overdue or (case.condition.lost and case.condition.lrm.mode == "shutdown")
+    ),
     table.NODE_OFF: lambda case: case.condition.powered_off,
     table.IN_MAINTENANCE: lambda case: case.condition.in_maintenance,
     table.LRM_RESTARTING: lambda case: case.condition.lrm.mode == "restart",

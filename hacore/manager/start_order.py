@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from graphlib import TopologicalSorter
 from math import inf
 
 from hacore.documents.rules import StartOrder, find_cycles, rules_of
@@ -37,6 +38,18 @@ def start_orders_of(snapshot: Snapshot) -> list[StartOrder]:
         for id_, rule in sorted(rules.items())
         if isinstance(rule, StartOrder) and not (rule.disable or id_ in cyclic)
     ]
+
+
+def find_dependents(rules: Sequence[StartOrder]) -> dict[str, set[str]]:
+    """Return for each service those that start after it, also indirectly. A shutdown stops these first."""
+    dependents: dict[str, set[str]] = {}
+    for rule in rules:
+        for earlier in rule.after:
+            dependents.setdefault(earlier, set()).update(rule.resources)
+    for sid in TopologicalSorter(dependents).static_order():
+        for later in tuple(dependents.get(sid, ())):
+            dependents[sid].update(dependents.get(later, ()))
+    return dependents
 
 
 def find_ordered_starts(snapshot: Snapshot, status: Status, rules: Sequence[StartOrder]) -> OrderedStarts:

@@ -40,6 +40,9 @@ One cluster resource manager (CRM) runs on each node; the one that holds the man
    only then agrees. Agreeing is always safe. A CRM refuses only so that a node that is cut off alone loses its services
    eventually. A lock lists the peers that its owner asks, so it expires only on their clocks. If the master is not
    listed, because it has just joined, a listed CRM reports the expiry with its heartbeat.
+8. When a node shuts down, its CRM exits after its LRM, and announces the *departure* in its last heartbeat. LRMs then
+   take the node off their lists. Until they have, and while other nodes still stop their services, the CRM stays, for a
+   limited time. The node's member of the store stops after hacore, so it stays, too.
 """
 
 ELIGIBLE = Fact(
@@ -74,6 +77,12 @@ LOCK_EXPIRED = Fact(
     FactSource.LOCAL,
     "The manager lock is free, this node's own, or was unchanged for its lifetime on this clock; or its owner is lost "
     "and has fence devices, which only a master uses.",
+)
+DEPARTURE_PENDING = Fact(
+    "DEPARTURE_PENDING",
+    FactSource.LOCAL,
+    "The node shuts down, the time limit has not passed, and the departure is not yet announced, or another node may "
+    "still need this one: for its lease, or for the store's quorum while it shuts down, too.",
 )
 LEASE_REQUESTED = Fact("LEASE_REQUESTED", FactSource.DEVICE, "An LRM has asked this CRM to extend its lease.")
 REQUESTER_MARKED = Fact(
@@ -202,16 +211,27 @@ CRM = Table(
     THEORY,
     STATES,
     (
+        Row("crm.wait.depart", "wait_for_quorum", DEPARTURE_PENDING, "wait.round_done"),
         Row("crm.wait.quit", "wait_for_quorum", EXIT_REQUESTED, "exited", ends_round=True),
         Row("crm.wait.no_quorum", "wait_for_quorum", ~QUORATE, "wait.round_done"),
         Row("crm.wait.eligible", "wait_for_quorum", ELIGIBLE, "wait.watching"),
         Row("crm.wait.not_eligible", "wait_for_quorum", ALWAYS, "wait.round_done"),
         *election_rows("wait_for_quorum", "wait"),
+        Row("crm.standby.depart", "standby", DEPARTURE_PENDING, "wait.round_done"),
         Row("crm.standby.quit", "standby", EXIT_REQUESTED, "exited", ends_round=True),
         Row("crm.standby.no_quorum", "standby", ~QUORATE, "wait.round_done"),
         Row("crm.standby.eligible", "standby", ELIGIBLE, "standby.watching"),
         Row("crm.standby.not_eligible", "standby", ALWAYS, "wait.round_done"),
         *election_rows("standby", "standby"),
+        Row(
+            "crm.master.depart",
+            "master",
+            SHUTDOWN_REQUESTED,
+            "wait_for_quorum",
+            do=(RELEASE_MANAGER_LOCK,),
+            given=(TOKEN_CURRENT,),
+            why="the CRM of a node that stays takes over",
+        ),
         Row(
             "crm.master.quit",
             "master",

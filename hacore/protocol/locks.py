@@ -34,6 +34,8 @@ UNKNOWN_OWNER = "unknown"
 """The owner of a lock whose document is invalid."""
 EXTENDS_LEASES = "extends_leases"
 """The field of a heartbeat which shows that the node respects the peers of a lock."""
+DEPARTED = "departed"
+"""The field of a heartbeat which announces that the node has shut down in order."""
 
 
 def agent_lock_key(node: str) -> str:
@@ -44,6 +46,12 @@ def agent_lock_key(node: str) -> str:
 def heartbeat_key(node: str) -> str:
     """The key of a node's heartbeat."""
     return f"heartbeat/{node}"
+
+
+def has_departed(snapshot: Snapshot, node: str) -> bool:
+    """Whether the node has shut down in order, and has written no heartbeat since it started again."""
+    heartbeat = snapshot[heartbeat_key(node)].value
+    return isinstance(heartbeat, dict) and heartbeat.get(DEPARTED) is True
 
 
 def expiry_key(node: str) -> str:

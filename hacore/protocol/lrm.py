@@ -47,6 +47,10 @@ One local resource manager (LRM) runs on each node. It starts, stops and moves s
 9. If an LRM is killed, the next one ends the commands that its workers have left, and takes over its deadline. It then
    continues as if it had lost the lock: it must retake the lock, or kill the services, before that deadline. Once a
    reset is needed, no LRM takes over the deadline, because what the kill has left can no longer be seen.
+10. A shutdown stops the services in every state. Without the store, the stops last at most as long as the lease, and a
+    kill then verifies that nothing is left. Frozen services are guarded again first, so that the master learns of their
+    stop. If that is impossible, as during a disarm, they are stopped without lock and watchdog: such a stop starts
+    nothing, and is not reported, so no master relies on it.
 """
 
 # ---------------------------------------------------------------------------------------------------------- facts
@@ -76,7 +80,9 @@ DISARM_REQUESTED = Fact("DISARM_REQUESTED", FactSource.READ, "The manager status
 POLICY_FREEZE = Fact(
     "POLICY_FREEZE", FactSource.READ, "The shutdown policy freezes services for the kind of shutdown requested."
 )
-POLICY_MIGRATE = Fact("POLICY_MIGRATE", FactSource.READ, "The shutdown policy moves services away before a shutdown.")
+POLICY_MIGRATE = Fact(
+    "POLICY_MIGRATE", FactSource.READ, "The shutdown policy moves services away before a shutdown, and they can move."
+)
 MODE_ACTIVE = Fact("MODE_ACTIVE", FactSource.READ, "This LRM's published mode is active.")
 MODE_IDLE = Fact("MODE_IDLE", FactSource.READ, "This LRM's published mode is idle.")
 MODE_RESTART = Fact("MODE_RESTART", FactSource.READ, "This LRM's published mode is restart.")
@@ -86,8 +92,8 @@ MODE_DISARM = Fact("MODE_DISARM", FactSource.READ, "This LRM's published mode is
 NO_FREEZE_PENDING = Fact(
     "NO_FREEZE_PENDING",
     FactSource.READ,
-    "Every record of this node is as for RELEASABLE, in error, being moved, or being recovered: the master will not "
-    "freeze any more services here.",
+    "Every record of this node is as for RELEASABLE, new, in error, being moved, or being recovered: the master will "
+    "not freeze any more services here.",
 )
 LOCK_LEFT_BEHIND = Fact("LOCK_LEFT_BEHIND", FactSource.READ, "The node's lock is still this node's own.")
 JOB_READY = Fact("JOB_READY", FactSource.READ, "A record of this node needs a worker, and a worker may be started.")
@@ -117,6 +123,14 @@ RESULTS_NEW = Fact(
     "frozen service for the shutdown.",
 )
 ALL_STOPPED = Fact("ALL_STOPPED", FactSource.LOCAL, "Every service of this node has been stopped for the shutdown.")
+GUARD_ATTEMPTS_LEFT = Fact(
+    "GUARD_ATTEMPTS_LEFT",
+    FactSource.LOCAL,
+    "Since the shutdown was requested, the LRM was unguarded for only a few rounds, and began no stop in them.",
+)
+SERVICES_LEFT = Fact(
+    "SERVICES_LEFT", FactSource.LOCAL, "A service may run here, and no attempt to stop it for the shutdown has ended."
+)
 RESUME_DUE = Fact(
     "RESUME_DUE",
     FactSource.LOCAL,
@@ -145,6 +159,16 @@ UPKEEP_READY = Fact(
     FactSource.DEVICE,
     "A service is due for a check, and the last job that this process chose for it was to start or to check it.",
 )
+STOP_DUE = Fact(
+    "STOP_DUE",
+    FactSource.DEVICE,
+    "The node shuts down, its services will not move away, and a worker may be started to stop one of them.",
+)
+STOPS_DONE = Fact(
+    "STOPS_DONE",
+    FactSource.DEVICE,
+    "The node shuts down, all services that it had when the documents were last read are stopped, and no worker runs.",
+)
 
 LOCK_AVAILABLE = Fact(
     "LOCK_AVAILABLE", FactSource.STORE, "The node's lock is as it was read: free, or this node's own."
@@ -164,6 +188,9 @@ RENEW_LOCK = Action("RENEW_LOCK", Scope.STORE, "Renew the node's lock; read the 
 RELEASE_LOCK = Action("RELEASE_LOCK", Scope.STORE, "Free the node's lock, and keep its token.")
 PUBLISH = Action("PUBLISH", Scope.STORE, "Write this LRM's status: mode, generation, and outcomes by request id.")
 SPAWN_WORKER = Action("SPAWN_WORKER", Scope.SERVICE, "Start a worker for each chosen job.")
+STOP_UNGUARDED = Action(
+    "STOP_UNGUARDED", Scope.SERVICE, "Begin the stops for the shutdown that are due; their outcomes are not published."
+)
 END_ORPHANS = Action("END_ORPHANS", Scope.SERVICE, "End the commands that the workers of a killed LRM have left.")
 RESUME_WATCHDOG = Action("RESUME_WATCHDOG", Scope.DEVICE, "Take over the deadline of a vanished client, unchanged.")
 ASK_PEERS = Action(
@@ -198,6 +225,7 @@ DRAIN_REQUESTED = EXIT_DRAINS_NODE | (~EXIT_REQUESTED & MAINTENANCE_REQUESTED)
 CAN_DRAIN = DRAIN_REQUESTED & ~FROZEN_SERVICES
 """Frozen services cannot be moved: the LRM must publish ``active`` first, so that the master thaws them."""
 DISARM_DUE = DISARM_REQUESTED & ((~EXIT_REQUESTED & ~MAINTENANCE_REQUESTED) | (DRAIN_REQUESTED & FROZEN_SERVICES))
+RELEASED_FOR_RESTART = RELEASE_PUBLISHED & ~SHUTDOWN_REQUESTED
 NOTHING_REQUESTED = ~EXIT_REQUESTED & ~MAINTENANCE_REQUESTED & ~DISARM_REQUESTED
 SHOULD_BE_ACTIVE = NOTHING_REQUESTED | (~DISARM_REQUESTED & DRAIN_REQUESTED & FROZEN_SERVICES)
 
@@ -251,6 +279,7 @@ STATES = (
     State("lost.deadline_answered", "The multiplexer has accepted or refused the new deadline.", "lost_agent_lock"),
     State("lost.working", "The lease is extended: keeps the running services running.", "lost_agent_lock"),
     State("lost.spawning", "About to start a worker.", "lost_agent_lock"),
+    State("lost.stopping", "About to start a worker that stops a service for the shutdown.", "lost_agent_lock"),
     State("lost.killing", "The lease ends: about to kill all services.", "lost_agent_lock"),
     State("lost.kill_answered", "Nothing is left of the services, or something may be.", "lost_agent_lock"),
     State("lost.releasing", "The watchdog is closed: about to free the lock and wait.", "lost_agent_lock"),
@@ -331,6 +360,30 @@ RESUME_ROWS = (
     Row("lrm.wait.orphans_left", "wait.orphans_answered", ALWAYS, "wait_for_agent_lock"),
     Row("lrm.wait.resumed", "wait.resume_answered", ACCEPTED, "lost_agent_lock", why="services may run here"),
     Row("lrm.wait.not_resumed", "wait.resume_answered", ALWAYS, "wait_for_agent_lock"),
+)
+
+UNGUARDED_SHUTDOWN_ROWS = (
+    Row(
+        "lrm.wait.guard_to_stop",
+        "wait_for_agent_lock",
+        SHUTDOWN_REQUESTED & GUARD_ATTEMPTS_LEFT & QUORATE & FROZEN_SERVICES & ~DISARM_REQUESTED,
+        "wait.arming",
+        why="the shutdown policy applies to frozen services, too",
+    ),
+    Row(
+        "lrm.wait.await_store",
+        "wait_for_agent_lock",
+        SHUTDOWN_REQUESTED & GUARD_ATTEMPTS_LEFT & ~QUORATE & SERVICES_LEFT,
+        "wait.round_done",
+    ),
+    Row(
+        "lrm.wait.stop",
+        "wait_for_agent_lock",
+        SHUTDOWN_REQUESTED & SERVICES_LEFT,
+        "wait.round_done",
+        do=(STOP_UNGUARDED,),
+        why="otherwise the init system would kill them",
+    ),
 )
 
 WAIT_ROWS = (
@@ -566,7 +619,7 @@ LOST_ROWS = (
     Row(
         "lrm.lost.quit",
         "lost_agent_lock",
-        EXIT_REQUESTED & RELEASABLE & ~WORKER_RUNNING & (~FROZEN_SERVICES | RELEASE_PUBLISHED),
+        EXIT_REQUESTED & RELEASABLE & ~WORKER_RUNNING & (~FROZEN_SERVICES | RELEASED_FOR_RESTART),
         "lost.closing_to_exit",
         why="while services may run here, or the master may thaw them, the LRM stays",
     ),
@@ -595,6 +648,9 @@ OUTAGE_ROWS = (
         why="every node whose clock counts for the lock has restarted its count",
     ),
     Row("lrm.lost.give_up", "lost.extending", KILL_DUE, "lost.killing"),
+    Row("lrm.lost.stopped", "lost.extending", STOPS_DONE, "lost.killing", why="the kill verifies that nothing is left"),
+    Row("lrm.lost.stop", "lost.extending", STOP_DUE, "lost.stopping", do=(CHOOSE_STOP,)),
+    Row("lrm.lost.spawn_stop", "lost.stopping", ALWAYS, "lost.extending", do=(SPAWN_WORKER,)),
     Row("lrm.lost.ask_peers", "lost.extending", PEERS_KNOWN, "lost.round_done", do=(ASK_PEERS,)),
     Row("lrm.lost.no_peers", "lost.extending", ALWAYS, "lost.round_done"),
     Row("lrm.lost.extended", "lost.deadline_answered", ACCEPTED, "lost.working"),
@@ -644,7 +700,7 @@ LRM = Table(
     "lrm",
     THEORY,
     STATES,
-    (*RESUME_ROWS, *WAIT_ROWS, *ACTIVE_ROWS, *MAINTENANCE_ROWS, *LOST_ROWS, *OUTAGE_ROWS),
+    (*RESUME_ROWS, *UNGUARDED_SHUTDOWN_ROWS, *WAIT_ROWS, *ACTIVE_ROWS, *MAINTENANCE_ROWS, *LOST_ROWS, *OUTAGE_ROWS),
     assumptions=(
         *(~(one & other) for i, one in enumerate(MODE_FACTS) for other in MODE_FACTS[i + 1 :]),
         ~(POLICY_FREEZE & POLICY_MIGRATE),

@@ -17,7 +17,11 @@ A mark is removed in one way only: the node's lock is held for fencing. The node
 again, and its lock is freed in the same transaction, so that its LRM may take it when it returns.
 """
 
-ONLINE = Fact("ONLINE", FactSource.READ, "The node's heartbeat has changed recently, on the master's clock.")
+ONLINE = Fact(
+    "ONLINE",
+    FactSource.READ,
+    "The node's heartbeat has changed recently, on the master's clock, and announces no departure.",
+)
 MEMBER = Fact("MEMBER", FactSource.READ, "The node belongs to the cluster.")
 ABSENCE_TIMEOUT = Fact(
     "ABSENCE_TIMEOUT", FactSource.READ, "The node's heartbeat has not changed for an hour, on the master's clock."

@@ -49,10 +49,12 @@ SERVICES_GUARDED = PropertyDeclaration(
     "A node without an armed watchdog runs only services that are frozen, new, arriving there or not managed.",
 )
 ACTIONS_GUARDED = PropertyDeclaration(
-    "ActionsGuarded", "A worker starts, stops or moves a service only on a node whose watchdog is armed."
+    "ActionsGuarded",
+    "A worker starts, stops or moves a service only on a node whose watchdog is armed, except for a shutdown.",
 )
 ACTIVE_ONLY_ARMED = PropertyDeclaration(
-    "ActiveOnlyArmed", "An LRM starts workers and publishes mode active only while it has an armed watchdog."
+    "ActiveOnlyArmed",
+    "Only with an armed watchdog does an LRM publish mode active, or start workers, except for a shutdown.",
 )
 SAFE_WATCHDOG_CLOSE = PropertyDeclaration(
     "SafeWatchdogClose",
@@ -105,7 +107,9 @@ RESET_BEFORE_TAKEOVER = PropertyDeclaration(
     "Where a service runs that is not frozen, new or arriving, the LRM owns the node's lock, and the node is reset "
     "before that lock can be taken.",
 )
-WORKERS_ARMED = PropertyDeclaration("WorkersArmed", "A node without an armed watchdog has no worker.")
+WORKERS_ARMED = PropertyDeclaration(
+    "WorkersArmed", "A node without an armed watchdog has no worker, except to stop a service for a shutdown."
+)
 STOPPED_RUNS_NOWHERE = PropertyDeclaration(
     "StoppedRunsNowhere", "A service that is stopped, about to be started or in recovery runs on no node."
 )

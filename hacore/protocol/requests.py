@@ -276,6 +276,8 @@ class Job:
     """Whether an operator has requested a restart since the service was started here."""
     crash_looping: bool = False
     """Whether the service has exited so often lately that one more unexpected exit counts as a failed start."""
+    is_exit_expected: bool = False
+    """Whether the service may have been ended on purpose since its last check, as by a shutdown of its node."""
     shared_storage: bool = True
     """False if the operator has declared that the service uses no shared storage."""
     released_by: tuple[str, ...] = ()
@@ -409,6 +411,11 @@ class EndOrphans(Request[bool]):
 
     Answers whether none is left.
     """
+
+
+@dataclass(frozen=True, slots=True)
+class ListStarted(Request[tuple[str, ...]]):
+    """List the services that were started on this node since it booted, and have not been stopped."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -47,8 +47,12 @@ transaction by the row ``crm.master.write``.
     it becomes ``new`` there, and if that node is lost, it waits as in 7.
 """
 
-WANT_STARTED = Fact("WANT_STARTED", FactSource.READ, "The requested state is started.")
-WANT_DISABLED = Fact("WANT_DISABLED", FactSource.READ, "The requested state is disabled.")
+WANT_STARTED = Fact(
+    "WANT_STARTED", FactSource.READ, "The requested state is started, and no shutdown of the cluster stops the service."
+)
+WANT_DISABLED = Fact(
+    "WANT_DISABLED", FactSource.READ, "The requested state is disabled, or a shutdown of the cluster stops the service."
+)
 SUCCEEDED = Fact("SUCCEEDED", FactSource.READ, "The LRM answered this request with success.")
 START_FAILED = Fact(
     "START_FAILED",
@@ -112,7 +116,8 @@ NODE_LOST = Fact(
 NODE_OVERDUE = Fact(
     "NODE_OVERDUE",
     FactSource.READ,
-    "The service's node was last seen online longer ago than a reboot may take.",
+    "The service's node was last seen online longer ago than a reboot may take; or it is lost, and its LRM has "
+    "published mode shutdown.",
 )
 NODE_OFF = Fact(
     "NODE_OFF",

@@ -10,7 +10,7 @@ GRANTED = Fact("GRANTED", FactSource.LOCAL, "The store has confirmed the transac
 RESTART_REQUESTED = Fact(
     "RESTART_REQUESTED",
     FactSource.LOCAL,
-    "The init system has asked this daemon to restart, and services must keep running.",
+    "The init system has asked this daemon to restart, and not to shut down: services must keep running.",
 )
 SHUTDOWN_REQUESTED = Fact(
     "SHUTDOWN_REQUESTED", FactSource.LOCAL, "The node is shutting down, so services cannot stay on it."
@@ -25,5 +25,6 @@ HEARTBEAT = Action(
     "HEARTBEAT",
     Scope.STORE,
     "Rewrite the node's heartbeat document, so that other nodes see it change. An LRM also reports whether new "
-    "services of other nodes run here. Without such a report, the heartbeat that came with its renewal is enough.",
+    "services of other nodes run here. Without such a report, the heartbeat that came with its renewal is enough. A "
+    "CRM whose node shuts down announces that, and then writes heartbeats only while no other node stays.",
 )

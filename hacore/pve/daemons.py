@@ -17,6 +17,7 @@ from hacore.documents.schema import members_of, status_summary_of
 from hacore.manager.round import Decision
 from hacore.protocol.crm import WRITE_CHANGES
 from hacore.protocol.locks import ChangeTracker, heartbeat_key
+from hacore.protocol.lrm import POLICY_MIGRATE
 from hacore.protocol.requests import Accepted, Reply, RequestGenerator, ServiceFacts, Sleep, Snapshot, ask
 from hacore.protocol.watchdog import ACCEPT
 from hacore.pve import names
@@ -84,6 +85,7 @@ class PveLrm(Lrm):
 
     evaluators: ClassVar[Evaluators[Any]] = {
         **Lrm.evaluators,
+        POLICY_MIGRATE: lambda lrm: lrm.duties.settings.shutdown_policy == "migrate",
         names.ANY_JOB_READY: lambda lrm: bool(lrm.jobs.waiting),
         names.STOP_UNTRIED: lambda lrm: lrm._stop_untried(),
         names.BUSY: lambda lrm: any((record.state not in IDLE_STATES | {"error"} for _, record in lrm.duties.records)),

@@ -279,8 +279,10 @@ LRM_SUBSTITUTIONS = (
     Substitution(
         "late LRM shutdown check",
         "An LRM that holds neither lock nor watchdog checks for a shutdown request at the end of its round, not at the "
-        "beginning.",
-        with_late_quit(LRM, "wait", "wait.round_done") | with_late_quit(LRM, "empty", "maintenance.empty_round_done"),
+        "beginning, and stops no services.",
+        with_late_quit(LRM, "wait", "wait.round_done")
+        | with_late_quit(LRM, "empty", "maintenance.empty_round_done")
+        | {row.id: () for row in lrm.UNGUARDED_SHUTDOWN_ROWS},
     ),
 )
 

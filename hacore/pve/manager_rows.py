@@ -24,8 +24,10 @@ MANAGER_SUBSTITUTIONS = (
     ),
     Substitution(
         "late CRM shutdown check",
-        "A CRM checks for a shutdown request only after trying to take the manager lock.",
-        with_late_quit(CRM, "wait", "wait.round_done") | with_late_quit(CRM, "standby", "standby.round_done"),
+        "A CRM checks for a shutdown request only after trying to take the manager lock, and waits for no other node.",
+        with_late_quit(CRM, "wait", "wait.round_done")
+        | with_late_quit(CRM, "standby", "standby.round_done")
+        | {f"crm.{part}.depart": () for part in ("wait", "standby", "master")},
     ),
     Substitution(
         "unwritten changes reported",

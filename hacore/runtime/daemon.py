@@ -47,6 +47,7 @@ from hacore.protocol.requests import (
     FindServices,
     KeepAlive,
     KillServices,
+    ListStarted,
     OpenWatchdog,
     PendingSignals,
     PowerOff,
@@ -70,7 +71,7 @@ from hacore.runtime.history import HistoryWriter
 from hacore.runtime.incidents import IncidentKeeper
 from hacore.runtime.load_reporter import LoadReporter
 from hacore.runtime.log import WARNING, Log
-from hacore.runtime.node import INSTANCE_VARIABLE, SIGNALS
+from hacore.runtime.node import INSTANCE_VARIABLE, REQUEST_VARIABLE, SIGNALS
 from hacore.runtime.node_checks import CheckRunner
 from hacore.runtime.node_timing import TimingWatch, read_timing
 from hacore.runtime.notify import Notifier
@@ -133,7 +134,7 @@ class _DaemonHost:
         self.incidents = IncidentKeeper(daemon.node, home, 2 * daemon.timing.failover_with_master_s)
         self.store_health = StoreHealth(daemon.timing, self.emit)
         self.wake = threading.Event()
-        self.pending_signals: set[str] = set()
+        self.pending_signals = {os.environ.pop(REQUEST_VARIABLE, "")} - {""}
         self.watchdog = WatchdogClient(home / "mux.sock", daemon.timing.call_timeout_s)
         self.fencing = FencingWorkers(self.wake)
         self.workers = Workers(daemon.node, home, self.trace, self.emit, self._check_sleep)
@@ -180,7 +181,8 @@ class _DaemonHost:
                 os.kill(init_pid, signal.SIGUSR2)  # after that restart, the machine is refused and reported
             self._sleep(sleep)
         # Python restores the default action before it exits. A repeated request would then look like a crash.
-        signal.signal(signal.SIGHUP, signal.SIG_IGN)
+        for number in SIGNALS:
+            signal.signal(number, signal.SIG_IGN)
         self.history.finish()
         self.trace.close()
         self.store.close()
@@ -236,6 +238,7 @@ class _DaemonHost:
             FindResetReasons: self.service_killer.find_reset_reasons,
             KillServices: self.service_killer.kill,
             EndOrphans: self.service_killer.end_orphans,
+            ListStarted: lambda _: self.workers.started.list_started(),
             FindServices: self.service_finder.find,
             DescribeServices: lambda request: collect_facts(request.snapshot, describe_service),
             FindCopies: self.copy_finder.find,

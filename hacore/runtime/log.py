@@ -101,6 +101,8 @@ EVENTS = {
     "disarmed": EventType("The cluster is disarmed: no watchdog is armed.", ""),
     "disarm_withdrawn": EventType("The cluster was armed again before it was disarmed.", ""),
     "rearmed": EventType("The cluster is armed again.", ""),
+    "cluster_shutdown": EventType("The master stops all services, for a shutdown of the cluster.", ""),
+    "cluster_resumed": EventType("The shutdown of the cluster has ended, so the services start again.", ""),
     # an LRM's work on a service
     "service_starting": EventType("The service is being started.", "sid"),
     "service_started": EventType("The service was started.", "sid"),

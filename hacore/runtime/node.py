@@ -6,7 +6,8 @@ down: the LRM first, which stops its services or has them moved, depending on th
 the multiplexer. SIGUSR1 does the same for a reboot. SIGHUP restarts the LRM while services keep running, frozen.
 SIGUSR2 restarts everything after a package update: the LRM as for SIGHUP, then CRM and multiplexer, and finally this
 process executes the installed version of itself. Its pid does not change, so it remains the parent of its services.
-The CRM sends that signal to apply a new timing.
+The CRM sends that signal to apply a new timing. If a shutdown interrupts such a restart, the daemons start once more,
+because only an LRM stops the frozen services.
 
 After an orderly exit, a daemon stays down while another process holds the lock ``DAEMON.hold``; an update does that for
 the LRM. A daemon that has crashed is always restarted: it may have been guarding services.
@@ -47,6 +48,10 @@ TIMING_VARIABLE = "HACORE_TIMING"
 """The timing that the node's main process has read. With it, a daemon restarts even while the store is unavailable."""
 INSTANCE_VARIABLE = "HACORE_INSTANCE"
 """The instance of the machine that the node's main process has registered."""
+REQUEST_VARIABLE = "HACORE_REQUEST"
+"""Passes the request to an LRM that starts during a shutdown. It would miss a signal, and start services."""
+MAX_FINAL_STARTS = 3
+"""How often an LRM is started during a shutdown, so that one which keeps crashing does not prevent the shutdown."""
 HANDLED_SIGNALS = {signal.SIGTERM, signal.SIGINT, signal.SIGUSR1, signal.SIGUSR2, signal.SIGHUP, signal.SIGCHLD}
 RESTART_INTERVAL_S = 1.0
 """The shortest time between two starts of a daemon that crashes."""
@@ -57,9 +62,10 @@ HOLD_POLL_INTERVAL_S = 0.2
 """How often to check whether a held daemon may start."""
 
 
-def _prepare_daemon(*, is_urgent: bool) -> None:
+def _prepare_daemon(*, is_urgent: bool, ignores_requests: bool) -> None:
     """In the child: unblock all signals, and let a multiplexer start without delay on a busy machine."""
-    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # a restart request must not kill a daemon without a handler yet
+    for number in SIGNALS if ignores_requests else (signal.SIGHUP,):
+        signal.signal(number, signal.SIG_IGN)  # a request must not kill a daemon without a handler yet; it is repeated
     signal.pthread_sigmask(signal.SIG_SETMASK, set())
     if is_urgent:
         with suppress(OSError):  # the multiplexer reports it
@@ -80,11 +86,24 @@ class NodeSupervisor:
         self.restart_all = False
         """Whether everything must restart once the LRM is down."""
         self.stop_request = ""
+        self.may_leave_services = True
+        """Whether services may run after the LRM: it has crashed or was asked to restart, or none has started yet."""
+        self.final_starts = 0
         self.record = SurvivingRecord.create()
         """What a killed multiplexer leaves to the next one. This process keeps it, but neither reads nor writes it."""
         self.started_s: dict[str, float] = {}
         self.spare: SpareProcess | None = None
         """Replaces a killed multiplexer."""
+
+    @property
+    def is_shutting_down(self) -> bool:
+        return self.stop_request in {"shutdown", "reboot"}
+
+    @property
+    def _needs_daemons(self) -> bool:
+        """Whether daemons that are down must start. In a shutdown, they must until an LRM has stopped the services."""
+        is_lrm_due = self.may_leave_services and self.final_starts < MAX_FINAL_STARTS
+        return not self.stop_request or (self.is_shutting_down and ("lrm" in self.pids or is_lrm_due))
 
     def run(self, lock: int | None = None) -> None:
         """Run until the node has been shut down. Raises AlreadyRunningError.
@@ -111,7 +130,7 @@ class NodeSupervisor:
         signal.signal(signal.SIGHUP, signal.SIG_DFL)  # the parent may have set it to be ignored
         threading.Thread(target=self._cap_service_logs, name="service logs", daemon=True).start()
         systemd = SystemdNotifier()  # before any daemon starts, because it removes systemd's variables
-        while not self.stop_request or self.pids:
+        while self._needs_daemons or self.pids:
             self._start_daemons(lock)
             systemd.notify(READY=1, STATUS=f"hacore {__version__} runs {', '.join(self.pids)}.")
             systemd.feed_watchdog()
@@ -136,12 +155,15 @@ class NodeSupervisor:
 
     def _start_due(self) -> None:
         for daemon in DAEMONS:
-            if self.stop_request or daemon in self.pids or now_s() < self.start_at_s[daemon]:
+            if not self._needs_daemons or daemon in self.pids or now_s() < self.start_at_s[daemon]:
                 continue
-            if self.exit_codes.get(daemon) == 0 and lock_holder_pid(self.home / f"{daemon}.hold") is not None:
+            may_be_held = self.exit_codes.get(daemon) == 0 and not self.is_shutting_down
+            if may_be_held and lock_holder_pid(self.home / f"{daemon}.hold") is not None:
                 self.start_at_s[daemon] = now_s() + HOLD_POLL_INTERVAL_S
             elif not (daemon == "watchdog" and self._activate_spare()):
                 self.pids[daemon], self.started_s[daemon] = self._start(daemon), now_s()
+                if daemon == "lrm":
+                    self.may_leave_services, self.final_starts = False, self.final_starts + self.is_shutting_down
 
     def _start_spare(self) -> None:
         """Start a spare multiplexer if there is none, but not while it would slow down the start of a daemon."""
@@ -161,10 +183,12 @@ class NodeSupervisor:
         inherited = self.record.descriptors if daemon == "watchdog" else ()
         options = ["--record", *map(str, inherited)] if inherited else []
         options += [] if spare_input is None else ["--spare"]
-        prepare = partial(_prepare_daemon, is_urgent=daemon == "watchdog" and spare_input is None)
+        is_urgent = daemon == "watchdog" and spare_input is None
+        prepare = partial(_prepare_daemon, is_urgent=is_urgent, ignores_requests=daemon != "watchdog")
         process = subprocess.Popen(
             own_command(self.directory, "daemon", daemon, self.node, "--init", str(os.getpid()), *options),
             pass_fds=inherited,
+            env={**os.environ, REQUEST_VARIABLE: self.stop_request} if daemon == "lrm" else None,
             stdin=subprocess.DEVNULL if spare_input is None else spare_input,
             preexec_fn=prepare,  # noqa: PLW1509 - it takes no locks
         )
@@ -172,9 +196,7 @@ class NodeSupervisor:
         return process.pid
 
     def _wait_s(self) -> float:
-        start_times = [
-            self.start_at_s[daemon] for daemon in DAEMONS if daemon not in self.pids and not self.stop_request
-        ]
+        start_times = [self.start_at_s[daemon] for daemon in DAEMONS if daemon not in self.pids and self._needs_daemons]
         return max(0.0, min([1.0, *(at_s - now_s() for at_s in start_times)]))
 
     def _reap(self) -> None:
@@ -185,6 +207,7 @@ class NodeSupervisor:
             for daemon in [name for name, known in self.pids.items() if known == pid]:
                 del self.pids[daemon]
                 self.exit_codes[daemon] = code
+                self.may_leave_services |= daemon == "lrm" and (code != 0 or not self.is_shutting_down)
                 self.start_at_s[daemon] = 0.0 if code == 0 else self.started_s[daemon] + RESTART_INTERVAL_S
 
     def _handle_signal(self, number: int) -> None:
@@ -192,7 +215,7 @@ class NodeSupervisor:
             return  # the LRM would freeze its services, instead of stopping them or having them moved
         if number == signal.SIGUSR2:
             self.restart_all = True
-        elif number == signal.SIGHUP and "lrm" in self.pids:
+        elif number == signal.SIGHUP and "lrm" in self.pids and not self.stop_request:
             self._signal_daemon("lrm", "restart")
         elif number in {signal.SIGTERM, signal.SIGINT}:
             # For a reboot, systemd sends SIGUSR1 first and then SIGTERM.
@@ -208,9 +231,10 @@ class NodeSupervisor:
             self.restart_all = False
             if not self.exit_codes.get("lrm"):  # otherwise it still held its lock, and restarts to guard its services
                 self.stop_request = self.stop_request or "restart"
-        if self.stop_request and self.pids:
+        if self.stop_request and self.pids and ("lrm" in self.pids or not self._needs_daemons):
             self._signal_daemon([daemon for daemon in DAEMONS if daemon in self.pids][-1], self.stop_request)
 
     def _signal_daemon(self, daemon: str, request: str) -> None:
+        self.may_leave_services |= (daemon, request) == ("lrm", "restart")
         with suppress(ProcessLookupError):
             os.kill(self.pids[daemon], next(number for number, meaning in SIGNALS.items() if meaning == request))

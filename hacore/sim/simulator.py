@@ -28,7 +28,8 @@ from hacore.daemons.health import find_detection_s
 from hacore.daemons.lrm import Lrm
 from hacore.daemons.watchdog_mux import WatchdogMux
 from hacore.daemons.worker import Worker
-from hacore.documents.schema import MEMBERS, RESOURCES, SETTINGS
+from hacore.documents.schema import COMMANDS, MEMBERS, RESOURCES, SETTINGS, STATUS
+from hacore.manager.cluster_shutdown import end_shutdown
 from hacore.protocol.locks import MANAGER_LOCK_KEY
 from hacore.protocol.requests import (
     EXIT_NOTICE,
@@ -140,6 +141,8 @@ class Simulator(SimulatorCore):
         self.clones.boot_original(node, partial(self._start_daemons, node))
 
     def _start_daemons(self, node: Node) -> None:
+        if request := end_shutdown(self.store.read((STATUS, COMMANDS))):
+            self.commit(None, request)
         for kind in self.daemon_factories:
             self.start(node, kind)
 
@@ -226,6 +229,8 @@ class Simulator(SimulatorCore):
                 self.start(node, process.kind)
 
         if node.shutdown_kind:
+            if process.kind == "lrm" and not (process.machine.is_finished and process.machine.is_shutting_down):
+                self.start(node, "lrm")
             self._shut_down_next(node)
         else:
             self.schedule(delay_s, restart)
@@ -253,6 +258,8 @@ class Simulator(SimulatorCore):
         if node.powered and not node.shutdown_kind:
             self.log(name, how)
             node.shutdown_kind, boot = how, node.boot_number
+            if node.daemons and "lrm" not in node.daemons:  # services may be frozen
+                self.start(node, "lrm")
             self._shut_down_next(node)
 
             def force_off() -> None:

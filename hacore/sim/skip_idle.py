@@ -15,7 +15,7 @@ from math import inf
 from typing import Any
 
 from hacore.documents.schema import STATUS
-from hacore.protocol.locks import heartbeat_key
+from hacore.protocol.locks import has_departed, heartbeat_key
 from hacore.protocol.timing import Timing
 from hacore.sim.simulator import Simulator
 
@@ -80,7 +80,10 @@ def longest_timer_s(sim: Simulator) -> float:
     timing, status = sim.timing, sim.store[STATUS].value or {}
     idle_s = max(timing.idle_rounds, timing.master_idle_rounds) * timing.round_s
     services = status.get("services", {})
-    is_frozen = any(record["state"] == "freeze" for record in services.values())
+    is_waiting = any(
+        record["state"] == "freeze" or has_departed(sim.store.read((heartbeat_key(""),)), record["node"])
+        for record in services.values()
+    )
     lrms = {node.daemons["lrm"].machine: node for node in sim.nodes.values() if "lrm" in node.daemons}
     has_exits = any(lrm.jobs.remembers_exits(sim.read_clock(node)) for lrm, node in lrms.items())
     has_pauses = any(record.get("failed_cycles") for record in services.values()) or any(
@@ -93,7 +96,7 @@ def longest_timer_s(sim: Simulator) -> float:
         timing.crash_window_s if has_exits else 0.0,
         timing.failure_memory_s if status.get("failures") else 0.0,
         timing.search_s if any(node.copies for node in sim.nodes.values()) else 0.0,
-        timing.reboot_s if is_frozen else 0.0,
+        timing.reboot_s if is_waiting else 0.0,
         timing.outage_s + timing.isolation_s + timing.lock_ttl_s if is_extending else 0.0,
         *(
             check.start_period_s + (check.retries + 1) * (check.interval_s + check.timeout_s + timing.heartbeat_s)

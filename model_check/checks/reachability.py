@@ -17,6 +17,7 @@ from model_check.models.properties import REACHABILITY_PROPERTIES
 from model_check.report.outcome import Check, Verdict
 
 QUITS_LIKE_RETIRING = "A CRM that quits behaves like one that retires or is killed."
+DEPARTS_LIKE_WAITING = "A CRM that stays for other nodes behaves like one that is not eligible."
 NO_OTHER_PLACE = "In the model, a worker's service is always on the node of its record."
 PERMANENT_MEMBERS = "In the model, nodes never leave the cluster."
 NO_MANUAL_MOVES = "Operators do not move services by hand while the cluster is disarmed."
@@ -25,6 +26,9 @@ UNREACHABLE_ROWS = {
     "crm.wait.quit": QUITS_LIKE_RETIRING,
     "crm.standby.quit": QUITS_LIKE_RETIRING,
     "crm.master.quit": QUITS_LIKE_RETIRING,
+    "crm.wait.depart": DEPARTS_LIKE_WAITING,
+    "crm.standby.depart": DEPARTS_LIKE_WAITING,
+    "crm.master.depart": QUITS_LIKE_RETIRING,
     "worker.begin.wrong_node": NO_OTHER_PLACE,
     "service.relocate.wrong_node": NO_OTHER_PLACE,
     "service.migrate.wrong_node": NO_OTHER_PLACE,

@@ -50,6 +50,7 @@ EVENT_BY_FACT = {
     lrm.RESUME_DUE: "lrm_dies",
     lrm.RESET_NEEDED: "pending_writes",
     lrm.KILL_DUE: "time_passes",
+    **dict.fromkeys((lrm.STOP_DUE, lrm.STOPS_DONE), "shutdown"),
     **dict.fromkeys((lrm.PEERS_KNOWN, lrm.PEERS_AGREED, lrm.UPKEEP_READY, crm.LEASE_REQUESTED), "lease_extension"),
 }
 """Facts that hold only in configurations with an event. Elsewhere, states that only test them are passed at once."""
@@ -295,7 +296,10 @@ DEFAULT_CONFIGS = (
         "shutdown crash suspect time_passes",
         faulty_nodes=1,
         reaches=("recovery",),
-        new_rows=("lrm.active.exit_stopped", "lrm.active.set_mode_shutdown", "lrm.active.stop"),
+        new_rows=(
+            *("lrm.active.exit_stopped", "lrm.active.set_mode_shutdown", "lrm.active.stop"),
+            *("lrm.lost.stop", "lrm.lost.spawn_stop", "lrm.lost.stopped"),
+        ),
     ),
     _config(
         "lost in an update",
@@ -312,6 +316,15 @@ DEFAULT_CONFIGS = (
         nodes=1,
         policy="freeze",
         new_rows=("lrm.active.exit_stopped_and_frozen", "service.freeze.not_returned"),
+    ),
+    _config(
+        "shutdown while frozen",
+        "One node is shut down, also during a restart of its LRM, or presumed lost. No timeouts.",
+        "shutdown restart suspect",
+        nodes=1,
+        generations=1,
+        services_running=True,
+        new_rows=tuple(row.id for row in lrm.UNGUARDED_SHUTDOWN_ROWS),
     ),
     _config(
         "stops",

@@ -41,6 +41,7 @@ class CrmSemantics:
                 protocol.POWERED_OFF: lambda c, m: UNKNOWN if self.config.has("power_fencing") else FALSE,
                 protocol.POWER_OFF_DUE: lambda c, m: UNKNOWN if self.config.has("power_fencing") else FALSE,
                 protocol.LOCK_EXPIRED: self.episodes.manager_lock_available,
+                protocol.DEPARTURE_PENDING: lambda c, m: FALSE,
                 protocol.LEASE_REQUESTED: lambda c, m: ~c.requester[m].is_none(),
                 protocol.REQUESTER_MARKED: lambda c, m: UNKNOWN,
                 protocol.REQUESTER_ISOLATED: lambda c, m: UNKNOWN,

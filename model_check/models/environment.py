@@ -192,8 +192,11 @@ class Environment:
 
         def request_exit(reason: str):  # type: ignore[no-untyped-def]
             def request(c: Context, n: Expr) -> None:
+                earlier = ("none", "restart") if reason == "shutdown" else ("none",)
                 c.when(
-                    c.requested_exit[n] == "none", ~(c.lrm[n] == "exited"), faults_allowed(self.dims, self.config, n)
+                    c.requested_exit[n].isin(*earlier),
+                    ~(c.lrm[n] == "exited"),
+                    faults_allowed(self.dims, self.config, n),
                 )
                 c.requested_exit[n] = reason
 

@@ -37,7 +37,7 @@ from model_check.models.rows import (
 )
 
 INACTIVE_STATES = ("stopped", "freeze", "request_start")
-LEAVING_STATES = ("error", "migrate", "relocate", "request_start_balance", "fence", "recovery")
+UNFREEZABLE_STATES = ("new", "error", "migrate", "relocate", "request_start_balance", "fence", "recovery")
 JOB_KIND_BY_STATE = {
     "new": "guard",
     "started": "start",
@@ -119,7 +119,7 @@ class LrmSemantics:
             table="lrm",
             state_field="lrm",
             params={"n": self.dims.node},
-            facts={**self.facts(), **self._outage_facts()},
+            facts={**self.facts(), **self._outage_facts(), **self._shutdown_facts()},
             local_effects={
                 **{action: self._mode_setter(mode) for action, mode in MODE_BY_ACTION.items()},
                 **self._choices(),
@@ -166,7 +166,7 @@ class LrmSemantics:
             ),
             protocol.NOTHING_GUARDED: lambda c, n: every(service, lambda s: nothing_to_guard(c, n, s)),
             protocol.NO_FREEZE_PENDING: lambda c, n: every(
-                service, lambda s: ~(c.node_of[s] == n) | needs_no_guard(c, n, s) | c.state[s].isin(*LEAVING_STATES)
+                service, lambda s: ~(c.node_of[s] == n) | needs_no_guard(c, n, s) | c.state[s].isin(*UNFREEZABLE_STATES)
             ),
             protocol.DISARM_REQUESTED: lambda c, n: c.disarm.isin("disarming", "disarmed"),
             protocol.POLICY_FREEZE: lambda c, n: TRUE if policy == "freeze" else FALSE,
@@ -185,9 +185,7 @@ class LrmSemantics:
                     (c.outcome[n, s] != "none") | (stopped_while_frozen(c, n, s) & (c.published_outcome[s] == "none"))
                 ),
             ),
-            protocol.ALL_STOPPED: lambda c, n: every(
-                service, lambda s: ~(c.node_of[s] == n) | c.stopped_for_shutdown[n, s]
-            ),
+            protocol.ALL_STOPPED: self._has_stopped_all,
             GRANTED: lambda c, n: c.store_answer[n] == "granted",
             MAINTENANCE_REQUESTED: lambda c, n: c.maintenance_requested[n],
             RESTART_REQUESTED: lambda c, n: c.requested_exit[n] == "restart",
@@ -208,6 +206,22 @@ class LrmSemantics:
             protocol.PEERS_AGREED: lambda c, n: unknown_if(self.leases.is_agreed(c, n)),
             protocol.UPKEEP_READY: lambda c, n: unknown_if(some(self.dims.service, lambda s: _needs_upkeep(c, n, s))),
         }
+
+    def _shutdown_facts(self) -> dict[Fact, Callable[..., Truth]]:
+        service = self.dims.service
+
+        def at_shutdown(holds: Callable[[Context, Expr], Expr]) -> Callable[..., Truth]:
+            return lambda c, n: unknown_if((c.requested_exit[n] == "shutdown") & holds(c, n))
+
+        return {
+            protocol.GUARD_ATTEMPTS_LEFT: at_shutdown(lambda c, n: TRUE),
+            protocol.SERVICES_LEFT: at_shutdown(lambda c, n: TRUE),
+            protocol.STOP_DUE: at_shutdown(lambda c, n: some(service, lambda s: self.stop_ready(c, n, s))),
+            protocol.STOPS_DONE: at_shutdown(self._has_stopped_all),
+        }
+
+    def _has_stopped_all(self, c: Context, n: Expr) -> Expr:
+        return every(self.dims.service, lambda s: ~(c.node_of[s] == n) | c.stopped_for_shutdown[n, s])
 
     def _has_no_work(self, c: Context, n: Expr) -> Expr:
         if not self.config.has("lrm_idle"):
@@ -317,6 +331,7 @@ class LrmSemantics:
                 ),
             ],
             protocol.SPAWN_WORKER: [ActionOutcome("", self._spawn)],
+            protocol.STOP_UNGUARDED: [ActionOutcome("", _stop_all), ActionOutcome(" (pending)", lambda c, n: None)],
         }
 
     def _outage_effects(self) -> Mapping[Action, Sequence[ActionOutcome]]:
@@ -520,6 +535,11 @@ def _escapes_kill(c: Context, n: Expr, s: Expr) -> Expr:
     unanswered = (c.state[s] == "new") & (c.published_outcome[s] != "success") & (c.outcome[n, s] != "success")
     escapes: Expr = unanswered | (c.node_of[s] != n)
     return escapes
+
+
+def _stop_all(c: Context, n: Expr) -> None:
+    """End the node's services. Nothing relies on these stops, so the model needs no workers for them."""
+    c.runs[n, :] = False
 
 
 def _kill(c: Context, n: Expr) -> None:

@@ -74,7 +74,7 @@ ASSUMPTIONS = (
     ),
     Assumption(
         "Exiting CRMs",
-        "An exiting CRM behaves like one that retires or is killed: the rows crm.*.quit are left out.",
+        "An exiting CRM behaves like one that retires or is killed: the rows crm.*.quit and crm.*.depart are left out.",
     ),
     Assumption("Release requests", "No LRM requests its release more than a billion times."),
     Assumption(

@@ -186,7 +186,9 @@ DEVIATIONS: tuple[Deviation, ...] = (
         _config("one emptied, disarm", "maintenance disarm", nodes=1),
     ),
     ProvedHarmless("unguarded migration target", "The service is new there until an LRM guards it."),
-    ProvedHarmless("late LRM shutdown check", "The daemon exits some seconds later."),
+    ProvedHarmless(
+        "late LRM shutdown check", "The daemon exits some seconds later, and leaves frozen services running."
+    ),
     UnsafeDeviation(
         "single-call move",
         "The service is started on its target at once, where it may be unguarded.",
@@ -200,7 +202,7 @@ DEVIATIONS: tuple[Deviation, ...] = (
         _config("two masters", "suspect", nodes=1, managers=2),
     ),
     ProvedHarmless("offline timers restarted", "A failover takes longer if the master fails as well."),
-    ProvedHarmless("late CRM shutdown check", "The daemon exits some seconds later."),
+    ProvedHarmless("late CRM shutdown check", "The daemon exits at another time."),
     ProvedHarmless("unwritten changes reported", "Some events are repeated."),
     ProvedHarmless("one node check per round", "Its consequences come one round later."),
     ProvedHarmless(

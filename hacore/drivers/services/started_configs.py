@@ -44,6 +44,16 @@ class StartedConfigs:
         """Return the services that have a record, which may be one of an earlier boot."""
         return [*self.unsaved, *(unquote(path.stem) for path in self.path("").parent.glob("*.started"))]
 
+    def list_started(self) -> tuple[str, ...]:
+        """Return the services that have a record of this boot, or one that cannot be read."""
+
+        def is_started(sid: str) -> bool:
+            with suppress(ServiceError):
+                return self.read(sid) is not None
+            return True
+
+        return tuple(filter(is_started, sorted({*self.list_sids()})))
+
     def read(self, sid: str) -> Config | None:
         """Return the recorded configuration; None if there is none of this boot. Raises :class:`ServiceError`."""
         with suppress(KeyError):

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Mapping
 
+from hacore.daemons.job_queue import is_shutdown_stop
 from hacore.documents.schema import RELEASE_MODES, STATUS, lrm_key
 from hacore.protocol import properties
 from hacore.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
@@ -98,9 +99,9 @@ class InvariantChecker(SafetyChecker):
     def check_guarded(self) -> None:
         super().check_guarded()
         for node in self.sim.nodes.values():
-            if node.workers and not node.armed:
-                sid = node.workers[0].machine.job.sid
-                self.fail(properties.WORKERS_ARMED, f"{sid} has a worker on {node.name}, which is not guarded")
+            for job in () if node.armed else (worker.machine.job for worker in node.workers):
+                if not is_shutdown_stop(job.request_id):
+                    self.fail(properties.WORKERS_ARMED, f"{job.sid} has a worker on {node.name}, which is not guarded")
 
     def on_commit(self, process: Process | None, writes: Mapping[str, JSON], lock: JSON, token: Lock | None) -> None:
         super().on_commit(process, writes, lock, token)

@@ -8,6 +8,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from hacore.daemons.job_queue import is_shutdown_stop
 from hacore.daemons.worker import undetermined_outcome
 from hacore.documents.checks import parse_check
 from hacore.documents.schema import RESOURCES, STALE_LOCKS
@@ -36,6 +37,7 @@ from hacore.protocol.requests import (
     FindServices,
     KeepAlive,
     KillServices,
+    ListStarted,
     Message,
     Migrate,
     Observation,
@@ -124,6 +126,7 @@ class RequestHandler:
             FindResetReasons: self._find_reset_reasons,
             KillServices: self._kill_services,
             EndOrphans: self._end_orphans,
+            ListStarted: lambda process, _: (False, tuple(sorted(process.node.running))),
             OpenWatchdog: lambda process, request: self._connect(process, "open", request.deadline_s),
             ResumeWatchdog: lambda process, _: self._connect(process, "resume", 0.0),
             KeepAlive: lambda process, request: self._call_mux(process, "keepalive", request.deadline_s),
@@ -613,7 +616,8 @@ class RequestHandler:
 
     def _stop(self, process: Process, request: Stop) -> tuple[bool, Any]:
         def stop() -> bool:
-            self.sim.checker.on_service_action(process.node, request.sid, "stop")
+            if not is_shutdown_stop(process.machine.job.request_id):
+                self.sim.checker.on_service_action(process.node, request.sid, "stop")
             has_stopped = self.sim.services.stop(process.node.name, request.sid)
             if has_stopped:
                 self.sim.log(process, f"STOPS {request.sid}")

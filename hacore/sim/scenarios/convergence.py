@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from msgspec.structs import replace
+
 from hacore.documents.schema import Resource, ServiceRecord
 from hacore.manager.placement.selection import choose_node
 from hacore.manager.round_state import NodeObservations, RoundState
@@ -31,6 +33,12 @@ class ConvergenceCheck:
         )
         if not view.resources or not any("crm" in self.sim.nodes[name].daemons for name in online):
             return []
+        if view.status.shutdown:
+            view.resources = {
+                sid: replace(resource, state="disabled")
+                for sid, resource in view.resources.items()
+                if resource.state != "ignored"
+            }
         is_recovering = any(record.state in {"recovery", "fence"} for record in view.status.services.values())
         if view.status.disarm:
             has_converged = is_recovering or view.status.disarm.state == "disarmed"

@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 
-from hacore.daemons.job_queue import is_check, is_start
+from hacore.daemons.job_queue import is_check, is_shutdown_stop, is_start
 from hacore.documents.schema import ADMITTED, COMMANDS, RESOURCES, STATUS
 from hacore.documents.validation import valid_value
 from hacore.protocol.copy import COPY, STOP_COPY
@@ -116,6 +116,8 @@ SKIPPABLE_ACTIONS = frozenset({"TAKE_LOCK", "WRITE_CHANGES"})
 """Actions that a daemon skips if it has already read that the store would refuse them."""
 SKIPPABLE_ROWS = frozenset({"lrm.lost.kill", "lrm.lost.release"})
 """Rows without an effect if the LRM has never read its services, or has not read that it owns the lock."""
+SILENT_ROWS = frozenset({"crm.wait.depart", "crm.standby.depart"})
+"""Rows whose round may end without a heartbeat."""
 
 
 def _can_be_batched(job: Job) -> bool:
@@ -149,7 +151,7 @@ class TableChecker:
             self.may_lack_row = False
             yield from self._check_row(line)
         elif line.request in EFFECT_REQUESTS:
-            if not (self.may_lack_row or (is_in_batch and self.may_spawn_more)):
+            if not (self.may_lack_row or (is_in_batch and self.may_spawn_more) or self._is_unguarded_stop(line)):
                 yield from self._check_effect(line)
             self.may_lack_row = False
         elif line.request in READ_REQUESTS:
@@ -158,8 +160,14 @@ class TableChecker:
         elif line.fields.get("event") == "watchdog_state":
             yield from self._check_missing_effect(line)
 
+    def _is_unguarded_stop(self, line: Line) -> bool:
+        """Whether the line is one of the effects of STOP_UNGUARDED, which may have none or several."""
+        is_stop = line.request == "Spawn" and is_shutdown_stop(line.fields["job"]["request_id"])
+        return is_stop and self.last_row_line.row == "lrm.wait.stop" and not self.has_read
+
     def _check_row(self, line: Line) -> Iterator[Problem]:
         yield from self._check_missing_effect(line)
+        self.has_heartbeat |= line.row in SILENT_ROWS
         recorded, row = line.fields, self.table.by_id.get(line.row)
         if row is None:
             yield Problem.at(TABLE_CONFORMANCE, f"there is no row {line.row} in the table {self.table.name}", line)

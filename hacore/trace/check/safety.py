@@ -317,7 +317,7 @@ class SafetyChecker:
             yield Problem.at(
                 broken, f"a worker for {job['state']} is started for {job['sid']}, which is in {record['state']}", line
             )
-        if process.deadline is None and process.process_run.has_start:
+        if process.deadline is None and process.process_run.has_start and not stopping:
             yield Problem.at(
                 properties.ACTIVE_ONLY_ARMED, f"a worker is started for {job['sid']}, but no watchdog is armed", line
             )

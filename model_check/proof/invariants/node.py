@@ -6,7 +6,6 @@ from hacore.protocol import properties
 from model_check.language.model import every, has_passed, implies, is_no_later
 from model_check.models.properties import Property
 from model_check.proof.invariants.predicates import (
-    HOLDING_STATES,
     about_to_start,
     active_in_flight,
     arriving,
@@ -14,6 +13,7 @@ from model_check.proof.invariants.predicates import (
     frozen_here,
     guarding,
     has_job,
+    has_opened_watchdog,
     job_chosen,
     job_matches_state,
     lock_not_held,
@@ -165,13 +165,12 @@ NODE_INVARIANTS = (
     Property(
         "ArmedUntilClosed",
         "The watchdog is armed from before an LRM takes its lock until that LRM closes it, so also during a kill.",
-        per_node(
-            lambda c, d, n: implies(
-                c.lrm[n].isin(*HOLDING_STATES, "wait.lock_answered")
-                | (c.lrm[n].isin("wait.watchdog_answered", "wait.resume_answered") & c.watchdog_accepted[n]),
-                c.armed[n],
-            )
-        ),
+        per_node(lambda c, d, n: implies(has_opened_watchdog(c, n), c.armed[n])),
+    ),
+    Property(
+        "OwnWatchdog",
+        "During that time the deadline is the LRM's own, and not that of a killed one.",
+        per_node(lambda c, d, n: implies(has_opened_watchdog(c, n), ~c.orphaned[n])),
     ),
     Property(
         "WritesAwaitReset",
@@ -272,6 +271,11 @@ NODE_INVARIANTS = (
                 & implies(c.node_of[s] == n, ~c.startable_by_hand[s]),
             )
         ),
+    ),
+    Property(
+        "OnlyStopsWhileLost",
+        "A job that an LRM without a confirmed lock has chosen for a shutdown is a stop that answers no request.",
+        per_node(lambda c, d, n: implies(c.lrm[n] == "lost.stopping", (c.job_kind[n] == "halt") & ~c.job_current[n])),
     ),
     Property(
         "ActiveIsGuarded",

@@ -47,7 +47,8 @@ ARRIVAL_ROWS = tuple(
 
 def nothing_started_since_off(c: Context, n: Expr, s: Expr) -> Expr:
     """Whether the node was off and its LRM has not held its lock since, so that it has started nothing."""
-    idle = ~guarding(c, n) & ~renewal_granted(c, n) & (c.worker[n, s] == "none") & ~about_to_start(c, n, s)
+    only_stops = (c.worker[n, s] == "none") | (c.worker_job[n, s] == "halt")
+    idle = ~guarding(c, n) & ~renewal_granted(c, n) & only_stops & ~about_to_start(c, n, s)
     return idle & ~c.peers_known[n] & (~can_write(c, n, s) | not_taken_on(c, n, s))
 
 

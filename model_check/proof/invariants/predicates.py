@@ -37,7 +37,7 @@ LOCK_ANSWERED_STATES = (
     "maintenance.lock_answered",
     "lost.retake_answered",
 )
-SPAWNING_STATES = ("active.spawning", "maintenance.spawning", "lost.spawning")
+SPAWNING_STATES = ("active.spawning", "maintenance.spawning", "lost.spawning", "lost.stopping")
 RELEASING_STATES = (
     *("active.closing", "active.closing_to_exit", "maintenance.closing", "lost.closing_to_exit"),
     *("active.releasing", "active.releasing_to_exit", "maintenance.releasing", "wait.releasing", "lost.releasing"),
@@ -73,6 +73,12 @@ def owns_lock(c: Context, n: Expr) -> Expr:
 def guarding(c: Context, n: Expr) -> Expr:
     """Whether the LRM relies on its lock and watchdog, now or after its next step."""
     return c.lrm[n].isin(*GUARDING_STATES) | (c.lrm[n].isin(*DEADLINE_ANSWERED_STATES) & c.watchdog_accepted[n])
+
+
+def has_opened_watchdog(c: Context, n: Expr) -> Expr:
+    """Whether the LRM has opened or resumed its watchdog, and has not closed it."""
+    is_accepted = c.lrm[n].isin("wait.watchdog_answered", "wait.resume_answered") & c.watchdog_accepted[n]
+    return c.lrm[n].isin(*HOLDING_STATES, "wait.lock_answered") | is_accepted
 
 
 def renewal_granted(c: Context, n: Expr) -> Expr:

@@ -188,7 +188,8 @@ def test_fencing_is_explained(case: str, tmp_path: Path) -> None:
     if case == "cut off":
         assert not any("the clock of" in text for text in texts), "all clocks drift, but no more than allowed"
     if case in FENCED_BY_MASTER:
-        assert sum("changed n2 from online" in text for text in texts) == 1, texts
+        before = "unknown" if case == "shutdown" else "online"  # a node that has departed is offline at once
+        assert sum(f"changed n2 from {before}" in text for text in texts) == 1, texts
         assert any("took the lock of n2 for fencing" in text for text in texts), texts
         assert any("vm:2 from fence to recovery to started" in text for text in texts), texts
     elif kind != "clock":

@@ -50,6 +50,7 @@ class QueueHarness:
     def spawn(self, *, stop: bool = False) -> str:
         """Start the next worker, if there is one; returns its request_id."""
         self.next_sid()
+        self.queue.select_stop(self.duties, self.now_s)
         self.queue.chosen_job = self.queue.stop_job if stop else self.queue.ready_job
         return self.queue.start_chosen(self.now_s).request_id if self.queue.chosen_job else ""
 
@@ -174,7 +175,7 @@ def test_number_of_workers_is_limited() -> None:
         **{f"s{number}": make_record("n1", "started", str(number)) for number in range(MAX_WORKERS + 2)}
     )
     assert [node.spawn() for _ in range(MAX_WORKERS + 1)] == [*map(str, range(MAX_WORKERS)), ""]
-    assert node.queue.stop_job is None
+    assert node.spawn(stop=True) == ""
     node.end("proc:s2", "success")
     assert node.next_sid() == f"proc:s{MAX_WORKERS}"
 

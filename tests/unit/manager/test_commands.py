@@ -53,6 +53,8 @@ from tests.unit.manager.cluster_state import (
         ("confirm-off n1 17", ["confirm-off", "n1", "17"]),
         ("disarm-ha ignore", ["disarm-ha", "ignore"]),
         ("arm-ha", ["arm-ha"]),
+        ("shutdown-cluster", ["shutdown-cluster"]),
+        ("resume-cluster", ["resume-cluster"]),
     ],
 )
 def test_command_is_split_into_verb_and_arguments(text: str, words: list[str]) -> None:
@@ -61,7 +63,8 @@ def test_command_is_split_into_verb_and_arguments(text: str, words: list[str]) -
 
 def test_every_command_of_the_grammar_is_tested() -> None:
     others = ["migrate", "relocate", "stop", "fence", "confirm-off", "disarm-ha", "arm-ha"]
-    assert set(COMMAND_ARGUMENTS) == {*others, "enable-node-maintenance", "disable-node-maintenance"}
+    pairs = ["enable-node-maintenance", "disable-node-maintenance", "shutdown-cluster", "resume-cluster"]
+    assert set(COMMAND_ARGUMENTS) == {*others, *pairs}
 
 
 @pytest.mark.parametrize(

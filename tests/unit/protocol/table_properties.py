@@ -121,10 +121,15 @@ def find_unguarded(table: Table, action: Action) -> Problems:
     return [row.id for row in table.rows if action in row.do and row.state in unguarded]
 
 
+def is_stop_without_store(row: Row) -> bool:
+    return requires_any(row, lrm.STOP_DUE) and row.do == (lrm.CHOOSE_STOP,)
+
+
 def find_spawns_on_stale_read(table: Table) -> Problems:
     """Rows into a state that starts a worker, unless they depend on a read made just before, in a separate state.
 
-    The exception is the upkeep of a service that this LRM already runs, directly after an extension of its lease.
+    The exception is the upkeep of a service that this LRM already runs, directly after an extension of its lease,
+    and a stop for a shutdown.
     """
 
     def is_upkeep(row: Row) -> bool:
@@ -136,7 +141,7 @@ def find_spawns_on_stale_read(table: Table) -> Problems:
         row.id
         for state in sorted(spawning)
         for row in rows_into(table, state)
-        if not is_upkeep(row)
+        if not is_upkeep(row) and not is_stop_without_store(row)
         if not requires_any(row, lrm.JOB_READY, lrm.STOP_READY) or QUORATE not in table.facts_of(row.state)
     ]
 
@@ -312,7 +317,9 @@ def find_unconfirmed_masters(table: Table) -> Problems:
 
 
 def find_unguarded_spawns(table: Table) -> Problems:
-    return find_unguarded(table, lrm.SPAWN_WORKER)
+    """Only a stop for a shutdown may begin after a renewal has failed."""
+    unguarded = (table.by_id[id_] for id_ in find_unguarded(table, lrm.SPAWN_WORKER))
+    return [row.id for row in unguarded if not all(map(is_stop_without_store, rows_into(table, row.state)))]
 
 
 def find_unguarded_active(table: Table) -> Problems:
