@@ -13,6 +13,7 @@ import msgspec
 from hacore.documents.schema import Resource
 from hacore.errors import InvalidInputError
 from hacore.protocol.requests import Health
+from hacore.protocol.timing import MAX_VALUE
 
 STARTING, HEALTHY, UNHEALTHY, UNKNOWN = "starting", "healthy", "unhealthy", "unknown"
 KINDS = ("command", "http", "tcp")
@@ -52,10 +53,10 @@ class Check(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
             raise InvalidInputError("http must be a URL without a password, such as http://127.0.0.1:8080/health")
         if self.tcp and not _is_address(_TCP_PATTERN, self.tcp):
             raise InvalidInputError("tcp must be HOST:PORT, such as 127.0.0.1:5432")
-        if not (0 < self.interval_s < inf and 0 < self.timeout_s < inf and self.retries > 0):
-            raise InvalidInputError("interval_s, timeout_s and retries must be greater than 0")
-        if not 0 <= self.start_period_s < inf:
-            raise InvalidInputError("start_period_s must be at least 0")
+        if not all(0 < value <= MAX_VALUE for value in (self.interval_s, self.timeout_s, self.retries)):
+            raise InvalidInputError(f"interval_s, timeout_s and retries must be greater than 0, up to {MAX_VALUE:.0f}")
+        if not 0 <= self.start_period_s <= MAX_VALUE:
+            raise InvalidInputError(f"start_period_s must be from 0 to {MAX_VALUE:.0f}")
 
 
 def _is_address(pattern: re.Pattern[str], text: str) -> bool:

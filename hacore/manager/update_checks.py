@@ -66,8 +66,8 @@ def _differences(before: Snapshot, snapshot: Snapshot, node: str) -> Iterator[st
             yield f"{sid} is on {new[sid].node}"
         elif new[sid].state != old_record.state:
             yield f"{sid} is in state {new[sid].state}, and was {old_record.state}"
-        elif new[sid].running != old_record.running:
-            yield f"{sid} is {'' if new[sid].running else 'not '}running"
+        elif old_record.running and not new[sid].running:  # one that was starting may have become healthy
+            yield f"{sid} is not running"
     if (mode := lrm_of(snapshot, node).mode) == "restart":
         yield "its LRM has not yet reported that it is back"
     has_services = any(record.node == node and record.state == "started" for record in new.values())

@@ -66,7 +66,7 @@ MAX_REASON_LENGTH = 300
 
 
 class Workers:
-    """Starts workers and collects their outcomes. At most MAX_WORKERS checks run at a time; the others wait.
+    """Starts workers and collects their outcomes. At most MAX_WORKERS checks probe at a time; the others wait.
 
     The LRM limits all other jobs. They do not wait here, because the queue of checks may be long. ``wake`` is
     called after each outcome, also the notice that a service may have ended.
@@ -138,8 +138,7 @@ class Workers:
             self.copy_threads.pop(job.sid, None)
         self._problems.pop(job.sid, None)
         try:
-            with self._check_turns if is_check(job) else nullcontext():
-                outcome = run_requests(Worker(self.node, job).work(), self._handlers(job), self.trace.for_job(job))
+            outcome = run_requests(Worker(self.node, job).work(), self._handlers(job), self.trace.for_job(job))
             if outcome.code == "unknown":  # the table's outcome of a failed cleanup
                 self._problems[job.sid] = replace(self._problems[job.sid], is_cleanup=True)
         except Exception as problem:  # the service's state is unknown, so nothing may be assumed about it
@@ -150,6 +149,13 @@ class Workers:
         outcome = replace(outcome, problem=self._problems.pop(job.sid, None), holder=self._find_holder(job, outcome))
         outcomes.append(replace(outcome, health=self._health.report(job.sid), detection_s=find_detection_s(job)))
         self._wake()
+
+    @contextmanager
+    def _take_turn(self, job: Job) -> Iterator[None]:
+        """Limit only the probes of checks. Their stops and starts may take long, and must not delay other checks."""
+        with self._check_turns if is_check(job) else nullcontext():
+            raise_if_cancelled()
+            yield
 
     def _watch_exit(self, job: Job) -> None:
         def list_pids() -> list[int]:
@@ -167,7 +173,7 @@ class Workers:
         """See :attr:`Outcome.holder`. An error may be ignored, because each start checks again."""
         with suppress(Exception):
             if outcome.code in {"success", "failed", "down"} and self.started.read(job.sid) is None:
-                with self._check_turns if is_check(job) else nullcontext():
+                with self._take_turn(job):
                     return self._driver(job.sid).find_holder(job.sid, job.config, job.released_by)
         return ""
 
@@ -202,7 +208,8 @@ class Workers:
         sid, recorded = request.sid, self._read_record(request)
         for config in possible_configs(request.config, recorded):
             try:
-                observation = self._observe_with_retries(job, config, was_started=recorded is not None)
+                with self._take_turn(job):
+                    observation = self._observe_with_retries(job, config, was_started=recorded is not None)
             except NotInstalledError:
                 if job.state == "watch" or recorded is not None:
                     raise

@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from hacore.daemons.assignments import MAX_WORKERS
 from hacore.linux import procfs
 from hacore.protocol.requests import EXIT_NOTICE, CollectOutcomes, Health, Job, Outcome, Spawn
 from tests.support.clusters.process_cluster import SECRET, ProcessCluster
@@ -73,6 +74,7 @@ def test_group_waits_for_a_member_and_restarts_from_it_when_it_is_unhealthy(node
     assert (run(node, "request_stop").code, node.calls()) == ("success", "stop disk, stop ip")
 
 
+@pytest.mark.slow
 def test_check_that_cannot_be_run_leaves_the_group_alone(node: Node) -> None:
     checks = {"ip": make_check("/no/such/program", start_period_s=0), "disk": {"written": "by hand"}}
     run(node, "started", checks=checks)
@@ -81,6 +83,7 @@ def test_check_that_cannot_be_run_leaves_the_group_alone(node: Node) -> None:
     assert run(node, "watch", checks=checks).health["ocf:disk"].state == "unknown"
 
 
+@pytest.mark.slow
 def test_unhealthy_service_stays_broken_until_its_stop_succeeds(node: Node) -> None:
     checks = {"": make_check("false", start_period_s=0)}
     run(node, "started", checks=checks)
@@ -91,6 +94,7 @@ def test_unhealthy_service_stays_broken_until_its_stop_succeeds(node: Node) -> N
     assert (run(node, "watch", checks=checks).code, node.running()) == ("down", set())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["stop", "kill"])
 def test_hanging_check_delays_nothing_and_is_ended(node: Node, end: str) -> None:
     pid_file = node.home / "pid"
@@ -102,6 +106,18 @@ def test_hanging_check_delays_nothing_and_is_ended(node: Node, end: str) -> None
     assert becomes_true(lambda: not procfs.is_alive(check))
 
 
+@pytest.mark.slow
+def test_slow_stops_of_broken_services_do_not_delay_other_checks(node: Node) -> None:
+    for number in range(MAX_WORKERS):
+        node.write(f"monitor-s{number}", 1)
+        node.write(f"hang-stop-s{number}", "")
+        node.workers.spawn(Spawn(Job("1", f"ocf:s{number}", "watch", CONFIG["db"])))
+    assert becomes_true(lambda: (node.home / "calls").exists() and node.calls().count("stop") == MAX_WORKERS)
+    node.set_running("db")
+    assert run(node, "watch", CONFIG["db"], "ocf:db").sid == "ocf:db"
+
+
+@pytest.mark.slow
 def test_service_whose_monitor_keeps_timing_out_is_stopped_and_can_leave(node: Node) -> None:
     config = HANGS["db"]
     node.write("hang-monitor-db", "")

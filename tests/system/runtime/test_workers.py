@@ -231,6 +231,12 @@ def test_service_that_was_restarted_by_hand_is_found(node: WorkerNode) -> None:
     assert node.addresses() == []
 
 
+def test_stop_includes_the_instance_of_a_changed_configuration(node: WorkerNode) -> None:
+    node.run_address_job("started", "192.0.2.7")
+    (node.directory / "up-192.0.2.8").touch()
+    assert (node.run_address_job("request_stop", "192.0.2.8"), node.addresses()) == ("success", [])
+
+
 def test_record_is_private_and_outlives_the_process(node: WorkerNode) -> None:
     node.run_address_job("started", "192.0.2.7")
     assert node.workers.started.path(ADDRESS).stat().st_mode & 0o777 == 0o600
