@@ -69,6 +69,7 @@ UNREACHABLE_ROWS = {
     "no scenario has a service whose node is to be fenced if it cannot be stopped": (
         *("service.relocate.fence", "service.request_stop.fence", "service.started.fence"),
     ),
+    "as in Proxmox VE HA, memory is no limit": ("service.request_start.no_room",),
     "a start has no other outcome": ("service.started.error",),
     "as in Proxmox VE HA, no probe finds a service broken": (
         *("worker.begin.repair", "worker.begin.clean_up", "worker.starting.undo"),

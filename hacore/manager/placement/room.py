@@ -102,7 +102,10 @@ class Room:
         """Keep those of the nodes that have room for the service."""
         if sid not in self.budget.wanted:
             return nodes
-        return self._keep_fitting(sid, nodes, self.used) and self._keep_fitting(sid, nodes, self._add_claims(sid))
+        fitting = self._keep_fitting(sid, nodes, self.used)
+        if fitting and (used := self._add_claims(sid)) is not self.used:
+            return self._keep_fitting(sid, nodes, used)
+        return fitting
 
     def has_room(self, sid: str, node: str) -> bool:
         return bool(self.keep_fitting(sid, frozenset({node})))
@@ -113,36 +116,46 @@ class Room:
             return ""
         used = self._add_claims(sid)
         node = min(self._find_joined(sid, nodes) or nodes, key=lambda node: (-self._free(node, used), node))
-        subject = "it and its companions need" if self._need(sid, node) > self.budget.memory[sid] else "it needs"
+        need = self._find_needs(sid)[node]
+        subject = "it and its companions need" if need > self.budget.memory[sid] else "it needs"
         free = format_memory(int(max(0, self._free(node, used))))
         kept = ", because services of higher priority come first" if used[node] > self.used[node] else ""
-        return f"{subject} {format_memory(self._need(sid, node))} of memory, but only {free} is free on {node}{kept}"
+        return f"{subject} {format_memory(need)} of memory, but only {free} is free on {node}{kept}"
 
     def _keep_fitting(self, sid: str, nodes: frozenset[str], used: Counter[str]) -> frozenset[str]:
         """If the node of its companions is full, no other one will do: they would have to follow the service."""
-        fitting = frozenset(node for node in nodes if self._need(sid, node) <= max(0, self._free(node, used)))
-        joined = self._find_joined(sid, nodes)
+        needs, joined = self._find_needs(sid), self._find_joined(sid, nodes)
+        fitting = frozenset(node for node in nodes if not needs[node] or needs[node] <= self._free(node, used))
         return fitting if fitting & joined or not joined else frozenset()
 
     def _find_joined(self, sid: str, nodes: frozenset[str]) -> frozenset[str]:
         others = (other for other in self._rules.companions(sid) if other != sid)
         return nodes.intersection(node for other in others for node in self._occupied.get(other, ())[-1:])
 
-    def _need(self, sid: str, node: str) -> int:
-        absent = [other for other in self._rules.companions(sid) if node not in self._occupied.get(other, ())]
-        return sum(self.budget.memory[other] for other in absent if other in self.budget.wanted) * (sid in absent)
+    def _find_needs(self, sid: str) -> dict[str, int]:
+        """Return for any node the memory of the service and of those companions that are not there yet."""
+        group = {
+            other: self.budget.memory[other] for other in self._rules.companions(sid) if other in self.budget.wanted
+        }
+        total = sum(group.values())
+        needs = defaultdict[str, int](lambda: total)
+        for other, memory in group.items():
+            for node in self._occupied.get(other, ()):
+                needs[node] -= memory
+        return needs | dict.fromkeys(self._occupied.get(sid, ()), 0)
 
     def _free(self, node: str, used: Counter[str]) -> float:
         return self.budget.limits.get(node, inf) - used[node]
 
     def _add_claims(self, sid: str) -> Counter[str]:
         """Return the memory in use if the waiting services of higher priority had their own or the tightest nodes."""
-        used, own = self.used.copy(), self.budget.rank(sid).negated_priority
+        own = self.budget.rank(sid).negated_priority
         higher = (entry for level, waiting in self._waiting.items() if level < own for entry in waiting.items())
         groups = {self.budget.rank(other): (other, home) for other, home in sorted(higher)}
+        used = self.used.copy() if groups else self.used
         for _, (other, home) in sorted(groups.items()):
             at_home = self._keep_fitting(other, self._online & {home}, used)
             if nodes := at_home or self._keep_fitting(other, self._available(other), used):
                 node = min(nodes, key=lambda node: (self._free(node, used), node))
-                used[node] += self._need(other, node)
+                used[node] += self._find_needs(other)[node]
         return used

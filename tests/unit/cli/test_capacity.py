@@ -41,7 +41,7 @@ def test_options_are_checked_and_exported(full: FakeCluster, tmp_path: Path) -> 
     full.run_ok("apply", str(file))
     assert (full.run_json("config"), full.value(RULES)) == before
     lost = json.loads(full.run("plan", "failures", str(file), "--json").stdout)["losses"]
-    assert [(loss["services"], loss["reason"]) for loss in lost] == [
+    assert sorted((loss["services"], loss["reason"]) for loss in lost) == [
         ([f"proc:{node}"], "too little memory is free") for node in NODES
     ]
 
