@@ -218,7 +218,7 @@ def test_rebalancing_needs_room_and_consent(options: dict[str, Any], target: str
     cluster.settings.scheduler, cluster.settings.rebalance = "static", True
     cluster.settings.rebalance_hold_rounds = 0
     cluster.add("proc:a", "n1", **{"gib": 16, "cpus": 16} | options)
-    assert cluster.find("proc:a").removeprefix("relocate n1 ").removeprefix("started n1") == target
+    assert "".join(event.fields["target"] for event in cluster.decide().events if event.kind == "rebalance") == target
 
 
 # ---------------------------------------------------------------------------------------------------------- starts
