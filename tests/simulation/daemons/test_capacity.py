@@ -38,19 +38,23 @@ class FullCluster(SimulatedCluster):
         return find_shortages(Snapshot(self.sim.store.documents, self.sim.store.revision))
 
 
-@pytest.mark.parametrize("how", ["maintenance", "shutdown"])
-def test_drain_leaves_the_guest_running_until_room_appears(how: str) -> None:
+def test_drain_leaves_the_guest_running_until_room_appears() -> None:
     cluster = FullCluster()
-    if how == "maintenance":
-        cluster.operator.give_command("enable-node-maintenance n1")
-    else:
-        cluster.sim.write("settings", {"shutdown_policy": "migrate"})
-        cluster.sim.shut_down("n1", "shutdown")
+    cluster.operator.give_command("enable-node-maintenance n1")
     cluster.assert_never(30, lambda: cluster.operator.find_nodes("vm:1") != ["n1"])
     assert cluster.shortages() == {"vm:1": SHORTAGE}
     cluster.operator.request("vm:3", "stopped")
     cluster.wait_until(30, lambda: cluster.operator.find_nodes("vm:1") == ["n3"])
     assert cluster.operator.find_nodes("vm:3") == []
+
+
+def test_shutdown_with_the_policy_migrate_ends_although_the_guest_does_not_fit() -> None:
+    cluster = FullCluster()
+    cluster.sim.write("settings", {"shutdown_policy": "migrate"})
+    cluster.sim.shut_down("n1", "shutdown")
+    cluster.wait_until(120, lambda: cluster.operator.service_state("vm:1") == "recovery")
+    cluster.wait_until(120, lambda: not cluster.sim.nodes["n1"].powered)
+    assert cluster.shortages() == {"vm:1": SHORTAGE}
 
 
 @untraced
