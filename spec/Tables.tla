@@ -369,6 +369,7 @@ WorkerRows == {
   <<"worker.begin.abort", "begin", "busy", "ABORT_OPERATION">>,
   <<"worker.begin.unlock", "begin", "busy", "REMOVE_LOCK">>,
   <<"worker.begin.busy", "begin", "busy", "">>,
+  <<"worker.begin.pinned", "begin", "ignored", "">>,
   <<"worker.begin.crash_looping", "begin", "failed", "">>,
   <<"worker.begin.found_down", "begin", "down", "">>,
   <<"worker.begin.repair", "begin", "repairing", "RESTART_MEMBERS">>,

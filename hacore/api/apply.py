@@ -29,8 +29,8 @@ from hacore.api.operation import Operation
 from hacore.api.service_config import changed_start_settings, count_change
 from hacore.api.services import (
     RESTARTABLE_STATES,
+    check_new_service,
     find_start_obstacles,
-    refuse_starters,
     warn_of_old_instance,
     warn_of_unchecked,
 )
@@ -270,7 +270,7 @@ class _MachineChecks:
     def run(self, old: Configuration, new: Configuration) -> Iterator[StatusWarning]:
         """Yield the warnings. Raises ClusterFileError and RefusedError."""
         for sid in _list_added(old, new):
-            refuse_starters(self._directory, sid, new.services[sid])
+            yield from check_new_service(self._directory, sid, new.services[sid])
             yield from warn_of_old_instance(self._directory, sid, new.services[sid])
         before, devices = list_devices(old.settings), list_devices(new.settings)
         for number, (node, device) in enumerate(devices):

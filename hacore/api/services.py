@@ -108,8 +108,7 @@ def add(
     the same unit, address or disk as another.
     """
     resource = configure(check_sid(sid), Resource("" if node is None else check_node(node)), options)
-    if resource.state != "ignored":
-        refuse_starters(cluster.directory, sid, resource)
+    risks = check_new_service(cluster.directory, sid, resource) if resource.state != "ignored" else ()
 
     def insert(snapshot: Snapshot) -> dict[str, Resource]:
         configured = resources_of(snapshot)
@@ -128,22 +127,28 @@ def add(
         edit_service(cluster, sid, lambda _, added: count_change(added, restart=False))
     follow(cluster, partial(goals.examination_progress, sid), min(check_timeout_s, MAX_EXAMINATION_WAIT_S))
     seen = read(cluster.store)
-    warnings += tuple(_warn_of_new_service(seen, sid, node))
+    warnings += (*risks, *_warn_of_new_service(seen, sid, node))
     isolation = forecast_reset(seen, node) if containment_of(seen, node) else None
     goal = partial(goals.request_progress, sid)
     advice = advise_waiting(sid)
     return Addition(cluster, goal, advice, warnings, node=node, requested_state=resource.state, isolation=isolation)
 
 
-def refuse_starters(directory: Path, sid: str, resource: Resource) -> None:
-    """Raise RefusedError if this machine is a node that would refuse the service because of another starter."""
-    from hacore.drivers.services import ServiceError, create_driver
+def check_new_service(directory: Path, sid: str, resource: Resource) -> tuple[StatusWarning, ...]:
+    """Return the warnings of this machine, if it is a node. Raises RefusedError if it would refuse the service."""
+    from hacore.drivers.services import NoSuchServiceError, ServiceError, create_driver
 
     if node := load_config(directory).node:
         with suppress(ServiceError):  # the service may not be installed here, and each start checks again
-            search = create_driver(sid, state_path(directory, node), node).check_starters(sid, resource.config)
-            if search.found:
-                raise RefusedError(search.explain(sid))
+            driver = create_driver(sid, state_path(directory, node), node)
+            if refusal := driver.check_starters(sid, resource.config).explain(sid):
+                raise RefusedError(refusal)
+            try:
+                if risk := driver.check_recovery(sid, resource.config):
+                    return (StatusWarning(Code.LOCAL_DATA, sid, risk),)
+            except NoSuchServiceError as problem:
+                raise RefusedError(str(problem)) from None
+    return ()
 
 
 def _withdraw_if_running(cluster: Connection, sid: str) -> None:

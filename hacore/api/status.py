@@ -62,6 +62,7 @@ class WarningCode(StrEnum):
     BLOCKS_MAINTENANCE = auto()
     NODES_UNCHECKED = auto()
     RESET_IF_ISOLATED = auto()
+    LOCAL_DATA = auto()
     STOP_QUEUED = auto()
     WILL_NOT_STAY = auto()
     RECOVERED_INSTEAD = auto()

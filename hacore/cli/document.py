@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import asdict
+from pathlib import Path
+
 import click
 
 from hacore.cli.operations import open_cluster
+from hacore.cli.options import json_option
 from hacore.cli.output import print_json
 from hacore.drivers.stores.encoding import parse_json
 
@@ -76,3 +80,24 @@ def delete(key: str, path: tuple[str, ...]) -> None:
     """
     open_cluster().documents().delete(key, path)
     click.echo(f"{' '.join((key, *path))}: deleted")
+
+
+@document.command("repair-store", short_help="Repair a store on pmxcfs that has no head, or several.")
+@click.option("--off", multiple=True, metavar="NODE", help="Confirm that this node is switched off; may be repeated.")
+@json_option
+@click.pass_obj
+def repair_store(directory: Path, off: tuple[str, ...], as_json: bool) -> None:
+    """Repair a store on pmxcfs whose files another program has changed, such as the restore of a backup.
+
+    Run this on one node, and leave hacore running. The damaged files are saved on this node, and the newest intact
+    revision is kept. Then the store pauses for 10 s, in which running daemons restore any newer state that they have
+    confirmed. A store that is not damaged is left alone.
+    """
+    from hacore.api import store_repair
+
+    repairs = store_repair.repair_store(directory, off)
+    lines = [f"{it.path}: kept revision {it.revision}; the damaged files are in {it.copy}" for it in repairs]
+    if as_json:
+        print_json([asdict(repair) for repair in repairs])
+    else:
+        click.echo("\n".join([*lines, "in 10 s, run `hacore status`"]) if lines else "the store is not damaged")

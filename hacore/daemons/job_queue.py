@@ -144,6 +144,8 @@ class JobQueue:
                 self._watched_services.remove(job.sid)
             if outcome.code == "success" and (outcome.started or job.state == "new"):
                 self._started_versions[outcome.sid] = job.version
+            if outcome.code == "busy" and not outcome.busy:  # the worker has only cleared the way for a stop
+                self.stop_attempted.discard(job.sid)
             if is_upkeep or outcome.code == "busy":
                 continue
             if is_shutdown_stop(outcome.request_id):

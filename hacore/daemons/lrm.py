@@ -76,7 +76,7 @@ from hacore.protocol.requests import (
     Unavailable,
     ask,
 )
-from hacore.protocol.shared_names import MAINTENANCE_REQUESTED, SHUTDOWN_REQUESTED
+from hacore.protocol.shared_names import MAINTENANCE_REQUESTED
 from hacore.protocol.table import Action, Fact, Table
 from hacore.protocol.timing import Timing
 
@@ -162,7 +162,9 @@ class Lrm(Daemon):
     def _plan_shutdown(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         if self.snapshot_s is None and not self.jobs.stop_attempted:
             self.duties = NodeDuties.of_started(self.node, (yield from ask(ListStarted())))
-        is_moving = any(job.state in {"migrate", "relocate"} for job in self.jobs.running.values())
+        failed = {sid for sid, record in self.duties.local_records if record.failed_target}  # retries are no progress
+        moves = (job for job in self.jobs.running.values() if job.state in {"migrate", "relocate"})
+        is_moving = any(not job.tries and job.sid not in failed for job in moves)
         if self.snapshot_s is not None:
             self.drain.observe(self.snapshot, self.now_s, is_moving=is_moving)
         if protocol.STOP_DUE in facts and not self.extension.is_agreed:  # the services may soon be killed
@@ -565,10 +567,9 @@ class Lrm(Daemon):
         if self.jobs.chosen_job is None:
             return  # an exception has interrupted the round before the choice
         jobs, self.jobs.further_jobs = [self.jobs.chosen_job, *self.jobs.further_jobs], []
-        is_shutdown = bool(self.evaluators[SHUTDOWN_REQUESTED](self))
         for job in jobs:
             self.jobs.chosen_job = job
-            yield from ask(Spawn(self.jobs.start_chosen(self.round_start_s, is_shutdown=is_shutdown)))
+            yield from ask(Spawn(self.jobs.start_chosen(self.round_start_s, is_shutdown=self.is_shutting_down)))
             self.jobs.starting = None
 
 

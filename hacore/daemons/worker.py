@@ -129,6 +129,7 @@ class Worker(StateMachine):
         protocol.URGENT: lambda worker: worker.job.is_urgent,
         protocol.RECOVERED: lambda worker: worker.job.is_recovered,
         protocol.DATA_TO_SEND: lambda worker: worker.job.target != "" and worker.observation.has_local_data,
+        protocol.PINNED: lambda worker: worker.job.target != "" and worker.observation.is_pinned,
         protocol.STOP_DONE: lambda worker: worker.stopped,
         protocol.MOVE_DONE: lambda worker: worker.moved_away,
     }

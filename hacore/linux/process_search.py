@@ -118,9 +118,14 @@ def with_open_files(processes: Iterable[Process], device: int) -> set[int]:
     return found
 
 
+def list_open_files(pid: int) -> set[str]:
+    """Return the paths of the files that the process has open, and the names of its pipes and sockets."""
+    return set(map(procfs.read_link, _descriptors(f"/proc/{pid}")))
+
+
 def list_sockets(pids: Iterable[int]) -> set[int]:
     """Return the inodes of the sockets that these processes have open."""
-    targets = (procfs.read_link(path) for pid in pids for path in _descriptors(f"/proc/{pid}"))
+    targets = (target for pid in pids for target in list_open_files(pid))
     return {int(target.removeprefix("socket:[")[:-1]) for target in targets if target.startswith("socket:[")}
 
 

@@ -461,6 +461,8 @@ class Observation:
     busy: Busy | None = None
     has_local_data: bool = False
     """Only for a move: whether the service has data that no other node can reach."""
+    is_pinned: bool = False
+    """Only for a move: whether it has such data that cannot be moved."""
     next_member: str = ""
     """In place of ``failed_member``: the first member whose start has waited for the health of the one before it."""
     running_members: tuple[str, ...] = ()

@@ -73,6 +73,7 @@ RECOVERED = Fact(
 DATA_TO_SEND = Fact(
     "DATA_TO_SEND", FactSource.DEVICE, "The service is being moved, and has data that only this node can reach."
 )
+PINNED = Fact("PINNED", FactSource.DEVICE, "The service is being moved, and has data that cannot leave this node.")
 
 START_SERVICE = Action("START_SERVICE", Scope.SERVICE, "Start the service here.")
 STOP_SERVICE = Action("STOP_SERVICE", Scope.SERVICE, "Stop the service here, by force after its timeout.")
@@ -111,7 +112,7 @@ WORKER = Table(
         State("unknown", "The service is broken and could not be stopped; the LRM checks it again.", final=True),
         State("down", "The service ran before, and no longer runs.", final=True),
         State("wrong_node", "The service does not belong on this node.", final=True),
-        State("ignored", "The service already runs here, so it is not moved before its start.", final=True),
+        State("ignored", "The service is not moved: it runs here before its start, or cannot leave.", final=True),
     ),
     (
         Row("worker.begin.error", "begin", IN_ERROR, "success", why="an operator must resolve it"),
@@ -152,6 +153,7 @@ WORKER = Table(
             "busy",
             why="the operation may have stopped the service, and may start it again",
         ),
+        Row("worker.begin.pinned", "begin", PINNED & ~WANT_MOVED, "ignored", why="it would be stopped in vain"),
         Row(
             "worker.begin.crash_looping",
             "begin",

@@ -38,6 +38,8 @@ from hacore.linux.clock import now_s, time_of_day_s
 from hacore.protocol.requests import (
     EXIT_NOTICE,
     WHOLE,
+    AbortOperation,
+    Busy,
     CanMigrate,
     CollectOutcomes,
     EmitEvent,
@@ -47,6 +49,7 @@ from hacore.protocol.requests import (
     Outcome,
     Probe,
     Problem,
+    RemoveLock,
     Request,
     RestartMembers,
     RowFired,
@@ -57,6 +60,7 @@ from hacore.protocol.requests import (
 from hacore.runtime.exit_watcher import ExitWatcher
 from hacore.runtime.health_checks import HealthChecks
 from hacore.runtime.request_loop import Handlers, drain, run_requests
+from hacore.runtime.service_locks import ServiceLocks
 from hacore.trace.recorder import Trace
 
 PROBE_TRIES = 3
@@ -178,8 +182,11 @@ class Workers:
         return ""
 
     def _handlers(self, job: Job) -> Handlers:
+        locks = ServiceLocks(job, self._driver, self.report_problem)
         handlers: Handlers = {
-            Probe: partial(self._probe, job),
+            Probe: partial(self._probe_unless_locked, job, locks),
+            AbortOperation: locks.unlock,
+            RemoveLock: locks.unlock,
             Start: partial(self._start, job),
             RestartMembers: partial(self._restart_members, job),
             Stop: partial(self._stop, job),
@@ -202,6 +209,23 @@ class Workers:
         finally:
             raise_if_cancelled()
             self.unfinished.pop(sid, None)
+
+    def _probe_unless_locked(self, job: Job, locks: ServiceLocks, request: Probe) -> Observation:
+        """An operation may begin or end during the probe, so a lock is searched for before it, and in doubt after."""
+        if busy := locks.find():
+            found = self._probe_locked(request, busy)
+        elif (found := self._probe(job, request)).state != "running":
+            found = replace(found, busy=locks.find())
+        return locks.add_local_data(self._assess(job, request.config, found) if found.busy else found)
+
+    def _probe_locked(self, request: Probe, busy: Busy) -> Observation:
+        """Observe a service that is locked outside hacore. Nothing counts as a failure, and nothing is recorded."""
+        with suppress(ServiceError):
+            if not busy.is_paused and self._driver(request.sid).probe(request.sid, request.config):
+                return Observation("running", busy=busy)
+            if not busy.is_paused and self._read_record(request) is None:
+                return Observation("stopped", busy=busy)
+        return Observation("broken", busy=busy)
 
     def _probe(self, job: Job, request: Probe) -> Observation:
         """Observe the service as it was started, and else as it is configured now; record what is found."""

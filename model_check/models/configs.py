@@ -427,6 +427,7 @@ DEFAULT_CONFIGS = (
         services_running=True,
         new_rows=(
             "worker.begin.abort",
+            "worker.begin.pinned",
             *(row.id for row in worker.WORKER.rows if row.state == "sending" or row.target == "sending"),
             *(f"worker.{row}" for row in ("begin.unlock", "begin.busy", "starting.busy", "stopping.busy")),
         ),

@@ -77,6 +77,7 @@ def build_semantics(dims: Dimensions, config: ModelConfig) -> TableSemantics:
             protocol.URGENT: kind("halt"),
             protocol.RECOVERED: kind("start"),
             protocol.DATA_TO_SEND: has_data,
+            protocol.PINNED: has_data,
             protocol.STOP_DONE: lambda c, n, s: ThreeValued(~c.runs[n, s], ~c.runs[n, s] & ~may_break),
         },
         effects={

@@ -75,8 +75,9 @@ UNREACHABLE_ROWS = {
         *("worker.begin.repair", "worker.begin.clean_up", "worker.starting.undo"),
         *(row.id for row in PVE_TABLES["worker"].rows if row.state in {"repairing", "cleaning", "undoing"}),
     ),
-    "as in Proxmox VE HA, no probe finds a lock or local data": tuple(
-        row.id for row in PVE_TABLES["worker"].rows if "sending" in {row.state, row.target} or row.target == "busy"
+    "as in Proxmox VE HA, no probe finds a lock or local data": (
+        "worker.begin.pinned",
+        *(row.id for row in PVE_TABLES["worker"].rows if {"sending", "busy"} & {row.state, row.target}),
     ),
     "no record stays in state new": ("worker.begin.guard",),
 }

@@ -80,7 +80,7 @@ def check_store(directory: Path, node: str) -> Iterator[Finding]:
     yield from _check_documents(directory, unchecked, took_s)
     yield from _check_isolation(seen, node)
     yield from _check_peers(directory, seen)
-    yield from _check_starters(directory, node, seen)
+    yield from _check_services(directory, node, seen)
     yield from _check_fencing(directory, settings_of(seen))
 
 
@@ -214,15 +214,18 @@ def _check_peers(directory: Path, snapshot: Snapshot | None) -> Iterator[Finding
             )
 
 
-def _check_starters(directory: Path, node: str, snapshot: Snapshot) -> Iterator[Finding]:
-    """Search for anything else that would start a service here, so that it could run twice."""
+def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[Finding]:
+    """Search for anything else that would start a service here, so that it could run twice, and for local data."""
     refusals: list[str] = []
     for sid, resource in resources_of(snapshot).items():
         try:
-            search = create_driver(sid, state_path(directory, node), node).check_starters(sid, resource.config)
+            driver = create_driver(sid, state_path(directory, node), node)
+            search, risk = driver.check_starters(sid, resource.config), driver.check_recovery(sid, resource.config)
         except ServiceError as problem:
             yield fail(Code.SERVICE_UNCHECKED, str(problem), f"fix that on this node, or run `hacore set {sid}`")
             continue
+        if risk:
+            yield warn(Code.SERVICE_LOCAL_DATA, risk, 'use shared storage, or see "Disks" in docs/proxmox.md')
         if search.found:
             refusals += search.found
             yield fail(Code.SERVICE_OTHER_STARTER, search.explain(sid), "do that on every node")

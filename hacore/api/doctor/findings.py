@@ -57,6 +57,7 @@ class FindingCode(StrEnum):
     QUOTA_UNCHECKED = auto()
     SECRET_MISSING = auto()
     SECRET_READABLE = auto()
+    SERVICE_LOCAL_DATA = auto()
     SERVICE_OTHER_STARTER = auto()
     SERVICE_UNCHECKED = auto()
     STATE_READABLE = auto()

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import ClassVar, NamedTuple
 
 from hacore.errors import HacoreError
-from hacore.protocol.requests import JSON, EmitEvent
+from hacore.protocol.requests import JSON, Busy, EmitEvent
 
 Config = Mapping[str, JSON]
 
@@ -50,6 +50,10 @@ class DriverUnavailableError(ServiceError):
 
 class StartRefusedError(ServiceError):
     """A check before the start has failed, so no part of the service was started."""
+
+
+class NoSuchServiceError(ServiceError):
+    """No node has what the service's id names, such as a guest."""
 
 
 class MoveFailedError(ServiceError):
@@ -253,6 +257,35 @@ class ServiceDriver(ABC):
     def take_over(self, sid: str, config: Config, released_by: Collection[str]) -> None:
         """Register the service with this node, before its start. Raises :class:`ServiceError` if it has a holder."""
         return
+
+    def find_lock(self, sid: str, config: Config, released_by: Collection[str]) -> Busy | None:
+        """Return the lock of an operation outside hacore, here or where :meth:`take_over` would take the service from.
+
+        Changes nothing. Raises :class:`ServiceError`.
+        """
+        return None
+
+    def abort_operation(self, sid: str, config: Config) -> None:
+        """End the operations on the service, for a shutdown of this node. Raises :class:`ServiceError`."""
+        return
+
+    def remove_lock(self, sid: str, config: Config) -> None:
+        """Remove a lock that no operation holds, after fencing. Raises :class:`ServiceError` if a lock remains."""
+        return
+
+    def has_local_data(self, sid: str, config: Config) -> bool:
+        """Whether the stopped service must be moved with :meth:`migrate`, because its data is on this node only.
+
+        Raises :class:`MoveFailedError` if that data cannot be moved, and :class:`ServiceError`.
+        """
+        return False
+
+    def check_recovery(self, sid: str, config: Config) -> str:
+        """Return what prevents a recovery of the service without a loss of data, for operators; "" if nothing does.
+
+        Raises :class:`NoSuchServiceError`, or :class:`ServiceError` if that cannot be determined.
+        """
+        return ""
 
     @abstractmethod
     def start(self, sid: str, config: Config) -> None:

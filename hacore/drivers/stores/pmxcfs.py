@@ -28,6 +28,8 @@
    worker process checks that before its first answer.
 9. **The history is a store of its own**, in a subdirectory. Otherwise it would count towards the limit of rule 7, and
    every read would parse it, and every new base would write it again.
+10. **Repair.** Programs that copy files may leave no head, or several. Then no call is answered. A repair keeps the
+    newest revision that is intact, and forces a recovery as in rule 6, because that revision may be an old one.
 """
 
 from __future__ import annotations
@@ -37,15 +39,18 @@ import os
 import threading
 from base64 import urlsafe_b64encode
 from collections.abc import Collection, Iterator, Mapping
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
+from io import BytesIO
 from pathlib import Path
+from zipfile import ZipFile
 
 from hacore.drivers.stores import HISTORY, StoreError, is_selected
 from hacore.drivers.stores.encoding import encode_key, encode_value
 from hacore.drivers.stores.pmxcfs_client import NoAnswerError, PmxcfsClient, PmxcfsWatch
 from hacore.drivers.stores.pmxcfs_content import Content
-from hacore.drivers.stores.pmxcfs_worker import ProcessGroup, base_of, revision_of
+from hacore.drivers.stores.pmxcfs_worker import REPAIR_ADVICE, ProcessGroup, base_of, revision_of
 from hacore.linux.clock import now_s
+from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.protocol.requests import ABSENT, JSON, Committed, Conflict, Snapshot, Unavailable
 
 INITIAL_HEAD = "0.new"
@@ -59,6 +64,28 @@ def _name_head(revision: int) -> str:
 
 def _is_history(keys: Collection[str]) -> bool:
     return bool(keys) and all(key.startswith(HISTORY) for key in keys)
+
+
+def _find_newest(heads: Collection[str], files: Mapping[str, str]) -> str:
+    """Return the intact head with the highest revision; "" if there is none."""
+    intact = []
+    for head in heads:
+        with suppress(KeyError, ValueError):
+            Content.of(head, files[f"documents.{base_of(head)}"])
+            intact.append((revision_of(head), head))
+    return max(intact, default=(0, ""))[1]
+
+
+def _list_heads(files: Collection[str], prefix: str) -> list[str]:
+    return [name.removeprefix(prefix) for name in files if name.startswith(prefix)]
+
+
+def _save_files(files: Mapping[str, str], path: Path) -> None:
+    with ZipFile(content := BytesIO(), "w") as archive:
+        for name, text in files.items():
+            archive.writestr(name, text.encode("latin-1"))
+    make_private_directory(path.parent)
+    replace_private(path, content.getvalue())
 
 
 class PmxcfsStore:
@@ -85,6 +112,29 @@ class PmxcfsStore:
                     client.ask(request, now_s() + timeout_s)
         except NoAnswerError as problem:
             raise StoreError(f"cannot create the store {path}: {problem}; fix that and try again") from None
+
+    @staticmethod
+    def repair(path: Path, copy: Path, timeout_s: float) -> int | None:
+        """Repair a store, after saving its files in the ZIP archive ``copy``. Raises StoreError.
+
+        Returns the revision that is kept; None if the store is not damaged, and was left alone.
+        """
+        try:
+            with closing(PmxcfsClient(path)) as client:
+                files = client.ask({"do": "files"}, now_s() + timeout_s)["files"]
+                heads = _list_heads(files, "head.")
+                head, content = _find_newest(heads, files), None
+                if heads == [head]:
+                    return None
+                if not head:  # a base is its own head
+                    base = _find_newest(_list_heads(files, "documents."), files)
+                    head = _name_head(revision_of(base or INITIAL_HEAD))
+                    content = (Content.of(base, files[f"documents.{base}"]) if base else Content()).to_json()
+                _save_files(files, copy)
+                client.ask({"do": "repair", "head": head, "content": content, "files": [*files]}, now_s() + timeout_s)
+                return revision_of(head)
+        except (NoAnswerError, OSError) as problem:
+            raise StoreError(f"cannot repair the store {path}: {problem}; fix that and try again") from None
 
     @staticmethod
     def read_group(path: Path, timeout_s: float) -> ProcessGroup:
@@ -181,7 +231,7 @@ class PmxcfsStore:
         try:
             return Content.of(head, base_text)
         except ValueError as problem:
-            raise StoreError(f"the documents of {head} in {self._path} are damaged; restore a backup") from problem
+            raise StoreError(f"the documents of {head} in {self._path} are damaged; {REPAIR_ADVICE}") from problem
 
     def _is_complete(self, head: str, content: Content) -> bool:
         """Whether a head's content shows no loss of a transaction that this process has confirmed."""

@@ -10,6 +10,8 @@ Run as a plain file by :mod:`hacore.drivers.stores.pmxcfs_client`, so it imports
     {"do": "read", "known": HEAD}                                   -> {"head": HEAD, "content": TEXT, "patches": BOOL}
     {"do": "commit", "head": HEAD, "next": HEAD, "content": TEXT}   -> {"done": whether HEAD was still current}
     {"do": "restore", ...}                                          -> like a commit, but only during a recovery
+    {"do": "files"}                                                 -> {"files": {NAME: TEXT}}
+    {"do": "repair", "head": HEAD, "content": TEXT, "files": NAMES} -> {"done": true}
     {"do": "group"}                                                 -> {"votes": {NODE: N}, "pids": {NODE: PID}}
 
 During a recovery, the answer to a read also has {"recovery": REASON}, and its head does not count.
@@ -46,6 +48,7 @@ MIN_REJOIN_S = 1.0
 """No node is excluded and admitted again within this time: corosync's token timeout alone is 3 s by default."""
 RECOVERY_S = 10.0
 """How long processes may restore lost transactions: two default rounds, in each of which every daemon reads."""
+REPAIR_ADVICE = "run `hacore document repair-store`"
 WATCH_INTERVAL_S = 0.2
 REOPEN_INTERVAL_S = 1.0
 PVE_HA_UNITS = ("pve-ha-lrm.service", "pve-ha-crm.service")
@@ -216,9 +219,7 @@ class StoreDirectory:
     def read_head(self) -> str:
         heads = [name for name in os.listdir(self.fd) if name.startswith("head.")]
         if len(heads) != 1:
-            raise ActionRequiredError(
-                f"the store {self.path} is damaged ({len(heads)} heads); restore a backup, or remove and recreate it"
-            )
+            raise ActionRequiredError(f"the store {self.path} is damaged ({len(heads)} heads); {REPAIR_ADVICE}")
         return heads[0].removeprefix("head.")
 
     def pass_barrier(self) -> None:
@@ -268,6 +269,7 @@ class StoreDirectory:
 
     def _measure_recovery_left_s(self, group: ProcessGroup, names: list[str]) -> float:
         """Return the rest of this group's recovery. A file has its start, because processes may be short-lived."""
+        self.read_local("")  # nothing can be restored while the store is damaged, so that time must not count
         with open("/proc/sys/kernel/random/boot_id") as boot_id:  # identifies the clock
             prefix = f"recovery.{boot_id.read().strip()}.{zlib.crc32(repr(group).encode())}."
         starts_s = [float(name.removeprefix(prefix)) for name in names if name.startswith(prefix)]
@@ -295,7 +297,7 @@ class StoreDirectory:
             except FileNotFoundError:  # there is a newer head
                 if self.read_head() == head:
                     raise ActionRequiredError(
-                        f"the store {self.path} is damaged (documents.{base} is missing); restore a backup"
+                        f"the store {self.path} is damaged (documents.{base} is missing); {REPAIR_ADVICE}"
                     ) from None
 
     def commit(self, head: str, next_head: str, content: str | None, *, is_restore: bool = False) -> dict[str, Any]:
@@ -333,8 +335,33 @@ class StoreDirectory:
                 if kind == "documents" and base not in used and revision_of(base) <= revision_of(head):
                     os.unlink(name, dir_fd=self.fd)
 
+    def read_files(self) -> dict[str, str]:
+        """Return the heads and bases of one moment, by name."""
+        read_majority()
+        self.pass_barrier()
+        while True:
+            names = [name for name in os.listdir(self.fd) if name.startswith(("head.", "documents."))]
+            with suppress(FileNotFoundError):
+                return {name: self._read(name) for name in names}
+
+    def repair(self, head: str, content: str | None, files: list[str]) -> None:
+        """Make ``head`` the only head, where these files were found. It counts only after a recovery.
+
+        A repair that is late or runs twice removes no head but those that it has seen. At worst it adds a second one.
+        """
+        self.record_members(ProcessGroup({}, {"repair": 0}), os.listdir(self.fd))
+        if not needs_recovery(read_majority(), os.listdir(self.fd)):
+            raise OSError(errno.EAGAIN, "another process has changed the directory")
+        if content is not None:
+            self.write(f"documents.{head}", content)
+            self.write(f"head.{head}", "")
+        for name in files:
+            if name.startswith("head.") and name != f"head.{head}":
+                os.unlink(name, dir_fd=self.fd)
+        self.pass_barrier()
+
     def _read(self, name: str) -> str:
-        with open(os.open(name, os.O_RDONLY, dir_fd=self.fd), encoding="ascii") as file:
+        with open(os.open(name, os.O_RDONLY, dir_fd=self.fd), encoding="latin-1", newline="") as file:
             return file.read()
 
     def write(self, name: str, content: str) -> None:
@@ -396,6 +423,11 @@ def _answer(path: str, request: dict[str, Any], *, is_first: bool) -> dict[str, 
             directory.require_pve_ha_stopped()
         if request["do"] == "read":
             return directory.read_latest(request["known"])
+        if request["do"] == "files":
+            return {"files": directory.read_files()}
+        if request["do"] == "repair":
+            directory.repair(request["head"], request["content"], request["files"])
+            return {"done": True}
         is_restore = request["do"] == "restore"
         return directory.commit(request["head"], request["next"], request["content"], is_restore=is_restore)
 

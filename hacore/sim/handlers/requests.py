@@ -592,7 +592,8 @@ class RequestHandler:
 
         def unlock() -> bool:
             sid, resources = request.sid, self.sim.store[RESOURCES].value
-            self.sim.checker.on_service_action(process.node, sid, "unlock")
+            if not is_shutdown_stop(process.machine.job.request_id):
+                self.sim.checker.on_service_action(process.node, sid, "unlock")
             busy = self.sim.services.find_lock(sid)
             if busy is None or (isinstance(request, RemoveLock) and busy.operation not in STALE_LOCKS):
                 return False

@@ -127,6 +127,25 @@ def test_shutdown_aborts_a_backup(policy: str) -> None:
     assert cluster.effects[:2] == [AbortOperation, Migrate if policy == "migrate" else Stop]
 
 
+def test_shutdown_of_a_disarmed_node_stops_the_service_after_the_abort() -> None:
+    cluster = GuestCluster()
+    cluster.run("crm n1 disarm-ha freeze", "service {} lock")
+    cluster.wait_until(60, lambda: not cluster.sim.nodes["n1"].armed)
+    cluster.sim.shut_down("n1", "shutdown")
+    cluster.wait_until(300, lambda: not cluster.sim.nodes["n1"].powered)
+    assert cluster.effects == [AbortOperation, Stop]
+
+
+def test_lock_without_an_operation_does_not_block_a_shutdown() -> None:
+    cluster = GuestCluster()
+    cluster.sim.write(SETTINGS, {"shutdown_policy": "migrate"})
+    cluster.run("service {} lock")
+    cluster.sim.services.abandoned.add("vm:1")
+    cluster.sim.shut_down("n1", "shutdown")
+    cluster.wait_until(300, lambda: not cluster.sim.nodes["n1"].powered)
+    assert cluster.effects[-1] == Stop
+
+
 @pytest.mark.parametrize(("moves", "node"), [(True, "n2"), (False, "n1")])
 def test_service_runs_where_its_data_is(node: str, *, moves: bool) -> None:
     cluster = GuestCluster("ct:1" if moves else "fa:109")

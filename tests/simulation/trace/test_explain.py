@@ -502,6 +502,11 @@ def test_command_and_exit_codes(tmp_path: Path) -> None:
     assert own.exit_code == 0, "without --trace, the traces of this machine's daemons are read"
 
 
+def test_request_waits_for_a_backup(tmp_path: Path) -> None:
+    simulate(tmp_path, lambda sim: Operator(sim).configure("vm:2", Resource("n2", "stopped", lock="backup")))
+    assert "vm:2 is left alone on n2 until" in run_why("waiting", "vm:2", "--trace", tmp_path).output
+
+
 def test_fencing_after_a_failed_stop(tmp_path: Path) -> None:
     def request_stop(sim: Simulator) -> None:
         sim.services.stuck.add("vm:2")

@@ -13,9 +13,12 @@ from functools import partial
 from itertools import count, product
 from pathlib import Path
 from typing import TypeVar
+from zipfile import ZipFile
 
 import pytest
+from click.testing import CliRunner
 
+from hacore.cli import main
 from hacore.drivers.stores import StoreError, pmxcfs_client, pmxcfs_worker
 from hacore.drivers.stores.pmxcfs import PmxcfsStore
 from hacore.drivers.stores.pmxcfs_content import REMOVALS_KEPT
@@ -532,11 +535,56 @@ def test_too_large_documents_are_refused(open_store: Opener) -> None:
         (lambda folder: (folder / "documents.0.new").write_text("[]"), "the documents of 0.new in /"),
     ],
 )
-def test_damaged_store_is_refused(
-    cluster: PmxcfsCluster, open_store: Opener, name: str, spoil: Callable[[Path], object], message: str
+def test_damaged_store_is_refused_until_it_is_repaired(
+    cluster: PmxcfsCluster,
+    open_store: Opener,
+    name: str,
+    tmp_path: Path,
+    *,
+    spoil: Callable[[Path], object],
+    message: str,
 ) -> None:
-    spoil(cluster.path("pve1", name))
-    assert message in required_action(open_store("pve1"))
+    spoil(directory := cluster.path("pve1", name))
+    action = required_action(open_store("pve1"))
+    assert message in action
+    assert "hacore document repair-store" in action
+    assert PmxcfsStore.repair(directory, tmp_path / "copy.zip", MAX_WAIT_S) == 0
+    assert read_after_recovery(open_store("pve1"), directory) == Snapshot({}, 0)
+
+
+def test_repair_keeps_the_newest_head_and_a_copy_of_the_others(
+    cluster: PmxcfsCluster, open_store: Opener, name: str, tmp_path: Path
+) -> None:
+    """A backup is copied over the directory. The command leaves an intact store alone, and needs all nodes."""
+    directory, store = cluster.path("pve1", name), open_store("pve1")
+    (tmp_path / "hacore.toml").write_text(f'node = "pve1"\n[store]\nengine = "pmxcfs"\npath = "{directory}"\n')
+    repair = partial(CliRunner().invoke, main, ["-C", str(tmp_path), "document", "repair-store"])
+    backup = {path.name: path.read_text() for path in directory.glob("*.0.new")}
+    assert store.transact({}, {"lock": "taken"}) == Committed(1)
+    assert repair().output == "the store is not damaged\n"
+    for file, text in backup.items():
+        (directory / file).write_text(text)
+    cluster.stop("pve3")
+    assert "--off pve3" in repair().output
+    assert cluster.start("pve3")
+    assert "kept revision 1" in repair().output
+    assert read_after_recovery(open_store("pve1"), directory)["lock"] == Document("taken", 1)
+    with ZipFile(next(tmp_path.rglob("damaged-*.zip"))) as copy:
+        assert "head.0.new" in copy.namelist()
+
+
+def test_running_process_restores_what_a_repair_cannot_find(
+    cluster: PmxcfsCluster, open_store: Opener, name: str, tmp_path: Path
+) -> None:
+    """The lock was only in the name of the lost head. No other process may see it free."""
+    directory, owner, other = cluster.path("pve1", name), open_store("pve2"), open_store("pve1")
+    assert owner.transact({}, {"lock": "taken"}) == Committed(1)
+    os.utime(directory)
+    next(directory.glob("head.*")).unlink()
+    assert PmxcfsStore.repair(directory, tmp_path / "copy.zip", MAX_WAIT_S) == 0
+    assert "wait" in unavailable_reason(other.transact({"lock": 0}, {"lock": "stolen"}))
+    owner.read(("",))
+    assert read_after_recovery(other, directory)["lock"] == Document("taken", 1)
 
 
 def test_concurrent_creates_make_one_store(cluster: PmxcfsCluster) -> None:

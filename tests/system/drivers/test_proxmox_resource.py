@@ -6,7 +6,8 @@ import shutil
 import signal
 import subprocess
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +15,7 @@ import pytest
 
 from hacore.drivers.services import ServiceError, create_driver, validate
 from hacore.drivers.services.base import ServiceDriver
-from hacore.drivers.services.execution import helper_process
+from hacore.drivers.services.execution import helper_process, proxmox_tasks
 from hacore.drivers.services.types import proxmox
 from hacore.linux import process_search
 from hacore.linux.procfs import Process
@@ -32,20 +33,46 @@ here=${{HACORE_NODE:-$(cat here)}}
 conf=nodes/${{here##*/}}/$place/$id.conf
 if ! [ -e pve/$conf ]; then echo "Configuration file '$conf' does not exist" >&2; exit 2; fi
 state=state.$id
+lock=$(sed -n '/^\\[/q; s/^lock: //p' pve/$conf)
+case "$lock $verb $*" in
+" "* | *" status "* | *" config "* | *--skiplock*) ;;
+*) echo "$id is locked ($lock)" >&2; exit 255;;
+esac
 case $verb in
 status) echo "status: $(cat $state)";;
 config) cat pve/$conf;;
 start) echo running > $state;;
 shutdown | stop) echo stopped > $state;;
-migrate) mv pve/$conf pve/nodes/$3/$place/;;
+migrate)
+    if grep -q ': local' pve/$conf && grep -q running $state && [ "$6" != --with-local-disks ]; then exit 255; fi
+    mv pve/$conf pve/nodes/$3/$place/;;
 esac
 """
 PVESH = """#!/bin/sh
 cd {place}
 echo "pvesh $*" >> calls
 id=${{2%/status/current}}
-printf '{{"status": "%s", "cpus": 2}}' "$(cat state.${{id##*/}})"
+case $2 in
+*/status/current) printf '{{"status": "%s", "cpus": 2}}' "$(cat state.${{id##*/}})";;
+*) cat api$(echo $2 | tr / .) 2> /dev/null || echo '[]';;
+esac
 """
+LXC_STOP = """#!/bin/sh
+cd {place}
+echo "lxc-stop $*" >> calls
+echo stopped > state.$2
+"""
+BACKUP = """
+exec 3> log/{log}
+end() {{ sed -i /^lock:/d {config}; echo {restore} > state.{number}; exit; }}
+trap end TERM
+sed -i '1i lock: backup' {config}
+echo {state} > state.{number}
+echo locked
+read line
+end
+"""
+"""As vzdump does: open the guest's log, lock it, stop or pause it; after the end or SIGTERM, unlock and restore it."""
 
 EACH_SID = pytest.mark.parametrize("sid", ["vm:100", "ct:101"])
 TOOLS = {"vm:100": "qm", "ct:101": "pct"}
@@ -61,7 +88,9 @@ class FakeProxmox:
             for place in ("qemu-server", "lxc"):
                 (self.pve / "nodes" / node / place).mkdir(parents=True)
         (directory / "bin").mkdir()
-        for name, script in (("qm", TOOL), ("pct", TOOL), ("pvesh", PVESH)):
+        (directory / "log").mkdir()
+        self.answer("/storage", {"storage": "local-zfs", "type": "zfspool"}, {"storage": "ceph", "shared": 1})
+        for name, script in (("qm", TOOL), ("pct", TOOL), ("pvesh", PVESH), ("lxc-stop", LXC_STOP)):
             self.write(f"bin/{name}", script.format(place=directory)).chmod(0o755)
         self.set_local_node("pve1")
         self.write_members()
@@ -77,6 +106,31 @@ class FakeProxmox:
         path = self.directory / name
         path.write_text(content)
         return path
+
+    def answer(self, path: str, *entries: dict[str, Any]) -> None:
+        """Set the list that ``pvesh get`` prints for a path."""
+        self.write(f"api{path.replace('/', '.')}", json.dumps(entries))
+
+    def config(self, sid: str) -> Path:
+        (path,) = self.pve.glob(f"nodes/*/*/{sid[3:]}.conf")
+        return path
+
+    @contextmanager
+    def run_task(self, kind: str, number: str, script: str = "echo; read line") -> Iterator[subprocess.Popen[bytes]]:
+        """Run a script as a task of Proxmox, from its first line of output until its input is closed."""
+        title, pipe = f"task UPID:pve1:0000A1B2:00C3D4E5:6900F6A7:{kind}:{number}:root@pam:", subprocess.PIPE
+        with subprocess.Popen(
+            [title, "-c", script], executable="sh", cwd=self.directory, stdin=pipe, stdout=pipe, start_new_session=True
+        ) as task:
+            assert task.stdout
+            task.stdout.readline()
+            yield task
+
+    def run_backup(self, sid: str, state: str) -> AbstractContextManager[subprocess.Popen[bytes]]:
+        """Run a backup of several guests, in which this one has the given state."""
+        log, number = f"{'qemu' if sid.startswith('vm') else 'lxc'}-{sid[3:]}.log", sid[3:]
+        script = BACKUP.format(log=log, config=self.config(sid), number=number, state=state, restore=self.state(sid))
+        return self.run_task("vzdump", "", script)
 
     def set_local_node(self, node: str) -> None:
         self.local_node = node
@@ -109,6 +163,7 @@ class FakeProxmox:
 def proxmox_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeProxmox:
     made = FakeProxmox(tmp_path)
     monkeypatch.setattr(proxmox, "PVE_ROOT", made.pve)
+    monkeypatch.setattr(proxmox_tasks, "BACKUP_LOG_DIR", str(tmp_path / "log"))
     monkeypatch.setattr(helper_process, "GRACE_S", 0.1)
     monkeypatch.setenv("PATH", str(tmp_path / "bin"), prepend=":")
 
@@ -379,7 +434,9 @@ def test_virtual_machine_migrates_online(proxmox_cluster: FakeProxmox) -> None:
     resource = proxmox_cluster.resource("vm:100")
     resource.start("vm:100", {})
     assert resource.migrate("vm:100", {}, "pve3")
-    assert proxmox_cluster.calls("migrate", "stop", "shutdown") == ["qm migrate 100 pve3 --online 1"]
+    assert proxmox_cluster.calls("migrate", "stop", "shutdown") == [
+        "qm migrate 100 pve3 --online 1 --with-local-disks 1"
+    ]
     assert not resource.probe("vm:100", {})
 
 

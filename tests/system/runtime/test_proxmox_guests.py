@@ -28,6 +28,9 @@ class GuestCluster(ProcessCluster):
         for number in "123":
             (self.proxmox.pve / f"nodes/pve{number}").rename(self.proxmox.pve / f"nodes/node{number}")
         run_shell(f"cd {directory}; mkdir etc; ln -s $PWD/pve etc; mount -t overlay -o lowerdir=etc:/etc none /etc")
+        run_shell(
+            f"cd {directory}; rmdir log; mount -t tmpfs none /var/log; mkdir /var/log/vzdump; ln -s /var/log/vzdump log"
+        )
         os.environ["PATH"] = f"{directory}/bin:{os.environ['PATH']}"
         update(self.store, RESOURCES, lambda _: {SID: Resource("node1")})
 
@@ -91,3 +94,41 @@ def test_guest_is_followed_and_then_moved_and_recovered(tmp_path: Path) -> None:
         cluster.proxmox.write("state.100", "stopped")
         cluster.wait_for_record("started", "node3")
         assert cluster.proxmox.nodes_with(SID) == ["node3"]
+
+
+@in_own_namespaces
+def test_backup_is_waited_for_and_its_stale_lock_is_removed(tmp_path: Path) -> None:
+    with run_cluster(tmp_path) as cluster:
+        proxmox = cluster.proxmox
+        with proxmox.run_backup(SID, "stopped"):
+            cluster.wait_for("the lock", lambda: "busy: backup" in cluster.run_hacore("status").stdout)
+            cluster.run_ok("relocate", SID, "node2")
+            cluster.wait_for("the wait", lambda: "until its backup has ended" in cluster.run_hacore("status").stdout)
+            assert proxmox.calls() == ["qm start 100"]
+        cluster.wait_for_record("started", "node2")
+        assert "unexpected exits" not in cluster.run_hacore("status").stdout
+
+        proxmox.config(SID).write_text("lock: backup\n")
+        cluster.wait_for("the warning", lambda: "qm unlock 100" in cluster.run_hacore("status").stdout)
+        cluster.set_power("node2", "off")
+        proxmox.write("state.100", "stopped")
+        cluster.wait_for("the recovery", lambda: proxmox.state(SID) == "running" and cluster.is_running(SID))
+        assert proxmox.config(SID).read_text() == ""
+
+
+@in_own_namespaces
+def test_guest_with_local_disks_moves_only_with_them(tmp_path: Path) -> None:
+    with run_cluster(tmp_path) as cluster:
+        proxmox = cluster.proxmox
+        proxmox.config(SID).write_text("scsi0: local-zfs:vm-100-disk-0\n")
+        for verb, node in (("migrate", "node2"), ("relocate", "node3")):
+            cluster.run_ok(verb, SID, node)
+            cluster.wait_for_record("started", node)
+        assert [call.split()[3] for call in proxmox.calls("migrate")] == ["node2", "node3"]
+
+        cluster.set_power("node3", "off")
+        proxmox.write("state.100", "stopped")
+        cluster.wait_for("the refusal", lambda: "its disks are on node3" in cluster.run_hacore("status").stdout)
+        cluster.set_power("node3", "on")
+        cluster.wait_for("the start", lambda: proxmox.state(SID) == "running")
+        assert proxmox.nodes_with(SID) == ["node3"]

@@ -53,12 +53,14 @@ class FakeService:
     gets_locked: bool = False
     """An operation locks the service just before its start or stop."""
     has_local_data: bool = False
+    is_pinned: bool = False
 
     def observe(self) -> Observation:
         busy = Busy("backup", not self.abandoned) if self.locked else None
         state: Any = "broken" if self.broken else "running" if self.runs else "stopped"
         member = "proc:db" if self.broken and self.repairable else ""
-        return Observation(state, member, bool(member), busy=busy, has_local_data=self.has_local_data)
+        found = Observation(state, member, bool(member), busy=busy)
+        return replace(found, has_local_data=self.has_local_data, is_pinned=self.is_pinned)
 
     def answer(self, request: Request[Any]) -> Any:
         match request:
@@ -184,6 +186,7 @@ CASES = [
     WorkerCase("worker.stopping.busy", "request_stop", "busy", RUNS | {"gets_locked": True}, {}, (Stop,),
          ("service_stopping",)),
     WorkerCase("worker.begin.idle", "stopped", "success", LOCAL),
+    WorkerCase("worker.begin.pinned", "relocate", "ignored", RUNS | {"is_pinned": True}, {"target": "n2"}),
     WorkerCase("worker.begin.send", "migrate", "success", LOCAL, {"target": "n2"}, (Migrate,), MOVED),
     WorkerCase("worker.stopping.send", "relocate", "success", RUNS | LOCAL, {"target": "n2"}, (Stop, Migrate),
          ("service_stopping", *MOVED)),

@@ -158,6 +158,11 @@ class GroupDriver(ServiceDriver):
         holders = (self._driver(member).find_holder(*member, released_by) for member in list_members(sid, config))
         return next(filter(None, holders), "")
 
+    def check_recovery(self, sid: str, config: Config) -> str:
+        """Return the answers for all members."""
+        answers = (self._driver(member).check_recovery(*member) for member in list_members(sid, config))
+        return "; ".join(filter(None, answers))
+
     def take_over(self, sid: str, config: Config, released_by: Collection[str]) -> None:
         """Take over all members."""
         for member in list_members(sid, config):

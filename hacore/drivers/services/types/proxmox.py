@@ -1,13 +1,17 @@
 """Services of types ``vm`` and ``ct``: virtual machines and containers of Proxmox VE, managed with ``qm`` and ``pct``.
 
-    {"start_timeout_s": 120, "stop_timeout_s": 180, "migrate_timeout_s": 3600}
+    {"start_timeout_s": 120, "stop_timeout_s": 180, "migrate_timeout_s": 3600, "recover_from_replica": false}
 
 All are optional: ``vm:100`` is the guest 100. hacore's nodes must have the same names as in Proxmox.
 
 Theory of operation. The guest's configuration is a file below the directory of one node, /etc/pve/nodes/NODE, and
 Proxmox can start it only there. So hacore moves the file before it starts a guest on another node, but only from a node
 that has released the guest, or was fenced while it had it. That a node is offline in Proxmox is no evidence, because
-its guests keep running. The guest's disks must be on storage that both nodes share.
+its guests keep running. Nor does hacore move the file of a guest with local disks: Proxmox migrates such a guest
+from its old node, also while it is stopped.
+
+A guest is busy while it has a lock, or one of Proxmox's tasks works on it. Both are needed: a lock may outlive its
+task, a reboot takes no lock, and a backup starts the guest again after it has removed its lock.
 
 A guest is down when ``status`` reports it as stopped, no start is in progress, and its control group is empty. On a
 node that does not have the file there is no status, and the other two conditions suffice. Any unexpected answer is an
@@ -24,16 +28,34 @@ import signal
 from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
-from typing import ClassVar
+from typing import Any, ClassVar
 
-from hacore.drivers.services.base import Config, Containment, ServiceDriver, ServiceError, Starters, as_service_error
-from hacore.drivers.services.execution.helper_process import ProcessResult, run
+from hacore.documents.schema import STALE_LOCKS
+from hacore.drivers.services.base import (
+    Config,
+    Containment,
+    MoveFailedError,
+    NoSuchServiceError,
+    ServiceDriver,
+    ServiceError,
+    Starters,
+    as_service_error,
+)
+from hacore.drivers.services.execution.helper_process import HelperTimeoutError, ProcessResult, run
 from hacore.drivers.services.execution.operation import wait_until
 from hacore.drivers.services.execution.orphans import MUST_FINISH_VARIABLE
+from hacore.drivers.services.execution.proxmox_tasks import (
+    Task,
+    find_tasks,
+    name_operation,
+    signal_tasks,
+    wait_for_tasks,
+)
 from hacore.drivers.services.settings import get_duration_s, validate_durations, validate_keys
 from hacore.linux import process_search
 from hacore.linux.control_group import find_root
 from hacore.linux.procfs import Process, send_signal
+from hacore.protocol.requests import Busy
 
 PVE_ROOT = Path("/etc/pve")
 """The cluster file system. It is accessed only by helpers with a timeout, because it hangs when its daemon does."""
@@ -42,8 +64,13 @@ CALL_TIMEOUT_S = 15.0
 START_TIMEOUT_S, MIGRATE_TIMEOUT_S = 120.0, 3600.0
 KILL_WAIT_S = 30.0
 """How long a forced stop may take."""
+ABORT_WAIT_S = 60.0
+"""How long a shutdown waits for a task to finish, and then again for it to clean up."""
 POLL_INTERVAL_S = 0.5
 MIN_GUEST_ID = 100
+DISK_KEY = re.compile(r"rootfs|(mp|ide|sata|scsi|virtio|efidisk|tpmstate)\d+")
+REMOVE_LOCK_SCRIPT = r"""sed '/^\[/,$!{/^lock:/d}' "$0" > "$0.tmp.$$" && mv "$0.tmp.$$" "$0" """
+"""``qm unlock`` works only on the node that has the file. The sections of snapshots are left as they are."""
 
 
 class _Guest(ServiceDriver):
@@ -61,14 +88,18 @@ class _Guest(ServiceDriver):
     cgroup: ClassVar[str]
     """The control group of a running guest."""
     default_cores: ClassVar[int] = 0
+    locked_shutdown: ClassVar[str]
+    """The command that shuts a guest down although it has a lock."""
     migrate_options: ClassVar[tuple[str, ...]] = ()
 
     @staticmethod
     def validate(sid: str, config: Config) -> None:
-        """Raise :class:`ServiceError` for an invalid guest id, an unknown key or an invalid timeout."""
+        """Raise :class:`ServiceError` for an invalid guest id, an unknown key or an invalid value."""
         timeouts = ("start_timeout_s", "stop_timeout_s", "migrate_timeout_s")
-        validate_keys(sid, config, *timeouts)
+        validate_keys(sid, config, *timeouts, "recover_from_replica")
         validate_durations(sid, config, *timeouts)
+        if not isinstance(config.get("recover_from_replica", False), bool):
+            raise ServiceError(f"{sid}: 'recover_from_replica' must be true or false")
         _guest_id(sid)
 
     @staticmethod
@@ -110,9 +141,8 @@ class _Guest(ServiceDriver):
         return (root := find_root()) and root / self.cgroup.format(_guest_id(sid)).removeprefix("/")
 
     def read_size(self, sid: str, config: Config) -> tuple[float, int] | None:
-        """Read the guest's file, because Proxmox's tools take a second to start. Snapshots follow in sections."""
-        path = PVE_ROOT / "nodes" / self.node / self.config_dir / f"{_guest_id(sid)}.conf"
-        current = _run_checked(sid, CALL_TIMEOUT_S, "sed", r"/^\[/q", str(path)).output
+        """Read the guest's file, because Proxmox's tools take a second to start."""
+        current = self._read_config(sid, self.node)
         found = re.findall(r"^(memory|cores|sockets): (?:current=)?(\d+)", current, re.MULTILINE)
         numbers = {"memory": 512, "cores": self.default_cores, "sockets": 1} | {key: int(text) for key, text in found}
         return numbers["cores"] * numbers["sockets"], numbers["memory"] << 20
@@ -129,37 +159,51 @@ class _Guest(ServiceDriver):
             self._run_tool(sid, get_duration_s(config, "start_timeout_s", START_TIMEOUT_S), "start")
 
     def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
-        """Shut the guest down, and power it off after the timeout, even if it is locked."""
+        """Shut the guest down, and power it off after the timeout, unless an operation has begun meanwhile."""
         if timeout_s is None:
             timeout_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s)
         if not self.probe(sid, config):
             return
         if timeout_s > 0:
             with suppress(ServiceError):  # if it fails, the guest is stopped by force below
-                shutdown = self._command(sid, "shutdown", "--timeout", f"{math.ceil(timeout_s)}")
-                run(sid, shutdown, timeout_s + CALL_TIMEOUT_S)
+                self._shut_down(sid, f"{math.ceil(timeout_s)}", timeout_s + CALL_TIMEOUT_S)
         if self.probe(sid, config):
+            if operation := self._find_operation(sid, self.node):
+                raise ServiceError(f"{sid}: it is not powered off during its {operation}")
             self._run_tool(sid, KILL_WAIT_S, "stop", "--skiplock", "1")
         if not wait_until(lambda: not self.probe(sid, config), KILL_WAIT_S, POLL_INTERVAL_S):
             raise ServiceError(f"{sid}: {self.tool} has stopped it, but some of its processes still run on {self.node}")
 
+    def _shut_down(self, sid: str, seconds: str, limit_s: float) -> None:
+        try:
+            self._run_tool(sid, limit_s, "shutdown", "--timeout", seconds)
+        except ServiceError:
+            if "lock" in self._read_settings(sid, self.node) and not self._find_operation(sid, self.node):
+                run(sid, self.locked_shutdown.format(_guest_id(sid), seconds).split(), limit_s)
+
     def kill(self, sid: str, config: Config) -> None:
-        """Kill the processes in the guest's control group, then power it off. Raises while Proxmox migrates it."""
+        """Kill the guest's tasks and its control group, then power it off. Raises while Proxmox migrates it."""
         number = _guest_id(sid)
         with as_service_error(sid):
+            tasks = find_tasks(number)
+            signal_tasks([task for task in tasks if task.operation != "migration"], signal.SIGKILL)
             processes = process_search.running_processes()
             for pid in process_search.in_cgroup(processes.values(), self.cgroup.format(number)):
                 send_signal(processes[pid], signal.SIGKILL)
-            for process in processes.values():
-                is_task = f"migrate:{number}:" in process_search.command_line(process)[0]  # qmigrate or vzmigrate
-                if is_task and process_search.is_from_trusted_user(process):
-                    raise ServiceError(f"{sid}: its migration is still in progress (process {process.pid})")
+        for task in tasks:
+            if task.operation == "migration" or not wait_for_tasks([task], KILL_WAIT_S):
+                raise ServiceError(f"{sid}: its {task.operation} is still in progress (process {task.process.pid})")
         self.stop(sid, config, 0)
 
     def migrate(self, sid: str, config: Config, target: str) -> bool:
         """Migrate the guest; True if its configuration is on ``target`` and no part of it runs here."""
         timeout_s = get_duration_s(config, "migrate_timeout_s", MIGRATE_TIMEOUT_S)
-        self._run_tool(sid, timeout_s, "migrate", target, *self.migrate_options)
+        try:
+            self._run_tool(sid, timeout_s, "migrate", target, *self.migrate_options)
+        except ServiceError as problem:
+            if self.find_lock(sid, config, ()) or self._find_node(sid) != self.node:
+                raise
+            raise MoveFailedError(str(problem)) from problem
         return self._find_node(sid) == target and not self.probe(sid, config)
 
     def _is_starter(self, number: str, process: Process) -> bool:
@@ -170,13 +214,125 @@ class _Guest(ServiceDriver):
         is_tool = arguments[-2:] == ["start", number] and Path(arguments[-3:][0]).name == self.tool
         return is_tool or f":{self.start_task}:{number}:" in arguments[0]
 
+    # ---------------------------------------------------------------------------------------------------------- locks
+
+    def find_lock(self, sid: str, config: Config, released_by: Collection[str]) -> Busy | None:
+        """See :meth:`ServiceDriver.find_lock`."""
+        owner = self._find_node(sid) if released_by else ""
+        node, lock = owner if owner in released_by else self.node, ""
+        with suppress(ServiceError):  # the file may be elsewhere, and tasks are found without it
+            lock = self._read_settings(sid, node).get("lock", "")
+        if operation := self._find_operation(sid, node) if lock or node == self.node else "":
+            with suppress(ServiceError):
+                return Busy(operation, is_paused=self._status(sid) != "running")
+            return Busy(operation, is_paused=True)
+        unlock = f"{self.tool} unlock {_guest_id(sid)}"
+        advice = "resume it in Proxmox" if lock == "suspended" else f"no task holds it, so run `{unlock}` on {node}"
+        return Busy(lock, is_in_progress=False, advice=advice) if lock else None
+
+    def abort_operation(self, sid: str, config: Config) -> None:
+        """Abort a backup as ``vzdump --stop`` does. Other tasks may finish first, because their abort does harm."""
+        with as_service_error(sid):
+            tasks = find_tasks(_guest_id(sid))
+            backups = [task for task in tasks if task.operation == "backup"]
+            for chosen, number in ((backups, signal.SIGTERM), (tasks, signal.SIGTERM), (tasks, signal.SIGKILL)):
+                signal_tasks(chosen, number)
+                if wait_for_tasks(tasks, ABORT_WAIT_S):
+                    return
+        raise ServiceError(f"{sid}: its {tasks[0].operation} cannot be ended (process {tasks[0].process.pid})")
+
+    def remove_lock(self, sid: str, config: Config) -> None:
+        """Remove the lock in the configuration, on whichever node that is."""
+        owner = self._find_node(sid)
+        if lock := self._read_settings(sid, owner).get("lock"):
+            if lock not in STALE_LOCKS or self._find_operation(sid, owner):
+                raise ServiceError(f"{sid}: its lock '{lock}' is not known to be stale, so it is not removed")
+            _run_checked(sid, CALL_TIMEOUT_S, "sh", "-c", REMOVE_LOCK_SCRIPT, self._config_path(sid, owner))
+
+    def _find_operation(self, sid: str, node: str) -> str:
+        """Return what a task on the node does to the guest; "" if none does, or if another node is offline."""
+        number, operations = _guest_id(sid), list[str]()
+        if node == self.node:
+            operations = [task.operation for task in _find_tasks(sid)]
+        elif _is_online(sid, node):
+            tasks = _query(sid, f"/nodes/{node}/tasks", "--source", "active")
+            about = [task["type"] for task in tasks if task.get("id") == number]
+            about += [task["type"] for task in tasks if task["type"] == "vzdump" and not task.get("id")]
+            operations = list(map(name_operation, about))
+        return next((operation for operation in operations if operation not in {"", "start"}), "")
+
+    # ---------------------------------------------------------------------------------------------------------- disks
+
+    def has_local_data(self, sid: str, config: Config) -> bool:
+        """See :meth:`ServiceDriver.has_local_data`."""
+        disks = self._list_local_disks(sid, self.node) if self._find_node(sid) == self.node else {}
+        if path := next((disk for disk in disks if disk.startswith("/")), ""):
+            raise MoveFailedError(f"{sid}: {path} cannot be moved; if all nodes share it, give it the option shared=1")
+        return bool(disks)
+
+    def check_recovery(self, sid: str, config: Config) -> str:
+        """See :meth:`ServiceDriver.check_recovery`."""
+        owner = self._find_node(sid)
+        if not owner:
+            raise NoSuchServiceError(f"{sid}: no node has a guest of this type with this id; see `{self.tool} list`")
+        disks = self._list_local_disks(sid, owner)
+        if not disks:
+            return ""
+        text = f"{sid} has local disks ({', '.join(disks)})"
+        if not (all(disks.values()) and (targets := " or ".join(_list_replica_nodes(sid)))):
+            return f"{text}, so it cannot be recovered while {owner} is down"
+        if config.get("recover_from_replica"):
+            return f"{text}, so a recovery on {targets} loses all changes since the last replication"
+        return f"{text}, so it is recovered on {targets} only with recover_from_replica=true, which may lose data"
+
+    def _list_local_disks(self, sid: str, node: str) -> dict[str, bool]:
+        """Return the volumes and paths that are not shared, each with whether replication includes it."""
+        disks = {}
+        for key, value in self._read_settings(sid, node).items():
+            options = dict(part.partition("=")[::2] if "=" in part else ("file", part) for part in value.split(","))
+            if DISK_KEY.fullmatch(key) and options.get("media") != "cdrom" and options.get("shared") != "1":
+                disks[options.get("file") or options.get("volume", "")] = options.get("replicate") != "0"
+        shared = {entry["storage"] for entry in _query(sid, "/storage") if entry.get("shared")} if disks else ()
+        local = (disk for disk in disks if disk.partition(":")[0] not in shared)
+        return {disk: disks[disk] and not disk.startswith("/") for disk in local}
+
+    def _require_disks(self, sid: str, config: Config, owner: str) -> None:
+        """Raise :class:`ServiceError` unless this node has the current disks, or a replica may take their place."""
+        disks = self._list_local_disks(sid, owner)
+        if not disks:
+            return
+        text = f"{sid}: its disks are on {owner}"
+        if _is_online(sid, owner):
+            raise ServiceError(f"{text}; to move them, run `{self.tool} migrate {_guest_id(sid)} {self.node}` there")
+        if not config.get("recover_from_replica"):
+            raise ServiceError(f"{text}, which is offline; start that node, or see `hacore doctor`")
+        if not (all(disks.values()) and self.node in _list_replica_nodes(sid)):
+            raise ServiceError(f"{text}, and are not all replicated to {self.node}")
+        for disk in disks:
+            content = f"/nodes/{self.node}/storage/{disk.partition(':')[0]}/content"
+            if disk not in {entry["volid"] for entry in _query(sid, content, "--vmid", _guest_id(sid))}:
+                raise ServiceError(f"{text}, and {self.node} has no replica of {disk}")
+
     # ----------------------------------------------------------------------------------------------- querying Proxmox
 
-    def _command(self, sid: str, command: str, *arguments: str) -> tuple[str, ...]:
-        return self.tool, command, _guest_id(sid), *arguments
+    def _config_path(self, sid: str, node: str) -> str:
+        return str(PVE_ROOT / "nodes" / node / self.config_dir / f"{_guest_id(sid)}.conf")
+
+    def _read_config(self, sid: str, node: str) -> str:
+        """Return the current configuration, without the sections of snapshots and pending changes."""
+        return _run_checked(sid, CALL_TIMEOUT_S, "sed", r"/^\[/q", self._config_path(sid, node)).output
+
+    def _read_settings(self, sid: str, node: str) -> dict[str, str]:
+        return dict(re.findall(r"^([\w-]+): *(.*)$", self._read_config(sid, node), re.MULTILINE))
 
     def _run_tool(self, sid: str, timeout_s: float, command: str, *arguments: str) -> ProcessResult:
-        return _run_checked(sid, timeout_s, *self._command(sid, command, *arguments))
+        try:
+            return _run_checked(sid, timeout_s, self.tool, command, _guest_id(sid), *arguments)
+        except HelperTimeoutError:  # the command's task has survived; that of a migration is left to clean up
+            tasks = [task for task in _find_tasks(sid) if task.operation == command]
+            signal_tasks(tasks, signal.SIGKILL)
+            wait_for_tasks(tasks, KILL_WAIT_S)
+            raise
 
     def _status(self, sid: str) -> str:
         fields = self._run_tool(sid, CALL_TIMEOUT_S, "status").output.split()
@@ -212,35 +368,38 @@ class _Guest(ServiceDriver):
             raise ServiceError(f"{sid}: no node has a guest with this id")
         if not self._can_take_from(sid, owner, released_by):
             raise ServiceError(f"{sid}: {owner} has its configuration, and it may run there; see hacore status")
-        source, target = (
-            PVE_ROOT / "nodes" / node / self.config_dir / f"{_guest_id(sid)}.conf" for node in (owner, self.node)
-        )
-        _run_checked(sid, CALL_TIMEOUT_S, "mv", "--no-clobber", "--no-target-directory", str(source), str(target))
+        if "lock" in self._read_settings(sid, owner):
+            raise ServiceError(f"{sid}: it is locked on {owner}")
+        self._require_disks(sid, config, owner)
+        source, target = self._config_path(sid, owner), self._config_path(sid, self.node)
+        _run_checked(sid, CALL_TIMEOUT_S, "mv", "--no-clobber", "--no-target-directory", source, target)
         if self._find_node(sid) != self.node:
             raise ServiceError(f"{sid}: could not move its configuration from {owner} to {self.node}")
 
     def _status_on(self, sid: str, node: str) -> str:
         api_path = f"/nodes/{node}/{self.api_type}/{_guest_id(sid)}/status/current"
-        return str(_run_json(sid, "pvesh", "get", api_path, "--output-format", "json").get("status"))
+        return str(_run_json(sid, dict, "pvesh", "get", api_path, "--output-format", "json").get("status"))
 
 
 class VmDriver(_Guest):
     """Manages the ``vm`` services of one node."""
 
-    usage = ("vm:NUMBER   a virtual machine of Proxmox VE    start_timeout_s, migrate_timeout_s",)
+    usage = ("vm:NUMBER   a virtual machine of Proxmox VE    start_timeout_s, migrate_timeout_s, recover_from_replica",)
     can_migrate = True
     default_cores = 1
     stop_timeout_s = 180.0
-    migrate_options = ("--online", "1")
+    migrate_options = ("--online", "1", "--with-local-disks", "1")
+    locked_shutdown = "qm shutdown {} --timeout {} --skiplock 1"
     tool, config_dir, api_type, start_task, cgroup = "qm", "qemu-server", "qemu", "qmstart", "/qemu.slice/{}.scope"
 
 
 class ContainerDriver(_Guest):
     """Manages the ``ct`` services of one node."""
 
-    usage = ("ct:NUMBER   a container of Proxmox VE          start_timeout_s, migrate_timeout_s",)
+    usage = ("ct:NUMBER   a container of Proxmox VE          start_timeout_s, migrate_timeout_s, recover_from_replica",)
     can_migrate = False
     stop_timeout_s = 60.0
+    locked_shutdown = "lxc-stop --name {} --timeout {} --nokill"
     tool, config_dir, api_type, start_task, cgroup = "pct", "lxc", "lxc", "vzstart", "/lxc/{}"
 
     def migrate(self, sid: str, config: Config, target: str) -> bool:
@@ -264,20 +423,35 @@ def _run_checked(sid: str, timeout_s: float, *command: str) -> ProcessResult:
     return result
 
 
-def _run_json(sid: str, *command: str) -> dict[str, object]:
-    """Run a helper, and return the JSON object that it prints."""
+def _find_tasks(sid: str) -> list[Task]:
+    with as_service_error(sid):
+        return find_tasks(_guest_id(sid))
+
+
+def _query(sid: str, path: str, *options: str) -> list[dict[str, Any]]:
+    """Return a list from Proxmox's API."""
+    return list(_run_json(sid, list, "pvesh", "get", path, *options, "--output-format", "json"))
+
+
+def _list_replica_nodes(sid: str) -> list[str]:
+    jobs = (job for job in _query(sid, "/cluster/replication") if str(job["guest"]) == _guest_id(sid))
+    return [job["target"] for job in jobs if not (job.get("disable") or job.get("remove_job"))]
+
+
+def _run_json(sid: str, kind: type, *command: str) -> Any:
+    """Run a helper, and return the JSON object or array that it prints."""
     try:
         answer = json.loads(_run_checked(sid, CALL_TIMEOUT_S, *command).output)
     except json.JSONDecodeError:
         answer = None
-    if not isinstance(answer, dict):
-        raise ServiceError(f"{sid}: {' '.join(command)} did not print a JSON object")
+    if not isinstance(answer, kind):
+        raise ServiceError(f"{sid}: {' '.join(command)} did not print a JSON {'object' if kind is dict else 'array'}")
     return answer
 
 
 def _is_online(sid: str, node: str) -> bool:
     """Whether the node is online in the quorate part of the cluster. Raises :class:`ServiceError` without quorum."""
-    members = _run_json(sid, "cat", os.fspath(PVE_ROOT / ".members"))
+    members = _run_json(sid, dict, "cat", os.fspath(PVE_ROOT / ".members"))
     cluster, nodes = members.get("cluster"), members.get("nodelist")
     if not isinstance(cluster, dict) or cluster.get("quorate") != 1 or not isinstance(nodes, dict):
         raise ServiceError(f"{sid}: this node has no quorum in the Proxmox cluster; see pvecm status")

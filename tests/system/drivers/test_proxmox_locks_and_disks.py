@@ -1,0 +1,196 @@
+"""Guests with locks, tasks and local disks, with stand-ins for Proxmox's programs."""
+
+import signal
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from hacore.api.services import check_new_service
+from hacore.documents.schema import Resource
+from hacore.drivers.services import MoveFailedError, ServiceError
+from hacore.drivers.services.types import proxmox
+from hacore.errors import RefusedError
+from hacore.protocol.requests import Busy
+from tests.system.drivers.test_proxmox_resource import EACH_SID, TOOLS, FakeProxmox, proxmox_cluster
+
+__all__ = ["proxmox_cluster"]
+
+VM, CT = "vm:100", "ct:101"
+DISK = "local-zfs:vm-100-disk-0"
+
+
+@pytest.fixture
+def pve(proxmox_cluster: FakeProxmox) -> FakeProxmox:
+    return proxmox_cluster
+
+
+@pytest.mark.parametrize(("sid", "state"), [(VM, "running"), (VM, "prelaunch"), (CT, "stopped")])
+def test_backup_makes_only_its_current_guest_busy(pve: FakeProxmox, sid: str, state: str) -> None:
+    other = VM if sid == CT else CT
+    with pve.run_backup(sid, state):
+        busy = Busy("backup", is_paused=state != "running")
+        assert [pve.resource(it).find_lock(it, {}, ()) for it in (sid, other)] == [busy, None]
+        pve.config(sid).write_text("cores: 2\n")  # the backup has not started the guest again yet
+        assert pve.resource(sid).find_lock(sid, {}, ()) == busy
+    assert pve.resource(sid).find_lock(sid, {}, ()) is None
+
+
+@pytest.mark.parametrize(("kind", "operation"), [("qmreboot", "reboot"), ("qmigrate", "migration"), ("vncproxy", None)])
+def test_task_without_a_lock(pve: FakeProxmox, kind: str, operation: str | None) -> None:
+    with pve.run_task(kind, "100"), pve.run_task("qmsnapshot", "1000"):
+        busy = pve.resource(VM).find_lock(VM, {}, ())
+    assert (busy and busy.operation) == operation
+
+
+@pytest.mark.parametrize(("lock", "advice"), [("backup", "run `qm unlock 100` on pve1"), ("suspended", "resume it")])
+def test_lock_without_a_task_names_the_way_out(pve: FakeProxmox, lock: str, advice: str) -> None:
+    pve.config(VM).write_text(f"lock: {lock}\n")
+    busy = pve.resource(VM).find_lock(VM, {}, ())
+    assert busy
+    assert (busy.is_in_progress, advice in busy.advice) == (False, True)
+
+
+def test_stop_does_not_power_off_a_guest_whose_backup_has_just_begun(pve: FakeProxmox) -> None:
+    with pve.run_backup(VM, "running"), pytest.raises(ServiceError, match="not powered off during its backup"):
+        pve.resource(VM).stop(VM, {}, 5)
+    assert pve.calls("stop") == []
+
+
+@EACH_SID
+def test_guest_with_an_abandoned_lock_is_shut_down_cleanly(pve: FakeProxmox, sid: str) -> None:
+    pve.resource(sid).start(sid, {})
+    pve.config(sid).write_text("lock: snapshot\n")
+    pve.resource(sid).stop(sid, {}, 5)
+    assert (pve.state(sid), pve.calls("stop")) == ("stopped", [])
+
+
+def test_aborted_backup_cleans_up(pve: FakeProxmox) -> None:
+    resource = pve.resource(CT)
+    resource.start(CT, {})
+    with pve.run_backup(CT, "stopped"):
+        resource.abort_operation(CT, {})
+        assert (resource.find_lock(CT, {}, ()), pve.state(CT)) == (None, "running")
+
+
+def test_abort_kills_a_task_that_does_not_end(pve: FakeProxmox, monkeypatch: pytest.MonkeyPatch) -> None:
+    with pve.run_task("qmrollback", "100", "trap '' TERM; echo; read line") as task:
+        monkeypatch.setattr(proxmox, "ABORT_WAIT_S", 0.2)
+        pve.resource(VM).abort_operation(VM, {})
+        assert task.wait() == -signal.SIGKILL
+
+
+def test_kill_ends_the_backup_that_would_start_the_guest_again(pve: FakeProxmox) -> None:
+    pve.resource(CT).start(CT, {})
+    with pve.run_backup(CT, "stopped") as task:
+        pve.resource(CT).kill(CT, {})
+        assert task.poll() == -signal.SIGKILL
+    assert pve.state(CT) == "stopped"
+
+
+def test_timeout_ends_the_task_of_the_command(pve: FakeProxmox) -> None:
+    pve.write("start.does", "exec sleep 1000")
+    with pve.run_task("qmstart", "100") as task:
+        with pytest.raises(ServiceError, match="timed out"):
+            proxmox.VmDriver(pve.directory, "pve1")._run_tool(VM, 0.1, "start")
+        assert task.poll() == -signal.SIGKILL
+
+
+@pytest.mark.parametrize("offline", ["pve1", ""])
+def test_stale_lock_is_removed_on_the_fenced_node(pve: FakeProxmox, offline: str) -> None:
+    pve.config(VM).write_text("cores: 2\nlock: backup\n\n[old]\nlock: snapshot\n")
+    pve.set_local_node("pve2")
+    pve.write_members(offline=offline)
+    resource = pve.resource(VM)
+    assert [bool(resource.find_lock(VM, {}, [node])) for node in ("pve1", "pve3")] == [True, False]
+    with pytest.raises(ServiceError, match="it is locked on pve1"):
+        resource.take_over(VM, {}, ["pve1"])
+    resource.remove_lock(VM, {})
+    assert pve.config(VM).read_text() == "cores: 2\n\n[old]\nlock: snapshot\n"
+    resource.take_over(VM, {}, ["pve1"])
+    resource.start(VM, {})
+
+
+@pytest.mark.parametrize(
+    ("lock", "task"), [("backup", {"type": "vzdump", "id": ""}), ("create", {"type": "aptupdate"})]
+)
+def test_lock_of_a_later_backup_or_of_a_restore_stays(pve: FakeProxmox, lock: str, task: dict[str, Any]) -> None:
+    pve.config(VM).write_text(f"lock: {lock}\n")
+    pve.answer("/nodes/pve1/tasks", task)
+    pve.set_local_node("pve2")
+    busy = pve.resource(VM).find_lock(VM, {}, ["pve1"])
+    assert busy
+    assert busy.is_in_progress == (lock == "backup")
+    with pytest.raises(ServiceError, match="not known to be stale"):
+        pve.resource(VM).remove_lock(VM, {})
+
+
+@pytest.mark.parametrize(
+    ("settings", "is_local"),
+    [
+        (f"scsi0: {DISK},size=8G", True),
+        (f"efidisk0: efitype=4m,file={DISK}", True),
+        ("scsi0: ceph:vm-100-disk-0\nide2: local-zfs:vm-100-cloudinit,media=cdrom\nscsihw: virtio-scsi-pci", False),
+        (f"scsi1: /dev/mapper/san,shared=1\nunused0: {DISK}\n[old]\nscsi0: {DISK}", False),
+    ],
+)
+def test_local_disks_are_found(pve: FakeProxmox, settings: str, *, is_local: bool) -> None:
+    pve.config(VM).write_text(f"{settings}\n")
+    assert pve.resource(VM).has_local_data(VM, {}) == is_local
+    assert bool(pve.resource(VM).check_recovery(VM, {})) == is_local
+
+
+def test_bind_mount_cannot_be_moved(pve: FakeProxmox) -> None:
+    pve.config(CT).write_text("mp0: /srv/data,mp=/data\n")
+    with pytest.raises(MoveFailedError, match=r"/srv/data cannot be moved.*shared=1"):
+        pve.resource(CT).has_local_data(CT, {})
+
+
+@EACH_SID
+def test_refused_migration_is_a_definite_failure_unless_it_leaves_a_lock(pve: FakeProxmox, sid: str) -> None:
+    pve.write("migrate.does", "exit 255")
+    with pytest.raises(MoveFailedError, match=f"{TOOLS[sid]} migrate"):
+        pve.resource(sid).migrate(sid, {}, "pve2")
+    pve.config(sid).write_text("lock: migrate\n")
+    with pytest.raises(ServiceError) as raised:
+        pve.resource(sid).migrate(sid, {}, "pve2")
+    assert not isinstance(raised.value, MoveFailedError)
+
+
+@pytest.mark.parametrize(
+    ("change", "refusal"),
+    [
+        ({}, ""),
+        ({"offline": ""}, "run `qm migrate 100 pve2` there"),
+        ({"accepts_loss": False}, "which is offline"),
+        ({"target": "pve3"}, "not all replicated to pve2"),
+        ({"options": ",replicate=0"}, "not all replicated to pve2"),
+        ({"volid": "local-zfs:vm-100-disk-7"}, "pve2 has no replica"),
+    ],
+)
+def test_replica_is_used_only_on_request_and_only_if_the_disks_are_away(
+    pve: FakeProxmox, change: dict[str, Any], refusal: str
+) -> None:
+    case = {"offline": "pve1", "accepts_loss": True, "target": "pve2", "options": "", "volid": DISK} | change
+    pve.config(VM).write_text(f"scsi0: {DISK}{case['options']}\n")
+    pve.answer("/cluster/replication", {"guest": 100, "target": case["target"]}, {"guest": 7, "target": "pve2"})
+    pve.answer("/nodes/pve2/storage/local-zfs/content", {"volid": case["volid"]})
+    pve.set_local_node("pve2")
+    pve.write_members(offline=str(case["offline"]))
+    problem = ""
+    try:
+        pve.resource(VM).take_over(VM, {"recover_from_replica": case["accepts_loss"]}, ["pve1"])
+    except ServiceError as error:
+        problem = str(error)
+    assert refusal in problem
+    assert pve.nodes_with(VM) == ["pve1" if refusal else "pve2"]
+
+
+def test_add_refuses_an_unknown_guest_and_warns_of_a_replica(pve: FakeProxmox, tmp_path: Path) -> None:
+    (tmp_path / "hacore.toml").write_text('node = "pve2"\n')
+    with pytest.raises(RefusedError, match="no node has a guest of this type with this id"):
+        check_new_service(tmp_path, "ct:100", Resource("pve1"))
+    pve.config(VM).write_text(f"scsi0: {DISK}\n")
+    pve.answer("/cluster/replication", {"guest": 100, "target": "pve3"})
+    (warning,) = check_new_service(tmp_path, VM, Resource("pve1", config={"recover_from_replica": True}))
+    assert "a recovery on pve3 loses all changes since the last replication" in warning.text
