@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import replace
+from functools import partial
 from math import inf
 
 from hacore.daemons.assignments import MAX_CHECKS, MAX_WORKERS, NodeDuties, count_parallel_starts, needs_monitoring
@@ -59,7 +60,7 @@ class JobQueue:
             NodeChecks(),
             BusyServices(),
         )
-        self.start_gate, self._stop_backoff = StartGate(self.node_checks), StopBackoff(timing)
+        self.start_gate, self.stop_backoff = StartGate(self.node_checks), StopBackoff(partial(start_pause_s, timing))
         self.running: dict[str, Job] = {}
         """By service."""
         self.blocked: set[str] = set()
@@ -124,7 +125,7 @@ class JobQueue:
                 continue
             job = self.running.pop(outcome.sid)
             self._record_problem(job, outcome, duties)
-            self._stop_backoff.record(outcome, now_s)
+            self.stop_backoff.record(outcome, now_s)
             self.busy.record_outcome(outcome, duties)
             self.start_gate.record_outcome(job, outcome, duties)
             is_upkeep = job.request_id.startswith(UPKEEP_PREFIX)
@@ -207,7 +208,7 @@ class JobQueue:
 
     def remembers_failures(self) -> bool:
         """Whether a failed start, move or stop may still delay the next one."""
-        return bool(self._failed_starts_s or self._stop_backoff.failures)
+        return bool(self._failed_starts_s or self.stop_backoff.failures)
 
     def restore_lost_status(self, published: LrmStatus, duties: NodeDuties) -> None:
         """Keep what was published before and is missing now, because the document was damaged.
@@ -241,7 +242,7 @@ class JobQueue:
             for job in duties.shutdown_jobs
             if job.sid not in self.stopped_services
             and not self._is_busy(job.sid)
-            and not self._stop_backoff.is_paused(job.sid, job.request_id, now_s)
+            and not self.stop_backoff.is_paused(job.sid, job.request_id, now_s)
             and untried.isdisjoint(duties.dependents.get(job.sid, ()))
         ]
         can_spawn = sum(not is_check(job) for job in self.running.values()) < MAX_WORKERS
@@ -293,7 +294,7 @@ class JobQueue:
             and sid in duties.resources
             and self.node_checks.are_passing(sid)
             and not self._is_busy(sid)
-            and not self._stop_backoff.is_paused(sid, UPKEEP_PREFIX + sid, now_s)
+            and not self.stop_backoff.is_paused(sid, UPKEEP_PREFIX + sid, now_s)
             and now_s - self._last_started_s[sid] >= self.timing.monitor_s
         ]
         self.upkeep_job = None
@@ -331,7 +332,7 @@ class JobQueue:
             check_due = restart or is_awaited or self._is_check_due(sid, record.state, outcome, round_start_s)
             if self._is_busy(sid) or (executed and not check_due):
                 continue
-            if self._stop_backoff.is_paused(sid, record.request_id, now_s):
+            if self.stop_backoff.is_paused(sid, record.request_id, now_s):
                 continue
             is_locked = self.busy.waiting.get(sid) == record.request_id
             if is_locked and round_start_s - self._last_started_s.get(sid, -inf) < self.timing.monitor_s:

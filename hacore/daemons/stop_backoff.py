@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import NamedTuple
 
 from hacore.protocol.requests import Outcome
-from hacore.protocol.timing import Timing, start_pause_s
 
 
 class FailedStops(NamedTuple):
@@ -17,10 +17,10 @@ class FailedStops(NamedTuple):
 
 
 class StopBackoff:
-    """The pauses of one LRM."""
+    """The pauses of one LRM. ``pause_s`` returns the pause after a number of failures."""
 
-    def __init__(self, timing: Timing) -> None:
-        self.timing = timing
+    def __init__(self, pause_s: Callable[[int], float]) -> None:
+        self.pause_s = pause_s
         self.failures: dict[str, FailedStops] = {}
         """By service, if its last job could not stop it."""
 
@@ -29,8 +29,7 @@ class StopBackoff:
         last = self.failures.pop(outcome.sid, None)
         if outcome.code == "stuck" or (outcome.problem and outcome.problem.is_cleanup):
             tries = last.tries + 1 if last and last.request_id == outcome.request_id else 1
-            retry_s = now_s + start_pause_s(self.timing, tries)
-            self.failures[outcome.sid] = FailedStops(outcome.request_id, tries, retry_s)
+            self.failures[outcome.sid] = FailedStops(outcome.request_id, tries, now_s + self.pause_s(tries))
 
     def is_paused(self, sid: str, request_id: str, now_s: float) -> bool:
         last = self.failures.get(sid)

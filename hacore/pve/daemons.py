@@ -92,6 +92,10 @@ class PveLrm(Lrm):
         names.DISARM_WANTED: lambda lrm: lrm.duties.status.disarm is not None,
     }
 
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self.jobs.stop_backoff.pause_s = lambda _: 0.0
+
     def _stop_untried(self) -> bool:
         return self.jobs.stop_job is not None and self.jobs.stop_job.sid not in self.jobs.stop_attempted
 

@@ -11,6 +11,7 @@ modelled. A worker behaves for an urgent move as for one that is not locked, and
 from __future__ import annotations
 
 from hacore.protocol import worker as protocol
+from hacore.protocol.table import Action
 from model_check.language.model import FALSE, TRUE, Context, Expr, ite
 from model_check.models.configs import ModelConfig
 from model_check.models.fields import OUTCOMES, Dimensions
@@ -23,19 +24,6 @@ def build_semantics(dims: Dimensions, config: ModelConfig) -> TableSemantics:
     def kind(*kinds: str):  # type: ignore[no-untyped-def]
         return lambda c, n, s: c.worker_job[n, s].isin(*kinds)
 
-    def start(c: Context, n: Expr, s: Expr) -> None:
-        c.runs[n, s] = True
-
-    def stop(c: Context, n: Expr, s: Expr) -> None:
-        c.runs[n, s] = False
-
-    def move(c: Context, n: Expr, s: Expr) -> None:
-        c.when(~c.target[s].is_none())
-        c.runs[:, s] = lambda m: ite(c.target[s] == m, True, c.runs[m, s] & ~(m == n))
-
-    def do_nothing(c: Context, n: Expr, s: Expr) -> None:
-        pass
-
     may_break = TRUE if config.has("service_breaks") else FALSE
     may_be_locked = TRUE if config.has("service_locked") else FALSE
 
@@ -46,10 +34,6 @@ def build_semantics(dims: Dimensions, config: ModelConfig) -> TableSemantics:
         # For a live move, BROKEN alone stands for that answer, because its row precedes all that test RUNNING.
         return ThreeValued(c.runs[n, s] | (may_break & (c.worker_job[n, s] != "migrate")), c.runs[n, s])
 
-    failures = {
-        "start": [ActionOutcome(" (fails)", do_nothing)] if config.has("start_fails") else [],
-        "stop": [ActionOutcome(" (fails)", do_nothing)] if config.has("stop_fails") else [],
-    }
     return TableSemantics(
         table="worker",
         state_field="worker",
@@ -80,14 +64,35 @@ def build_semantics(dims: Dimensions, config: ModelConfig) -> TableSemantics:
             protocol.PINNED: has_data,
             protocol.STOP_DONE: lambda c, n, s: ThreeValued(~c.runs[n, s], ~c.runs[n, s] & ~may_break),
         },
-        effects={
-            protocol.START_SERVICE: [ActionOutcome("", start), *failures["start"]],
-            protocol.RESTART_MEMBERS: [ActionOutcome("", start)],
-            protocol.STOP_SERVICE: [ActionOutcome("", stop), *failures["stop"]],
-            protocol.MOVE_SERVICE: [ActionOutcome("", move), *failures["stop"]],
-        },
+        effects=build_effects(config),
         on_enter=end_worker,
     )
+
+
+def build_effects(config: ModelConfig) -> dict[Action, list[ActionOutcome]]:
+    def start(c: Context, n: Expr, s: Expr) -> None:
+        c.runs[n, s] = True
+
+    def stop(c: Context, n: Expr, s: Expr) -> None:
+        c.runs[n, s] = False
+
+    def move(c: Context, n: Expr, s: Expr) -> None:
+        c.when(~c.target[s].is_none())
+        c.runs[:, s] = lambda m: ite(c.target[s] == m, True, c.runs[m, s] & ~(m == n))
+
+    def do_nothing(c: Context, n: Expr, s: Expr) -> None:
+        pass
+
+    failures = {
+        "start": [ActionOutcome(" (fails)", do_nothing)] if config.has("start_fails") else [],
+        "stop": [ActionOutcome(" (fails)", do_nothing)] if config.has("stop_fails") else [],
+    }
+    return {
+        protocol.START_SERVICE: [ActionOutcome("", start), *failures["start"]],
+        protocol.RESTART_MEMBERS: [ActionOutcome("", start)],
+        protocol.STOP_SERVICE: [ActionOutcome("", stop), *failures["stop"]],
+        protocol.MOVE_SERVICE: [ActionOutcome("", move), *failures["stop"]],
+    }
 
 
 def end_worker(c: Context, target: str, n: Expr, s: Expr) -> str:

@@ -70,6 +70,7 @@ UNREACHABLE_ROWS = {
         *("service.relocate.fence", "service.request_stop.fence", "service.started.fence"),
     ),
     "as in Proxmox VE HA, memory is no limit": ("service.request_start.no_room",),
+    "as in Proxmox VE HA, a live move does not wait for the LRM of its target": ("worker.begin.no_target",),
     "a start has no other outcome": ("service.started.error",),
     "as in Proxmox VE HA, no probe finds a service broken": (
         *("worker.begin.repair", "worker.begin.clean_up", "worker.starting.undo"),
@@ -103,7 +104,7 @@ def test_events_are_as_recorded(path: Path) -> None:
 def test_every_row_is_fired_by_some_scenario() -> None:
     fired = {row for path in PATHS for row in run_cached(path)[1]}
     rows = {row.id for name in COVERED_TABLES for row in PVE_TABLES[name].rows}
-    never = [row for rows in UNREACHABLE_ROWS.values() for row in rows]
+    never = {row for rows in UNREACHABLE_ROWS.values() for row in rows}
     print("rows that no scenario fires:", *sorted(rows - fired))
     assert sorted(rows - fired) == sorted(never)
 
