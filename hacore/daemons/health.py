@@ -106,6 +106,11 @@ class HealthTracker:
         monitors = self.monitors.get(sid, {}).copy()
         return self._found.get(sid, {}) | {part: monitor.health for part, monitor in monitors.items()}
 
+    def has_waited(self, job: Job, members: Sequence[str], position: int) -> bool:
+        """Whether a member that was not started has waited for the one before it, whose check may have been removed."""
+        was_waiting = self.report(job.sid).get(members[position]) == Health("waiting")
+        return position > 0 and (was_waiting or find_check(job, members[position - 1]) is not None)
+
     def is_unhealthy(self, job: Job) -> bool:
         self._cancel_changed(job)
         return any(health.state == UNHEALTHY for health in self.report(job.sid).values())

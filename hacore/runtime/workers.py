@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from hacore.daemons.assignments import MAX_WORKERS, NodeDuties
-from hacore.daemons.health import HealthTracker, find_check, find_detection_s, find_last_to_start
+from hacore.daemons.health import HealthTracker, find_detection_s, find_last_to_start
 from hacore.daemons.job_queue import is_check
 from hacore.daemons.worker import Worker, undetermined_outcome
 from hacore.documents.checks import UNHEALTHY
@@ -289,8 +289,8 @@ class Workers:
         found = Observation("broken")
         if isinstance(problem, MemberFailedError):
             found = Observation("broken", problem.member, problem.position > 0, running_members=problem.running)
-            previous = _list_member_ids(job.sid, config)[problem.position - 1]
-            if problem.position and not problem.was_started and find_check(job, previous):
+            members = _list_member_ids(job.sid, config)
+            if not problem.was_started and self._health.has_waited(job, members, problem.position):
                 return replace(found, failed_member="", next_member=problem.member)
         self.report_problem(job.sid, problem)
         return found

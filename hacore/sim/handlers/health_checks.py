@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 
-from hacore.daemons.health import HealthTracker, Monitor, find_check, find_last_to_start
+from hacore.daemons.health import HealthTracker, Monitor, find_last_to_start
 from hacore.documents.checks import CheckResult
 from hacore.protocol.requests import EXIT_NOTICE, WHOLE, Job, Observation, Outcome
 from hacore.sim.simulator_core import SimulatorCore
@@ -39,7 +39,7 @@ def assess(sim: SimulatorCore, worker: Process, found: Observation) -> Observati
     job: Job = worker.machine.job
     node, members = worker.node.name, MEMBERS if list_members(job.sid) == MEMBERS else ()
     is_held = found.is_repairable and found.failed_member in sim.services.held_members.get((node, job.sid), ())
-    if is_held and find_check(job, MEMBERS[MEMBERS.index(found.failed_member) - 1]):
+    if is_held and worker.root.health.has_waited(job, MEMBERS, MEMBERS.index(found.failed_member)):
         found = replace(found, failed_member="", next_member=found.failed_member)
     return worker.root.health.assess(job, members, found, sim.read_clock(worker.node))
 

@@ -172,6 +172,16 @@ def test_start_of_a_group_continues_although_one_more_exit_would_move_it() -> No
     assert cluster.list_events("member_failed", "service_exited", "service_crash_looping") == ["member_failed"]
 
 
+def test_start_of_a_group_continues_when_a_wrong_check_is_removed() -> None:
+    cluster = Cluster(SID)
+    cluster.sim.services.never_healthy.add(("n2", f"{GROUP}/ocf:disk"))
+    cluster.operator.configure(GROUP, Resource("n2", member_health={"disk": PATIENT_CHECK}))
+    cluster.wait_for_health(GROUP, "starting")
+    cluster.change(GROUP, member_health={})
+    cluster.wait_until(10, lambda: "proc:server" in cluster.sim.services.running_members("n2", GROUP))
+    assert cluster.list_events("member_failed") == []
+
+
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 20))])
 def test_hung_services_recover_among_other_faults(seed: int) -> None:
     kinds = ("hung", "hung", "hung", "crash", "power", "relocate", "failing", "stuck", "kill", "update", "disarm")
