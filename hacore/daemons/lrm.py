@@ -567,9 +567,10 @@ class Lrm(Daemon):
         if self.jobs.chosen_job is None:
             return  # an exception has interrupted the round before the choice
         jobs, self.jobs.further_jobs = [self.jobs.chosen_job, *self.jobs.further_jobs], []
+        is_shutdown = self.is_shutting_down or self.duties.status.shutdown
         for job in jobs:
             self.jobs.chosen_job = job
-            yield from ask(Spawn(self.jobs.start_chosen(self.round_start_s, is_shutdown=self.is_shutting_down)))
+            yield from ask(Spawn(self.jobs.start_chosen(self.round_start_s, is_shutdown=is_shutdown)))
             self.jobs.starting = None
 
 

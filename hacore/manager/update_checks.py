@@ -66,6 +66,8 @@ def _differences(before: Snapshot, snapshot: Snapshot, node: str) -> Iterator[st
             yield f"{sid} is on {new[sid].node}"
         elif new[sid].state != old_record.state:
             yield f"{sid} is in state {new[sid].state}, and was {old_record.state}"
+        elif sid in lrm_of(snapshot, node).busy:
+            continue  # its backup may have stopped it
         elif old_record.running and not new[sid].running:  # one that was starting may have become healthy
             yield f"{sid} is not running"
     if (mode := lrm_of(snapshot, node).mode) == "restart":

@@ -64,7 +64,7 @@ REPAIRABLE = Fact(
 )
 BUSY = Fact("BUSY", FactSource.DEVICE, "An operation outside hacore, such as a backup, has locked the service.")
 OPERATION_RUNS = Fact("OPERATION_RUNS", FactSource.DEVICE, "The operation that has locked the service still runs.")
-URGENT = Fact("URGENT", FactSource.LOCAL, "The node shuts down, and the service must be stopped or moved for that.")
+URGENT = Fact("URGENT", FactSource.LOCAL, "The service must be stopped or moved for a shutdown of node or cluster.")
 RECOVERED = Fact(
     "RECOVERED",
     FactSource.LOCAL,

@@ -212,10 +212,11 @@ class Workers:
 
     def _probe_unless_locked(self, job: Job, locks: ServiceLocks, request: Probe) -> Observation:
         """An operation may begin or end during the probe, so a lock is searched for before it, and in doubt after."""
-        if busy := locks.find():
-            found = self._probe_locked(request, busy)
-        elif (found := self._probe(job, request)).state != "running":
-            found = replace(found, busy=locks.find())
+        with self._take_turn(job):
+            found = self._probe_locked(request, busy) if (busy := locks.find()) else None
+        if found is None and (found := self._probe(job, request)).state != "running":
+            with self._take_turn(job):
+                found = replace(found, busy=locks.find())
         return locks.add_local_data(self._assess(job, request.config, found) if found.busy else found)
 
     def _probe_locked(self, request: Probe, busy: Busy) -> Observation:

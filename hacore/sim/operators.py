@@ -139,9 +139,10 @@ class Operator:
         elif verb in {"set-static-stats", "set-dynamic-stats"}:
             self.cluster.stats.set_stats(sid, verb, dict(zip(args[::2], args[1::2], strict=True)))
         else:
-            self._change_service(sid, verb, *args)
+            self.change_service(sid, verb, *args)
 
-    def _change_service(self, sid: str, verb: str, *args: str) -> None:
+    def change_service(self, sid: str, verb: str, *args: str) -> None:
+        """Lock or unlock a service, move it by hand, or request a state for it, if it is configured."""
         resource = self.resources.get(sid)
         if resource is None:
             return

@@ -421,16 +421,22 @@ DEFAULT_CONFIGS = (
     ),
     _config(
         "locked",
-        "A service is locked or broken while it is moved, or while its node is shut down. Nodes do not fail.",
-        "move live_migration service_locked service_breaks shutdown",
-        faulty_nodes=1,
+        "A service is locked or broken, or has local data, while it is moved. Nodes do not fail.",
+        "move live_migration service_locked service_breaks",
+        faulty_nodes=0,
         services_running=True,
         new_rows=(
-            "worker.begin.abort",
             "worker.begin.pinned",
             *(row.id for row in worker.WORKER.rows if row.state == "sending" or row.target == "sending"),
             *(f"worker.{row}" for row in ("begin.unlock", "begin.busy", "starting.busy", "stopping.busy")),
         ),
+    ),
+    _config(
+        "locked at shutdown",
+        "One node, which is shut down while its service is locked.",
+        "service_locked shutdown",
+        nodes=1,
+        new_rows=("worker.begin.abort",),
     ),
     _config(
         "live among failures",

@@ -61,8 +61,16 @@ class FaultActions:
         self.default_kinds = list(self.actions)
         """The kinds that occur unless others are selected. They do not violate the protocol's assumptions."""
         self.actions["copy"] = self._start_copy
+        self.actions["lock"] = self._lock_service
         self.actions["hung"] = self._stop_answering
         self.actions["node_check"] = self._fail_node_check
+
+    def _lock_service(self) -> str:
+        sid, duration_s = self._pick_sid(), self._draw_duration_s()
+        self.sim.services.with_local_data.add(sid)
+        self.operator.change_service(sid, "lock")
+        self.sim.schedule(duration_s, lambda: self.operator.change_service(sid, "unlock"))
+        return f"{sid} has local data, and is locked for {duration_s:.2f} s"
 
     def _pause_process(self, process: Process | None) -> str:
         if not process:

@@ -10,6 +10,7 @@ from hacore.api.status import ClusterStatus, LocalPower, WarningCode
 from hacore.api.status_reader import build_status
 from hacore.documents.schema import SETTINGS
 from hacore.protocol.requests import AbortOperation, Migrate, Probe, RemoveLock, Request, Start, Stop
+from hacore.sim.faults.fault_injection import FaultRun
 from hacore.sim.operators import ClusterControls
 from hacore.sim.state.processes import Process
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
@@ -136,6 +137,13 @@ def test_shutdown_of_a_disarmed_node_stops_the_service_after_the_abort() -> None
     assert cluster.effects == [AbortOperation, Stop]
 
 
+def test_shutdown_of_the_cluster_aborts_a_backup() -> None:
+    cluster = GuestCluster()
+    cluster.run("service {} lock", "crm n1 shutdown-cluster")
+    cluster.wait_for_nodes([])
+    assert cluster.effects == [AbortOperation, Stop]
+
+
 def test_lock_without_an_operation_does_not_block_a_shutdown() -> None:
     cluster = GuestCluster()
     cluster.sim.write(SETTINGS, {"shutdown_policy": "migrate"})
@@ -152,3 +160,10 @@ def test_service_runs_where_its_data_is(node: str, *, moves: bool) -> None:
     cluster.run("service {} local-data", "service {} relocate n2")
     cluster.wait_until(60, lambda: Start in cluster.effects and cluster.operator.is_running(cluster.sid))
     assert (cluster.effects, cluster.operator.find_nodes(cluster.sid)) == ([Stop, Migrate, Start], [node])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(8))
+def test_locks_among_other_faults(seed: int) -> None:
+    kinds = ("crash", "power", "cut", "relocate", "migrate", "request", "kill", "update", "shutdown", "maintenance")
+    FaultRun(seed, fault_kinds=("lock", "lock", "lock", *kinds)).run()

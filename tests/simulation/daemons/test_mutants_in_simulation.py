@@ -58,6 +58,7 @@ FAULT_KINDS = {
     "stop": "stop request",
     "service_dies": "crash",
     "service_breaks": "crash stuck",
+    "service_locked": "lock",
     "start_fails": "failing",
     "stop_fails": "stuck hanging",
     "pending_writes": "shared_storage",

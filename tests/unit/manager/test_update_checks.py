@@ -89,5 +89,10 @@ def test_difference_after_the_update_is_reported(how: str) -> None:
     assert expected in first_difference(snapshot(), snapshot(**changed), "node1")
 
 
+def test_service_that_a_backup_has_stopped_is_no_difference() -> None:
+    lrm = {"mode": "active", "busy": {"proc:web": {"operation": "backup"}}}
+    assert first_difference(snapshot(), snapshot(**{STATUS: web(running=False), lrm_key("node1"): lrm}), "node1") == ""
+
+
 def test_other_request_ids_are_no_difference() -> None:
     assert first_difference(snapshot(), snapshot(**{STATUS: web(request_id="7")}), "node1") == ""
