@@ -101,6 +101,8 @@ class Cluster(Connection):
     disable_maintenance = maintenance.disable_maintenance
     disarm = maintenance.disarm
     arm = maintenance.arm
+    shutdown = maintenance.shutdown
+    cancel_shutdown = maintenance.cancel_shutdown
 
     add_rule = rules.add_rule
     remove_rule = rules.remove_rule

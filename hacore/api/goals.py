@@ -13,6 +13,7 @@ from hacore.daemons.assignments import IDLE_STATES
 from hacore.documents.presence_reports import describe_obstacle, reports_on_new_service
 from hacore.documents.reset_forecast import containment_of, forecast_reset
 from hacore.documents.schema import (
+    UNREADABLE,
     ServiceRecord,
     admitted_of,
     commands_of,
@@ -32,6 +33,7 @@ from hacore.manager.node_checks import describe_held_starts
 from hacore.manager.shortages import find_shortages
 from hacore.manager.start_order import describe_waits
 from hacore.manager.timing_change import TimingChange
+from hacore.manager.update_checks import HEALTHY_NODE_STATES
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock, heartbeat_key
 from hacore.protocol.requests import Snapshot
 
@@ -267,6 +269,26 @@ def arm_progress(snapshot: Snapshot) -> Progress:
     if disarm is None:
         return Progress("the cluster is armed", done=True)
     return Progress(f"the cluster is {disarm.state} ({disarm.mode})")
+
+
+def shutdown_progress(snapshot: Snapshot) -> Progress:
+    """Done when all services are stopped; failed when only those are left that hacore cannot stop."""
+    status = status_of(snapshot)
+    if not status.shutdown:
+        return Progress("the shutdown was cancelled, or hacore has started on a node", done=False)
+
+    def is_beyond_reach(record: ServiceRecord) -> bool:
+        is_away = status.nodes.get(record.node) not in HEALTHY_NODE_STATES
+        is_left_alone = record.state == UNREADABLE or (record.state == "new" and record.blocked_reported)
+        return record.stop_tried or is_left_alone or (is_away and record.state in {"new", "freeze"})
+
+    left = {sid: record for sid, record in sorted(status.services.items()) if record.state != "stopped"}
+    if not left:
+        return Progress("all services are stopped", done=True)
+    text = ", ".join(f"{sid} ({record.state} on {record.node})" for sid, record in left.items())
+    if all(map(is_beyond_reach, left.values())):
+        return Progress(f"cannot stop {text}; see `hacore status`", done=False)
+    return Progress(f"waiting for {text}")
 
 
 def recovery_progress(node: str, snapshot: Snapshot) -> Progress:

@@ -73,5 +73,20 @@ def arm(cluster: Connection) -> Operation:
     return queue_command(cluster, make_command, goals.arm_progress)
 
 
+def shutdown(cluster: Connection) -> Operation:
+    """Stop all services in the reverse of their start order; done when none runs. Arms a disarmed cluster.
+
+    The services start again when hacore starts on any node, or after ``cancel_shutdown``.
+    """
+    return queue_command(cluster, lambda _: "shutdown-cluster", goals.shutdown_progress)
+
+
+def cancel_shutdown(cluster: Connection) -> Operation:
+    """End a ``shutdown``, if there is one; done when the master has requested the starts."""
+    return queue_command(
+        cluster, lambda _: "resume-cluster", lambda _: goals.Progress("no shutdown is in effect", True)
+    )
+
+
 def _is_queued(snapshot: Snapshot, verb: str) -> bool:
     return any(command.text.split()[:1] == [verb] for command in commands_of(snapshot).queue)

@@ -10,8 +10,8 @@ from hacore.config.machine import load_config, state_path
 from hacore.protocol.requests import Snapshot
 
 OUTAGE_WARNING = (
-    "the store does not answer, so nothing is moved or recovered; services keep running while all nodes that were "
-    "online extend each other's leases, so do not stop any node; run `hacore doctor`"
+    "the store does not answer, so nothing is moved or recovered; a node kills its services unless all nodes that "
+    "were online extend its lease, so do not stop any node; run `hacore doctor`"
 )
 
 

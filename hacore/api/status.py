@@ -17,6 +17,7 @@ class WarningCode(StrEnum):
     LOCAL_CLUSTER_STOPPED = auto()
     NO_ACTIVE_MASTER = auto()
     DISARMED = auto()
+    SHUT_DOWN = auto()
     TIMING_CHANGE = auto()
     INVALID_DOCUMENT = auto()
     ETCD_MEMBER_DOWN = auto()
@@ -104,6 +105,8 @@ class NodeLock(Struct, frozen=True):
 
     owner: str | None
     token: int
+    peers: tuple[str, ...]
+    """The nodes that extend the lease without the store. Only they can determine that the lock has expired."""
 
 
 class NodeCheckStatus(Struct, frozen=True):
@@ -249,6 +252,8 @@ class ClusterStatus(Struct, frozen=True):
     """The commands that no master has processed yet."""
     refusals: list[Refusal]
     disarm: Disarm | None
+    shutdown: bool
+    """Whether all services are stopped by `hacore shutdown`."""
     infeasible_rules: dict[str, list[str]]
     """By rule: why it is not followed."""
     invalid: list[InvalidDocument]

@@ -181,6 +181,7 @@ def build_status(unchecked: Snapshot, local: LocalPower | None, *, has_master: b
         commands=commands_of(snapshot).queue,
         refusals=manager.refusals,
         disarm=manager.disarm,
+        shutdown=manager.shutdown,
         infeasible_rules=dict(compile_rules(rules_of(snapshot), members).infeasible),
         invalid=[*invalid, *_find_invalid_timing(snapshot)],
     )
@@ -229,7 +230,7 @@ def _build_node(
         member=node in members_of(snapshot),
         maintenance_requested=node in manager.maintenance,
         lrm=LrmMode(lrm.mode or None, lrm.generation) if snapshot[lrm_key(node)].revision else None,
-        lock=NodeLock(lock.owner or None, lock.token),
+        lock=NodeLock(lock.owner or None, lock.token, lock.peers),
         heartbeat=snapshot[heartbeat_key(node)].revision,
         last_seen_s=_heartbeat_age_s(snapshot, node),
         refused_machines=find_refused_machines(snapshot, node, time_of_day_s()),

@@ -37,6 +37,9 @@ def find_warnings(status: ClusterStatus) -> Iterator[StatusWarning]:
     if status.disarm:
         text = f"the cluster is {status.disarm.state}: no service is started, stopped or recovered until `hacore arm`"
         yield StatusWarning(Code.DISARMED, "", text)
+    if status.shutdown:
+        text = "the cluster is shut down: no service runs until the next boot, or until `hacore shutdown --cancel`"
+        yield StatusWarning(Code.SHUT_DOWN, "", text)
     for name, node in status.nodes.items():
         yield from _about(name, _node_warnings(name, node))
     for rule, reasons in status.infeasible_rules.items():
@@ -91,7 +94,10 @@ def _node_warnings(name: str, node: NodeStatus) -> Conditions:
     for machine in node.refused_machines:
         text = f"another machine has tried to run as {name}, and was refused: {machine}"
         yield Code.MACHINE_REFUSED, f"{text}; {advise_refused_machine(name)}"
-    if node.state == "fence":
+    if node.state == "fence" and node.lock.peers == (name,):
+        advice = f"switch {name} on, or check that it is off and run `hacore fencing confirm {name}`"
+        yield Code.NODE_FENCING, f"{name} was the last node that ran, so its lock does not expire; {advice}"
+    elif node.state == "fence":
         yield Code.NODE_FENCING, f"{name} is being fenced: its services are recovered when its lock has expired"
     elif node.state in OFFLINE_STATES and node.member:
         yield Code.NODE_OFFLINE, f"{name} is not online; if it is powered on, run `hacore doctor` there"

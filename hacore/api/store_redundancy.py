@@ -52,5 +52,6 @@ def find_quorum_warnings(store: Store, snapshot: Snapshot, node: str) -> tuple[S
         return ()
     down = ", ".join(member.name for member in members if member.problem)
     cause = f"its member {down} is down" if down else f"it has only {len(members)} of 3 members"
-    text = f"etcd needs {node} for its quorum, because {cause}; if {node} is switched off, all services may be killed"
+    effect = f"without {node} nothing is recovered, and unless it is shut down in order, all services may be killed"
+    text = f"etcd needs {node} for its quorum, because {cause}; {effect}"
     return (StatusWarning(Code.NEEDED_FOR_QUORUM, node, text),)

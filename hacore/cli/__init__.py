@@ -43,6 +43,7 @@ SECTIONS = {
         "fencing": "fencing:fencing",
         "disarm": "cluster:disarm",
         "arm": "cluster:arm",
+        "shutdown": "shutdown:shutdown",
         "metrics": "metrics:metrics",
     },
     "Nodes": {
@@ -58,7 +59,6 @@ SECTIONS = {
         "local": "local_cluster:local",
         "sim": "sim:sim",
         "trace": "trace:trace",
-        "tables": "tables:tables",
         "protocol": "protocol:protocol",
     },
 }
@@ -71,9 +71,11 @@ HIDDEN = {
     "node": "node:node",
     "notify": "notify:notify",
     "relay": "relay:relay",
+    "tables": "tables:tables",
 }
 """Commands that are not listed: `hacore status` shows when `document` is needed, and `hacore create --help` when `init`
-is. A shell runs `completion`, systemd runs `node` and `relay`, and the daemons run `notify`."""
+is. `hacore protocol --help` names `tables`. A shell runs `completion`, systemd runs `node` and `relay`, and the daemons
+run `notify`."""
 
 COMMANDS = {name: place for section in (*SECTIONS.values(), HIDDEN) for name, place in section.items()}
 

@@ -100,7 +100,9 @@ def _format_outage(peers: Mapping[str, PeerStatus]) -> list[str]:
     nodes = (
         (
             *("node", node, "reachable" if peer.addresses else "unreachable"),
-            f"lease extended by {', '.join(peer.extended_by)}" if peer.extended_by else "no lease extended",
+            f"lease extended by {', '.join(peer.extended_by)}"
+            if peer.extended_by
+            else "no lease: no guarded service runs",
         )
         for node, peer in peers.items()
     )

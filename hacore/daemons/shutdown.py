@@ -12,6 +12,8 @@ from hacore.protocol.timing import Timing
 
 MAX_GUARD_ATTEMPTS = 3
 """For how many rounds an unguarded LRM that shuts down tries to reach the store, its watchdog and its lock."""
+PEER_DELAY_S = 3.0
+"""How much later the shutdown of another node may begin, if all are switched off at once."""
 
 
 class Drain:
@@ -52,7 +54,7 @@ class Departure:
         """Process a read; ``snapshot`` is None if it has failed."""
         timing = self._timing
         if self._began_s == inf:
-            self._began_s, self._needed_until_s = now_s, now_s + timing.offline_s
+            self._began_s, self._needed_until_s = now_s, now_s + PEER_DELAY_S
         others, elapsed_s = [node for node in online if node != self._node], now_s - self._began_s
         self.is_silent = False
         if snapshot is not None:
@@ -65,9 +67,9 @@ class Departure:
         self.is_pending = elapsed_s < timing.reboot_s and (is_asked or now_s < self._needed_until_s)
 
     def _is_needed_by(self, snapshot: Snapshot, node: str, elapsed_s: float) -> bool:
-        """The other node's shutdown may begin a moment later. An older version never takes this node off its list."""
+        """The wait for the other node's list of peers is limited, because an older version does not change it."""
         lock = Lock.from_document(snapshot[agent_lock_key(node)])
-        wait_s = self._timing.lock_ttl_s if self._node in lock.peers else self._timing.offline_s
+        wait_s = self._timing.lock_ttl_s if self._node in lock.peers else PEER_DELAY_S
         return lock.owner == node and (elapsed_s < wait_s or _is_leaving(snapshot, node))
 
 

@@ -117,6 +117,13 @@ groups:
         annotations:
           summary: "The cluster is disarmed, so no service is recovered"
           description: "Run: hacore arm"
+      - alert: HacoreShutDown
+        expr: max by (job) (hacore_warning{code="shut_down"}) == 1
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "The cluster is shut down, but its machines still run"
+          description: "If the power is back, run: hacore shutdown --cancel"
       - alert: HacoreEtcdMemberDown
         expr: min by (job, member) (hacore_etcd_member_up) == 0
         for: 5m

@@ -69,6 +69,7 @@ def explain_pending(history: History, sid: str = "") -> Answer:
             *_store_outages(history, nodes - away.keys()),
             *_explain_no_master(history, away.keys()),
             *_explain_disarm(history),
+            *_explain_shutdown(history),
         ]
     homes = {record["node"] for name, record in services.items() if sid in {"", name}}
     general += (evidence for node in sorted(homes) for evidence in _explain_lease(history, node, away.keys()))
@@ -230,6 +231,11 @@ def _explain_disarm(history: History) -> Iterator[Evidence]:
         text = f"the cluster is {state.name} until it is armed with `hacore arm` ({lower_first(state.sentence)})"
         written = [step.moment for step in history.changes if step.rows[0][0].id.startswith("disarm.")]
         yield evidence(written[-1], text) if written else Evidence(history.end, text)
+
+
+def _explain_shutdown(history: History) -> Iterator[Evidence]:
+    if history.document(STATUS).get("shutdown"):
+        yield Evidence(history.end, "the cluster is shut down until the next boot, or until `hacore shutdown --cancel`")
 
 
 def _last_row(history: History, node: str, daemon: str) -> TimedLine | None:

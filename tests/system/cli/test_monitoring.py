@@ -48,6 +48,7 @@ FAULTS = [
     ("SecondCopyFound", 'hacore_second_copies_total{service="proc:web"}', "0+1"),
     ("LockUnstable", 'hacore_lock_token{lock="manager"}', "0+1"),
     ("Disarmed", "hacore_disarmed", "1"),
+    ("ShutDown", 'hacore_warning{code="shut_down",subject=""}', "1"),
     ("EtcdMemberDown", 'hacore_etcd_member_up{member="a"}', "0"),
     ("ServiceLocked", 'hacore_warning{code="service_locked",subject="vm:100"}', "1"),
     ("CertificateExpiring", 'hacore_warning{code="certificate_expiring",subject="a"}', "1"),

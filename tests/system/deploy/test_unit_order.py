@@ -1,6 +1,9 @@
-"""The order in which a real systemd stops hacore.service and the units of a Proxmox VE host."""
+"""The order in which a real systemd stops hacore.service, the units that it manages, and those of a Proxmox VE host."""
 
+from collections.abc import Iterator
 from contextlib import closing
+
+import pytest
 
 from tests.support.systemd_machine import ROOT, UNITS, SystemdMachine, needs_systemd
 from tests.support.watchdog_machine import wait_until
@@ -29,3 +32,86 @@ def test_units_of_proxmox_wait_until_hacore_has_stopped() -> None:
         assert read_state("hacore") == "deactivating"
         assert [unit for unit in NEEDED_UNITS if read_state(unit) != "active"] == []
         assert machine.run("systemctl", "show", "hacore", "-P", "TimeoutStopUSec").stdout == "infinity\n"
+
+
+SHOP = {"members": ["unit:db", "unit:app"]}
+
+
+@pytest.fixture
+def shop() -> Iterator[SystemdMachine]:
+    """A machine on which each unit logs the end of its stop. The database requires a disk, and hacore never ends."""
+    with closing(SystemdMachine()) as machine:
+        machine.wait_until_up()
+        for name, more in {
+            "disk": "",
+            "db": "Requires=disk.service\nAfter=disk.service",
+            "app": "",
+            "other": "",
+        }.items():
+            service = "ExecStart=sleep infinity\nExecStopPost=sh -c 'echo %N >> /run/stopped'"
+            machine.write_unit(f"{name}.service", service, f"[Unit]\n{more}")
+        machine.write_unit("hacore.service", "ExecStart=sleep infinity\nExecStop=sleep infinity")
+        machine.run("systemctl", "start", "hacore", "disk", "other")
+        yield machine
+
+
+def list_stopped(machine: SystemdMachine) -> list[str]:
+    return machine.run("cat", "/run/stopped", check=False).stdout.split()
+
+
+def begin_shutdown(machine: SystemdMachine) -> None:
+    machine.run(
+        "sh", "-c", ": > /run/stopped; systemctl start --no-block --job-mode=replace-irreversibly shutdown.target"
+    )
+    wait_until(lambda: "other" in list_stopped(machine))
+
+
+@needs_systemd
+@pytest.mark.parametrize(
+    "how", ["start", pytest.param("restart", marks=pytest.mark.slow), pytest.param("adopt", marks=pytest.mark.slow)]
+)
+def test_shutdown_leaves_the_stop_of_a_group_to_hacore(shop: SystemdMachine, how: str) -> None:
+    if how == "adopt":
+        shop.run("systemctl", "start", "db", "app")
+    elif how == "restart":
+        shop.call_resource("start", "group:shop", SHOP)
+        shop.call_resource("stop", "group:shop", SHOP, None)
+    shop.call_resource("adopt" if how == "adopt" else "start", "group:shop", SHOP)
+    begin_shutdown(shop)
+    assert shop.call_resource("probe", "group:shop", SHOP)
+    shop.call_resource("stop", "group:shop", SHOP, None)
+    wait_until(lambda: list_stopped(shop) == ["other", "app", "db", "disk"])
+
+
+@needs_systemd
+@pytest.mark.slow
+def test_systemd_stops_the_units_that_hacore_has_left(shop: SystemdMachine) -> None:
+    shop.call_resource("start", "group:shop", SHOP)
+    begin_shutdown(shop)
+    shop.run("systemctl", "kill", "--signal", "KILL", "hacore")
+    wait_until(lambda: sorted(list_stopped(shop)) == ["app", "db", "disk", "other"])
+
+
+@needs_systemd
+@pytest.mark.slow
+@pytest.mark.parametrize("action", [("stop", 4), ("kill",)])
+def test_unit_is_stopped_although_systemd_would_stop_another_one_first(
+    shop: SystemdMachine, action: tuple[str]
+) -> None:
+    shop.write_unit("app.service", "ExecStart=sleep infinity", "[Unit]\nAfter=db.service")
+    for sid in SHOP["members"]:
+        shop.call_resource("start", sid, {})
+    begin_shutdown(shop)
+    shop.call_resource(action[0], "unit:db", {}, *action[1:])
+    assert "db" in list_stopped(shop)
+
+
+@needs_systemd
+@pytest.mark.slow
+def test_unit_that_is_ordered_after_hacore_makes_no_cycle(shop: SystemdMachine) -> None:
+    shop.write_file(f"{UNITS}/multi-user.target", "[Unit]\nAfter=hacore.service\n")
+    shop.write_unit("app.service", "ExecStart=sleep infinity", "[Unit]\nAfter=multi-user.target")
+    shop.run("systemctl", "start", "multi-user.target")
+    shop.call_resource("start", "group:shop", SHOP)
+    holds = shop.run("systemctl", "list-units", "--plain", "--no-legend", "hacore-hold-*").stdout.splitlines()
+    assert [line.split()[0] for line in holds] == ["hacore-hold-db.service"]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from hacore.api.goals import Progress, move_progress, stop_progress
+from hacore.api.goals import Progress, move_progress, shutdown_progress, stop_progress
 from hacore.documents.schema import Resource, ServiceRecord
 from hacore.protocol.requests import Problem
 from tests.unit.manager.cluster_state import WEB, ClusterState
@@ -32,3 +32,22 @@ def test_move_from_a_lost_node_waits_for_the_recovery(node: str, done: bool) -> 
     cluster.add_service(WEB, ServiceRecord("stopped", node, "2"))
     progress = goal(cluster.snapshot())
     assert (progress.done, "repeat the command" in progress.text) == (done, not done)
+
+
+@pytest.mark.parametrize(
+    ("record", "done"),
+    [
+        (ServiceRecord("stopped", "n1", "1"), True),
+        (ServiceRecord("request_stop", "n1", "1"), None),
+        (ServiceRecord("error", "n1", "1"), None),
+        (ServiceRecord("error", "n1", "1", stop_tried=True), False),
+        (ServiceRecord("freeze", "n1", "1"), None),
+        (ServiceRecord("freeze", "lost", "1"), False),
+    ],
+)
+def test_shutdown_fails_only_if_a_service_cannot_be_stopped(record: ServiceRecord, done: bool | None) -> None:
+    cluster = ClusterState()
+    cluster.add_service(WEB, record)
+    assert shutdown_progress(cluster.snapshot()).done is False, "it was cancelled"
+    cluster.status.shutdown = True
+    assert shutdown_progress(cluster.snapshot()).done is done

@@ -1,5 +1,7 @@
 """hacore node-maintenance, disarm, arm, settings."""
 
+import json
+
 import pytest
 
 from tests.unit.cli.fake_cluster import SETTINGS, STATUS, FakeCluster
@@ -159,3 +161,10 @@ def test_settings_usage_errors(cluster: FakeCluster) -> None:
     assert "is not NAME=VALUE" in cluster.run_usage_error("settings", "set", "shutdown_policy")
     cluster.run_usage_error("settings", "set")
     cluster.run_usage_error("settings", "get")
+
+
+def test_shutdown_without_a_master_remains_requested(cluster: FakeCluster) -> None:
+    result = cluster.run("shutdown", "--timeout", "0", "--json")
+    assert (result.exit_code, json.loads(result.stdout)["done"]) == (3, False)
+    assert "no master is elected" in result.stderr
+    assert cluster.queued_commands() == ["shutdown-cluster"]

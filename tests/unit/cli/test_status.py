@@ -98,7 +98,7 @@ def test_fresh_cluster(cluster: FakeCluster) -> None:
         "member": True,
         "maintenance_requested": False,
         "lrm": None,
-        "lock": {"owner": None, "token": 0},
+        "lock": {"owner": None, "token": 0, "peers": []},
         "heartbeat": 0,
         "last_seen_s": None,
     }
@@ -120,7 +120,7 @@ def test_json_report(busy_cluster: FakeCluster) -> None:
     assert report["directory"] == str(busy_cluster.directory)
     assert report["master"] == {"node": "node2", "active": False, "token": 7, "renewals": 30, "last_seen_s": None}
     assert report["nodes"]["node2"]["lrm"] == {"mode": "restart", "generation": 2}
-    assert report["nodes"]["node2"]["lock"] == {"owner": "node2", "token": 3}
+    assert report["nodes"]["node2"]["lock"] == {"owner": "node2", "token": 3, "peers": []}
     assert report["nodes"]["node2"]["heartbeat"] == report["revision"]
     assert not report["nodes"]["node4"]["member"]
     assert report["nodes"]["node1"]["maintenance_requested"]
@@ -305,6 +305,12 @@ def test_format_age(age_s: float, text: str) -> None:
 def test_stopped_local_cluster(busy_cluster: FakeCluster) -> None:
     (warning,) = busy_cluster.run_json("status")["outdated"]
     assert warning == "the local cluster is not running, so this is the last known state; run `hacore local up`"
+
+
+def test_last_node_that_ran_needs_a_confirmation(cluster: FakeCluster) -> None:
+    cluster.put(STATUS, {"nodes": {"node1": "fence"}})
+    cluster.put("lock/agent/node1", {"owner": "node1", "token": 1, "peers": ["node1"]})
+    assert "hacore fencing confirm node1" in cluster.run_ok("status")
 
 
 def test_disarmed_cluster(busy_cluster: FakeCluster) -> None:

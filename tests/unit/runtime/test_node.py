@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from hacore.linux.process_lock import AlreadyRunningError, ProcessLock, lock_holder_pid
-from hacore.runtime.node import DAEMONS, HOLD_POLL_INTERVAL_S, NodeSupervisor
+from hacore.runtime.node import DAEMONS, HOLD_POLL_INTERVAL_S, MAX_FINAL_STARTS, NodeSupervisor
 
 
 @pytest.fixture
@@ -98,3 +98,25 @@ def test_new_timing_does_not_interrupt_a_shutdown(
     node._handle_signal(signal.SIGUSR2)
     node._stop_next()
     assert requests == [node.stop_request]
+
+
+def test_lrm_that_keeps_crashing_does_not_prevent_a_shutdown(
+    node: NodeSupervisor, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node._start_due()
+    node._handle_signal(signal.SIGTERM)
+    for _ in range(1 + MAX_FINAL_STARTS):
+        end_daemon(node, "lrm", 1, monkeypatch)
+        node._start_due()
+    assert "lrm" not in node.pids
+
+
+def test_held_lrm_starts_once_for_a_shutdown(node: NodeSupervisor, monkeypatch: pytest.MonkeyPatch) -> None:
+    node._start_due()
+    with ProcessLock(node.home / "lrm.hold"):
+        end_daemon(node, "lrm", 0, monkeypatch)
+        node._handle_signal(signal.SIGTERM)
+        node._start_due()
+        end_daemon(node, "lrm", 0, monkeypatch)
+        node._start_due()
+    assert "lrm" not in node.pids

@@ -22,8 +22,8 @@ from hacore.linux.netlink import Server
 TICK_S = 1 / os.sysconf("SC_CLK_TCK")
 """The resolution of the start times of processes."""
 
-_NO_WORKLOAD = re.compile(r"hacore-.*(?<!\.service)|init\.scope|.*\.(mount|socket|swap)")
-"""The control groups of hacore's services and of systemd."""
+_NO_WORKLOAD = re.compile(r"hacore-hold-.*|hacore-.*(?<!\.service)|init\.scope|.*\.(mount|socket|swap)")
+"""The control groups of hacore's services, of the holds of units, and of systemd."""
 _LOGIN = re.compile(r"session\.slice|dbus(-broker)?\.service|(session-\d+|(podman-pause|rootless-netns)-\w+)\.scope")
 """The control groups of logins, and of the helpers that all programs of a user share."""
 _USER_MANAGER = re.compile(r"user@\d+\.service")

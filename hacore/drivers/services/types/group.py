@@ -192,6 +192,7 @@ class GroupDriver(ServiceDriver):
         for member, state in zip(members, self._probe_all(members), strict=True):
             if state is True:
                 self._record_start(member)
+                self._driver(member).adopt(*member)
 
     def add_running_members(self, sid: str, started: Config, current: Config) -> Config:
         """Insert each after the members that precede it now, because it may use them."""

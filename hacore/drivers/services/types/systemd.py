@@ -39,7 +39,7 @@ from hacore.drivers.services.base import (
 from hacore.drivers.services.effects import starters
 from hacore.drivers.services.effects.footprint import Footprint
 from hacore.drivers.services.effects.side_effects import TICK_S
-from hacore.drivers.services.execution import systemctl
+from hacore.drivers.services.execution import systemctl, unit_hold
 from hacore.drivers.services.execution.operation import pause, wait_until
 from hacore.drivers.services.execution.systemctl import STARTER_PROPERTIES, UnitProperties
 from hacore.drivers.services.settings import get_duration_s, validate_durations, validate_keys
@@ -47,6 +47,7 @@ from hacore.linux import process_search, procfs
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import ControlGroup, find_root
 from hacore.linux.procfs import Process
+from hacore.protocol.requests import EmitEvent
 
 START_WAIT_S = 10.0
 """How long a start waits for the unit to be up; after that the start continues in the background."""
@@ -191,6 +192,17 @@ class SystemdDriver(ServiceDriver):
                 raise ServiceError(
                     f"{sid}: {unit} exited right after its start ({properties['Result']}); see journalctl -u {unit}"
                 )
+            self._hold(sid, properties)  # only now, because systemd forgets the order of a unit that is down
+
+    def adopt(self, sid: str, config: Config) -> None:
+        """Leave the unit's stop at a shutdown to hacore."""
+        self._hold(sid, _read_properties(sid, unit_name(sid, config)))
+
+    def _hold(self, sid: str, properties: UnitProperties) -> None:
+        try:
+            unit_hold.hold(sid, properties["Id"])
+        except ServiceError as problem:  # the unit runs as well without it
+            self.emit(EmitEvent("operation_failed", {"sid": sid, "problem": str(problem)}))
 
     def _start_unit(self, sid: str, properties: UnitProperties) -> None:
         unit, footprint, began_s = properties["Id"], self._footprint(sid, properties), now_s()
@@ -222,8 +234,11 @@ class SystemdDriver(ServiceDriver):
             footprint = self._begin_stop(sid, properties)
             if not _is_down(properties):
                 systemctl.call(sid, "stop", "--no-block", unit)
-            kill_s = now_s() + timeout_s
+            unit_hold.release(sid, properties["Id"])
+            kill_s, force_s = now_s() + timeout_s, now_s() + timeout_s / 2
             while not _is_down(properties := _read_properties(sid, unit)):
+                if now_s() >= force_s and properties["ActiveState"] == "active":  # its job may wait for hacore's stop
+                    unit_hold.stop_at_once(sid, unit)
                 if now_s() >= kill_s + KILL_WAIT_S:
                     pids = ", ".join(str(process.pid) for process in _remaining_processes(properties)) or "none"
                     raise ServiceError(
@@ -249,6 +264,8 @@ class SystemdDriver(ServiceDriver):
             if properties["LoadState"] == "loaded" or not _is_down(properties):  # also cancels a queued start
                 systemctl.call(sid, "stop", "--no-block", unit)
             while not _is_down(properties := _read_properties(sid, unit)):
+                if properties["ActiveState"] == "active":  # its job waits, as for its hold
+                    unit_hold.stop_at_once(sid, unit)
                 if now_s() >= give_up_s:
                     raise ServiceError(f"{sid}: {unit} is still {properties['SubState']}; see journalctl -u {unit}")
                 if properties["SubState"].endswith("-sigterm") or properties["ActiveState"] in _STOPPED_STATES:

@@ -1,0 +1,72 @@
+"""Shutdowns of whole machines, with systemd and a member of etcd on each."""
+
+import pytest
+
+from tests.support.etcd.cluster import wait_for
+from tests.system.deploy.machines import DEPLOY_MARKS, MAX_WAIT_S, PAGE, DeployedCluster, read_steps
+
+pytestmark = DEPLOY_MARKS
+
+WRITER = """
+cat > /usr/local/bin/writer <<'END'
+#!/bin/sh
+exec >> /srv/shared/log
+trap 'sleep $2; echo $1 stopped; exit' TERM
+echo $1 started
+while :; do sleep 1 & wait; done
+END
+chmod +x /usr/local/bin/writer
+printf '[Service]\\nExecStart=writer db 0\\nKillMode=mixed\\n' > /etc/systemd/system/db.service
+printf '[Service]\\nExecStart=writer app 20\\nKillMode=mixed\\n' > /etc/systemd/system/app.service
+systemctl daemon-reload
+"""
+"""The application takes longer to stop than a lease lasts."""
+STARTED, STOPPED = ["db started", "app started"], ["app stopped", "db stopped"]
+
+
+@pytest.fixture
+def shop(cluster: DeployedCluster) -> DeployedCluster:
+    cluster.follow(iter(read_steps(PAGE)), "The result")
+    for name in cluster.machines:
+        cluster.run_ok(name, WRITER)
+    cluster.run_ok("alpha", "hacore add group:shop --node alpha --members unit:db,unit:app")
+    cluster.settle()
+    assert take_log(cluster) == STARTED
+    return cluster
+
+
+def take_log(cluster: DeployedCluster) -> list[str]:
+    lines = (cluster.shared / "log").read_text().splitlines()
+    (cluster.shared / "log").write_text("")
+    return lines
+
+
+def check_return(cluster: DeployedCluster) -> None:
+    assert take_log(cluster) == STOPPED
+    for machine in cluster.machines.values():
+        if not machine.is_on():
+            machine.boot()
+    cluster.settle()
+    assert take_log(cluster) == STARTED
+    assert "unexpected" not in cluster.run_ok("alpha", "hacore status")
+    assert not cluster.reset_machines()
+
+
+def test_reboot_of_one_machine_and_power_off_of_all(shop: DeployedCluster) -> None:
+    shop.take_down("alpha", "systemctl reboot")
+    check_return(shop)
+    for name in ("gamma", "beta", "alpha"):
+        shop.machines[name].run("systemctl poweroff")
+    wait_for("all to go down", lambda: not shop.running_machines(), MAX_WAIT_S)
+    check_return(shop)
+
+
+def test_last_machine_keeps_its_services_without_the_quorum_and_stops_them(shop: DeployedCluster) -> None:
+    shop.take_down("gamma", "systemctl poweroff")
+    shop.take_down("beta", "systemctl reboot")
+    wait_for(
+        "the extension", lambda: "extended by alpha" in shop.machines["alpha"].run("hacore status").stdout, MAX_WAIT_S
+    )
+    assert take_log(shop) == []
+    shop.take_down("alpha", "systemctl poweroff")
+    check_return(shop)
