@@ -71,7 +71,7 @@ RECOVERED = Fact(
     "The service comes from a node that was fenced or has not returned, and no start or stop was answered since.",
 )
 DATA_TO_SEND = Fact(
-    "DATA_TO_SEND", FactSource.DEVICE, "The service is being moved, and has data that only this node can reach."
+    "DATA_TO_SEND", FactSource.LOCAL, "The service is being moved, and the last probe found data on this node only."
 )
 PINNED = Fact("PINNED", FactSource.DEVICE, "The service is being moved, and has data that cannot leave this node.")
 
