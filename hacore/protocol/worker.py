@@ -119,7 +119,7 @@ WORKER = Table(
         Row(
             "worker.begin.wrong_node",
             "begin",
-            ~ASSIGNED_HERE & ~WANT_STOPPED,
+            ~WANT_STOPPED & ~ASSIGNED_HERE,
             "wrong_node",
             why="a stop is carried out wherever the service belongs, because it may run here",
         ),
@@ -153,7 +153,6 @@ WORKER = Table(
             "busy",
             why="the operation may have stopped the service, and may start it again",
         ),
-        Row("worker.begin.pinned", "begin", PINNED & ~WANT_MOVED, "ignored", why="it would be stopped in vain"),
         Row(
             "worker.begin.crash_looping",
             "begin",
@@ -190,6 +189,7 @@ WORKER = Table(
         Row("worker.begin.start", "begin", WANT_RUNNING, "starting", do=(START_SERVICE,)),
         Row("worker.begin.stop", "begin", WANT_STOPPED & RUNNING, "stopping", do=(STOP_SERVICE,)),
         Row("worker.begin.arrived", "begin", AT_TARGET, "success"),
+        Row("worker.begin.pinned", "begin", PINNED & ~WANT_MOVED, "ignored", why="it would be stopped in vain"),
         Row("worker.begin.ignore", "begin", WANT_BALANCED & RUNNING, "ignored"),
         Row(
             "worker.begin.no_target",

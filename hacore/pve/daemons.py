@@ -88,7 +88,9 @@ class PveLrm(Lrm):
         POLICY_MIGRATE: lambda lrm: lrm.duties.settings.shutdown_policy == "migrate",
         names.ANY_JOB_READY: lambda lrm: bool(lrm.jobs.waiting),
         names.STOP_UNTRIED: lambda lrm: lrm._stop_untried(),
-        names.BUSY: lambda lrm: any((record.state not in IDLE_STATES | {"error"} for _, record in lrm.duties.records)),
+        names.RECORDS_ACTIVE: lambda lrm: any(
+            (record.state not in IDLE_STATES | {"error"} for _, record in lrm.duties.records)
+        ),
         names.DISARM_WANTED: lambda lrm: lrm.duties.status.disarm is not None,
     }
 

@@ -8,7 +8,7 @@ from hacore.protocol import crm, lrm, worker
 from hacore.protocol.lrm import EXIT_REQUESTED
 from hacore.protocol.shared_names import GRANTED, MAINTENANCE_REQUESTED, QUORATE
 from hacore.protocol.table import ALWAYS, Action, Row, State
-from hacore.pve.names import ANY_JOB_READY, BUSY, CHOOSE_ANY_JOB, DISARM_WANTED, STOP_UNTRIED
+from hacore.pve.names import ANY_JOB_READY, CHOOSE_ANY_JOB, DISARM_WANTED, RECORDS_ACTIVE, STOP_UNTRIED
 from hacore.pve.substitution import Substitution, with_late_quit, without_store_checks
 
 LRM, WORKER = lrm.LRM, worker.WORKER
@@ -98,7 +98,7 @@ LRM_SUBSTITUTIONS = (
         {
             "lrm.wait.needed": (
                 _publish_mode_row(lrm.SET_MODE_ACTIVE, "wait"),
-                LRM.copy_row("lrm.wait.needed", guard=BUSY),
+                LRM.copy_row("lrm.wait.needed", guard=RECORDS_ACTIVE),
             ),
             "lrm.wait.set_mode_idle": (),
             "lrm.wait.publish": (
@@ -116,11 +116,13 @@ LRM_SUBSTITUTIONS = (
         "error. It exits in the same way for a reboot that freezes services, without checking that they have stopped.",
         {
             "lrm.active.stop": (
-                Row("lrm.active.hold", "active.working", lrm.EXIT_FREEZES_SERVICES & BUSY, "active.round_done"),
+                Row(
+                    "lrm.active.hold", "active.working", lrm.EXIT_FREEZES_SERVICES & RECORDS_ACTIVE, "active.round_done"
+                ),
                 LRM.copy_row("lrm.active.stop", guard=lrm.EXIT_STOPS_SERVICES & STOP_UNTRIED),
             ),
             "lrm.active.exit_frozen": LRM.copy_row(
-                "lrm.active.exit_frozen", guard=lrm.EXIT_FREEZES_SERVICES & ~BUSY & ~lrm.WORKER_RUNNING
+                "lrm.active.exit_frozen", guard=lrm.EXIT_FREEZES_SERVICES & ~RECORDS_ACTIVE & ~lrm.WORKER_RUNNING
             ),
             "lrm.active.exit_stopped_and_frozen": Row(
                 "lrm.active.exit_with_failed_stop",
@@ -139,7 +141,7 @@ LRM_SUBSTITUTIONS = (
         {
             "lrm.lost.quit": (),
             "lrm.lost.end_round": (
-                LRM.copy_row("lrm.lost.quit", state="lost.round_done", guard=EXIT_REQUESTED & ~BUSY),
+                LRM.copy_row("lrm.lost.quit", state="lost.round_done", guard=EXIT_REQUESTED & ~RECORDS_ACTIVE),
                 LRM.by_id["lrm.lost.end_round"],
             ),
         },
@@ -196,7 +198,7 @@ LRM_SUBSTITUTIONS = (
                 Row(
                     "lrm.maintenance.disarm",
                     "maintenance",
-                    QUORATE & DISARM_DUE & ~BUSY & ~lrm.WORKER_RUNNING,
+                    QUORATE & DISARM_DUE & ~RECORDS_ACTIVE & ~lrm.WORKER_RUNNING,
                     "maintenance.disarming",
                 ),
                 LRM.copy_row(
@@ -215,14 +217,16 @@ LRM_SUBSTITUTIONS = (
             ),
             "lrm.maintenance.over": (
                 *(_publish_mode_row(action, "maintenance") for action in MODE_GUARDS),
-                LRM.copy_row("lrm.maintenance.over", guard=~DRAIN_REQUESTED & ~BUSY & ~lrm.WORKER_RUNNING),
+                LRM.copy_row("lrm.maintenance.over", guard=~DRAIN_REQUESTED & ~RECORDS_ACTIVE & ~lrm.WORKER_RUNNING),
             ),
-            "lrm.maintenance.emptied": LRM.copy_row("lrm.maintenance.emptied", guard=~BUSY & ~lrm.WORKER_RUNNING),
+            "lrm.maintenance.emptied": LRM.copy_row(
+                "lrm.maintenance.emptied", guard=~RECORDS_ACTIVE & ~lrm.WORKER_RUNNING
+            ),
             "lrm.empty.over": (
                 *(_publish_mode_row(action, "empty") for action in MODE_GUARDS),
                 Row("lrm.empty.fenced", "maintenance.empty", lrm.FENCE_REQUESTED, "lost.round_done"),
-                Row("lrm.empty.disarm", "maintenance.empty", DISARM_DUE & ~BUSY, "wait_for_agent_lock"),
-                Row("lrm.empty.needed", "maintenance.empty", BUSY, "maintenance.retaking_lock"),
+                Row("lrm.empty.disarm", "maintenance.empty", DISARM_DUE & ~RECORDS_ACTIVE, "wait_for_agent_lock"),
+                Row("lrm.empty.needed", "maintenance.empty", RECORDS_ACTIVE, "maintenance.retaking_lock"),
                 Row("lrm.empty.over", "maintenance.empty", ~DRAIN_REQUESTED, "back.retaking_lock"),
                 LRM.copy_row(
                     "lrm.maintenance.job",

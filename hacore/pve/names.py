@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from hacore.protocol.table import Action, Fact, FactSource, Scope
 
-BUSY = Fact(
-    "BUSY",
+RECORDS_ACTIVE = Fact(
+    "RECORDS_ACTIVE",
     FactSource.LOCAL,
     "According to the last successful read, however old, a record whose node or target is this node is in a state "
     "other than stopped, freeze, request_start and error.",

@@ -416,7 +416,11 @@ DEFAULT_CONFIGS = (
             "worker.begin.repair",
             "worker.begin.clean_up",
             "worker.starting.undo",
-            *(row.id for row in worker.WORKER.rows if row.state in {"repairing", "cleaning", "undoing"}),
+            *(
+                row.id
+                for row in worker.WORKER.rows
+                if row.state in {"repairing", "cleaning", "undoing"} and row.target != "sending"
+            ),
         ),
     ),
     _config(

@@ -30,7 +30,7 @@ class PveLrmSemantics(LrmSemantics):
     def facts(self) -> dict[Fact, Callable[..., Truth]]:
         own = super().facts()
         return own | {
-            names.BUSY: lambda c, n: some(
+            names.RECORDS_ACTIVE: lambda c, n: some(
                 self.dims.service, lambda s: involves_node(c, n, s) & ~c.state[s].isin(*INACTIVE_STATES, "error")
             ),
             names.DISARM_WANTED: lambda c, n: c.disarm != "armed",

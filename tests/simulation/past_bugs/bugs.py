@@ -8,9 +8,10 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Any
+from typing import Any, ClassVar
 
 from hacore.daemons.assignments import NodeDuties
+from hacore.daemons.base import Evaluators
 from hacore.daemons.crm import Crm
 from hacore.daemons.lrm import Lrm
 from hacore.protocol import lrm, service
@@ -126,9 +127,13 @@ class ServicesOnlyLrm(Lrm):
 
 
 class WaitingLrm(Lrm):
-    """A move waits until the target's LRM is active, while a target that must restart waits for the move."""
+    """A move waits without end until the target's LRM is active, while a target that must restart waits for it."""
 
     table = LRM
+    evaluators: ClassVar[Evaluators[Any]] = {
+        **Lrm.evaluators,
+        lrm.JOB_READY: lambda daemon: (job := daemon.jobs.ready_job) is not None and not job.is_target_overdue,
+    }
 
     def _read_duties(self, snapshot: Snapshot) -> NodeDuties:
         duties = super()._read_duties(snapshot)

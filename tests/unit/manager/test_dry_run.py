@@ -155,7 +155,7 @@ def test_round_without_end_is_reported() -> None:
     cluster = running_cluster()
     cluster.lose_nodes("n1")
     observations = type(cluster.observations)(
-        cluster.observations.online, cluster.observations.lost, expired=frozenset({"n1"})
+        cluster.observations.online, lost=cluster.observations.lost, expired=frozenset({"n1"})
     )
     fenced = simulate_round(MASTER_NODE, cluster.snapshot(), observations)[0]
     assert fenced.revision > cluster.snapshot().revision

@@ -597,7 +597,9 @@ def test_row_fires_with_the_expected_result(case: ServiceCase) -> None:
     made = dump(round_state.status.services[case.sid])
     request_id = made.pop("request_id")
     assert case.row in rows
-    assert made.pop("released_by", []) == ([] if made["node"] == "n1" else ["n1"])
+    has_left = made["node"] != "n1"
+    assert made.pop("released_by", []) == (["n1"] if has_left else [])
+    assert made.pop("recovered", False) == (case.record["state"] in {"new", "freeze", "fence", "recovery"} and has_left)
     assert made == case.expected
     assert (request_id == REQUEST_ID) == case.keeps_request_id
     resource = cluster.resources[case.sid]
