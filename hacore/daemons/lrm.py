@@ -7,8 +7,6 @@ from collections.abc import Mapping
 from math import inf
 from typing import ClassVar
 
-from msgspec.structs import replace
-
 from hacore.daemons.assignments import NodeDuties
 from hacore.daemons.base import Daemon, Evaluators, performs, store_checks
 from hacore.daemons.job_queue import JobQueue
@@ -193,7 +191,7 @@ class Lrm(Daemon):
             published, self.duties = self.duties.lrm_status, self._read_duties(valid)
             if valid[RULES].revision != self.snapshot[RULES].revision:
                 self.jobs.node_checks.follow_rules(compile_rules(rules_of(valid), members_of(valid)), self.now_s)
-            self.jobs.restore_lost_status(published, self.duties)
+            self.jobs.changes.restore_lost(published, self.duties)
             self.snapshot, self.snapshot_s, self.status_to_publish = valid, self.now_s, self.duties.lrm_status
             self.lock = valid[agent_lock_key(self.node)] if not self._holds_lock() else self.lock
         self._record_outcomes()
@@ -305,7 +303,7 @@ class Lrm(Daemon):
         protocol.STOP_READY: lambda lrm: lrm.jobs.stop_job is not None,
         protocol.ALL_STOPPED: lambda lrm: lrm.jobs.has_stopped_all(lrm.duties),
         protocol.WORKER_RUNNING: lambda lrm: bool(lrm.jobs.running),
-        protocol.RESULTS_NEW: lambda lrm: lrm.jobs.has_news,
+        protocol.RESULTS_NEW: lambda lrm: lrm.jobs.changes.has_news,
         protocol.IDLE_TIMEOUT: lambda lrm: lrm.now_s - lrm.last_busy_s > lrm.timing.idle_rounds * lrm.timing.round_s,
         protocol.ACCEPTED: lambda lrm: lrm.accepted,
         protocol.RESUME_DUE: lambda lrm: lrm.resume_due,
@@ -337,7 +335,7 @@ class Lrm(Daemon):
         return Lock.from_document(self.snapshot[agent_lock_key(self.node)]).owner == self.node
 
     def _nothing_guarded(self) -> bool:
-        return self.duties.has_nothing_guarded() and not self.jobs.running and not self.jobs.has_news
+        return self.duties.has_nothing_guarded() and not self.jobs.running and not self.jobs.changes.has_news
 
     def _disarm_requested(self) -> bool:
         disarm = self.duties.status.disarm
@@ -498,22 +496,12 @@ class Lrm(Daemon):
     @performs(protocol.PUBLISH)
     def _publish(self) -> RequestGenerator[None]:
         self.release_published, self.has_worked = False, True
-        status = replace(
-            self.status_to_publish,
-            results=self.jobs.results_to_publish(self.duties),
-            holders=self.jobs.holders_to_publish(self.duties),
-            not_running=self.jobs.not_running_to_publish(self.duties),
-            health=self.jobs.health_to_publish(self.duties),
-            versions=self.jobs.versions_to_publish(self.duties),
-            exits=self.jobs.exits_to_publish(self.duties),
-            problems=self.jobs.problems_to_publish(self.duties),
-            busy=self.jobs.busy.to_publish(self.duties),
-            cleared=self.jobs.start_gate.cleared_to_publish(self.duties),
-        )
+        mode, generation = self.status_to_publish.mode, self.status_to_publish.generation
+        status = self.jobs.changes.make_status(mode, generation, self.duties)
         yield from self.transact({lrm_key(self.node): dump(status)})
         if self.granted:
-            self.release_published = self.status_to_publish.mode in RELEASE_MODES
-            self.jobs.mark_published()
+            self.release_published = mode in RELEASE_MODES
+            self.jobs.changes.mark_published()
 
     def make_reports(self) -> RequestGenerator[dict[str, JSON]]:
         unchecked = self.jobs.start_gate.list_unchecked()

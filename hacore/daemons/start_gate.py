@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 from hacore.daemons.assignments import NodeDuties
 from hacore.daemons.node_checks import NodeChecks
+from hacore.daemons.status_changes import StatusChanges
 from hacore.documents.checks import is_ready
 from hacore.protocol.requests import Job, Outcome
 
@@ -18,16 +19,14 @@ class StartGate:
     a search must not run at the same time as a start.
     """
 
-    def __init__(self, checks: NodeChecks) -> None:
-        self.checks = checks
+    def __init__(self, checks: NodeChecks, changes: StatusChanges) -> None:
+        self.checks, self._changes = checks, changes
         self.checked: list[Job] = []
         """The requested starts that need node checks."""
         self.searches: list[Job] = []
         """The searches that delayed starts wait for."""
         self._found: dict[str, str] = {}
         """By request id: the answer of its search."""
-        self.unpublished: dict[str, list[str]] = {}
-        """New entries of ``LrmStatus.cleared``."""
 
     def must_wait(self, job: Job, duties: NodeDuties, waited_s: float) -> bool:
         """Whether the job is delayed; adds to ``searches`` if it needs one. Retries wait only for node checks."""
@@ -48,8 +47,9 @@ class StartGate:
 
     def list_unchecked(self) -> list[Job]:
         """The starts that still wait for their search, or for node checks."""
+        searched = {job.sid for job in self.searches}
         return [
-            job for job in self.checked if job in self.searches or not (self._runs(job) or self.checks.has_cleared(job))
+            job for job in self.checked if job.sid in searched or not (self._runs(job) or self.checks.has_cleared(job))
         ]
 
     def list_held(self) -> list[str]:
@@ -65,15 +65,11 @@ class StartGate:
     def is_check_due(self, sid: str, duties: NodeDuties) -> bool:
         """Whether a start waits for a check of this service."""
         requests = duties.ordered_starts.requests.get(sid, ())
-        return any(id_ not in self.unpublished.get(sid, duties.lrm_status.cleared.get(sid, ())) for id_ in requests)
+        cleared = self._changes.cleared.get(sid, duties.lrm_status.cleared.get(sid, ()))
+        return any(id_ not in cleared for id_ in requests)
 
     def record_outcome(self, job: Job, outcome: Outcome, duties: NodeDuties) -> None:
         """Clear the starts that wait for the job's service, if it runs and is ready."""
         runs = job.state in {"started", "watch"} and outcome.code == "success"
         if runs and is_ready(outcome.health) and self.is_check_due(job.sid, duties):
-            self.unpublished[job.sid] = duties.ordered_starts.requests[job.sid]
-
-    def cleared_to_publish(self, duties: NodeDuties) -> dict[str, list[str]]:
-        """The entries of the services for which starts still wait."""
-        known = {**duties.lrm_status.cleared, **self.unpublished}
-        return {sid: ids for sid, ids in sorted(known.items()) if sid in duties.ordered_starts.requests}
+            self._changes.cleared[job.sid] = duties.ordered_starts.requests[job.sid]

@@ -63,13 +63,14 @@ class QueueHarness:
         outcome = Outcome(self.queue.running[sid].request_id, sid, code, started, problem)
         self.queue.record_outcomes((outcome,), self.duties, self.now_s)
 
+    def make_status(self) -> LrmStatus:
+        return self.queue.changes.make_status("active", 0, self.duties)
+
     def publish(self) -> dict[str, str]:
-        results = self.queue.results_to_publish(self.duties)
-        versions = self.queue.versions_to_publish(self.duties)
-        exits, problems = self.queue.exits_to_publish(self.duties), self.queue.problems_to_publish(self.duties)
-        self.queue.mark_published()
-        self.published, self.versions, self.exits, self.problems = results, versions, exits, problems
-        return results
+        new = self.make_status()
+        self.queue.changes.mark_published()
+        self.published, self.versions, self.exits, self.problems = new.results, new.versions, new.exits, new.problems
+        return new.results
 
     def run(self, sid: str, code: str) -> None:
         """The service's job is done with this outcome, and that is published."""
@@ -213,7 +214,7 @@ def test_only_failed_checks_are_published() -> None:
     node.now_s += MONITOR_S
     node.spawn()
     node.end("proc:a", "success")
-    assert node.queue.unpublished == {}
+    assert node.queue.changes.results == {}
     node.now_s += MONITOR_S
     node.spawn()
     node.end("proc:a", "down")
@@ -230,7 +231,7 @@ def test_failed_start_is_retried_before_it_is_published() -> None:
         node.spawn()
         left.append(node.queue.running["proc:a"].retries_left)
         node.end("proc:a", "retry")
-        assert node.queue.unpublished == {}
+        assert node.queue.changes.results == {}
         assert node.spawn() == "", "not in the round in which it has failed"
         node.wait_for_job()
     node.spawn()
@@ -321,7 +322,7 @@ def test_problem_is_published_until_it_is_over() -> None:
     node = QueueHarness(a=make_record("n1", "started"))
     node.spawn()
     node.end("proc:a", "retry", problem=Problem("no space left", 5.0))
-    assert node.queue.has_news
+    assert node.queue.changes.has_news
     node.publish()
     assert node.problems == {"proc:a": Problem("no space left", 5.0, tries=1)}
     node.wait_for_job()
@@ -360,7 +361,7 @@ def test_outcome_is_kept_until_it_is_published() -> None:
     node = QueueHarness(a=make_record("n1", "started"))
     node.spawn()
     node.end("proc:a", "failed")
-    assert node.queue.results_to_publish(node.duties) == node.queue.results_to_publish(node.duties) == {"7": "failed"}
+    assert node.make_status().results == node.make_status().results == {"7": "failed"}
 
 
 def test_later_outcome_of_a_request_replaces_the_earlier() -> None:
@@ -466,7 +467,7 @@ def test_everything_here_is_stopped_once_before_a_shutdown() -> None:
     assert not node.queue.has_stopped_all(node.duties)
     node.end("proc:b", "success")
     assert node.queue.has_stopped_all(node.duties)
-    assert node.queue.unpublished == {}
+    assert node.queue.changes.results == {}
     assert node.spawn(stop=True) == ""
 
 
@@ -535,7 +536,7 @@ def test_request_is_executed_until_it_has_an_outcome(steps: list[tuple[str, str,
         assert sum(job.state not in {"watch", "stopped"} for job in node.queue.running.values()) <= MAX_WORKERS
     named = {record.request_id for record in node.records.values()}
     running = {job.request_id for job in node.queue.running.values()}
-    assert {each for each in done if each in named - running} <= {*node.queue.results_to_publish(node.duties)}
+    assert {each for each in done if each in named - running} <= {*node.make_status().results}
 
 
 @pytest.mark.parametrize(
