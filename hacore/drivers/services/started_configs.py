@@ -11,7 +11,8 @@ may contain passwords.
 
 from __future__ import annotations
 
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from urllib.parse import unquote
 
@@ -84,6 +85,19 @@ class StartedConfigs:
             self.unsaved.pop(sid, None)
         except OSError:
             self.unsaved[sid] = None
+
+    @contextmanager
+    def explain_outdated(self, sid: str, used: Config, current: Config) -> Iterator[None]:
+        """Add the way out to errors that no change of the current configuration can fix."""
+        try:
+            yield
+        except ServiceError as problem:
+            if split_config(used)[0] == split_config(current)[0]:
+                raise
+            raise ServiceError(
+                f"{problem}; this is the configuration it was started with. If it does not run any more, "
+                f"delete {self.path(sid)}"
+            ) from problem
 
 
 def with_timeouts_of(config: Config, started: Config | None) -> Config:

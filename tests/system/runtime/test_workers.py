@@ -10,7 +10,7 @@ import pytest
 from hacore.daemons.assignments import MAX_WORKERS
 from hacore.drivers.services import split_config, started_configs
 from hacore.protocol.requests import CollectOutcomes, EmitEvent, Job, Outcome, Spawn, Stop
-from hacore.runtime import workers
+from hacore.runtime import probes
 from hacore.runtime.workers import Workers
 from hacore.trace.recorder import Trace
 from tests.support.store_locations import becomes_true
@@ -91,7 +91,7 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[WorkerNode
         (agents / name).write_text(text.format(place=tmp_path))
         (agents / name).chmod(0o755)
     monkeypatch.setenv("OCF_ROOT", str(tmp_path / "ocf"))
-    monkeypatch.setattr(workers, "PROBE_RETRY_DELAY_S", 0.01)
+    monkeypatch.setattr(probes, "PROBE_RETRY_DELAY_S", 0.01)
     node = WorkerNode(tmp_path)
     yield node
     node.workers.trace.close()

@@ -21,7 +21,7 @@ from hacore.drivers.services import DriverUnavailableError, describe_service, fi
 from hacore.drivers.services.registry import SERVICE_TYPES
 from hacore.linux.clock import now_s
 from hacore.protocol.requests import CollectOutcomes, FindCopies, FindServices, Job, KillServices, Outcome, Spawn
-from hacore.runtime import workers as workers_module
+from hacore.runtime import probes
 from hacore.runtime.copy_finder import CopyFinder
 from hacore.runtime.presence_probe import ServiceFinder
 from hacore.runtime.service_killer import ServiceKiller
@@ -175,7 +175,7 @@ def wait_for_outcome(collect: Callable[[], tuple[Outcome, ...]]) -> Outcome:
 def test_node_without_the_plug_in_reports_nothing_as_ended(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, sid: str, state: str
 ) -> None:
-    monkeypatch.setattr(workers_module, "PROBE_RETRY_DELAY_S", 0)
+    monkeypatch.setattr(probes, "PROBE_RETRY_DELAY_S", 0)
     job, wake = Job("1", sid, state, {"members": ["disk:a"]}), threading.Event()
     workers = Workers("node1", tmp_path, Trace(tmp_path / "trace.jsonl", "node1", "lrm"))
     workers.spawn(Spawn(job))
