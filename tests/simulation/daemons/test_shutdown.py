@@ -111,6 +111,7 @@ def test_disarmed_node_stops_its_services_in_order(mode: str, has_store: bool) -
     cluster.assert_return()
 
 
+@SLOW
 def test_failed_stop_does_not_keep_a_disarmed_node_up() -> None:
     cluster = ShutdownCluster(DB)
     cluster.disarm()
@@ -180,6 +181,7 @@ def test_last_of_several_nodes_stops_its_services_without_the_store() -> None:
     cluster.assert_return()
 
 
+@SLOW
 def test_services_of_a_last_node_that_stays_off_need_a_confirmation() -> None:
     """The others cannot distinguish it from a node that still extends its own lease."""
     cluster = ShutdownCluster(DB)
@@ -210,7 +212,7 @@ def test_node_stays_while_it_extends_the_lease_of_a_node_that_stops_services() -
     cluster.assert_stopped(f"stop {DB} on n1", f"stop {WEB} on n2")
 
 
-@pytest.mark.parametrize("nodes", [2, 3])
+@pytest.mark.parametrize("nodes", [2, pytest.param(3, marks=SLOW)])
 def test_reboot_that_costs_the_quorum_leaves_services_running(nodes: int) -> None:
     """Two nodes whose witness is dead, or three of which one is."""
     cluster = ShutdownCluster(DB, nodes=nodes)
@@ -243,7 +245,7 @@ def shut_cluster_down(cluster: ShutdownCluster) -> None:
     cluster.wait_until(60, lambda: {*map(cluster.operator.service_state, cluster.operator.resources)} == {"stopped"})
 
 
-@pytest.mark.parametrize("is_disarmed", [False, True])
+@pytest.mark.parametrize("is_disarmed", [pytest.param(False, marks=SLOW), True])
 def test_cluster_shutdown_stops_in_reverse_order_and_ends_with_the_next_boot(is_disarmed: bool) -> None:
     cluster = ShutdownCluster(DB)
     cluster.add_application("n2")
@@ -261,6 +263,7 @@ def test_cluster_shutdown_stops_in_reverse_order_and_ends_with_the_next_boot(is_
     assert cluster.log[2:] == [f"start {DB} on n1", f"start {APP} on n2"]
 
 
+@SLOW
 def test_services_start_elsewhere_if_their_node_does_not_return_from_a_cluster_shutdown() -> None:
     cluster = ShutdownCluster(DB, timing=Timing(reboot_s=30))
     shut_cluster_down(cluster)
@@ -277,6 +280,7 @@ def test_cluster_shutdown_is_cancelled() -> None:
     cluster.assert_return()
 
 
+@SLOW
 def test_failed_stop_does_not_delay_the_earlier_services_of_a_cluster_shutdown() -> None:
     cluster = ShutdownCluster(DB)
     cluster.add_application("n2")
@@ -286,6 +290,7 @@ def test_failed_stop_does_not_delay_the_earlier_services_of_a_cluster_shutdown()
     assert cluster.operator.service_state(APP) == "error"
 
 
+@SLOW
 def test_shutdown_that_no_master_has_processed_ends_with_the_next_boot() -> None:
     cluster = ShutdownCluster()
     for name in cluster.sim.nodes:
