@@ -22,16 +22,9 @@ from hacore.documents.schema import (
     started_version,
     status_of,
 )
-from hacore.documents.service_problems import (
-    describe_health,
-    find_health,
-    find_last_reason,
-    find_lock,
-    summarize_health,
-)
-from hacore.manager.node_checks import describe_held_starts
+from hacore.documents.service_problems import explain_health, find_last_reason, find_lock
+from hacore.manager.dry_run import describe_delayed_starts
 from hacore.manager.shortages import find_shortages
-from hacore.manager.start_order import describe_waits
 from hacore.manager.timing_change import TimingChange
 from hacore.manager.update_checks import HEALTHY_NODE_STATES
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock, heartbeat_key
@@ -163,21 +156,18 @@ def request_progress(sid: str, snapshot: Snapshot) -> Progress:
 def _start_progress(snapshot: Snapshot, sid: str, record: ServiceRecord, version: int) -> Progress:
     text = f"{sid}: {record.state} on {record.node}"
     if record.state != "started" or not record.running:
-        text += _describe_start_delay(snapshot, sid, record.node)
+        text += _describe_start_delay(snapshot, sid, record)
         return Progress(text, done=False if record.state == "error" else None)
     if started_version(snapshot, sid, record.node) < version:
         return Progress(f"{text}, not restarted yet")
     return Progress(f"{text}, running", done=True)
 
 
-def _describe_start_delay(snapshot: Snapshot, sid: str, node: str) -> str:
-    waits = find_shortages(snapshot) | describe_waits(snapshot) | describe_held_starts(snapshot)
-    if wait := find_lock(snapshot, sid, node) or waits.get(sid):
-        return f"; {wait}"
-    parts = find_health(snapshot, status_of(snapshot).services[sid])
-    if health := describe_health("it", node, summarize_health(parts)):
-        return f"; {health}"
-    reason = find_last_reason(snapshot, sid, node)
+def _describe_start_delay(snapshot: Snapshot, sid: str, record: ServiceRecord) -> str:
+    lock = find_lock(snapshot, sid, record.node)
+    if delay := lock or describe_delayed_starts(snapshot).get(sid) or explain_health(snapshot, record):
+        return f"; {delay}"
+    reason = find_last_reason(snapshot, sid, record.node)
     return f"; last failure: {reason}" if reason else ""
 
 
@@ -206,7 +196,7 @@ def restart_progress(sid: str, version: int, snapshot: Snapshot) -> Progress:
     if record.state == "error" or resource.state != "started":
         return Progress(f"{text}, requested state {resource.state}", done=False)
     if started_version(snapshot, sid, record.node) < version:
-        return Progress(f"{text}, not restarted yet{_describe_start_delay(snapshot, sid, record.node)}")
+        return Progress(f"{text}, not restarted yet{_describe_start_delay(snapshot, sid, record)}")
     return Progress(f"{text}{', restarted' if record.running else ''}", done=record.running or None)
 
 

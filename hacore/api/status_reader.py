@@ -6,6 +6,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from functools import cache, partial
 from pathlib import Path
 from typing import Literal
 
@@ -40,6 +41,7 @@ from hacore.documents.schema import (
     RESOURCES,
     SETTINGS,
     UNREADABLE,
+    LrmStatus,
     Resource,
     ServiceRecord,
     Status,
@@ -51,14 +53,11 @@ from hacore.documents.schema import (
     members_of,
     resources_of,
     settings_of,
-    started_version,
     status_of,
 )
 from hacore.documents.service_problems import (
     describe_failed_move,
     describe_problem,
-    find_health,
-    find_last_reason,
     find_problem,
     summarize_health,
 )
@@ -248,14 +247,18 @@ def _build_services(snapshot: Snapshot, manager: Status) -> dict[str, ServiceSta
     """Combine the configuration of each service with the master's record of it; either may be missing."""
     resources, returns, waits = resources_of(snapshot), find_delayed_returns(snapshot), describe_waits(snapshot)
     conflicts, timing = explain_admissions(snapshot, describe_service), timing_or_default(snapshot)
-    exits = sum((Counter(lrm_of(snapshot, node).exits) for node in manager.nodes), Counter[str]())
+    read_lrm = cache(partial(lrm_of, snapshot))
+    lrms = {node: read_lrm(node) for node in manager.nodes}
+    exits = sum((Counter(lrm.exits) for lrm in lrms.values()), Counter[str]())
     services, shortages, held = {}, find_shortages(snapshot), describe_held_starts(snapshot)
     for sid in sorted({*resources, *manager.services}):
         resource = resources.get(sid)
         record = manager.services.get(sid) or ServiceRecord(state="", node=resources[sid].node, request_id="")
         members = resource.member_ids() if resource else ()
-        outcome, parts = lrm_of(snapshot, record.node).results.get(record.request_id), find_health(snapshot, record)
+        lrm = read_lrm(record.node)
+        outcome, parts = lrm.results.get(record.request_id), lrm.health.get(record.request_id, {})
         health = summarize_health(parts) if record.state == "started" else None
+        failed_check = describe_failed_check(snapshot, manager, sid, record) if record.state == "new" else ""
         services[sid] = ServiceStatus(
             state=record.state or None,
             node=record.node,
@@ -267,11 +270,11 @@ def _build_services(snapshot: Snapshot, manager: Status) -> dict[str, ServiceSta
             health_reason=(health and health.reason) or None,
             unmonitored=_explain_unmonitored(manager, resource, record, outcome),
             followed=record.followed,
-            restart=_pending_restart(snapshot, sid, resource, record),
+            restart=_pending_restart(resource, record, lrm.versions.get(sid, 0)),
             failed_nodes=record.failed_nodes,
             failed_cycles=record.failed_cycles,
-            problem=_describe_problem(snapshot, manager, sid, record, timing),
-            last_failure=find_last_reason(snapshot, sid, record.node) or None,
+            problem=failed_check or _describe_problem(lrms, sid, record, timing),
+            last_failure=(sid in lrm.problems and lrm.problems[sid].reason) or None,
             exits=exits[sid],
             members=[_build_member(it, exits[member_key(sid, it)], record, outcome, parts) for it in members],
             maintenance_node=record.maintenance_node or None,
@@ -281,7 +284,7 @@ def _build_services(snapshot: Snapshot, manager: Status) -> dict[str, ServiceSta
             returns_to=returns.get(sid),
             failed_move=describe_failed_move(sid, record) if sid in returns and record.failed_target else None,
             start_order=waits.get(sid),
-            busy=lrm_of(snapshot, record.node).busy.get(sid),
+            busy=lrm.busy.get(sid),
             shortage=shortages.get(sid),
             node_check=held.get(sid),
             conflict=conflicts.get(sid),
@@ -318,24 +321,19 @@ def _explain_unmonitored(
     return next((reason for reason, applies in reasons.items() if applies), None)
 
 
-def _describe_problem(
-    snapshot: Snapshot, manager: Status, sid: str, record: ServiceRecord, timing: Timing
-) -> str | None:
-    if record.state == "new":
-        return describe_failed_check(snapshot, manager, sid, record) or None
-    problem = find_problem(snapshot, manager, record, sid, timing)
-    if problem:
+def _describe_problem(lrms: Mapping[str, LrmStatus], sid: str, record: ServiceRecord, timing: Timing) -> str | None:
+    if problem := find_problem(lrms, record, sid, timing):
         return describe_problem(sid, problem, record, time_of_day_s())
-    return f"{sid} could not be started on {', '.join(record.failed_nodes)}" if record.failed_nodes else None
+    has_failed = record.failed_nodes and record.state != "new"
+    return f"{sid} could not be started on {', '.join(record.failed_nodes)}" if has_failed else None
 
 
 def _pending_restart(
-    snapshot: Snapshot, sid: str, resource: Resource | None, record: ServiceRecord
+    resource: Resource | None, record: ServiceRecord, started_version: int
 ) -> Literal["needed", "requested"] | None:
     """Return "requested" or "needed" if the service runs with an older version of its configuration."""
     if resource is None or not record.running:
         return None
-    started = started_version(snapshot, sid, record.node)
-    if started < resource.restart_version:
+    if started_version < resource.restart_version:
         return "requested"
-    return "needed" if started < resource.version else None
+    return "needed" if started_version < resource.version else None

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from hacore.documents.checks import HEALTHY, STARTING, UNHEALTHY, UNKNOWN
-from hacore.documents.schema import ServiceRecord, Status, lrm_of
+from hacore.documents.schema import LrmStatus, ServiceRecord, lrm_of
 from hacore.protocol.requests import Busy, Health, Snapshot
 from hacore.protocol.timing import Timing, start_pause_s
 
@@ -23,12 +23,11 @@ class ServiceProblem(NamedTuple):
 
 
 def find_problem(
-    snapshot: Snapshot, status: Status, record: ServiceRecord, sid: str, timing: Timing
+    lrms: Mapping[str, LrmStatus], record: ServiceRecord, sid: str, timing: Timing
 ) -> ServiceProblem | None:
-    """Return the last problem of a service that should run, None if there is none. Raises DocumentError."""
+    """Return the last problem of a service that should run, None if there is none. ``lrms`` is by node."""
     if record.state != "started" and not (record.state == "relocate" and record.node in record.failed_nodes):
         return None
-    lrms = {node: lrm_of(snapshot, node) for node in status.nodes}
     problems = {node: lrm.problems[sid] for node, lrm in lrms.items() if sid in lrm.problems}
     if record.node in problems and lrms[record.node].results.get(record.request_id) == "unknown":
         return ServiceProblem(record.node, problems[record.node].reason, None, problems[record.node].is_cleanup)
@@ -47,9 +46,10 @@ def find_last_reason(snapshot: Snapshot, sid: str, node: str) -> str:
     return problem.reason if problem else ""
 
 
-def find_health(snapshot: Snapshot, record: ServiceRecord) -> dict[str, Health]:
-    """Return what the service's node reports, by member or WHOLE. Raises DocumentError."""
-    return lrm_of(snapshot, record.node).health.get(record.request_id, {})
+def explain_health(snapshot: Snapshot, record: ServiceRecord) -> str:
+    """Return what :func:`describe_health` does, for a text that has named the service. Raises DocumentError."""
+    parts = lrm_of(snapshot, record.node).health.get(record.request_id, {})
+    return describe_health("it", record.node, summarize_health(parts))
 
 
 def summarize_health(parts: Mapping[str, Health]) -> Health | None:

@@ -31,11 +31,12 @@ from hacore.documents.schema import (
 )
 from hacore.documents.service_facts import Describer
 from hacore.manager.decision_cache import DecisionCache
-from hacore.manager.node_checks import assume_passing
+from hacore.manager.node_checks import assume_passing, describe_held_starts
 from hacore.manager.placement.selection import choose_node
 from hacore.manager.round import decide
 from hacore.manager.round_state import Event, NodeObservations, RoundState
 from hacore.manager.shortages import find_shortages
+from hacore.manager.start_order import describe_waits
 from hacore.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.protocol.requests import JSON, Document, Snapshot
 
@@ -145,6 +146,11 @@ def find_delayed_returns(snapshot: Snapshot) -> dict[str, str]:
         if record.state == "started" and sid in view.resources
     }
     return {sid: node for sid, node in better.items() if node in status.failures and node != status.services[sid].node}
+
+
+def describe_delayed_starts(snapshot: Snapshot) -> dict[str, str]:
+    """Return what each delayed start waits for: node checks, else the start order, else room. Raises DocumentError."""
+    return find_shortages(snapshot) | describe_waits(snapshot) | describe_held_starts(snapshot)
 
 
 def _find_stranded(snapshot: Snapshot) -> dict[str, str]:

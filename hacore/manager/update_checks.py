@@ -57,6 +57,7 @@ def first_difference(before: Snapshot, snapshot: Snapshot, node: str) -> str:
 
 def _differences(before: Snapshot, snapshot: Snapshot, node: str) -> Iterator[str]:
     old, new = status_of(before).services, status_of(snapshot).services
+    lrm = lrm_of(snapshot, node)
     for sid, old_record in sorted(old.items()):
         if old_record.node != node:
             continue
@@ -66,11 +67,11 @@ def _differences(before: Snapshot, snapshot: Snapshot, node: str) -> Iterator[st
             yield f"{sid} is on {new[sid].node}"
         elif new[sid].state != old_record.state:
             yield f"{sid} is in state {new[sid].state}, and was {old_record.state}"
-        elif sid in lrm_of(snapshot, node).busy:
+        elif sid in lrm.busy:
             continue  # its backup may have stopped it
         elif old_record.running and not new[sid].running:  # one that was starting may have become healthy
             yield f"{sid} is not running"
-    if (mode := lrm_of(snapshot, node).mode) == "restart":
+    if (mode := lrm.mode) == "restart":
         yield "its LRM has not yet reported that it is back"
     has_services = any(record.node == node and record.state == "started" for record in new.values())
     if has_services and (mode != "active" or has_released_lock(snapshot, node)):

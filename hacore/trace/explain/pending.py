@@ -11,12 +11,10 @@ from typing import Any
 
 from hacore.documents.presence_reports import describe_obstacle, reports_on_new_service
 from hacore.documents.schema import RESOURCES, RULES, STATUS, DocumentError, lrm_key, lrm_of, status_of
-from hacore.documents.service_problems import describe_health, find_health, find_lock, summarize_health
+from hacore.documents.service_problems import explain_health, find_lock
 from hacore.documents.validation import DocumentFilter
-from hacore.manager.node_checks import describe_held_starts
+from hacore.manager.dry_run import describe_delayed_starts
 from hacore.manager.round_state import NodeObservations, RoundState
-from hacore.manager.shortages import find_shortages
-from hacore.manager.start_order import describe_waits
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 from hacore.protocol.requests import Document, Snapshot
 from hacore.protocol.tables import TABLES
@@ -277,7 +275,7 @@ def _find_pending(history: History, sid: str, away: Collection[str]) -> PendingS
         if state.name not in {"fence", "recovery", "freeze"} and (lock := find_lock(snapshot, sid, node)):
             text = f"requested {requested}, now in state {state.name}; {lock}"
         elif state.name == requested == "started" and node not in away:
-            text = _explain_health(snapshot, sid)
+            text = _explain_monitoring(snapshot, sid)
         if text:
             return PendingService(sid, node, text)
     found = _last_probe(history, sid, node)
@@ -290,13 +288,13 @@ def _find_pending(history: History, sid: str, away: Collection[str]) -> PendingS
     return None if is_settled else _describe_pending(history, sid, record, requested)
 
 
-def _explain_health(snapshot: Snapshot, sid: str) -> str:
+def _explain_monitoring(snapshot: Snapshot, sid: str) -> str:
     """Return why a started service is not known to be well; "" if there is no such report. Raises DocumentError."""
     record = status_of(snapshot).services[sid]
     lrm = lrm_of(snapshot, record.node)
     if lrm.results.get(record.request_id) == "unknown" and (problem := lrm.problems.get(sid)):
         return f"it cannot be {'stopped' if problem.is_cleanup else 'monitored'}: {problem.reason}"
-    return describe_health("it", record.node, summarize_health(find_health(snapshot, record)))
+    return explain_health(snapshot, record)
 
 
 def _describe_pending(history: History, sid: str, record: Mapping[str, Any], requested: str) -> PendingService:
@@ -309,8 +307,7 @@ def _describe_pending(history: History, sid: str, record: Mapping[str, Any], req
     if history.document(STATUS).get("disarm"):  # this explains enough
         return PendingService(sid, node, text)
     with suppress(DocumentError):
-        snapshot = _latest_documents(history)
-        text = (find_shortages(snapshot) | describe_waits(snapshot) | describe_held_starts(snapshot)).get(sid, text)
+        text = describe_delayed_starts(_latest_documents(history)).get(sid, text)
     why = [*describe_decisions(history.service_changes(sid)[-1:]), *_explain_delay(history, sid, record)]
     if state.name == "started" and found and _has_succeeded(history, record):
         why.append(evidence(found, f"{sid} was found down on {node}"))
