@@ -17,6 +17,8 @@ copies/<node>   that node's LRM, when it finds or stops a second copy
 checks/<node>   that node's LRM: see hacore.manager.node_checks
 lock/*          see hacore.protocol.locks
 machine/*       see hacore.manager.registration, also for refused/*
+timing/*        each node's main process: see hacore.manager.timing_change
+peers/*         the CRMs: the key for their messages, and where each listens
 expiry/*        each node's CRM, for its own node
 heartbeat/*     each node's daemons, for their own node
 """
