@@ -153,6 +153,7 @@ _LRM_STATUS = DocumentType(
         ("versions", "*"),
         ("exits", "*"),
         ("problems", "*"),
+        ("busy",),
         ("cleared",),
         ("holders",),
         ("not_running",),

@@ -32,6 +32,7 @@ from hacore.documents.schema import (
     dump,
     lrm_key,
 )
+from hacore.documents.validation import leave_out_invalid
 from hacore.protocol.names import InvalidNameError, check_node, check_sid
 from hacore.protocol.requests import Document, Snapshot
 
@@ -57,6 +58,12 @@ def test_absent_documents_do_not_share_their_defaults() -> None:
     schema.lrm_of(EMPTY, "n1").results["1"] = "success"
     assert (Status().nodes, Commands().queue, LrmStatus().results) == ({}, [], {})
     assert ServiceRecord("started", "n1", "1").failed_nodes is not ServiceRecord("started", "n1", "1").failed_nodes
+
+
+@pytest.mark.parametrize("field", sorted({*LrmStatus.__struct_fields__} - {"generation"}))
+def test_invalid_entry_of_an_lrm_status_leaves_the_other_fields_valid(field: str) -> None:
+    seen = leave_out_invalid(snapshot_with(lrm_key("n1"), {"generation": 4, field: {"vm:1": 1.5}}))
+    assert schema.lrm_of(seen, "n1") == LrmStatus(generation=4)
 
 
 RECORDS = {"vm:1": ServiceRecord("migrate", "n1", "4", target="n2")}
