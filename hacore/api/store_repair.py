@@ -25,7 +25,7 @@ class StoreRepair:
 def repair_store(directory: Path, off: Collection[str] = ()) -> list[StoreRepair]:
     """Repair the store and its history, as far as they are damaged. ``off``: nodes that are switched off.
 
-    Raises RefusedError if another node cannot be reached, because only that node may know the newest state.
+    Raises RefusedError if another node cannot be reached, because only that node may have the newest state.
     """
     config = load_config(directory)
     if not isinstance(config.store, PmxcfsBackend):

@@ -40,7 +40,6 @@ class FailureTimer:
     def find_running(
         self, wait_s: Callable[[int], float], online: Collection[str], now_s: float
     ) -> frozenset[NodeFailure]:
-        """The other failures, as far as their timers run."""
-        return frozenset(failure for failure in self._timers if failure.node in online) - self.find_elapsed(
-            wait_s, now_s
-        )
+        """The failures of online nodes for which ``wait_s`` has not elapsed yet."""
+        elapsed = self.find_elapsed(wait_s, now_s)
+        return frozenset(failure for failure in self._timers if failure.node in online and failure not in elapsed)

@@ -31,7 +31,7 @@ class LoadReport(msgspec.Struct, omit_defaults=True):
 
     size: Capacity
     service_sizes: dict[str, Capacity] = {}
-    """As far as their drivers know them."""
+    """Only of services whose drivers can read a size."""
     usage: Usage | None = None
     """Only with the scheduler ``dynamic``."""
     service_usages: dict[str, Usage] = {}

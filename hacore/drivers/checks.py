@@ -43,8 +43,10 @@ def run_check(check: Check, variables: Mapping[str, str] | None = None) -> Check
     except OSError as problem:
         is_local = bool(check.command) or isinstance(problem, socket.gaierror) or problem.errno in _LOCAL_ERRORS
         result = CheckResult("unknown" if is_local else "failed", problem.strerror or str(problem))
-    except http.client.HTTPException as problem:
-        result = CheckResult("failed", str(problem) if type(problem) is _StatusError else "the answer is not HTTP")
+    except _StatusError as problem:
+        result = CheckResult("failed", str(problem))
+    except http.client.HTTPException:
+        result = CheckResult("failed", "the answer is not HTTP")
     return result._replace(reason=result.reason[-MAX_REASON_LENGTH:])
 
 
@@ -78,7 +80,7 @@ def _run_request(check: Check) -> CheckResult:
     return _PASSED
 
 
-class _StatusError(http.client.HTTPException):
+class _StatusError(Exception):
     """The server has answered with the status of an error."""
 
 

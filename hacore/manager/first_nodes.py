@@ -29,10 +29,8 @@ def assign_first_nodes(snapshot: Snapshot, services: Mapping[str, Resource]) -> 
         raise RefusedError("the cluster has no nodes; run `hacore member add NODE`")
     usable = [node for node in members if status.nodes.get(node, "online") == "online"] or members
     rules = compile_rules(rules_of(snapshot), members)
-    cache, snapshot = (
-        DecisionCache(),
-        with_documents(snapshot, {RESOURCES: dump(dict(services)), **assume_passing(snapshot)}),
-    )
+    snapshot = with_documents(snapshot, {RESOURCES: dump(dict(services)), **assume_passing(snapshot)})
+    cache = DecisionCache()
     budget = cache.budget(snapshot, rules)
     states = dict.fromkeys(services, "started") | dict.fromkeys(budget.memory.keys() - budget.wanted, "stopped")
     records = {sid: ServiceRecord(states[sid], node, "") for sid, node in nodes.items()}

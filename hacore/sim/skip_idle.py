@@ -80,10 +80,8 @@ def longest_timer_s(sim: Simulator) -> float:
     timing, status = sim.timing, sim.store[STATUS].value or {}
     idle_s = max(timing.idle_rounds, timing.master_idle_rounds) * timing.round_s
     services = status.get("services", {})
-    is_waiting = any(
-        record["state"] == "freeze" or has_departed(sim.store.read((heartbeat_key(""),)), record["node"])
-        for record in services.values()
-    )
+    heartbeats = sim.store.read((heartbeat_key(""),))
+    is_waiting = any(it["state"] == "freeze" or has_departed(heartbeats, it["node"]) for it in services.values())
     lrms = {node.daemons["lrm"].machine: node for node in sim.nodes.values() if "lrm" in node.daemons}
     has_exits = any(lrm.jobs.remembers_exits(sim.read_clock(node)) for lrm, node in lrms.items())
     has_pauses = any(record.get("failed_cycles") for record in services.values()) or any(

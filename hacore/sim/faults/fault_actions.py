@@ -244,10 +244,8 @@ class FaultActions:
         if not (sids := sorted(node.running & self.operator.resources.keys())):
             return ""
         sid = self.rng.choice(sids)
-        member, resource = (
-            self.rng.choice(self.sim.services.running_members(node.name, sid)),
-            self.operator.resources[sid],
-        )
+        member = self.rng.choice(self.sim.services.running_members(node.name, sid))
+        resource = self.operator.resources[sid]
         if member == sid:
             resource.health = QUICK_CHECK
         else:

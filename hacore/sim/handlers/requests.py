@@ -569,23 +569,23 @@ class RequestHandler:
         """Answer at once; if the monitor hangs, answer or end the worker after ``PROBE_GIVE_UP_S``."""
         sid, unresponsive = request.sid, self.sim.services.unresponsive
         if sid not in unresponsive:
-            return False, health_checks.assess(self.sim, process, self._observe(process.node, sid))
+            return False, self._observe(process, sid)
 
         def finish() -> None:
             if sid in unresponsive:
                 self.sim.finish(process, undetermined_outcome(process.machine.job))
             else:
-                self.sim.answer(process, health_checks.assess(self.sim, process, self._observe(process.node, sid)))
+                self.sim.answer(process, self._observe(process, sid))
 
         self.sim.schedule(PROBE_GIVE_UP_S, lambda: self.sim.proceed(process, finish))
         return ANSWER_LATER
 
-    def _observe(self, node: Node, sid: str) -> Observation:
+    def _observe(self, worker: Process, sid: str) -> Observation:
         services = self.sim.services
-        observation, busy = services.probe(node.name, sid), services.find_lock(sid)
+        observation, busy = services.probe(worker.node.name, sid), services.find_lock(sid)
         if self.sim.finds_locks and (busy or sid in services.with_local_data):
-            return replace(observation, busy=busy, has_local_data=sid in services.with_local_data)
-        return observation
+            observation = replace(observation, busy=busy, has_local_data=sid in services.with_local_data)
+        return health_checks.assess(self.sim, worker, observation)
 
     def _unlock(self, process: Process, request: AbortOperation | RemoveLock) -> tuple[bool, Any]:
         """An operation that is aborted removes its lock."""
