@@ -159,7 +159,7 @@ def _start_progress(snapshot: Snapshot, sid: str, record: ServiceRecord, version
         text += _describe_start_delay(snapshot, sid, record)
         return Progress(text, done=False if record.state == "error" else None)
     if started_version(snapshot, sid, record.node) < version:
-        return Progress(f"{text}, not restarted yet")
+        return Progress(f"{text}, not restarted yet{_describe_start_delay(snapshot, sid, record)}")
     return Progress(f"{text}, running", done=True)
 
 

@@ -32,8 +32,9 @@ def enable_maintenance(cluster: Connection, node: str) -> Operation:
 
     operation = queue_command(cluster, make_command, partial(goals.evacuation_progress, node))
     expected = Planner(seen).maintenance(node)
-    short = sorted(expected.stranded.keys() & expected.shortages.keys())
-    warnings += tuple(StatusWarning(WarningCode.NO_ROOM, sid, f"{sid} {expected.stranded[sid]}") for sid in short)
+    for sid, reason in expected.stranded.items():
+        code = WarningCode.NO_ROOM if sid in expected.shortages else WarningCode.BLOCKS_MAINTENANCE
+        warnings += (StatusWarning(code, sid, f"{sid} {reason}"),)
     return replace(operation, warnings=warnings)
 
 

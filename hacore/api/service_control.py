@@ -19,12 +19,13 @@ from hacore.documents.rules import compile_rules, rules_of
 from hacore.documents.schema import Resource, members_of, status_of
 from hacore.errors import ArgumentError, RefusedError
 from hacore.manager.dry_run import Plan
+from hacore.manager.node_checks import describe_held_starts, read_checks
 from hacore.manager.shortages import explain_shortage
 from hacore.protocol.requests import Snapshot
 
 
 def start(cluster: Connection, sid: str) -> Operation:
-    """Request the state started; done when the service runs. Raises RefusedError if the service is in error."""
+    """Request the state started; done when the service runs. Raises RefusedError if nothing would start it."""
     for obstacle in find_start_obstacles(read(cluster.store), sid):
         raise RefusedError(obstacle.text)
     return change(cluster, sid, state="started")
@@ -45,9 +46,10 @@ def restart(cluster: Connection, sid: str) -> Operation:
         return count_change(resource, restart=True)
 
     _, resource = edit_service(cluster, sid, request_restart)
-    return Operation(
-        cluster, partial(goals.restart_progress, sid, resource.restart_version), "the restart is still requested"
-    )
+    delay = describe_held_starts(read(cluster.store)).get(sid)
+    warnings = (StatusWarning(WarningCode.WAITS_FOR_NODE_CHECK, sid, delay),) if delay else ()
+    goal = partial(goals.restart_progress, sid, resource.restart_version)
+    return Operation(cluster, goal, "the restart is still requested", warnings)
 
 
 def stop(cluster: Connection, sid: str, *, kill_after_s: float | None = None) -> Operation:
@@ -91,6 +93,9 @@ def _move(cluster: Connection, verb: str, sid: str, node: str) -> Operation:
             raise RefusedError(f"{sid} is already on {node}; to restart it there, run `hacore restart {sid}`")
         if not compile_rules(rules_of(snapshot), members_of(snapshot)).allows(sid, node):
             raise RefusedError(f"a strict rule does not allow {sid} on {node}; see `hacore rules`")
+        is_online = status_of(snapshot).nodes.get(node) == "online"
+        if is_online and (obstacle := read_checks(snapshot).explain_obstacle(sid, node)):
+            raise RefusedError(f"{sid} cannot move to {node}: {obstacle}; see `hacore rules`")
         if shortage := explain_shortage(snapshot, sid, node):
             raise RefusedError(f"{sid} does not fit: {shortage}; stop or move another service first")
         return f"{verb} {sid} {node}"

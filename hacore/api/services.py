@@ -42,6 +42,7 @@ from hacore.manager.change_rules import (
     check_stable,
     is_search_needed,
 )
+from hacore.manager.cluster_shutdown import is_shutdown_requested
 from hacore.manager.first_nodes import assign_first_nodes
 from hacore.manager.shortages import find_shortages
 from hacore.protocol.names import check_node, check_sid
@@ -256,6 +257,9 @@ def find_start_obstacles(snapshot: Snapshot, sid: str) -> Iterator[StatusWarning
     elif any(command.text.split()[:2] == ["stop", sid] for command in commands_of(snapshot).queue):
         advice = f"run `hacore start {sid}` when `hacore status` no longer lists it"
         yield StatusWarning(Code.STOP_QUEUED, sid, f"a stop of {sid} is still queued; {advice}")
+    elif is_shutdown_requested(snapshot):
+        text = f"the cluster is shut down, so {sid} does not start before the next boot or `hacore shutdown --cancel`"
+        yield StatusWarning(Code.SHUT_DOWN, sid, text)
 
 
 def advise_waiting(sid: str) -> str:

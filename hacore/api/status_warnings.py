@@ -130,6 +130,7 @@ def _copy_warnings(copy: SecondCopy) -> Conditions:
 def _service_warnings(sid: str, service: ServiceStatus, status: ClusterStatus) -> Conditions:
     node, state = service.node, service.state
     is_away = node not in status.nodes or status.nodes[node].state in OFFLINE_STATES
+    is_start_due = (state, service.requested) == ("stopped", "started") and not (status.shutdown or status.disarm)
     if service.conflict:
         yield Code.SERVICE_CONFLICT, service.conflict
     if service.shortage:
@@ -141,10 +142,10 @@ def _service_warnings(sid: str, service: ServiceStatus, status: ClusterStatus) -
         yield Code.SERVICE_UNREADABLE, f"{sid} is left alone, because its configuration or record is invalid"
     elif state == "fence":
         yield Code.WAITS_FOR_FENCING, f"{sid} waits for {node} to be fenced"
-    elif state == "recovery" and not service.shortage:
+    elif state == "recovery" and not (service.shortage or service.node_check):
         text = f"{sid} cannot be recovered: no allowed node is online; see `hacore why waiting {sid}`"
         yield Code.NO_RECOVERY_NODE, text
-    elif state == "freeze" and service.outcome == "success":
+    elif (state, service.outcome) == ("freeze", "success") or (is_start_due and is_away):
         text = f"{sid} was stopped for a reboot of {node}, and starts elsewhere if {node} does not return in time"
         yield Code.STOPPED_FOR_REBOOT, text
     elif state == "freeze" and status.disarm is None:

@@ -17,7 +17,7 @@ _OPTIONS: dict[str, tuple[str, str, Any, str]] = {
     "tcp": ("tcp", "HOST:PORT", str, "Check that a connection is accepted."),
     "interval_s": ("interval", "SECONDS", _SECONDS, "Time between checks (default: {:g})."),
     "timeout_s": ("timeout", "SECONDS", _SECONDS, "Time after which a check fails (default: {:g})."),
-    "retries": ("retries", "N", int, "Consecutive failures that mean unhealthy (default: {})."),
+    "retries": ("retries", "N", int, "Failures in a row before hacore acts (default: {})."),
     "start_period_s": (
         "start-period",
         "SECONDS",

@@ -211,7 +211,8 @@ def format_plan(result: Plan) -> Iterator[tuple[str, ...]]:
     for event in result.events:
         yield from _format_event(event.kind, event.fields)
     for sid, node in result.unplaced.items():
-        yield "no node", sid, f"was on {node}; {result.shortages.get(sid, 'no remaining node is allowed')}"
+        reason = result.shortages.get(sid) or result.failed_checks.get(sid, "no remaining node is allowed")
+        yield "no node", sid, f"was on {node}; {reason}"
     for sid, reason in result.stranded.items():
         yield "stays", sid, reason
     for id_, reasons in sorted(result.infeasible.items()):

@@ -322,10 +322,10 @@ class JobQueue:
         return needs_monitoring(state, outcome) and now_s - self._last_started_s.get(sid, 0.0) >= self.timing.monitor_s
 
     def _is_restart_due(self, sid: str, duties: NodeDuties) -> bool:
-        """Whether an operator has requested a restart since the service was started."""
+        """Whether an operator has requested a restart since the service was started, and a start could follow."""
         resource = duties.resources.get(sid)
         version = self.changes.versions.get(sid, duties.lrm_status.versions.get(sid, 0))
-        return resource is not None and version < resource.restart_version
+        return resource is not None and version < resource.restart_version and self.node_checks.are_passing(sid)
 
     def start_chosen(self, round_start_s: float, *, is_shutdown: bool = False) -> Job:
         """Mark the chosen job as running, and return it."""

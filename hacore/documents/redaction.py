@@ -57,7 +57,7 @@ def hide_document(key: str, value: JSON) -> JSON:
     if _is_public(key):
         return value
     if key in {RESOURCES, ADMITTED} and isinstance(value, dict):
-        return {sid: _hide_fields(service, _PUBLIC_SERVICE_FIELDS) for sid, service in value.items()}
+        return {sid: _hide_service(service) for sid, service in value.items()}
     if key == RULES and isinstance(value, dict):
         return {id_: _hide_check(rule) for id_, rule in value.items()}
     if key == SETTINGS and isinstance(value, dict):
@@ -104,6 +104,16 @@ def _hide_fencing(nodes: JSON) -> JSON:
     if not isinstance(nodes, dict):
         return hide(nodes)
     return {node: _hide_items(levels, hide_level) for node, levels in nodes.items()}
+
+
+def _hide_service(service: JSON) -> JSON:
+    """Hide a service's configuration, and what its health checks run."""
+    hidden = _hide_fields(service, _PUBLIC_SERVICE_FIELDS)
+    if isinstance(service, dict) and "health" in service:
+        hidden["health"] = _hide_fields(service["health"], _PUBLIC_CHECK_FIELDS)
+    if isinstance(service, dict) and isinstance(checks := service.get("member_health"), dict):
+        hidden["member_health"] = {name: _hide_fields(check, _PUBLIC_CHECK_FIELDS) for name, check in checks.items()}
+    return hidden
 
 
 def _hide_check(rule: JSON) -> JSON:

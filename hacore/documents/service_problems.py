@@ -20,6 +20,8 @@ class ServiceProblem(NamedTuple):
     """The time of day of the next start; None if the service was running and cannot be monitored."""
     is_cleanup: bool = False
     """Whether the service is broken and could not be stopped."""
+    has_start_failed: bool = True
+    """False if the service has failed while it ran, and no start has failed since."""
 
 
 def find_problem(
@@ -37,7 +39,8 @@ def find_problem(
     node = max(problems, key=lambda name: problems[name].at_s)
     tries = problems[node].tries if node == record.node else 0
     pause_s = start_pause_s(timing, record.failed_cycles + tries)
-    return ServiceProblem(node, problems[node].reason, problems[node].at_s + pause_s)
+    has_start_failed = bool(tries or record.failed_nodes or record.failed_cycles)
+    return ServiceProblem(node, problems[node].reason, problems[node].at_s + pause_s, has_start_failed=has_start_failed)
 
 
 def find_last_reason(snapshot: Snapshot, sid: str, node: str) -> str:
@@ -99,6 +102,8 @@ def describe_problem(sid: str, problem: ServiceProblem, record: ServiceRecord, n
         )
     if problem.next_attempt_at_s is None:
         return f"{sid} cannot be monitored on {problem.node}, so it is left running and checked again: {problem.reason}"
+    if not problem.has_start_failed:
+        return f"{sid} has failed on {problem.node}, so it is started again: {problem.reason.removeprefix(f'{sid}: ')}"
     where = "any node" if record.failed_cycles else " and ".join(record.failed_nodes or [problem.node])
     wait_s = problem.next_attempt_at_s - now_s
     when = f"in {wait_s:.0f} s" if wait_s >= 1 else "now"

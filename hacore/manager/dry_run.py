@@ -31,7 +31,7 @@ from hacore.documents.schema import (
 )
 from hacore.documents.service_facts import Describer
 from hacore.manager.decision_cache import DecisionCache
-from hacore.manager.node_checks import assume_passing, describe_held_starts
+from hacore.manager.node_checks import assume_passing, describe_held_starts, read_checks
 from hacore.manager.placement.selection import choose_node
 from hacore.manager.round import decide
 from hacore.manager.round_state import Event, NodeObservations, RoundState
@@ -71,6 +71,8 @@ class Plan:
     """What the documents do not show: that the store needs the node."""
     shortages: Mapping[str, str] = field(default_factory=dict)
     """By service: how much memory it would lack at the end."""
+    failed_checks: Mapping[str, str] = field(default_factory=dict)
+    """By unplaced service: the node checks that do not pass on the remaining nodes."""
 
     @property
     def refused_commands(self) -> list[Mapping[str, JSON]]:
@@ -117,15 +119,18 @@ def plan(
     records = status_of(after).services
     affected = {node for _, node in _list_started(after) - _list_started(before)}
     affected |= {record.node for record in status_of(before).services.values() if record.node in failed_nodes}
+    unplaced = {sid: record.node for sid, record in sorted(records.items()) if record.state in {"recovery", "fence"}}
+    checks, online = read_checks(after), status_of(after).online_nodes()
     return Plan(
         events,
-        {sid: record.node for sid, record in sorted(records.items()) if record.state in {"recovery", "fence"}},
+        unplaced,
         {sid: reason for sid, reason in _find_stranded(after).items() if sid not in stranded_before},
         {sid: record.node for sid, record in sorted(records.items())},
         compile_rules(rules_of(after), members_of(after)).infeasible,
         converged,
         {node: forecast_reset(before if node in failed_nodes else after, node) for node in sorted(affected)},
         shortages=find_shortages(after),
+        failed_checks={sid: text for sid in unplaced if (text := checks.explain_obstacles(sid, online))},
     )
 
 
@@ -162,7 +167,8 @@ def _find_stranded(snapshot: Snapshot) -> dict[str, str]:
             action = f"leave {record.node}" if record.state == "started" else "start"
             stranded[sid] = f"cannot {action}: {shortages[sid]}"
         elif record.state == "started" and state == "maintenance":
-            stranded[sid] = f"cannot leave {record.node}: the rules allow no other node"
+            obstacles = read_checks(snapshot).explain_obstacles(sid, status.online_nodes())
+            stranded[sid] = f"cannot leave {record.node}: {obstacles or 'the rules allow no other node'}"
         elif record.state == "error" and state == "maintenance":
             stranded[sid] = f"cannot leave {record.node}, because its state is error"
         elif record.state in _UNRECOVERED_STATES and state not in {"online", "maintenance"}:

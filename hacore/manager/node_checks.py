@@ -14,11 +14,21 @@ any start to be late, so no table has a row for node checks.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from hacore.documents.rules import NO_RULES, CompiledRules, compile_rules, rules_of
-from hacore.documents.schema import CheckReport, NodeFailure, checks_key, dump, members_of, parse, status_of
+from hacore.documents.schema import (
+    CheckReport,
+    NodeFailure,
+    checks_key,
+    dump,
+    members_of,
+    parse,
+    resources_of,
+    started_version,
+    status_of,
+)
 from hacore.manager.registration import machine_key
 from hacore.protocol.requests import JSON, Snapshot
 
@@ -53,6 +63,10 @@ class CheckReports:
         """Return why the service must not be started on the node; "" if all its checks pass there."""
         reports = self.of_service(sid, node).items()
         return "; ".join(report.describe(name, node) for name, report in reports if report.state != "passing")
+
+    def explain_obstacles(self, sid: str, nodes: Iterable[str]) -> str:
+        """Return the same for several nodes."""
+        return "; ".join(filter(None, (self.explain_obstacle(sid, node) for node in nodes)))
 
     def find_failed(self, sid: str, node: str) -> dict[str, CheckReport]:
         """The checks because of which the service should leave. One that cannot be run moves no running service."""
@@ -99,13 +113,21 @@ def assume_passing(snapshot: Snapshot) -> dict[str, JSON]:
 
 
 def describe_held_starts(snapshot: Snapshot) -> dict[str, str]:
-    """Return for each service that is not started because of a check what it waits for. Raises DocumentError."""
+    """Return for each service that a check keeps from starting or restarting why. Raises DocumentError."""
     checks, status, texts = read_checks(snapshot), status_of(snapshot), dict[str, str]()
+    resources = resources_of(snapshot) if checks.by_check else {}
     for sid, record in status.services.items():
         is_held = record.state == "started" and any(
             sid in report.held for report in checks.of_service(sid, record.node).values()
         )
         nodes = [record.node] if is_held else status.online_nodes() if record.state == "recovery" else []
-        if obstacles := "; ".join(filter(None, (checks.explain_obstacle(sid, node) for node in nodes))):
+        if obstacles := checks.explain_obstacles(sid, nodes):
             texts[sid] = f"{sid} starts when a node passes its checks: {obstacles}; see `hacore rules`"
+        elif (
+            (obstacle := checks.explain_obstacle(sid, record.node))
+            and record.running
+            and sid in resources
+            and started_version(snapshot, sid, record.node) < resources[sid].restart_version
+        ):
+            texts[sid] = f"{sid} is restarted when {record.node} passes its checks: {obstacle}; see `hacore rules`"
     return texts

@@ -14,6 +14,7 @@ from hacore.documents.schema import RESOURCES, RULES, STATUS, DocumentError, lrm
 from hacore.documents.service_problems import explain_health, find_lock
 from hacore.documents.validation import DocumentFilter
 from hacore.manager.dry_run import describe_delayed_starts
+from hacore.manager.node_checks import describe_held_starts
 from hacore.manager.round_state import NodeObservations, RoundState
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 from hacore.protocol.requests import Document, Snapshot
@@ -294,7 +295,8 @@ def _explain_monitoring(snapshot: Snapshot, sid: str) -> str:
     lrm = lrm_of(snapshot, record.node)
     if lrm.results.get(record.request_id) == "unknown" and (problem := lrm.problems.get(sid)):
         return f"it cannot be {'stopped' if problem.is_cleanup else 'monitored'}: {problem.reason}"
-    return explain_health(snapshot, record)
+    held_restart = describe_held_starts(snapshot).get(sid) if record.running else ""
+    return held_restart or explain_health(snapshot, record)
 
 
 def _describe_pending(history: History, sid: str, record: Mapping[str, Any], requested: str) -> PendingService:
@@ -304,8 +306,12 @@ def _describe_pending(history: History, sid: str, record: Mapping[str, Any], req
     text = f"requested {requested}, now in state {state.name} ({lower_first(state.sentence)})"
     if state.name == "started" and not is_running and (record.get("failed_nodes") or record.get("failed_cycles")):
         text = f"its start has failed, and is retried; see `hacore logs {sid}`"
-    if history.document(STATUS).get("disarm"):  # this explains enough
+    status = history.document(STATUS)
+    if status.get("disarm"):  # this explains enough
         return PendingService(sid, node, text)
+    is_start_due = (state.name, requested) == ("stopped", "started") and not status.get("shutdown")
+    if is_start_due and status.get("nodes", {}).get(node) == "unknown":
+        text = f"stopped for a reboot of {node}, and started elsewhere if {node} does not return in time"
     with suppress(DocumentError):
         text = describe_delayed_starts(_latest_documents(history)).get(sid, text)
     why = [*describe_decisions(history.service_changes(sid)[-1:]), *_explain_delay(history, sid, record)]

@@ -14,6 +14,16 @@ from hacore.protocol.table import And, Fact, Guard, Not, Or, Row
 from hacore.trace.history import StateChange
 from hacore.trace.merge import TimedLine
 
+NEGATIONS = {
+    "CHANGE_HELD_BACK": "no change of the service is held back",
+    "LACKS_ROOM": "the service does not wait for memory",
+    "NODE_LOST": "the service's node is not lost",
+    "ONLINE": "the node's heartbeat has stopped, or announces its departure",
+    "WANT_DISABLED": "the requested state is not disabled",
+    "WANT_STARTED": "the requested state is not started, or the cluster is shut down",
+}
+"""By fact: its opposite, if operators often read that and the fact's sentence has several clauses."""
+
 
 @dataclass(frozen=True, slots=True)
 class Evidence:
@@ -61,14 +71,14 @@ def _literals(guard: Guard, holds: bool = True) -> Iterator[tuple[Fact, bool]]:
 
 def _describe_fact(fact: Fact, holds: bool) -> str:
     text = lower_first(fact.sentence)
-    return text if holds else _negate(text)
+    return text if holds else NEGATIONS.get(fact.name) or _negate(text)
 
 
 def _negate(text: str) -> str:
     """Negate a sentence, in plain language where that is simple."""
     if text.startswith("a "):
         return f"no {text[2:]}"
-    plain = re.match(r"(?:the|this) [\w' ]+? (?:is|was|has)\b(?!.*, and )", text)
+    plain = re.match(r"(?:the|this) (?:(?!that )[\w' ])+? (?:is|was|has)\b(?!.*(?:, and|, or|, so|[.;]) )", text)
     return f"{plain[0]} not{text[plain.end() :].partition(':')[0]}" if plain else f"it is not so that {text}"
 
 

@@ -11,7 +11,7 @@ from hacore.api.planner import Planner
 from hacore.api.status import ClusterStatus, LocalPower
 from hacore.api.status_reader import build_status
 from hacore.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, ResourceAffinity, Rule
-from hacore.documents.schema import RULES, checks_key, dump
+from hacore.documents.schema import RULES, Resource, checks_key, dump
 from hacore.manager.registration import machine_key
 from hacore.protocol.requests import Request, Start, Stop
 from hacore.sim.faults.fault_injection import FaultRun
@@ -226,6 +226,17 @@ def test_running_service_is_monitored_after_a_restart_of_its_lrm(failing: tuple[
     assert cluster.read_status().services[APP].running
     cluster.sim.services.crash("n1", APP, APP)
     cluster.wait_until(30, lambda: cluster.read_status().services[APP].exits == 1)
+
+
+def test_requested_restart_waits_while_no_start_could_follow() -> None:
+    cluster = CheckedCluster()
+    cluster.fail(*NODES, fault="unknown")
+    cluster.sim.run(5)
+    cluster.operator.configure(APP, Resource("n1", version=1, restart_version=1))
+    cluster.assert_left_alone(10)
+    assert cluster.list_warnings("waits_for_node_check")[0].startswith("ct:1 is restarted when n1 passes its checks")
+    cluster.repair(*NODES)
+    cluster.wait_until(20, lambda: cluster.actions == ["stop n1", "start n1"])
 
 
 def test_move_to_a_failing_node_is_refused_and_drain_avoids_it() -> None:

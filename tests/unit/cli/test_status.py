@@ -160,6 +160,19 @@ def test_json_report(busy_cluster: FakeCluster) -> None:
     assert report["services"]["proc:new"]["state"] is None
 
 
+@pytest.mark.parametrize("is_shut_down", [False, True])
+def test_service_waits_for_its_node_after_a_shutdown(active_cluster: FakeCluster, is_shut_down: bool) -> None:
+    record = {"state": "stopped", "node": "node1", "request_id": "1"}
+    active_cluster.put(
+        STATUS, {"nodes": {"node1": "unknown"}, "services": {"proc:a": record}, "shutdown": is_shut_down}
+    )
+    active_cluster.put("commands", {})
+    assert (("stopped_for_reboot", "proc:a") in read_warnings(active_cluster)) is not is_shut_down
+    answer = " ".join(active_cluster.run("why", "waiting", "proc:a").output.split())
+    assert ("stopped for a reboot of node1" in answer) is not is_shut_down
+    assert ("the cluster is shut down" in active_cluster.run("start", "proc:a").output) is is_shut_down
+
+
 @pytest.mark.parametrize(
     ("record", "lrm", "text"),
     [
@@ -168,6 +181,7 @@ def test_json_report(busy_cluster: FakeCluster) -> None:
             {},
             "proc:a could not be started on node1; next attempt now; last failure on node2",
         ),
+        ({}, {}, "proc:a has failed on node2, so it is started again: no space left"),
         ({}, {"tries": 9}, "proc:a could not be started on node2; next attempt in "),
         ({"failed_cycles": 9}, {}, "proc:a could not be started on any node; next attempt in "),
         (

@@ -21,6 +21,7 @@ TEXT_BY_COMMAND = {
     f"add proc:new --node node1 --command {SECRET} --wait 0": "added proc:new: config.command ***, node node1",
     "set proc:web --max-restart 3": "changed proc:web: max_restart 1 -> 3",
     f"set proc:db --set environment.A={SECRET}": "config.environment.A unset -> ***",
+    f"set proc:web --health-cmd {SECRET} --health-retries 5": "health.command unset -> ***, health.retries unset -> 5",
     "rules add apart proc:web proc:db --apart": "added the rule apart: ",
     "settings set scheduler=static": "changed the settings: scheduler basic -> static",
     "migrate proc:web node2": "requested migrate proc:web node2",
@@ -38,7 +39,7 @@ def test_changes_are_recorded_without_secrets(populated_cluster: FakeCluster) ->
         assert text in entries[-1]["text"]
     assert SECRET not in str(read_snapshot(populated_cluster.store, HISTORY))
     lines = populated_cluster.run_ok("history", "proc:web", "--since", "1h").splitlines()
-    assert len(lines) == 4
+    assert len(lines) == 5
     assert all(f"@{socket.gethostname()}  " in line for line in lines)
     assert "no such entries" in populated_cluster.run_ok("history", "--since", "2999-01-01")
     assert "such as 2h" in populated_cluster.run_usage_error("history", "--since", "lately")

@@ -37,6 +37,10 @@ SERVICE = {"node": "node1", "state": "stopped", "config": CONFIG}
 DOCUMENTS: dict[str, tuple[str, JSON]] = {
     "service": (RESOURCES, {"proc:db": SERVICE}),
     "field of a newer version": (RESOURCES, {"proc:db": {**SERVICE, "variables": CONFIG}}),
+    "health checks": (
+        RESOURCES,
+        {"group:a": {**SERVICE, "health": {"http": SECRET}, "member_health": {"db": {"command": SECRET}, "b": SECRET}}},
+    ),
     "service that is a text": (RESOURCES, {"proc:db": SECRET}),
     "document that is a text": (RESOURCES, f"{{'a': {SECRET}"),
     "configuration that is a text": (RESOURCES, {"proc:db": {"node": "node1", "config": SECRET}}),

@@ -1,0 +1,42 @@
+"""Commands name the node check that is in their way."""
+
+import pytest
+
+from hacore.documents.schema import RULES, checks_key
+from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster, resource
+
+FAILURE = "the check gateway fails on node2: exit code 1"
+
+
+@pytest.fixture
+def failing(cluster: FakeCluster) -> FakeCluster:
+    """A service that runs on node1, and whose check fails on all nodes."""
+    record = {"state": "started", "node": "node1", "request_id": "1", "running": True}
+    cluster.put(RESOURCES, {"proc:web": resource("node1")})
+    cluster.put(STATUS, {"nodes": dict.fromkeys(NODES, "online"), "services": {"proc:web": record}})
+    cluster.put(RULES, {"gateway": {"type": "node-check", "resources": ["proc:web"], "check": {"command": "false"}}})
+    for node in NODES:
+        cluster.put(checks_key(node), {"gateway": {"state": "failing", "reason": "exit code 1"}})
+    return cluster
+
+
+def test_move_is_refused_at_once(failing: FakeCluster) -> None:
+    assert FAILURE in failing.run_refused("migrate", "proc:web", "node2")
+
+
+@pytest.mark.parametrize(
+    ("command", "text"),
+    [
+        ("plan node-down node1", f"was on node1; {FAILURE}"),
+        ("plan node-maintenance node1", f"cannot leave node1: {FAILURE}"),
+        ("node-maintenance enable node1", f"warning: proc:web cannot leave node1: {FAILURE}"),
+        ("restart proc:web", "warning: proc:web is restarted when node1 passes its checks"),
+    ],
+)
+def test_check_is_named(failing: FakeCluster, command: str, text: str) -> None:
+    assert text in failing.run(*command.split()).output
+
+
+def test_why_names_the_check_that_delays_a_restart(failing: FakeCluster) -> None:
+    failing.run_ok("restart", "proc:web")
+    assert "is restarted when node1 passes" in " ".join(failing.run("why", "waiting", "proc:web").output.split())
