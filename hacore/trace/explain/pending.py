@@ -214,7 +214,10 @@ def _explain_no_master(history: History, away: Collection[str]) -> Iterator[Evid
             yield evidence(written, f"{owner} is master, but has not renewed its lock for {late_s:.1f} s")
         return
     crms = [moment for node in history.nodes if node not in away and (moment := _last_row(history, node, "crm"))]
-    if all(moment.line.fields["to"] == "exited" for moment in crms) and not history.missing_nodes:
+    have_exited = all(moment.line.fields["to"] == "exited" for moment in crms)
+    if have_exited and history.nodes and history.missing_nodes:
+        return  # another node may have become master since these traces ended
+    if have_exited and not history.missing_nodes:
         yield Evidence(
             history.end, "there is no master: all CRMs were stopped", tuple(moment.line.place for moment in crms)
         )

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from hacore.protocol.locks import MANAGER_LOCK_KEY
+from hacore.sim.simulator import Simulator
 from hacore.trace.explain.decisions import NotInTraceError, explain_fencing, explain_move
 from hacore.trace.explain.last_outage import explain_outage
 from hacore.trace.explain.pending import explain_pending
@@ -50,3 +51,17 @@ def test_master_without_a_trace_is_judged_by_its_renewals(tmp_path: Path) -> Non
     assert explain_pending(read_node(tmp_path, node)).short == "the cluster waits for nothing."
     simulate(tmp_path / "paused", lambda sim: sim.pause(sim.nodes[master].daemons["crm"], 60.0), 6.0)
     assert f"{master} is master, but has not renewed" in explain_pending(read_node(tmp_path / "paused", node)).short
+
+
+def test_master_that_has_left_does_not_deny_its_successor(tmp_path: Path) -> None:
+    master = get_master(simulate(tmp_path, lambda _: None, 2.0))
+
+    def leave(sim: Simulator) -> None:
+        for daemon in ("lrm", "crm"):
+            sim.send_signal(sim.nodes[master], daemon, "restart")
+        sim.run(0.5)
+        sim.power_off(master, "power")
+
+    complete = simulate(tmp_path / "left", leave, 12.0)
+    assert get_master(complete) not in {"", master}
+    assert "no master" not in explain_pending(read_node(tmp_path / "left", master)).short
