@@ -85,6 +85,8 @@ class JobQueue:
         """Services stopped for the shutdown."""
         self.stop_attempted: set[str] = set()
         """Services for which a stop for the shutdown was attempted."""
+        self._arriving: set[str] = set()
+        """Services that were seen moving here during the shutdown."""
         self._failed_starts_s: dict[str, list[float]] = {}
         """By request id: when starts have failed here since the last outcome for the master."""
         self._locked_requests: dict[str, str] = {}
@@ -184,6 +186,7 @@ class JobQueue:
 
     def select_stop(self, duties: NodeDuties, now_s: float) -> None:
         """Select a service to stop for the shutdown: in the reverse of the start order, and failed stops last."""
+        self._forget_early_stops(duties)
         untried = self.find_untried_stops(duties)
         stops = [
             job
@@ -195,6 +198,13 @@ class JobQueue:
         ]
         can_spawn = sum(not is_check(job) for job in self.running.values()) < MAX_WORKERS
         self.stop_job = min(stops, key=lambda job: job.sid in self.stop_attempted) if stops and can_spawn else None
+
+    def _forget_early_stops(self, duties: NodeDuties) -> None:
+        """Have a service stopped again after its arrival by a live move, because the first stop may have missed it."""
+        arrived = {sid for sid, _ in duties.local_records if sid in self._arriving and sid not in self.running}
+        self._arriving |= {sid for sid in duties.possibly_running if duties.status.services[sid].node != duties.node}
+        for memory in (self._arriving, self.stopped_services, self.stop_attempted):
+            memory.difference_update(arrived)
 
     def find_untried_stops(self, duties: NodeDuties) -> set[str]:
         """Return the services for which no attempt to stop them for the shutdown has ended."""
@@ -331,7 +341,7 @@ class JobQueue:
         """Mark the chosen job as running, and return it."""
         if self.chosen_job is None:
             raise RuntimeError("no job was chosen")
-        is_urgent = is_shutdown and self.chosen_job.state not in {"started", "watch"}
+        is_urgent = is_shutdown and self.chosen_job.state not in {"started", "watch", "stopped"}
         job = self.starting = replace(self.chosen_job, is_urgent=True) if is_urgent else self.chosen_job
         self.chosen_job = None
         self.running[job.sid] = job

@@ -19,6 +19,8 @@ _STOPPABLE_STATES = frozenset({"started", "request_stop", "migrate", "relocate",
 def find_due_stops(round_state: RoundState) -> frozenset[str]:
     """Return the services that a shutdown of the cluster stops now. A failed stop or a lost node delays no other.
 
+    A stop that has begun stays due; otherwise the service would start again while a later one is still being stopped.
+
     Afterwards a service waits for its node as long as after a reboot, because machines take different times to boot.
     """
     records, observations = round_state.status.services, round_state.observations
@@ -37,12 +39,14 @@ def find_due_stops(round_state: RoundState) -> frozenset[str]:
         for sid, record in records.items()
         if record.state in _STOPPABLE_STATES and record.node in observations.online
     }
-    return frozenset(sid for sid in records if sid not in pending or pending.isdisjoint(dependents.get(sid, ())))
+    waiting = {sid for sid in pending if not pending.isdisjoint(dependents.get(sid, ()))}
+    return frozenset(sid for sid, record in records.items() if sid not in waiting or record.state == "request_stop")
 
 
 def is_shutdown_requested(snapshot: Snapshot) -> bool:
     """Whether the cluster is shut down once the master has processed all commands."""
-    queued = [command.text for command in commands_of(snapshot).queue if command.text.endswith("-cluster")]
+    texts = (command.text for command in commands_of(snapshot).queue)
+    queued = [text for text in texts if text in {"shutdown-cluster", "resume-cluster"}]
     return queued[-1] == "shutdown-cluster" if queued else status_of(snapshot).shutdown
 
 

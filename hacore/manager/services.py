@@ -81,7 +81,7 @@ class ServiceStep:
 
     def lacks_room(self) -> bool:
         may_run = self.old.state == "new" and self.old.request_id not in self.condition.lrm.not_running
-        if may_run or self.sid not in self.round_state.budget.wanted:
+        if may_run or self.requested_state != "started" or self.sid not in self.round_state.budget.wanted:
             return False
         placement, self.version_of = self.round_state.placement, Placement.overall_version
         if self.condition.in_maintenance and (others := placement.available_nodes(self.sid)):
@@ -138,7 +138,9 @@ class ServiceStep:
         if not self.old.failed_target:
             return False
         failure, state = NodeFailure(self.old.failed_target, self.sid), self.round_state
-        return failure in state.new_failures or failure in state.observations.fresh_failures
+        if failure in state.new_failures or failure in state.observations.fresh_failures:
+            return True
+        return self.old.stopped_in_vain and NodeFailure(self.find_node(), self.sid) in state.placement.recent_failures
 
     def should_move(self, choose: NodeChooser = choose_node) -> bool:
         return self.find_node(choose) not in {"", self.old.node}
@@ -245,7 +247,10 @@ def _record_failed_cycle(case: ServiceStep) -> None:
 def _record_failed_move(case: ServiceStep) -> None:
     problem = case.condition.lrm.problems.get(case.sid)
     case.new.failed_target, case.new.move_problem = case.old.target, problem.reason if problem else ""
+    case.new.stopped_in_vain = case.answer == "failed"
     case.round_state.add_failure(case.old.target, case.sid)
+    if case.old.node in case.old.failed_nodes:  # otherwise its cycle of failed starts would never end in a pause
+        case.new.failed_nodes.append(case.old.target)
 
 
 def _record_failure(case: ServiceStep) -> None:

@@ -14,7 +14,7 @@ from hacore.manager.round_state import Event, RoundState
 from hacore.manager.services import ServiceStep
 from hacore.protocol.compiled_table import CompiledTable
 from hacore.protocol.requests import JSON, ServiceFacts
-from hacore.protocol.service import ASSIGN_FOUND_NODE
+from hacore.protocol.service import ASSIGN_FOUND_NODE, RECORD_FAILED_MOVE
 from hacore.protocol.table import Action, Fact
 from hacore.pve import names
 from hacore.pve.placement import choose_pve_node
@@ -123,6 +123,7 @@ _SERVICE_FACTS: dict[Fact, Callable[[ServiceStep], bool]] = services.FACTS | {
 }
 _SERVICE_ACTIONS: dict[Action, Callable[[ServiceStep], None]] = services.ACTIONS | {
     ASSIGN_FOUND_NODE: _recover_and_unlock,
+    RECORD_FAILED_MOVE: lambda _: None,
     names.KEEP_COMMAND: _keep_command,
     names.DROP_COMMAND: _drop_command,
     names.WITHOUT_EVENT: lambda case: setattr(case.round_state, "is_next_change_hidden", True),

@@ -144,6 +144,14 @@ def test_shutdown_of_the_cluster_aborts_a_backup() -> None:
     assert cluster.effects == [AbortOperation, Stop]
 
 
+def test_shutdown_of_the_cluster_aborts_nothing_after_the_stop() -> None:
+    cluster = GuestCluster()
+    cluster.run("crm n1 shutdown-cluster")
+    cluster.wait_until(30, lambda: cluster.operator.service_state("vm:1") == "stopped")
+    cluster.run("service {} lock rollback")
+    cluster.assert_never(15, lambda: AbortOperation in cluster.effects)
+
+
 def test_lock_without_an_operation_does_not_block_a_shutdown() -> None:
     cluster = GuestCluster()
     cluster.sim.write(SETTINGS, {"shutdown_policy": "migrate"})

@@ -57,6 +57,14 @@ def test_shutdown_with_the_policy_migrate_ends_although_the_guest_does_not_fit()
     assert cluster.shortages() == {"vm:1": SHORTAGE}
 
 
+def test_cluster_shutdown_does_not_wait_for_a_guest_that_fits_nowhere() -> None:
+    cluster = FullCluster()
+    cluster.operator.configure("vm:4", Resource("n1", memory="128G"))
+    cluster.wait_until(30, lambda: cluster.operator.service_state("vm:4") == "request_start")
+    cluster.operator.give_command("shutdown-cluster")
+    cluster.wait_until(30, lambda: {*map(cluster.operator.service_state, cluster.operator.resources)} == {"stopped"})
+
+
 @untraced
 def test_failover_waits_until_the_node_returns_and_the_traces_explain_why() -> None:
     cluster = FullCluster(is_traced=True)

@@ -65,6 +65,28 @@ def test_drain_backs_off_and_succeeds_later(sid: str, kind: type) -> None:
     assert not cluster.find_warning(WarningCode.MOVE_FAILED)
 
 
+def test_service_that_can_neither_start_nor_move_its_data_backs_off() -> None:
+    cluster = ObservedCluster(APP)
+    services = cluster.sim.services
+    for faults in (services.with_local_data, services.failing, services.stuck):
+        faults.add(APP)
+    services.crash("n1", APP, APP)
+    cluster.wait_until(30, lambda: cluster.operator.status["services"][APP].get("failed_cycles"))
+    assert cluster.list_nodes(Migrate, APP) == ["n2", "n3"]
+
+
+@pytest.mark.slow
+def test_service_whose_data_cannot_move_is_rarely_stopped_for_a_drain() -> None:
+    sid = "fa:109"  # nine moves fail
+    cluster = ObservedCluster(sid)
+    cluster.sim.services.with_local_data.add(sid)
+    cluster.operator.give_command("enable-node-maintenance n1")
+    cluster.wait_until(90, lambda: len(cluster.attempts[Migrate, sid]) == 3)
+    (first_s, _), _, (third_s, _) = cluster.attempts[Stop, sid]
+    assert third_s - first_s >= cluster.sim.timing.failback_delay_s
+    assert cluster.list_nodes(Migrate, sid) == ["n2", "n3", "n2"]
+
+
 def test_failback_backs_off() -> None:
     cluster = ObservedCluster("vm:1")
     cluster.sim.services.stuck.add("vm:1")

@@ -167,6 +167,15 @@ def test_services_that_cannot_move_away_are_stopped(seed: int) -> None:
     assert "services_killed" not in cluster.events
 
 
+def test_guest_that_arrives_during_a_shutdown_is_stopped() -> None:
+    cluster = ShutdownCluster("vm:1", WEB)
+    cluster.sim.services.hanging.add(WEB)
+    cluster.on_row("n1/worker", "worker.begin.move", lambda _: cluster.sim.shut_down("n2", "shutdown"))
+    cluster.operator.give_command("migrate vm:1 n2")
+    cluster.wait_until(90, lambda: not cluster.sim.nodes["n2"].powered)
+    cluster.assert_stopped(f"stop {WEB} on n2", "stop vm:1 on n2")
+
+
 def test_last_of_several_nodes_stops_its_services_without_the_store() -> None:
     cluster = ShutdownCluster(DB)
     cluster.add_application("n1")
@@ -291,11 +300,25 @@ def test_failed_stop_does_not_delay_the_earlier_services_of_a_cluster_shutdown()
 
 
 @SLOW
+def test_cluster_shutdown_does_not_undo_a_stop_when_a_later_service_leaves_its_error() -> None:
+    cluster = ShutdownCluster(DB)
+    cluster.add_application("n2")
+    cluster.sim.services.stuck.add(APP)
+    cluster.operator.request(APP, "stopped")
+    cluster.wait_until(60, lambda: cluster.operator.service_state(APP) == "error")
+    cluster.sim.services.stuck.clear()
+    cluster.log.clear()
+    shut_cluster_down(cluster)
+    cluster.assert_stopped(f"stop {DB} on n1", f"stop {APP} on n2")
+
+
+@SLOW
 def test_shutdown_that_no_master_has_processed_ends_with_the_next_boot() -> None:
     cluster = ShutdownCluster()
     for name in cluster.sim.nodes:
         cluster.sim.power_off(name, "power")
     cluster.operator.give_command("shutdown-cluster")
+    cluster.operator.give_command("disable-node-maintenance named-like-a-cluster")
     cluster.boot("n1", "n2", "n3")
     cluster.wait_until(60, lambda: cluster.operator.is_running(DB, WEB))
     cluster.assert_never(10, lambda: not cluster.operator.is_running(DB, WEB))
