@@ -107,6 +107,8 @@ class NodeLock(Struct, frozen=True):
     token: int
     peers: tuple[str, ...]
     """The nodes that extend the lease without the store. Only they can determine that the lock has expired."""
+    grace_s: float
+    """Unless 0: after this additional time, any node can."""
 
 
 class NodeCheckStatus(Struct, frozen=True):

@@ -229,7 +229,7 @@ def _build_node(
         member=node in members_of(snapshot),
         maintenance_requested=node in manager.maintenance,
         lrm=LrmMode(lrm.mode or None, lrm.generation) if snapshot[lrm_key(node)].revision else None,
-        lock=NodeLock(lock.owner or None, lock.token, lock.peers),
+        lock=NodeLock(lock.owner or None, lock.token, lock.peers, lock.grace_s),
         heartbeat=snapshot[heartbeat_key(node)].revision,
         last_seen_s=_heartbeat_age_s(snapshot, node),
         refused_machines=find_refused_machines(snapshot, node, time_of_day_s()),

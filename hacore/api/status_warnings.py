@@ -96,7 +96,8 @@ def _node_warnings(name: str, node: NodeStatus) -> Conditions:
         yield Code.MACHINE_REFUSED, f"{text}; {advise_refused_machine(name)}"
     if node.state == "fence" and node.lock.peers == (name,):
         advice = f"switch {name} on, or check that it is off and run `hacore fencing confirm {name}`"
-        yield Code.NODE_FENCING, f"{name} was the last node that ran, so its lock does not expire; {advice}"
+        when = f"expires {node.lock.grace_s:g} s later than usual" if node.lock.grace_s else "does not expire"
+        yield Code.NODE_FENCING, f"{name} was the last node that ran, so its lock {when}; {advice}"
     elif node.state == "fence":
         yield Code.NODE_FENCING, f"{name} is being fenced: its services are recovered when its lock has expired"
     elif node.state in OFFLINE_STATES and node.member:

@@ -296,12 +296,15 @@ class Crm(Daemon):
         )
 
     def _has_expired(self, node: str) -> bool:
-        """Whether the node's lock is free, or has expired on this clock and on that of a peer that it lists."""
-        key = agent_lock_key(node)
+        """Whether the node's lock is free, or has expired on this clock and, within its grace period, on a peer's."""
+        key, ttl_s = agent_lock_key(node), self.timing.lock_ttl_s
         lock = Lock.from_document(self.snapshot[key])
         reports = (self.snapshot[expiry_key(peer)].value or {} for peer in lock.peers)
-        return self.tracker.is_expired(key, lock, self.timing.lock_ttl_s, self.now_s) and (
-            lock.is_timed_by(self.node) or any(report.get(node) == self.snapshot[key].revision for report in reports)
+        is_grace_over = lock.grace_s > 0 and self.tracker.remaining_s(key, lock, ttl_s, self.now_s) <= -lock.grace_s
+        return self.tracker.is_expired(key, lock, ttl_s, self.now_s) and (
+            lock.is_timed_by(self.node)
+            or is_grace_over
+            or any(report.get(node) == self.snapshot[key].revision for report in reports)
         )
 
     def make_heartbeat(self) -> RequestGenerator[dict[str, JSON]]:

@@ -6,6 +6,7 @@ A node's *lease* is the time for which no master may take its lock. See :mod:`ha
 from __future__ import annotations
 
 from collections.abc import Iterable
+from math import inf
 
 from hacore.documents.schema import members_of, status_summary_of
 from hacore.protocol.locks import EXTENDS_LEASES, ChangeTracker, has_departed, heartbeat_key
@@ -22,6 +23,8 @@ class PeerSelection:
         self._selected_s = 0.0
         self._majority: list[str] = []
         """The last majority that was online."""
+        self.grace_s = 0.0
+        """The grace period for the last selection: see :mod:`hacore.protocol.locks`."""
 
     def select(self, snapshot: Snapshot, now_s: float) -> tuple[str, ...]:
         """Return the nodes that are online, so that a node that is down prevents no extension.
@@ -34,7 +37,7 @@ class PeerSelection:
         for ``isolation_s``. Otherwise a node that is down would be listed, and a second outage would end the lease.
 
         A node that has shut down in order counts for the majority, but is not listed, because its absence must not end
-        this node's services. If no listed node returns, an operator or a fence device must confirm that they are off.
+        this node's services. If a majority is not listed, it could return alone, so the lock gets a grace period.
         """
         # A node that was removed from the members while it runs can still be master.
         running = (
@@ -58,7 +61,9 @@ class PeerSelection:
         else:
             selected = [node for node in members if node in selected or self._may_be_late(node, now_s)]
         listed = selected if 2 * len(selected) > len(members) else members
-        return tuple(node for node in listed if node == self.node or not has_departed(snapshot, node))
+        peers = tuple(node for node in listed if node == self.node or not has_departed(snapshot, node))
+        self.grace_s = self.timing.reboot_s if 2 * len(peers) < len(members) else 0.0
+        return peers
 
     def _may_be_late(self, node: str, now_s: float) -> bool:
         return node in self._majority and self._tracker.silent_s(heartbeat_key(node), now_s) < self.timing.isolation_s
@@ -72,7 +77,10 @@ def _has_older_version(snapshot: Snapshot, node: str) -> bool:
 class LeaseExtension:
     """Which peers must agree to extend an LRM's lease, and which of them have. One request is open at a time."""
 
-    def __init__(self) -> None:
+    def __init__(self, drift: float) -> None:
+        self._drift = drift
+        self._renewed_s, self._grace_s = 0.0, inf
+        """When the last confirmed lock was sent, and the shortest grace period that the lock may have."""
         self.needed: frozenset[str] = frozenset()
         """The nodes that the lock may list; empty if they are unknown, or if any node may take the lock."""
         self.asked_s: float | None = None
@@ -87,15 +95,17 @@ class LeaseExtension:
 
     @property
     def is_agreed(self) -> bool:
-        return self.asked_s is not None and bool(self.needed) and not self.missing
+        limit_s = self._renewed_s + self._grace_s * (1 - self._drift) / (1 + self._drift)
+        return self.asked_s is not None and self.asked_s <= limit_s and bool(self.needed) and not self.missing
 
-    def rely_on(self, peers: Iterable[str]) -> None:
+    def rely_on(self, peers: Iterable[str], grace_s: float = 0.0, sent_s: float = 0.0) -> None:
         """Record the peers of a confirmed lock. Earlier requests to the store can no longer take effect."""
-        self.needed = frozenset(peers)
+        self.needed, self._grace_s, self._renewed_s = frozenset(peers), grace_s or inf, sent_s
         self.close_request()
 
-    def include(self, peers: Iterable[str]) -> None:
+    def include(self, peers: Iterable[str], grace_s: float) -> None:
         """Record the peers of a lock request before it is sent: it may take effect even without an answer."""
+        self._grace_s = min(self._grace_s, grace_s or inf)
         if self.needed:
             self.needed = self.needed.union(peers)
 

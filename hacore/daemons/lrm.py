@@ -134,7 +134,7 @@ class Lrm(Daemon):
         self.peer_selection = PeerSelection(node, timing)
         self.peers: tuple[str, ...] = ()
         """The nodes to list in the lock."""
-        self.extension = LeaseExtension()
+        self.extension = LeaseExtension(timing.drift)
         self.is_extended = False
         """Whether the deadline rests on an extension instead of a renewal."""
         self.retry_s = inf
@@ -384,7 +384,7 @@ class Lrm(Daemon):
         yield from self._set_deadline(KeepAlive(self.lock_sent_s + self.timing.watchdog_s))
         if self.accepted:
             self.is_extended = False
-            self.extension.rely_on(self.peers)
+            self.extension.rely_on(self.peers, self.peer_selection.grace_s, self.lock_sent_s)
 
     @performs(protocol.CLOSE_WATCHDOG)
     def _close_watchdog(self) -> RequestGenerator[None]:
@@ -421,8 +421,9 @@ class Lrm(Daemon):
         self.peers = self.peer_selection.select(self.snapshot, self.snapshot_s or 0.0)
 
     def _hold_lock(self, lock: Lock, more: Mapping[str, JSON] = {}) -> RequestGenerator[None]:
-        self.extension.include(self.peers)
-        yield from self._write_lock(lock._replace(peers=self.peers), more)
+        grace_s = self.peer_selection.grace_s
+        self.extension.include(self.peers, grace_s)
+        yield from self._write_lock(lock._replace(peers=self.peers, grace_s=grace_s), more)
 
     def _write_lock(self, lock: Lock, more: Mapping[str, JSON] = {}) -> RequestGenerator[None]:
         self.lock_sent_s = yield from ask(Clock())

@@ -59,7 +59,7 @@ FENCE_LOCK_DUE = Fact(
     "FENCE_LOCK_DUE",
     FactSource.READ,
     "A node is marked and not yet fenced, and its lock is free, or was neither changed nor extended for its lifetime "
-    "on the clock of a peer that it lists.",
+    "on the clock of a peer that it lists, or for its grace period in addition on this clock.",
 )
 POWERED_OFF = Fact(
     "POWERED_OFF",

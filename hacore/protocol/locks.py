@@ -16,6 +16,10 @@ holds.
 The owner of a node's lock can also extend this *lease* without the store. The lock lists its *peers*, and only their
 clocks count for its expiry. If each of them restarts its count after a request that was sent at s, the same argument
 applies as for a renewal.
+
+If most nodes have shut down, they could return without any listed node. So the lock then has a *grace period*. The
+owner relies on no request that was sent later than this after its last confirmed renewal, and any watcher may begin its
+count this long after it saw the renewal. The effect is as if the unlisted nodes had agreed in advance.
 """
 
 from __future__ import annotations
@@ -70,6 +74,8 @@ class Lock(NamedTuple):
     """How long after a renewal the owner may still act: a watcher waits at least this long before it takes the lock."""
     peers: tuple[str, ...] = ()
     """The nodes that the owner asks to extend its lease. Empty: the lease is never extended."""
+    grace_s: float = 0.0
+    """For how long after a renewal the lease may be extended, on a watcher's clock. 0: without a limit."""
 
     @classmethod
     def from_document(cls, document: Document) -> Lock:
@@ -83,13 +89,14 @@ class Lock(NamedTuple):
             return cls()
         fields = value if isinstance(value, dict) else {}
         owner, token, renewals = fields.get("owner"), fields.get("token"), fields.get("renewals")
-        lifetime_s, peers = fields.get("lifetime_s"), fields.get("peers")
+        lifetime_s, peers, grace_s = fields.get("lifetime_s"), fields.get("peers"), fields.get("grace_s")
         return cls(
             owner if isinstance(owner, str) else UNKNOWN_OWNER,
             token if isinstance(token, int) else 0,
             renewals if isinstance(renewals, int) else 0,
             lifetime_s if isinstance(lifetime_s, int | float) and 0 <= lifetime_s < MAX_VALUE else 0.0,
             tuple(map(str, peers)) if isinstance(peers, list) else (),
+            grace_s if isinstance(grace_s, int | float) and 0 <= grace_s < MAX_VALUE else 0.0,
         )
 
     def is_timed_by(self, node: str) -> bool:
@@ -104,14 +111,15 @@ class Lock(NamedTuple):
         return "lock_kept" if self.owner == owner else "lock_acquired"
 
     def renew(self) -> Lock:
-        return Lock(self.owner, self.token, self.renewals + 1, self.lifetime_s, self.peers)
+        return Lock(self.owner, self.token, self.renewals + 1, self.lifetime_s, self.peers, self.grace_s)
 
     def release(self) -> Lock:
-        return self._replace(owner="", peers=())
+        return self._replace(owner="", peers=(), grace_s=0.0)
 
     def to_document(self) -> JSON:
         fields = {"owner": self.owner, "token": self.token, "renewals": self.renewals, "lifetime_s": self.lifetime_s}
-        return {**fields, "peers": list(self.peers)} if self.peers else fields
+        lease = {"peers": list(self.peers), "grace_s": self.grace_s}
+        return {**fields, **{name: value for name, value in lease.items() if value}}
 
 
 class ChangeTracker:

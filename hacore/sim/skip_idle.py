@@ -15,7 +15,7 @@ from math import inf
 from typing import Any
 
 from hacore.documents.schema import STATUS
-from hacore.protocol.locks import has_departed, heartbeat_key
+from hacore.protocol.locks import Lock, agent_lock_key, has_departed, heartbeat_key
 from hacore.protocol.timing import Timing
 from hacore.sim.simulator import Simulator
 
@@ -88,9 +88,11 @@ def longest_timer_s(sim: Simulator) -> float:
         lrm.jobs.remembers_failures() for lrm in lrms
     )
     is_extending = any(lrm.public_state == "lost_agent_lock" for lrm in lrms)
+    has_grace = any(Lock.from_document(sim.store[agent_lock_key(name)]).grace_s for name in sim.nodes)
     waits_s: tuple[float, ...] = (
         *(timing.lock_ttl_s, timing.offline_s, timing.offline_delay_s, timing.monitor_s, idle_s),
         timing.max_start_pause_s if has_pauses else 0.0,
+        timing.reboot_s + timing.lock_ttl_s if has_grace else 0.0,
         timing.crash_window_s if has_exits else 0.0,
         timing.failure_memory_s if status.get("failures") else 0.0,
         timing.search_s if any(node.copies for node in sim.nodes.values()) else 0.0,

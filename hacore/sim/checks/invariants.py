@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Mapping
+from math import inf
 
 from hacore.daemons.job_queue import is_shutdown_stop
 from hacore.documents.schema import RELEASE_MODES, STATUS, lrm_key
@@ -57,9 +58,10 @@ class InvariantChecker(SafetyChecker):
         self._agreed_s[node.name, crm.node.name] = crm.collected_s
 
     def _lease_start_s(self, node: Node, lock: Lock) -> float:
-        """Return the earliest time from which a peer that the stored lock lists may count its lifetime."""
+        """Return the earliest time from which a CRM may count the lifetime of the stored lock."""
         extended_s = min((self._agreed_s[node.name, peer] for peer in lock.peers), default=0.0)
-        return max(self._lock_written_s[node.name], extended_s)
+        written_s = self._lock_written_s[node.name]
+        return min(max(written_s, extended_s), written_s + (lock.grace_s or inf) * (1 - self.sim.timing.drift))
 
     def _check_shields(self, node: Node) -> None:
         if left := self.find_guarded_services(node):

@@ -44,6 +44,8 @@ class _DeadlineChecker:
         """When the last confirmed lock request was sent; infinite if that part of the trace is missing."""
         self.listed: set[str] = set()
         """The peers that the lock may list; empty if the lease cannot be extended."""
+        self.grace_s = inf
+        """The shortest grace period that the lock may have."""
         self.asked_s: dict[int, float] = {}
         """By number: when a request for an extension was first sent."""
         self.agreed_s: dict[str, float] = {}
@@ -68,6 +70,7 @@ class _DeadlineChecker:
 
     def _record_lock(self, line: Line, lock: Mapping[str, Any]) -> None:
         peers = set(lock.get("peers", ()))
+        self.grace_s = min(lock.get("grace_s", inf), inf if line.commit_revision else self.grace_s)
         if not lock["owner"]:
             self.renewed_s, self.listed = -inf, set()
         elif line.commit_revision:
@@ -76,6 +79,8 @@ class _DeadlineChecker:
             self.listed = self.listed | peers if self.listed and peers else set()
 
     def _check_lease(self, begin_s: float) -> str:
+        if self.listed and begin_s > self.renewed_s + self.grace_s:
+            return "the deadline is moved without a renewal, after the lock's grace period"
         missing = sorted(peer for peer in self.listed if self.agreed_s.get(peer, -inf) < begin_s)
         if begin_s <= self.renewed_s or (self.listed and not missing):
             return ""
@@ -156,7 +161,8 @@ class _ExpiryChecker:
                 yield f"the lock of {node} is taken {left_s:.2f} s before its lease ends"
             reports = (self._document(expiry_key(peer)).value for peer in lock.peers)
             is_reported = any(isinstance(report, dict) and report.get(node) == document.revision for report in reports)
-            if lock.peers and line.node not in lock.peers and not is_reported:
+            is_grace_over = lock.grace_s > 0 and (left_s <= -lock.grace_s or key not in self.count_start_s)
+            if lock.peers and line.node not in lock.peers and not (is_reported or is_grace_over):
                 yield f"the lock of {node} is taken, but does not list {line.node}, and no peer has reported its expiry"
 
     def _check_reports(self, line: Line) -> Iterator[str]:

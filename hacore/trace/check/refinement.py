@@ -285,6 +285,8 @@ class _SpecTraceBuilder:
         node, writes = line.node, line.fields["writes"]
         if agent_lock_key(node) in writes:
             if writes[agent_lock_key(node)]["owner"]:
+                if "grace_s" in writes[agent_lock_key(node)]:
+                    raise OutsideSpecError(f"a lock with a grace period ({line.place})")
                 self.lock_requested[node] = True
                 peers = tuple(writes[agent_lock_key(node)].get("peers", ()))
                 yield SpecStep("take", node, line, granted=line.commit_revision > 0, peers=peers)

@@ -178,9 +178,10 @@ def _explain_lease(history: History, node: str, away: Collection[str]) -> Iterat
     states = status.get("nodes", {})
     is_timed = not lock.peers or any(states.get(peer) in {"online", "maintenance"} for peer in lock.peers)
     if states.get(node) == "fence" and not is_timed:
+        when = f"expires {lock.grace_s:g} s later than usual" if lock.grace_s else "cannot expire"
         yield evidence(
             history.documents[key][1],
-            f"the lock of {node} cannot expire, because it lists no running node, only {join_names(lock.peers)}: "
+            f"the lock of {node} {when}, because it lists no running node, only {join_names(lock.peers)}: "
             f"start one of them, or switch {node} off and run `hacore fencing confirm {node}`",
         )
 

@@ -190,14 +190,35 @@ def test_last_of_several_nodes_stops_its_services_without_the_store() -> None:
     cluster.assert_return()
 
 
-@SLOW
-def test_services_of_a_last_node_that_stays_off_need_a_confirmation() -> None:
-    """The others cannot distinguish it from a node that still extends its own lease."""
-    cluster = ShutdownCluster(DB)
+def test_cold_start_without_the_last_node_recovers_after_the_grace_period() -> None:
+    cluster = ShutdownCluster(DB, timing=Timing(reboot_s=60))
     for name in ("n3", "n2", "n1"):
         cluster.shut_down(name)
     cluster.boot("n2", "n3")
-    cluster.assert_never(30, lambda: bool(cluster.operator.find_nodes(DB)))
+    cluster.assert_never(60, lambda: bool(cluster.operator.find_nodes(DB)))
+    cluster.wait_until(30, lambda: cluster.operator.is_running(DB))
+
+
+def test_last_node_ends_its_lease_before_the_others_take_it() -> None:
+    """It is cut off, so the others cannot distinguish it from a node that is off."""
+    cluster = ShutdownCluster(DB, timing=Timing(reboot_s=60))
+    for name in ("n3", "n2"):
+        cluster.shut_down(name)
+    cluster.sim.cut("n1")
+    cluster.boot("n2", "n3")
+    cluster.assert_never(50, lambda: cluster.operator.find_nodes(DB) != ["n1"])
+    cluster.wait_until(40, lambda: cluster.operator.find_nodes(DB) == ["n2"])
+
+
+@SLOW
+def test_one_of_two_nodes_keeps_its_lease_until_a_confirmation() -> None:
+    cluster = ShutdownCluster(DB, nodes=2, timing=Timing(reboot_s=20))
+    cluster.shut_down("n2")
+    cluster.assert_never(60, lambda: cluster.operator.find_nodes(DB) != ["n1"])
+    cluster.sim.nodes["n1"].is_defective, cluster.sim.needs_majority = True, False  # the witness is back
+    cluster.sim.power_off("n1", "power")
+    cluster.boot("n2")
+    cluster.assert_never(60, lambda: bool(cluster.operator.find_nodes(DB)))
     cluster.operator.confirm_off("n1")
     cluster.wait_until(30, lambda: cluster.operator.is_running(DB))
 

@@ -98,7 +98,7 @@ def test_fresh_cluster(cluster: FakeCluster) -> None:
         "member": True,
         "maintenance_requested": False,
         "lrm": None,
-        "lock": {"owner": None, "token": 0, "peers": []},
+        "lock": {"owner": None, "token": 0, "peers": [], "grace_s": 0.0},
         "heartbeat": 0,
         "last_seen_s": None,
     }
@@ -120,7 +120,7 @@ def test_json_report(busy_cluster: FakeCluster) -> None:
     assert report["directory"] == str(busy_cluster.directory)
     assert report["master"] == {"node": "node2", "active": False, "token": 7, "renewals": 30, "last_seen_s": None}
     assert report["nodes"]["node2"]["lrm"] == {"mode": "restart", "generation": 2}
-    assert report["nodes"]["node2"]["lock"] == {"owner": "node2", "token": 3, "peers": []}
+    assert report["nodes"]["node2"]["lock"] == {"owner": "node2", "token": 3, "peers": [], "grace_s": 0.0}
     assert report["nodes"]["node2"]["heartbeat"] == report["revision"]
     assert not report["nodes"]["node4"]["member"]
     assert report["nodes"]["node1"]["maintenance_requested"]
