@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
+from itertools import chain
 from math import inf
 
 from hacore.documents.schema import STATUS
@@ -216,8 +217,16 @@ def root_cause(history: History, node: str, fence: FencingEvent) -> FailedAssump
 
 
 def _find_cause(history: History, node: str, fence: FencingEvent) -> FailedAssumption | None:
-    """Return the root cause, or else an invalid document, which explains a fencing but does not justify a reset."""
-    return root_cause(history, node, fence) or next(iter(find_invalid_documents(history, node, *fence.span)), None)
+    """Return the root cause, or else what explains a fencing but justifies no reset: an invalid document, or a
+    shutdown during which the machine still ran."""
+    shutdowns = (
+        FailedAssumption("shutdown", moment.at, f"{node} was shut down cleanly", (moment.line.place,))
+        for moment in history.between(node, "lrm", fence.span[0] - JUST_BEFORE_S, fence.at)
+        if moment.line.row == "lrm.active.exit_stopped"
+    )
+    return root_cause(history, node, fence) or next(
+        chain(find_invalid_documents(history, node, *fence.span), shutdowns), None
+    )
 
 
 def _failures_before(history: History, node: str, fence: FencingEvent) -> list[FailedAssumption]:

@@ -311,7 +311,7 @@ class MajorityExtension(LeaseExtension):
 class ConfirmedPeersExtension(LeaseExtension):
     """Asks only the peers of the last confirmed lock."""
 
-    def include(self, peers: Iterable[str]) -> None:
+    def include(self, peers: Iterable[str], grace_s: float) -> None:
         pass
 
 
@@ -326,7 +326,7 @@ def make_lrm_type(extension: type[LeaseExtension]) -> type[Lrm]:
     class ExtendingLrm(Lrm):
         def __init__(self, *args: Any) -> None:
             super().__init__(*args)
-            self.extension = extension()
+            self.extension = extension(self.timing.drift)
 
     return ExtendingLrm
 
