@@ -75,8 +75,8 @@ def move_progress(sid: str, node: str) -> Goal:
             )
             return Progress(f"{text} ({why})", done=False)
         arrived = record.node == node and (record.state == "stopped" or record.running)
-        if not arrived and (lock := find_lock(snapshot, sid, record.node)):
-            return Progress(f"{text}; {lock}")
+        if not arrived and (delay := _describe_start_delay(snapshot, sid, record)):
+            return Progress(text + delay)
         return Progress(f"{text}{', running' if record.running else ''}", done=arrived or None)
 
     return check_progress

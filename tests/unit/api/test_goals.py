@@ -4,7 +4,7 @@ import pytest
 
 from hacore.api.goals import Progress, move_progress, shutdown_progress, stop_progress
 from hacore.documents.schema import Resource, ServiceRecord
-from hacore.protocol.requests import Problem
+from hacore.protocol.requests import WHOLE, Health, Problem
 from tests.unit.manager.cluster_state import WEB, ClusterState
 
 
@@ -15,6 +15,13 @@ def test_failed_move_has_the_reason_of_source_or_target(node: str) -> None:
     cluster.lrms[node].problems[WEB] = Problem("no route", 1.0)
     text = f"proc:web: started on n1 (the move to n2 failed on {node}: no route)"
     assert move_progress(WEB, "n2")(cluster.snapshot()) == Progress(text, done=False)
+
+
+def test_move_names_the_health_check_that_it_waits_for() -> None:
+    cluster = ClusterState()
+    cluster.add_service(WEB, ServiceRecord("started", "n2", "1"))
+    cluster.lrms["n2"].health["1"] = {WHOLE: Health("starting", "refused")}
+    assert move_progress(WEB, "n2")(cluster.snapshot()).text.endswith("has not passed its health check yet: refused")
 
 
 def test_failed_stop_has_a_reason() -> None:
