@@ -85,7 +85,7 @@ def shutdown(cluster: Connection) -> Operation:
 def cancel_shutdown(cluster: Connection) -> Operation:
     """End a ``shutdown``, if there is one; done when the master has requested the starts."""
     return queue_command(
-        cluster, lambda _: "resume-cluster", lambda _: goals.Progress("no shutdown is in effect", True)
+        cluster, lambda _: "resume-cluster", lambda _: goals.Progress("the services may start again", True)
     )
 
 

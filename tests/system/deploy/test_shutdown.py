@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support.etcd.cluster import wait_for
-from tests.system.deploy.machines import DEPLOY_MARKS, MAX_WAIT_S, PAGE, DeployedCluster, read_steps
+from tests.system.deploy.machines import DEPLOY_MARKS, MAX_WAIT_S, PAGE, DeployedCluster, read_blocks, read_steps
 
 pytestmark = DEPLOY_MARKS
 
@@ -70,3 +70,21 @@ def test_last_machine_keeps_its_services_without_the_quorum_and_stops_them(shop:
     assert take_log(shop) == []
     shop.take_down("alpha", "systemctl poweroff")
     check_return(shop)
+
+
+def test_reboot_of_the_idle_node_leaves_services_running_although_the_witness_is_dead(cluster: DeployedCluster) -> None:
+    install = next(blocks[0] for title, blocks in read_steps(PAGE) if title.startswith("1. The software"))
+    for name in cluster.machines:
+        cluster.run_ok(name, f"{install}\n{WRITER}")
+    cluster.run_annotated(read_blocks(PAGE, "Two nodes and a witness")[0])
+    cluster.run_ok("alpha", "hacore add unit:db --node alpha && hacore start unit:db --wait 60")
+    cluster.take_down("gamma", "systemctl poweroff")
+    cluster.take_down("beta", "systemctl reboot")
+    alpha = cluster.machines["alpha"]
+    wait_for("the extension", lambda: "extended by alpha" in alpha.run("hacore status").stdout, MAX_WAIT_S)
+    alpha.run("sleep 20")  # longer than a lease lasts
+    cluster.machines["beta"].boot()
+    wait_for("the quorum", lambda: "extend" not in cluster.run_ok("alpha", "hacore status 2>&1; true"), MAX_WAIT_S)
+    assert take_log(cluster) == ["db started"]
+    assert not alpha.run("systemctl is-active db").returncode
+    assert not cluster.reset_machines()
