@@ -105,6 +105,8 @@ PAIRED_CONFIGS = (
     _config("one isolated, late", "late_requests time_passes suspect", "lrm", nodes=1),
     _config("one extended, killed", "lease_extension lrm_dies time_passes suspect", "lrm", nodes=1, **LONG_TIMEOUTS),
     _config("live, dying", "live_migration move lrm_dies service_dies", "worker"),
+    _config("one locked, shut down", "service_locked shutdown", "worker", nodes=1, policy="failover"),
+    _config("live, locked, killed", "live_migration move lrm_dies service_locked stop_fails", "worker"),
     _config("live, broken, killed", "live_migration move lrm_dies service_breaks", "worker"),
 )
 """For mutants that are not proved safe: still small, with other combinations of faults."""
@@ -121,6 +123,9 @@ DEEP_CONFIGS = (
     _config("live, crash, stopped", "live_migration move crash stop", "worker"),
     _config("live, confirmed", "live_migration move suspect confirmed_off", "service", faulty_nodes=2),
     _config("one unarmed, disarm", UNARMED_EVENTS + " disarm", "lrm", nodes=1, generations=2),
+    _config(
+        "one drained, extended", "shutdown lease_extension disarm suspect", "lrm", nodes=1, services=2, policy="migrate"
+    ),
     _config("one shut down, two", "shutdown lease_extension suspect", "lrm", nodes=1, services=2, policy=ANY_POLICY),
 )
 """For mutants that are neither caught nor proved safe. The search is guided by conjuncts of the invariant that fail."""

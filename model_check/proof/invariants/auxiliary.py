@@ -13,6 +13,7 @@ from model_check.language.model import Context, Expr, every, implies, is_ahead, 
 from model_check.models.fields import Dimensions, service_in_fence
 from model_check.models.master_plans import verified_off
 from model_check.models.properties import Property
+from model_check.models.worker import MOVE_JOBS
 from model_check.proof.invariants.leases import keeps_only_if
 from model_check.proof.invariants.plans import FENCED_ROWS, TAKE_ON_ROWS
 from model_check.proof.invariants.predicates import (
@@ -30,6 +31,7 @@ from model_check.proof.invariants.predicates import (
     frozen_here,
     guarding,
     has_job,
+    has_opened_watchdog,
     job_chosen,
     newly_configured_here,
     not_taken_on,
@@ -324,6 +326,17 @@ AUXILIARY_INVARIANTS = (
         "As ArmedUntilClosed, but an LRM may repeat a kill without a watchdog if nothing is left to kill.",
         per_node_service(is_armed_until_killed),
     ),
+    Property(
+        "WritesBarResumption",
+        "Where a write is pending, an LRM repeats its kill, or waits without trying to resume a deadline.",
+        per_node_service(
+            lambda c, d, n, s: implies(
+                c.pending_write[n, s],
+                c.lrm[n].isin("lost.killing", "lost.kill_answered")
+                | (~has_opened_watchdog(c, n) & (c.lrm[n] != "wait.resume_answered")),
+            )
+        ),
+    ),
     # ------------------------------------------------------------------------------------- monitored and new services
     Property(
         "MonitorsOnlyItsOwn",
@@ -352,6 +365,16 @@ AUXILIARY_INVARIANTS = (
                     (c.worker[n, s] == "stopping") & (c.worker_job[n, s] == "migrate"),
                     every(d.node, lambda k: (k == n) | ~can_write(c, k, s)),
                 )
+            )
+        ),
+    ),
+    Property(
+        "SendsOnlyStopped",
+        "A worker sends the data of a service only for a move, and only after the service has ended on its node.",
+        per_node_service(
+            lambda c, d, n, s: implies(
+                c.worker[n, s] == "sending",
+                c.worker_job[n, s].isin(*MOVE_JOBS) & implies(c.worker_current[n, s], ~can_write(c, n, s)),
             )
         ),
     ),

@@ -275,7 +275,11 @@ NODE_INVARIANTS = (
     Property(
         "OnlyStopsWhileLost",
         "A job that an LRM without a confirmed lock has chosen for a shutdown is a stop that answers no request.",
-        per_node(lambda c, d, n: implies(c.lrm[n] == "lost.stopping", (c.job_kind[n] == "halt") & ~c.job_current[n])),
+        per_node_service(
+            lambda c, d, n, s: implies(
+                job_chosen(c, n, s) & (c.lrm[n] == "lost.stopping"), (c.job_kind[n] == "halt") & ~c.job_current[n]
+            )
+        ),
     ),
     Property(
         "ActiveIsGuarded",
