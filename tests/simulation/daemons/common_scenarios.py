@@ -230,6 +230,7 @@ COMMON_SCENARIOS: tuple[partial[None], ...] = (
             move_a_broken_guest,
             move_a_guest_that_probes_miss,
             replace_an_lrm_that_awaits_a_reset,
+            rare_interleavings.start_on_a_node_in_maintenance,
             rare_interleavings.cut_off_during_an_update,
             rare_interleavings.cut_off_the_source_of_a_live_move,
             rare_interleavings.lose_the_source_of_a_live_move,

@@ -6,9 +6,12 @@ The invariants of the proof are checked, too.
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import AbstractContextManager
+from dataclasses import replace
 from typing import Any
 from unittest.mock import patch
 
+from hacore.daemons.assignments import NodeDuties
 from hacore.documents.schema import SETTINGS, Resource
 from hacore.protocol.locks import agent_lock_key
 from hacore.protocol.requests import Transact
@@ -309,6 +312,51 @@ def repeat_a_live_move_where_stops_fail(**options: Any) -> None:
     _kill_the_lrm_after_a_live_move(cluster)
     with patch.object(cluster.sim.services, "stop", return_value=False):  # a stuck service fails only while it runs
         cluster.wait_until(20, lambda: cluster.operator.is_running("vm:1"))
+
+
+def _report_pinned(cluster: CheckedCluster) -> AbstractContextManager[object]:
+    probe = cluster.sim.services.probe
+    return patch.object(cluster.sim.services, "probe", lambda *where: replace(probe(*where), is_pinned=True))
+
+
+def repeat_a_live_move_with_local_data(**options: Any) -> None:
+    """The guest has left with its data. That must not be reported as a failed move, whatever the probe adds."""
+    cluster = CheckedCluster("vm:1", **options)
+    cluster.sim.services.with_local_data.add("vm:1")
+    _kill_the_lrm_after_a_live_move(cluster)
+    with _report_pinned(cluster):
+        cluster.wait_until(20, lambda: cluster.operator.is_running("vm:1"))
+    assert cluster.operator.find_nodes("vm:1") == ["n2"]
+
+
+def repeat_a_live_move_whose_target_is_overdue(**options: Any) -> None:
+    """The guest has left, so it must not be started on its source."""
+    cluster = CheckedCluster("vm:1", **options)
+    _kill_the_lrm_after_a_live_move(cluster)
+    with patch.object(NodeDuties, "is_too_early", lambda _, record: record.state == "migrate"):
+        cluster.wait_until(30, lambda: cluster.operator.is_running("vm:1"))
+
+
+def move_a_guest_to_a_target_that_never_guards(**options: Any) -> None:
+    cluster = CheckedCluster("vm:1", **options)
+    cluster.sim.pause(cluster.get_daemon("n2", "lrm"), 30)
+    cluster.operator.give_command("migrate vm:1 n2")
+    cluster.wait_for_state("vm:1", "migrate")
+    cluster.wait_until(20, lambda: cluster.operator.service_state("vm:1") == "started")
+
+
+def relocate_a_pinned_service(**options: Any) -> None:
+    cluster = CheckedCluster("ct:1", **options)
+    with _report_pinned(cluster):
+        cluster.operator.give_command("relocate ct:1 n2")
+        cluster.assert_never(10, lambda: cluster.operator.find_nodes("ct:1") != ["n1"])
+
+
+def stop_a_locked_service(**options: Any) -> None:
+    cluster = CheckedCluster("ct:1", **options)
+    cluster.operator.change_service("ct:1", "lock")
+    cluster.operator.request("ct:1", "stopped")
+    cluster.assert_never(10, lambda: cluster.operator.service_state("ct:1") == "stopped")
 
 
 def stop_a_repairable_group(**options: Any) -> None:
