@@ -10,7 +10,7 @@ parts of the documents invalid.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import fields, replace
 from typing import Any, TypeVar
@@ -78,7 +78,14 @@ def hide_request(request: R) -> R:
 def _hide_jobs(value: object) -> object:
     if isinstance(value, tuple) and value and isinstance(value[0], Job):
         return tuple([_hide_jobs(item) for item in value])
-    return replace(value, config=hide(value.config), checks=hide(value.checks)) if isinstance(value, Job) else value
+    if isinstance(value, Job):
+        return replace(value, config=hide(value.config), checks=_hide_health_checks(value.checks))
+    return value
+
+
+def _hide_health_checks(checks: Mapping[str, JSON]) -> dict[str, JSON]:
+    """Jobs and documents must be hidden alike, because a replay makes the jobs from the hidden documents."""
+    return {name: _hide_fields(check, _PUBLIC_CHECK_FIELDS) for name, check in checks.items()}
 
 
 class SnapshotHider:
@@ -112,7 +119,7 @@ def _hide_service(service: JSON) -> JSON:
     if isinstance(service, dict) and "health" in service:
         hidden["health"] = _hide_fields(service["health"], _PUBLIC_CHECK_FIELDS)
     if isinstance(service, dict) and isinstance(checks := service.get("member_health"), dict):
-        hidden["member_health"] = {name: _hide_fields(check, _PUBLIC_CHECK_FIELDS) for name, check in checks.items()}
+        hidden["member_health"] = _hide_health_checks(checks)
     return hidden
 
 
