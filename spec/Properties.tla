@@ -75,7 +75,8 @@ LrmMoves == [from \in LrmStates |->
   LET before == Reachable({from}, SilentRows)
   IN before \cup Reachable(Targets(before, LrmRows \ SilentRows), SilentRows)]
 
-TransientRows == {row \in ServiceRows : \A other \in ServiceRows : row[2] # other[2] \/ other[2] # other[3]}
+StayingRows == {row \in ServiceRows : row[2] = row[3] /\ row[1] # "service.request_start.no_room"}  \* here memory is no limit
+TransientRows == {row \in ServiceRows : \A other \in StayingRows : row[2] # other[2]}
 ServiceMoves == [from \in ServiceStates |-> Reachable(Targets({from}, ServiceRows), TransientRows)]
 
 LrmStepsAreRows ==

@@ -11,7 +11,6 @@ from dataclasses import replace
 from typing import Any
 from unittest.mock import patch
 
-from hacore.daemons.assignments import NodeDuties
 from hacore.documents.schema import SETTINGS, Resource
 from hacore.protocol.locks import agent_lock_key
 from hacore.protocol.requests import Transact
@@ -331,10 +330,12 @@ def repeat_a_live_move_with_local_data(**options: Any) -> None:
 
 def repeat_a_live_move_whose_target_is_overdue(**options: Any) -> None:
     """The guest has left, so it must not be started on its source."""
-    cluster = CheckedCluster("vm:1", **options)
+    cluster = CheckedCluster("vm:1", timing=Timing(isolation_s=60), **options)
     _kill_the_lrm_after_a_live_move(cluster)
-    with patch.object(NodeDuties, "is_too_early", lambda _, record: record.state == "migrate"):
-        cluster.wait_until(30, lambda: cluster.operator.is_running("vm:1"))
+    cluster.sim.nodes["n2"].store_is_full = True
+    cluster.sim.write("lrm/n2", {**cluster.sim.store["lrm/n2"].value, "mode": "idle"})
+    cluster.wait_until(30, lambda: cluster.operator.service_state("vm:1") != "migrate")
+    assert cluster.operator.service_state("vm:1") == "new"
 
 
 def move_a_guest_to_a_target_that_never_guards(**options: Any) -> None:
