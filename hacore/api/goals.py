@@ -247,10 +247,15 @@ def fencing_progress(node: str, snapshot: Snapshot) -> Progress:
 
 def disarm_progress(snapshot: Snapshot) -> Progress:
     """Done when no watchdog is armed on any node."""
-    disarm = status_of(snapshot).disarm
-    if disarm is None:
+    status = status_of(snapshot)
+    if (disarm := status.disarm) is None:
         return Progress("disarm is not requested (refused)", done=False)
-    return Progress(f"the cluster is {disarm.state} ({disarm.mode})", done=disarm.state == "disarmed" or None)
+    text = f"the cluster is {disarm.state} ({disarm.mode})"
+    if disarm.state == "disarmed":
+        return Progress(text, done=True)
+    if failed := [sid for sid, record in sorted(status.services.items()) if record.state == "error"]:
+        text += f"; it waits for the services in state error, which stay guarded: {', '.join(failed)}"
+    return Progress(text)
 
 
 def arm_progress(snapshot: Snapshot) -> Progress:

@@ -41,7 +41,9 @@ class ConvergenceCheck:
             }
         is_recovering = any(record.state in {"recovery", "fence"} for record in view.status.services.values())
         if view.status.disarm:
-            has_converged = is_recovering or view.status.disarm.state == "disarmed"
+            # A service that cannot be stopped ends in error, where it stays guarded.
+            is_stuck = any(it.state == "error" and self._is_blocked(sid) for sid, it in view.status.services.items())
+            has_converged = is_recovering or is_stuck or view.status.disarm.state == "disarmed"
             return [] if has_converged else [f"the cluster is still {view.status.disarm.state}"]
         return [*self._check_nodes(view, online), *self._check_services(view, online)]
 

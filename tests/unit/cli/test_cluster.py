@@ -4,6 +4,9 @@ import json
 
 import pytest
 
+from hacore.api.goals import disarm_progress
+from hacore.documents.schema import Disarm, ServiceRecord, Status, dump
+from hacore.protocol.requests import Document, Snapshot
 from tests.unit.cli.fake_cluster import SETTINGS, STATUS, FakeCluster
 
 DISARMED = {"disarm": {"mode": "freeze", "state": "disarmed"}}
@@ -67,6 +70,13 @@ def test_wait_sees_maintenance_refused(populated_cluster: FakeCluster) -> None:
         result = populated_cluster.run("node-maintenance", "enable", "node3", "--wait", "10")
     assert result.exit_code == 1
     assert "refused: node3 is not online" in result.stderr
+
+
+def test_disarm_names_the_service_in_error_that_it_waits_for() -> None:
+    status = Status(services={"proc:a": ServiceRecord("error", "node1", "1")}, disarm=Disarm("freeze", "disarming"))
+    progress = disarm_progress(Snapshot({STATUS: Document(dump(status), 1)}, 1))
+    assert progress.done is None
+    assert "stay guarded: proc:a" in progress.text
 
 
 def test_wait_for_disarm_and_arm(populated_cluster: FakeCluster) -> None:
