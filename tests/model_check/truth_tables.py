@@ -12,8 +12,8 @@ from dataclasses import dataclass
 
 from hacore.protocol.table import ALWAYS, And, Fact, Guard, Not, Or, Table
 
-MAX_FACTS = 26
-"""Facts per state, at most. A truth table of 26 facts has 67 million cases: an integer of 8 MiB."""
+MAX_FACTS = 27
+"""Facts per state, at most. A truth table of 27 facts has 134 million cases: an integer of 16 MiB."""
 
 
 @dataclass(frozen=True)
