@@ -181,7 +181,7 @@ class ServiceRecord(msgspec.Struct, omit_defaults=True):
     """The node to which the last move has failed; kept during the next attempt."""
     move_problem: str = ""
     """Why that move has failed, for operators."""
-    stopped_in_vain: bool = False
+    was_stopped_for_move: bool = False
     """Whether the service was stopped for that move, so that each further attempt is an outage."""
     maintenance_node: str = ""
     blocked_reported: bool = False

@@ -140,7 +140,9 @@ class ServiceStep:
         failure, state = NodeFailure(self.old.failed_target, self.sid), self.round_state
         if failure in state.new_failures or failure in state.observations.fresh_failures:
             return True
-        return self.old.stopped_in_vain and NodeFailure(self.find_node(), self.sid) in state.placement.recent_failures
+        return (
+            self.old.was_stopped_for_move and NodeFailure(self.find_node(), self.sid) in state.placement.recent_failures
+        )
 
     def should_move(self, choose: NodeChooser = choose_node) -> bool:
         return self.find_node(choose) not in {"", self.old.node}
@@ -247,7 +249,7 @@ def _record_failed_cycle(case: ServiceStep) -> None:
 def _record_failed_move(case: ServiceStep) -> None:
     problem = case.condition.lrm.problems.get(case.sid)
     case.new.failed_target, case.new.move_problem = case.old.target, problem.reason if problem else ""
-    case.new.stopped_in_vain = case.answer == "failed"
+    case.new.was_stopped_for_move = case.answer == "failed"
     case.round_state.add_failure(case.old.target, case.sid)
     if case.old.node in case.old.failed_nodes:  # otherwise its cycle of failed starts would never end in a pause
         case.new.failed_nodes.append(case.old.target)

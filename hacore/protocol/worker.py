@@ -189,7 +189,7 @@ WORKER = Table(
         Row("worker.begin.start", "begin", WANT_RUNNING, "starting", do=(START_SERVICE,)),
         Row("worker.begin.stop", "begin", WANT_STOPPED & RUNNING, "stopping", do=(STOP_SERVICE,)),
         Row("worker.begin.arrived", "begin", AT_TARGET, "success"),
-        Row("worker.begin.pinned", "begin", PINNED & ~WANT_MOVED, "ignored", why="it would be stopped in vain"),
+        Row("worker.begin.pinned", "begin", PINNED & ~WANT_MOVED, "ignored", why="a stop would not let it move"),
         Row("worker.begin.ignore", "begin", WANT_BALANCED & RUNNING, "ignored"),
         Row(
             "worker.begin.no_target",
