@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import ClassVar, NamedTuple
 
+from hacore.documents.replicas import ReplicaReport
 from hacore.errors import HacoreError
 from hacore.protocol.requests import JSON, Busy, EmitEvent
 
@@ -279,6 +280,18 @@ class ServiceDriver(ABC):
         Raises :class:`MoveFailedError` if that data cannot be moved, and :class:`ServiceError`.
         """
         return False
+
+    @staticmethod
+    def list_replicas(sid: str, config: Config) -> list[str]:
+        """Return the exclusive uses that have a replica on each of two nodes. Like :meth:`list_exclusive_uses`."""
+        return []
+
+    def read_replica(self, sid: str, config: Config) -> ReplicaReport | None:
+        """Return this node's view of the replicated data, wherever the service runs; None if it has no replica.
+
+        Is cheap, and changes nothing. Raises :class:`ServiceError`.
+        """
+        return None
 
     def check_recovery(self, sid: str, config: Config) -> str:
         """Return what prevents a recovery of the service without a loss of data, for operators; "" if nothing does.
