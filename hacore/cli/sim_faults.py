@@ -43,6 +43,7 @@ Examples:
   hacore sim faults --seed 1234                 repeat this seed, and print its log if it fails
   hacore sim faults --seed 1234 --shrink        find a minimal set of its faults
   hacore sim faults --seeds 50 --nodes 5 --services 12 --minutes 1440
+  hacore sim faults --seeds 50 --kind hung --kind power        only these kinds; see docs/simulation.md
   hacore sim faults --seeds 100 --around lrm.lost.quit --tables mine.json        test a changed row
   hacore sim faults --seeds 20 --profile pve      the protocol of Proxmox VE HA
 
@@ -61,6 +62,7 @@ Exit codes: 0 no failure; 12 a safety property was violated; 13 a cluster did no
     "--minutes", type=click.FloatRange(0), default=1.0, show_default=True, help="Simulated minutes per cluster."
 )
 @click.option("--profile", type=click.Choice(["hacore", "pve"]), default="hacore", show_default=True)
+@click.option("--kind", "kinds", multiple=True, metavar="KIND", help="Inject only this kind of fault; may be repeated.")
 @click.option("--around", metavar="ROW", help="Target the faults at this row.")
 @tables_option("--tables", help="Run the tables in this file.")
 @click.option("--shrink", is_flag=True, help="Reduce the first failing seed to a minimal set of faults.")
@@ -82,10 +84,14 @@ def faults(
 
     if tables and options["profile"] != "hacore":
         raise click.UsageError("--tables and --profile exclude each other")
+    if around and options["kinds"]:
+        raise click.UsageError("--around and --kind exclude each other")
     report = {"first_seed": seed, "seeds": seeds, "around": around, **options, "tables": str(tables or "")}
     profile, numbers = options.pop("profile"), range(seed, seed + seeds)
     own_tables = partial(load_tables, tables) if tables else None
     campaign = Campaign(**options, load_profile=partial(_load_profile, profile), load_tables=own_tables, trace=trace)
+    if campaign.kinds:
+        campaign.check_kinds()
     if around:
         campaign.aim_at(around)
     if not as_json:

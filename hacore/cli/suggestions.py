@@ -32,7 +32,7 @@ GROUPS = ("local", "sim", "protocol", "why")
 
 def find_equivalent(words: Sequence[str]) -> str:
     """Return the advice for a command line of another tool; "" if there is none."""
-    names = (word.partition("=")[0] for word in words if "=" in word)
+    names = (found[1] for word in words if (found := re.match(r"(?:\w+\.)*([\w-]+)[=:]", word)))
     phrases = (" ".join(words[:length]) for length in range(len(words), 0, -1))
     return next(filter(None, (*map(FOREIGN_SETTINGS.get, names), *map(EQUIVALENTS.get, phrases))), "")
 

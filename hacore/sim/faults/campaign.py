@@ -49,8 +49,16 @@ class Campaign:
     """Returns modified tables. A seed that fails with them is repeated with hacore's own."""
     trace: Path | None = None
     """Each seed writes its traces to a directory below this one."""
+    kinds: Sequence[str] = ()
+    """The kinds of faults to inject; by default each fault phase draws some."""
     around: str = ""
     targets: list[list[TargetPoint]] = field(default_factory=list)
+
+    def check_kinds(self) -> None:
+        """Raise ArgumentError if a kind of fault is unknown."""
+        known = self._make_run(0).injector.actions
+        if unknown := [kind for kind in self.kinds if kind not in known]:
+            raise ArgumentError(f"unknown kind of fault '{unknown[0]}' (known: {', '.join(sorted(known))})")
 
     @property
     def unit(self) -> str:
@@ -82,7 +90,9 @@ class Campaign:
             f"  a kill before a request:  {_join(rates.KILL_RATES)}",
             f"  a slow call:              {_join(rates.SLOW_CALL_RATES)}",
             f"  another fault every:      {_join(rates.MEAN_FAULT_INTERVALS_S)} s",
-            f"  each kind of fault occurs with probability {rates.FAULT_KIND_PROBABILITY:g}",
+            f"  kinds of faults: {', '.join(self.kinds)}"
+            if self.kinds
+            else f"  each kind of fault occurs with probability {rates.FAULT_KIND_PROBABILITY:g}",
         ]
 
     def run(self, seeds: range) -> Iterator[SeedResult]:
@@ -109,7 +119,7 @@ class Campaign:
             options["tables"] = self.load_tables()
         if self.around:
             return make_targeted_run(self.targets, seed, placement, **options)
-        return FaultRun(seed, placement, self.minutes * 60, **options)
+        return FaultRun(seed, placement, self.minutes * 60, fault_kinds=self.kinds, **options)
 
     def _run_seed(self, seed: int) -> SeedResult:
         gc.set_threshold(100_000, 20, 20)  # much garbage but few cycles; this saves a fifth of the time

@@ -143,6 +143,14 @@ def test_fault_rates_are_printed_first_and_the_result_last() -> None:
     assert lines[-1].startswith("0 of 1 seeds failed; ")
 
 
+def test_kinds_of_faults_can_be_selected(tmp_path: Path) -> None:
+    result = run("faults", "--kind", "hung", "--minutes", "0.5", "--trace", str(tmp_path))
+    assert result.exit_code == 0, result.stdout
+    assert any("unhealthy" in trace.read_text() for trace in tmp_path.rglob("*.jsonl"))
+    refused = run("faults", "--kind", "flood")
+    assert (refused.exit_code, "(known: configure, copy, " in refused.stderr) == (2, True)
+
+
 def test_idle_time_is_reported_separately() -> None:
     result = json.loads(run("faults", "--seed", "1", "--minutes", "30", "--json").stdout)
     assert result["failed"] == []

@@ -73,6 +73,8 @@ GUESSES = {
     "stonith confirm node1": "hacore fencing confirm NODE",
     "property set maintenance-mode=true": "hacore disarm",
     "settings set stonith-enabled=false": "watchdogs always fence",
+    "add clone:web": "it has no clones",
+    "set proc:web --set meta.clone-max=2": "it has no clones",
     "why proc:web": "hacore why waiting proc:web",
     "status --full": "hacore status --json",
     "status -C here": "hacore -C DIR",
