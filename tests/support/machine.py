@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 import subprocess
 from collections.abc import Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
+from hacore.linux import procfs
+from hacore.linux.control_group import ControlGroup
 from tests.support.systemd_machine import SYSTEMD, UNITS, SystemdMachine
 from tests.support.watchdog_machine import wait_until, watchdog_machine
 
@@ -95,6 +98,18 @@ class Machine:
         if self._systemd.unshare_process.poll() is None:
             return True
         self.watchdog.set_victim(0)  # the fake driver restarts when its device is closed by the end of all processes
+        return False
+
+    def has_process(self, pattern: str) -> bool:
+        """Whether a command line matches the regular expression. Starts no program, so it can be called often."""
+        pids = ControlGroup(self._systemd.cgroup).pids()
+        lines = (procfs.read_file(f"/proc/{pid}/cmdline") or b"" for pid in pids)
+        return any(re.search(pattern.encode(), line.replace(b"\0", b" ")) for line in lines)
+
+    def has_address(self, address: str) -> bool:
+        """Whether the machine is on, and has the IPv4 address. Starts no program."""
+        with suppress(OSError):
+            return f"-- {address}\n" in Path(f"/proc/{self._systemd.unshare_process.pid}/net/fib_trie").read_text()
         return False
 
     def run(self, script: str) -> subprocess.CompletedProcess[str]:

@@ -80,12 +80,12 @@ class SystemdMachine:
         check_needs(needs_systemd.mark)
         self.target = target
         groups = _cgroup_root() or report_missing("control groups v2")
-        self._cgroup = groups / f"hacore-test-{os.getpid()}-{time.monotonic_ns()}"
-        self._cgroup.mkdir()
+        self.cgroup = groups / f"hacore-test-{os.getpid()}-{time.monotonic_ns()}"
+        self.cgroup.mkdir()
         spaces = [option for option in NAMESPACES if not command_prefix or option != "--net"]
         unshare = ("unshare", *spaces, "--fork", "--kill-child", "--mount-proc", "--propagation", "private")
         # It enters its control group before it has namespaces: that group is the root of what it sees.
-        enter = ("sh", "-c", ENTER_GROUP, "sh", str(self._cgroup))
+        enter = ("sh", "-c", ENTER_GROUP, "sh", str(self.cgroup))
         command = [*enter, *command_prefix, *unshare, "sh", "-c", boot]
         self.unshare_process = subprocess.Popen(command, stdin=subprocess.DEVNULL, start_new_session=True)
         """Start the machine in its own process group; killing that kills the machine."""
@@ -110,11 +110,11 @@ class SystemdMachine:
         self.unshare_process.wait()
         for _ in range(200):
             with suppress(OSError):
-                for path, _, _ in os.walk(self._cgroup, topdown=False):
+                for path, _, _ in os.walk(self.cgroup, topdown=False):
                     os.rmdir(path)  # noqa: PTH106 - os.walk gives text
                 return
             time.sleep(0.02)
-        raise AssertionError(f"{self._cgroup} cannot be removed")
+        raise AssertionError(f"{self.cgroup} cannot be removed")
 
     def run(
         self, *words: str, check: bool = True, text: str | None = None, within_s: float = MAX_WAIT_S

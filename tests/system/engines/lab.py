@@ -6,12 +6,15 @@ checkout that HACORE_TEST_BUILD names, which shows whether a test fails without 
 
 from __future__ import annotations
 
+import json
 import os
 import re
+import subprocess
 import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
 from pathlib import Path
+from typing import TypeVar
 
 import pytest
 
@@ -23,6 +26,8 @@ from tests.support.machine import DEBIAN_BOOT_SCRIPT, Machine
 from tests.support.needs import needs, needs_fuse, require
 from tests.support.plugins import write_metadata
 from tests.support.systemd_machine import ROOT, needs_systemd
+
+T = TypeVar("T")
 
 ENGINE_ROOT = BUILD_DIR.with_name("engines")
 BUILD = Path(os.environ.get("HACORE_TEST_BUILD", ROOT))
@@ -49,16 +54,30 @@ chmod +x bin/work
 for engine in docker podman; do tar -c . | $engine import -c 'ENV PATH=/bin' - {IMAGE}; done
 """
 
+_RESET_NETWORK = """
+nft flush ruleset
+ip -4 address flush dev eth0 secondary
+for link in $(ls /sys/class/net | grep -vxE 'lo|eth0'); do ip link delete $link || true; done
+"""
+"""A machine's network namespace outlives its power, with all that was added to it."""
+
 
 class EngineMachine(Machine):
-    """A machine with the engines, the image, and the command ``hacore``."""
+    """A machine with the engines, the image, and the command ``hacore``. All below ``path`` share /srv/shared."""
 
     def __init__(self, name: str, path: Path, command_prefix: Sequence[str] = ()) -> None:
         prepare = Path(__file__).with_name("prepare.sh").read_text()
         write_metadata(path, "hacore", (BUILD / "pyproject.toml").read_text())
-        variables = {"root": ENGINE_ROOT, "checkout": BUILD, "metadata": path}
+        self.shared = path / "shared"
+        self.shared.mkdir(exist_ok=True)
+        variables = {"root": ENGINE_ROOT, "checkout": BUILD, "metadata": path, "shared": self.shared}
         super().__init__(name, path / name, command_prefix, DEBIAN_BOOT_SCRIPT, prepare=prepare, **variables)
         self.run_ok(_IMPORT_IMAGE)
+
+    def boot(self) -> None:
+        if self._command_prefix:
+            subprocess.run([*self._command_prefix, "sh", "-ec", _RESET_NETWORK], check=True)
+        super().boot()
 
     def write(self, path: str, text: str) -> None:
         self.run_ok(f"mkdir -p {Path(path).parent}; cat > {path} <<'END_OF_FILE'\n{text}\nEND_OF_FILE")
@@ -137,18 +156,28 @@ class EngineCluster:
         """Add a service on ``a``."""
         self.a.run_ok(f"hacore add {sid} --node a --wait {MAX_WAIT_S} {options}")
 
+    def find_node(self, sid: str) -> EngineMachine | None:
+        """Return the machine on which the service is running, if both nodes are online."""
+        status = json.loads(self.b.run_ok("hacore status --json || true"))
+        is_online = [node["state"] for node in status["nodes"].values()] == ["online"] * 2
+        service = status["services"][sid]
+        is_running = service["state"] == "started" and service["running"]
+        return {"a": self.a, "b": self.b}[service["node"]] if is_online and is_running else None
+
     def read_state(self, sid: str) -> list[str]:
         """Return the words of the service's state in ``hacore status``, such as started and running."""
         row = re.search(rf"^service +{sid} +(.*?)  ", self.b.run_ok("hacore status"), re.MULTILINE)
         return row[1].split(", ") if row else []
 
-    def wait_for(self, what: str, condition: Callable[[], object]) -> None:
+    def wait_for(self, what: str, condition: Callable[[], T | None]) -> T:
+        """Return the first true value of ``condition``."""
         until_s = time.monotonic() + MAX_WAIT_S
-        while not condition():
+        while not (value := condition()):
             assert time.monotonic() < until_s, f"timed out waiting for {what}\n{self.describe()}"
             time.sleep(1)
+        return value
 
     def describe(self) -> str:
         """Return the status and the latest logs, for the message of a failed test."""
-        logs = [machine.run("journalctl -u hacore -n 30 -o cat").stdout for machine in self.machines if machine.is_on()]
-        return "\n".join([self.b.run("hacore status").stdout, *logs])
+        script = "hacore status || true; journalctl -u hacore -n 30 -o cat"
+        return "\n".join(machine.run(script).stdout for machine in self.machines if machine.is_on())

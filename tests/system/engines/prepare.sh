@@ -6,6 +6,7 @@ chmod +x usr/local/bin/hacore
 mkdir -p opt/hacore/bin && ln -sf /usr/local/bin/hacore opt/hacore/bin/ # for the unit of an older $checkout
 cp -ru srv/hacore/hacore "$metadata"/*.dist-info usr/lib/python3/dist-packages/
 cp srv/hacore/packaging/systemd/hacore.service usr/lib/systemd/system/
+mkdir -p srv/shared && mount --bind "$shared" srv/shared
 echo 'export HACORE_DIR=/etc/hacore' > etc/profile.d/hacore.sh
 
 # Containers need neither a network, nor an overlay on this overlay, nor controllers of control groups.
