@@ -427,6 +427,32 @@ CopyRows == {
   <<"copy.stopping.stuck", "stopping", "searching", "">>,
   <<"copy.stopping.wait", "stopping", "stopping", "">>}
 
+ReplicaWithin == [
+  begin |-> {"begin"},
+  inspecting |-> {"inspecting"},
+  recording |-> {"recording"},
+  claiming |-> {"claiming"},
+  answered |-> {"answered"},
+  done |-> {"done"},
+  refused |-> {"refused"},
+  again |-> {"again"}]
+ReplicaStates == UNION {ReplicaWithin[shown] : shown \in DOMAIN ReplicaWithin}
+ReplicaRows == {
+  <<"replica.begin.unread", "begin", "again", "">>,
+  <<"replica.begin.outdated", "begin", "refused", "">>,
+  <<"replica.begin.start", "begin", "done", "">>,
+  <<"replica.begin.claim", "begin", "claiming", "">>,
+  <<"replica.begin.check", "begin", "inspecting", "">>,
+  <<"replica.inspecting.accurate", "inspecting", "done", "">>,
+  <<"replica.inspecting.connected", "inspecting", "recording", "">>,
+  <<"replica.inspecting.alone", "inspecting", "claiming", "">>,
+  <<"replica.inspecting.idle", "inspecting", "done", "">>,
+  <<"replica.recording.write", "recording", "answered", "RECORD_DISKS">>,
+  <<"replica.claiming.foreign", "claiming", "refused", "">>,
+  <<"replica.claiming.write", "claiming", "answered", "CLAIM">>,
+  <<"replica.answered.granted", "answered", "done", "">>,
+  <<"replica.answered.unconfirmed", "answered", "again", "">>}
+
 WatchdogWithin == [
   closed |-> {"closed", "opening"},
   armed |-> {"armed", "closing"},

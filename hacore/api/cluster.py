@@ -10,7 +10,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
-from hacore.api import apply, fencing, maintenance, members, rules, service_control, services, settings
+from hacore.api import apply, fencing, maintenance, members, replicas, rules, service_control, services, settings
 from hacore.api.arguments import check_arguments, convert_argument
 from hacore.api.documents import Documents
 from hacore.api.planner import Planner
@@ -114,6 +114,8 @@ class Cluster(Connection):
     check_fencing = fencing.check_fencing
     fence = fencing.fence
     confirm_off = fencing.confirm_off
+
+    accept_loss = replicas.accept_loss
 
     add_member = members.add_member
     remove_member = members.remove_member

@@ -8,6 +8,7 @@ import shlex
 from hacore.api.arguments import check_arguments
 from hacore.api.store_access import describe_service, read_unchecked
 from hacore.documents.redaction import mask_document, refuse_masks
+from hacore.documents.replicas import advise_acceptance, record_key
 from hacore.documents.schema import MEMBERS, RESOURCES, STATUS
 from hacore.documents.validation import DocumentFilter, InvalidPart, find_invalid_parts, type_of
 from hacore.drivers.stores import Store
@@ -79,6 +80,8 @@ def repair_command(snapshot: Snapshot, part: InvalidPart) -> str:
     It deletes the part if the document is valid without it. It never deletes what only an operator can know: members,
     the requested state of a service, and services.
     """
+    if part.key.startswith(record_key("")):  # without a record, an outdated replica would count as current
+        return advise_acceptance(part.key.removeprefix(record_key("")))
     document, path = snapshot[part.key].value, tuple(map(str, part.path))
     if missing := re.search("missing required field `(.+?)`", part.reason):
         return _set_command(part.key, (*path, missing[1]))

@@ -27,6 +27,7 @@ SENTENCES = {
     "store_unavailable": "the store did not answer {node}: {reason}",
     "service_started": "{subject} runs on {node}",
     "member_failed": "member failed: {member} on {node}",
+    "replica_state": "the replica of {replica} on {node} is {to}; current: {current}",
     "fencing_requested": "an operator requested that {node} be fenced",
     "powered_off": "the fencing devices verified that {node} is off",
 }

@@ -60,6 +60,7 @@ METRICS = {
     "hacore_second_copy_running": Metric(
         "gauge", "Whether a second copy that was found may still run.", "service node"
     ),
+    "hacore_replica_current": Metric("gauge", "Whether a node's replica is recorded as current.", "replica node"),
     "hacore_lock_token": Metric("gauge", "Grows when a lock is taken.", "lock"),
     "hacore_manager_lock_renewals": Metric("gauge", "Grows while a master is alive."),
     "hacore_heartbeat_revision": Metric("gauge", "Changes while a node is alive.", "node"),
@@ -155,6 +156,8 @@ def _cluster_samples(status: ClusterStatus) -> Samples:
     for copy in status.second_copies:
         copies[copy.service] += copy.count
         yield "hacore_second_copy_running", [copy.service, copy.node], copy.may_run
+    for (name, holder), is_current in {(it.name, it.node): it.is_current for it in status.replicas}.items():
+        yield "hacore_replica_current", [name, holder], is_current
     for sid, service in status.services.items():
         yield "hacore_second_copies_total", [sid], copies[sid]  # also 0: increase() misses the first value of a series
         yield "hacore_unexpected_exits_total", [sid], service.exits

@@ -93,8 +93,10 @@ def _move(cluster: Connection, verb: str, sid: str, node: str) -> Operation:
             raise RefusedError(f"{sid} is already on {node}; to restart it there, run `hacore restart {sid}`")
         if not compile_rules(rules_of(snapshot), members_of(snapshot)).allows(sid, node):
             raise RefusedError(f"a strict rule does not allow {sid} on {node}; see `hacore rules`")
-        is_online = status_of(snapshot).nodes.get(node) == "online"
-        if is_online and (obstacle := read_checks(snapshot).explain_obstacle(sid, node)):
+        checks, is_online = read_checks(snapshot), status_of(snapshot).nodes.get(node) == "online"
+        if obstacle := checks.explain_outdated(sid, node):
+            raise RefusedError(f"{sid} cannot move to {node}: {obstacle}; see `hacore status`")
+        if is_online and (obstacle := checks.explain_obstacle(sid, node)):
             raise RefusedError(f"{sid} cannot move to {node}: {obstacle}; see `hacore rules`")
         if shortage := explain_shortage(snapshot, sid, node):
             raise RefusedError(f"{sid} does not fit: {shortage}; stop or move another service first")

@@ -7,6 +7,7 @@ from typing import Any, Literal
 
 from msgspec import Struct, to_builtins
 
+from hacore.documents.replicas import ReplicaReport
 from hacore.documents.schema import Command, Disarm, Refusal
 from hacore.protocol.requests import Busy
 
@@ -35,6 +36,11 @@ class WarningCode(StrEnum):
     SECOND_COPY_STUCK = auto()
     SECOND_COPY_RUNNING = auto()
     SECOND_COPY_ENDED = auto()
+    REPLICA_SPLIT_BRAIN = auto()
+    REPLICA_SUSPENDED = auto()
+    REPLICA_RESYNCING = auto()
+    REPLICA_DISCONNECTED = auto()
+    REPLICA_OUTDATED = auto()
     SERVICE_CONFLICT = auto()
     SERVICE_UNREADABLE = auto()
     SERVICE_UNPROCESSED = auto()
@@ -54,6 +60,7 @@ class WarningCode(StrEnum):
     WAITS_FOR_NODE = auto()
     MAY_RUN_ELSEWHERE = auto()
     WAITS_FOR_NODE_CHECK = auto()
+    WAITS_FOR_REPLICA = auto()
     WAITS_FOR_START_ORDER = auto()
     WAITS_FOR_OPERATION = auto()
     SERVICE_LOCKED = auto()
@@ -205,6 +212,8 @@ class ServiceStatus(Struct, frozen=True):
     """How much memory the service lacks to start, or to leave its node."""
     node_check: str | None
     """For which node checks the start waits."""
+    replica_wait: str | None
+    """For which node the recovery waits, because no other has a current replica."""
     conflict: str | None
     """Why the master does not admit the service, or its change."""
     found: dict[str, str]
@@ -221,6 +230,20 @@ class SecondCopy(Struct, frozen=True):
     state: str
     at_s: float
     count: int
+
+
+class ReplicaStatus(Struct, frozen=True):
+    """The replica on ``node`` of the data ``name``, which ``service`` uses."""
+
+    name: str
+    service: str
+    node: str
+    is_current: bool
+    """Whether the store's record allows a start on that node."""
+    device: ReplicaReport | None
+    """The node's own view; None while the node is offline, or has no report."""
+    problem: str | None
+    """Why the node cannot inspect its device."""
 
 
 class InvalidDocument(Struct, frozen=True):
@@ -259,6 +282,7 @@ class ClusterStatus(Struct, frozen=True):
     infeasible_rules: dict[str, list[str]]
     """By rule: why it is not followed."""
     invalid: list[InvalidDocument]
+    replicas: list[ReplicaStatus] = []
     warnings: list[StatusWarning] = []
 
     @property

@@ -13,6 +13,7 @@ from typing import Literal
 from hacore.api.documents import repair_command
 from hacore.api.local_control import ClusterNotRunningError, LocalClusterError, read_power
 from hacore.api.peers import ask_peers
+from hacore.api.replicas import list_replicas
 from hacore.api.status import (
     ClusterStatus,
     InvalidDocument,
@@ -171,7 +172,7 @@ def build_status(unchecked: Snapshot, local: LocalPower | None, *, has_master: b
             node: _build_node(snapshot, manager, node, checks, memory)
             for node, memory in sorted(read_memory(snapshot).items())
         },
-        services=_build_services(snapshot, manager),
+        services=_build_services(snapshot, manager, checks),
         second_copies=[
             SecondCopy(sid, node, copy.may_run, copy.problem, copy.state, copy.at_s, copy.count)
             for node in sorted(members)
@@ -183,6 +184,7 @@ def build_status(unchecked: Snapshot, local: LocalPower | None, *, has_master: b
         shutdown=manager.shutdown,
         infeasible_rules=dict(compile_rules(rules_of(snapshot), members).infeasible),
         invalid=[*invalid, *_find_invalid_timing(snapshot)],
+        replicas=list(list_replicas(snapshot)),
     )
     status.warnings.extend(find_warnings(status))
     with suppress(TimingError):  # reported as an invalid document
@@ -243,7 +245,7 @@ def _build_node(
     )
 
 
-def _build_services(snapshot: Snapshot, manager: Status) -> dict[str, ServiceStatus]:
+def _build_services(snapshot: Snapshot, manager: Status, checks: CheckReports) -> dict[str, ServiceStatus]:
     """Combine the configuration of each service with the master's record of it; either may be missing."""
     resources, returns, waits = resources_of(snapshot), find_delayed_returns(snapshot), describe_waits(snapshot)
     conflicts, timing = explain_admissions(snapshot, describe_service), timing_or_default(snapshot)
@@ -259,6 +261,7 @@ def _build_services(snapshot: Snapshot, manager: Status) -> dict[str, ServiceSta
         outcome, parts = lrm.results.get(record.request_id), lrm.health.get(record.request_id, {})
         health = summarize_health(parts) if record.state == "started" else None
         failed_check = describe_failed_check(snapshot, manager, sid, record) if record.state == "new" else ""
+        replica_wait = checks.explain_replica_wait(sid, manager)
         services[sid] = ServiceStatus(
             state=record.state or None,
             node=record.node,
@@ -286,7 +289,8 @@ def _build_services(snapshot: Snapshot, manager: Status) -> dict[str, ServiceSta
             start_order=waits.get(sid),
             busy=lrm.busy.get(sid),
             shortage=shortages.get(sid),
-            node_check=held.get(sid),
+            node_check=None if replica_wait else held.get(sid),
+            replica_wait=replica_wait or None,
             conflict=conflicts.get(sid),
             found=reports_on_new_service(snapshot, manager, sid),
         )

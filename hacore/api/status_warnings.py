@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import TypeAlias
 
 from hacore.api.peers import PeerStatus
-from hacore.api.status import ClusterStatus, NodeStatus, SecondCopy, ServiceStatus, StatusWarning
+from hacore.api.status import ClusterStatus, NodeStatus, ReplicaStatus, SecondCopy, ServiceStatus, StatusWarning
 from hacore.api.status import WarningCode as Code
 from hacore.documents.checks import UNHEALTHY, UNKNOWN
 from hacore.documents.presence_reports import describe_obstacle
@@ -29,6 +29,8 @@ def find_warnings(status: ClusterStatus) -> Iterator[StatusWarning]:
     yield from _about("", _outdated_warnings(status, needs_master=status.needs_master))
     for copy in status.second_copies:
         yield from _about(copy.service, _copy_warnings(copy))
+    for replica in status.replicas:
+        yield from _about(replica.service, _replica_warnings(replica))
     for part in status.invalid:
         place = " ".join(map(str, (part.document, *part.path)))
         effect = "; until it is repaired, nothing is started, stopped or recovered" if part.blocks else ""
@@ -48,6 +50,8 @@ def find_warnings(status: ClusterStatus) -> Iterator[StatusWarning]:
     for sid, service in status.services.items():
         if service.node_check:
             yield StatusWarning(Code.WAITS_FOR_NODE_CHECK, sid, service.node_check)
+        if service.replica_wait:
+            yield StatusWarning(Code.WAITS_FOR_REPLICA, sid, service.replica_wait)
         yield from _about(sid, _service_warnings(sid, service, status))
         yield from _about(sid, _health_warnings(sid, service))
         yield from _about(sid, _departure_warnings(sid, service, status))
@@ -128,6 +132,25 @@ def _copy_warnings(copy: SecondCopy) -> Conditions:
         yield Code.SECOND_COPY_ENDED, text
 
 
+def _replica_warnings(replica: ReplicaStatus) -> Conditions:
+    subject, device = f"the replica of {replica.name} on {replica.node}", replica.device
+    if device and device.is_suspended:
+        text = f"reads and writes of {subject} wait for its peer, or for the store; check the link, and `hacore doctor`"
+        yield Code.REPLICA_SUSPENDED, text
+    if device and device.link == "split_brain":
+        text = f"{subject} has a split brain, and is not replicated; discard the data of the outdated replica"
+        yield Code.REPLICA_SPLIT_BRAIN, text
+    elif device and device.link == "resyncing":
+        if not device.is_current:
+            yield Code.REPLICA_RESYNCING, f"{subject} is being resynchronised: {device.synced_percent or 0} % done"
+    elif replica.problem or (device and device.link != "connected"):
+        state = f"is {device.link}" if device else f"cannot be inspected: {replica.problem}"
+        yield Code.REPLICA_DISCONNECTED, f"{subject} {state}; check the link, and run `hacore doctor` there"
+    if not replica.is_current:
+        text = f"{subject} is outdated, so {replica.service} cannot start there until it is resynchronised"
+        yield Code.REPLICA_OUTDATED, text
+
+
 def _service_warnings(sid: str, service: ServiceStatus, status: ClusterStatus) -> Conditions:
     node, state = service.node, service.state
     is_away = node not in status.nodes or status.nodes[node].state in OFFLINE_STATES
@@ -143,7 +166,7 @@ def _service_warnings(sid: str, service: ServiceStatus, status: ClusterStatus) -
         yield Code.SERVICE_UNREADABLE, f"{sid} is left alone, because its configuration or record is invalid"
     elif state == "fence":
         yield Code.WAITS_FOR_FENCING, f"{sid} waits for {node} to be fenced"
-    elif state == "recovery" and not (service.shortage or service.node_check):
+    elif state == "recovery" and not (service.shortage or service.node_check or service.replica_wait):
         text = f"{sid} cannot be recovered: no allowed node is online; see `hacore why waiting {sid}`"
         yield Code.NO_RECOVERY_NODE, text
     elif (state, service.outcome) == ("freeze", "success") or (is_start_due and is_away):

@@ -71,11 +71,12 @@ HIDDEN = {
     "node": "node:node",
     "notify": "notify:notify",
     "relay": "relay:relay",
+    "replica": "replica:replica",
     "tables": "tables:tables",
 }
-"""Commands that are not listed: `hacore status` shows when `document` is needed, and `hacore create --help` when `init`
-is. `hacore protocol --help` names `tables`. A shell runs `completion`, systemd runs `node` and `relay`, and the daemons
-run `notify`."""
+"""Commands that are not listed: `hacore status` shows when `document` or `replica` is needed, and `hacore create
+--help` when `init` is. `hacore protocol --help` names `tables`. A shell runs `completion`, systemd runs `node` and
+`relay`, and the daemons run `notify`."""
 
 COMMANDS = {name: place for section in (*SECTIONS.values(), HIDDEN) for name, place in section.items()}
 

@@ -12,7 +12,7 @@ from msgspec import to_builtins
 
 from hacore.api.cluster import Cluster
 from hacore.api.peers import OUTAGE_WARNING, PeerStatus, ask_peers
-from hacore.api.status import ClusterStatus, MemberStatus, NodeStatus, ServiceStatus
+from hacore.api.status import ClusterStatus, MemberStatus, NodeStatus, ReplicaStatus, ServiceStatus
 from hacore.api.status_warnings import format_age
 from hacore.cli.options import json_option
 from hacore.cli.output import format_columns, print_json
@@ -33,6 +33,7 @@ HELP = """Show the state of the cluster: a consistent snapshot of its store.
              nodes on which it failed to start, how often it has exited unexpectedly, and whether
              changes of its configuration wait for `hacore restart`
   member     the place of a member in its group, its state and its health
+  replica    replicated data on one node: whether it is current or outdated, its role and its link
   command    a queued command that no master has processed yet
   refused    a recent command that the master refused, the reason, and its age
   disarm     whether the watchdogs are released, or about to be
@@ -133,6 +134,7 @@ def _format_status(status: ClusterStatus) -> list[str]:
         *format_columns(_node_line(name, node, was) for name, node in status.nodes.items()),
         *format_columns(_service_line(sid, service, was, is_read=not unread) for sid, service in services),
         *format_columns(line for sid, service in services for line in _member_lines(sid, service, was)),
+        *format_columns(map(_replica_line, status.replicas)),
         *format_columns(commands),
         *format_columns(_refusal_line(refusal) for refusal in status.refusals),
         *format_columns(("warning", warning.text) for warning in status.warnings[len(outdated) :]),
@@ -144,6 +146,14 @@ def _member_lines(sid: str, service: ServiceStatus, was: str) -> Iterator[tuple[
         exits = f"unexpected exits: {member.exits}" if member.exits else ""
         place = f"{number} of {len(service.members)} in {sid}"
         yield "member", member.id, place, was + member.state, _format_health(member, was), exits
+
+
+def _replica_line(replica: ReplicaStatus) -> tuple[str, ...]:
+    line = ("replica", replica.name, replica.node, "current" if replica.is_current else "outdated")
+    if (device := replica.device) is None:
+        return *line, "not reported", "", ""
+    link = device.link.replace("_", " ") + ("" if device.synced_percent is None else f", {device.synced_percent} %")
+    return *line, "primary" if device.is_primary else "secondary", link, "I/O suspended" * device.is_suspended
 
 
 def _format_health(checked: ServiceStatus | MemberStatus, was: str) -> str:

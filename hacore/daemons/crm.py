@@ -80,6 +80,7 @@ class Crm(Daemon):
         "presence/",
         "checks/",
         "expiry/",
+        "replica/record/",
     )
 
     def __init__(self, node: str, timing: Timing, tables: Mapping[str, Table] | None = None) -> None:

@@ -15,6 +15,7 @@ presence/<node> that node's LRM, while services are new or about to be changed
 containment/*   each node's LRM: see hacore.documents.reset_forecast
 copies/<node>   that node's LRM, when it finds or stops a second copy
 checks/<node>   that node's LRM: see hacore.manager.node_checks
+replica/*       see hacore.documents.replicas
 lock/*          see hacore.protocol.locks
 machine/*       see hacore.manager.registration, also for refused/*
 timing/*        each node's main process: see hacore.manager.timing_change
@@ -250,6 +251,8 @@ class Status(msgspec.Struct, omit_defaults=True):
     """By service: why the master has not admitted the service, or its change."""
     shutdown: bool = False
     """Whether all services are stopped for a shutdown: see hacore.manager.cluster_shutdown."""
+    replicas: dict[str, list[str]] = {}
+    """By service: the names of its replicated data, for readers without drivers. See hacore.documents.replicas."""
 
     def online_nodes(self) -> list[str]:
         """The nodes on which services may be placed."""
@@ -483,6 +486,7 @@ class StatusSummary(msgspec.Struct):
     maintenance: list[str] = []
     disarm: Any = None
     failures: dict[str, dict[str, int]] = {}
+    replicas: dict[str, list[str]] = {}
 
 
 T = TypeVar("T")

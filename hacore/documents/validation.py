@@ -23,6 +23,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from hacore.documents.replicas import ReplicaRecord, ReplicaReport, record_key, reports_key
 from hacore.documents.reset_forecast import ContainmentReport, containment_key
 from hacore.documents.rules import Rule
 from hacore.documents.schema import (
@@ -141,6 +142,7 @@ DOCUMENT_TYPES: Mapping[str, DocumentType] = {
             ("imbalanced_rounds",),
             ("failures",),
             ("held_back",),
+            ("replicas",),
         ),
         _find_unknown_state,
         required=True,
@@ -172,6 +174,8 @@ _TYPES_BY_PREFIX = {
     copies_key(""): DocumentType(dict[str, CopyReport], _EACH_ENTRY),
     load_key(""): DocumentType(LoadReport),
     checks_key(""): DocumentType(dict[str, CheckReport], _EACH_ENTRY),
+    record_key(""): DocumentType(ReplicaRecord),
+    reports_key(""): DocumentType(dict[str, ReplicaReport | str], _EACH_ENTRY),
     expiry_key(""): DocumentType(dict[str, int], _EACH_ENTRY),
 }
 

@@ -10,17 +10,21 @@ success may be the same fault, and a service leaves its node A for B only on evi
 
 No clocks are compared, and a node that has died confirms nothing. The protocol allows placement to choose any node, and
 any start to be late, so no table has a row for node checks.
+
+A node without a current replica of a service's data is avoided in the same way, but no service leaves it for that.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
+from hacore.documents.replicas import advise_acceptance, describe_obstacle, read_current
 from hacore.documents.rules import NO_RULES, CompiledRules, compile_rules, rules_of
 from hacore.documents.schema import (
     CheckReport,
     NodeFailure,
+    Status,
     checks_key,
     dump,
     members_of,
@@ -28,6 +32,7 @@ from hacore.documents.schema import (
     resources_of,
     started_version,
     status_of,
+    status_summary_of,
 )
 from hacore.manager.registration import machine_key
 from hacore.protocol.requests import JSON, Snapshot
@@ -54,19 +59,40 @@ class CheckReports:
     rules: CompiledRules
     by_check: Mapping[str, Mapping[str, CheckReport]]
     """By check and node."""
+    replicas: Mapping[str, Mapping[str, list[str] | None]] = field(default_factory=dict)
+    """By service, and by its replicated data or that of a companion: the nodes with a current replica."""
 
     def of_service(self, sid: str, node: str) -> dict[str, CheckReport]:
         """The node's reports on the checks that the service needs."""
         return {name: self.by_check[name].get(node, NO_REPORT) for name in self.rules.checks_of(sid)}
 
     def explain_obstacle(self, sid: str, node: str) -> str:
-        """Return why the service must not be started on the node; "" if all its checks pass there."""
+        """Return why the service must not be started on the node; "" if its data is current, and all checks pass."""
         reports = self.of_service(sid, node).items()
-        return "; ".join(report.describe(name, node) for name, report in reports if report.state != "passing")
+        failures = (report.describe(name, node) for name, report in reports if report.state != "passing")
+        return self.explain_outdated(sid, node) or "; ".join(failures)
+
+    def explain_outdated(self, sid: str, node: str) -> str:
+        """Return which data of the service has no current replica on the node; "" if there is none."""
+        texts = (describe_obstacle(name, current, node) for name, current in self.replicas.get(sid, {}).items())
+        return "; ".join(filter(None, texts))
+
+    def explain_replica_wait(self, sid: str, status: Status) -> str:
+        """Return for which node a recovery waits, because no online node has the service's data; else ""."""
+        is_due = sid in status.services and status.services[sid].state == "recovery"
+        for name, current in self.replicas.get(sid, {}).items() if is_due else ():
+            if current == []:
+                return f"{sid} cannot start: {describe_obstacle(name, current, '')}"
+            if current and {*current}.isdisjoint(status.online_nodes()):
+                wait = (
+                    f"{sid} starts when {' or '.join(current)} is online, because no other node has a current replica"
+                )
+                return f"{wait} of {name}; if that data is lost for good, run `{advise_acceptance(name)}`"
+        return ""
 
     def explain_obstacles(self, sid: str, nodes: Iterable[str]) -> str:
         """Return the same for several nodes."""
-        return "; ".join(filter(None, (self.explain_obstacle(sid, node) for node in nodes)))
+        return "; ".join(filter(None, dict.fromkeys(self.explain_obstacle(sid, node) for node in nodes)))
 
     def find_failed(self, sid: str, node: str) -> dict[str, CheckReport]:
         """The checks because of which the service should leave. One that cannot be run moves no running service."""
@@ -97,12 +123,15 @@ NO_CHECKS = CheckReports(NO_RULES, {})
 def read_checks(snapshot: Snapshot, rules: CompiledRules | None = None) -> CheckReports:
     """Return the reports of all members, by default for the snapshot's rules. Raises DocumentError."""
     rules = rules or compile_rules(rules_of(snapshot), members_of(snapshot))
-    if not rules.checks:
+    replicas: dict[str, dict[str, list[str] | None]] = {}
+    for user, names in status_summary_of(snapshot).replicas.items():
+        for sid in rules.companions(user):
+            replicas.setdefault(sid, {}).update({name: read_current(snapshot, name) for name in names})
+    if not (rules.checks or replicas):
         return NO_CHECKS
     reports = {node: check_reports_of(snapshot, node) for node in members_of(snapshot)}
-    return CheckReports(
-        rules, {name: {node: own[name] for node, own in reports.items() if name in own} for name in rules.checks}
-    )
+    by_check = {name: {node: own[name] for node, own in reports.items() if name in own} for name in rules.checks}
+    return CheckReports(rules, by_check, replicas)
 
 
 def assume_passing(snapshot: Snapshot) -> dict[str, JSON]:
@@ -113,7 +142,7 @@ def assume_passing(snapshot: Snapshot) -> dict[str, JSON]:
 
 
 def describe_held_starts(snapshot: Snapshot) -> dict[str, str]:
-    """Return for each service that a check keeps from starting or restarting why. Raises DocumentError."""
+    """Return for each service that a check or its data keeps from starting or restarting why. Raises DocumentError."""
     checks, status, texts = read_checks(snapshot), status_of(snapshot), dict[str, str]()
     resources = resources_of(snapshot) if checks.by_check else {}
     for sid, record in status.services.items():
@@ -121,10 +150,13 @@ def describe_held_starts(snapshot: Snapshot) -> dict[str, str]:
             sid in report.held for report in checks.of_service(sid, record.node).values()
         )
         nodes = [record.node] if is_held else status.online_nodes() if record.state == "recovery" else []
-        if obstacles := checks.explain_obstacles(sid, nodes):
+        if wait := checks.explain_replica_wait(sid, status):
+            texts[sid] = wait
+        elif obstacles := checks.explain_obstacles(sid, [it for it in nodes if not checks.explain_outdated(sid, it)]):
             texts[sid] = f"{sid} starts when a node passes its checks: {obstacles}; see `hacore rules`"
         elif (
             (obstacle := checks.explain_obstacle(sid, record.node))
+            and not checks.explain_outdated(sid, record.node)
             and record.running
             and sid in resources
             and started_version(snapshot, sid, record.node) < resources[sid].restart_version

@@ -33,7 +33,7 @@ from hacore.manager.placement.rebalance import rebalance
 from hacore.manager.round_state import Event, NodeObservations, RoundState
 from hacore.protocol.compiled_table import CompiledTable
 from hacore.protocol.locks import Lock, agent_lock_key
-from hacore.protocol.requests import JSON, RowDecision, ServiceFacts, Snapshot
+from hacore.protocol.requests import JSON, UNKNOWN_USE, RowDecision, ServiceFacts, Snapshot
 from hacore.protocol.table import Table
 from hacore.protocol.tables import TABLES
 
@@ -129,6 +129,7 @@ def run_round(round_state: RoundState) -> Decision:
         round_state.forget_failures()
         round_state.count_failing_checks()
     _update_records(round_state)
+    _note_replicas(round_state)
     commands.drain(round_state)
     disarm.step(round_state)
     round_state.note_moves()
@@ -160,6 +161,15 @@ def _update_records(round_state: RoundState) -> None:
         round_state.add_event(
             "service_removed", sid=sid, reason="ignored" if sid in round_state.resources else "unconfigured"
         )
+
+
+def _note_replicas(round_state: RoundState) -> None:
+    """Publish the replicated data of each service. A master that lacks a driver keeps what another has published."""
+    status, facts = round_state.status, round_state.facts
+    kept = {
+        sid: names for sid, names in status.replicas.items() if sid in facts and UNKNOWN_USE in facts[sid].held_uses
+    }
+    status.replicas = kept | {sid: list(found.replicas) for sid, found in facts.items() if found.replicas}
 
 
 def _rebalance(round_state: RoundState) -> None:

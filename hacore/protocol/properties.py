@@ -66,6 +66,11 @@ ONLY_COPIES_STOPPED = PropertyDeclaration(
 STOP_EXCLUDES_WORKERS = PropertyDeclaration(
     "StopExcludesWorkers", "While a second copy is being stopped, its node has no worker for that service."
 )
+NO_OUTDATED_PROMOTION = PropertyDeclaration(
+    "NoOutdatedPromotion",
+    "An outdated copy is never promoted: no replica that lacks a confirmed write becomes primary.",
+)
+NO_SPLIT_BRAIN = PropertyDeclaration("NoSplitBrain", "One of two replicas always has all confirmed writes.")
 ONE_LOCK_OWNER = PropertyDeclaration(
     "OneLockOwner", "A node's lock is written only by the process that its token belongs to."
 )

@@ -561,6 +561,8 @@ class ServiceDescription(NamedTuple):
     """What a probe searches for, per member."""
     is_complete: bool = True
     """False if the driver is missing or has failed, so that the service may use anything."""
+    replicas: tuple[str, ...] = ()
+    """The uses that have a replica on each of two nodes. These names are not secret."""
 
     def includes(self, other: ServiceDescription) -> bool:
         """Whether the other configuration manages no instance that this one does not."""
@@ -586,6 +588,8 @@ class ServiceFacts(NamedTuple):
     """Whether the master's current search is for the wanted configuration."""
     needs_search: bool
     """Whether the wanted configuration manages an instance that the admitted one does not."""
+    replicas: tuple[str, ...] = ()
+    """The replicated data of the admitted configuration."""
 
     @property
     def held_uses(self) -> tuple[int, ...]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from types import ModuleType
 
-from hacore.protocol import copy, crm, disarm, lrm, node, service, shared_names, watchdog, worker
+from hacore.protocol import copy, crm, disarm, lrm, node, replica, service, shared_names, watchdog, worker
 from hacore.protocol.table import Action, Fact, Table
 
 TABLES: dict[str, Table] = {
@@ -17,11 +17,12 @@ TABLES: dict[str, Table] = {
         disarm.DISARM,
         worker.WORKER,
         copy.COPY,
+        replica.REPLICA,
         watchdog.WATCHDOG,
     )
 }
 
-_MODULES: tuple[ModuleType, ...] = (shared_names, crm, lrm, service, node, disarm, worker, copy, watchdog)
+_MODULES: tuple[ModuleType, ...] = (shared_names, crm, lrm, service, node, disarm, worker, copy, replica, watchdog)
 
 
 def declared_names() -> tuple[Fact | Action, ...]:

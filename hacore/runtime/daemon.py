@@ -78,6 +78,7 @@ from hacore.runtime.notify import Notifier
 from hacore.runtime.peers import LeaseClient, LeaseServer
 from hacore.runtime.presence_probe import ServiceFinder
 from hacore.runtime.registration import NodeStore, identify_machine
+from hacore.runtime.replica_keeper import ReplicaKeeper
 from hacore.runtime.request_loop import Handlers, run_requests
 from hacore.runtime.round_alignment import time_to_turn_s
 from hacore.runtime.service_killer import ServiceKiller
@@ -126,9 +127,10 @@ class _DaemonHost:
         self.log = Log(daemon.name, self.background)
         self.trace = Trace(home / "trace" / f"{daemon.name}.jsonl", daemon.node, daemon.name)
         self.trace.write_start(daemon.timing, self.store.instance)
+        connect_plainly = partial(open_store, directory, OPERATOR_TIMEOUT_S)
         self.history = HistoryWriter(
             DaemonObserver(daemon.node, boot_id() if isinstance(daemon, Crm) else ""),
-            partial(open_store, directory, OPERATOR_TIMEOUT_S),
+            connect_plainly,
             partial(self.log.log, level=WARNING),
         )
         self.incidents = IncidentKeeper(daemon.node, home, 2 * daemon.timing.failover_with_master_s)
@@ -137,7 +139,10 @@ class _DaemonHost:
         self.pending_signals = {os.environ.pop(REQUEST_VARIABLE, "")} - {""}
         self.watchdog = WatchdogClient(home / "mux.sock", daemon.timing.call_timeout_s)
         self.fencing = FencingWorkers(self.wake)
-        self.workers = Workers(daemon.node, home, self.trace, self.emit, self._check_sleep)
+        self.replicas = ReplicaKeeper(home, daemon.node, daemon.timing.monitor_s, connect_plainly, self.emit)
+        self.workers = Workers(
+            daemon.node, home, self.trace, self.emit, self._check_sleep, require_current=self.replicas.require_current
+        )
         self.service_killer = ServiceKiller(self.workers)
         self.containment = ContainmentReporter(self.service_killer.examiner, connect)
         self.load = LoadReporter(home, daemon.timing.monitor_s, connect, shares_machine=config.is_local)
@@ -177,6 +182,7 @@ class _DaemonHost:
                 self.containment.observe(self.daemon.duties)
                 self.workers.follow(self.daemon.duties)
                 self.load.observe(self.daemon.duties)
+                self.replicas.observe(self.daemon.duties)
             if self.store.is_replaced and init_pid and not self.pending_signals:
                 os.kill(init_pid, signal.SIGUSR2)  # after that restart, the machine is refused and reported
             self._sleep(sleep)

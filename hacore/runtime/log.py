@@ -130,6 +130,11 @@ EVENTS = {
         "sid to problem",
         NOTICE,
     ),
+    "replica_state": EventType(
+        "The link of this node's replica has changed, or the nodes whose replica is current.",
+        "sid replica to current",
+        NOTICE,
+    ),
     "wrong_node": EventType("A start was requested on a node that does not have the service.", "sid", WARNING),
     "operation_failed": EventType("A start, stop, move or check of the service failed.", "sid problem", WARNING),
 }
@@ -140,6 +145,8 @@ STATE_SEVERITY = {
     ("service_state", "error"): ERROR,
     ("second_copy", "found"): ERROR,
     ("second_copy", "stuck"): ERROR,
+    ("replica_state", "split_brain"): ERROR,
+    ("replica_state", "suspended"): ERROR,
     ("watchdog_state", "expired"): ERROR,
     ("daemon_state", "lost_agent_lock"): WARNING,
     ("daemon_state", "lost_manager_lock"): WARNING,

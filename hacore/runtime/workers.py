@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -26,6 +26,7 @@ from hacore.drivers.services import (
     list_members,
     split_config,
 )
+from hacore.drivers.services.base import Member
 from hacore.drivers.services.effects.storage_flush import flush_shared_file_systems
 from hacore.drivers.services.execution.operation import OperationThread, raise_if_cancelled
 from hacore.drivers.services.started_configs import StartedConfigs, with_timeouts_of
@@ -64,7 +65,8 @@ class Workers:
     """Starts workers and collects their outcomes. At most MAX_WORKERS checks probe at a time; the others wait.
 
     The LRM limits all other jobs. They do not wait here, because the queue of checks may be long. ``wake`` is
-    called after each outcome, also the notice that a service may have ended.
+    called after each outcome, also the notice that a service may have ended. ``require_current`` raises ServiceError if
+    members must not start here, because their data may be outdated.
     """
 
     def __init__(
@@ -74,8 +76,11 @@ class Workers:
         trace: Trace,
         emit: Callable[[EmitEvent], None] = lambda _: None,
         wake: Callable[[], None] = lambda: None,
+        *,
+        require_current: Callable[[Iterable[Member]], None] = lambda _: None,
     ) -> None:
         self.node, self.home, self.trace, self.emit = node, home.resolve(), trace, emit
+        self._require_current = require_current
         self._wake, self._exits = wake, ExitWatcher(self._give_notice)
         self._health = HealthTracker(HealthChecks(node, self.home, self._give_notice).run)
         self.started = StartedConfigs(home)
@@ -192,6 +197,8 @@ class Workers:
     def _start(self, job: Job, request: Start) -> None:
         sid, config = request.sid, request.config
         self._health.forget(sid)
+        if not self._try(sid, lambda: self._require_current(list_members(sid, config))):
+            return
         if not self._try(sid, lambda: self._driver(sid).take_over(sid, config, job.released_by)):
             return
         if not self._try(sid, partial(self.started.write, sid, split_config(config)[0])):  # first: a kill may follow
@@ -207,6 +214,8 @@ class Workers:
     def _restart_members(self, job: Job, request: RestartMembers) -> None:
         sid, members = request.sid, list_member_ids(request.sid, request.config)
         affected = members[members.index(request.member) :]
+        if not self._try(sid, lambda: self._require_current(list_members(sid, request.config)[-len(affected) :])):
+            return
         last = find_last_to_start(job, affected)
         self._health.prepare_stop(sid, (*affected, WHOLE))
         if self._try(sid, partial(self._driver(sid).restart_members, sid, request.config, request.member, last)):

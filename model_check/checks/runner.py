@@ -30,6 +30,7 @@ from model_check.checks.pmxcfs import explore_pmxcfs, explore_pmxcfs_processes, 
 from model_check.checks.proof import check_proof
 from model_check.checks.pve_deviations import check_deviation
 from model_check.checks.reachability import check_reachability
+from model_check.checks.replica import explore_replica, prove_replica
 from model_check.checks.safety import explore_config, explore_second_copy, explore_watchdog_mux, find_violation
 from model_check.checks.table_loader import load_tables
 from model_check.checks.tla_spec import check_refinement, check_spec, check_state_count, spec_configs
@@ -153,6 +154,7 @@ class CheckRun:
         )
         yield Job("explore", "watchdog", partial(explore_watchdog_mux, loaded))
         yield Job("explore", "second copy", partial(explore_second_copy, loaded))
+        yield Job("explore", "replica", partial(explore_replica, loaded))
         for prop in liveness.QUICK_PROPERTIES if level is Level.QUICK else liveness.DEFAULT_PROPERTIES:
             yield Job("liveness", prop.name, partial(check_liveness, prop, loaded))
         if is_own and level is not Level.QUICK:
@@ -161,6 +163,7 @@ class CheckRun:
             yield Job("must fail", "short watchdog", check_short_watchdog)
         yield Job(*PROOF, partial(check_proof, self.tables))
         if level is not Level.QUICK:
+            yield Job("prove", "replica", partial(prove_replica, loaded))
             yield from self._list_own_jobs() if is_own else self._list_state_counts()
 
     def _list_own_jobs(self) -> Iterator[Job]:

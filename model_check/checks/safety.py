@@ -6,7 +6,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 
-from hacore.protocol.properties import NO_DEADLOCK
+from hacore.protocol.properties import NO_DEADLOCK, NO_OUTDATED_PROMOTION, NO_SPLIT_BRAIN
 from hacore.protocol.table import Table
 from hacore.protocol.tables import TABLES
 from model_check.explore import Exploration, Progress, explore
@@ -33,6 +33,7 @@ from model_check.report.steps import steps_to
 PROPERTY_SENTENCES = {
     **{prop.name: prop.sentence for prop in (*SAFETY_PROPERTIES, NO_NEEDLESS_RESET)},
     **{prop.name: prop.sentence for prop in (*MULTIPLEXER_PROPERTIES, *PMXCFS_PROPERTIES)},
+    **dict((NO_OUTDATED_PROMOTION, NO_SPLIT_BRAIN)),
 }
 MULTIPLEXER_SENTENCE = (
     "The watchdog multiplexer: clients open, move, close, vanish; it is killed, or paused between reading the clock "

@@ -24,6 +24,7 @@ ACTORS = {
     "crm": "CRM {m}",
     "worker": "A worker on node {n}",
     "copy": "The LRM",
+    "replica": "Run {p} of the replica table",
     "watchdog": "The watchdog multiplexer",
 }
 """By table."""
@@ -64,7 +65,7 @@ EVENTS = {
 }
 """Steps of the environment. The others are described by their names."""
 
-PARAMETER_NOUNS = {"n": "node", "s": "service", "m": "CRM"}
+PARAMETER_NOUNS = {"n": "node", "s": "service", "m": "CRM", "p": "run"}
 
 CALL_FAULTS = {
     "(refused)": "The request is refused, or does not arrive.",

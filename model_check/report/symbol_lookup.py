@@ -34,6 +34,7 @@ def find_places(name: Fact | Action) -> list[Place]:
         ("declared", _index("hacore.protocol", _declarations)),
         (role, _index("hacore.daemons", _bindings)),
         (role, _index("hacore.manager", _bindings)),
+        (role, _index("hacore.runtime", _bindings)),
         ("modelled", _index(MODEL_PACKAGE, _bindings)),
     ]
     if name.name not in searches[-1][1]:

@@ -104,6 +104,13 @@ groups:
         annotations:
           summary: "{{ $labels.service }} was started outside hacore; check its data"
           description: "Run: hacore status"
+      - alert: HacoreReplicaDegraded
+        expr: max by (job, subject) (hacore_warning{code=~"replica_.*"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The data of {{ $labels.subject }} is not fully replicated, so a failover may be impossible"
+          description: "Run: hacore status"
       - alert: HacoreLockUnstable
         expr: max by (job, lock) (increase(hacore_lock_token[1h])) > 10
         labels: {severity: warning}

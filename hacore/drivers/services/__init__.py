@@ -76,8 +76,12 @@ def describe_service(sid: str, config: Config) -> ServiceDescription:
     """Return the driver's answers for the master. Accepts any id and configuration, and never raises."""
     try:
         driver, uses = find_driver(sid), tuple(list_exclusive_uses(sid, config))
-        instances = tuple(_name_instance(*member) for member in list_members(sid, config))
-        return ServiceDescription(driver.can_migrate, driver.is_identified_by_config, uses, instances)
+        members = list_members(sid, config)
+        instances = tuple(_name_instance(*member) for member in members)
+        replicas = tuple(name for member in members for name in find_driver(member.sid).list_replicas(*member))
+        return ServiceDescription(
+            driver.can_migrate, driver.is_identified_by_config, uses, instances, replicas=replicas
+        )
     except Exception as problem:  # a bug in a plug-in must not end one master after the other
         # An invalid service starts nowhere, so its repair is admitted like any change. Any other may run and use more.
         is_invalid = isinstance(problem, ServiceError) and not isinstance(problem, DriverUnavailableError)

@@ -18,8 +18,8 @@ it starts after them. If it has failed on all nodes recently, it returns to its 
 
 Without ``failback``, a service that may stay moves only to join its companions.
 
-Only nodes that pass the service's checks are candidates. A service stays on a node that does not, until there is
-evidence that the remaining candidates are better: see :mod:`hacore.manager.node_checks`.
+Only nodes that pass the service's checks, and have a current replica of its data, are candidates. A service stays on a
+node that fails a check until there is evidence that the others are better: see :mod:`hacore.manager.node_checks`.
 
 If two services on one node must be kept apart, only one of them leaves: see :meth:`Placement.must_leave`.
 """
@@ -158,8 +158,8 @@ class Placement:
         return self._occupied.get(sid, _NOWHERE).nodes
 
     def allowed_nodes(self, sid: str) -> frozenset[str]:
-        """The online nodes that no strict rule forbids, and that pass the service's checks."""
-        if sid not in self.rules.affected_services:
+        """The online nodes that no strict rule forbids, and that pass the service's checks and have its data."""
+        if sid not in self.rules.affected_services and sid not in self.checks.replicas:
             return self.online
         return frozenset(
             node for node in self.online if self.rules.allows(sid, node) and not self.checks.explain_obstacle(sid, node)

@@ -71,7 +71,7 @@ from hacore.protocol.requests import (
     WallClock,
 )
 from hacore.sim.handlers import health_checks
-from hacore.sim.handlers.drivers import describe_service, name_instance, survives_migration
+from hacore.sim.handlers.drivers import describe_service, is_outdated, name_instance, survives_migration
 from hacore.sim.handlers.fence_devices import FenceDevices
 from hacore.sim.handlers.peer_network import PeerNetwork
 from hacore.sim.simulator_core import SimulatorCore
@@ -605,6 +605,8 @@ class RequestHandler:
     def _start(self, process: Process, request: Start) -> tuple[bool, Any]:
         def start() -> None:
             self.sim.checker.on_service_action(process.node, request.sid, "start")
+            if is_outdated(self.sim.store, process.node.name, request):
+                return
             health_checks.start(self.sim, process, request.member if isinstance(request, RestartMembers) else "")
             if not isinstance(request, RestartMembers):
                 process.node.instances[request.sid] = name_instance(request.sid, request.config)

@@ -46,6 +46,7 @@ FAULTS = [
     ("NodeCheckFailing", 'hacore_node_check_passing{node="node1",check="gateway"}', "0"),
     ("SecondCopyRunning", 'hacore_second_copy_running{service="proc:web",node="node2"}', "1"),
     ("SecondCopyFound", 'hacore_second_copies_total{service="proc:web"}', "0+1"),
+    ("ReplicaDegraded", 'hacore_warning{code="replica_outdated",subject="proc:web"}', "1"),
     ("LockUnstable", 'hacore_lock_token{lock="manager"}', "0+1"),
     ("Disarmed", "hacore_disarmed", "1"),
     ("ShutDown", 'hacore_warning{code="shut_down",subject=""}', "1"),

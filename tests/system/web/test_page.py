@@ -95,7 +95,10 @@ def test_running_cluster_is_shown_live_and_without_secrets(page: Page, tmp_path:
                     assert SECRET not in str(page.request.get(f"{url}api/{path}").json())
                 for table in TABLES:
                     page.goto(f"{url}#states/{table}")
-                    expect(page.locator(f'.diagram:not(.stale) .current[data-state^="{table}/"]')).to_have_count(1)
+                    shown = (
+                        '[data-state="replica/begin"]' if table == "replica" else f'.current[data-state^="{table}/"]'
+                    )
+                    expect(page.locator(f".diagram:not(.stale) {shown}")).to_have_count(1)  # replica has no trace
                 page.goto(f"{url}#cluster")
                 page.context.set_offline(True)
                 expect(connection).to_have_text("No connection")

@@ -1,0 +1,108 @@
+"""An LRM's part in the replica table: the regular check, with reports for operators, and the check before a start."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from functools import cached_property
+from pathlib import Path
+
+from msgspec import json
+from msgspec.structs import replace
+
+from hacore.daemons.assignments import NodeDuties
+from hacore.documents.replicas import ReplicaReport, reports_key
+from hacore.drivers.services import (
+    NotInstalledError,
+    StartRefusedError,
+    create_driver,
+    find_driver,
+    list_members,
+)
+from hacore.drivers.services.base import Member
+from hacore.drivers.services.execution.operation import pause
+from hacore.drivers.stores import Store
+from hacore.linux.background_task import BackgroundTask
+from hacore.linux.clock import now_s
+from hacore.protocol.replica import FOR_START
+from hacore.protocol.requests import Committed, EmitEvent
+from hacore.runtime.replicas import RETRY_S, ReplicaRun
+from hacore.runtime.workers import make_problem
+
+START_TRIES = 3
+"""One slow answer of the store must not count as a failed start."""
+PERCENT_STEP = 10
+"""The progress of a resynchronisation is published in these steps."""
+
+
+class ReplicaKeeper:
+    """Has a thread and a connection to the store of its own, but only if a service has replicas."""
+
+    def __init__(
+        self, home: Path, node: str, interval_s: float, connect: Callable[[], Store], emit: Callable[[EmitEvent], None]
+    ) -> None:
+        self._home, self._node, self._interval_s, self._connect, self._emit = home, node, interval_s, connect, emit
+        self._task, self._due_s = BackgroundTask(self._check_all), 0.0
+        self._duties: NodeDuties | None = None
+        self._published: dict[str, ReplicaReport | str] | None = None
+        self._logged: dict[str, dict[str, object]] = {}
+
+    @cached_property
+    def _store(self) -> Store:
+        return self._connect()
+
+    def require_current(self, members: Iterable[Member]) -> None:
+        """Raise :class:`StartRefusedError` unless the store confirms now that this node may start these members."""
+        for member in members:
+            for name in find_driver(member.sid).list_replicas(*member):
+                for tries in range(1, START_TRIES + 1):
+                    if (state := (run := ReplicaRun(self._store, self._node, name, FOR_START)).run()) == "done":
+                        break
+                    if state == "refused" or tries == START_TRIES:
+                        raise StartRefusedError(f"{member.sid}: {run.explain()}")
+                    pause(RETRY_S)
+
+    def observe(self, duties: NodeDuties) -> None:
+        """Begin a check if one is due. Does not wait."""
+        if duties.status.replicas and now_s() >= self._due_s:
+            self._duties, self._due_s = duties, now_s() + self._interval_s
+            self._task.start()
+
+    def _check_all(self) -> None:
+        """After an exception, the next check tries again."""
+        assert self._duties
+        found = {
+            name: self._check(name, Member(sid, self._duties.resource_or_default(sid).config))
+            for sid, names in self._duties.status.replicas.items()
+            for name in names
+        }
+        if (reports := {name: report for name, report in found.items() if report}) != self._published:
+            self._published = None  # a write without an answer may take effect
+            document = json.decode(json.encode(reports))  # stores accept no tuples
+            if isinstance(self._store.transact({}, {reports_key(self._node): document}), Committed):
+                self._published = reports
+
+    def _check(self, name: str, service: Member) -> ReplicaReport | str | None:
+        """Return the report to publish, or why there is none; None if this node has no replica."""
+        run = ReplicaRun(self._store, self._node, name, inspect=lambda: self._inspect(name, service))
+        try:
+            run.run()
+            report = run.device
+        except Exception as problem:  # one driver must not prevent the checks of others
+            return make_problem(problem).reason
+        if report and run.current:
+            about = {"replica": name, "to": "suspended" if report.is_suspended else report.link, "current": run.current}
+            if about != self._logged.get(name):
+                self._logged[name] = {**about}
+                self._emit(EmitEvent("replica_state", {"sid": service.sid, **about}))
+        if report and report.synced_percent:
+            return replace(report, synced_percent=report.synced_percent // PERCENT_STEP * PERCENT_STEP)
+        return report
+
+    def _inspect(self, name: str, service: Member) -> ReplicaReport | None:
+        for member in list_members(*service):
+            driver = create_driver(member.sid, self._home, self._node)
+            with suppress(NotInstalledError):
+                if name in driver.list_replicas(*member):
+                    return driver.read_replica(*member)
+        return None

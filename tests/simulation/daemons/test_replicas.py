@@ -1,0 +1,99 @@
+"""Simulated clusters place a service only where its replicated data is current."""
+
+import pytest
+
+from hacore.documents.replicas import record_key
+from hacore.documents.schema import RULES, Resource
+from hacore.protocol.requests import JSON
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.tracing import traced_in_long_tests
+
+pytestmark = traced_in_long_tests
+SID, OTHER, NAME = "disk:db", "ct:1", "mirror:r0"
+FAILOVER_S = 120.0
+
+
+class Cluster(SimulatedCluster):
+    """The service runs on n1. Its replicas are on n1 and n3, and without them it would prefer n2."""
+
+    def __init__(self, current: JSON) -> None:
+        super().__init__(OTHER)
+        self.operator.configure(SID, Resource("n1", config={"device": NAME}))
+        self.wait_for_node("n1")
+        if current:
+            self.record(current)
+
+    def record(self, current: JSON) -> None:
+        self.sim.store.transact({}, {record_key(NAME): {"current": current}})
+
+    def wait_for_node(self, node: str) -> None:
+        self.wait_until(FAILOVER_S, lambda: self.operator.is_running(SID) and self.operator.find_nodes(SID) == [node])
+
+    def assert_stays(self, node: str, state: str) -> None:
+        record = self.operator.status["services"][SID]
+        assert (record["node"], record["state"]) == (node, state)
+        self.assert_never(20, lambda: self.operator.status["services"][SID]["request_id"] != record["request_id"])
+
+
+@pytest.mark.parametrize(("current", "target"), [(None, "n2"), (["n1", "n3"], "n3")])
+def test_recovery_goes_straight_to_a_current_replica(current: list[str] | None, target: str) -> None:
+    cluster = Cluster(current)
+    cluster.operator.configure(OTHER, None)
+    cluster.sim.power_off("n1", "power")
+    cluster.wait_until(FAILOVER_S, lambda: cluster.operator.status["services"][SID]["node"] != "n1")
+    assert cluster.operator.status["services"][SID]["node"] == target
+    cluster.wait_for_node(target)
+
+
+@pytest.mark.parametrize("node", ["n1", "n3"])
+def test_recovery_waits_until_the_node_returns_or_the_loss_is_accepted(node: str) -> None:
+    cluster = Cluster(["n1"])
+    cluster.sim.power_off("n1", "power")
+    cluster.wait_until(FAILOVER_S, lambda: cluster.operator.service_state(SID) == "recovery")
+    cluster.assert_stays("n1", "recovery")
+    if node == "n1":
+        cluster.sim.boot("n1")
+    else:
+        cluster.record(["n3"])
+    cluster.wait_for_node(node)
+
+
+def test_maintenance_and_failback_wait_for_the_resynchronisation() -> None:
+    cluster = Cluster(["n1"])
+    cluster.operator.give_command("enable-node-maintenance n1")
+    cluster.assert_stays("n1", "started")
+    cluster.record(["n1", "n3"])
+    cluster.wait_for_node("n3")
+    cluster.record(["n3"])
+    cluster.operator.give_command("disable-node-maintenance n1")
+    cluster.assert_stays("n3", "started")
+    cluster.record(["n1", "n3"])
+    cluster.wait_for_node("n1")
+
+
+@pytest.mark.parametrize("current", [["n3"], "damaged"])
+def test_running_service_is_left_alone(current: JSON) -> None:
+    cluster = Cluster(current)
+    cluster.sim.store.transact({}, {RULES: {"r": {"type": "node-affinity", "resources": [SID], "nodes": {"n2": 1}}}})
+    cluster.operator.give_command(f"relocate {SID} n2")
+    cluster.assert_stays("n1", "started")
+    assert NAME in cluster.operator.status["refusals"][-1]["reason"]
+
+
+def test_stopped_service_leaves_an_outdated_node_when_it_starts() -> None:
+    cluster = Cluster(None)
+    cluster.operator.request(SID, "stopped")
+    cluster.wait_until(FAILOVER_S, lambda: cluster.operator.service_state(SID) == "stopped")
+    cluster.record(["n3"])
+    cluster.operator.request(SID, "started")
+    cluster.wait_until(FAILOVER_S, lambda: bool(cluster.operator.find_nodes(SID)))
+    assert cluster.operator.find_nodes(SID) == ["n3"]
+
+
+def test_companion_is_recovered_where_the_data_is() -> None:
+    cluster = Cluster(["n1", "n3"])
+    together = {"type": "resource-affinity", "resources": [OTHER, SID], "affinity": "positive"}
+    cluster.sim.store.transact({}, {RULES: {"r": together}})
+    cluster.sim.power_off("n1", "power")
+    cluster.wait_until(FAILOVER_S, lambda: cluster.operator.status["services"][OTHER]["node"] != "n1")
+    assert cluster.operator.status["services"][OTHER]["node"] == "n3"

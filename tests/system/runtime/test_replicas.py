@@ -1,0 +1,74 @@
+"""Replicated data in a cluster of real processes, with a plug-in whose device is a file per node."""
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from hacore.api.store_access import update
+from hacore.documents.replicas import read_current, reports_of
+from hacore.documents.schema import RESOURCES, Resource
+from tests.support.clusters.process_cluster import PATIENT_TIMING, ProcessCluster
+from tests.support.plugins import write_metadata
+
+PLUGIN = """
+import json
+from pathlib import Path
+from hacore.documents.replicas import ReplicaReport
+from hacore.drivers.services.types.process import ProcessDriver
+
+class Plugin(ProcessDriver):
+    validate = staticmethod(lambda sid, config: None)
+    list_replicas = staticmethod(lambda sid, config: [sid])
+
+    def start(self, sid, config):
+        with open(Path(__file__).parent / "promotions", "a") as file:
+            print(self.node, file=file)
+        super().start(sid, config)
+
+    def read_replica(self, sid, config):
+        if (device := Path(__file__).parent / self.node).exists():
+            return ReplicaReport(sid, ("node1", "node2"), self.probe(sid, config), *json.loads(device.read_text()))
+"""
+SID, NAME = "group:db", "mirror:r0"
+MEMBER = {"command": "exec sleep 1000"}
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ProcessCluster]:
+    write_metadata(tmp_path / "site", "mirror", '[project.entry-points."hacore.services"]\nmirror = "mirror:Plugin"')
+    (tmp_path / "site/mirror.py").write_text(PLUGIN)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path / "site"))
+    cluster = ProcessCluster(tmp_path, timing={**PATIENT_TIMING, "round_s": 0.3, "monitor_s": 0.5})
+    service = Resource("node2", max_restart=0, config={"members": [NAME], "r0": MEMBER})
+    update(cluster.store, RESOURCES, lambda _: {SID: service})
+    yield cluster
+    cluster.close()
+
+
+def test_outdated_node_is_used_only_after_its_resynchronisation(cluster: ProcessCluster, tmp_path: Path) -> None:
+    def set_device(node: str, *state: object) -> None:
+        (tmp_path / "next").write_text(json.dumps(state))
+        (tmp_path / "next").rename(tmp_path / "site" / node)
+
+    def wait_for_record(*nodes: str) -> None:
+        cluster.wait_for(f"the record {nodes}", lambda: read_current(cluster.read(), NAME) == [*nodes])
+
+    cluster.run_ok("replica", "claim", NAME, "--node", "node1")  # without daemons
+    set_device("node1", "resyncing", True, False)
+    set_device("node2", "resyncing", False, True, False, 47)
+    cluster.bring_up()
+    cluster.wait_for("the start", lambda: cluster.is_running(SID))
+    assert (tmp_path / "site/promotions").read_text() == "node1\n"
+    cluster.wait_for("the report", lambda: "synced_percent=40" in str(reports_of(cluster.read(), "node2")))
+
+    set_device("node2", "connected", True, True)
+    set_device("node1", "connected", True, True)
+    wait_for_record("node1", "node2")
+    assert cluster.run_hacore("replica", "claim", NAME, "--node", "node2").returncode == 1
+
+    set_device("node1", "disconnected", True, False)
+    wait_for_record("node1")
+    text = f"the replica of {NAME} on node1 is disconnected; current: node1"
+    cluster.wait_for("the history", lambda: text in cluster.run_hacore("history", "--json").stdout)

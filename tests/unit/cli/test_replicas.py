@@ -1,0 +1,114 @@
+"""Commands show outdated replicas, name them as obstacles, and let an operator accept a loss."""
+
+import pytest
+
+from hacore.documents.replicas import record_key, reports_key
+from hacore.protocol.requests import JSON
+from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster
+
+SID, NAME = "mirror:db", "mirror:r0"
+KEY = record_key(NAME)
+OUTDATED = f"node2 has no current replica of {NAME}, which is on node1"
+ACCEPT = ("replica", "accept-loss", NAME)
+
+
+def place(cluster: FakeCluster, state: str, node1: str = "online") -> None:
+    """The service's driver is missing here, so previews keep the names that the master has published."""
+    record = {"state": state, "node": "node1", "request_id": "1", "running": state == "started"}
+    nodes = dict.fromkeys(NODES, "online") | {"node1": node1}
+    cluster.put(STATUS, {"nodes": nodes, "services": {SID: record}, "replicas": {SID: [NAME]}})
+
+
+def report(cluster: FakeCluster, node: str, **changes: JSON) -> None:
+    healthy = {"is_primary": False, "link": "connected", "is_current": True, "is_peer_current": True}
+    cluster.put(reports_key(node), {NAME: {"name": NAME, "nodes": NODES[:2], **healthy, **changes}})
+
+
+def list_warnings(cluster: FakeCluster) -> dict[str, str]:
+    return {it["code"]: it["text"] for it in cluster.run_json("status")["warning_details"] if it["subject"] == SID}
+
+
+@pytest.fixture
+def degraded(cluster: FakeCluster) -> FakeCluster:
+    """The service runs on node1, and the replica on node2 is outdated."""
+    cluster.write(**{RESOURCES: {SID: {"node": "node1"}}, KEY: {"current": ["node1"]}})
+    place(cluster, "started")
+    report(cluster, "node1", is_primary=True)
+    return cluster
+
+
+@pytest.mark.parametrize(
+    ("command", "text"),
+    [
+        (f"migrate {SID} node2", f"cannot move to node2: {OUTDATED}"),
+        (f"plan relocate {SID} node2", OUTDATED),
+        ("plan node-down node1", f"was on node1; {OUTDATED}"),
+        ("plan node-maintenance node1", f"cannot leave node1: {OUTDATED}"),
+        ("status", f"replica {NAME} node1 current primary connected replica {NAME} node2 outdated not reported"),
+        ("metrics", f'hacore_replica_current{{node="node2",replica="{NAME}"}} 0'),
+    ],
+)
+def test_outdated_replica_is_named(degraded: FakeCluster, command: str, text: str) -> None:
+    assert text in " ".join(degraded.run(*command.split()).output.split())
+
+
+@pytest.mark.parametrize(
+    ("changes", "code", "text"),
+    [
+        ({"link": "resyncing", "is_current": False, "synced_percent": 40}, "replica_resyncing", "40 % done"),
+        ({"link": "split_brain"}, "replica_split_brain", "on node2 has a split brain"),
+        ({"link": "standalone"}, "replica_disconnected", "on node2 is standalone"),
+        ({"is_suspended": True}, "replica_suspended", "on node2 wait"),
+    ],
+)
+def test_status_warns_of_each_state(degraded: FakeCluster, changes: dict[str, JSON], code: str, text: str) -> None:
+    report(degraded, "node2", **changes)
+    warnings = list_warnings(degraded)
+    assert ({*warnings}, text in warnings[code]) == ({code, "replica_outdated"}, True)
+
+
+def test_current_replicas_cause_no_warning(degraded: FakeCluster) -> None:
+    degraded.put(KEY, {"current": NODES[:2]})
+    assert list_warnings(degraded) == {}
+    degraded.put(reports_key("node2"), {NAME: "no module"})
+    assert "cannot be inspected: no module" in list_warnings(degraded)["replica_disconnected"]
+
+
+def test_waiting_recovery_names_the_way_out(degraded: FakeCluster) -> None:
+    place(degraded, "recovery", node1="unknown")
+    advice = f"hacore replica accept-loss {NAME} NODE"
+    assert list_warnings(degraded).keys() == {"replica_outdated", "waits_for_replica"}
+    assert advice in list_warnings(degraded)["waits_for_replica"]
+    assert advice in " ".join(degraded.run("why", "waiting", SID).output.split())
+    assert degraded.run(*ACCEPT, "node2").exit_code == 1  # the prompt is not answered
+    assert degraded.value(KEY) == {"current": ["node1"]}
+    degraded.run_ok(*ACCEPT, "node2", "--yes")
+    assert degraded.value(KEY) == {"current": ["node2"]}
+    assert f"requested replica accept-loss {NAME} node2" in " ".join(degraded.run_ok("history").split())
+    assert "node1 has no current replica" in degraded.run_refused("replica", "claim", NAME, "--node", "node1")
+
+
+@pytest.mark.parametrize(
+    ("state", "name", "node", "reason"),
+    [
+        ("started", NAME, "node2", "may still run on node1"),
+        ("fence", NAME, "node2", "may still run on node1"),
+        ("stopped", NAME, "node2", "node1 is still primary"),
+        ("stopped", NAME, "node1", "is current already"),
+        ("stopped", NAME, "node3", "node3 has no replica"),
+        ("stopped", NAME, "node9", "node9"),
+        ("stopped", "mirror:r", "node2", "there is no record"),
+    ],
+)
+def test_acceptance_is_refused(degraded: FakeCluster, state: str, name: str, node: str, reason: str) -> None:
+    place(degraded, state)
+    assert reason in degraded.run_refused("replica", "accept-loss", name, node, "--yes")
+
+
+def test_damaged_record_is_repaired_by_naming_a_node(degraded: FakeCluster) -> None:
+    degraded.put(KEY, {"current": 1})
+    status = degraded.run_json("status")
+    assert [part["repair"] for part in status["invalid"]] == [f"hacore replica accept-loss {NAME} NODE"]
+    assert not any(replica["is_current"] for replica in status["replicas"])
+    degraded.run_ok(*ACCEPT, "node1", "--yes")
+    assert degraded.value(KEY) == {"current": ["node1"]}
