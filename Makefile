@@ -71,7 +71,7 @@ test-etcd: setup ## Test with the system's etcd, 3.5, 3.6 and 3.7, and the upgra
 		HACORE_TEST_ETCD=$$etcd $(BIN)/pytest -q $(ETCD_TESTS) || status=1; \
 	done; $(BIN)/pytest -q -m slow tests/system/deploy/test_upgrade_etcd_page.py && exit $$status
 
-test-vm: setup ## Test watchdogs and late writes in virtual machines: see docs/watchdog.md
+test-vm: setup ## Test watchdogs, late writes and DRBD in virtual machines: see docs/watchdog.md
 	@$(BIN)/pytest -m vm --timeout 3600 tests/system/vm
 
 deb: ## Build the package for Debian 12 and 13 into dist/; needs debhelper and python3-venv

@@ -32,41 +32,23 @@ PSQL = "/usr/lib/postgresql/15/bin/psql"
 FAULTS = ("maintain", "update", "kill", "isolate")
 """Maintenance is first, because services return late to a node that has failed recently."""
 WRITE_INTERVAL_S, SAMPLE_INTERVAL_S = 0.1, 0.05
-CLIENT_TIMEOUT_S = 1.0
-"""After this time without a confirmation, the client connects again."""
 
 
-class Workload:
-    """A client and an observer of a cluster that has followed the guide."""
+class Client:
+    """Writes rows to the guide's table. After ``timeout_s`` without a confirmation, it connects again."""
 
-    def __init__(self, cluster: GuideCluster) -> None:
-        self.cluster = cluster
+    def __init__(self, address: str, timeout_s: float = 1.0) -> None:
         self.confirmed_s: dict[int, float] = {}
         """By row: when its commit was confirmed."""
-        self.overlaps: set[str] = set()
-        """What was seen on two nodes at once."""
-        self._stopped = threading.Event()
-        self._psql = [PSQL, "-XAt", "-vON_ERROR_STOP=1", f"host={cluster.address} user=shop password=change-me"]
+        self.stopped, self._timeout_s = threading.Event(), timeout_s
+        self._psql = [PSQL, "-XAt", "-vON_ERROR_STOP=1", f"host={address} user=shop password=change-me"]
 
-    @contextmanager
-    def run(self) -> Iterator[None]:
-        """Write and observe in the background; errors of either are raised at the end."""
-        with ThreadPoolExecutor() as pool:
-            tasks = pool.submit(self._write), pool.submit(self._observe)
-            try:
-                self.wait_for_rows()
-                yield
-            finally:
-                self._stopped.set()
-                for task in tasks:
-                    task.result()
-
-    def _write(self) -> None:
+    def write(self) -> None:
         rows, pipe = count(1), subprocess.PIPE
-        while not self._stopped.wait(WRITE_INTERVAL_S):
+        while not self.stopped.wait(WRITE_INTERVAL_S):
             with subprocess.Popen(self._psql, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT, bufsize=0) as client:
                 with suppress(BrokenPipeError):
-                    while self._insert(client, next(rows)) and not self._stopped.wait(-now_s() % WRITE_INTERVAL_S):
+                    while self._insert(client, next(rows)) and not self.stopped.wait(-now_s() % WRITE_INTERVAL_S):
                         pass
                 client.kill()
 
@@ -74,13 +56,40 @@ class Workload:
         assert client.stdin
         assert client.stdout
         client.stdin.write(b"INSERT INTO orders VALUES (%d);\n" % row)
-        if select.select([client.stdout], [], [], CLIENT_TIMEOUT_S)[0] and client.stdout.readline() == b"INSERT 0 1\n":
+        if select.select([client.stdout], [], [], self._timeout_s)[0] and client.stdout.readline() == b"INSERT 0 1\n":
             self.confirmed_s[row] = now_s()
         return row in self.confirmed_s
 
+    def find_lost_rows(self) -> set[int]:
+        confirmed = set(self.confirmed_s)
+        return confirmed - set(map(int, subprocess.check_output([*self._psql, "-c", "SELECT id FROM orders"]).split()))
+
+
+class Workload(Client):
+    """A client and an observer of a cluster that has followed the guide."""
+
+    def __init__(self, cluster: GuideCluster) -> None:
+        super().__init__(cluster.address)
+        self.cluster = cluster
+        self.overlaps: set[str] = set()
+        """What was seen on two nodes at once."""
+
+    @contextmanager
+    def run(self) -> Iterator[None]:
+        """Write and observe in the background; errors of either are raised at the end."""
+        with ThreadPoolExecutor() as pool:
+            tasks = pool.submit(self.write), pool.submit(self._observe)
+            try:
+                self.wait_for_rows()
+                yield
+            finally:
+                self.stopped.set()
+                for task in tasks:
+                    task.result()
+
     def _observe(self) -> None:
         cluster = self.cluster
-        while not self._stopped.wait(SAMPLE_INTERVAL_S):
+        while not self.stopped.wait(SAMPLE_INTERVAL_S):
             holders = {
                 "database": cluster.find_program("postgres"),
                 "disk": cluster.find_mounts(),
@@ -91,10 +100,6 @@ class Workload:
     def wait_for_rows(self) -> None:
         enough = len(self.confirmed_s) + 10
         self.cluster.wait_for("confirmed rows", lambda: len(self.confirmed_s) >= enough)
-
-    def find_lost_rows(self) -> set[int]:
-        confirmed = set(self.confirmed_s)
-        return confirmed - set(map(int, subprocess.check_output([*self._psql, "-c", "SELECT id FROM orders"]).split()))
 
     def measure_gap_s(self, fault: str) -> float:
         """Inject a fault on the active node and end it; return the longest time between two confirmed rows."""

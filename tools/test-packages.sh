@@ -49,9 +49,14 @@ iproute2        # their network
 nftables        # and its faults
 etcd-server     # the store of a node that is isolated
 nfs-ganesha-vfs # its shared storage
+mmdebstrap debian-archive-keyring # the servers with DRBD
+e2fsprogs       # their disks
+postgresql      # their client
 "
 fi
 apt-get install -y --no-install-recommends $(echo "$packages" | sed 's/#.*//')
-if [ "${1:-}" != vm ] && ! timeout 420 "$(dirname "$0")/build-etcd.sh" 3.7; then
+if [ "${1:-}" = vm ]; then
+    "$(dirname "$0")/build-debian-root.sh" drbd
+elif ! timeout 420 "$(dirname "$0")/build-etcd.sh" 3.7; then
     echo "etcd 3.7 was not built, so the tests use an older etcd, such as Debian's; to retry, run tools/build-etcd.sh" >&2
 fi

@@ -52,11 +52,11 @@ class Network:
             _ip(*plug, namespace=self._switch)
             _ip("link set eth1 up", f"addr add 192.0.2.{number + 1}/24 dev eth1", namespace=name)
 
-    def add_tap(self, number: int) -> None:
-        """Leave its address and its cable to a virtual machine, which uses the device tap0 there."""
-        plugs = (f"link set {device} master hub up" for device in ("eth0", "tap0"))
-        devices = "link add hub up type bridge", "tuntap add tap0 mode tap"
-        _ip("addr flush dev eth0", *devices, *plugs, namespace=self.names[number])
+    def add_tap(self, number: int, link: int = 0) -> None:
+        """Leave its address and its cable to a virtual machine, which uses tap0 there; tap1 for the second network."""
+        plugs = (f"link set {device}{link} master hub{link} up" for device in ("eth", "tap"))
+        devices = f"link add hub{link} up type bridge", f"tuntap add tap{link} mode tap"
+        _ip(f"addr flush dev eth{link}", *devices, *plugs, namespace=self.names[number])
 
     def unplug_second(self, number: int) -> None:
         """Unplug its cable of the second network, if there is one."""

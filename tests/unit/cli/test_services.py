@@ -62,7 +62,10 @@ def test_invalid_json_number_is_text(cluster: FakeCluster) -> None:
         (("proc:x", "--node", "node1", "--command", "  "), "'command' is empty"),
         (("proc:x", "--node", "node1", "--command", "x", "--stop-timeout", "inf"), "'stop_timeout_s' must be"),
         (("proc:x", "--node", "node1", "--command", "x", "--stop-timeout", "nan"), "'stop_timeout_s' must be"),
-        (("db:1", "--node", "node1", "--command", "x"), "unknown type 'db' (known: ct, group, ocf, proc, unit, vm)"),
+        (
+            ("db:1", "--node", "node1", "--command", "x"),
+            "unknown type 'db' (known: ct, drbd, group, ocf, proc, unit, vm)",
+        ),
         (("vm:100", "--node", "node1", "--command", "x"), "unknown key 'command' (known: start_timeout_s"),
         (("vm:web", "--node", "node1"), "the id of a Proxmox guest is a number from 100, such as vm:100"),
         (("unit:x", "--node", "node1", "--set", "unti=x"), "unknown key 'unti' (known: unit, stop_timeout_s)"),

@@ -426,7 +426,7 @@ def _validate_with_meta_data(sid: str, config: Config, parameters: Collection[st
     if (roles and "Started" not in roles) or agent_id(sid, config) in PROMOTABLE_AGENTS:
         raise ServiceError(
             f"{sid}: {_agent_name(config)} works only as a promotable clone, but hacore runs one instance and never "
-            "promotes it; use shared storage and an agent for a single instance"
+            "promotes it; use an agent for a single instance, on shared storage or after a member drbd:RESOURCE"
         )
     described = meta_data.iterfind("parameters/parameter")
     known = {element.get("name", ""): element.get("required") == "1" for element in described}

@@ -1,0 +1,242 @@
+"""Services of type ``drbd``: the role Primary of the DRBD 8.4 resource with the service's name.
+
+A secondary that lacks writes still calls its disk UpToDate. So DRBD must delay each write and promotion without a peer
+until its fence-peer handler has recorded in the store that the peer is outdated, which fails on an outdated node.
+"""
+
+from __future__ import annotations
+
+import re
+import shutil
+from collections import defaultdict
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import TypeAlias
+
+from hacore.documents.replicas import Link, ReplicaReport
+from hacore.drivers.services.base import Config, Containment, ServiceDriver, ServiceError, Starters, StartRefusedError
+from hacore.drivers.services.execution.helper_process import run
+from hacore.drivers.services.execution.operation import pause
+from hacore.drivers.services.settings import get_duration_s, validate_durations, validate_keys
+from hacore.linux.clock import now_s
+from hacore.linux.process_search import command_line, is_from_trusted_user, processes_newest_first
+
+MODULE_STATUS = Path("/proc/drbd")
+START_TIMEOUT_S, COMMAND_TIMEOUT_S, RETRY_INTERVAL_S = 60.0, 20.0, 0.5
+HANDLER = " replica claim drbd:$DRBD_RESOURCE && exit 4 || exit 1"  # after the path of hacore; 4: the peer is outdated
+SAFE_NET_VALUES = {  # the first is DRBD's default
+    "protocol": ("C",),
+    "allow-two-primaries": ("no",),
+    "on-congestion": ("block",),
+    "after-sb-0pri": ("disconnect", "discard-zero-changes"),
+    "after-sb-1pri": ("disconnect", "consensus"),
+    "after-sb-2pri": ("disconnect",),
+    "rr-conflict": ("disconnect",),
+}
+
+State: TypeAlias = defaultdict[str, list[str]]
+"""The kernel's state of a resource by keys such as "device disk", with a value per volume."""
+
+
+class DrbdDriver(ServiceDriver):
+    """Promotes and demotes DRBD resources. A secondary stays up, and is no running service."""
+
+    usage = ("drbd:NAME   the DRBD 8.4 resource NAME as primary, first in a group; start_timeout_s",)
+    can_migrate = False
+    is_identified_by_config = False
+    stop_timeout_s = 20.0
+
+    @staticmethod
+    def validate(sid: str, config: Config) -> None:
+        """Raise :class:`ServiceError` for a wrong setting; if this machine has the resource, also for an unsafe one."""
+        validate_keys(sid, config, "start_timeout_s", "stop_timeout_s")
+        validate_durations(sid, config, "start_timeout_s", "stop_timeout_s")
+        if re.fullmatch(r"all|(minor-)?\d+", _name(sid)):
+            raise ServiceError(f"{sid}: DRBD's tools do not take this for the name of one resource; rename it")
+        if files := _read_files(sid):
+            _require_safe_files(sid, files)
+
+    @staticmethod
+    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
+        return [f"the DRBD resource {_name(sid)}"]
+
+    @staticmethod
+    def list_replicas(sid: str, config: Config) -> list[str]:
+        return [sid]
+
+    @staticmethod
+    def can_continue_elsewhere(sid: str, config: Config) -> bool:
+        """Return True: the kernel completes a promotion although its command is killed."""
+        return True
+
+    def check_containment(self, sid: str, config: Config) -> Containment:
+        return Containment(False, "an isolated DRBD primary cannot be demoted, because its writes are suspended")
+
+    def check_starters(self, sid: str, config: Config) -> Starters:
+        """Raise :class:`ServiceError` for an unsafe configuration, which includes ``become-primary-on``."""
+        if files := _read_files(sid):
+            self._require_safety(sid, files)
+        return Starters(("DRBD's configuration",) if files else (), ())
+
+    def probe(self, sid: str, config: Config) -> bool:
+        """Whether the resource is primary, or is being promoted."""
+        state = _read_state(sid)
+        if "Primary" not in state["resource role"]:  # the role is read again, because a promotion may just have ended
+            return any(map(_is_being_promoted, state["device minor"])) or self.probe_copy(sid, config)
+        if state["resource suspended"] != ["no"]:  # later members hang, but so would their restart
+            raise ServiceError(f"{sid}: I/O is suspended until the peer or the store is reachable; see `hacore status`")
+        return True
+
+    def probe_copy(self, sid: str, config: Config) -> bool:
+        return "Primary" in _read_state(sid)["resource role"]
+
+    def read_replica(self, sid: str, config: Config) -> ReplicaReport | None:
+        if not (files := _read_files(sid)):
+            return None
+        state = _read_state(sid)
+        link = _find_link(sid, state)
+        size_kib, behind_kib = (sum(map(int, state[key])) for key in ("device size", "peer-device out-of-sync"))
+        return ReplicaReport(
+            name=sid,
+            nodes=self._list_nodes(files),
+            is_primary="Primary" in state["resource role"],
+            link=link,
+            is_current=set(state["device disk"]) == {"UpToDate"},
+            is_peer_current=link in {"connected", "resyncing"} and set(state["peer-device peer-disk"]) == {"UpToDate"},
+            is_suspended=bool(set(state["resource suspended"]) - {"no"}),
+            synced_percent=100 * (size_kib - behind_kib) // size_kib if link == "resyncing" and size_kib else None,
+        )
+
+    def start(self, sid: str, config: Config) -> None:
+        """Promote the resource, with retries: DRBD may notice a lost primary late, or refuse despite the handler."""
+        if self.probe_copy(sid, config):
+            return
+        self._require_safety(sid, _read_files(sid))
+        if not _read_state(sid):
+            _run(sid, "drbdadm", "up", _name(sid))
+
+        def promote() -> None:
+            if disks := set(_read_state(sid)["device disk"]) - {"UpToDate", "Consistent"}:
+                raise ServiceError(f"{sid}: its disk on {self.node} is {min(disks)}; see docs/howto/postgresql-drbd.md")
+            _run(sid, "drbdadm", "primary", _name(sid))
+
+        _retry(promote, get_duration_s(config, "start_timeout_s", START_TIMEOUT_S))
+
+    def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
+        """Demote the resource, with retries, because udev opens the device for a moment after each writer."""
+
+        def demote() -> None:
+            for minor in _read_state(sid)["device minor"]:
+                _run(sid, "drbdsetup", "secondary", minor)  # unlike drbdadm, it needs no valid files
+            if self.probe(sid, config):
+                raise ServiceError(f"{sid}: it is still primary; see `drbdadm status {_name(sid)}`")
+
+        stop_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s)
+        _retry(demote, stop_s if timeout_s is None else timeout_s)
+
+    def kill(self, sid: str, config: Config) -> None:
+        self.stop(sid, config, None)
+
+    def migrate(self, sid: str, config: Config, target: str) -> bool:
+        return False
+
+    def _list_nodes(self, files: str) -> tuple[str, ...]:
+        """Return the hosts of the resource, without their domain unless this node's name has one."""
+        hosts = " ".join(re.findall(r"^ *on (.*) \{$", files, re.MULTILINE)).split()
+        return tuple(sorted(host if "." in self.node else host.partition(".")[0] for host in hosts))
+
+    def _require_safety(self, sid: str, files: str) -> None:
+        """Raise an error that names the fix, unless module, files and kernel are as the handler needs them."""
+        if not MODULE_STATUS.exists() or not MODULE_STATUS.read_text().startswith("version: 8.4."):
+            raise StartRefusedError(f"{sid}: DRBD 8.4 is not loaded; run `apt-get install drbd-utils; modprobe drbd`")
+        if len(nodes := self._list_nodes(files)) != 2 or self.node not in nodes:  # noqa: PLR2004 - itself and its peer
+            raise StartRefusedError(f"{sid}: define it in /etc/drbd.d, with two sections: `on {self.node}`, `on PEER`")
+        _require_safe_files(sid, files)
+        has_disk = set(_read_state(sid)["device disk"]) - {"Diskless"}  # the kernel keeps `fencing` with the disk
+        if has_disk and (lines := _list_missing_lines(_run(sid, "drbdsetup", "show", _name(sid)))):
+            raise StartRefusedError(f"{sid}: the kernel lacks {' '.join(lines)}; run `drbdadm adjust {_name(sid)}`")
+
+
+def _name(sid: str) -> str:
+    return sid.partition(":")[2]
+
+
+def _run(sid: str, *command: str) -> str:
+    result = run(sid, command, COMMAND_TIMEOUT_S)
+    if result.code != 0:  # the last line of the output only names the command
+        raise ServiceError(f"{sid}: `{' '.join(command)}` failed: {' '.join(result.errors.split()) or result.reason}")
+    return result.output
+
+
+def _retry(attempt: Callable[[], None], within_s: float) -> None:
+    until_s = now_s() + within_s
+    while now_s() < until_s:
+        with suppress(ServiceError):
+            return attempt()
+        pause(RETRY_INTERVAL_S)
+    return attempt()
+
+
+def _read_files(sid: str) -> str:
+    """Return the resource's configuration; "" if this machine has none. A dry run adds the section ``common``."""
+    try:
+        return _run(sid, "drbdadm", "--dry-run", "dump", _name(sid)) if shutil.which("drbdadm") else ""
+    except ServiceError as problem:
+        if re.search("not defined in your config|no resources defined", str(problem)):
+            return ""
+        raise
+
+
+def _find_values(text: str, option: str) -> set[str]:
+    return {value.strip('"') for value in re.findall(rf"^\s*{option}\s+(.*);", text, re.MULTILINE)}
+
+
+def _list_missing_lines(text: str) -> list[str]:
+    """Return what the output of ``drbdadm dump`` or ``drbdsetup show`` must have in place of unsafe options."""
+    unsafe = [option for option, safe in SAFE_NET_VALUES.items() if _find_values(text, option) - set(safe)]
+    lines = [f"net {{ {option} {SAFE_NET_VALUES[option][0]}; }}" for option in unsafe]
+    is_fenced = _find_values(text, "fencing") == {"resource-and-stonith"}
+    return lines if is_fenced else [*lines, "disk { fencing resource-and-stonith; }"]
+
+
+def _require_safe_files(sid: str, files: str) -> None:
+    fixes = [f"set {line}" for line in _list_missing_lines(files)]
+    handler = re.fullmatch(rf"(/\S+)( -C /\S+)?{re.escape(HANDLER)}", "".join(_find_values(files, "fence-peer")))
+    if not handler or not shutil.which(handler[1]):
+        fixes.append(f'set handlers {{ fence-peer "{shutil.which("hacore") or "/usr/bin/hacore"}{HANDLER}"; }}')
+    if _find_values(files, "become-primary-on"):
+        fixes.append("remove become-primary-on")
+    if fixes:
+        advice = f"in /etc/drbd.d of both nodes, {', '.join(fixes)}, and run `drbdadm adjust {_name(sid)}`"
+        raise StartRefusedError(f"{sid}: its DRBD configuration can lose data; {advice}")
+
+
+def _read_state(sid: str) -> State:
+    """Return one snapshot; it is empty if the resource is down, as all are without the module."""
+    state: State = defaultdict(list)
+    events = _run(sid, "drbdsetup", "events2", "--now", "--statistics", _name(sid)) if MODULE_STATUS.exists() else ""
+    for kind, fields in re.findall(r"^exists (\S+) (.*)", events, re.MULTILINE):
+        for key, value in re.findall(r"(\S+?):(\S+)", fields):
+            state[f"{kind} {key}"].append(value)
+    return state
+
+
+def _is_being_promoted(minor: str) -> bool:
+    """Whether a command waits in the kernel for the handler, where it cannot be killed."""
+    return any(
+        re.match(rf"\S*drbdsetup\S* primary {minor}\b", " ".join(command_line(found))) and is_from_trusted_user(found)
+        for found in processes_newest_first()
+    )
+
+
+def _find_link(sid: str, state: State) -> Link:
+    if not state["resource role"]:
+        return "down"
+    if state["connection connection"] == ["Connected"]:
+        return "resyncing" if re.search("Sync|BitMap", "".join(state["peer-device replication"])) else "connected"
+    if set(state["connection connection"]) - {"StandAlone"}:
+        return "disconnected"
+    log = _run(sid, "dmesg").rpartition(f"drbd {_name(sid)}: conn( StandAlone -> ")[2]  # the state has no reason
+    is_split = any(f"drbd{minor}: Split-Brain detected but" in log for minor in state["device minor"])
+    return "split_brain" if is_split else "standalone"

@@ -1,0 +1,242 @@
+"""Two servers with a kernel each, and a witness.
+
+A server is Debian 12 with systemd on User-mode Linux, which needs no KVM and is several times faster than an emulated
+processor. Its kernel is a process, so a kill loses all that it has not written to its disks. It has a second disk and a
+second network for DRBD, and softdog resets it. Its member of etcd runs outside, and gets the same faults.
+"""
+
+from __future__ import annotations
+
+import compileall
+import os
+import re
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import sysconfig
+import threading
+import time
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
+
+import pytest
+
+from tests.support.doc_commands import read_sections
+from tests.support.etcd.member import EtcdMember, needs_etcd
+from tests.support.etcd.network import Network, needs_namespaces
+from tests.support.etcd.releases import BUILD_DIR
+from tests.support.needs import needs, require
+from tests.support.plugins import write_metadata
+from tests.system.vm.image import PACKAGES, ROOT
+
+DEBIAN = BUILD_DIR.with_name("drbd")
+KERNEL = DEBIAN / "usr/bin/linux.uml"
+GUIDE = ROOT / "docs/howto/postgresql-drbd.md"
+LAB_MARKS = [
+    *(pytest.mark.vm, pytest.mark.timeout(7200), needs_etcd, needs_namespaces),
+    needs(str(KERNEL), "insmod", "mkfs.ext4", "psql", "/dev/net/tun"),
+    require("Python 3.11, whose packages the servers use", is_met=sys.version_info[:2] == (3, 11)),
+]
+
+MAX_WAIT_S = 400.0
+DISK_BYTES = 160 * 2**20
+SHELL_PORT = 24
+TIMING = "--set outage_s=20 --set pause_s=8 --set call_timeout_s=1 --set monitor_s=15"
+"""Wide enough for a kernel whose system calls wait for the scheduler of a busy host, so that agents take seconds."""
+ALPHA, BETA, WITNESS, ALPHA_MEMBER, BETA_MEMBER = NAMESPACES = range(5)
+
+NODE_CONFIG = """
+accepted_risks = ["plain-http", "no-authentication"]
+node = "{name}"
+state = "/var/lib/hacore"
+[store]
+engine = "etcd"
+endpoints = {endpoints}
+[watchdog]
+device = "/dev/watchdog1"
+"""
+
+
+def wait_for(what: str, condition: Callable[[], object]) -> None:
+    """Wait until the condition is true. It is checked rarely, because commands on a server are expensive."""
+    until_s = time.monotonic() + MAX_WAIT_S
+    while not condition():
+        assert time.monotonic() < until_s, f"timed out waiting for {what}"
+        time.sleep(1)
+
+
+class Server:
+    """A server and its member of etcd. ``namespaces`` has the numbers of their network namespaces."""
+
+    def __init__(self, lab: Lab, name: str, namespaces: tuple[int, int]) -> None:
+        self.name, self.namespaces, self.member = name, namespaces, lab.members[namespaces[1]]
+        self.address = lab.net.address(namespaces[0])
+        self.system_disk, self.data_disk = lab.path / f"{name}.system", lab.path / f"{name}.data"
+        self.holds: set[str] = set()
+        """What the kernel's messages show: "primary" while DRBD has that role, and "address" for the virtual one."""
+        self.boots = 0
+        self._lab, self._kernel = lab, ExitStack()
+        for link in (0, 1):
+            lab.net.add_tap(namespaces[0], link)
+        subprocess.run(["mkfs.ext4", "-q", self.system_disk, "512M"], check=True, capture_output=True)
+        self.replace_data_disk()
+
+    def replace_data_disk(self) -> None:
+        with self.data_disk.open("wb") as disk:
+            disk.truncate(DISK_BYTES)
+
+    def power_on(self) -> None:
+        lab, number = self._lab, self.namespaces[0]
+        command = [*lab.net.command_prefix(number), str(KERNEL), "mem=768M", "con=null", "ssl=null", "con0=null,fd:1"]
+        command += [f"uml_dir={lab.path}", f"ubda={self.system_disk}", f"ubdb={self.data_disk}"]
+        command += [f"eth{link}=tuntap,tap{link},02:00:00:00:0{link}:0{number}" for link in (0, 1)]
+        command += ["rootfstype=hostfs", "ro", f"init={Path(__file__).with_name('boot_server.sh')}", "loglevel=7"]
+        command += ["printk.devkmsg=on", f"debian={DEBIAN}", f"software={lab.software}", f"name={self.name}"]
+        command += [f"address={self.address}", f"replication=192.0.2.{number + 1}"]
+        kernel = subprocess.Popen(
+            command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True
+        )
+        reader = threading.Thread(target=self._read_console, args=(kernel,))
+        reader.start()
+        self._kernel.enter_context(kernel)
+        self._kernel.callback(reader.join)
+        self._kernel.callback(os.killpg, kernel.pid, signal.SIGKILL)
+        self.member.start()
+
+    def power_off(self) -> None:
+        self.member.kill()
+        self._kernel.close()
+        self.holds.clear()
+        self._lab.record(self, "power is off")
+
+    def _read_console(self, kernel: subprocess.Popen[bytes]) -> None:
+        assert kernel.stdout
+        for line in (raw.decode(errors="replace").strip() for raw in kernel.stdout):
+            if "Linux version" in line:
+                self.boots += 1
+            elif "softdog: Initiating system reboot" in line:
+                self.holds.clear()
+            elif role := re.search(r" role\( \w+ -> (\w+) \)", line):
+                (self.holds.add if role[1] == "Primary" else self.holds.discard)("primary")
+            elif f" inet {self._lab.address}/" in line:
+                (self.holds.discard if "Deleted" in line else self.holds.add)("address")
+            self._lab.record(self, line)
+
+    def wait_until_up(self) -> None:
+        def answers() -> bool:
+            with suppress(OSError), socket.create_connection((self.address, SHELL_PORT), timeout=2):
+                return True
+            return False
+
+        wait_for(f"{self.name} to boot", answers)
+
+    def try_run(self, script: str) -> tuple[int, str]:
+        """Run a script up to its first error, with the addresses of the guide; return its exit code and output."""
+        with socket.create_connection((self.address, SHELL_PORT), timeout=MAX_WAIT_S) as shell:
+            script = self._lab.localize(script)
+            shell.sendall(f"exec 2>&1; trap 'echo \"@$?\"' EXIT; {{\n{script}\n}} < /dev/null; exit\n".encode())
+            with shell.makefile(errors="replace") as answer:
+                output, _, code = answer.read().rpartition("@")
+        return int(code), output
+
+    def run(self, script: str) -> str:
+        """Run such a script, which must succeed, and return its output."""
+        code, output = self.try_run(script)
+        assert code == 0, f"{self.name}: {script}\n{output}"
+        return output
+
+
+class Lab(ExitStack):
+    """The servers alpha and beta, which are off at first."""
+
+    def __init__(self, path: Path) -> None:
+        super().__init__()
+        self.path, self.software = path, path / "software"
+        self.violations: list[str] = []
+        """What the kernels have shown: something on both servers at once, or a split brain."""
+        _copy_software(self.software)
+        self._log = self.enter_context((path / "console.log").open("w", buffering=1))
+        self.net = self.enter_context(closing(Network(len(NAMESPACES))))
+        self.net.add_second_network()
+        self.address = f"{self.net.subnet}.50"
+        hosts = {number: f"http://{self.net.address(number)}" for number in (WITNESS, ALPHA_MEMBER, BETA_MEMBER)}
+        cluster = ",".join(f"m{number}={host}:2380" for number, host in hosts.items())
+        self.members = {
+            number: EtcdMember(
+                *(path, f"m{number}", f"{host}:2379", f"{host}:2380"),
+                cluster=cluster,
+                command_prefix=self.net.command_prefix(number),
+            )
+            for number, host in hosts.items()
+        }
+        self.alpha, self.beta = Server(self, "alpha", (ALPHA, ALPHA_MEMBER)), Server(self, "beta", (BETA, BETA_MEMBER))
+        self.servers = self.alpha, self.beta
+
+    def start(self) -> None:
+        """Boot the servers, and make them the nodes of a cluster without services."""
+        self.members[WITNESS].start()
+        self.callback(self.members[WITNESS].kill)
+        for server in self.servers:
+            server.power_on()
+            self.callback(server.power_off)
+        for server in self.servers:
+            server.wait_until_up()
+            endpoints = list(dict.fromkeys(member.url for member in (server.member, *self.members.values())))
+            config = NODE_CONFIG.format(name=server.name, endpoints=endpoints)
+            server.run(f"mkdir /etc/hacore; cat > /etc/hacore/hacore.toml <<'END'{config}END")
+        self.alpha.run(f"hacore create --node alpha --node beta {TIMING}")
+        for server in self.servers:
+            server.run("systemctl enable --now --no-block hacore")
+
+    def record(self, server: Server, line: str) -> None:
+        """Log a line of a server's console, and check what the servers hold now."""
+        line = f"{time.strftime('%T')} {server.name}: {line}"
+        print(line, file=self._log)
+        if (shared := self.alpha.holds & self.beta.holds) or "Split-Brain" in line:
+            self.violations.append(f"{line} {sorted(shared)}")
+
+    def localize(self, script: str) -> str:
+        """Replace the addresses of the guide by those of the lab."""
+        return script.replace("10.0.0.", f"{self.net.subnet}.").replace("10.0.1.", "192.0.2.")
+
+    def get_peer(self, server: Server) -> Server:
+        return self.beta if server is self.alpha else self.alpha
+
+    def isolate(self, server: Server) -> None:
+        """Cut a server off from its peer and the witness. Clients still reach it."""
+        self.net.unplug_second(server.namespaces[0])
+        others = [number for number in NAMESPACES if number not in server.namespaces]
+        for number in NAMESPACES:
+            self.net.drop(number, server.namespaces if number in others else others)
+
+    def break_replication(self) -> None:
+        self.net.unplug_second(ALPHA)
+
+    def type_step(self, number: int, only: Sequence[Server] = ()) -> str:
+        """Type a numbered section of the guide, on its servers or ``only`` on these; return its output."""
+        heading, blocks = next(section for section in read_sections(GUIDE) if section[0].startswith(f"{number}. "))
+        script, place = "\n".join(blocks), heading.rpartition(", ")[2]
+        if place == "on a client":
+            return subprocess.check_output(["bash", "-ec", self.localize(script)], text=True)
+        servers = {"on both servers": self.servers, "on alpha only": self.servers[:1]}[place]
+        return [server.run(script) for server in only or servers][-1]
+
+    def type_section(self, heading: str) -> None:
+        """Type the lines of another section, each on the server that its comment names."""
+        (block,) = dict(read_sections(GUIDE))[heading]
+        for line in block.splitlines():
+            getattr(self, line.rpartition("# on ")[2]).run(line)
+
+
+def _copy_software(directory: Path) -> None:
+    """Collect hacore and its libraries, compiled, because the servers cannot write there."""
+    shutil.copytree(ROOT / "hacore", directory / "hacore")
+    shutil.copy(ROOT / "packaging/systemd/hacore.service", directory)
+    write_metadata(directory, "hacore", (ROOT / "pyproject.toml").read_text())
+    for name in (*PACKAGES, "tomli_w"):
+        for source in Path(sysconfig.get_path("purelib")).glob(name if name != "six" else "six.py"):
+            (shutil.copytree if source.is_dir() else shutil.copy)(source, directory / source.name)
+    assert compileall.compile_dir(directory, quiet=1)

@@ -1,0 +1,184 @@
+"""Type docs/howto/postgresql-drbd.md, and inject its faults while a client writes. ``make test-vm``."""
+
+import json
+import os
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import pytest
+
+from benchmarks.postgresql import GROUP, Client
+from tests.system.vm.drbd_lab import LAB_MARKS, Lab, Server, wait_for
+
+pytestmark = LAB_MARKS
+
+ROUNDS = int(os.environ.get("HACORE_TEST_ROUNDS", "5"))
+
+
+class Shop(Client):
+    """The guide's cluster and its client."""
+
+    def __init__(self, lab: Lab) -> None:
+        super().__init__(lab.address, timeout_s=10)
+        self.lab = lab
+
+    def read_status(self, server: Server) -> dict[str, Any]:
+        """Return the status; {} while the store does not answer."""
+        output = server.try_run("hacore status --json 2> /dev/null")[1]
+        status: dict[str, Any] = json.loads(output or "{}")
+        return status
+
+    def wait_for_warning(self, server: Server, code: str) -> None:
+        wait_for(code, lambda: code in {warning["code"] for warning in self.read_status(server).get("warnings", ())})
+
+    def wait_for_rows(self, server: Server) -> None:
+        wait_for(f"the group on {server.name}", lambda: server.holds == {"primary", "address"})
+        enough = len(self.confirmed_s) + 10
+        wait_for("confirmed rows", lambda: len(self.confirmed_s) >= enough)
+
+    def settle(self) -> Server:
+        """Wait until the group runs with two current replicas, and return its server."""
+
+        def is_settled() -> bool:
+            status = self.read_status(min(self.lab.servers, key=lambda server: len(server.holds)))
+            replicas = status.get("replicas", ())
+            links = [replica["is_current"] and replica["device"] and replica["device"]["link"] for replica in replicas]
+            return links == ["connected"] * 2 and status["services"][GROUP]["running"]
+
+        wait_for("two current replicas", is_settled)
+        return max(self.lab.servers, key=lambda server: len(server.holds))
+
+    def check(self) -> Server:
+        """Wait for the end of a fault, and check its consequences without hacore. Return the group's server."""
+        primary = self.settle()
+        self.wait_for_rows(primary)
+        assert self.lab.violations == []
+        assert self.find_lost_rows() == set()
+        return primary
+
+
+@pytest.fixture(scope="module")
+def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
+    with Lab(tmp_path_factory.mktemp("drbd")) as lab, ThreadPoolExecutor() as pool:
+        shop = Shop(lab)
+        lab.start()
+        for step in range(1, 7):
+            lab.type_step(step)
+        writer = pool.submit(shop.write)
+        try:
+            shop.settle()
+            lab.type_step(7)
+            assert "(1 row)" in lab.type_step(8)
+            yield shop
+        finally:
+            shop.stopped.set()
+            writer.result()
+
+
+def boot(server: Server) -> None:
+    server.power_on()
+    server.wait_until_up()
+
+
+@pytest.mark.parametrize("round_number", range(ROUNDS))
+class TestFaults:
+    def test_power_loss(self, shop: Shop, round_number: int) -> None:
+        primary = shop.check()
+        primary.power_off()
+        shop.wait_for_rows(shop.lab.get_peer(primary))
+        boot(primary)
+        shop.check()
+
+    def test_isolation(self, shop: Shop, round_number: int) -> None:
+        primary = shop.check()
+        boots = primary.boots
+        shop.lab.isolate(primary)
+        wait_for("the reset", lambda: primary.boots > boots)
+        primary.member.kill()
+        primary.member.start()
+        shop.wait_for_rows(shop.lab.get_peer(primary))
+        shop.lab.net.heal()
+        primary.wait_until_up()
+        shop.check()
+
+    def test_broken_link(self, shop: Shop, round_number: int) -> None:
+        primary = shop.check()
+        shop.lab.break_replication()
+        shop.wait_for_warning(shop.lab.get_peer(primary), "replica_outdated")
+        shop.wait_for_rows(primary)
+        shop.lab.net.heal()
+        assert shop.check() is primary
+
+
+def lose_the_only_current_server(shop: Shop, primary: Server) -> None:
+    """Let the primary confirm rows alone, and switch it off."""
+    stale = shop.lab.get_peer(primary)
+    shop.lab.break_replication()
+    shop.wait_for_warning(stale, "replica_outdated")
+    shop.wait_for_rows(primary)
+    primary.power_off()
+    shop.wait_for_warning(stale, "waits_for_replica")
+
+
+def test_stale_secondary_is_refused_until_the_primary_returns(shop: Shop) -> None:
+    primary = shop.check()
+    lose_the_only_current_server(shop, primary)
+    stale = shop.lab.get_peer(primary)
+    assert stale.run("drbdadm dstate shop").startswith("UpToDate/")
+    assert stale.try_run("drbdadm primary shop")[0] != 0
+    assert not stale.holds
+    boot(primary)
+    shop.wait_for_rows(primary)
+    shop.lab.net.heal()
+    assert shop.check() is primary
+
+
+def test_suspended_io_is_reported_and_resumed(shop: Shop) -> None:
+    """A pipe delays the handler, because an outage of the store would also delay the report."""
+    primary = shop.check()
+    primary.run("mv /usr/bin/hacore /usr/bin/hacore.real; mkfifo /run/gate")
+    wrapper = '#!/bin/sh\n[ $1 != replica ] || cat /run/gate\nexec hacore.real "$@"'
+    primary.run(f"echo '{wrapper}' > /usr/bin/hacore; chmod +x /usr/bin/hacore")
+    shop.lab.break_replication()
+    shop.wait_for_warning(shop.lab.get_peer(primary), "replica_suspended")
+    primary.run("echo > /run/gate")
+    shop.wait_for_rows(primary)
+    primary.run("mv /usr/bin/hacore.real /usr/bin/hacore; rm /run/gate")
+    shop.lab.net.heal()
+    assert shop.check() is primary
+
+
+def test_new_disk(shop: Shop) -> None:
+    secondary = shop.lab.get_peer(shop.check())
+    secondary.run("systemctl stop drbd@shop")
+    secondary.replace_data_disk()
+    secondary.run("blockdev --flushbufs /dev/ubdb")
+    shop.lab.type_step(2, [secondary])
+    shop.wait_for_rows(shop.lab.get_peer(secondary))
+    shop.settle()
+    secondary.run(f"hacore relocate {GROUP} {secondary.name} --wait 300")
+    assert shop.check() is secondary
+
+
+def test_accepted_loss_and_split_brain(shop: Shop) -> None:
+    """This also shows that the checks of the other tests can fail."""
+    lab = shop.lab
+    if shop.check() is lab.beta:
+        lab.alpha.run(f"hacore relocate {GROUP} alpha --wait 300")
+    lose_the_only_current_server(shop, lab.alpha)
+    lab.type_section("The current server is lost")
+    shop.wait_for_rows(lab.beta)
+    lost = shop.find_lost_rows()
+    assert lost
+    lab.net.heal()
+    boot(lab.alpha)
+    shop.wait_for_warning(lab.beta, "replica_split_brain")
+    assert lab.violations
+    assert all(violation.endswith(" []") for violation in lab.violations), "only beta is primary"
+    lab.type_section("Split brain")
+    shop.settle()
+    lab.violations.clear()
+    for row in lost:
+        del shop.confirmed_s[row]
+    assert shop.check() is lab.beta

@@ -1,0 +1,111 @@
+"""The refusal of unsafe DRBD configurations. The text is output of drbd-utils 9.22 for DRBD 8.4.11."""
+
+from pathlib import Path
+
+import pytest
+
+from hacore.drivers.services import ServiceError, StartRefusedError, validate
+from hacore.drivers.services.types import drbd
+from hacore.drivers.services.types.drbd import DrbdDriver
+
+SID = "drbd:shop"
+FILES = """\
+# resource shop on beta: not ignored, not stacked
+# defined at /etc/drbd.d/shop.res:1
+resource shop {
+    on alpha {
+        disk {
+            fencing      resource-and-stonith;
+        }
+        device           /dev/drbd0 minor 0;
+        disk             /dev/disk/by-id/LOCAL;
+        meta-disk        internal;
+        address          ipv4 192.0.2.1:7789;
+    }
+    on beta {
+        disk {
+            fencing      resource-and-stonith;
+        }
+        device           /dev/drbd0 minor 0;
+        disk             /dev/disk/by-id/LOCAL;
+        meta-disk        internal;
+        address          ipv4 192.0.2.2:7789;
+    }
+    net {
+        protocol           C;
+    }
+    disk {
+        fencing          resource-and-stonith;
+    }
+    handlers {
+        fence-peer       "/usr/bin/hacore replica claim drbd:$DRBD_RESOURCE && exit 4 || exit 1";
+    }
+}
+"""
+PROTOCOL = "protocol           C;"
+
+
+@pytest.fixture
+def files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The output of a stand-in for drbdadm, on a machine whose resource is down."""
+    for name, script in {"drbdadm": f"/bin/cat {tmp_path}/files", "drbdsetup": "echo exists -", "hacore": ""}.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+    (tmp_path / "module").write_text("version: 8.4.11 (api:1/proto:86-101)\n")
+    (tmp_path / "files").write_text(FILES.replace("/usr/bin/", f"{tmp_path}/"))
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    monkeypatch.setattr(drbd, "MODULE_STATUS", tmp_path / "module")
+    return tmp_path / "files"
+
+
+def test_configuration_of_the_guide_is_accepted(files: Path) -> None:
+    files.write_text(files.read_text().replace("on alpha", "on alpha.example.org"))
+    validate(SID, {})
+    report = DrbdDriver(files.parent, "alpha").read_replica(SID, {})
+    assert report
+    assert (report.nodes, report.link, report.is_current) == (("alpha", "beta"), "down", False)
+    assert DrbdDriver(files.parent, "alpha").check_starters(SID, {}).checked
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "fix"),
+    [
+        (PROTOCOL, "protocol           A;", "set net { protocol C; }"),
+        (PROTOCOL, "allow-two-primaries yes;", "set net { allow-two-primaries no; }"),
+        (PROTOCOL, "after-sb-0pri    discard-younger-primary;", "set net { after-sb-0pri disconnect; }"),
+        (PROTOCOL, "become-primary-on both;", "remove become-primary-on"),
+        ("resource-and-stonith", "resource-only", "set disk { fencing resource-and-stonith; }"),
+        ("|| exit 1", "|| exit 4", "set handlers { fence-peer"),
+        ("/hacore replica", "/missing replica", "set handlers { fence-peer"),
+        ("fence-peer ", "split-brain ", "set handlers { fence-peer"),
+    ],
+)
+def test_unsafe_line_is_refused_with_its_fix(files: Path, old: str, new: str, fix: str) -> None:
+    files.write_text(files.read_text().replace(old, f'{new}\n shared-secret "s3cret";' if ";" in new else new, 1))
+    with pytest.raises(ServiceError) as at_add:
+        validate(SID, {})
+    with pytest.raises(StartRefusedError) as at_start:
+        DrbdDriver(files.parent, "alpha").start(SID, {})
+    assert fix in str(at_add.value)
+    assert "s3cret" not in str(at_add.value)
+    assert str(at_add.value) == str(at_start.value)
+
+
+def test_node_that_the_resource_does_not_name_is_refused(files: Path) -> None:
+    with pytest.raises(StartRefusedError, match="`on node1`"):
+        DrbdDriver(files.parent, "node1").start(SID, {})
+
+
+def test_without_the_module_nothing_runs_or_starts(files: Path) -> None:
+    files.with_name("module").unlink()
+    driver = DrbdDriver(files.parent, "alpha")
+    assert not driver.probe(SID, {})
+    driver.stop(SID, {}, None)
+    with pytest.raises(StartRefusedError, match="modprobe drbd"):
+        driver.start(SID, {})
+
+
+@pytest.mark.parametrize("name", ["all", "0", "minor-0"])
+def test_name_that_means_something_else_to_drbdadm_is_refused(name: str) -> None:
+    with pytest.raises(ServiceError, match="rename it"):
+        validate(f"drbd:{name}", {})
