@@ -16,8 +16,8 @@ FAILOVER_S = 120.0
 class Cluster(SimulatedCluster):
     """The service runs on n1. Its replicas are on n1 and n3, and without them it would prefer n2."""
 
-    def __init__(self, current: JSON) -> None:
-        super().__init__(OTHER)
+    def __init__(self, current: JSON, nodes: int = 3) -> None:
+        super().__init__(OTHER, nodes=nodes)
         self.operator.configure(SID, Resource("n1", config={"device": NAME}))
         self.wait_for_node("n1")
         if current:
@@ -45,16 +45,16 @@ def test_recovery_goes_straight_to_a_current_replica(current: list[str] | None, 
     cluster.wait_for_node(target)
 
 
-@pytest.mark.parametrize("node", ["n1", "n3"])
-def test_recovery_waits_until_the_node_returns_or_the_loss_is_accepted(node: str) -> None:
-    cluster = Cluster(["n1"])
+@pytest.mark.parametrize(("nodes", "node"), [(3, "n1"), (3, "n3"), (2, "n2")])
+def test_recovery_waits_until_the_node_returns_or_the_loss_is_accepted(nodes: int, node: str) -> None:
+    cluster = Cluster(["n1"], nodes)
     cluster.sim.power_off("n1", "power")
     cluster.wait_until(FAILOVER_S, lambda: cluster.operator.service_state(SID) == "recovery")
     cluster.assert_stays("n1", "recovery")
     if node == "n1":
         cluster.sim.boot("n1")
     else:
-        cluster.record(["n3"])
+        cluster.record([node])
     cluster.wait_for_node(node)
 
 

@@ -15,8 +15,11 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, rule, run_state_machine_as_test
 
+from hacore.documents.replicas import ReplicaReport
 from hacore.drivers.stores import HIDDEN, HISTORY, Store, is_selected
+from hacore.protocol.replica import FOR_START
 from hacore.protocol.requests import ABSENT, Committed, Conflict, Document, Snapshot, Unavailable
+from hacore.runtime.replicas import ReplicaRun, claim
 from tests.support.etcd.member import needs_etcd
 from tests.support.store_locations import (
     StoreLocation,
@@ -42,6 +45,16 @@ def test_every_writing_transaction_has_the_next_revision(store: Store) -> None:
     documents = {"a": Document(2, first + 1), "b": Document({"x": [1, None]}, first)}
     assert store.read(("",)) == Snapshot(documents, first + 1)
     assert store.read(("b", "a")) == Snapshot(documents, first + 1)
+
+
+def test_repeated_claim_of_a_replica_fails_a_check_that_has_read_before(store: Store) -> None:
+    def claim_after_inspection() -> ReplicaReport:
+        claim(store, "a", "mirror:r0", print)  # the value stays the same, so only the revision shows it
+        return ReplicaReport("mirror:r0", ("a", "b"), True, "connected", True, True)
+
+    claim(store, "a", "mirror:r0", print)
+    assert ReplicaRun(store, "a", "mirror:r0", inspect=claim_after_inspection).run() == "again"
+    assert ReplicaRun(store, "b", "mirror:r0", FOR_START).run() == "refused"
 
 
 def test_conflict_names_the_key_and_writes_nothing(store: Store) -> None:

@@ -131,6 +131,7 @@ def test_json_report(busy_cluster: FakeCluster) -> None:
         "members": [],
         "start_order": None,
         "node_check": None,
+        "replica_wait": None,
         "last_failure": None,
         "state": "migrate",
         "node": "node1",
