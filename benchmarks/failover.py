@@ -118,9 +118,11 @@ def _format_impact(impact: outages.Impact) -> str:
     return f"{len(impact.reset)} reset, {len(impact.interrupted)} interrupted"
 
 
-def export_build(revision: str, directory: Path) -> Path:
-    """Write the package of a git revision into the directory, and return the directory."""
-    archive = subprocess.run(["git", "archive", revision, "hacore"], cwd=ROOT, stdout=subprocess.PIPE, check=True)
+def export_build(revision: str, directory: Path, *paths: str) -> Path:
+    """Write the package of a git revision, and these paths, into the directory; return the directory."""
+    archive = subprocess.run(
+        ["git", "archive", revision, "hacore", *paths], cwd=ROOT, stdout=subprocess.PIPE, check=True
+    )
     subprocess.run(["tar", "-x"], cwd=directory, input=archive.stdout, check=True)
     return directory
 

@@ -34,7 +34,7 @@ def find_log_commands(
         member: [create_driver(member, home, own_node).find_output(member, config) for home in homes or [directory]]
         for member, config in configs.items()
     }
-    units = [output for output, *_ in outputs.values() if isinstance(output, str)]
+    matches = [output for output, *_ in outputs.values() if isinstance(output, str)]
     commands = []
     if others := "|".join(re.escape(member) for member in outputs if not any(outputs[member])):
         advice = f"a local cluster has no journal; run `grep {sid} {directory}/nodes/*/console.log`"
@@ -44,8 +44,8 @@ def find_log_commands(
             warn(advice)
         else:
             raise HacoreError(advice)
-    if units:
-        commands.append([*journal, *(f"--unit={unit}" for unit in units)])
+    units, fields = [f"--unit={it}" for it in matches if "=" not in it], [it for it in matches if "=" in it]
+    commands += [[*journal, *filters] for filters in (units, fields) if filters]  # together, both would have to match
     if files := [str(path) for places in outputs.values() for path in _find_log_files(places, follow=follow)]:
         commands.append(["tail", "-v", "-n", str(lines), *["-F"] * follow, "--", *files])
     if not commands:

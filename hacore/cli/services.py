@@ -60,8 +60,8 @@ Timeouts, limits, health checks and the comment take effect at once. All other s
 take effect when the service starts: with --restart now, or whenever it is started next. Until then it is monitored and
 stopped with the configuration with which it was started. `hacore status` shows changes that wait for a restart.
 
-A change of an ocf, unit or group service is refused if the new configuration, such as an address, already runs on
-another node.
+A change of an ocf, unit, container or group service is refused if the new configuration, such as an address, already
+runs on another node.
 
 To change the node of a service, use `hacore migrate` or `hacore relocate`.
 

@@ -61,6 +61,15 @@ class ControlGroup:
             for process in filter(None, map(procfs.read_process, self.pids())):
                 procfs.send_signal(process, signal.SIGKILL)
 
+    def seal(self) -> None:
+        """Let the kernel refuse new groups below this one, so that no engine can start a container in it."""
+        _write(self.path / "cgroup.max.descendants", "0")
+
+    def unseal(self) -> None:
+        """Undo :meth:`seal`, and what :meth:`kill` may have frozen."""
+        _write(self.path / "cgroup.max.descendants", "max")
+        _write(self.path / "cgroup.freeze", "0")
+
     def remove(self) -> None:
         """Remove the group and the link to it, unless a process has entered the group again."""
         with suppress(OSError):

@@ -18,7 +18,7 @@ def open_pidfd(pid: int) -> int:
     return os.pidfd_open(pid) if hasattr(os, "pidfd_open") else _call_kernel(_SYS_PIDFD_OPEN, pid, 0)
 
 
-def signal_pidfd(pidfd: int, number: signal.Signals) -> None:
+def signal_pidfd(pidfd: int, number: int) -> None:
     """Signal the descriptor's process. Raises ProcessLookupError if it has been reaped, or PermissionError."""
     if hasattr(signal, "pidfd_send_signal"):
         signal.pidfd_send_signal(pidfd, number)

@@ -12,7 +12,6 @@ from __future__ import annotations
 import errno
 import os
 import re
-import signal
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -129,7 +128,7 @@ def is_idle(pid: int) -> bool:
     return bool(states) and not states & {b"R", b"D"}
 
 
-def send_signal(process: Process, number: signal.Signals) -> None:
+def send_signal(process: Process, number: int) -> None:
     """Signal this process if it exists and permissions allow; never another process that has been given its pid.
 
     The pidfd is opened before the start time is compared, so it refers to that process or, if it has ended since, to

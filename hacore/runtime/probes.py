@@ -27,6 +27,7 @@ from hacore.drivers.services.execution.operation import pause, raise_if_cancelle
 from hacore.drivers.services.started_configs import StartedConfigs, possible_configs
 from hacore.linux.clock import now_s
 from hacore.protocol.requests import (
+    WHOLE,
     Busy,
     Job,
     Migrate,
@@ -75,8 +76,18 @@ class Prober:
             self.report_problem(request.sid, problem)
             return split_config(request.config)[0]
 
+    def add_own_checks(self, job: Job) -> Job:
+        """Return the job with the health checks that its running parts have brought along."""
+        checks = {}
+        with suppress(ServiceError):
+            for member in list_members(job.sid, job.config):
+                if check := self._driver(member.sid).find_health_check(*member):
+                    checks[WHOLE if member.sid == job.sid else member.sid.partition(":")[2]] = check
+        return replace(job, checks={**checks, **job.checks}) if checks else job
+
     def probe(self, job: Job, request: Probe) -> Observation:
         """An operation may begin or end during the probe, so a lock is searched for before it, and in doubt after."""
+        job = self.add_own_checks(job)
         with self.take_turn(job):
             found = self._probe_locked(request, busy) if (busy := self._find_lock(job)) else None
         if found is None and (found := self._probe_unlocked(job, request)).state != "running":

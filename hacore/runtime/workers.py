@@ -133,7 +133,9 @@ class Workers:
             search.join()
             self.copy_threads.pop(job.sid, None)
         self._problems.pop(job.sid, None)
+        detection_s = 0.0
         try:
+            detection_s = find_detection_s(self._prober.add_own_checks(job))  # a stop ends those checks
             outcome = run_requests(Worker(self.node, job).work(), self._handlers(job), self.trace.for_job(job))
             if outcome.code == "unknown":  # the table's outcome of a failed cleanup
                 self._problems[job.sid] = replace(self._problems[job.sid], is_cleanup=True)
@@ -143,7 +145,7 @@ class Workers:
         if outcome.code == "success" and job.state in {"started", "watch"}:
             self._watch_exit(job)
         outcome = replace(outcome, problem=self._problems.pop(job.sid, None), holder=self._find_holder(job, outcome))
-        outcomes.append(replace(outcome, health=self._health.report(job.sid), detection_s=find_detection_s(job)))
+        outcomes.append(replace(outcome, health=self._health.report(job.sid), detection_s=detection_s))
         self._wake()
 
     def _watch_exit(self, job: Job) -> None:

@@ -22,6 +22,7 @@ from tests.support.needs import check_needs, needs, report_missing
 ROOT = Path(__file__).parents[2]
 SYSTEMD = "/lib/systemd/systemd"
 UNITS = "/run/units"
+PYTHON = ("env", f"PYTHONPATH={ROOT}", sys.executable, "-B")
 MAX_WAIT_S = 20.0
 MAX_BOOT_S = 120.0
 
@@ -132,10 +133,10 @@ class SystemdMachine:
         """Write a file of systemd, and reload systemd."""
         self.run("sh", "-c", 'cat > "$1"; systemctl daemon-reload', "sh", path, text=content)
 
-    def call_resource(self, action: str, sid: str, config: Config, *more: Any) -> Any:
+    def call_resource(self, action: str, sid: str, config: Config, *more: Any, python: Sequence[str] = PYTHON) -> Any:
         """``probe``, ``start`` or ``stop`` in the machine, by hacore's resource."""
         if not self._driver:
-            words = ("env", f"PYTHONPATH={ROOT}", sys.executable, "-B", "-c", DRIVER)
+            words = (*python, "-c", DRIVER)
             pipe = subprocess.PIPE
             self._driver = subprocess.Popen(self._enter_command(*words), stdin=pipe, stdout=pipe, text=True)
         assert self._driver.stdin

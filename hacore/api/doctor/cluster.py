@@ -224,6 +224,10 @@ def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
         except ServiceError as problem:
             yield fail(Code.SERVICE_UNCHECKED, str(problem), f"fix that on this node, or run `hacore set {sid}`")
             continue
+        try:
+            driver.check_prerequisites(sid, resource.config)
+        except ServiceError as problem:
+            yield warn(Code.SERVICE_NOT_STARTABLE, str(problem), f"fix that if {sid} may run on {node}")
         if risk:
             yield warn(Code.SERVICE_LOCAL_DATA, risk, 'use shared storage, or see "Disks" in docs/proxmox.md')
         if search.found:

@@ -58,6 +58,7 @@ class FindingCode(StrEnum):
     SECRET_MISSING = auto()
     SECRET_READABLE = auto()
     SERVICE_LOCAL_DATA = auto()
+    SERVICE_NOT_STARTABLE = auto()
     SERVICE_OTHER_STARTER = auto()
     SERVICE_UNCHECKED = auto()
     STATE_READABLE = auto()

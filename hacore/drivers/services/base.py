@@ -211,8 +211,18 @@ class ServiceDriver(ABC):
             raise ServiceError(refusal)
 
     def find_output(self, sid: str, config: Config) -> Path | str | None:
-        """Return the service's log file, or the systemd unit whose journal has its output; None if it has neither."""
+        """Return the service's log file, or the systemd unit or FIELD=VALUE of its lines in the journal; else None."""
         return None
+
+    def check_prerequisites(self, sid: str, config: Config) -> None:  # noqa: B027 - optional
+        """Raise :class:`ServiceError` if this node lacks something for a start, such as an image. Changes nothing."""
+
+    def find_health_check(self, sid: str, config: Config) -> Config:
+        """Return the settings of a health check that the running service has brought along; {} if it has none.
+
+        A configured check replaces it. Called at each probe. Raises :class:`ServiceError`.
+        """
+        return {}
 
     @abstractmethod
     def probe(self, sid: str, config: Config) -> bool:
@@ -342,7 +352,7 @@ class ServiceDriver(ABC):
         """Record what :meth:`start` records, for a service that was found running. Raises :class:`ServiceError`."""
 
     def start_until(self, sid: str, config: Config, last: str) -> None:
-        """Like :meth:`start`, but start no member after ``last``, unless that is ""."""
+        """Like :meth:`start`, but start no member after ``last``, or after one with :meth:`find_health_check`."""
         self.start(sid, config)
 
     def add_running_members(self, sid: str, started: Config, current: Config) -> Config:

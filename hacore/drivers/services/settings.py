@@ -42,7 +42,7 @@ class ProcConfig:
         validate_durations(sid, config, "stop_timeout_s")
         directory = config.get("directory", "/")
         _require(_is_text(directory) and directory.startswith("/"), f"{sid}: 'directory' must be an absolute path")
-        return cls(command, word, directory, _parse_environment(sid, config.get("environment", {})))
+        return cls(command, word, directory, parse_environment(sid, config.get("environment", {})))
 
 
 def _require(condition: bool, message: str) -> None:
@@ -97,7 +97,8 @@ def read_text(sid: str, value: ConfiguredText) -> str:
         raise ServiceError(f"{sid}: cannot read the secret in {problem}") from None
 
 
-def _parse_environment(sid: str, value: object) -> Mapping[str, ConfiguredText]:
+def parse_environment(sid: str, value: object) -> Mapping[str, ConfiguredText]:
+    """Return the setting ``environment``. Raises :class:`ServiceError` if it is invalid."""
     _require(isinstance(value, Mapping), f"{sid}: 'environment' must map names to strings")
     assert isinstance(value, Mapping)
     for name, text in value.items():

@@ -14,7 +14,8 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
 from pathlib import Path
-from typing import TypeVar
+from types import SimpleNamespace
+from typing import Any, TypeVar
 
 import pytest
 
@@ -48,7 +49,7 @@ ONESHOT = "Type=oneshot\nRemainAfterExit=yes"
 
 _IMPORT_IMAGE = f"""
 mkdir -p /run/image/bin && cd /run/image && cp /usr/bin/busybox bin/
-for name in sh sleep true; do ln -s busybox bin/$name; done
+for name in sh sleep true test cat touch sync httpd wget; do ln -s busybox bin/$name; done
 printf '#!/bin/sh\\n[ "$2" = slow ] || trap exit TERM\\nwhile :; do sleep 86400 & wait; done\\n' > bin/work
 chmod +x bin/work
 for engine in docker podman; do tar -c . | $engine import -c 'ENV PATH=/bin' - {IMAGE}; done
@@ -65,12 +66,12 @@ for link in $(ls /sys/class/net | grep -vxE 'lo|eth0'); do ip link delete $link 
 class EngineMachine(Machine):
     """A machine with the engines, the image, and the command ``hacore``. All below ``path`` share /srv/shared."""
 
-    def __init__(self, name: str, path: Path, command_prefix: Sequence[str] = ()) -> None:
+    def __init__(self, name: str, path: Path, command_prefix: Sequence[str] = (), build: Path = BUILD) -> None:
         prepare = Path(__file__).with_name("prepare.sh").read_text()
-        write_metadata(path, "hacore", (BUILD / "pyproject.toml").read_text())
+        write_metadata(path, "hacore", (build / "pyproject.toml").read_text())
         self.shared = path / "shared"
-        self.shared.mkdir(exist_ok=True)
-        variables = {"root": ENGINE_ROOT, "checkout": BUILD, "metadata": path, "shared": self.shared}
+        self.shared.mkdir(parents=True, exist_ok=True)
+        variables = {"root": ENGINE_ROOT, "checkout": build, "metadata": path, "shared": self.shared}
         super().__init__(name, path / name, command_prefix, DEBIAN_BOOT_SCRIPT, prepare=prepare, **variables)
         self.run_ok(_IMPORT_IMAGE)
 
@@ -114,6 +115,12 @@ class EngineMachine(Machine):
     def is_running(self, name: str) -> bool:
         """Whether the kernel has a process of this container or guest, whatever its engine reports."""
         return self.has(f"pgrep -f '^/bin/sh /bin/work {name}( |$)|^[^ ]*qemu.* guest={name},'")
+
+    def call(self, method: str, sid: str, *arguments: Any) -> Any:
+        """Call a new driver of ``sid`` in a process that stays; return its result, or raise :class:`ServiceError`."""
+        python = "env", "-i", "HOME=/root", "PATH=/usr/sbin:/usr/bin", "python3", "-P"
+        answer = self._systemd.call_resource(method, sid, *arguments, python=python)
+        return SimpleNamespace(**answer) if isinstance(answer, dict) else answer
 
     def call_driver(self, method: str, sid: str, *arguments: object) -> str:
         """Call the driver of ``sid``; return the ``repr`` of its result or of its :class:`ServiceError`."""

@@ -19,7 +19,7 @@ SID = "proc:web"
 
 def test_resource_class_is_chosen_by_type(tmp_path: Path) -> None:
     assert isinstance(create_driver(SID, tmp_path, "node1"), ProcessDriver)
-    with pytest.raises(ServiceError, match=r"db:1: unknown type 'db' \(known: ct, drbd, group, ocf, proc, unit, vm\)"):
+    with pytest.raises(ServiceError, match=r"db:1: unknown type 'db' \(known: container, ct, .*, unit, vm\)"):
         create_driver("db:1", tmp_path, "node1")
 
 

@@ -185,7 +185,7 @@ def _check_project(client: list[str], words: Sequence[str], directory: Path, var
         tuple(f"its Compose files set the restart policy {policy}; remove that setting" for policy in policies),
     )
     engine = client[0].removesuffix("-compose")
-    containers = _read_output([*compose, "ps", "--all", "--quiet"], variables) if _is_available(engine) else ""
+    containers = _read_output([*compose, "ps", "--all", "--quiet"], variables) if is_available(engine) else ""
     return Starters.join([files, _check_containers(engine, containers.split())])
 
 
@@ -211,7 +211,7 @@ def _read_guest_ids(path: Path) -> list[str]:
     return [match[1] for tag in ("name", "uuid") if (match := re.search(f"<{tag}>(.*?)</", text))]
 
 
-def _is_available(engine: str) -> bool:
+def is_available(engine: str) -> bool:
     """Whether the engine can be asked. A request would make systemd start dockerd, and so its containers."""
     processes = process_search.processes_newest_first()
     programs = (Path(process_search.command_line(process)[0]).name for process in processes)
@@ -219,7 +219,7 @@ def _is_available(engine: str) -> bool:
 
 
 def _ask_engine(engine: str, *arguments: str) -> str:
-    return _read_output([engine, *arguments], {}) if _is_available(engine) else ""
+    return _read_output([engine, *arguments], {}) if is_available(engine) else ""
 
 
 def _read_output(command: Sequence[str], variables: Mapping[str, str]) -> str:

@@ -25,6 +25,14 @@ def call(sid: str, *arguments: str) -> str:
     return result.output
 
 
+def start_slice(sid: str, name: str) -> None:
+    """Start a slice that systemd does not stop at a shutdown, which would stop its units before hacore does."""
+    manager = "org.freedesktop.systemd1", "/org/freedesktop/systemd1", "org.freedesktop.systemd1.Manager"
+    unit = "ssa(sv)a(sa(sv))", name, "fail", "1", "DefaultDependencies", "b", "false", "0"
+    run(sid, ("busctl", "call", *manager, "StartTransientUnit", *unit), CALL_TIMEOUT_S)  # fails if it exists
+    call(sid, "start", name)
+
+
 def show(sid: str, units: Collection[str], names: Collection[str]) -> list[UnitProperties]:
     """Return the properties ``names`` of each unit. Raises :class:`ServiceError`."""
     if not units:

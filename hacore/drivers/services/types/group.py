@@ -131,6 +131,11 @@ class GroupDriver(ServiceDriver):
             Starters.join(searches.values()).stop_commands,
         )
 
+    def check_prerequisites(self, sid: str, config: Config) -> None:
+        """Check those of all members."""
+        for member in list_members(sid, config):
+            self._driver(member).check_prerequisites(*member)
+
     def probe(self, sid: str, config: Config) -> bool:
         """True if all members run, False if none does. Raises :class:`MemberFailedError` if some do."""
         members = list_members(sid, config)
@@ -170,14 +175,18 @@ class GroupDriver(ServiceDriver):
 
     def start(self, sid: str, config: Config) -> None:
         """Start each member when the one before it runs. If one fails, stop them all again."""
-        self.start_until(sid, config, "")
+        self._start_members(sid, list_members(sid, config), until_check=False)
 
     def start_until(self, sid: str, config: Config, last: str) -> None:
         """See :meth:`ServiceDriver.start_until`."""
-        members = _cut_after(list_members(sid, config), last)
+        self._start_members(sid, _cut_after(list_members(sid, config), last), until_check=True)
+
+    def _start_members(self, sid: str, members: list[Member], *, until_check: bool) -> None:
         for position, member in enumerate(members):
             try:
                 self._start_member(sid, member)
+                if until_check and self._driver(member).find_health_check(*member):
+                    return
             except ServiceError as problem:
                 # An agent that rejects its configuration also fails to stop, which would keep the others running.
                 affected = members[:position] if isinstance(problem, StartRefusedError) else members
@@ -217,6 +226,8 @@ class GroupDriver(ServiceDriver):
                 self._stop_member(sid, unstopped, None)
         for stopped in _cut_after(affected, last):
             self._start_member(sid, stopped)
+            if self._driver(stopped).find_health_check(*stopped):
+                return
 
     def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
         """Stop the members in reverse order; they share ``timeout_s`` in proportion to their own timeouts.

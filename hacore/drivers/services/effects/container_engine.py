@@ -1,0 +1,185 @@
+"""The requests of a ``container`` service to Docker or Podman, and what hacore keeps of their answers."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+import signal
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from hacore.drivers.services.base import Config, ServiceError
+from hacore.drivers.services.effects.starters import is_available
+from hacore.drivers.services.execution.helper_process import HelperTimeoutError, run
+from hacore.linux import procfs
+from hacore.protocol.requests import JSON
+
+CALL_TIMEOUT_S, QUERY_TIMEOUT_S = 20.0, 5.0
+"""The second is for questions that a probe can do without."""
+
+_LABEL, _JOB_LABEL = "hacore.service", "hacore.may-complete"
+_CONTROLS_NODE = re.compile(r"/|(/var)?/run(/.*)?|.*\.sock(et)?")
+"""The paths through which a container can hand work to the node's daemons."""
+# 127 means that the check cannot be run. A dockerd that returns reports `starting` again, after earlier passes.
+_HEALTH_COMMAND = """states=$({guard} timeout -s KILL 8 {engine} inspect --format '{template}' {ids}) ||
+    {{ echo '{engine} does not answer' >&2; exit 127; }}
+! echo "$states" | grep -v ': starting.* 0 ' | grep -Eo '[^/]*: (starting|unhealthy)'"""
+_HEALTH = (
+    "{{if .State.Running}}{{.Name}}: {{.State.Health.Status}} {{range .State.Health.Log}}{{.ExitCode}} {{end}}{{end}}"
+)
+
+
+class Container(msgspec.Struct, frozen=True):
+    """A container right after its start: all that is needed to monitor and end it without the engine."""
+
+    id: str
+    name: str
+    main: procfs.Process | None
+    stop_signal: int
+    may_complete: bool
+    network: str
+    """The file that keeps its own network namespace alive; "" if it has none."""
+    volumes: list[str]
+    """The directories of the engine's volumes, on which the engine may have mounted a disk or a file server."""
+    controls_node: bool
+    unhealthy_after_s: float
+    """How long the engine may need, from the start, to find it unhealthy; 0 without a health check."""
+
+    @classmethod
+    def parse(cls, found: Mapping[str, Any]) -> Container:
+        """Read the output of ``inspect``."""
+        config, host, mounts = found["Config"], found["HostConfig"], found["Mounts"]
+        has_network = not re.fullmatch("host|none|.*:.*", host["NetworkMode"])
+        powers = "ALL|SYS_ADMIN|NET_ADMIN" if host["NetworkMode"] == "host" else "ALL|SYS_ADMIN"
+        is_privileged = host["Privileged"] or host["PidMode"] == "host" or re.search(powers, str(host["CapAdd"]))
+        check = config.get("Healthcheck") or {}
+        attempt_ns = (check.get("Interval") or 30e9) + (check.get("Timeout") or 30e9)
+        unhealthy_after_ns = check.get("StartPeriod", 0) + (check.get("Retries") or 3) * attempt_ns
+        return cls(
+            id=found["Id"],
+            name=found["Name"].removeprefix("/"),
+            main=procfs.read_process(found["State"]["Pid"]),
+            stop_signal=_parse_signal(str(config.get("StopSignal", ""))),
+            may_complete=_JOB_LABEL in config["Labels"],
+            network=found["NetworkSettings"]["SandboxKey"] if has_network else "",
+            volumes=[mount["Source"] for mount in mounts if mount["Type"] == "volume"],
+            controls_node=bool(is_privileged) or any(_CONTROLS_NODE.fullmatch(mount["Source"]) for mount in mounts),
+            unhealthy_after_s=unhealthy_after_ns / 1e9 if (check.get("Test") or ["NONE"]) != ["NONE"] else 0,
+        )
+
+    def is_alive(self) -> bool:
+        return self.main is not None and procfs.is_alive(self.main)
+
+
+def _parse_signal(text: str) -> int:
+    name, _, offset = text.upper().removeprefix("SIG").partition("+")
+    return int(name) if name.isdigit() else getattr(signal, f"SIG{name}", signal.SIGTERM) + int(offset or 0)
+
+
+class Engine:
+    """The engine of the service ``sid``. Methods raise :class:`ServiceError` if it fails, or is down."""
+
+    def __init__(self, sid: str, config: Config) -> None:
+        self.sid, self.name, self.compose_file = sid, sid.partition(":")[2], config.get("compose", "")
+        self.program = "podman" if config.get("engine") == "podman" else "docker"
+        self.slice = "hacore-{}.slice".format(self.name.replace("-", r"\x2d"))  # a dash would nest it in another
+
+    def call(self, *words: str, timeout_s: float = CALL_TIMEOUT_S, variables: Mapping[str, str] | None = None) -> str:
+        """Return the output of the engine's client. Errors do not quote the arguments, which may be secret."""
+        if not is_available(self.program):
+            advice = "systemctl enable --now" if shutil.which(self.program) else "apt-get install"
+            raise ServiceError(f"{self.sid}: {self.program} is not available on this node; see `{advice}`")
+        try:
+            result = run(self.sid, (self.program, *words), timeout_s, variables)
+        except HelperTimeoutError:
+            raise ServiceError(f"{self.sid}: {self.program} {words[0]} timed out after {timeout_s:g} s") from None
+        if result.code != 0:
+            lines = [line for line in result.errors.splitlines() if not re.match("$|Error: executing |See '", line)]
+            raise ServiceError(f"{self.sid}: {self.program} {words[0]}: {''.join(lines[-1:]).strip() or result.reason}")
+        return result.output
+
+    def list_options(self) -> list[str]:
+        """Return the options of ``run`` that make a container a part of the service."""
+        logging = "--log-driver=journald", f"--log-opt=tag={self.sid}"
+        return [f"--name={self.name}", f"--label={_LABEL}={self.sid}", f"--cgroup-parent={self.slice}", *logging]
+
+    def read_project(self, variables: Mapping[str, str]) -> dict[str, Any]:
+        """Return the Compose project with includes, profiles and variables resolved, and with hacore's settings."""
+        files = "--project-name", self.name, "--file", self.compose_file
+        project: dict[str, Any] = json.loads(
+            self.call("compose", *files, "config", "--format=json", variables=variables)
+        )
+        for service in project["services"].values():
+            labels = service.setdefault("labels", {})
+            labels[_LABEL] = self.sid
+            if not (service.get("restart") in {"always", "unless-stopped"} or {"ports", "healthcheck"} & {*service}):
+                labels[_JOB_LABEL] = "true"
+            service |= {"cgroup_parent": self.slice, "restart": "no", "profiles": []}
+            service.get("deploy", {}).pop("restart_policy", None)
+            service.setdefault("logging", {"driver": "journald", "options": {"tag": self.sid}})
+        return project
+
+    def inspect(self) -> list[Container]:
+        """Return the containers of the service."""
+        return [Container.parse(found) for found in json.loads(self.call("inspect", *self._list_own()))]
+
+    def has_succeeded(self, container: Container) -> bool:
+        """Whether the container, which has ended, is known to have exited with 0."""
+        with suppress(ServiceError):
+            return self.call("wait", container.id, timeout_s=QUERY_TIMEOUT_S).strip() == "0"
+        return False
+
+    def list_strangers(self, *, include_stopped: bool) -> list[str]:
+        """Return the containers with the service's name or Compose file that hacore has not created."""
+        label = "label=com.docker.compose.project"
+        project = f"{label}={self.name}", f"{label}.config_files={self.compose_file}"
+        filters = project if self.compose_file else (f"name=^/?{self.name}$",)
+        query = "ps", f"--all={include_stopped}", "--format={{.Names}} {{json .Labels}}", "--filter"
+        lines = [line for it in filters for line in self.call(*query, it, timeout_s=QUERY_TIMEOUT_S).splitlines()]
+        return sorted({line.split()[0] for line in lines if _LABEL not in line})
+
+    def remove(self, ids: Sequence[str]) -> None:
+        """Remove these containers, but not their volumes."""
+        command = "rm", "--force", *["--time=0"] * (self.program == "podman"), *ids
+        try:
+            self.call(*command)
+        except ServiceError:  # after a kill, Podman's first attempt only corrects its own state
+            self.call(*command)
+
+    def remove_all(self) -> None:
+        """Remove the containers of the service, also those of earlier starts, and its networks."""
+        if ids := self._list_own():
+            self.remove(ids)
+        if self.compose_file:
+            self.call("network", "prune", "--force", f"--filter=label=com.docker.compose.project={self.name}")
+
+    def _list_own(self) -> list[str]:
+        return self.call("ps", "--all", "--quiet", f"--filter=label={_LABEL}={self.sid}").split()
+
+    def describe_health_check(self, containers: Sequence[Container]) -> dict[str, JSON]:
+        """Return a check that fails until the engine finds all containers healthy; {} if none has a health check."""
+        if not (ids := " ".join(container.id for container in containers if container.unhealthy_after_s)):
+            return {}
+        guard = "pidof -q dockerd &&" if self.program == "docker" else ""  # a request would start it
+        command = _HEALTH_COMMAND.format(guard=guard, engine=self.program, template=_HEALTH, ids=ids)
+        start_period_s = max(container.unhealthy_after_s for container in containers) + CALL_TIMEOUT_S
+        return {"command": command, "interval_s": 5, "retries": 1, "start_period_s": start_period_s}
+
+    def disconnect(self, container: Container) -> bool:
+        """Remove the addresses of a container that has ended, and return whether none is left."""
+        script = "ip link set group default down && ip address flush scope global"
+        command = "nsenter", f"--net={container.network}", "sh", "-c", script
+        return not _is_namespace(container.network) or run(self.sid, command, CALL_TIMEOUT_S).code == 0
+
+
+def _is_namespace(path: str) -> bool:
+    """Whether a network namespace other than the node's is mounted there."""
+    with suppress(FileNotFoundError):
+        found, own = Path(path).stat(), Path("/proc/self/ns/net").stat()
+        return found.st_dev == own.st_dev and found.st_ino != own.st_ino
+    return False

@@ -1,0 +1,362 @@
+"""Services of type ``container``: a container of Docker or Podman, or all containers of a Compose file.
+
+    {"engine": "podman", "image": "nginx:1.27", "options": "--publish 80:80", "environment": {"TZ": "UTC"}}
+    {"compose": "/srv/shop/compose.yaml"}
+
+Theory of operation. The engine creates new containers for each start, in a slice of systemd that is named after the
+service. The driver then records their processes and network namespaces, so that it can monitor and end them while the
+engine is down, or reports a wrong state. The slice is sealed before it is killed, so nothing can start in it again.
+
+Like the containers, slice and record belong to the machine and end with its boot. So the nodes of a local cluster share
+them, as they share a unit.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+import shutil
+import signal
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Any, ClassVar
+
+import msgspec
+
+from hacore.drivers.services.base import (
+    Config,
+    Containment,
+    ServiceBrokenError,
+    ServiceDriver,
+    ServiceError,
+    Starters,
+    StartRefusedError,
+    as_service_error,
+)
+from hacore.drivers.services.effects.container_engine import Container, Engine
+from hacore.drivers.services.execution import systemctl
+from hacore.drivers.services.execution.operation import pause, wait_until
+from hacore.drivers.services.settings import (
+    get_duration_s,
+    parse_environment,
+    read_text,
+    validate_durations,
+    validate_keys,
+)
+from hacore.linux import procfs
+from hacore.linux.background_task import BackgroundTask
+from hacore.linux.clock import now_s
+from hacore.linux.control_group import ControlGroup
+from hacore.linux.file_access import make_private_directory, replace_private
+from hacore.protocol.requests import JSON
+
+RUN_DIR, CGROUP_DIR = Path("/run/hacore-containers"), Path("/sys/fs/cgroup")
+START_TIMEOUT_S, MIN_UPTIME_S, KILL_WAIT_S, POLL_INTERVAL_S = 300.0, 0.3, 10.0, 0.005
+
+_RESERVED_OPTION = re.compile(
+    r"--(cgroup-parent|cgroups|pod(-id-file)?|restart|health-on-failure|rm|replace|name|detach|pull|env)(=.*)?|-[it]*[de].*"
+)
+
+
+class _Record(msgspec.Struct):
+    containers: list[Container] = []
+    """Empty until the start is complete."""
+    health_check: dict[str, JSON] = {}
+
+
+class ContainerDriver(ServiceDriver):
+    """Manages the ``container`` services of one node."""
+
+    usage = (
+        "container:NAME  a container or a Compose project, with the engine docker (default) or podman",
+        "              image, command, options; or compose; engine, environment.NAME, pull",
+    )
+    can_migrate = False
+    is_identified_by_config = True
+    stop_timeout_s: ClassVar[float] = 30.0
+
+    @staticmethod
+    def validate(sid: str, config: Config) -> None:
+        """Raise :class:`ServiceError` for an invalid name, an unknown key or an invalid value."""
+        form = ("compose",) if "compose" in config else ("image", "command", "options")
+        validate_keys(sid, config, *form, "engine", "environment", "pull", "start_timeout_s", "stop_timeout_s")
+        validate_durations(sid, config, "start_timeout_s", "stop_timeout_s")
+        for key, pattern, expected in (
+            (form[0], r"/[^\0,]+" if "compose" in config else r"\w[!-~]*", "an image, or 'compose' an absolute path"),
+            ("engine", "docker|podman", "docker or podman"),
+        ):
+            value = config.get(key, "docker" if key == "engine" else None)
+            if not isinstance(value, str) or not re.fullmatch(pattern, value):
+                raise ServiceError(f"{sid}: {key.replace('compose', 'image')!r} must be {expected}")
+        if not re.fullmatch(r"[a-z0-9][a-z0-9_-]+", sid.partition(":")[2]):
+            raise ServiceError(f"{sid}: the engines need a name of two or more lowercase letters, digits, - and _")
+        if not isinstance(config.get("pull", False), bool):
+            raise ServiceError(f"{sid}: 'pull' must be true or false")
+        if any(
+            "\n" in name + str(text) for name, text in parse_environment(sid, config.get("environment", {})).items()
+        ):
+            raise ServiceError(f"{sid}: 'environment' may not contain line breaks; mount a file instead")
+        _split(sid, config, "command")
+        if option := next(filter(_RESERVED_OPTION.fullmatch, _split(sid, config, "options")), ""):
+            name = option.partition("=")[0] if option.startswith("--") else option[:2]
+            advice = "set environment.NAME" if name in {"-e", "--env"} else "hacore names, places and restarts it"
+            raise ServiceError(f"{sid}: remove {name} from 'options'; {advice}")
+
+    @staticmethod
+    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
+        """Return the name of the container or project, and the Compose file."""
+        files = [os.path.normpath(str(config["compose"]))] if "compose" in config else []
+        return [f"the container {sid.partition(':')[2]}", *files]
+
+    @staticmethod
+    def can_continue_elsewhere(sid: str, config: Config) -> bool:
+        """Return False: the engine cannot complete a start in a sealed slice."""
+        return False
+
+    def check_containment(self, sid: str, config: Config) -> Containment:
+        """See :meth:`ServiceDriver.check_containment`."""
+        service = _Service(sid, config)
+        if (record := service.read()) and not record.containers:
+            return Containment(False, "its start is not complete")
+        if names := [it.name for it in (record.containers if record else ()) if it.controls_node]:
+            return Containment(False, f"the container {names[0]} is privileged, or can reach the node's daemons")
+        if service.strangers_file.exists():
+            return Containment(False, "it has a container that hacore has not created")
+        return Containment(True, f"its containers run in {service.engine.slice}, which hacore can kill")
+
+    def check_starters(self, sid: str, config: Config) -> Starters:
+        """Search for its containers from outside hacore. Those of hacore have no restart policy."""
+        engine = Engine(sid, config)
+        with suppress(ServiceError):
+            names = engine.list_strangers(include_stopped=True)
+            running = engine.list_strangers(include_stopped=False) if names else []
+            found = (_describe_strangers(engine, names),) if names else ()
+            return Starters(
+                (f"{engine.program}'s containers",), found, tuple((engine.program, "stop", it) for it in running)
+            )
+        return Starters((), ())
+
+    def check_prerequisites(self, sid: str, config: Config) -> None:
+        """Check the engine, the Compose file and the images."""
+        _prepare(Engine(sid, config), config)
+
+    def check_recovery(self, sid: str, config: Config) -> str:
+        """Name the volumes that the engine keeps on each node."""
+        names = re.findall(r"(?:^| )(?:-v|--volume)[ =]?(\w[\w.-]*):", " ".join(_split(sid, config, "options")))
+        with suppress(ServiceError):  # the file may be on a disk of the group
+            project = Engine(sid, config).read_project(_read_variables(sid, config)) if "compose" in config else {}
+            names += [
+                name for name, it in project.get("volumes", {}).items() if not {"driver_opts", "external"} & {*it}
+            ]
+        return f"{sid}: each node has its own volume {names[0]}, so its data does not move" if names else ""
+
+    def probe(self, sid: str, config: Config) -> bool:
+        """True if all containers run or have completed, and at least one runs."""
+        service = _Service(sid, config)
+        with as_service_error(sid):
+            record = service.read()
+            if record is None and not service.group.is_populated():
+                service.require_no_strangers()
+                return False
+            containers = record.containers if record else []
+            failed = [it.name for it in containers if not (it.is_alive() or service.has_completed(it))]
+            if failed or not any(map(Container.is_alive, containers)):
+                problem = f"the container {failed[0]} has ended" if failed else "no container runs as hacore started it"
+                raise ServiceBrokenError(f"{sid}: {problem}; see `hacore logs {sid}`")
+        return True
+
+    def probe_copy(self, sid: str, config: Config) -> bool:
+        """Ask only the kernel. Podman's monitor, conmon, outlives its container."""
+        scopes = _Service(sid, config).group.path.glob("*.scope")
+        return any(ControlGroup(scope).is_populated() for scope in scopes if "conmon" not in scope.name)
+
+    def list_main_pids(self, sid: str, config: Config) -> list[int]:
+        return [
+            it.main.pid for it in (_Service(sid, config).read() or _Record()).containers if it.main and it.is_alive()
+        ]
+
+    def find_health_check(self, sid: str, config: Config) -> Config:
+        return (_Service(sid, config).read() or _Record()).health_check
+
+    def find_control_group(self, sid: str, config: Config) -> Path:
+        return _Service(sid, config).group.path
+
+    def find_output(self, sid: str, config: Config) -> str:
+        return f"SYSLOG_IDENTIFIER={sid}"
+
+    def start(self, sid: str, config: Config) -> None:
+        """Replace what is left of earlier starts by new containers."""
+        with suppress(ServiceBrokenError):
+            if self.probe(sid, config):
+                return
+        service = _Service(sid, config)
+        with as_service_error(sid):
+            service.end()
+            try:
+                self.validate(sid, config)
+                project = _prepare(service.engine, config)
+                service.engine.remove_all()
+            except ServiceError as problem:
+                raise StartRefusedError(str(problem)) from None
+            if refusal := self.check_starters(sid, config).explain(sid):
+                raise StartRefusedError(refusal)
+            service.create(config, project)
+        self.probe(sid, config)
+
+    def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
+        """Send each container its stop signal, the newest first. Each may use an equal share of the remaining time."""
+        timeout_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s) if timeout_s is None else timeout_s
+        service, until_s = _Service(sid, config), now_s() + timeout_s
+        with as_service_error(sid):
+            running = {it.main: it for it in (service.read() or _Record()).containers if it.main and it.is_alive()}
+            for left, main in reversed([*enumerate(sorted(running, key=lambda it: it.start_ticks), 1)]):
+                for number, wait_s in (running[main].stop_signal, (until_s - now_s()) / left), (signal.SIGKILL, 0):
+                    procfs.send_signal(main, number)
+                    wait_until(lambda: not procfs.is_alive(main), wait_s, 10 * POLL_INTERVAL_S)  # noqa: B023 - called at once
+            with suppress(ServiceError):  # otherwise the next start removes them
+                service.engine.remove_all()
+            service.end()
+            service.require_no_strangers()
+
+    def kill(self, sid: str, config: Config) -> None:
+        """Do not wait for the engine, which removes the containers and the rules for their ports afterwards."""
+        service = _Service(sid, config)
+        with as_service_error(sid):
+            if ids := [container.id for container in service.end()]:
+                BackgroundTask(partial(service.engine.remove, ids)).start()
+
+    def migrate(self, sid: str, config: Config, target: str) -> bool:
+        """Return False: a container cannot be migrated."""
+        return False
+
+
+class _Service:
+    """The slice and the files of a service. Methods raise OSError and :class:`ServiceError`."""
+
+    def __init__(self, sid: str, config: Config) -> None:
+        self.sid, self.engine = sid, Engine(sid, config)
+        self.group = ControlGroup(CGROUP_DIR / "hacore.slice" / self.engine.slice)
+        self.directory, self.strangers_file = RUN_DIR / sid, RUN_DIR / f"{sid}@strangers"
+
+    def read(self) -> _Record | None:
+        """Return the record, which exists from before a start until the end is verified."""
+        with as_service_error(self.sid), suppress(FileNotFoundError):
+            return msgspec.json.decode((self.directory / "record").read_bytes(), type=_Record)
+        return None
+
+    def _write(self, name: str, content: bytes) -> str:
+        make_private_directory(self.directory)
+        replace_private(self.directory / name, content)
+        return str(self.directory / name)
+
+    def create(self, config: Config, project: dict[str, Any]) -> None:
+        engine, pull = self.engine, "--pull=missing" if config.get("pull") else "--pull=never"
+        if project:
+            file = self._write("compose.json", json.dumps(project).encode())
+            command = ["compose", "--project-name", engine.name, "--file", file, "up", "--detach", "--no-build", pull]
+        else:
+            lines = "".join(f"{name}={text}\n" for name, text in _read_variables(self.sid, config).items())
+            command = ["run", "--detach", pull, "--env-file", self._write("environment", lines.encode())]
+            command += [*engine.list_options(), *_split(self.sid, config, "options")]
+            command += [config["image"], *_split(self.sid, config, "command")]
+        for name in ("hacore.slice", engine.slice):
+            systemctl.start_slice(self.sid, name)
+        self._write("record", msgspec.json.encode(_Record()))
+        self.group.unseal()
+        engine.call(*command, timeout_s=get_duration_s(config, "start_timeout_s", START_TIMEOUT_S))
+        pause(MIN_UPTIME_S)
+        containers, pids = engine.inspect(), self.group.pids()
+        if names := [it.name for it in containers if it.main and it.main.pid not in pids and it.is_alive()]:
+            raise ServiceError(f"{self.sid}: {names[0]} runs outside {engine.slice}; check the engine's configuration")
+        self._write("record", msgspec.json.encode(_Record(containers, engine.describe_health_check(containers))))
+
+    def has_completed(self, container: Container) -> bool:
+        """Whether a container that has ended was a job, and has succeeded. The engine is asked only once."""
+        marker = self.directory / container.id
+        if container.may_complete and not marker.exists() and self.engine.has_succeeded(container):
+            marker.touch()
+        return marker.exists()
+
+    def require_no_strangers(self) -> None:
+        """Keep the service on this node while it runs here outside hacore, as the engine has last reported."""
+        with suppress(ServiceError):
+            if names := self.engine.list_strangers(include_stopped=False):
+                make_private_directory(RUN_DIR)
+                self.strangers_file.write_text(_describe_strangers(self.engine, names))
+            else:
+                self.strangers_file.unlink(missing_ok=True)
+        if self.strangers_file.exists():
+            raise ServiceBrokenError(f"{self.sid}: {self.strangers_file.read_text()}")
+
+    def end(self) -> list[Container]:
+        """Kill all processes, remove all addresses, and verify both; return the containers that have ended."""
+
+        def kill() -> bool:
+            self.group.kill()
+            return not self.group.is_populated()
+
+        self.group.seal()
+        if not wait_until(kill, KILL_WAIT_S, POLL_INTERVAL_S):
+            raise ServiceError(
+                f"{self.sid}: processes have survived SIGKILL; see `systemctl status '{self.engine.slice}'`"
+            )
+        record = self.read()
+        containers = record.containers if record else []
+        for container in containers:
+            if not wait_until(partial(self.engine.disconnect, container), KILL_WAIT_S, POLL_INTERVAL_S):
+                raise ServiceError(f"{self.sid}: cannot remove the addresses in {container.network}; install iproute2")
+        # Only the engine can release its volumes, and what an incomplete start has set up.
+        if (record and not containers) or _find_mounted(containers):
+            self.engine.remove_all()
+        if mounted := _find_mounted(containers):
+            raise ServiceError(f"{self.sid}: the disk of its volume is still mounted; run `umount {mounted}`")
+        with suppress(FileNotFoundError):
+            shutil.rmtree(self.directory)
+        return containers
+
+
+def _prepare(engine: Engine, config: Config) -> dict[str, Any]:
+    """Check that this node can start the service, and return its Compose project; {} for an image."""
+    sid, program = engine.sid, engine.program
+    if os.geteuid() != 0 or not (CGROUP_DIR / "cgroup.controllers").exists():
+        raise ServiceError(f"{sid}: containers need hacore to run as root, and only cgroups v2 in {CGROUP_DIR}")
+    # Podman itself refuses a slice if it does not use systemd.
+    if program == "docker" and engine.call("info", "--format={{.CgroupDriver}}").strip() != "systemd":
+        raise ServiceError(f"{sid}: set native.cgroupdriver=systemd in the exec-opts of /etc/docker/daemon.json")
+    project = engine.read_project(_read_variables(sid, config)) if engine.compose_file else {}
+    services = project["services"] if project else {"": config}
+    images = {service.get("image", f"{engine.name}-{name}") for name, service in services.items()}
+    for image in () if config.get("pull") else sorted(images):
+        try:
+            engine.call("image", "inspect", "--format={{.Id}}", image)
+        except ServiceError as problem:
+            raise ServiceError(f"{problem}; run `{program} pull {image}` on this node") from None
+    return project
+
+
+def _split(sid: str, config: Config, key: str) -> list[str]:
+    """Return the words of a setting, which is a list or is split as by a shell."""
+    words = config.get(key, [])
+    with suppress(ValueError):
+        words = shlex.split(words) if isinstance(words, str) else words
+    if not isinstance(words, list) or not all(isinstance(word, str) and "\0" not in word for word in words):
+        raise ServiceError(f"{sid}: {key!r} must be a list of strings, or words with balanced quotes")
+    return words
+
+
+def _read_variables(sid: str, config: Config) -> dict[str, str]:
+    return {name: read_text(sid, text) for name, text in parse_environment(sid, config.get("environment", {})).items()}
+
+
+def _find_mounted(containers: list[Container]) -> str:
+    """Return a volume that has a disk of its own. Unlike a file server, a disk must not be mounted on two nodes."""
+    volumes, mounts = {volume for it in containers for volume in it.volumes}, procfs.read_mounts("self")
+    others = {mount.device for mount in mounts if mount.point not in volumes}
+    return next((it.point for it in mounts if it.source.startswith("/dev/") and it.device not in others), "")
+
+
+def _describe_strangers(engine: Engine, names: list[str]) -> str:
+    return f"{names[0]} was created outside hacore; run `{engine.program} rm --force {' '.join(names)}`"

@@ -1,0 +1,61 @@
+"""Types docs/howto/compose.md as it is written, and injects faults while a client writes."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from http.client import HTTPConnection, HTTPException
+
+import pytest
+
+from tests.system.engines.guide import ROUNDS, Workload, cut_power, follow, isolate, stop_units
+from tests.system.engines.lab import IMAGE, LAB_MARKS, EngineCluster, EngineMachine
+
+pytestmark = LAB_MARKS
+
+NAMES = {"docker pull": f"docker tag {IMAGE}", '{"live-restore"': '{"storage-driver": "vfs", "live-restore"'}
+FIND_SERVER = "pgrep -of '^httpd'"
+stop_docker = stop_units("docker.socket docker containerd")
+
+
+def ask(address: str, order: str | None, timeout_s: float) -> set[int]:
+    """Store the order, if there is one, and return all orders; none if the server does not answer."""
+    with suppress(OSError, HTTPException, ValueError):
+        connection = HTTPConnection(address, timeout=timeout_s)
+        try:
+            connection.request("GET" if order is None else "POST", "/cgi-bin/orders", order)
+            return set(map(int, connection.getresponse().read().split()))
+        finally:
+            connection.close()
+    return set()
+
+
+@contextmanager
+def stop_engine(cluster: EngineCluster, machine: EngineMachine) -> Iterator[EngineMachine]:
+    server = machine.run_ok(FIND_SERVER)
+    with stop_docker(cluster, machine):
+        cluster.wait_for("the warning", lambda: machine.has("hacore status | grep 'docker does not answer'"))
+        yield machine
+    cluster.wait_for("the health", lambda: machine.has("hacore status | grep 'member.* healthy'"))
+    assert machine.run_ok(FIND_SERVER) == server, "a healthy container was restarted"
+
+
+@contextmanager
+def crash_without_engine(cluster: EngineCluster, machine: EngineMachine) -> Iterator[EngineMachine]:
+    with stop_docker(cluster, machine):
+        machine.run_ok(f"kill -KILL $({FIND_SERVER})")
+        yield cluster.b if machine is cluster.a else cluster.a
+
+
+@pytest.mark.timeout(600 + 600 * ROUNDS)
+def test_guide_survives_faults(cluster: EngineCluster) -> None:
+    address = f"{cluster.net.subnet}.50"
+    *logs, orders = follow(cluster, "compose.md", NAMES).splitlines()
+    assert orders == "0"
+    assert "container:shop" in logs[-1]
+    workload = Workload(
+        cluster,
+        "group:shop",
+        write=lambda number: number in ask(address, str(number), 2),
+        read=lambda: ask(address, None, 60),
+        parts={"server": lambda it: it.has_process("^httpd"), "address": lambda it: it.has_address(address)},
+    )
+    workload.check_faults([cut_power, isolate, stop_engine, crash_without_engine])

@@ -1,0 +1,47 @@
+"""Services of type ``container`` on real nodes: health, doctor, and the shutdown of a machine."""
+
+import json
+
+import pytest
+
+from tests.system.engines.lab import IMAGE, LAB_MARKS, EngineCluster
+
+pytestmark = LAB_MARKS
+
+
+@pytest.mark.parametrize("engine", ["docker", "podman"])
+def test_group_follows_the_health_of_its_container(cluster: EngineCluster, engine: str) -> None:
+    a, ready = cluster.a, cluster.a.shared / "ready"
+    health = "--health-cmd 'test -e /srv/ready' --health-interval 2s --health-retries 2 --health-start-period 300s"
+    command = "sh -c 'trap \"echo app >> /srv/order; exit\" TERM; work app & wait'"
+    a.write(
+        "/root/all.toml",
+        f"""[services."group:all"]
+        node = "a"
+        config.members = ["container:app", "proc:next"]
+        config.app.engine = "{engine}"
+        config.app.image = "{IMAGE}"
+        config.app.options = "-v /srv/shared:/srv {health}"
+        config.app.command = {json.dumps(command)}
+        config.next.command = "trap 'sleep 3; echo next >> /srv/shared/order; exit' TERM; sleep 7777 & wait"
+        """,
+    )
+    a.run_ok("hacore apply /root/all.toml")
+    cluster.wait_for("the wait for health", lambda: a.has("hacore status | grep 'member.*app: starting'"))
+    assert not a.has_process("^sleep 7777")
+    ready.touch()
+    cluster.wait_for("the next member", lambda: cluster.find_node("group:all") and a.has_process("^sleep 7777"))
+    assert "unexpected exits" not in a.run_ok("hacore status")
+
+    cluster.b.run_ok(f"{engine} rmi {IMAGE}")
+    assert f"{engine} pull {IMAGE}" in cluster.b.run("hacore doctor").stdout
+    assert f"{engine} pull" not in a.run("hacore doctor").stdout
+
+    ready.unlink()
+    cluster.wait_for("the restart", lambda: a.has("hacore status | grep 'member.*app: starting.*exits: 1'"))
+    ready.touch()
+    cluster.wait_for("the next member", lambda: a.has_process("^sleep 7777"))
+
+    a.run("rm /srv/shared/order; systemctl poweroff")
+    cluster.wait_for("the shutdown", lambda: not a.is_on())
+    assert (a.shared / "order").read_text().split() == ["next", "app"]
