@@ -49,14 +49,14 @@ ENTER_GROUP = 'echo $$ > "$1/cgroup.procs" && shift && exec "$@"'
 NAMESPACES = ("--mount", "--uts", "--ipc", "--pid", "--net", "--cgroup")
 
 DRIVER = """
-import json, sys
+import json, sys, msgspec
 from pathlib import Path
 from hacore.drivers.services import ServiceError, create_driver
 for line in sys.stdin:
     do, sid, *arguments = json.loads(line)
     try:
         answer = getattr(create_driver(sid, Path("/run/hacore"), "node1"), do)(sid, *arguments)
-        print(json.dumps([str(answer) if isinstance(answer, Path) else answer, ""], default=vars), flush=True)
+        print(json.dumps([msgspec.to_builtins(answer, enc_hook=str), ""]), flush=True)
     except ServiceError as problem:
         print(json.dumps([None, str(problem)]), flush=True)
 """

@@ -229,7 +229,7 @@ def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
         except ServiceError as problem:
             yield warn(Code.SERVICE_NOT_STARTABLE, str(problem), f"fix that if {sid} may run on {node}")
         if risk:
-            yield warn(Code.SERVICE_LOCAL_DATA, risk, 'use shared storage, or see "Disks" in docs/proxmox.md')
+            yield warn(Code.SERVICE_LOCAL_DATA, risk, 'use shared storage; for Proxmox, see "Disks" in docs/proxmox.md')
         if search.found:
             refusals += search.found
             yield fail(Code.SERVICE_OTHER_STARTER, search.explain(sid), "do that on every node")

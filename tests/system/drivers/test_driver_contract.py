@@ -37,7 +37,7 @@ EXAMPLES: dict[str, tuple[str, Config]] = {
 }
 """A service of each type. The tests fail for a type without one."""
 GUESTS = ("vm:", "ct:")
-LAB_TYPES = {"container", "drbd"}
+LAB_TYPES = {"container", "drbd", "libvirt"}
 """These pass the contract in a lab that has their real software."""
 OWN_TYPES = sorted(metadata.distribution("hacore").entry_points.select(group="hacore.services").names - LAB_TYPES)
 

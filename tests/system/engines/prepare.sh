@@ -14,6 +14,7 @@ echo '{"storage-driver": "vfs", "bridge": "none", "iptables": false, "live-resto
 printf '[storage]\ndriver="vfs"\nrunroot="/run/containers"\ngraphroot="/var/lib/containers"\n' > etc/containers/storage.conf
 printf '[containers]\nnetns="none"\npids_limit=0\ndefault_ulimits=[]\n' > etc/containers/containers.conf
 printf 'security_driver="none"\nnamespaces=[]\ncgroup_controllers=[]\nremember_owner=0\nmax_core=0\n' > etc/libvirt/qemu.conf
+echo 'host_uuid_source="machine-id"' > etc/libvirt/libvirtd.conf # a migration needs two hosts
 rm -f usr/bin/qemu-system-i386 # libvirt takes seconds to examine each emulator
 # libvirt gives each guest a scope only if there is some controller.
 echo misc > run/controllers

@@ -64,7 +64,7 @@ def test_invalid_json_number_is_text(cluster: FakeCluster) -> None:
         (("proc:x", "--node", "node1", "--command", "x", "--stop-timeout", "nan"), "'stop_timeout_s' must be"),
         (
             ("db:1", "--node", "node1", "--command", "x"),
-            "unknown type 'db' (known: container, ct, drbd, group, ocf, proc, unit, vm)",
+            "unknown type 'db' (known: container, ct, drbd, group, libvirt, ocf, proc, unit, vm)",
         ),
         (("vm:100", "--node", "node1", "--command", "x"), "unknown key 'command' (known: start_timeout_s"),
         (("vm:web", "--node", "node1"), "the id of a Proxmox guest is a number from 100, such as vm:100"),

@@ -1,0 +1,331 @@
+"""Services of type ``libvirt``: transient QEMU guests, managed with ``virsh``.
+
+    {"file": "/etc/hacore/web.xml", "domain": "web", "migrate_uri": "qemu+ssh://{node}/system",
+     "start_timeout_s": 120, "stop_timeout_s": 180, "migrate_timeout_s": 3600}
+
+Theory of operation. libvirt continues a start or a migration after ``virsh`` has ended. If the target's last answer is
+lost, it even resumes the source although the target runs. So each QEMU begins paused, and only the operation that has
+created it resumes it: after a migration, when that has succeeded and the kernel shows the end of the source.
+
+Any other such QEMU is never resumed, because the disk may be newer than its memory. A probe reports it as broken, so
+it is killed, and the guest boots again. To tell it from a guest that an operator has paused, probes note the process
+that they have seen running in the file ``SID.guest``.
+"""
+
+from __future__ import annotations
+
+import re
+import signal
+from collections.abc import Collection
+from contextlib import suppress
+from pathlib import Path
+from posixpath import normpath
+from xml.etree import ElementTree
+
+from hacore.drivers.services.base import (
+    Config,
+    Containment,
+    MoveFailedError,
+    NoSuchServiceError,
+    ServiceBrokenError,
+    ServiceDriver,
+    ServiceError,
+    Starters,
+    as_service_error,
+)
+from hacore.drivers.services.effects import libvirt_guest
+from hacore.drivers.services.effects.footprint import Footprint
+from hacore.drivers.services.effects.starters import LIBVIRT_DIR
+from hacore.drivers.services.execution.helper_process import run
+from hacore.drivers.services.execution.operation import wait_until
+from hacore.drivers.services.execution.service_processes import service_file
+from hacore.drivers.services.settings import get_duration_s, validate_durations, validate_keys
+from hacore.linux import procfs
+from hacore.linux.clock import boot_id
+from hacore.linux.control_group import find_group
+from hacore.linux.file_access import make_private_directory, replace_private
+from hacore.linux.shared_storage import LOCAL_FILESYSTEMS
+from hacore.protocol.requests import Busy
+
+LOCAL_URI, MIGRATE_URI = "qemu:///system", "qemu+ssh://{node}/system"
+CALL_TIMEOUT_S, START_TIMEOUT_S, MIGRATE_TIMEOUT_S = 30.0, 120.0, 3600.0
+END_WAIT_S = 60.0
+"""How long a killed guest may take to free its memory, and an aborted migration to notice that its target is lost."""
+REPEAT_INTERVAL_S, POLL_INTERVAL_S = 2.0, 0.02
+MIGRATE_OPTIONS = ("--live", "--suspend", "--p2p", "--auto-converge")
+"""Without ``--p2p``, libvirt notices a lost target only when TCP does."""
+FAILURE_REASONS = {"ioerror", "watchdog", "panicked", "api error"}
+UNCONTAINED_DEVICES = ("disk[@type='network']", "disk[@type='vhostuser']", "filesystem", "hostdev", "tpm")
+
+
+class LibvirtDriver(ServiceDriver):
+    """Manages the ``libvirt`` services of one node."""
+
+    usage = (
+        "libvirt:NAME  a QEMU guest of libvirt, which migrates live",
+        "              file=XML_FILE; domain, migrate_uri, start_timeout_s, migrate_timeout_s",
+    )
+    can_migrate = True
+    is_identified_by_config = True
+    stop_timeout_s = 180.0
+
+    @staticmethod
+    def validate(sid: str, config: Config) -> None:
+        timeouts = ("start_timeout_s", "stop_timeout_s", "migrate_timeout_s")
+        validate_keys(sid, config, "file", "domain", "migrate_uri", *timeouts)
+        validate_durations(sid, config, *timeouts)
+        _get_name(sid, config)
+        if not re.fullmatch(r"/[^\0]+", str(config.get("file"))):
+            raise ServiceError(f"{sid}: 'file' must be the absolute path of the guest's XML file, on every node")
+        if not re.fullmatch(r"qemu\+\w+://[!-~]*\{node\}[!-~]*", str(config.get("migrate_uri", MIGRATE_URI))):
+            raise ServiceError(f"{sid}: 'migrate_uri' must have {{node}} for the target's name, as in {MIGRATE_URI}")
+
+    @staticmethod
+    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
+        return [f"the guest {_get_name(sid, config)}", normpath(str(config.get("file")))]
+
+    @staticmethod
+    def can_continue_elsewhere(sid: str, config: Config) -> bool:
+        """Return True: libvirt's daemon continues, and a migration has a part on the target."""
+        return True
+
+    # ------------------------------------------------------------------------------------------------------ observing
+
+    def probe(self, sid: str, config: Config) -> bool:
+        """See :meth:`ServiceDriver.probe`. Needs neither libvirt's daemon nor the XML file."""
+        name, status = _get_name(sid, config), _read_status(sid, config)
+        with as_service_error(sid):
+            if not self.list_main_pids(sid, config):
+                if self._read_note(sid).startswith(boot_id()) and libvirt_guest.has_migrated(name):
+                    advice = f"when it runs on no other node, delete {self._get_note_path(sid)}"
+                    raise ServiceError(f"{sid}: it was migrated without hacore; {advice}")
+                return False
+        if status.state == "crashed" or status.reason in FAILURE_REASONS:
+            raise ServiceBrokenError(f"{sid}: libvirt reports it as {status.state} ({status.reason})")
+        if not self._is_noted(sid, config):
+            if status.state == "paused" and status.job in {"", "start", "migration in"}:
+                raise ServiceBrokenError(f"{sid}: it is paused, because its start or migration was interrupted")
+            if status.state == "running" and not status.job:
+                self._write_note(sid, config)
+        return True
+
+    def probe_copy(self, sid: str, config: Config) -> bool:
+        """A paused guest counts, too."""
+        return bool(self.list_main_pids(sid, config))
+
+    def list_main_pids(self, sid: str, config: Config) -> list[int]:
+        return [process.pid for process in _find_processes(sid, config)]
+
+    def find_lock(self, sid: str, config: Config, released_by: Collection[str]) -> Busy | None:
+        """Return a job of libvirt, such as a backup, or a pause that is no failure."""
+        status = _read_status(sid, config)
+        if not self._is_noted(sid, config) or status.reason in FAILURE_REASONS:
+            return None
+        if status.job:
+            return Busy(status.job.removesuffix(" out"))
+        advice = f"run `virsh resume {_get_name(sid, config)}` there"
+        return Busy("paused", False, advice, is_paused=True) if status.state == "paused" else None
+
+    def find_control_group(self, sid: str, config: Config) -> Path | None:
+        """Return the guest's scope, if libvirt has made one."""
+        groups = filter(None, map(find_group, self.list_main_pids(sid, config)))
+        return next((path for group in groups for path in (group, *group.parents) if path.suffix == ".scope"), None)
+
+    def find_output(self, sid: str, config: Config) -> Path:
+        return libvirt_guest.LOG_DIR / f"{_get_name(sid, config)}.log"
+
+    def read_size(self, sid: str, config: Config) -> tuple[float, int]:
+        """Return the size of the running guest, or else that in its file."""
+        domain = _read_status(sid, config).domain
+        if domain is None or not self.list_main_pids(sid, config):
+            domain = _read_file(sid, config)
+        unit = next((memory.get("unit", "k") for memory in domain.findall("memory")), "k").lower()
+        try:
+            factor = (1000 if unit[1:] == "b" else 1024) ** "bkmgtpe".index(unit[:1])
+            return int(domain.findtext("vcpu", "1")), int(domain.findtext("memory", "")) * factor
+        except ValueError:
+            raise ServiceError(f"{sid}: {config['file']} has no valid <memory> or <vcpu>") from None
+
+    def check_containment(self, sid: str, config: Config) -> Containment:
+        domain = _read_status(sid, config).domain
+        if domain is not None and (found := [it for it in UNCONTAINED_DEVICES if domain.findall(f"devices/{it}")]):
+            return Containment(False, f"its device {found[0]} may work on after the end of QEMU")
+        return Containment(True, "it consists of a QEMU process that hacore can kill")
+
+    def check_starters(self, sid: str, config: Config) -> Starters:
+        """Only a defined guest can have autostart or a managed save, or be started by libvirt-guests."""
+        name = _get_name(sid, config)
+        with as_service_error(sid):
+            is_defined = (LIBVIRT_DIR / "qemu" / f"{name}.xml").exists()
+        fix = f"save it with `virsh dumpxml --inactive {name}`, and run `virsh undefine --keep-nvram {name}`"
+        return Starters(("libvirt's definitions",), (f"libvirt has a definition of {name}; {fix}",) * is_defined)
+
+    def check_recovery(self, sid: str, config: Config) -> str:
+        """Return the first disk that another node would miss, or find without the last writes."""
+        for disk in _read_file(sid, config).findall("devices/disk"):
+            if disk.findall("driver[@cache='unsafe']"):
+                return f"{sid} has a disk with cache='unsafe', so a failover loses data"
+            paths = [source.attrib["file"] for source in disk.findall("source[@file]")]
+            if paths and disk.get("device") != "cdrom" and not disk.findall("readonly") and _is_local(paths[0]):
+                return f"{sid} has the local disk {paths[0]}, so it cannot be recovered unless its group mounts that"
+        return ""
+
+    # ------------------------------------------------------------------------------------------------------- changing
+
+    def start(self, sid: str, config: Config) -> None:
+        if self.probe(sid, config):
+            return
+        name, timeout_s = _get_name(sid, config), get_duration_s(config, "start_timeout_s", START_TIMEOUT_S)
+        with self.refusing_starters(sid, config):
+            _read_file(sid, config)
+            if _read_status(sid, config).state:  # libvirt has not yet noticed the end of the last run
+                _try_virsh(sid, "destroy", name)
+            _virsh(sid, "create", str(config["file"]), "--paused", timeout_s=timeout_s)
+            _virsh(sid, "resume", name)
+            self.probe(sid, config)
+
+    def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
+        """Request the shutdown again and again, because a guest that is booting ignores it."""
+        if timeout_s is None:
+            timeout_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s)
+
+        def shut_down() -> bool:
+            if not self.list_main_pids(sid, config) or _read_status(sid, config).state in {"paused", "crashed"}:
+                return True
+            _try_virsh(sid, "shutdown", _get_name(sid, config), timeout_s=min(timeout_s, CALL_TIMEOUT_S))
+            return wait_until(lambda: not self.list_main_pids(sid, config), REPEAT_INTERVAL_S, POLL_INTERVAL_S)
+
+        if timeout_s > 0:
+            wait_until(shut_down, timeout_s, 0)
+        self.kill(sid, config)
+
+    def kill(self, sid: str, config: Config) -> None:
+        def kill_processes() -> bool:
+            processes = _find_processes(sid, config)
+            for process in processes:
+                procfs.send_signal(process, signal.SIGKILL)
+            return not processes
+
+        with as_service_error(sid):
+            if not wait_until(kill_processes, END_WAIT_S, POLL_INTERVAL_S):
+                raise ServiceError(f"{sid}: its QEMU has not ended after SIGKILL; check the storage of {self.node}")
+        with suppress(OSError, ServiceError):
+            self._get_note_path(sid).unlink(missing_ok=True)
+            Footprint(self.home, sid, "").forget()
+
+    def abort_operation(self, sid: str, config: Config) -> None:
+        _virsh(sid, "domjobabort", _get_name(sid, config))
+
+    def migrate(self, sid: str, config: Config, target: str) -> bool:
+        """A failure is always certain, because the target's QEMU stays paused unless this method returns True."""
+        name, uri = _get_name(sid, config), str(config.get("migrate_uri", MIGRATE_URI)).replace("{node}", target)
+        try:
+            uuid = _virsh(sid, "domuuid", name)  # a daemon that hangs must not take the migration's whole timeout
+            self._get_note_path(sid).unlink(missing_ok=True)
+        except (ServiceError, OSError) as problem:
+            raise MoveFailedError(str(problem)) from problem
+        try:
+            if _is_migrating(sid, config):
+                raise ServiceError(f"{sid}: its migration was interrupted")
+            timeout_s = get_duration_s(config, "migrate_timeout_s", MIGRATE_TIMEOUT_S)
+            _virsh(sid, "migrate", name, uri, *MIGRATE_OPTIONS, timeout_s=timeout_s)
+        except ServiceError as problem:
+            if self._abort_migration(sid, config):
+                _try_virsh(sid, "destroy", uuid, uri=uri)
+                raise MoveFailedError(str(problem)) from problem
+        self.kill(sid, config)
+        # If this fails, the target's LRM boots the guest again.
+        wait_until(lambda: _try_virsh(sid, "resume", uuid, uri=uri), CALL_TIMEOUT_S, REPEAT_INTERVAL_S)
+        return True
+
+    def _abort_migration(self, sid: str, config: Config) -> bool:
+        """Let the guest continue here; False if the migration has succeeded meanwhile."""
+        name = _get_name(sid, config)
+        if _is_migrating(sid, config):
+            _try_virsh(sid, "domjobabort", name)
+            wait_until(lambda: not _is_migrating(sid, config), END_WAIT_S, POLL_INTERVAL_S)
+        with as_service_error(sid):
+            if libvirt_guest.has_migrated(name):
+                return False
+        if _read_status(sid, config).state == "paused":
+            _try_virsh(sid, "resume", name)
+        return True
+
+    # ------------------------------------------------------------------------------------------------------- the note
+
+    def _get_note_path(self, sid: str) -> Path:
+        return service_file(self.home, sid, ".guest")
+
+    def _read_note(self, sid: str) -> str:
+        with as_service_error(sid):
+            return (procfs.read_file(str(self._get_note_path(sid))) or b"").decode(errors="replace")
+
+    def _is_noted(self, sid: str, config: Config) -> bool:
+        return self._read_note(sid) == _identify(sid, config)
+
+    def _write_note(self, sid: str, config: Config) -> None:
+        """Also claim the guest's scope, which would count as a side effect of other services."""
+        with suppress(OSError, ServiceError):  # a full disk must not affect the guest
+            if scope := self.find_control_group(sid, config):
+                Footprint(self.home, sid, "").claim(scope.name)
+            make_private_directory(self._get_note_path(sid).parent)
+            replace_private(self._get_note_path(sid), _identify(sid, config).encode())
+
+
+def _get_name(sid: str, config: Config) -> str:
+    """Return the guest's name, which virsh must not take for a number or an option."""
+    name = config.get("domain", sid.partition(":")[2])
+    if not isinstance(name, str) or not re.fullmatch(r"(?!\d+$)\w[\w.+-]*", name):
+        raise ServiceError(f"{sid}: a guest's name has letters, digits and _.+-, and is no number; set it as 'domain'")
+    return name
+
+
+def _find_processes(sid: str, config: Config) -> list[procfs.Process]:
+    with as_service_error(sid):
+        return libvirt_guest.find_processes(_get_name(sid, config))
+
+
+def _identify(sid: str, config: Config) -> str:
+    return f"{boot_id()} {[(process.pid, process.start_ticks) for process in _find_processes(sid, config)]}"
+
+
+def _read_status(sid: str, config: Config) -> libvirt_guest.GuestStatus:
+    with as_service_error(sid):
+        return libvirt_guest.read_status(_get_name(sid, config))
+
+
+def _is_migrating(sid: str, config: Config) -> bool:
+    return _read_status(sid, config).job == "migration out"
+
+
+def _read_file(sid: str, config: Config) -> ElementTree.Element:
+    """Parse the XML file, which a helper reads, because its file server may hang."""
+    path = str(config.get("file"))
+    result = run(sid, ("cat", "--", path), CALL_TIMEOUT_S)
+    try:
+        domain = ElementTree.fromstring(result.output)  # noqa: S314 - a file of root
+    except ElementTree.ParseError as problem:
+        raise ServiceError(f"{sid}: cannot read {path}: {result.reason if result.code else problem}") from None
+    if (name := domain.findtext("name")) != _get_name(sid, config):
+        raise NoSuchServiceError(f"{sid}: {path} describes the guest {name}; use --set domain={name}")
+    return domain
+
+
+def _is_local(path: str) -> bool:
+    above = [mount for mount in procfs.read_mounts("self") if Path(path).is_relative_to(mount.point)]
+    return bool(above) and max(reversed(above), key=lambda mount: len(mount.point)).filesystem in LOCAL_FILESYSTEMS
+
+
+def _virsh(sid: str, *arguments: str, uri: str = LOCAL_URI, timeout_s: float = CALL_TIMEOUT_S) -> str:
+    result = run(sid, ("virsh", "--connect", uri, *arguments), timeout_s, {"LC_ALL": "C.UTF-8"})
+    if result.code != 0:
+        errors = " ".join(result.errors.replace("error: ", "").split())  # the cause may be on any line
+        raise ServiceError(f"{sid}: virsh {arguments[0]}: {errors or result.reason}")
+    return result.output.strip()
+
+
+def _try_virsh(sid: str, *arguments: str, uri: str = LOCAL_URI, timeout_s: float = CALL_TIMEOUT_S) -> bool:
+    with suppress(ServiceError):
+        _virsh(sid, *arguments, uri=uri, timeout_s=timeout_s)
+        return True
+    return False

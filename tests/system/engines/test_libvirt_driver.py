@@ -1,0 +1,173 @@
+"""The type ``libvirt`` on one machine with the real libvirt and QEMU."""
+
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+
+import pytest
+
+from hacore.drivers.services import ServiceError
+from hacore.drivers.services.execution.operation import wait_until
+from hacore.testing.driver_contract import DriverCall, DriverContract, ExampleService
+from tests.system.engines.guests import FILE, GUEST_MARKS, PORT, QEMU, Disk, write_guest
+from tests.system.engines.lab import MAX_WAIT_S, EngineMachine
+
+pytestmark = GUEST_MARKS
+
+SID, CONFIG = "libvirt:shop", {"file": FILE, "domain": "web"}
+WAIT_FOR_BOOT = f"exec 3<> /dev/tcp/127.0.0.1/{PORT}; until echo >&3 && read -t 1 -N 1 <&3; do :; done"
+
+
+@pytest.fixture(scope="module")
+def disk(machine: EngineMachine) -> Iterator[Disk]:
+    with ExitStack() as cleanup:
+        yield Disk([machine], cleanup)
+
+
+@pytest.fixture
+def guest(machine: EngineMachine, disk: Disk) -> Iterator[DriverCall]:  # noqa: ARG001 - it needs its disk
+    write_guest(machine)
+
+    def call(method: str, *arguments: object) -> object:
+        return machine.call(method, SID, CONFIG, *arguments)
+
+    yield call
+    call("kill")
+
+
+@contextmanager
+def hang_libvirtd(machine: EngineMachine) -> Iterator[None]:
+    machine.run_ok("pkill -STOP -x libvirtd")
+    try:
+        yield
+    finally:
+        machine.run_ok("pkill -CONT -x libvirtd")
+
+
+def wait_for_status(machine: EngineMachine, text: str) -> None:
+    assert wait_until(lambda: machine.has(f'grep "{text}" /run/libvirt/qemu/web.xml'), MAX_WAIT_S, 0.5)
+
+
+class TestLibvirt(DriverContract):
+    @pytest.fixture
+    def service(self, machine: EngineMachine) -> ExampleService:
+        return ExampleService(
+            SID,
+            CONFIG,
+            lambda: machine.run(f"pgrep -f '{QEMU}'").stdout,
+            lambda: machine.run_ok(f"while pkill -KILL -f '{QEMU}'; do :; done"),
+        )
+
+    @pytest.fixture
+    def call(self, guest: DriverCall) -> DriverCall:
+        return guest
+
+
+def test_guest_that_is_still_booting_is_shut_down_cleanly(guest: DriverCall, disk: Disk) -> None:
+    _, shutdowns = disk.read_counters()
+    guest("start")
+    guest("stop", MAX_WAIT_S)
+    assert disk.read_counters()[1] == shutdowns + 1
+
+
+def test_guest_is_monitored_and_stopped_without_libvirtd_and_file(machine: EngineMachine, guest: DriverCall) -> None:
+    guest("start")
+    machine.run_ok(f"rm {FILE}")
+    with hang_libvirtd(machine):
+        assert guest("probe")
+        assert guest("read_size") == [1, 32 << 20]
+        assert guest("check_containment").is_contained
+        guest("stop", 1)
+        assert not machine.has_process(QEMU)
+        assert not guest("probe")
+    with pytest.raises(ServiceError, match="No such file"):
+        guest("start")
+
+
+def test_guest_is_found_without_its_pid_file(machine: EngineMachine, guest: DriverCall) -> None:
+    guest("start")
+    machine.run_ok("rm /run/libvirt/qemu/web.pid")
+    guest("kill")
+    assert not machine.has_process(QEMU)
+
+
+def test_imitation_is_no_guest(machine: EngineMachine, guest: DriverCall) -> None:
+    machine.run_ok("systemd-run --unit imitation sh -c 'sleep 1000; :' -name guest=web,debug-threads=on")
+    assert not guest("probe")
+    machine.run_ok("systemctl stop imitation")
+
+
+def test_start_that_libvirtd_finishes_too_late_never_runs(machine: EngineMachine, guest: DriverCall) -> None:
+    hook = "/etc/libvirt/hooks/qemu"
+    machine.write(
+        hook, "#!/bin/sh\n[ $2 != prepare ] || { touch /run/accepted; until [ -e /run/go ]; do sleep 1; done; }"
+    )
+    machine.run_ok(f"chmod +x {hook}; systemctl restart libvirtd; virsh list")
+    machine.run_ok("systemd-run sh -c 'until [ -e /run/accepted ]; do sleep 1; done; pkill -KILL -x virsh'")
+    with pytest.raises(ServiceError, match="virsh create"):
+        guest("start")
+    guest("stop", None)
+    machine.run_ok("touch /run/go")
+    wait_for_status(machine, "state='paused' reason='user'")
+    assert guest("probe_copy")
+    assert guest("find_lock", ()) is None
+    with pytest.raises(ServiceError, match="start or migration was interrupted"):
+        guest("probe")
+
+
+def test_reboot_and_pause_are_no_failures(machine: EngineMachine, guest: DriverCall) -> None:
+    guest("start")
+    pids = guest("list_main_pids")
+    machine.run_ok(f"{WAIT_FOR_BOOT}; virsh reboot web")
+    assert not wait_until(lambda: not guest("probe"), 3, 0)
+    machine.run_ok(f"{WAIT_FOR_BOOT}; virsh suspend web")
+    assert guest("probe")
+    assert guest("find_lock", ()).advice == "run `virsh resume web` there"
+    machine.run_ok("virsh resume web")
+    assert guest("find_lock", ()) is None
+    assert guest("list_main_pids") == pids
+
+
+def test_guest_that_is_paused_by_its_disk_is_broken(machine: EngineMachine, guest: DriverCall) -> None:
+    machine.run_ok(f"""
+        mkdir /srv/small; mount -t tmpfs -o size=8k tmpfs /srv/small
+        qemu_image=/srv/small/web.img; head -c 512 /dev/disk/by-id/SHARED > $qemu_image
+        sed -i "s#'block'#'file'#; s#dev='/dev/disk/by-id/SHARED'#file='$qemu_image'#; s#cache='none'##" {FILE}
+        truncate -s 1M $qemu_image
+    """)
+    assert "the local disk /srv/small/web.img" in guest("check_recovery")
+    guest("start")
+    machine.run_ok(f"{WAIT_FOR_BOOT}; cat /dev/zero > /srv/small/rest || fallocate -p -l 4k /srv/small/web.img")
+    machine.run_ok(f"cat /dev/zero >> /srv/small/rest || echo > /dev/tcp/127.0.0.1/{PORT}")
+    wait_for_status(machine, "reason='ioerror'")
+    assert guest("find_lock", ()) is None
+    with pytest.raises(ServiceError, match="ioerror"):
+        guest("probe")
+
+
+def test_defined_guest_is_refused_until_the_advice_is_followed(machine: EngineMachine, guest: DriverCall) -> None:
+    machine.run_ok(f"virsh define {FILE}; virsh autostart web")
+    with pytest.raises(ServiceError, match="virsh undefine --keep-nvram web"):
+        guest("start")
+    machine.run_ok("virsh start web; virsh undefine --keep-nvram web")
+    assert not guest("check_starters").found
+    assert guest("probe")
+
+
+def test_file_is_checked_before_a_start(machine: EngineMachine, guest: DriverCall) -> None:
+    assert guest("check_recovery") == ""
+    machine.run_ok(f"sed -i \"s/'none'/'unsafe'/; s/MiB/GB/; s/vcpu>1/vcpu>4/\" {FILE}")
+    assert "loses data" in guest("check_recovery")
+    assert guest("read_size") == [4, 32 * 10**9]
+    with pytest.raises(ServiceError, match="use --set domain=web"):
+        machine.call("start", SID, {"file": FILE})
+    assert not machine.has_process(QEMU)
+
+
+def test_guest_is_no_side_effect_of_another_service(machine: EngineMachine, guest: DriverCall) -> None:
+    other = "proc:other", {"command": "exec sleep 1000"}
+    machine.call("start", *other)
+    guest("start")
+    assert machine.call("check_containment", *other).is_contained
+    machine.call("kill", *other)
+    assert guest("find_control_group").endswith("web.scope")
+    assert machine.has(f"grep 'starting up' {guest('find_output')}")

@@ -1,0 +1,168 @@
+"""Interrupted migrations in a cluster: never two copies, and the guest ends up running and guarded on one node.
+
+The client of the module fails each test in which two copies write, or a confirmed write is lost.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+import pytest
+
+from tests.system.engines.guests import GUEST_MARKS, QEMU, SID, Client, follow_guide
+from tests.system.engines.guide import cut_power, isolate
+from tests.system.engines.lab import MAX_WAIT_S, EngineCluster, EngineMachine
+
+pytestmark = GUEST_MARKS
+
+KILL_QEMU = f"pkill -KILL -f '{QEMU}'"
+FULL_SPEED = "virsh migrate-setspeed web 10000"
+
+
+@dataclass
+class Move:
+    """A move of the guest, which has run on ``source`` since ``boot``."""
+
+    cluster: EngineCluster
+    client: Client
+    source: EngineMachine
+    target: EngineMachine
+    boot: int
+
+    def begin(self, command: str = f"hacore migrate {SID} {{}}") -> None:
+        """Return during the copy, which takes 24 s at this speed."""
+        self.source.run_ok(f"virsh migrate-setspeed web 1; {command.format(self.target.name)}")
+        self.wait_for("the copy", self.source, "virsh domjobinfo web | grep -E 'Data processed: .* MiB'")
+
+    def hold_last_step(self) -> None:
+        """Let the copy finish while the target's libvirtd hangs."""
+        self.target.run_ok("pkill -STOP -x libvirtd")
+        self.source.run_ok(FULL_SPEED)
+        self.wait_for(
+            "the end of the copy", self.source, "grep \"^<domstatus state='paused'\" /run/libvirt/qemu/web.xml"
+        )
+
+    def wait_for(self, what: str, machine: EngineMachine, test: str) -> None:
+        self.cluster.wait_for(what, lambda: machine.has(test))
+
+    def check_end(self, machine: EngineMachine, *, was_rebooted: bool) -> None:
+        self.client.wait_for_answer(machine)
+        found, _, boot = self.client.wait_until_settled()
+        assert (found.name, boot != self.boot) == (machine.name, was_rebooted), self.cluster.describe()
+
+
+@pytest.fixture(scope="module")
+def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[EngineCluster, Client]]:
+    with follow_guide(tmp_path_factory.mktemp("lab")) as found:
+        yield found
+
+
+@pytest.fixture
+def move(lab: tuple[EngineCluster, Client]) -> Move:
+    cluster, client = lab
+    return Move(cluster, client, *client.wait_until_settled())
+
+
+def test_killed_virsh_leaves_the_guest_on_the_source(move: Move) -> None:
+    """By itself, libvirt would continue."""
+    move.begin()
+    move.source.run_ok("pkill -KILL -x virsh")
+    move.check_end(move.source, was_rebooted=False)
+
+
+def test_migration_that_succeeds_without_virsh_is_completed(move: Move) -> None:
+    move.begin()
+    move.hold_last_step()
+    move.source.run_ok("pkill -KILL -x virsh")
+    move.target.run_ok("pkill -CONT -x libvirtd")
+    move.check_end(move.target, was_rebooted=False)
+
+
+def test_killed_lrm_leaves_the_guest_on_the_source(move: Move) -> None:
+    move.begin()
+    move.source.run_ok("kill -KILL $(ps -o ppid= -C virsh)")
+    move.check_end(move.source, was_rebooted=False)
+
+
+def test_source_killed_during_the_copy_boots_again(move: Move) -> None:
+    move.begin()
+    move.source.run_ok(KILL_QEMU)
+    move.check_end(move.source, was_rebooted=True)
+
+
+def test_source_killed_after_the_copy_continues_on_the_target(move: Move) -> None:
+    move.begin()
+    move.hold_last_step()
+    move.source.run_ok(KILL_QEMU)
+    move.target.run_ok("pkill -CONT -x libvirtd")
+    move.check_end(move.target, was_rebooted=False)
+
+
+def test_target_that_finishes_after_the_source_has_given_up_never_runs(move: Move) -> None:
+    """Without --suspend, libvirt runs both."""
+    move.begin()
+    move.hold_last_step()
+    move.client.wait_for_answer(move.source)
+    move.target.run_ok("pkill -CONT -x libvirtd")
+    move.check_end(move.source, was_rebooted=False)
+
+
+def test_isolated_source_is_reset_and_the_guest_boots_on_the_target(move: Move) -> None:
+    move.begin()
+    with isolate(move.cluster, move.source):
+        move.source.run_ok(KILL_QEMU)
+        move.client.wait_for_answer(move.target)
+    move.check_end(move.target, was_rebooted=True)
+
+
+def test_outdated_memory_on_the_target_is_not_resumed_when_the_source_fails(move: Move) -> None:
+    move.begin()
+    move.hold_last_step()
+    move.client.wait_for_answer(move.source)
+    with cut_power(move.cluster, move.source):
+        move.target.run_ok("pkill -CONT -x libvirtd")
+        move.client.wait_for_answer(move.target)
+    move.check_end(move.target, was_rebooted=True)
+
+
+def test_failed_target_leaves_the_guest_on_the_source(move: Move) -> None:
+    move.begin()
+    with cut_power(move.cluster, move.target):
+        move.wait_for("the failure", move.source, f"hacore status | grep '^service *{SID} *started'")
+    move.check_end(move.source, was_rebooted=False)
+
+
+def test_killed_libvirtd_leaves_the_guest_on_the_source(move: Move) -> None:
+    move.begin()
+    move.source.run_ok("pkill -KILL -x libvirtd")
+    move.check_end(move.source, was_rebooted=False)
+
+
+def test_migration_that_takes_too_long_is_aborted(move: Move) -> None:
+    move.source.run_ok(f"hacore set {SID} --set migrate_timeout_s=3; virsh migrate-setspeed web 1")
+    failure = move.source.run(f"hacore migrate {SID} {move.target.name} --wait {MAX_WAIT_S}")
+    move.source.run_ok(f"hacore set {SID} --set migrate_timeout_s=")
+    assert "timed out after 3 s" in failure.stderr
+    move.check_end(move.source, was_rebooted=False)
+
+
+def test_guest_that_was_migrated_by_hand_is_not_started_a_second_time(move: Move) -> None:
+    move.source.run_ok(f"{FULL_SPEED}; virsh migrate --live web qemu+ssh://{move.target.name}/system")
+    move.wait_for("the advice", move.source, "hacore status | grep 'migrated without hacore'")
+    move.cluster.wait_for("the end of the copy", lambda: not move.target.has_process(QEMU))
+    assert not move.source.has_process(QEMU)
+    move.source.run_ok("rm /var/lib/hacore/services/*.guest")
+    move.check_end(move.source, was_rebooted=True)
+
+
+@pytest.mark.parametrize("policy", ["migrate", "failover"])
+def test_guest_outlives_the_beginning_of_a_shutdown(move: Move, policy: str) -> None:
+    """systemd must leave the guest, libvirtd and ssh to hacore, also without libvirt-guests."""
+    _, shutdowns = move.client.disk.read_counters()
+    move.source.run_ok(f"hacore settings set shutdown_policy={policy}; {FULL_SPEED}; systemctl poweroff --no-block")
+    move.cluster.wait_for("the end of the shutdown", lambda: not move.source.is_on())
+    was_rebooted = move.client.wait_for_answer(move.target).boot != move.boot
+    move.source.power_off()
+    move.source.boot()
+    assert was_rebooted == move.client.disk.read_counters()[1] - shutdowns == (policy == "failover")
