@@ -24,6 +24,9 @@ from pathlib import Path
 
 import pytest
 
+from hacore import Cluster
+from hacore.api.status import ClusterStatus
+from hacore.drivers.stores import StoreError
 from tests.support.doc_commands import read_sections
 from tests.support.etcd.member import EtcdMember, needs_etcd
 from tests.support.etcd.network import Network, needs_namespaces
@@ -44,7 +47,7 @@ LAB_MARKS = [
 MAX_WAIT_S = 400.0
 DISK_BYTES = 160 * 2**20
 SHELL_PORT = 24
-TIMING = "--set outage_s=20 --set pause_s=8 --set call_timeout_s=1 --set monitor_s=15"
+TIMING = "--set outage_s=20 --set pause_s=8 --set call_timeout_s=1 --set monitor_s=15 --set hardware_s=2"
 """Wide enough for a kernel whose system calls wait for the scheduler of a busy host, so that agents take seconds."""
 ALPHA, BETA, WITNESS, ALPHA_MEMBER, BETA_MEMBER = NAMESPACES = range(5)
 
@@ -77,7 +80,8 @@ class Server:
         self.system_disk, self.data_disk = lab.path / f"{name}.system", lab.path / f"{name}.data"
         self.holds: set[str] = set()
         """What the kernel's messages show: "primary" while DRBD has that role, and "address" for the virtual one."""
-        self.boots = 0
+        self.was_reset = False
+        """Whether softdog has expired. That switches the server off, because this kernel cannot reboot then."""
         self._lab, self._kernel = lab, ExitStack()
         for link in (0, 1):
             lab.net.add_tap(namespaces[0], link)
@@ -89,7 +93,7 @@ class Server:
             disk.truncate(DISK_BYTES)
 
     def power_on(self) -> None:
-        lab, number = self._lab, self.namespaces[0]
+        lab, number, self.was_reset = self._lab, self.namespaces[0], False
         command = [*lab.net.command_prefix(number), str(KERNEL), "mem=768M", "con=null", "ssl=null", "con0=null,fd:1"]
         command += [f"uml_dir={lab.path}", f"ubda={self.system_disk}", f"ubdb={self.data_disk}"]
         command += [f"eth{link}=tuntap,tap{link},02:00:00:00:0{link}:0{number}" for link in (0, 1)]
@@ -115,10 +119,10 @@ class Server:
     def _read_console(self, kernel: subprocess.Popen[bytes]) -> None:
         assert kernel.stdout
         for line in (raw.decode(errors="replace").strip() for raw in kernel.stdout):
-            if "Linux version" in line:
-                self.boots += 1
-            elif "softdog: Initiating system reboot" in line:
+            if "softdog: Initiating system reboot" in line:
+                os.killpg(kernel.pid, signal.SIGKILL)
                 self.holds.clear()
+                self.was_reset = True
             elif role := re.search(r" role\( \w+ -> (\w+) \)", line):
                 (self.holds.add if role[1] == "Primary" else self.holds.discard)("primary")
             elif f" inet {self._lab.address}/" in line:
@@ -187,9 +191,16 @@ class Lab(ExitStack):
             endpoints = list(dict.fromkeys(member.url for member in (server.member, *self.members.values())))
             config = NODE_CONFIG.format(name=server.name, endpoints=endpoints)
             server.run(f"mkdir /etc/hacore; cat > /etc/hacore/hacore.toml <<'END'{config}END")
+        (self.path / "hacore.toml").write_text(NODE_CONFIG.format(name="gamma", endpoints=[self.members[WITNESS].url]))
         self.alpha.run(f"hacore create --node alpha --node beta {TIMING}")
         for server in self.servers:
             server.run("systemctl enable --now --no-block hacore")
+
+    def read_status(self) -> ClusterStatus | None:
+        """Return the status as on the witness, which costs the servers nothing; None while etcd has no leader."""
+        with suppress(StoreError), Cluster.open(self.path) as cluster:
+            return cluster.status()
+        return None
 
     def record(self, server: Server, line: str) -> None:
         """Log a line of a server's console, and check what the servers hold now."""

@@ -1,10 +1,8 @@
 """Type docs/howto/postgresql-drbd.md, and inject its faults while a client writes. ``make test-vm``."""
 
-import json
 import os
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any
 
 import pytest
 
@@ -23,14 +21,8 @@ class Shop(Client):
         super().__init__(lab.address, timeout_s=10)
         self.lab = lab
 
-    def read_status(self, server: Server) -> dict[str, Any]:
-        """Return the status; {} while the store does not answer."""
-        output = server.try_run("hacore status --json 2> /dev/null")[1]
-        status: dict[str, Any] = json.loads(output or "{}")
-        return status
-
-    def wait_for_warning(self, server: Server, code: str) -> None:
-        wait_for(code, lambda: code in {warning["code"] for warning in self.read_status(server).get("warnings", ())})
+    def wait_for_warning(self, code: str) -> None:
+        wait_for(code, lambda: (status := self.lab.read_status()) and code in {it.code for it in status.warnings})
 
     def wait_for_rows(self, server: Server) -> None:
         wait_for(f"the group on {server.name}", lambda: server.holds == {"primary", "address"})
@@ -41,10 +33,10 @@ class Shop(Client):
         """Wait until the group runs with two current replicas, and return its server."""
 
         def is_settled() -> bool:
-            status = self.read_status(min(self.lab.servers, key=lambda server: len(server.holds)))
-            replicas = status.get("replicas", ())
-            links = [replica["is_current"] and replica["device"] and replica["device"]["link"] for replica in replicas]
-            return links == ["connected"] * 2 and status["services"][GROUP]["running"]
+            if not (status := self.lab.read_status()):
+                return False
+            links = [replica.is_current and replica.device and replica.device.link for replica in status.replicas]
+            return links == ["connected"] * 2 and status.services[GROUP].running
 
         wait_for("two current replicas", is_settled)
         return max(self.lab.servers, key=lambda server: len(server.holds))
@@ -92,11 +84,10 @@ class TestFaults:
 
     def test_isolation(self, shop: Shop, round_number: int) -> None:
         primary = shop.check()
-        boots = primary.boots
         shop.lab.isolate(primary)
-        wait_for("the reset", lambda: primary.boots > boots)
-        primary.member.kill()
-        primary.member.start()
+        wait_for("the reset", lambda: primary.was_reset)
+        primary.power_off()
+        primary.power_on()
         shop.wait_for_rows(shop.lab.get_peer(primary))
         shop.lab.net.heal()
         primary.wait_until_up()
@@ -105,7 +96,7 @@ class TestFaults:
     def test_broken_link(self, shop: Shop, round_number: int) -> None:
         primary = shop.check()
         shop.lab.break_replication()
-        shop.wait_for_warning(shop.lab.get_peer(primary), "replica_outdated")
+        shop.wait_for_warning("replica_outdated")
         shop.wait_for_rows(primary)
         shop.lab.net.heal()
         assert shop.check() is primary
@@ -113,12 +104,11 @@ class TestFaults:
 
 def lose_the_only_current_server(shop: Shop, primary: Server) -> None:
     """Let the primary confirm rows alone, and switch it off."""
-    stale = shop.lab.get_peer(primary)
     shop.lab.break_replication()
-    shop.wait_for_warning(stale, "replica_outdated")
+    shop.wait_for_warning("replica_outdated")
     shop.wait_for_rows(primary)
     primary.power_off()
-    shop.wait_for_warning(stale, "waits_for_replica")
+    shop.wait_for_warning("waits_for_replica")
 
 
 def test_stale_secondary_is_refused_until_the_primary_returns(shop: Shop) -> None:
@@ -141,7 +131,7 @@ def test_suspended_io_is_reported_and_resumed(shop: Shop) -> None:
     wrapper = '#!/bin/sh\n[ $1 != replica ] || cat /run/gate\nexec hacore.real "$@"'
     primary.run(f"echo '{wrapper}' > /usr/bin/hacore; chmod +x /usr/bin/hacore")
     shop.lab.break_replication()
-    shop.wait_for_warning(shop.lab.get_peer(primary), "replica_suspended")
+    shop.wait_for_warning("replica_suspended")
     primary.run("echo > /run/gate")
     shop.wait_for_rows(primary)
     primary.run("mv /usr/bin/hacore.real /usr/bin/hacore; rm /run/gate")
@@ -173,7 +163,7 @@ def test_accepted_loss_and_split_brain(shop: Shop) -> None:
     assert lost
     lab.net.heal()
     boot(lab.alpha)
-    shop.wait_for_warning(lab.beta, "replica_split_brain")
+    shop.wait_for_warning("replica_split_brain")
     assert lab.violations
     assert all(violation.endswith(" []") for violation in lab.violations), "only beta is primary"
     lab.type_section("Split brain")
