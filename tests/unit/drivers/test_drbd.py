@@ -64,7 +64,7 @@ def test_configuration_of_the_guide_is_accepted(files: Path) -> None:
     report = DrbdDriver(files.parent, "alpha").read_replica(SID, {})
     assert report
     assert (report.nodes, report.link, report.is_current) == (("alpha", "beta"), "down", False)
-    assert DrbdDriver(files.parent, "alpha").check_starters(SID, {}).checked
+    DrbdDriver(files.parent, "alpha").check_prerequisites(SID, {})
 
 
 @pytest.mark.parametrize(

@@ -74,10 +74,20 @@ class DrbdDriver(ServiceDriver):
         return Containment(False, "an isolated DRBD primary cannot be demoted, because its writes are suspended")
 
     def check_starters(self, sid: str, config: Config) -> Starters:
-        """Raise :class:`ServiceError` for an unsafe configuration, which includes ``become-primary-on``."""
-        if files := _read_files(sid):
-            self._require_safety(sid, files)
-        return Starters(("DRBD's configuration",) if files else (), ())
+        """Search nothing: ``become-primary-on`` is refused with the other unsafe options."""
+        return Starters((), ())
+
+    def check_prerequisites(self, sid: str, config: Config) -> None:
+        """Raise an error that names the fix, unless module, files and kernel are as the handler needs them."""
+        if not MODULE_STATUS.exists() or not MODULE_STATUS.read_text().startswith("version: 8.4."):
+            raise StartRefusedError(f"{sid}: DRBD 8.4 is not loaded; run `apt-get install drbd-utils; modprobe drbd`")
+        files = _read_files(sid)
+        if len(nodes := self._list_nodes(files)) != 2 or self.node not in nodes:  # noqa: PLR2004 - itself and its peer
+            raise StartRefusedError(f"{sid}: define it in /etc/drbd.d, with two sections: `on {self.node}`, `on PEER`")
+        _require_safe_files(sid, files)
+        has_disk = set(_read_state(sid)["device disk"]) - {"Diskless"}  # the kernel keeps `fencing` with the disk
+        if has_disk and (lines := _list_missing_lines(_run(sid, "drbdsetup", "show", _name(sid)))):
+            raise StartRefusedError(f"{sid}: the kernel lacks {' '.join(lines)}; run `drbdadm adjust {_name(sid)}`")
 
     def probe(self, sid: str, config: Config) -> bool:
         """Whether the resource is primary, or is being promoted."""
@@ -112,7 +122,7 @@ class DrbdDriver(ServiceDriver):
         """Promote the resource, with retries: DRBD may notice a lost primary late, or refuse despite the handler."""
         if self.probe_copy(sid, config):
             return
-        self._require_safety(sid, _read_files(sid))
+        self.check_prerequisites(sid, config)
         if not _read_state(sid):
             _run(sid, "drbdadm", "up", _name(sid))
 
@@ -145,17 +155,6 @@ class DrbdDriver(ServiceDriver):
         """Return the hosts of the resource, without their domain unless this node's name has one."""
         hosts = " ".join(re.findall(r"^ *on (.*) \{$", files, re.MULTILINE)).split()
         return tuple(sorted(host if "." in self.node else host.partition(".")[0] for host in hosts))
-
-    def _require_safety(self, sid: str, files: str) -> None:
-        """Raise an error that names the fix, unless module, files and kernel are as the handler needs them."""
-        if not MODULE_STATUS.exists() or not MODULE_STATUS.read_text().startswith("version: 8.4."):
-            raise StartRefusedError(f"{sid}: DRBD 8.4 is not loaded; run `apt-get install drbd-utils; modprobe drbd`")
-        if len(nodes := self._list_nodes(files)) != 2 or self.node not in nodes:  # noqa: PLR2004 - itself and its peer
-            raise StartRefusedError(f"{sid}: define it in /etc/drbd.d, with two sections: `on {self.node}`, `on PEER`")
-        _require_safe_files(sid, files)
-        has_disk = set(_read_state(sid)["device disk"]) - {"Diskless"}  # the kernel keeps `fencing` with the disk
-        if has_disk and (lines := _list_missing_lines(_run(sid, "drbdsetup", "show", _name(sid)))):
-            raise StartRefusedError(f"{sid}: the kernel lacks {' '.join(lines)}; run `drbdadm adjust {_name(sid)}`")
 
 
 def _name(sid: str) -> str:
