@@ -99,12 +99,17 @@ def test_source_killed_after_the_copy_continues_on_the_target(move: Move) -> Non
     move.check_end(move.target, was_rebooted=False)
 
 
-def test_target_that_finishes_after_the_source_has_given_up_never_runs(move: Move) -> None:
+def test_target_whose_last_answer_is_lost_never_runs(move: Move) -> None:
     """Without --suspend, libvirt runs both."""
     move.begin()
     move.hold_last_step()
-    move.client.wait_for_answer(move.source)
+    move.wait_for("the last request", move.source, "grep perform3_done /run/libvirt/qemu/web.xml")
+    source = move.cluster.machines.index(move.source)
+    move.cluster.net.drop(source, [1 - source])
     move.target.run_ok("pkill -CONT -x libvirtd")
+    move.client.wait_for_answer(move.source)
+    assert move.target.has_process(QEMU)
+    move.cluster.net.heal()
     move.check_end(move.source, was_rebooted=False)
 
 
