@@ -166,6 +166,8 @@ class EngineCluster:
     def find_node(self, sid: str) -> EngineMachine | None:
         """Return the machine on which the service is running, if both nodes are online."""
         status = json.loads(self.b.run_ok("hacore status --json || true"))
+        if "nodes" not in status:  # the store has not answered, as right after a cable was plugged in
+            return None
         is_online = [node["state"] for node in status["nodes"].values()] == ["online"] * 2
         service = status["services"][sid]
         is_running = service["state"] == "started" and service["running"]
