@@ -179,6 +179,20 @@ def test_project_is_complete_while_its_servers_run(machine: EngineMachine, engin
     assert not machine.run_ok(f"{engine} ps -aq")
 
 
+def test_ordinary_project_starts_as_with_compose(machine: EngineMachine, engine: str, start: DriverCall) -> None:
+    """It has an override file, a secret from a variable, and a job that disables the health check."""
+    job = {**WORK, "command": "true", "healthcheck": {"disable": True}}
+    secrets = {"secrets": {"word": {"environment": "WORD"}}}
+    machine.write("/srv/app/compose.override.yaml", json.dumps({"services": {"app": {"secrets": ["word"]}}, **secrets}))
+    try:
+        call = start({"services": {"app": WORK, "job": job}}, environment={"WORD": "open"})
+    finally:
+        machine.run_ok("rm /srv/app/compose.override.yaml")
+    machine.run_ok(f"{engine} wait my-app-job-1")
+    assert call("probe")
+    machine.run_ok(f"{engine} exec my-app-app-1 sh -c 'read word < /run/secrets/word; test $word = open'")
+
+
 def test_server_that_exits_with_0_has_failed(machine: EngineMachine, engine: str, start: DriverCall) -> None:
     db = {**WORK, "command": "sh -c 'trap \"exit 0\" TERM; sleep 99d & wait'", "restart": "unless-stopped"}
     call = start({"services": {"app": WORK, "db": db}})
@@ -189,7 +203,10 @@ def test_server_that_exits_with_0_has_failed(machine: EngineMachine, engine: str
 
 def test_container_from_outside_keeps_the_service(machine: EngineMachine, engine: str, start: DriverCall) -> None:
     call = start({"services": {"app": WORK}})
-    machine.run_ok(f"{engine} compose -f /srv/app/compose.yaml up -d")
+    machine.write("/srv/app/more.yaml", "{}")
+    machine.run_ok(f"{engine} compose -f /srv/app/compose.yaml -f /srv/app/more.yaml up -d")
+    assert call("probe")
+    assert not call("check_containment").is_contained
     with pytest.raises(ServiceError, match="app-app-1 was created outside hacore"):
         call("stop", 0)
     assert not call("check_containment").is_contained

@@ -83,11 +83,25 @@ def test_guest_is_monitored_and_stopped_without_libvirtd_and_file(machine: Engin
         guest("start")
 
 
-def test_guest_is_found_without_its_pid_file(machine: EngineMachine, guest: DriverCall) -> None:
+@pytest.mark.usefixtures("guest")
+@pytest.mark.parametrize("name", ["web", "my_web-1.a", "long-" * 15 + "web"], ids=["plain", "punctuation", "long"])
+def test_guest_is_found_without_its_pid_file(machine: EngineMachine, name: str) -> None:
+    config = {"file": FILE, "domain": name}
+    machine.run_ok(f"virsh destroy web || :; sed -i 's/>web</>{name}</; /<uuid>/d' {FILE}")
+    machine.call("start", SID, config)
+    machine.run_ok(f"rm /run/libvirt/qemu/{name}.pid")
+    machine.call("kill", SID, config)
+    assert not machine.is_running(name)
+
+
+def test_loss_of_data_at_the_next_boot_is_reported(machine: EngineMachine, guest: DriverCall) -> None:
     guest("start")
-    machine.run_ok("rm /run/libvirt/qemu/web.pid")
+    machine.run_ok(f"sed -i s/SHARED/OLD/ {FILE}")
+    assert "writes to /dev/disk/by-id/SHARED" in guest("check_recovery")
     guest("kill")
-    assert not machine.has_process(QEMU)
+    machine.run_ok(f"""sed -i "s#<devices>#&<tpm><backend type='emulator'/></tpm>#" {FILE}""")
+    with pytest.raises(ServiceError, match="persistent_state='yes'"):
+        guest("start")
 
 
 def test_imitation_is_no_guest(machine: EngineMachine, guest: DriverCall) -> None:
@@ -146,9 +160,9 @@ def test_guest_that_is_paused_by_its_disk_is_broken(machine: EngineMachine, gues
 
 def test_defined_guest_is_refused_until_the_advice_is_followed(machine: EngineMachine, guest: DriverCall) -> None:
     machine.run_ok(f"virsh define {FILE}; virsh autostart web")
-    with pytest.raises(ServiceError, match="virsh undefine --keep-nvram web"):
+    with pytest.raises(ServiceError, match="virsh undefine --keep-nvram --keep-tpm web"):
         guest("start")
-    machine.run_ok("virsh start web; virsh undefine --keep-nvram web")
+    machine.run_ok("virsh start web; virsh undefine --keep-nvram --keep-tpm web")
     assert not guest("check_starters").found
     assert guest("probe")
 

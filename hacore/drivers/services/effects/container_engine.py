@@ -9,6 +9,7 @@ import signal
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
+from posixpath import normpath
 from typing import Any
 
 import msgspec
@@ -76,6 +77,13 @@ class Container(msgspec.Struct, frozen=True):
         return self.main is not None and procfs.is_alive(self.main)
 
 
+def _is_server(service: Mapping[str, Any]) -> bool:
+    """Whether a service of a Compose project is meant to keep running."""
+    check = service.get("healthcheck", {})
+    is_checked = check and not check.get("disable") and check.get("test") != ["NONE"]
+    return bool(service.get("restart") in {"always", "unless-stopped"} or "ports" in service or is_checked)
+
+
 def _parse_signal(text: str) -> int:
     name, _, offset = text.upper().removeprefix("SIG").partition("+")
     return int(name) if name.isdigit() else getattr(signal, f"SIG{name}", signal.SIGTERM) + int(offset or 0)
@@ -110,38 +118,53 @@ class Engine:
 
     def read_project(self, variables: Mapping[str, str]) -> dict[str, Any]:
         """Return the Compose project with includes, profiles and variables resolved, and with hacore's settings."""
-        files = "--project-name", self.name, "--file", self.compose_file
+        files = [word for file in self._list_files() for word in ("--file", file)]
         project: dict[str, Any] = json.loads(
-            self.call("compose", *files, "config", "--format=json", variables=variables)
+            self.call("compose", "--project-name", self.name, *files, "config", "--format=json", variables=variables)
         )
-        for service in project["services"].values():
+        awaited = {
+            name
+            for service in project["services"].values()
+            for name, need in service.get("depends_on", {}).items()
+            if need.get("condition") == "service_completed_successfully"
+        }
+        for name, service in project["services"].items():
             labels = service.setdefault("labels", {})
             labels[_LABEL] = self.sid
-            if not (service.get("restart") in {"always", "unless-stopped"} or {"ports", "healthcheck"} & {*service}):
+            if name in awaited or not _is_server(service):
                 labels[_JOB_LABEL] = "true"
             service |= {"cgroup_parent": self.slice, "restart": "no", "profiles": []}
             service.get("deploy", {}).pop("restart_policy", None)
             service.setdefault("logging", {"driver": "journald", "options": {"tag": self.sid}})
         return project
 
+    def _list_files(self) -> list[str]:
+        """With ``--file``, Compose adds no override file by itself. A helper looks for one, because NFS may hang."""
+        main = re.fullmatch(r"(.*/(?:docker-)?compose)\.ya?ml", self.compose_file)
+        overrides = (f"{main[1]}.override.{suffix}" for suffix in ("yml", "yaml")) if main else ()
+        return [
+            self.compose_file,
+            *(it for it in overrides if not run(self.sid, ("test", "-e", it), CALL_TIMEOUT_S).code),
+        ]
+
     def inspect(self) -> list[Container]:
         """Return the containers of the service."""
         return [Container.parse(found) for found in json.loads(self.call("inspect", *self._list_own()))]
 
     def has_succeeded(self, container: Container) -> bool:
-        """Whether the container, which has ended, is known to have exited with 0."""
-        with suppress(ServiceError):
-            return self.call("wait", container.id, timeout_s=QUERY_TIMEOUT_S).strip() == "0"
-        return False
+        """Whether the container, which has ended, has exited with 0. One that was removed has not."""
+        is_known = self.call("ps", "--all", "--quiet", f"--filter=id={container.id}", timeout_s=QUERY_TIMEOUT_S)
+        return bool(is_known) and self.call("wait", container.id, timeout_s=QUERY_TIMEOUT_S).strip() == "0"
 
     def list_strangers(self, *, include_stopped: bool) -> list[str]:
         """Return the containers with the service's name or Compose file that hacore has not created."""
-        label = "label=com.docker.compose.project"
-        project = f"{label}={self.name}", f"{label}.config_files={self.compose_file}"
-        filters = project if self.compose_file else (f"name=^/?{self.name}$",)
-        query = "ps", f"--all={include_stopped}", "--format={{.Names}} {{json .Labels}}", "--filter"
-        lines = [line for it in filters for line in self.call(*query, it, timeout_s=QUERY_TIMEOUT_S).splitlines()]
-        return sorted({line.split()[0] for line in lines if _LABEL not in line})
+        pattern = f"^{self.name} "
+        if self.compose_file:  # Docker prints labels as A=B,C=D, and Podman as JSON
+            file = re.escape(normpath(self.compose_file))
+            pattern = rf'(com\.docker\.compose\.project(=|":"){self.name}|[=,"]{file})[,"]'
+        query = "ps", f"--all={include_stopped}", "--format={{.Names}} {{json .Labels}}"
+        lines = self.call(*query, timeout_s=QUERY_TIMEOUT_S).splitlines()
+        return sorted(line.split()[0] for line in lines if re.search(pattern, line) and _LABEL not in line)
 
     def remove(self, ids: Sequence[str]) -> None:
         """Remove these containers, but not their volumes."""

@@ -13,6 +13,7 @@ from hacore.linux.control_group import ControlGroup, find_root
 from hacore.linux.procfs import Process
 
 LOG_DIR = Path("/var/log/libvirt/qemu")
+MAX_HOST_NAME = 64
 
 
 class GuestStatus(NamedTuple):
@@ -29,11 +30,18 @@ def find_processes(name: str) -> list[Process]:
     """Return the guest's QEMU. Any user can imitate its command line, so that alone is not enough. Raises OSError."""
     pids = {int(pid) for pid in re.findall(r"\d+", _read(QEMU_PID_DIR / f"{name}.pid"))}
     if root := find_root():  # libvirt removes the file even if the process has not ended
-        scopes = root.glob("machine.slice/machine-qemu*" + f"-{name}.scope".replace("-", r"\x2d"))
-        pids.update(*(ControlGroup(scope).pids() for scope in scopes))
+        scopes = root.glob("machine.slice/machine-qemu*.scope")
+        pids.update(*(ControlGroup(scope).pids() for scope in scopes if _is_named_after(scope.stem, name)))
     return [
         process for process in map(process_search.find_process, sorted(pids)) if process and _is_qemu(name, process)
     ]
+
+
+def _is_named_after(scope: str, name: str) -> bool:
+    """libvirt makes a host name of ``qemu-ID-NAME``: it drops some punctuation, and cuts off the end."""
+    machine = scope.removeprefix("machine-").replace(r"\x2d", "-")
+    found, wanted = (re.sub("[^a-zA-Z0-9]", "", text) for text in (machine.split("-", 2)[-1], name))
+    return found == wanted or (len(machine) >= MAX_HOST_NAME - 1 and wanted.startswith(found))
 
 
 def _is_qemu(name: str, process: Process) -> bool:

@@ -162,10 +162,13 @@ class ContainerDriver(ServiceDriver):
                 service.require_no_strangers()
                 return False
             containers = record.containers if record else []
-            failed = [it.name for it in containers if not (it.is_alive() or service.has_completed(it))]
-            if failed or not any(map(Container.is_alive, containers)):
+            ended = [it for it in containers if not it.is_alive()]
+            needed = ended if ended == containers else [it for it in ended if not it.may_complete]
+            failed = [it.name for it in needed or (it for it in ended if not service.has_completed(it))]
+            if failed or not containers:
                 problem = f"the container {failed[0]} has ended" if failed else "no container runs as hacore started it"
                 raise ServiceBrokenError(f"{sid}: {problem}; see `hacore logs {sid}`")
+            service.note_strangers()
         return True
 
     def probe_copy(self, sid: str, config: Config) -> bool:
@@ -254,11 +257,15 @@ class _Service:
 
     def create(self, config: Config, project: dict[str, Any]) -> None:
         engine, pull = self.engine, "--pull=missing" if config.get("pull") else "--pull=never"
+        variables, timeout_s = (
+            _read_variables(self.sid, config),
+            get_duration_s(config, "start_timeout_s", START_TIMEOUT_S),
+        )
         if project:
             file = self._write("compose.json", json.dumps(project).encode())
             command = ["compose", "--project-name", engine.name, "--file", file, "up", "--detach", "--no-build", pull]
         else:
-            lines = "".join(f"{name}={text}\n" for name, text in _read_variables(self.sid, config).items())
+            lines = "".join(f"{name}={text}\n" for name, text in variables.items())
             command = ["run", "--detach", pull, "--env-file", self._write("environment", lines.encode())]
             command += [*engine.list_options(), *_split(self.sid, config, "options")]
             command += [config["image"], *_split(self.sid, config, "command")]
@@ -266,7 +273,7 @@ class _Service:
             systemctl.start_slice(self.sid, name)
         self._write("record", msgspec.json.encode(_Record()))
         self.group.unseal()
-        engine.call(*command, timeout_s=get_duration_s(config, "start_timeout_s", START_TIMEOUT_S))
+        engine.call(*command, timeout_s=timeout_s, variables=variables if project else None)  # for Compose's secrets
         pause(MIN_UPTIME_S)
         containers, pids = engine.inspect(), self.group.pids()
         if names := [it.name for it in containers if it.main and it.main.pid not in pids and it.is_alive()]:
@@ -274,20 +281,24 @@ class _Service:
         self._write("record", msgspec.json.encode(_Record(containers, engine.describe_health_check(containers))))
 
     def has_completed(self, container: Container) -> bool:
-        """Whether a container that has ended was a job, and has succeeded. The engine is asked only once."""
+        """Whether a job that has ended has succeeded. The engine must answer, but only once."""
         marker = self.directory / container.id
-        if container.may_complete and not marker.exists() and self.engine.has_succeeded(container):
+        if not marker.exists() and self.engine.has_succeeded(container):
             marker.touch()
         return marker.exists()
 
-    def require_no_strangers(self) -> None:
-        """Keep the service on this node while it runs here outside hacore, as the engine has last reported."""
+    def note_strangers(self) -> None:
+        """Remember whether the service runs here outside hacore, for the time when the engine does not answer."""
         with suppress(ServiceError):
             if names := self.engine.list_strangers(include_stopped=False):
                 make_private_directory(RUN_DIR)
                 self.strangers_file.write_text(_describe_strangers(self.engine, names))
             else:
                 self.strangers_file.unlink(missing_ok=True)
+
+    def require_no_strangers(self) -> None:
+        """Keep the service on this node while it runs here outside hacore."""
+        self.note_strangers()
         if self.strangers_file.exists():
             raise ServiceBrokenError(f"{self.sid}: {self.strangers_file.read_text()}")
 

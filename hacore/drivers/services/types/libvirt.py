@@ -56,6 +56,7 @@ MIGRATE_OPTIONS = ("--live", "--suspend", "--p2p", "--auto-converge")
 """Without ``--p2p``, libvirt notices a lost target only when TCP does."""
 FAILURE_REASONS = {"ioerror", "watchdog", "panicked", "api error"}
 UNCONTAINED_DEVICES = ("disk[@type='network']", "disk[@type='vhostuser']", "filesystem", "hostdev", "tpm")
+EMULATED_TPM, TPM_DIR = "devices/tpm/backend[@type='emulator']", "/var/lib/libvirt/swtpm"
 
 
 class LibvirtDriver(ServiceDriver):
@@ -157,17 +158,25 @@ class LibvirtDriver(ServiceDriver):
         name = _get_name(sid, config)
         with as_service_error(sid):
             is_defined = (LIBVIRT_DIR / "qemu" / f"{name}.xml").exists()
-        fix = f"save it with `virsh dumpxml --inactive {name}`, and run `virsh undefine --keep-nvram {name}`"
+        fix = (
+            f"save it with `virsh dumpxml --inactive --security-info {name}`, "
+            f"and run `virsh undefine --keep-nvram --keep-tpm {name}`"
+        )
         return Starters(("libvirt's definitions",), (f"libvirt has a definition of {name}; {fix}",) * is_defined)
 
     def check_recovery(self, sid: str, config: Config) -> str:
-        """Return the first disk that another node would miss, or find without the last writes."""
-        for disk in _read_file(sid, config).findall("devices/disk"):
+        """Return the first data that another node would miss, or find without the last writes."""
+        domain, live = _read_file(sid, config), _read_status(sid, config).domain
+        if live is not None and (unlisted := _list_images(live) - _list_images(domain)):
+            return f"{sid} writes to {min(unlisted)}, which is not in {config['file']}, so its next boot loses data"
+        for disk in domain.findall("devices/disk"):
             if disk.findall("driver[@cache='unsafe']"):
                 return f"{sid} has a disk with cache='unsafe', so a failover loses data"
             paths = [source.attrib["file"] for source in disk.findall("source[@file]")]
             if paths and disk.get("device") != "cdrom" and not disk.findall("readonly") and _is_local(paths[0]):
                 return f"{sid} has the local disk {paths[0]}, so it cannot be recovered unless its group mounts that"
+        if domain.findall(EMULATED_TPM) and _is_local(TPM_DIR):
+            return f"{sid} has a TPM whose keys are in {TPM_DIR}, so a recovery lacks them unless nodes share that"
         return ""
 
     # ------------------------------------------------------------------------------------------------------- changing
@@ -177,7 +186,8 @@ class LibvirtDriver(ServiceDriver):
             return
         name, timeout_s = _get_name(sid, config), get_duration_s(config, "start_timeout_s", START_TIMEOUT_S)
         with self.refusing_starters(sid, config):
-            _read_file(sid, config)
+            if any(tpm.get("persistent_state") != "yes" for tpm in _read_file(sid, config).findall(EMULATED_TPM)):
+                raise ServiceError(f"{sid}: each stop would erase its TPM; add persistent_state='yes' to its <backend>")
             if _read_status(sid, config).state:  # libvirt has not yet noticed the end of the last run
                 _try_virsh(sid, "destroy", name)
             _virsh(sid, "create", str(config["file"]), "--paused", timeout_s=timeout_s)
@@ -309,6 +319,11 @@ def _read_file(sid: str, config: Config) -> ElementTree.Element:
     if (name := domain.findtext("name")) != _get_name(sid, config):
         raise NoSuchServiceError(f"{sid}: {path} describes the guest {name}; use --set domain={name}")
     return domain
+
+
+def _list_images(domain: ElementTree.Element) -> set[str]:
+    disks = (disk for disk in domain.findall("devices/disk") if not disk.findall("readonly"))
+    return {source.get("file") or source.get("dev", "") for disk in disks for source in disk.findall("source")} - {""}
 
 
 def _is_local(path: str) -> bool:
