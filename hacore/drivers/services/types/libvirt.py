@@ -166,7 +166,8 @@ class LibvirtDriver(ServiceDriver):
 
     def check_recovery(self, sid: str, config: Config) -> str:
         """Return the first data that another node would miss, or find without the last writes."""
-        domain, live = _read_file(sid, config), _read_status(sid, config).domain
+        domain = _read_file(sid, config)
+        live = _read_status(sid, config).domain if self.list_main_pids(sid, config) else None
         if live is not None and (unlisted := _list_images(live) - _list_images(domain)):
             return f"{sid} writes to {min(unlisted)}, which is not in {config['file']}, so its next boot loses data"
         for disk in domain.findall("devices/disk"):
