@@ -10,7 +10,8 @@ mkdir -p srv/shared && mount --bind "$shared" srv/shared
 echo 'export HACORE_DIR=/etc/hacore' > etc/profile.d/hacore.sh
 
 # Containers need neither a network, nor an overlay on this overlay, nor controllers of control groups.
-echo '{"storage-driver": "vfs", "bridge": "none", "iptables": false, "live-restore": true}' > etc/docker/daemon.json
+[ -e etc/docker/daemon.json ] || # a test may have changed it before a reboot
+    echo '{"storage-driver": "vfs", "bridge": "none", "iptables": false, "live-restore": true}' > etc/docker/daemon.json
 printf '[storage]\ndriver="vfs"\nrunroot="/run/containers"\ngraphroot="/var/lib/containers"\n' > etc/containers/storage.conf
 printf '[containers]\nnetns="none"\npids_limit=0\ndefault_ulimits=[]\n' > etc/containers/containers.conf
 printf 'security_driver="none"\nnamespaces=[]\ncgroup_controllers=[]\nremember_owner=0\nmax_core=0\n' > etc/libvirt/qemu.conf

@@ -109,7 +109,7 @@ def test_restart_policy_cannot_undo_a_kill(machine: EngineMachine, engine: str, 
         assert call("probe")
         call("kill")
         assert not call("probe")
-    assert not machine.has(f"systemctl daemon-reload; {engine} restart -t 0 my-app")
+    assert not machine.has(f"systemctl daemon-reload; {engine} stop -t 0 my-app || true; {engine} start my-app")
     assert not machine.is_running("app")
     call("start")
     assert machine.is_running("app")

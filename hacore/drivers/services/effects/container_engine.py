@@ -100,8 +100,8 @@ class Engine:
     def call(self, *words: str, timeout_s: float = CALL_TIMEOUT_S, variables: Mapping[str, str] | None = None) -> str:
         """Return the output of the engine's client. Errors do not quote the arguments, which may be secret."""
         if not is_available(self.program):
-            advice = "systemctl enable --now" if shutil.which(self.program) else "apt-get install"
-            raise ServiceError(f"{self.sid}: {self.program} is not available on this node; see `{advice}`")
+            advice = "run `systemctl enable --now docker`" if shutil.which(self.program) else "install it"
+            raise ServiceError(f"{self.sid}: {self.program} is not available on this node; {advice}")
         try:
             result = run(self.sid, (self.program, *words), timeout_s, variables)
         except HelperTimeoutError:

@@ -84,13 +84,11 @@ class ContainerDriver(ServiceDriver):
         form = ("compose",) if "compose" in config else ("image", "command", "options")
         validate_keys(sid, config, *form, "engine", "environment", "pull", "start_timeout_s", "stop_timeout_s")
         validate_durations(sid, config, "start_timeout_s", "stop_timeout_s")
-        for key, pattern, expected in (
-            (form[0], r"/[^\0,]+" if "compose" in config else r"\w[!-~]*", "an image, or 'compose' an absolute path"),
-            ("engine", "docker|podman", "docker or podman"),
-        ):
-            value = config.get(key, "docker" if key == "engine" else None)
-            if not isinstance(value, str) or not re.fullmatch(pattern, value):
-                raise ServiceError(f"{sid}: {key.replace('compose', 'image')!r} must be {expected}")
+        source = config.get(form[0])
+        if not isinstance(source, str) or not re.fullmatch(r"/[^\0,]+" if "compose" in config else r"\w[!-~]*", source):
+            raise ServiceError(f"{sid}: 'image' must be the name of an image, or 'compose' an absolute path")
+        if config.get("engine", "docker") not in ("docker", "podman"):
+            raise ServiceError(f"{sid}: 'engine' must be docker or podman")
         if not re.fullmatch(r"[a-z0-9][a-z0-9_-]+", sid.partition(":")[2]):
             raise ServiceError(f"{sid}: the engines need a name of two or more lowercase letters, digits, - and _")
         if not isinstance(config.get("pull", False), bool):
