@@ -12,8 +12,9 @@ pytestmark = LAB_MARKS
 @pytest.mark.parametrize("engine", ["docker", "podman"])
 def test_group_follows_the_health_of_its_container(cluster: EngineCluster, engine: str) -> None:
     a, ready = cluster.a, cluster.a.shared / "ready"
-    health = "--health-cmd 'test -e /srv/ready' --health-interval 2s --health-retries 2 --health-start-period 300s"
+    health = "--health-cmd 'test -e /srv/ready' --health-interval 2s --health-retries 2 --health-start-period 40s"
     command = "sh -c 'trap \"echo app >> /srv/order; exit\" TERM; work app & wait'"
+    slow_exit = "sleep 3; echo next; exit"
     a.write(
         "/root/all.toml",
         f"""[services."group:all"]
@@ -23,7 +24,7 @@ def test_group_follows_the_health_of_its_container(cluster: EngineCluster, engin
         config.app.image = "{IMAGE}"
         config.app.options = "-v /srv/shared:/srv {health}"
         config.app.command = {json.dumps(command)}
-        config.next.command = "trap 'sleep 3; echo next >> /srv/shared/order; exit' TERM; sleep 7777 & wait"
+        config.next.command = "exec >> /srv/shared/order; trap '{slow_exit}' TERM; while :; do sleep 7777 & wait; done"
         """,
     )
     a.run_ok("hacore apply /root/all.toml")
@@ -40,8 +41,8 @@ def test_group_follows_the_health_of_its_container(cluster: EngineCluster, engin
     ready.unlink()
     cluster.wait_for("the restart", lambda: a.has("hacore status | grep 'member.*app: starting.*exits: 1'"))
     ready.touch()
-    cluster.wait_for("the next member", lambda: a.has_process("^sleep 7777"))
+    cluster.wait_for("the next member", lambda: a.has("hacore status | grep 'member.*proc:next.*running'"))
 
-    a.run("rm /srv/shared/order; systemctl poweroff")
+    a.run(": > /srv/shared/order; systemctl poweroff")
     cluster.wait_for("the shutdown", lambda: not a.is_on())
     assert (a.shared / "order").read_text().split() == ["next", "app"]

@@ -26,13 +26,13 @@ CALL_TIMEOUT_S, QUERY_TIMEOUT_S = 20.0, 5.0
 _LABEL, _JOB_LABEL = "hacore.service", "hacore.may-complete"
 _CONTROLS_NODE = re.compile(r"/|(/var)?/run(/.*)?|.*\.sock(et)?")
 """The paths through which a container can hand work to the node's daemons."""
-# 127 means that the check cannot be run. A dockerd that returns reports `starting` again, after earlier passes.
+# With 127, the result is unknown. A dockerd that returns reports `starting` again, so the first pass is recorded.
 _HEALTH_COMMAND = """states=$({guard} timeout -s KILL 8 {engine} inspect --format '{template}' {ids}) ||
     {{ echo '{engine} does not answer' >&2; exit 127; }}
-! echo "$states" | grep -v ': starting.* 0 ' | grep -Eo '[^/]*: (starting|unhealthy)'"""
-_HEALTH = (
-    "{{if .State.Running}}{{.Name}}: {{.State.Health.Status}} {{range .State.Health.Log}}{{.ExitCode}} {{end}}{{end}}"
-)
+test -e {marker} || early='|starting'
+echo "$states" | grep -Eo "[^/]*: (unhealthy$early)" && exit 1
+touch {marker} || true"""
+_HEALTH = "{{if .State.Running}}{{.Name}}: {{.State.Health.Status}}{{end}}"
 
 
 class Container(msgspec.Struct, frozen=True):
@@ -184,12 +184,12 @@ class Engine:
     def _list_own(self) -> list[str]:
         return self.call("ps", "--all", "--quiet", f"--filter=label={_LABEL}={self.sid}").split()
 
-    def describe_health_check(self, containers: Sequence[Container]) -> dict[str, JSON]:
+    def describe_health_check(self, containers: Sequence[Container], marker: Path) -> dict[str, JSON]:
         """Return a check that fails until the engine finds all containers healthy; {} if none has a health check."""
         if not (ids := " ".join(container.id for container in containers if container.unhealthy_after_s)):
             return {}
         guard = "pidof -q dockerd &&" if self.program == "docker" else ""  # a request would start it
-        command = _HEALTH_COMMAND.format(guard=guard, engine=self.program, template=_HEALTH, ids=ids)
+        command = _HEALTH_COMMAND.format(guard=guard, engine=self.program, template=_HEALTH, ids=ids, marker=marker)
         start_period_s = max(container.unhealthy_after_s for container in containers) + CALL_TIMEOUT_S
         return {"command": command, "interval_s": 5, "retries": 1, "start_period_s": start_period_s}
 

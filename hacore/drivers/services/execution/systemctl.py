@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from pathlib import Path
 from typing import TypeAlias
 
 from hacore.drivers.services.base import ServiceError
 from hacore.drivers.services.execution.helper_process import run
+from hacore.linux.file_access import replace_file
 
 CALL_TIMEOUT_S = 10.0
 """How long systemd may take to answer."""
@@ -27,9 +29,8 @@ def call(sid: str, *arguments: str) -> str:
 
 def start_slice(sid: str, name: str) -> None:
     """Start a slice that systemd does not stop at a shutdown, which would stop its units before hacore does."""
-    manager = "org.freedesktop.systemd1", "/org/freedesktop/systemd1", "org.freedesktop.systemd1.Manager"
-    unit = "ssa(sv)a(sa(sv))", name, "fail", "1", "DefaultDependencies", "b", "false", "0"
-    run(sid, ("busctl", "call", *manager, "StartTransientUnit", *unit), CALL_TIMEOUT_S)  # fails if it exists
+    if not (file := Path("/run/systemd/system", name)).exists():
+        replace_file(file, b"[Unit]\nDefaultDependencies=no\n", 0o644)
     call(sid, "start", name)
 
 

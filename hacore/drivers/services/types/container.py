@@ -19,6 +19,7 @@ import re
 import shlex
 import shutil
 import signal
+import threading
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -56,6 +57,8 @@ from hacore.protocol.requests import JSON
 RUN_DIR, CGROUP_DIR = Path("/run/hacore-containers"), Path("/sys/fs/cgroup")
 START_TIMEOUT_S, MIN_UPTIME_S, KILL_WAIT_S, POLL_INTERVAL_S = 300.0, 0.3, 10.0, 0.005
 
+_SLICE_LOCK = threading.Lock()
+"""Simultaneous starts write the file of the same parent slice."""
 _RESERVED_OPTION = re.compile(
     r"--(cgroup-parent|cgroups|pod(-id-file)?|restart|health-on-failure|rm|replace|name|detach|pull|env)(=.*)?|-[it]*[de].*"
 )
@@ -267,8 +270,9 @@ class _Service:
             command = ["run", "--detach", pull, "--env-file", self._write("environment", lines.encode())]
             command += [*engine.list_options(), *_split(self.sid, config, "options")]
             command += [config["image"], *_split(self.sid, config, "command")]
-        for name in ("hacore.slice", engine.slice):
-            systemctl.start_slice(self.sid, name)
+        with _SLICE_LOCK:
+            systemctl.start_slice(self.sid, "hacore.slice")
+        systemctl.start_slice(self.sid, engine.slice)
         self._write("record", msgspec.json.encode(_Record()))
         self.group.unseal()
         engine.call(*command, timeout_s=timeout_s, variables=variables if project else None)  # for Compose's secrets
@@ -276,7 +280,8 @@ class _Service:
         containers, pids = engine.inspect(), self.group.pids()
         if names := [it.name for it in containers if it.main and it.main.pid not in pids and it.is_alive()]:
             raise ServiceError(f"{self.sid}: {names[0]} runs outside {engine.slice}; check the engine's configuration")
-        self._write("record", msgspec.json.encode(_Record(containers, engine.describe_health_check(containers))))
+        check = engine.describe_health_check(containers, self.directory / "was-healthy")
+        self._write("record", msgspec.json.encode(_Record(containers, check)))
 
     def has_completed(self, container: Container) -> bool:
         """Whether a job that has ended has succeeded. The engine must answer, but only once."""
