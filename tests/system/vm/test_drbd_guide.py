@@ -128,7 +128,7 @@ def test_suspended_io_is_reported_and_resumed(shop: Shop) -> None:
     """A pipe delays the handler, because an outage of the store would also delay the report."""
     primary = shop.check()
     primary.run("mv /usr/bin/hacore /usr/bin/hacore.real; mkfifo /run/gate")
-    wrapper = '#!/bin/sh\n[ $1 != replica ] || cat /run/gate\nexec hacore.real "$@"'
+    wrapper = '#!/bin/sh\n[ $1 != replica ] || read _ < /run/gate\nexec hacore.real "$@"'
     primary.run(f"echo '{wrapper}' > /usr/bin/hacore; chmod +x /usr/bin/hacore")
     shop.lab.break_replication()
     shop.wait_for_warning("replica_suspended")
