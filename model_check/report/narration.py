@@ -98,6 +98,8 @@ CONSEQUENCES = {
     properties.RESET_IN_TIME.name: "The node can outlive its lock, so its services can run twice.",
     properties.STAYS_ARMED.name: "If the node now hangs, it is not reset, so its services can run twice.",
     properties.LAST_DEADLINE_COUNTS.name: "The node can be reset while it is healthy, or after its lock has expired.",
+    properties.NO_OUTDATED_PROMOTION.name: "The service continues with old data, and confirmed writes are lost.",
+    properties.NO_SPLIT_BRAIN.name: "Each replica has writes that the other lacks, so those of one must be discarded.",
     properties.NO_DEADLOCK.name: "No daemon can take another step, so no service is started or recovered any more.",
 }
 """By property."""
