@@ -324,7 +324,8 @@ def _read_file(sid: str, config: Config) -> ElementTree.Element:
 
 def _list_images(domain: ElementTree.Element) -> set[str]:
     disks = (disk for disk in domain.findall("devices/disk") if not disk.findall("readonly"))
-    return {source.get("file") or source.get("dev", "") for disk in disks for source in disk.findall("source")} - {""}
+    sources = (source for disk in disks for source in disk.findall("source"))
+    return {path for source in sources if (path := source.get("file") or source.get("dev"))}
 
 
 def _is_local(path: str) -> bool:
