@@ -572,6 +572,15 @@ def checks_key(node: str) -> str:
     return f"checks/{node}"
 
 
+def prerequisites_key(node: str) -> str:
+    """The key of what a node lacks for the start of services, by service."""
+    return f"prerequisites/{node}"
+
+
+def prerequisites_of(snapshot: Snapshot, node: str) -> dict[str, str]:
+    return parse(snapshot[prerequisites_key(node)], dict[str, str], prerequisites_key(node), {})
+
+
 def copies_of(snapshot: Snapshot, node: str) -> dict[str, CopyReport]:
     return parse(snapshot[copies_key(node)], dict[str, CopyReport], copies_key(node), {})
 

@@ -55,6 +55,7 @@ from hacore.documents.schema import (
     copies_key,
     dump,
     lrm_key,
+    prerequisites_key,
     presence_key,
 )
 from hacore.documents.sizes import LoadReport, load_key
@@ -170,6 +171,7 @@ _LRM_STATUS = DocumentType(
 _TYPES_BY_PREFIX = {
     lrm_key(""): _LRM_STATUS,
     presence_key(""): DocumentType(dict[str, str], _EACH_ENTRY),
+    prerequisites_key(""): DocumentType(dict[str, str], _EACH_ENTRY),
     containment_key(""): DocumentType(ContainmentReport),
     copies_key(""): DocumentType(dict[str, CopyReport], _EACH_ENTRY),
     load_key(""): DocumentType(LoadReport),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import closing, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -14,13 +14,14 @@ from hacore.documents.reset_forecast import ContainmentReport, ServiceFinding, c
 from hacore.documents.schema import dump
 from hacore.drivers.services import NotInstalledError, ServiceError, create_driver
 from hacore.drivers.services.started_configs import StartedConfigs, possible_configs
-from hacore.drivers.stores import Store, StoreError
+from hacore.drivers.stores import Store
 from hacore.linux import procfs
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.file_access import replace_private
 from hacore.linux.shared_call import gather_threads
 from hacore.linux.shared_storage import SharedStorage
-from hacore.protocol.requests import Committed, Job
+from hacore.protocol.requests import Job
+from hacore.runtime.report_writer import ReportWriter
 
 MIN_INTERVAL_S, MAX_INTERVAL_S = 2.0, 300.0
 """A service is examined less and less often after its start, because most services delegate their work early."""
@@ -104,12 +105,11 @@ class ContainmentReporter:
     """Keeps the node's :class:`ContainmentReport` up to date, in a thread with its own connection to the store."""
 
     def __init__(self, examiner: Examiner, open_store: Callable[[], Store]) -> None:
-        self._examiner, self._open_store = examiner, open_store
+        self._examiner, self._writer = examiner, ReportWriter(open_store)
         self._thread: threading.Thread | None = None
         self._duties: NodeDuties | None = None
         self._due_s = 0.0
         self._examinations: dict[str, _Examination] = {}
-        self._published: ContainmentReport | None = None
 
     def observe(self, duties: NodeDuties) -> None:
         """Begin an update if the duties have changed or an examination is due. Does not wait."""
@@ -126,11 +126,7 @@ class ContainmentReporter:
         self._due_s = min([self._due_s, *(examination.due_s for examination in self._examinations.values())])
         findings = {sid: examination.finding for sid, examination in self._examinations.items()}
         report = ContainmentReport(self._examiner.find_storage(), findings)
-        if report != self._published:
-            self._published = None  # a write without an answer may take effect
-            with suppress(StoreError), closing(self._open_store()) as store:
-                if isinstance(store.transact({}, {containment_key(duties.node): dump(report)}), Committed):
-                    self._published = report
+        self._writer.publish(containment_key(duties.node), dump(report))
 
     def _examine(self, services: Mapping[str, tuple[Job, bool]]) -> None:
         """Repeat the examinations that are due. ``services`` has the job of each, and whether it is running."""

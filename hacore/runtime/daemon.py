@@ -76,6 +76,7 @@ from hacore.runtime.node_checks import CheckRunner
 from hacore.runtime.node_timing import TimingWatch, read_timing
 from hacore.runtime.notify import Notifier
 from hacore.runtime.peers import LeaseClient, LeaseServer
+from hacore.runtime.prerequisites import PrerequisiteReporter
 from hacore.runtime.presence_probe import ServiceFinder
 from hacore.runtime.registration import NodeStore, identify_machine
 from hacore.runtime.replica_keeper import ReplicaKeeper
@@ -146,6 +147,7 @@ class _DaemonHost:
         self.service_killer = ServiceKiller(self.workers)
         self.containment = ContainmentReporter(self.service_killer.examiner, connect)
         self.load = LoadReporter(home, daemon.timing.monitor_s, connect, shares_machine=config.is_local)
+        self.prerequisites = PrerequisiteReporter(home, daemon.node, connect)
         self.service_finder = ServiceFinder(self.workers, self.wake)
         self.copy_finder = CopyFinder(self.workers, self.wake, shares_machine=config.is_local)
         self.check_runner = CheckRunner(daemon.node, self.wake)
@@ -183,6 +185,7 @@ class _DaemonHost:
                 self.workers.follow(self.daemon.duties)
                 self.load.observe(self.daemon.duties)
                 self.replicas.observe(self.daemon.duties)
+                self.prerequisites.observe(self.daemon.duties)
             if self.store.is_replaced and init_pid and not self.pending_signals:
                 os.kill(init_pid, signal.SIGUSR2)  # after that restart, the machine is refused and reported
             self._sleep(sleep)

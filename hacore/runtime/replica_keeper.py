@@ -25,8 +25,9 @@ from hacore.drivers.stores import Store
 from hacore.linux.background_task import BackgroundTask
 from hacore.linux.clock import now_s
 from hacore.protocol.replica import FOR_START
-from hacore.protocol.requests import Committed, EmitEvent
+from hacore.protocol.requests import EmitEvent
 from hacore.runtime.replicas import RETRY_S, ReplicaRun
+from hacore.runtime.report_writer import ReportWriter
 from hacore.runtime.workers import make_problem
 
 START_TRIES = 3
@@ -44,7 +45,7 @@ class ReplicaKeeper:
         self._home, self._node, self._interval_s, self._connect, self._emit = home, node, interval_s, connect, emit
         self._task, self._due_s = BackgroundTask(self._check_all), 0.0
         self._duties: NodeDuties | None = None
-        self._published: dict[str, ReplicaReport | str] | None = None
+        self._writer = ReportWriter(connect)
         self._logged: dict[str, dict[str, object]] = {}
 
     @cached_property
@@ -76,11 +77,8 @@ class ReplicaKeeper:
             for sid, names in self._duties.status.replicas.items()
             for name in names
         }
-        if (reports := {name: report for name, report in found.items() if report}) != self._published:
-            self._published = None  # a write without an answer may take effect
-            document = json.decode(json.encode(reports))  # stores accept no tuples
-            if isinstance(self._store.transact({}, {reports_key(self._node): document}), Committed):
-                self._published = reports
+        reports = {name: report for name, report in found.items() if report}
+        self._writer.publish(reports_key(self._node), json.decode(json.encode(reports)))  # stores accept no tuples
 
     def _check(self, name: str, service: Member) -> ReplicaReport | str | None:
         """Return the report to publish, or why there is none; None if this node has no replica."""

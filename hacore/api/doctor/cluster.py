@@ -28,7 +28,8 @@ from hacore.config.directory import timing_of
 from hacore.config.machine import load_config, state_path
 from hacore.config.store_backends import EtcdBackend
 from hacore.documents.reset_forecast import containment_of, describe_reset, explain_reset, forecast_reset
-from hacore.documents.schema import Settings, members_of, resources_of, settings_of
+from hacore.documents.rules import compile_rules, rules_of
+from hacore.documents.schema import Settings, members_of, prerequisites_of, resources_of, settings_of
 from hacore.documents.validation import DocumentFilter
 from hacore.drivers.services import ServiceError, create_driver
 from hacore.drivers.services.effects.starters import check_machine
@@ -38,6 +39,7 @@ from hacore.manager.change_rules import explain_admissions
 from hacore.manager.registration import Registration, advise_refused_machine
 from hacore.protocol.requests import Snapshot, Unavailable
 from hacore.protocol.timing import Timing, TimingError
+from hacore.runtime.prerequisites import find_missing
 from hacore.runtime.registration import identify_machine
 
 WRITE_PROBES = 5
@@ -81,6 +83,7 @@ def check_store(directory: Path, node: str) -> Iterator[Finding]:
     yield from _check_isolation(seen, node)
     yield from _check_peers(directory, seen)
     yield from _check_services(directory, node, seen)
+    yield from _check_prerequisites(directory, node, seen)
     yield from _check_fencing(directory, settings_of(seen))
 
 
@@ -224,10 +227,6 @@ def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
         except ServiceError as problem:
             yield fail(Code.SERVICE_UNCHECKED, str(problem), f"fix that on this node, or run `hacore set {sid}`")
             continue
-        try:
-            driver.check_prerequisites(sid, resource.config)
-        except ServiceError as problem:
-            yield warn(Code.SERVICE_NOT_STARTABLE, str(problem), f"fix that if {sid} may run on {node}")
         if risk:
             yield warn(Code.SERVICE_LOCAL_DATA, risk, 'use shared storage; for Proxmox, see "Disks" in docs/proxmox.md')
         if search.found:
@@ -240,6 +239,21 @@ def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
             yield warn(
                 Code.AUTOSTART_FOUND, starter, "do that if it belongs to a service of hacore, which could run twice"
             )
+
+
+def _check_prerequisites(directory: Path, node: str, snapshot: Snapshot) -> Iterator[Finding]:
+    """Report what the nodes lack for services that they may run. The other nodes have published their findings."""
+    configs = {sid: resource.config for sid, resource in resources_of(snapshot).items()}
+    rules = compile_rules(rules_of(snapshot), members := members_of(snapshot))
+    for name in members:
+        is_here = name == node
+        missing = (
+            find_missing(state_path(directory, node), node, configs) if is_here else prerequisites_of(snapshot, name)
+        )
+        for sid, problem in missing.items():
+            if sid in configs and rules.allows(sid, name):
+                fix = f"fix that on {name}, or keep {sid} away from it with a rule"
+                yield warn(Code.SERVICE_NOT_STARTABLE, f"{name} cannot start {problem}", fix)
 
 
 def _check_fencing(directory: Path, settings: Settings) -> Iterator[Finding]:

@@ -347,7 +347,7 @@ def _prepare(engine: Engine, config: Config) -> dict[str, Any]:
         try:
             engine.call("image", "inspect", "--format={{.Id}}", image)
         except ServiceError as problem:
-            raise ServiceError(f"{problem}; run `{program} pull {image}` on this node") from None
+            raise ServiceError(f"{problem}; run `{program} pull {image}`") from None
     return project
 
 
