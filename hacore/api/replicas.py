@@ -40,6 +40,10 @@ def accept_loss(cluster: Connection, name: str, node: str) -> None:
         if node in current:
             raise RefusedError(f"the replica of {name} on {node} is current already; see `hacore status`")
         replicas = [replica for replica in list_replicas(snapshot) if replica.name == name]
+        if current and not any(name in names for names in status_of(snapshot).replicas.values()):
+            raise RefusedError(
+                f"no service uses {name}, so another node may be primary unnoticed; add the service first"
+            )
         if replicas and node not in {replica.node for replica in replicas}:
             raise RefusedError(f"{node} has no replica of {name}; see `hacore status`")
         for other in (replica for replica in replicas if replica.node != node):

@@ -37,6 +37,7 @@ class WarningCode(StrEnum):
     SECOND_COPY_RUNNING = auto()
     SECOND_COPY_ENDED = auto()
     REPLICA_SPLIT_BRAIN = auto()
+    REPLICA_UNSAFE = auto()
     REPLICA_SUSPENDED = auto()
     REPLICA_RESYNCING = auto()
     REPLICA_DISCONNECTED = auto()

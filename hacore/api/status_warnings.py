@@ -134,6 +134,8 @@ def _copy_warnings(copy: SecondCopy) -> Conditions:
 
 def _replica_warnings(replica: ReplicaStatus) -> Conditions:
     subject, device = f"the replica of {replica.name} on {replica.node}", replica.device
+    if device and device.risk:
+        yield Code.REPLICA_UNSAFE, f"{subject} is unsafe: {device.risk}"
     if device and device.is_suspended:
         text = f"reads and writes of {subject} wait for its peer, or for the store; check the link, and `hacore doctor`"
         yield Code.REPLICA_SUSPENDED, text

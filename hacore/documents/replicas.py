@@ -42,6 +42,8 @@ class ReplicaReport(msgspec.Struct, frozen=True):
     """Whether reads and writes wait."""
     synced_percent: int | None = None
     """The progress of a resynchronisation."""
+    risk: str = ""
+    """How the device's configuration can lose data, and how to fix that."""
 
 
 def record_key(name: str) -> str:
@@ -79,11 +81,14 @@ def advise_acceptance(name: str) -> str:
 
 
 def explain_foreign_use(snapshot: Snapshot, name: str, node: str) -> str:
-    """Return why another node needs the data; "" if none does. An invalid status must not suspend a healthy service."""
+    """Return why another node needs the data; "" if none does.
+
+    An invalid status must not suspend a healthy service. Nor must a new service, which may run on any node.
+    """
     with suppress(msgspec.ValidationError):
         status = msgspec.convert(snapshot[STATUS].value, Status)
         for sid, record in () if status.disarm else status.services.items():
-            is_foreign = record.state not in NOT_RUNNING_STATES and record.node != node
+            is_foreign = record.state not in {*NOT_RUNNING_STATES, "new"} and record.node != node
             if name in status.replicas.get(sid, ()) and (is_foreign or record.state in {"fence", "recovery"}):
                 return f"{sid} uses {name}, and is in state {record.state} on {record.node}; see `hacore status`"
     return ""

@@ -21,7 +21,8 @@ the peer, and before a promotion without the peer.
 3. The device is inspected **after** the record was read. If the link breaks in between, or later, a claim follows, and
    either that claim or the check must begin again.
 4. The device requests no claim if a disk fails, or if the peer leaves in order. The regular check records these.
-5. Safety does not depend on the service's node. That is checked so that a node which is promoted by mistake, or is
+5. A secondary without its disk cannot notice that its peer lags, so it adds no peer to the record.
+6. Safety does not depend on the service's node. That is checked so that a node which is promoted by mistake, or is
    about to be fenced, cannot outdate the replica that the service needs.
 """
 
@@ -34,13 +35,15 @@ RECORD_DAMAGED = Fact("RECORD_DAMAGED", FactSource.READ, "The record exists, but
 NEEDED_ELSEWHERE = Fact(
     "NEEDED_ELSEWHERE",
     FactSource.LOCAL,
-    "The remembered manager status holds no disarm request, and has a service that uses the data, and that may run on "
-    "another node, or is leaving a lost node.",
+    "The remembered manager status holds no disarm request, and has a service that uses the data, and that is not new "
+    "and may run on another node, or is leaving a lost node.",
 )
 RECORD_ACCURATE = Fact(
     "RECORD_ACCURATE", FactSource.DEVICE, "The remembered record names exactly the nodes whose disks are up to date."
 )
 PEER_UP_TO_DATE = Fact("PEER_UP_TO_DATE", FactSource.DEVICE, "The peer is connected, and its disk is up to date.")
+PEER_RECORDED = Fact("PEER_RECORDED", FactSource.LOCAL, "There was no record, or the remembered one names the peer.")
+DETECTS_LAG = Fact("DETECTS_LAG", FactSource.DEVICE, "This node is primary, or its disk is up to date.")
 WRITES_HERE = Fact("WRITES_HERE", FactSource.DEVICE, "This node is primary, and its disk is up to date.")
 RECORD_UNCHANGED = Fact("RECORD_UNCHANGED", FactSource.STORE, "The record is as it was remembered.")
 ASSIGNMENT_UNCHANGED = Fact("ASSIGNMENT_UNCHANGED", FactSource.STORE, "The manager status is as it was remembered.")
@@ -70,6 +73,7 @@ REPLICA = Table(
         Row("replica.begin.claim", "begin", FOR_CLAIM, "claiming", do=(REMEMBER_RECORD,)),
         Row("replica.begin.check", "begin", ALWAYS, "inspecting", do=(REMEMBER_RECORD,)),
         Row("replica.inspecting.accurate", "inspecting", RECORD_ACCURATE, "done"),
+        Row("replica.inspecting.diskless", "inspecting", ~DETECTS_LAG & ~PEER_RECORDED, "done"),
         Row("replica.inspecting.connected", "inspecting", PEER_UP_TO_DATE, "recording", do=(NOTE_DISKS,)),
         Row("replica.inspecting.alone", "inspecting", WRITES_HERE, "claiming"),
         Row("replica.inspecting.idle", "inspecting", ALWAYS, "done", why="this node confirms no writes"),

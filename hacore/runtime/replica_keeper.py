@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
 
@@ -19,7 +18,7 @@ from hacore.drivers.services import (
     find_driver,
     list_members,
 )
-from hacore.drivers.services.base import Member
+from hacore.drivers.services.base import Member, ServiceDriver
 from hacore.drivers.services.execution.operation import pause
 from hacore.drivers.stores import Store
 from hacore.linux.background_task import BackgroundTask
@@ -82,25 +81,32 @@ class ReplicaKeeper:
 
     def _check(self, name: str, service: Member) -> ReplicaReport | str | None:
         """Return the report to publish, or why there is none; None if this node has no replica."""
-        run = ReplicaRun(self._store, self._node, name, inspect=lambda: self._inspect(name, service))
         try:
+            driver, member = self._find_user(name, service)
+            run = ReplicaRun(self._store, self._node, name, inspect=lambda: driver.read_replica(*member))
             run.run()
-            report = run.device
+            if (report := run.device) and report.is_suspended and run.current == [self._node]:
+                driver.repeat_claim(*member)
+        except NotInstalledError:
+            return None
         except Exception as problem:  # one driver must not prevent the checks of others
             return make_problem(problem).reason
         if report and run.current:
-            about = {"replica": name, "to": "suspended" if report.is_suspended else report.link, "current": run.current}
+            about: dict[str, object] = {
+                "replica": name,
+                "to": "suspended" if report.is_suspended else report.link,
+                "current": run.current,
+            }
             if about != self._logged.get(name):
-                self._logged[name] = {**about}
+                self._logged[name] = about
                 self._emit(EmitEvent("replica_state", {"sid": service.sid, **about}))
         if report and report.synced_percent:
             return replace(report, synced_percent=report.synced_percent // PERCENT_STEP * PERCENT_STEP)
         return report
 
-    def _inspect(self, name: str, service: Member) -> ReplicaReport | None:
+    def _find_user(self, name: str, service: Member) -> tuple[ServiceDriver, Member]:
+        """Return the member that has this replica. Raises :class:`NotInstalledError` if its configuration has none."""
         for member in list_members(*service):
-            driver = create_driver(member.sid, self._home, self._node)
-            with suppress(NotInstalledError):
-                if name in driver.list_replicas(*member):
-                    return driver.read_replica(*member)
-        return None
+            if name in find_driver(member.sid).list_replicas(*member):
+                return create_driver(member.sid, self._home, self._node), member
+        raise NotInstalledError(f"{service.sid} no longer uses {name}")

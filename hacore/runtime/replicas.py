@@ -103,6 +103,8 @@ FACTS: dict[Fact, Callable[[ReplicaRun], object]] = {
     protocol.NEEDED_ELSEWHERE: lambda run: explain_foreign_use(run.seen, run.name, run.node),
     protocol.RECORD_ACCURATE: lambda run: run.current == run.list_good_disks(),
     protocol.PEER_UP_TO_DATE: lambda run: {*run.list_good_disks()} - {run.node},
+    protocol.PEER_RECORDED: lambda run: run.current is None or {*run.list_good_disks()} <= {*run.current},
+    protocol.DETECTS_LAG: lambda run: run.device and (run.device.is_primary or run.device.is_current),
     protocol.WRITES_HERE: lambda run: run.device and run.device.is_primary and run.device.is_current,
 }
 ACTIONS: dict[Action, Callable[[ReplicaRun, tuple[Fact, ...]], None]] = {
@@ -116,7 +118,8 @@ ACTIONS: dict[Action, Callable[[ReplicaRun, tuple[Fact, ...]], None]] = {
 def claim(store: Store, node: str, name: str, on_wait: Callable[[str], object]) -> None:
     """Make the node's replica the only current one. Raises RefusedError.
 
-    Without a decision this never returns, because the device would not ask again. ``on_wait`` gets each new reason.
+    Without a decision this never returns, because the device does not ask again by itself.
+    ``on_wait`` gets each new reason.
     """
     reason = ""
     while (state := (run := ReplicaRun(store, node, name, protocol.FOR_CLAIM)).run()) == "again":

@@ -1,13 +1,17 @@
 """A model of the replica table: two devices as DRBD's, their link, the record, and any number of runs of the table.
 
 A run may pause for any time at any step, and outlives a crash of its node, so it also stands for a late transaction.
-Each node notices late that the link has changed. Nothing keeps both nodes from starting the service: the properties
-do not rest on the cluster model. The devices are assumed to do this:
+Each node notices late that the link has changed. Nothing keeps both nodes from starting the service: the devices
+are assumed to do this:
 
 1. Without the link, a device confirms no write and allows no promotion, unless a claim was granted that it requested
    since the link broke, or the peer has left in order.
 2. A disk is not up to date from when it has failed, has left in order, or is found to lag, until it is resynchronised.
    Such a disk is not promoted, and requests no claim.
+3. Devices that connect find out which disk lags, unless one is a secondary that has booted without its disk.
+
+Only one case rests on SingleOwner: a node that lags has ended its service by the time its peer, which has written
+without it, has booted without its disk.
 """
 
 from __future__ import annotations
@@ -78,6 +82,10 @@ def _is_granted(c: Context, p: Expr, purpose: str, n: Expr) -> Expr:
     return c.awaited[p] & (c.purpose[p] == purpose) & (c.host[p] == n) & is_done
 
 
+def _is_in_use(c: Context, n: Expr) -> Expr:
+    return c.primary[n] | some(RUN, lambda p: _is_granted(c, p, "start", n))
+
+
 def _write_record(c: Context, names: Callable[[Expr], object]) -> None:
     c.current[:] = names
     c.unchanged[:] = False
@@ -125,6 +133,10 @@ def _build_semantics() -> TableSemantics:
         matches = (c.current[n] == c.up_to_date[n]) & (c.current[_peer(n)] == sees_peer(c, p))
         return ThreeValued(matches | ~c.unchanged[p], matches & c.unchanged[p])
 
+    def is_peer_recorded(c: Context, p: Expr) -> ThreeValued:
+        is_named = c.current[_peer(c.host[p])]
+        return ThreeValued(is_named | ~c.unchanged[p], is_named & c.unchanged[p])
+
     def remember(c: Context, p: Expr) -> None:
         c.unchanged[p] = True
 
@@ -146,6 +158,8 @@ def _build_semantics() -> TableSemantics:
             protocol.NEEDED_ELSEWHERE: lambda c, p: UNKNOWN,
             protocol.RECORD_ACCURATE: is_accurate,
             protocol.PEER_UP_TO_DATE: sees_peer,
+            protocol.PEER_RECORDED: is_peer_recorded,
+            protocol.DETECTS_LAG: lambda c, p: c.primary[c.host[p]] | c.up_to_date[c.host[p]],
             protocol.WRITES_HERE: lambda c, p: c.primary[c.host[p]] & c.up_to_date[c.host[p]],
             GRANTED: lambda c, p: c.granted[p],
         },
@@ -209,12 +223,20 @@ def _add_link(model: Model) -> None:
     def link_breaks(c: Context) -> None:
         c.link = False
 
-    def link_returns(c: Context) -> None:
+    def connect(c: Context) -> None:
         c.when(~c.link, ~(c.primary[0] & c.primary[1]))
         c.link = True
         c.view[:], c.alone[:] = "peer_lags", False
-        c.up_to_date[:] = lambda n: c.up_to_date[n] & ~c.lacks[n]
         c.awaited[:] = lambda p: c.awaited[p] & (c.purpose[p] != "claim")
+
+    def link_returns(c: Context) -> None:
+        connect(c)
+        c.up_to_date[:] = lambda n: c.up_to_date[n] & ~c.lacks[n]
+
+    def node_connects_without_disk(c: Context, n: Expr) -> None:
+        c.when(~c.primary[n], ~(c.lacks[_peer(n)] & _is_in_use(c, _peer(n))))
+        connect(c)
+        c.up_to_date[n], c.lacks[n] = False, ~c.lacks[_peer(n)]
 
     def resynchronisation_ends(c: Context) -> None:
         c.when(c.link)
@@ -231,7 +253,7 @@ def _add_link(model: Model) -> None:
 
     for action in (link_breaks, link_returns, resynchronisation_ends):
         model.add_action(f"world.{action.__name__}", action, {})
-    _add_node_actions(model, device_notices_link, peer_leaves_in_order)
+    _add_node_actions(model, device_notices_link, peer_leaves_in_order, node_connects_without_disk)
 
 
 def _add_faults(model: Model) -> None:
@@ -241,13 +263,12 @@ def _add_faults(model: Model) -> None:
         c.awaited[:] = lambda p: c.awaited[p] & (c.host[p] != n)
 
     def disk_fails(c: Context, n: Expr) -> None:
-        c.when(c.link, c.up_to_date[_peer(n)])
+        c.when(c.link, c.up_to_date[_peer(n)], ~c.lacks[_peer(n)])
         c.up_to_date[n], c.lacks[n] = False, True
 
     def operator_accepts_loss(c: Context, n: Expr) -> None:
         """From now on, the writes of this node are the confirmed ones. The other node must have ended its service."""
-        is_starting = some(RUN, lambda p: _is_granted(c, p, "start", _peer(n)))
-        c.when(c.view[n] == "disconnected", ~c.primary[_peer(n)], ~is_starting)
+        c.when(c.view[n] == "disconnected", ~_is_in_use(c, _peer(n)))
         _write_record(c, lambda m: m == n)
         c.lacks[:], c.up_to_date[n] = lambda m: m != n, True
 
@@ -270,13 +291,12 @@ def auxiliary_invariants(c: Context) -> dict[str, Expr]:
     def is_excluded(n: Expr, peer: Expr) -> Expr:
         """Whether the replica can neither be claimed nor recorded as current before the link returns."""
         is_being_added = some(RUN, lambda p: (c.replica[p] == "recording") & c.unchanged[p])
-        return ~c.up_to_date[n] | ~(c.current[n] | c.link | (c.view[peer] == "peer_up_to_date") | is_being_added)
+        is_unseen = ~c.link & (c.view[peer] != "peer_up_to_date")
+        is_ignored = ~c.up_to_date[peer] & ~c.primary[peer] & ~_is_in_use(c, n)
+        return ~c.up_to_date[n] | (~c.current[n] & ~is_being_added & (is_unseen | is_ignored))
 
     def is_cut_off(n: Expr) -> Expr:
         return (c.view[n] == "disconnected") & c.up_to_date[n]
-
-    def is_in_use(n: Expr) -> Expr:
-        return c.primary[n] | some(RUN, lambda p: _is_granted(c, p, "start", n))
 
     def is_sole_writer(n: Expr) -> Expr:
         return may_go_alone(n) & ~c.lacks[n]
@@ -298,5 +318,5 @@ def auxiliary_invariants(c: Context) -> dict[str, Expr]:
         "WriterExcludesPeer": of_both(
             lambda n, peer: implies(is_sole_writer(n), is_excluded(peer, n) & ~is_sole_writer(peer))
         ),
-        "AbandonedIsUnused": of_both(lambda n, _: implies(may_go_alone(n) & c.lacks[n], ~is_in_use(n))),
+        "AbandonedIsUnused": of_both(lambda n, _: implies(may_go_alone(n) & c.lacks[n], ~_is_in_use(c, n))),
     }

@@ -51,6 +51,7 @@ WEAKENED = {
     "peer is not inspected": weaken("replica.inspecting.connected", guard=ALWAYS).replace_rows(
         {"replica.inspecting.accurate": ()}
     ),
+    "node without its disk trusts its view": REPLICA.replace_rows({"replica.inspecting.diskless": ()}),
     "repeated claim writes nothing": REPLICA.replace_rows(
         {"replica.claiming.foreign": (NO_REWRITE, REPLICA.by_id["replica.claiming.foreign"])}
     ),

@@ -303,6 +303,12 @@ class ServiceDriver(ABC):
         """
         return None
 
+    def repeat_claim(self, sid: str, config: Config) -> None:  # noqa: B027 - optional
+        """Make a device that still waits for a claim request it again, unless it is doing so.
+
+        Called when I/O is suspended although this node has the only current replica. Raises :class:`ServiceError`.
+        """
+
     def check_recovery(self, sid: str, config: Config) -> str:
         """Return what prevents a recovery of the service without a loss of data, for operators; "" if nothing does.
 

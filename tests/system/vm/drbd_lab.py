@@ -82,7 +82,7 @@ class Server:
         """What the kernel's messages show: "primary" while DRBD has that role, and "address" for the virtual one."""
         self.was_reset = False
         """Whether softdog has expired. That switches the server off, because this kernel cannot reboot then."""
-        self._lab, self._kernel = lab, ExitStack()
+        self._lab, self._kernel, self._has_halted = lab, ExitStack(), False
         for link in (0, 1):
             lab.net.add_tap(namespaces[0], link)
         subprocess.run(["mkfs.ext4", "-q", self.system_disk, "512M"], check=True, capture_output=True)
@@ -93,7 +93,7 @@ class Server:
             disk.truncate(DISK_BYTES)
 
     def power_on(self) -> None:
-        lab, number, self.was_reset = self._lab, self.namespaces[0], False
+        lab, number, self.was_reset, self._has_halted = self._lab, self.namespaces[0], False, False
         command = [*lab.net.command_prefix(number), str(KERNEL), "mem=768M", "con=null", "ssl=null", "con0=null,fd:1"]
         command += [f"uml_dir={lab.path}", f"ubda={self.system_disk}", f"ubdb={self.data_disk}"]
         command += [f"eth{link}=tuntap,tap{link},02:00:00:00:0{link}:0{number}" for link in (0, 1)]
@@ -116,6 +116,11 @@ class Server:
         self.holds.clear()
         self._lab.record(self, "power is off")
 
+    def shut_down(self) -> None:
+        self.run("systemd-run --on-active=1 systemctl poweroff")
+        wait_for(f"{self.name} to power off", lambda: self._has_halted)
+        self.power_off()
+
     def _read_console(self, kernel: subprocess.Popen[bytes]) -> None:
         assert kernel.stdout
         for line in (raw.decode(errors="replace").strip() for raw in kernel.stdout):
@@ -123,6 +128,8 @@ class Server:
                 os.killpg(kernel.pid, signal.SIGKILL)
                 self.holds.clear()
                 self.was_reset = True
+            elif re.search("reboot: (Power down|System halted)", line):
+                self._has_halted = True
             elif role := re.search(r" role\( \w+ -> (\w+) \)", line):
                 (self.holds.add if role[1] == "Primary" else self.holds.discard)("primary")
             elif f" inet {self._lab.address}/" in line:

@@ -85,6 +85,10 @@ def test_unsafe_option_in_the_kernel_is_refused(lab: Lab, alpha: RemoteDriver) -
         alpha("start")
     lab.alpha.run("drbdadm adjust shop")
     alpha("start")
+    lab.alpha.run("drbdsetup disk-options 0 --fencing=dont-care")
+    assert "the kernel lacks" in alpha("read_replica").risk
+    assert "the kernel lacks" in lab.alpha.try_run(f"hacore add {SID}")[1], "a running primary is not adopted"
+    lab.alpha.run("drbdadm adjust shop")
 
 
 def test_open_device_is_not_stopped_and_broken_files_prevent_no_stop(lab: Lab, alpha: RemoteDriver) -> None:

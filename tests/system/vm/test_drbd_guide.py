@@ -124,17 +124,44 @@ def test_stale_secondary_is_refused_until_the_primary_returns(shop: Shop) -> Non
     assert shop.check() is primary
 
 
-def test_suspended_io_is_reported_and_resumed(shop: Shop) -> None:
-    """A pipe delays the handler, because an outage of the store would also delay the report."""
+def test_stale_secondary_is_refused_while_the_current_disk_is_missing(shop: Shop) -> None:
     primary = shop.check()
-    primary.run("mv /usr/bin/hacore /usr/bin/hacore.real; mkfifo /run/gate")
-    wrapper = '#!/bin/sh\n[ $1 != replica ] || read _ < /run/gate\nexec hacore.real "$@"'
+    lose_the_only_current_server(shop, primary)
+    stale = shop.lab.get_peer(primary)
+    boot(primary)
+    shop.wait_for_rows(primary)
+    primary.run(f"hacore stop {GROUP} --wait 300; drbdadm detach shop")
+    shop.lab.net.heal()
+    wait_for("the connection", lambda: stale.run("drbdadm dstate shop").startswith("UpToDate/Diskless"))
+
+    def is_reported() -> bool:
+        status = shop.lab.read_status()
+        return bool(status and all(it.device and it.device.link == "connected" for it in status.replicas))
+
+    wait_for("a check of the connected replicas", is_reported)
+    assert "no current replica" in stale.try_run("hacore replica claim drbd:shop")[1]
+    primary.run(f"drbdadm disconnect shop; drbdadm adjust shop; hacore start {GROUP}")
+    shop.check()
+
+
+def test_orderly_shutdown_of_each_server(shop: Shop) -> None:
+    for server in (primary := shop.check(), shop.lab.get_peer(primary)):
+        server.shut_down()
+        shop.wait_for_rows(shop.lab.get_peer(server))
+        boot(server)
+        shop.check()
+
+
+def test_suspended_io_is_reported_and_resumed(shop: Shop) -> None:
+    """The handler fails for some time, as it does when DRBD gives up after a long outage of the store."""
+    primary = shop.check()
+    primary.run("mv /usr/bin/hacore /usr/bin/hacore.real")
+    wrapper = '#!/bin/sh\n[ $1 != replica ] && exec hacore.real "$@"'
     primary.run(f"echo '{wrapper}' > /usr/bin/hacore; chmod +x /usr/bin/hacore")
     shop.lab.break_replication()
     shop.wait_for_warning("replica_suspended")
-    primary.run("echo > /run/gate")
+    primary.run("mv /usr/bin/hacore.real /usr/bin/hacore")
     shop.wait_for_rows(primary)
-    primary.run("mv /usr/bin/hacore.real /usr/bin/hacore; rm /run/gate")
     shop.lab.net.heal()
     assert shop.check() is primary
 

@@ -58,6 +58,7 @@ def test_outdated_replica_is_named(degraded: FakeCluster, command: str, text: st
         ({"link": "resyncing", "is_current": False, "synced_percent": 40}, "replica_resyncing", "40 % done"),
         ({"link": "split_brain"}, "replica_split_brain", "on node2 has a split brain"),
         ({"link": "standalone"}, "replica_disconnected", "on node2 is standalone"),
+        ({"risk": "run `adjust`"}, "replica_unsafe", "on node2 is unsafe: run `adjust`"),
         ({"is_suspended": True}, "replica_suspended", "on node2 wait"),
     ],
 )
@@ -103,6 +104,11 @@ def test_waiting_recovery_names_the_way_out(degraded: FakeCluster) -> None:
 def test_acceptance_is_refused(degraded: FakeCluster, state: str, name: str, node: str, reason: str) -> None:
     place(degraded, state)
     assert reason in degraded.run_refused("replica", "accept-loss", name, node, "--yes")
+
+
+def test_acceptance_needs_a_service(degraded: FakeCluster) -> None:
+    degraded.write(**{RESOURCES: {}, STATUS: {}})
+    assert "add the service first" in degraded.run_refused(*ACCEPT, "node2", "--yes")
 
 
 def test_damaged_record_is_repaired_by_naming_a_node(degraded: FakeCluster) -> None:

@@ -53,6 +53,8 @@ def files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         (tmp_path / name).chmod(0o755)
     (tmp_path / "module").write_text("version: 8.4.11 (api:1/proto:86-101)\n")
     (tmp_path / "files").write_text(FILES.replace("/usr/bin/", f"{tmp_path}/"))
+    (tmp_path / "hacore.toml").touch()
+    monkeypatch.setattr(drbd, "HANDLER_DIR", tmp_path)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     monkeypatch.setattr(drbd, "MODULE_STATUS", tmp_path / "module")
     return tmp_path / "files"
@@ -77,6 +79,7 @@ def test_configuration_of_the_guide_is_accepted(files: Path) -> None:
         ("resource-and-stonith", "resource-only", "set disk { fencing resource-and-stonith; }"),
         ("|| exit 1", "|| exit 4", "set handlers { fence-peer"),
         ("/hacore replica", "/missing replica", "set handlers { fence-peer"),
+        ("/hacore replica", "/hacore -C /missing replica", "the directory of hacore.toml"),
         ("fence-peer ", "split-brain ", "set handlers { fence-peer"),
     ],
 )
@@ -88,7 +91,8 @@ def test_unsafe_line_is_refused_with_its_fix(files: Path, old: str, new: str, fi
         DrbdDriver(files.parent, "alpha").start(SID, {})
     assert fix in str(at_add.value)
     assert "s3cret" not in str(at_add.value)
-    assert str(at_add.value) == str(at_start.value)
+    report = DrbdDriver(files.parent, "alpha").read_replica(SID, {})
+    assert str(at_add.value) == str(at_start.value) == f"{SID}: {report and report.risk}"
 
 
 def test_node_that_the_resource_does_not_name_is_refused(files: Path) -> None:

@@ -62,6 +62,8 @@ def test_only_a_current_node_starts_or_claims(cluster: FakeCluster, current: lis
         ([A], view(primary=False), BOTH),
         (BOTH, view(peer=False), [A]),
         (BOTH, view(own=False), [B]),
+        (BOTH, view(primary=False, own=False), [B]),
+        ([A], view(own=False), [B]),
         ([A, "former"], view(), BOTH),
     ],
 )
@@ -80,6 +82,7 @@ def test_check_records_the_disks(
         (BOTH, view(primary=False, peer=False)),
         (BOTH, view(own=False, peer=False)),
         (None, None),
+        ([A], view(primary=False, own=False)),  # it has booted without its disk, so the peer may lag unnoticed
         ([B], view(primary=False)),  # a secondary that has not noticed the loss of its link
         ([B], view()),
     ],
@@ -113,7 +116,10 @@ def test_restored_record_is_corrected_once_the_replicas_are_connected(
 ) -> None:
     record(cluster, restored)  # in truth, only A has all writes
     check(cluster, B, lambda: view(primary=False, own=False))
-    assert (run(cluster, A, FOR_START), run(cluster, B, FOR_START)) == ("done", "refused")
+    if restored != [B]:  # otherwise B's device refuses the promotion until the end of the resynchronisation
+        assert (run(cluster, A, FOR_START), run(cluster, B, FOR_START)) == ("done", "refused")
+    check(cluster, A if restored != [B] else B, lambda: view(primary=False))
+    assert cluster.value(KEY) == {"current": BOTH}
 
 
 @pytest.mark.parametrize(
@@ -122,6 +128,7 @@ def test_restored_record_is_corrected_once_the_replicas_are_connected(
         ("started", A, {}, "done"),
         ("freeze", A, {}, "done"),
         ("stopped", B, {}, "done"),
+        ("new", B, {}, "done"),
         ("freeze", B, {"disarm": {"mode": "ignore", "state": "disarmed"}}, "done"),
         ("started", B, {"nodes": "damaged"}, "done"),
         ("started", B, {}, "refused"),

@@ -22,7 +22,7 @@ from hacore.drivers.services.settings import get_duration_s, validate_durations,
 from hacore.linux.clock import now_s
 from hacore.linux.process_search import command_line, is_from_trusted_user, processes_newest_first
 
-MODULE_STATUS = Path("/proc/drbd")
+MODULE_STATUS, HANDLER_DIR = Path("/proc/drbd"), Path("/etc/hacore")
 START_TIMEOUT_S, COMMAND_TIMEOUT_S, RETRY_INTERVAL_S = 60.0, 20.0, 0.5
 HANDLER = " replica claim drbd:$DRBD_RESOURCE && exit 4 || exit 1"  # after the path of hacore; 4: the peer is outdated
 SAFE_NET_VALUES = {  # the first is DRBD's default
@@ -55,7 +55,7 @@ class DrbdDriver(ServiceDriver):
         if re.fullmatch(r"all|(minor-)?\d+", _name(sid)):
             raise ServiceError(f"{sid}: DRBD's tools do not take this for the name of one resource; rename it")
         if files := _read_files(sid):
-            _require_safe_files(sid, files)
+            _require_safe(sid, files, _read_state(sid))
 
     @staticmethod
     def list_exclusive_uses(sid: str, config: Config) -> list[str]:
@@ -82,18 +82,17 @@ class DrbdDriver(ServiceDriver):
         if not MODULE_STATUS.exists() or not MODULE_STATUS.read_text().startswith("version: 8.4."):
             raise StartRefusedError(f"{sid}: DRBD 8.4 is not loaded; run `apt-get install drbd-utils; modprobe drbd`")
         files = _read_files(sid)
-        if len(nodes := self._list_nodes(files)) != 2 or self.node not in nodes:  # noqa: PLR2004 - itself and its peer
+        if self.node not in (nodes := self._list_nodes(files)) or len({*nodes} - {self.node}) != 1:
             raise StartRefusedError(f"{sid}: define it in /etc/drbd.d, with two sections: `on {self.node}`, `on PEER`")
-        _require_safe_files(sid, files)
-        has_disk = set(_read_state(sid)["device disk"]) - {"Diskless"}  # the kernel keeps `fencing` with the disk
-        if has_disk and (lines := _list_missing_lines(_run(sid, "drbdsetup", "show", _name(sid)))):
-            raise StartRefusedError(f"{sid}: the kernel lacks {' '.join(lines)}; run `drbdadm adjust {_name(sid)}`")
+        _require_safe(sid, files, _read_state(sid))
 
     def probe(self, sid: str, config: Config) -> bool:
         """Whether the resource is primary, or is being promoted."""
         state = _read_state(sid)
         if "Primary" not in state["resource role"]:  # the role is read again, because a promotion may just have ended
-            return any(map(_is_being_promoted, state["device minor"])) or self.probe_copy(sid, config)
+            # A command cannot be killed while it waits in the kernel for the handler.
+            is_waiting = any(_is_running(rf"drbdsetup\S* primary {minor}\b") for minor in state["device minor"])
+            return is_waiting or self.probe_copy(sid, config)
         if state["resource suspended"] != ["no"]:  # later members hang, but so would their restart
             raise ServiceError(f"{sid}: I/O is suspended until the peer or the store is reachable; see `hacore status`")
         return True
@@ -116,13 +115,25 @@ class DrbdDriver(ServiceDriver):
             is_peer_current=link in {"connected", "resyncing"} and set(state["peer-device peer-disk"]) == {"UpToDate"},
             is_suspended=bool(set(state["resource suspended"]) - {"no"}),
             synced_percent=100 * (size_kib - behind_kib) // size_kib if link == "resyncing" and size_kib else None,
+            risk=_explain_risk(sid, files, state),
         )
+
+    def repeat_claim(self, sid: str, config: Config) -> None:
+        """Disconnect, because only that makes DRBD run its handler again. ``resume-io`` would bypass the handler.
+
+        DRBD gives up if the handler fails, and after 10 minutes.
+        """
+        state, name = _read_state(sid), _name(sid)
+        is_waiting = "fencing" in "".join(state["resource suspended"]) and _find_link(sid, state) == "disconnected"
+        if is_waiting and not _is_running(rf"drbdadm\S* fence-peer {re.escape(name)}$"):
+            _run(sid, "drbdadm", "disconnect", name)
+            _run(sid, "drbdadm", "connect", name)
 
     def start(self, sid: str, config: Config) -> None:
         """Promote the resource, with retries: DRBD may notice a lost primary late, or refuse despite the handler."""
+        self.check_prerequisites(sid, config)
         if self.probe_copy(sid, config):
             return
-        self.check_prerequisites(sid, config)
         if not _read_state(sid):
             _run(sid, "drbdadm", "up", _name(sid))
 
@@ -199,16 +210,28 @@ def _list_missing_lines(text: str) -> list[str]:
     return lines if is_fenced else [*lines, "disk { fencing resource-and-stonith; }"]
 
 
-def _require_safe_files(sid: str, files: str) -> None:
+def _require_safe(sid: str, files: str, state: State) -> None:
+    if risk := _explain_risk(sid, files, state):
+        raise StartRefusedError(f"{sid}: {risk}")
+
+
+def _explain_risk(sid: str, files: str, state: State) -> str:
+    """Return what must change in the files, or else in the kernel; "" if both are safe."""
     fixes = [f"set {line}" for line in _list_missing_lines(files)]
-    handler = re.fullmatch(rf"(/\S+)( -C /\S+)?{re.escape(HANDLER)}", "".join(_find_values(files, "fence-peer")))
+    handler = re.fullmatch(rf"(/\S+)(?: -C (/\S+))?{re.escape(HANDLER)}", "".join(_find_values(files, "fence-peer")))
     if not handler or not shutil.which(handler[1]):
         fixes.append(f'set handlers {{ fence-peer "{shutil.which("hacore") or "/usr/bin/hacore"}{HANDLER}"; }}')
+    elif not Path(handler[2] or HANDLER_DIR, "hacore.toml").exists():
+        fixes.append(f"give the fence-peer handler the directory of hacore.toml, as in `{handler[1]} -C DIR replica`")
     if _find_values(files, "become-primary-on"):
         fixes.append("remove become-primary-on")
     if fixes:
         advice = f"in /etc/drbd.d of both nodes, {', '.join(fixes)}, and run `drbdadm adjust {_name(sid)}`"
-        raise StartRefusedError(f"{sid}: its DRBD configuration can lose data; {advice}")
+        return f"its DRBD configuration can lose data; {advice}"
+    has_disk = set(state["device disk"]) - {"Diskless"}  # the kernel keeps `fencing` with the disk
+    if has_disk and (lines := _list_missing_lines(_run(sid, "drbdsetup", "show", _name(sid)))):
+        return f"the kernel lacks {' '.join(lines)}; run `drbdadm adjust {_name(sid)}`"
+    return ""
 
 
 def _read_state(sid: str) -> State:
@@ -221,10 +244,9 @@ def _read_state(sid: str) -> State:
     return state
 
 
-def _is_being_promoted(minor: str) -> bool:
-    """Whether a command waits in the kernel for the handler, where it cannot be killed."""
+def _is_running(command_pattern: str) -> bool:
     return any(
-        re.match(rf"\S*drbdsetup\S* primary {minor}\b", " ".join(command_line(found))) and is_from_trusted_user(found)
+        re.match(rf"\S*{command_pattern}", " ".join(command_line(found))) and is_from_trusted_user(found)
         for found in processes_newest_first()
     )
 
@@ -236,6 +258,7 @@ def _find_link(sid: str, state: State) -> Link:
         return "resyncing" if re.search("Sync|BitMap", "".join(state["peer-device replication"])) else "connected"
     if set(state["connection connection"]) - {"StandAlone"}:
         return "disconnected"
-    log = _run(sid, "dmesg").rpartition(f"drbd {_name(sid)}: conn( StandAlone -> ")[2]  # the state has no reason
+    log = run(sid, ("dmesg",), COMMAND_TIMEOUT_S).output  # the state has no reason
+    log = log.rpartition(f"drbd {_name(sid)}: conn( StandAlone -> ")[2]
     is_split = any(f"drbd{minor}: Split-Brain detected but" in log for minor in state["device minor"])
     return "split_brain" if is_split else "standalone"
