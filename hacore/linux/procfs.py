@@ -15,6 +15,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import lru_cache
+from pathlib import Path
 
 from hacore.linux.pidfd import open_pidfd, signal_pidfd
 
@@ -91,6 +92,13 @@ def _parse_mounts(table: bytes) -> list[Mount]:
         is_read_only = flags.partition(",")[0] == "ro"
         mounts.append(Mount(device, _unescape(root), _unescape(point), filesystem, _unescape(source), is_read_only))
     return mounts
+
+
+def find_mount(path: str, mounts: list[Mount]) -> Mount | None:
+    """Return the mount that has the absolute path. Symbolic links are not followed, because a file server may hang."""
+    points = {str(directory) for directory in (Path(path), *Path(path).parents)}
+    above = [mount for mount in mounts if mount.point in points]
+    return max(reversed(above), key=lambda mount: len(mount.point), default=None)  # on one point, the last is visible
 
 
 def read_mount_tables() -> Iterator[tuple[int, list[Mount]]]:

@@ -4,11 +4,12 @@ The kernel still delivers the writes of a killed process, possibly minutes later
 interface shows all such writes, nor which service has made them. So the question is asked for the whole machine, and
 storage counts as shared unless it is known to be local.
 
-Only /proc and /sys are read, which answer even if the storage does not.
+Only /proc, /sys and fstab are read, which answer even if the storage does not.
 """
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -18,6 +19,7 @@ from hacore.linux import procfs
 from hacore.linux.procfs import Mount
 
 SYSFS = Path("/sys")
+FSTAB = "/etc/fstab"
 CPU_INFO = Path("/proc/cpuinfo")
 HOST_PID_NAMESPACE = "pid:[4026531836]"  # PROC_PID_INIT_INO
 
@@ -78,8 +80,24 @@ class SharedStorage:
 
 def is_shared(mount: Mount) -> bool:
     """Whether the file system is writable, and its type is not known to be local."""
-    is_local = mount.filesystem in LOCAL_FILESYSTEMS or mount.point.startswith(KERNEL_INTERFACES)
-    return not is_local and not mount.is_read_only
+    is_known = mount.filesystem in LOCAL_FILESYSTEMS or mount.point.startswith(KERNEL_INTERFACES)
+    return not is_known and not mount.is_read_only
+
+
+def is_local(path: str) -> bool:
+    """Whether the path is on a file system of a local type. Its disk may be shared all the same."""
+    mount = procfs.find_mount(path, procfs.read_mounts("self"))
+    return mount is not None and mount.filesystem in LOCAL_FILESYSTEMS
+
+
+def find_unmounted(path: str) -> str:
+    """Return a mount point of /etc/fstab that contains the path, but is not mounted; else "". Raises OSError."""
+    lines = (line.split() for line in os.fsdecode(procfs.read_file(FSTAB) or b"").splitlines())
+    points = {os.path.normpath(words[1]) for words in lines if words[1:] and not words[0].startswith("#")}
+    points -= {mount.point for mount in procfs.read_mounts("self")}
+    return min(
+        (point for point in points if Path(path).is_relative_to(point) and not Path(point).is_symlink()), default=""
+    )
 
 
 def _is_container() -> bool:

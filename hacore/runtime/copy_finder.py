@@ -86,7 +86,7 @@ class CopyFinder:
     def _stop(self, job: Job, own: Sequence[Job]) -> str:
         """If a member cannot be stopped, the members before it keep running, because it may still use them."""
         for member in reversed(self._list_copies(job, own)):
-            for command in self._list_revived(job, member):
+            for command in self._list_stop_commands(member):
                 helper_process.run(member.sid, command, ENGINE_TIMEOUT_S)  # the next probe shows the result
             self._driver(member).stop(*member, None)
             self._found[job.sid][member.sid] = False
@@ -104,21 +104,26 @@ class CopyFinder:
         found = self._found[job.sid]
         with suppress(ServiceError):  # an error shows neither a copy nor the end of one
             driver = self._driver(member)
-            runs = bool(self._list_revived(job, member)) or driver.probe_copy(*member)
+            runs = self._was_revived(job, member) or driver.probe_copy(*member)
             runs = runs or (found.get(member.sid, False) and driver.probe(*member))
             found[member.sid] = runs and not self._is_shared(member)
         if found.get(member.sid) and any(self._is_part_of(member, service) for service in own):
             found[member.sid] = False
         return found.get(member.sid, False)
 
-    def _list_revived(self, job: Job, member: Member) -> Sequence[Sequence[str]]:
-        """Return commands that stop what an engine has started again after this node failed with the service.
+    def _was_revived(self, job: Job, member: Member) -> bool:
+        """Whether an engine has started a part of the service again after this node failed with it.
 
         A probe misses the container of an inactive unit. The record of the last start outlasts the reboot as a file.
         """
         with suppress(ServiceError):
-            if not self.shares_machine and self.workers.started.path(job.sid).exists():
-                return self._driver(member).check_starters(*member).stop_commands
+            return self.workers.started.path(job.sid).exists() and bool(self._list_stop_commands(member))
+        return False
+
+    def _list_stop_commands(self, member: Member) -> Sequence[Sequence[str]]:
+        """Return commands for what another starter has started. A guest's clean shutdown would write for minutes."""
+        with suppress(ServiceError):
+            return () if self.shares_machine else self._driver(member).check_starters(*member).stop_commands
         return ()
 
     def _is_shared(self, member: Member) -> bool:

@@ -45,6 +45,17 @@ def test_guest_that_gets_autostart_later_is_stopped_after_the_boot(cluster: Engi
     assert cluster.b.is_running("app")
 
 
+def test_guest_that_libvirt_starts_on_another_node_gets_no_time_to_write(cluster: EngineCluster) -> None:
+    """It ignores the request to shut down, and its timeout is longer than the test waits."""
+    for machine in cluster.machines:
+        machine.define_guest("app")
+    cluster.a.run_ok("virsh undefine --keep-nvram app")
+    cluster.add("libvirt:app", "--set file=/srv/app.xml --stop-timeout 3600")
+    cluster.b.run_ok("virsh start app")
+    cluster.wait_for("the report", lambda: cluster.a.has("hacore status | grep 'second copy .* was stopped on b'"))
+    assert [machine.is_running("app") for machine in cluster.machines] == [True, False]
+
+
 def test_container_and_guest_of_inactive_units_are_stopped_after_the_boot(cluster: EngineCluster) -> None:
     for machine in cluster.machines:
         machine.write_project("app")

@@ -49,3 +49,12 @@ def test_group_follows_the_health_of_its_container(cluster: EngineCluster, engin
     a.run(": > /srv/shared/order; systemctl poweroff")
     cluster.wait_for("the shutdown", lambda: not a.is_on())
     assert (a.shared / "order").read_text().split() == ["next", "app"]
+
+
+def test_copy_that_was_started_by_hand_on_another_node_is_stopped(cluster: EngineCluster) -> None:
+    for machine in cluster.machines:
+        machine.write_project("app", restart="always")
+    cluster.add("container:shop", "--set compose=/srv/app/docker-compose.yml")
+    cluster.b.run_ok("cd /srv/app; docker compose up -d")
+    cluster.wait_for("the report", lambda: cluster.a.has("hacore status | grep 'second copy .* was stopped on b'"))
+    assert [machine.is_running("app") for machine in cluster.machines] == [True, False]

@@ -2,6 +2,7 @@
 
 import json
 import os
+import shlex
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -193,6 +194,74 @@ def test_ordinary_project_starts_as_with_compose(machine: EngineMachine, engine:
     machine.run_ok(f"{engine} exec my-app-app-1 sh -c 'read word < /run/secrets/word; test $word = open'")
 
 
+def test_project_with_a_network_and_replicas(machine: EngineMachine, engine: str, start: DriverCall) -> None:
+    """It also has a secret from .env, a fixed name, and an optional dependency in another profile."""
+    db: dict[str, Any] = {"image": IMAGE, "command": "work db", "container_name": "db", "env_file": ".env"}
+    db |= {"secrets": ["word"], "networks": {"lan": {"ipv4_address": "198.51.100.9"}}}
+    db["healthcheck"] = {"test": ["CMD", "true"], "interval": "1s"}
+    needs = {"db": {"condition": "service_healthy"}, "debug": {"condition": "service_started", "required": False}}
+    app = {**WORK, "deploy": {"replicas": 2}, "depends_on": needs}
+    lan = {"internal": True, "ipam": {"config": [{"subnet": "198.51.100.0/24"}]}}
+    services = {"app": app, "db": db, "debug": {**WORK, "profiles": ["debug"]}}
+    machine.write("/srv/app/.env", "WORD=open")
+    call = start({"services": services, "networks": {"lan": lan}, "secrets": {"word": {"environment": "WORD"}}})
+    machine.run_ok("rm /srv/app/.env")
+    machine.run_ok(f"{engine} exec db sh -c 'read word < /run/secrets/word; test $word$WORD = openopen'")
+    assert len(call("list_main_pids")) == 3
+    ping = "busybox ping -c 1 -W 2 198.51.100.9"
+    assert machine.has(ping)
+    call("kill")
+    assert not machine.has(ping)
+    assert not machine.has(FIND)
+
+
+def test_grace_period_gives_a_container_more_time(machine: EngineMachine, start: DriverCall) -> None:
+    saving = "sh -c 'trap \"sleep 5; touch /srv/saved; exit\" TERM; sleep 99d & wait'"
+    db = {**WORK, "command": saving, "stop_grace_period": "10m", "volumes": ["/srv/app:/srv"], "depends_on": ["app"]}
+    machine.run_ok("rm -f /srv/app/saved")
+    start({"services": {"app": {**WORK, "deploy": {"replicas": 4}}, "db": db}})("stop", 15)
+    assert machine.has("test -e /srv/app/saved")
+
+
+@pytest.mark.parametrize("engine", ["docker"])
+def test_pause_is_no_failure_and_prevents_no_kill(machine: EngineMachine, start: DriverCall) -> None:
+    call = start(options="--health-cmd true --health-interval 1s")
+    check = f"sh -c {shlex.quote(call('find_health_check').command)}"
+    machine.run_ok(f"for i in $(seq 60); do {check} && break; sleep 1; done; docker pause my-app")
+    machine.run_ok("timeout 60 sh -c 'until docker inspect my-app | grep unhealthy; do sleep 0.2; done'")
+    assert machine.run(check).returncode == 127
+    call("kill")
+    assert not machine.is_running("app")
+
+
+@pytest.mark.parametrize(
+    ("options", "risk"),
+    [
+        ("", "/data is an anonymous volume"),
+        ("-v /srv/app:/data", "/srv/app is writable and on a local disk"),
+        ("--mount type=volume,src=own,dst=/data/", "its own volume own"),
+        ("--volume=nfs:/data -v /etc/hosts:/etc/hosts:ro -v /run/app:/run", ""),
+        ("--tmpfs /data", ""),
+    ],
+)
+def test_data_that_would_not_move_is_reported(machine: EngineMachine, engine: str, options: str, risk: str) -> None:
+    machine.run_ok(f"""
+        tar -C /run/image -c . | {engine} import -c 'VOLUME /data' - localhost/data
+        {engine} volume inspect nfs || {engine} volume create -o type=nfs -o o=addr=192.0.2.1 -o device=:/data nfs
+    """)
+    found = machine.call("check_recovery", SID, {"engine": engine, "image": "localhost/data", "options": options})
+    assert risk in found if risk else not found
+
+
+def test_start_is_refused_without_the_file_system_of_its_data(machine: EngineMachine, start: DriverCall) -> None:
+    machine.run_ok("mkdir -p /srv/files; echo 'files /srv/files/ tmpfs noauto' > /etc/fstab")
+    with pytest.raises(ServiceError, match="run `mount /srv/files`"):
+        start({"services": {"app": {**WORK, "volumes": ["/srv/files/app:/data"]}}})
+    machine.run_ok("mount /srv/files; mkdir /srv/files/app")
+    start({"services": {"app": {**WORK, "volumes": ["/srv/files/app:/data"]}}})("stop", 0)
+    machine.run_ok("umount /srv/files; : > /etc/fstab")
+
+
 def test_server_that_exits_with_0_has_failed(machine: EngineMachine, engine: str, start: DriverCall) -> None:
     db = {**WORK, "command": "sh -c 'trap \"exit 0\" TERM; sleep 99d & wait'", "restart": "unless-stopped"}
     call = start({"services": {"app": WORK, "db": db}})
@@ -240,7 +309,7 @@ def test_container_with_the_engines_socket_is_not_contained(start: DriverCall) -
 def test_disk_of_a_volume_must_be_unmounted(machine: EngineMachine, start: DriverCall, disk: str) -> None:
     volumes = {"data": {"driver_opts": {"type": "ext4", "device": disk}}, "cache": None}
     call = start({"services": {"app": {**WORK, "volumes": ["data:/data", "cache:/cache"]}}, "volumes": volumes})
-    assert "its own volume cache" in call("check_recovery")
+    assert "its own volume my-app_cache" in call("check_recovery")
     call("kill")
     assert not machine.has(f"findmnt {disk}")
     call("start")

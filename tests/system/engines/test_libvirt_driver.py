@@ -104,6 +104,19 @@ def test_loss_of_data_at_the_next_boot_is_reported(machine: EngineMachine, guest
         guest("start")
 
 
+@pytest.mark.parametrize(
+    ("change", "risk"),
+    [
+        ("s#<os>#<os firmware='efi'>#", "UEFI variables in /var/lib/libvirt/qemu/nvram"),
+        ("s#'block'#'volume'#; s#dev='/dev/disk/by-id/SHARED'#pool='own' volume='web'#", "local disk /srv/own/web"),
+    ],
+)
+def test_local_data_is_reported(machine: EngineMachine, guest: DriverCall, change: str, risk: str) -> None:
+    machine.run_ok("mkdir -p /srv/own; touch /srv/own/web; virsh pool-create-as own dir --target /srv/own || :")
+    machine.run_ok(f'sed -i "{change}" {FILE}')
+    assert risk in guest("check_recovery")
+
+
 def test_imitation_is_no_guest(machine: EngineMachine, guest: DriverCall) -> None:
     machine.run_ok("systemd-run --unit imitation sh -c 'sleep 1000; :' -name guest=web,debug-threads=on")
     assert not guest("probe")

@@ -17,22 +17,29 @@ import msgspec
 from hacore.drivers.services.base import Config, ServiceError
 from hacore.drivers.services.effects.starters import is_available
 from hacore.drivers.services.execution.helper_process import HelperTimeoutError, run
+from hacore.drivers.services.execution.operation import wait_until
 from hacore.linux import procfs
 from hacore.protocol.requests import JSON
 
 CALL_TIMEOUT_S, QUERY_TIMEOUT_S = 20.0, 5.0
 """The second is for questions that a probe can do without."""
+DEFAULT_GRACE_S, POLL_INTERVAL_S = 10, 0.05
 
 _LABEL, _JOB_LABEL = "hacore.service", "hacore.may-complete"
 _CONTROLS_NODE = re.compile(r"/|(/var)?/run(/.*)?|.*\.sock(et)?")
 """The paths through which a container can hand work to the node's daemons."""
 # With 127, the result is unknown. A dockerd that returns reports `starting` again, so the first pass is recorded.
+# Docker calls a container unhealthy without a failed check from a pause, as for `docker commit`, until the next check.
 _HEALTH_COMMAND = """states=$({guard} timeout -s KILL 8 {engine} inspect --format '{template}' {ids}) ||
     {{ echo '{engine} does not answer' >&2; exit 127; }}
 test -e {marker} || early='|starting'
+echo "$states" | grep -Eo "[^/]*: paused" >&2 && exit 127
 echo "$states" | grep -Eo "[^/]*: (unhealthy$early)" && exit 1
 touch {marker} || true"""
-_HEALTH = "{{if .State.Running}}{{.Name}}: {{.State.Health.Status}}{{end}}"
+_HEALTH = (
+    "{{if .State.Running}}{{.Name}}: {{with .State.Health}}"
+    '{{if and (eq .Status "unhealthy") (not .FailingStreak)}}paused{{else}}{{.Status}}{{end}}{{end}}{{end}}'
+)
 
 
 class Container(msgspec.Struct, frozen=True):
@@ -42,6 +49,7 @@ class Container(msgspec.Struct, frozen=True):
     name: str
     main: procfs.Process | None
     stop_signal: int
+    grace_s: float
     may_complete: bool
     network: str
     """The file that keeps its own network namespace alive; "" if it has none."""
@@ -66,6 +74,7 @@ class Container(msgspec.Struct, frozen=True):
             name=found["Name"].removeprefix("/"),
             main=procfs.read_process(found["State"]["Pid"]),
             stop_signal=_parse_signal(str(config.get("StopSignal", ""))),
+            grace_s=max(1, config.get("StopTimeout") or DEFAULT_GRACE_S),
             may_complete=_JOB_LABEL in config["Labels"],
             network=found["NetworkSettings"]["SandboxKey"] if has_network else "",
             volumes=[mount["Source"] for mount in mounts if mount["Type"] == "volume"],
@@ -76,12 +85,21 @@ class Container(msgspec.Struct, frozen=True):
     def is_alive(self) -> bool:
         return self.main is not None and procfs.is_alive(self.main)
 
+    def stop(self, within_s: float) -> None:
+        """Send the stop signal, and SIGKILL after the time. Raises OSError."""
+        if self.main:
+            procfs.send_signal(self.main, self.stop_signal)
+            wait_until(lambda: not self.is_alive(), within_s, POLL_INTERVAL_S)
+            procfs.send_signal(self.main, signal.SIGKILL)
+
 
 def _is_server(service: Mapping[str, Any]) -> bool:
     """Whether a service of a Compose project is meant to keep running."""
     check = service.get("healthcheck", {})
     is_checked = check and not check.get("disable") and check.get("test") != ["NONE"]
-    return bool(service.get("restart") in {"always", "unless-stopped"} or "ports" in service or is_checked)
+    return bool(
+        service.get("restart") in {"always", "unless-stopped"} or service.keys() & {"ports", "expose"} or is_checked
+    )
 
 
 def _parse_signal(text: str) -> int:
@@ -119,9 +137,16 @@ class Engine:
     def read_project(self, variables: Mapping[str, str]) -> dict[str, Any]:
         """Return the Compose project with includes, profiles and variables resolved, and with hacore's settings."""
         files = [word for file in self._list_files() for word in ("--file", file)]
-        project: dict[str, Any] = json.loads(
-            self.call("compose", "--project-name", self.name, *files, "config", "--format=json", variables=variables)
-        )
+        try:
+            text = self.call(
+                "compose", "--project-name", self.name, *files, "config", "--format=json", variables=variables
+            )
+        except ServiceError:
+            if is_available(self.program) and run(self.sid, (self.program, "compose", "version"), CALL_TIMEOUT_S).code:
+                advice = "install Compose 2, as in Debian 13's docker-compose"
+                raise ServiceError(f"{self.sid}: `{self.program} compose` does not work; {advice}") from None
+            raise
+        project: dict[str, Any] = json.loads(text)
         awaited = {
             name
             for service in project["services"].values()
@@ -134,6 +159,8 @@ class Engine:
             if name in awaited or not _is_server(service):
                 labels[_JOB_LABEL] = "true"
             service |= {"cgroup_parent": self.slice, "restart": "no", "profiles": []}
+            for optional in service.get("depends_on", {}).keys() - project["services"].keys():  # of another profile
+                del service["depends_on"][optional]
             service.get("deploy", {}).pop("restart_policy", None)
             service.setdefault("logging", {"driver": "journald", "options": {"tag": self.sid}})
         return project

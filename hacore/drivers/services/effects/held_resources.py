@@ -202,9 +202,8 @@ def _find_mount(source: str, directory: str) -> str:
 
 def locate(path: str, mounts: list[Mount]) -> tuple[str, str]:
     """Return the file system of ``path``, and its path there."""
-    points = {str(directory) for directory in (Path(path), *Path(path).parents)}
-    above = [mount for mount in mounts if mount.point in points]
-    mount = max(reversed(above), key=lambda candidate: len(candidate.point))  # on one point, the last one is visible
+    mount = procfs.find_mount(path, mounts)
+    assert mount, "a table has the root"
     return mount.device, str(Path(mount.root) / Path(path).relative_to(mount.point))
 
 

@@ -18,7 +18,6 @@ import os
 import re
 import shlex
 import shutil
-import signal
 import threading
 from contextlib import suppress
 from functools import partial
@@ -38,6 +37,7 @@ from hacore.drivers.services.base import (
     as_service_error,
 )
 from hacore.drivers.services.effects.container_engine import Container, Engine
+from hacore.drivers.services.effects.container_volumes import Layout, describe_local_data
 from hacore.drivers.services.execution import systemctl
 from hacore.drivers.services.execution.operation import pause, wait_until
 from hacore.drivers.services.settings import (
@@ -52,6 +52,7 @@ from hacore.linux.background_task import BackgroundTask
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import ControlGroup
 from hacore.linux.file_access import make_private_directory, replace_private
+from hacore.linux.shared_storage import find_unmounted
 from hacore.protocol.requests import JSON
 
 RUN_DIR, CGROUP_DIR = Path("/run/hacore-containers"), Path("/sys/fs/cgroup")
@@ -141,18 +142,17 @@ class ContainerDriver(ServiceDriver):
         return Starters((), ())
 
     def check_prerequisites(self, sid: str, config: Config) -> None:
-        """Check the engine, the Compose file and the images."""
+        """Check the engine, the Compose file, the images and the mounts."""
         _prepare(Engine(sid, config), config)
 
     def check_recovery(self, sid: str, config: Config) -> str:
-        """Name the volumes that the engine keeps on each node."""
-        names = re.findall(r"(?:^| )(?:-v|--volume)[ =]?(\w[\w.-]*):", " ".join(_split(sid, config, "options")))
+        """Name the first data that a restart or a move would leave behind."""
+        engine = Engine(sid, config)
         with suppress(ServiceError):  # the file may be on a disk of the group
-            project = Engine(sid, config).read_project(_read_variables(sid, config)) if "compose" in config else {}
-            names += [
-                name for name, it in project.get("volumes", {}).items() if not {"driver_opts", "external"} & {*it}
-            ]
-        return f"{sid}: each node has its own volume {names[0]}, so its data does not move" if names else ""
+            for layout in _list_layouts(engine, config, _read_project(engine, config)):
+                for risk in describe_local_data(engine, layout):
+                    return f"{sid}: {risk}"
+        return ""
 
     def probe(self, sid: str, config: Config) -> bool:
         """True if all containers run or have completed, and at least one runs."""
@@ -173,9 +173,13 @@ class ContainerDriver(ServiceDriver):
         return True
 
     def probe_copy(self, sid: str, config: Config) -> bool:
-        """Ask only the kernel. Podman's monitor, conmon, outlives its container."""
-        scopes = _Service(sid, config).group.path.glob("*.scope")
-        return any(ControlGroup(scope).is_populated() for scope in scopes if "conmon" not in scope.name)
+        """Also find a copy from outside hacore. Podman's monitor, conmon, outlives its container."""
+        service = _Service(sid, config)
+        if any(ControlGroup(it).is_populated() for it in service.group.path.glob("*.scope") if "conmon" not in it.name):
+            return True
+        with suppress(ServiceError):
+            return bool(service.engine.list_strangers(include_stopped=False))
+        return False
 
     def list_main_pids(self, sid: str, config: Config) -> list[int]:
         return [
@@ -211,15 +215,15 @@ class ContainerDriver(ServiceDriver):
         self.probe(sid, config)
 
     def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
-        """Send each container its stop signal, the newest first. Each may use an equal share of the remaining time."""
+        """Send each container its stop signal, the newest first. They share the time by their grace periods."""
         timeout_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s) if timeout_s is None else timeout_s
         service, until_s = _Service(sid, config), now_s() + timeout_s
         with as_service_error(sid):
-            running = {it.main: it for it in (service.read() or _Record()).containers if it.main and it.is_alive()}
-            for left, main in reversed([*enumerate(sorted(running, key=lambda it: it.start_ticks), 1)]):
-                for number, wait_s in (running[main].stop_signal, (until_s - now_s()) / left), (signal.SIGKILL, 0):
-                    procfs.send_signal(main, number)
-                    wait_until(lambda: not procfs.is_alive(main), wait_s, 10 * POLL_INTERVAL_S)  # noqa: B023 - called at once
+            running = [it for it in (service.read() or _Record()).containers if it.is_alive()]
+            running.sort(key=lambda it: it.main.start_ticks if it.main else 0)
+            while running:
+                share = running[-1].grace_s / sum(it.grace_s for it in running)
+                running.pop().stop(share * (until_s - now_s()))
             with suppress(ServiceError):  # otherwise the next start removes them
                 service.engine.remove_all()
             service.end()
@@ -264,7 +268,9 @@ class _Service:
         )
         if project:
             file = self._write("compose.json", json.dumps(project).encode())
-            command = ["compose", "--project-name", engine.name, "--file", file, "up", "--detach", "--no-build", pull]
+            command = ["compose", "--project-name", engine.name, "--file", file]
+            command += ["--project-directory", str(Path(engine.compose_file).parent)]  # its .env may have secrets
+            command += ["up", "--detach", "--no-build", pull]
         else:
             lines = "".join(f"{name}={text}\n" for name, text in variables.items())
             command = ["run", "--detach", pull, "--env-file", self._write("environment", lines.encode())]
@@ -340,15 +346,28 @@ def _prepare(engine: Engine, config: Config) -> dict[str, Any]:
     # Podman itself refuses a slice if it does not use systemd.
     if program == "docker" and engine.call("info", "--format={{.CgroupDriver}}").strip() != "systemd":
         raise ServiceError(f"{sid}: set native.cgroupdriver=systemd in the exec-opts of /etc/docker/daemon.json")
-    project = engine.read_project(_read_variables(sid, config)) if engine.compose_file else {}
-    services = project["services"] if project else {"": config}
-    images = {service.get("image", f"{engine.name}-{name}") for name, service in services.items()}
-    for image in () if config.get("pull") else sorted(images):
+    layouts = _list_layouts(engine, config, project := _read_project(engine, config))
+    for image in () if config.get("pull") else sorted({layout.image for layout in layouts}):
         try:
             engine.call("image", "inspect", "--format={{.Id}}", image)
         except ServiceError as problem:
             raise ServiceError(f"{problem}; run `{program} pull {image}`") from None
+    for source in sorted({volume.source for layout in layouts for volume in layout.volumes}):
+        with as_service_error(sid):
+            if point := find_unmounted(source):  # Docker would create an empty directory in its place
+                raise ServiceError(f"{sid}: the file system of {source} is not mounted; run `mount {point}`")
     return project
+
+
+def _read_project(engine: Engine, config: Config) -> dict[str, Any]:
+    return engine.read_project(_read_variables(engine.sid, config)) if engine.compose_file else {}
+
+
+def _list_layouts(engine: Engine, config: Config, project: dict[str, Any]) -> list[Layout]:
+    if not project:
+        return [Layout.of_options(str(config["image"]), _split(engine.sid, config, "options"))]
+    services = project["services"].items()
+    return [Layout.of_compose(it.get("image", f"{engine.name}-{name}"), it, project) for name, it in services]
 
 
 def _split(sid: str, config: Config, key: str) -> list[str]:

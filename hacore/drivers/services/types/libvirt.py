@@ -15,6 +15,7 @@ that they have seen running in the file ``SID.guest``.
 from __future__ import annotations
 
 import re
+import shutil
 import signal
 from collections.abc import Collection
 from contextlib import suppress
@@ -44,7 +45,7 @@ from hacore.linux import procfs
 from hacore.linux.clock import boot_id
 from hacore.linux.control_group import find_group
 from hacore.linux.file_access import make_private_directory, replace_private
-from hacore.linux.shared_storage import LOCAL_FILESYSTEMS
+from hacore.linux.shared_storage import is_local
 from hacore.protocol.requests import Busy
 
 LOCAL_URI, MIGRATE_URI = "qemu:///system", "qemu+ssh://{node}/system"
@@ -57,6 +58,7 @@ MIGRATE_OPTIONS = ("--live", "--suspend", "--p2p", "--auto-converge")
 FAILURE_REASONS = {"ioerror", "watchdog", "panicked", "api error"}
 UNCONTAINED_DEVICES = ("disk[@type='network']", "disk[@type='vhostuser']", "filesystem", "hostdev", "tpm")
 EMULATED_TPM, TPM_DIR = "devices/tpm/backend[@type='emulator']", "/var/lib/libvirt/swtpm"
+NVRAM_DIR = "/var/lib/libvirt/qemu/nvram"
 
 
 class LibvirtDriver(ServiceDriver):
@@ -162,7 +164,15 @@ class LibvirtDriver(ServiceDriver):
             f"save it with `virsh dumpxml --inactive --security-info {name}`, "
             f"and run `virsh undefine --keep-nvram --keep-tpm {name}`"
         )
-        return Starters(("libvirt's definitions",), (f"libvirt has a definition of {name}; {fix}",) * is_defined)
+        found = (f"libvirt has a definition of {name}; {fix}",) if is_defined else ()
+        destroy = ("virsh", "--connect", LOCAL_URI, "destroy", name)
+        return Starters(("libvirt's definitions",), found, (destroy,) if found and self.probe_copy(sid, config) else ())
+
+    def check_prerequisites(self, sid: str, config: Config) -> None:
+        """Check that libvirt is installed, and that the file describes the guest."""
+        if not shutil.which("virsh"):
+            raise ServiceError(f"{sid}: virsh is missing; install libvirt-daemon-system and libvirt-clients")
+        _read_file(sid, config)
 
     def check_recovery(self, sid: str, config: Config) -> str:
         """Return the first data that another node would miss, or find without the last writes."""
@@ -173,10 +183,13 @@ class LibvirtDriver(ServiceDriver):
         for disk in domain.findall("devices/disk"):
             if disk.findall("driver[@cache='unsafe']"):
                 return f"{sid} has a disk with cache='unsafe', so a failover loses data"
-            paths = [source.attrib["file"] for source in disk.findall("source[@file]")]
-            if paths and disk.get("device") != "cdrom" and not disk.findall("readonly") and _is_local(paths[0]):
-                return f"{sid} has the local disk {paths[0]}, so it cannot be recovered unless its group mounts that"
-        if domain.findall(EMULATED_TPM) and _is_local(TPM_DIR):
+            is_writable = disk.get("device") != "cdrom" and not disk.findall("readonly")
+            if is_writable and (path := _find_image(sid, disk)) and is_local(path):
+                return f"{sid} has the local disk {path}, so it cannot be recovered unless its group mounts that"
+        has_uefi = domain.findall("os[@firmware='efi']") or domain.findall("os/loader[@type='pflash']")
+        if has_uefi and is_local(path := (domain.findtext("os/nvram") or "").strip() or NVRAM_DIR):
+            return f"{sid} has its UEFI variables in {path}, so a recovery lacks them unless nodes share that"
+        if domain.findall(EMULATED_TPM) and is_local(TPM_DIR):
             return f"{sid} has a TPM whose keys are in {TPM_DIR}, so a recovery lacks them unless nodes share that"
         return ""
 
@@ -328,9 +341,13 @@ def _list_images(domain: ElementTree.Element) -> set[str]:
     return {path for source in sources if (path := source.get("file") or source.get("dev"))}
 
 
-def _is_local(path: str) -> bool:
-    above = [mount for mount in procfs.read_mounts("self") if Path(path).is_relative_to(mount.point)]
-    return bool(above) and max(reversed(above), key=lambda mount: len(mount.point)).filesystem in LOCAL_FILESYSTEMS
+def _find_image(sid: str, disk: ElementTree.Element) -> str:
+    """Return the file of a disk, also if it is a volume of a pool; "" for other disks, or if libvirt does not know."""
+    source = next((source.attrib for source in disk.findall("source")), {})
+    with suppress(ServiceError, KeyError):
+        path = source.get("file") or _virsh(sid, "vol-path", "--pool", source["pool"], "--vol", source["volume"])
+        return "" if path.startswith("/dev/") else path
+    return ""
 
 
 def _virsh(sid: str, *arguments: str, uri: str = LOCAL_URI, timeout_s: float = CALL_TIMEOUT_S) -> str:
