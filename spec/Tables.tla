@@ -444,6 +444,7 @@ ReplicaRows == {
   <<"replica.begin.claim", "begin", "claiming", "">>,
   <<"replica.begin.check", "begin", "inspecting", "">>,
   <<"replica.inspecting.accurate", "inspecting", "done", "">>,
+  <<"replica.inspecting.diskless", "inspecting", "done", "">>,
   <<"replica.inspecting.connected", "inspecting", "recording", "">>,
   <<"replica.inspecting.alone", "inspecting", "claiming", "">>,
   <<"replica.inspecting.idle", "inspecting", "done", "">>,

@@ -252,7 +252,7 @@ def _check_prerequisites(directory: Path, node: str, snapshot: Snapshot) -> Iter
         )
         for sid, problem in missing.items():
             if sid in configs and rules.allows(sid, name):
-                fix = f"fix that on {name}, or keep {sid} away from it with a rule"
+                fix = f"fix that on {name}, unless the service's group provides it; or avoid {name} with a rule"
                 yield warn(Code.SERVICE_NOT_STARTABLE, f"{name} cannot start {problem}", fix)
 
 
