@@ -160,6 +160,7 @@ def test_suspended_io_is_reported_and_resumed(shop: Shop) -> None:
     primary.run(f"echo '{wrapper}' > /usr/bin/hacore; chmod +x /usr/bin/hacore")
     shop.lab.break_replication()
     shop.wait_for_warning("replica_suspended")
+    wait_for("the failure", lambda: "helper broken" in primary.run("dmesg | tail"))
     primary.run("mv /usr/bin/hacore.real /usr/bin/hacore")
     shop.wait_for_rows(primary)
     shop.lab.net.heal()

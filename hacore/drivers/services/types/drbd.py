@@ -124,10 +124,12 @@ class DrbdDriver(ServiceDriver):
         DRBD gives up if the handler fails, and after 10 minutes.
         """
         state, name = _read_state(sid), _name(sid)
-        is_waiting = "fencing" in "".join(state["resource suspended"]) and _find_link(sid, state) == "disconnected"
-        if is_waiting and not _is_running(rf"drbdadm\S* fence-peer {re.escape(name)}$"):
-            _run(sid, "drbdadm", "disconnect", name)
-            _run(sid, "drbdadm", "connect", name)
+        is_waiting = "fencing" in "".join(state["resource suspended"])
+        is_settled = set(state["connection connection"]) <= {"Connecting", "WFConnection", "StandAlone"}
+        if is_waiting and is_settled and not _is_running(rf"drbdadm\S* fence-peer {re.escape(name)}$"):
+            with suppress(ServiceError):  # the kernel continues after drbdadm's timeout
+                _run(sid, "drbdadm", "disconnect", name)
+            _retry(lambda: _run(sid, "drbdadm", "connect", name), COMMAND_TIMEOUT_S)
 
     def start(self, sid: str, config: Config) -> None:
         """Promote the resource, with retries: DRBD may notice a lost primary late, or refuse despite the handler."""
@@ -179,13 +181,14 @@ def _run(sid: str, *command: str) -> str:
     return result.output
 
 
-def _retry(attempt: Callable[[], None], within_s: float) -> None:
+def _retry(attempt: Callable[[], object], within_s: float) -> None:
     until_s = now_s() + within_s
     while now_s() < until_s:
         with suppress(ServiceError):
-            return attempt()
+            attempt()
+            return
         pause(RETRY_INTERVAL_S)
-    return attempt()
+    attempt()
 
 
 def _read_files(sid: str) -> str:
