@@ -107,7 +107,8 @@ def _node_warnings(name: str, node: NodeStatus) -> Conditions:
     elif node.state in OFFLINE_STATES and node.member:
         yield Code.NODE_OFFLINE, f"{name} is not online; if it is powered on, run `hacore doctor` there"
     elif node.state == "maintenance" or node.maintenance_requested:
-        yield Code.NODE_MAINTENANCE, f"{name} is in maintenance until `hacore node-maintenance disable {name}`"
+        end = f"`hacore node-maintenance disable {name}`" if node.maintenance_requested else "its LRM is active again"
+        yield Code.NODE_MAINTENANCE, f"{name} is in maintenance until {end}"
     if node.memory_limit_bytes is not None and node.memory_declared_bytes > node.memory_limit_bytes:
         declared, limit = format_memory(node.memory_declared_bytes), format_memory(node.memory_limit_bytes)
         text = f"the services on {name} have declared {declared} of memory, above its limit of {limit}"

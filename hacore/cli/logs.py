@@ -16,6 +16,8 @@ HELP = """Show the last output of a service on this machine; in a local cluster,
 \b
   proc           its standard output and standard error
   unit           its journal
+  container      the output of its containers, from the journal
+  libvirt        the log of its QEMU
   group          the output of all its members; name a member to see only its output
   other types    hacore's journal entries about it, which include the errors of its agent
 

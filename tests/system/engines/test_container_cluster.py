@@ -1,10 +1,11 @@
 """Services of type ``container`` on real nodes: health, doctor, and the shutdown of a machine."""
 
 import json
+import subprocess
 
 import pytest
 
-from tests.system.engines.lab import IMAGE, LAB_MARKS, EngineCluster
+from tests.system.engines.lab import IMAGE, LAB_MARKS, MAX_WAIT_S, EngineCluster
 
 pytestmark = LAB_MARKS
 
@@ -58,3 +59,33 @@ def test_copy_that_was_started_by_hand_on_another_node_is_stopped(cluster: Engin
     cluster.b.run_ok("cd /srv/app; docker compose up -d")
     cluster.wait_for("the report", lambda: cluster.a.has("hacore status | grep 'second copy .* was stopped on b'"))
     assert [machine.is_running("app") for machine in cluster.machines] == [True, False]
+
+
+def test_restart_waits_for_a_one_off_container(cluster: EngineCluster) -> None:
+    a = cluster.a
+    a.write_project("app")
+    cluster.add("container:shop", "--set compose=/srv/app/docker-compose.yml")
+    find = "pgrep -f '^/bin/sh /bin/work app'"
+    before = a.run_ok(find)
+    a.run_ok("cd /srv/app; docker compose run -d --rm --name backup web work backup; hacore restart container:shop")
+    cluster.wait_for("the wait", lambda: a.has("hacore status | grep 'until its container backup has ended'"))
+    assert a.run_ok(find) == before
+    a.run_ok("docker stop backup")
+    cluster.wait_for("the restart", lambda: a.run(find).stdout not in {"", before})
+
+
+def test_switch_learns_where_a_macvlan_container_has_moved(cluster: EngineCluster) -> None:
+    """The container sends nothing by itself."""
+    address, mac = f"{cluster.net.subnet}.60", "02:42:00:00:00:60"
+    for machine in cluster.machines:
+        machine.run_ok(f"docker network create -d macvlan -o parent=eth0 --subnet {cluster.net.subnet}.0/24 lan")
+    options = f"--network lan --ip {address} --mac-address {mac}"
+    cluster.add("container:app", f"--set image={IMAGE} --set command='work app' --set options='{options}'")
+
+    def find_port() -> str:
+        entries = json.loads(subprocess.check_output(["bridge", "-json", "fdb"]))
+        return next((entry["ifname"] for entry in entries if entry["mac"] == mac), "")
+
+    before = cluster.wait_for("the first port", find_port)
+    cluster.a.run_ok(f"hacore relocate container:app b --wait {MAX_WAIT_S}")
+    assert find_port() not in {"", before}

@@ -274,7 +274,7 @@ def test_container_from_outside_keeps_the_service(machine: EngineMachine, engine
     call = start({"services": {"app": WORK}})
     machine.write("/srv/app/more.yaml", "{}")
     machine.run_ok(f"{engine} compose -f /srv/app/compose.yaml -f /srv/app/more.yaml up -d")
-    assert call("probe")
+    assert (call("find_lock", ()), call("probe")) == (None, True)
     assert not call("check_containment").is_contained
     with pytest.raises(ServiceError, match="app-app-1 was created outside hacore"):
         call("stop", 0)
@@ -284,6 +284,24 @@ def test_container_from_outside_keeps_the_service(machine: EngineMachine, engine
     machine.run_ok(str(refusal.value).split("`")[1])
     assert not call("probe")
     assert call("check_containment").is_contained
+
+
+def test_one_off_container_is_waited_for(machine: EngineMachine, engine: str, start: DriverCall) -> None:
+    call = start({"services": {"app": WORK}})
+    machine.run_ok(f"cd /srv/app; {engine} compose run -d --no-deps --name backup app work backup")
+    assert call("find_lock", ()).operation == "container backup"
+    call("abort_operation")
+    assert (call("find_lock", ()), machine.is_running("backup")) == (None, False)
+    call("stop", 0)
+    call("start")
+    machine.run_ok(f"{engine} rm backup")
+
+
+def test_probe_repeats_why_the_start_has_failed(machine: EngineMachine, engine: str, start: DriverCall) -> None:
+    with pytest.raises(ServiceError, match="unknown flag"):
+        start(options="--pubish 80:80")
+    with pytest.raises(ServiceError, match="unknown flag"):
+        machine.call("probe", SID, {"engine": engine})
 
 
 def test_missing_image_is_reported_and_not_pulled(machine: EngineMachine, engine: str, start: DriverCall) -> None:

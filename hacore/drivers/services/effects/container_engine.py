@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from posixpath import normpath
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -26,6 +26,8 @@ CALL_TIMEOUT_S, QUERY_TIMEOUT_S = 20.0, 5.0
 DEFAULT_GRACE_S, POLL_INTERVAL_S = 10, 0.05
 
 _LABEL, _JOB_LABEL = "hacore.service", "hacore.may-complete"
+_ENDED = re.compile("created|initialized|exited|stopped|dead", re.IGNORECASE)
+_ONE_OFF = re.compile(r'com\.docker\.compose\.oneoff(=|":")True')
 _CONTROLS_NODE = re.compile(r"/|(/var)?/run(/.*)?|.*\.sock(et)?")
 """The paths through which a container can hand work to the node's daemons."""
 # With 127, the result is unknown. A dockerd that returns reports `starting` again, so the first pass is recorded.
@@ -40,6 +42,11 @@ _HEALTH = (
     "{{if .State.Running}}{{.Name}}: {{with .State.Health}}"
     '{{if and (eq .Status "unhealthy") (not .FailingStreak)}}paused{{else}}{{.Status}}{{end}}{{end}}{{end}}'
 )
+
+_ANNOUNCE_SCRIPT = """echo 1 > /proc/sys/net/ipv4/conf/all/arp_notify
+ip -brief link show | while read -r name _ mac _; do
+    [ "$name" = lo ] || ip link set "${name%@*}" address "$mac"
+done"""
 
 
 class Container(msgspec.Struct, frozen=True):
@@ -93,6 +100,15 @@ class Container(msgspec.Struct, frozen=True):
             procfs.send_signal(self.main, signal.SIGKILL)
 
 
+class Stranger(NamedTuple):
+    """A container of the service that hacore has not created."""
+
+    name: str
+    is_running: bool
+    is_one_off: bool
+    """Whether it is from ``compose run``. Nothing starts such a container again."""
+
+
 def _is_server(service: Mapping[str, Any]) -> bool:
     """Whether a service of a Compose project is meant to keep running."""
     check = service.get("healthcheck", {})
@@ -125,7 +141,8 @@ class Engine:
         except HelperTimeoutError:
             raise ServiceError(f"{self.sid}: {self.program} {words[0]} timed out after {timeout_s:g} s") from None
         if result.code != 0:
-            lines = [line for line in result.errors.splitlines() if not re.match("$|Error: executing |See '", line)]
+            errors = re.sub("\x1b\\[[0-9;]*m", "", result.errors)
+            lines = [line for line in errors.splitlines() if not re.match("$|Error: executing |See '", line)]
             raise ServiceError(f"{self.sid}: {self.program} {words[0]}: {''.join(lines[-1:]).strip() or result.reason}")
         return result.output
 
@@ -183,15 +200,18 @@ class Engine:
         is_known = self.call("ps", "--all", "--quiet", f"--filter=id={container.id}", timeout_s=QUERY_TIMEOUT_S)
         return bool(is_known) and self.call("wait", container.id, timeout_s=QUERY_TIMEOUT_S).strip() == "0"
 
-    def list_strangers(self, *, include_stopped: bool) -> list[str]:
+    def list_strangers(self) -> list[Stranger]:
         """Return the containers with the service's name or Compose file that hacore has not created."""
         pattern = f"^{self.name} "
         if self.compose_file:  # Docker prints labels as A=B,C=D, and Podman as JSON
             file = re.escape(normpath(self.compose_file))
             pattern = rf'(com\.docker\.compose\.project(=|":"){self.name}|[=,"]{file})[,"]'
-        query = "ps", f"--all={include_stopped}", "--format={{.Names}} {{json .Labels}}"
-        lines = self.call(*query, timeout_s=QUERY_TIMEOUT_S).splitlines()
-        return sorted(line.split()[0] for line in lines if re.search(pattern, line) and _LABEL not in line)
+        text = self.call("ps", "--all", "--format={{.Names}} {{.State}} {{json .Labels}}", timeout_s=QUERY_TIMEOUT_S)
+        return sorted(
+            Stranger(line.split()[0], not _ENDED.match(line.split()[1]), bool(_ONE_OFF.search(line)))
+            for line in text.splitlines()
+            if re.search(pattern, line) and _LABEL not in line
+        )
 
     def remove(self, ids: Sequence[str]) -> None:
         """Remove these containers, but not their volumes."""
@@ -219,6 +239,11 @@ class Engine:
         command = _HEALTH_COMMAND.format(guard=guard, engine=self.program, template=_HEALTH, ids=ids, marker=marker)
         start_period_s = max(container.unhealthy_after_s for container in containers) + CALL_TIMEOUT_S
         return {"command": command, "interval_s": 5, "retries": 1, "start_period_s": start_period_s}
+
+    def announce(self, container: Container) -> None:
+        """Send a gratuitous ARP. The engines send none, so with macvlan a switch would keep using the old node."""
+        if _is_namespace(container.network):
+            run(self.sid, ("nsenter", f"--net={container.network}", "sh", "-c", _ANNOUNCE_SCRIPT), CALL_TIMEOUT_S)
 
     def disconnect(self, container: Container) -> bool:
         """Remove the addresses of a container that has ended, and return whether none is left."""

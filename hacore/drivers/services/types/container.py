@@ -19,6 +19,7 @@ import re
 import shlex
 import shutil
 import threading
+from collections.abc import Collection
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -36,7 +37,7 @@ from hacore.drivers.services.base import (
     StartRefusedError,
     as_service_error,
 )
-from hacore.drivers.services.effects.container_engine import Container, Engine
+from hacore.drivers.services.effects.container_engine import Container, Engine, Stranger
 from hacore.drivers.services.effects.container_volumes import Layout, describe_local_data
 from hacore.drivers.services.execution import systemctl
 from hacore.drivers.services.execution.operation import pause, wait_until
@@ -53,9 +54,10 @@ from hacore.linux.clock import now_s
 from hacore.linux.control_group import ControlGroup
 from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.linux.shared_storage import find_unmounted
-from hacore.protocol.requests import JSON
+from hacore.protocol.requests import JSON, Busy
 
 RUN_DIR, CGROUP_DIR = Path("/run/hacore-containers"), Path("/sys/fs/cgroup")
+PODMAN_SOCKET = Path("/run/podman/podman.sock")
 START_TIMEOUT_S, MIN_UPTIME_S, KILL_WAIT_S, POLL_INTERVAL_S = 300.0, 0.3, 10.0, 0.005
 
 _SLICE_LOCK = threading.Lock()
@@ -69,6 +71,8 @@ class _Record(msgspec.Struct):
     containers: list[Container] = []
     """Empty until the start is complete."""
     health_check: dict[str, JSON] = {}
+    problem: str = ""
+    """Why the start has failed."""
 
 
 class ContainerDriver(ServiceDriver):
@@ -133,12 +137,10 @@ class ContainerDriver(ServiceDriver):
         """Search for its containers from outside hacore. Those of hacore have no restart policy."""
         engine = Engine(sid, config)
         with suppress(ServiceError):
-            names = engine.list_strangers(include_stopped=True)
-            running = engine.list_strangers(include_stopped=False) if names else []
-            found = (_describe_strangers(engine, names),) if names else ()
-            return Starters(
-                (f"{engine.program}'s containers",), found, tuple((engine.program, "stop", it) for it in running)
-            )
+            strangers = [it for it in engine.list_strangers() if it.is_running or not it.is_one_off]
+            found = (_describe_strangers(engine, strangers),) if strangers else ()
+            commands = tuple((engine.program, "stop", it.name) for it in strangers if it.is_running)
+            return Starters((f"{engine.program}'s containers",), found, commands)
         return Starters((), ())
 
     def check_prerequisites(self, sid: str, config: Config) -> None:
@@ -162,15 +164,26 @@ class ContainerDriver(ServiceDriver):
             if record is None and not service.group.is_populated():
                 service.require_no_strangers()
                 return False
-            containers = record.containers if record else []
-            ended = [it for it in containers if not it.is_alive()]
-            needed = ended if ended == containers else [it for it in ended if not it.may_complete]
-            failed = [it.name for it in needed or (it for it in ended if not service.has_completed(it))]
-            if failed or not containers:
-                problem = f"the container {failed[0]} has ended" if failed else "no container runs as hacore started it"
-                raise ServiceBrokenError(f"{sid}: {problem}; see `hacore logs {sid}`")
-            service.note_strangers()
+            if not (record and record.containers):
+                raise ServiceBrokenError((record and record.problem) or f"{sid}: its start was interrupted")
+            ended = [it for it in record.containers if not it.is_alive()]
+            # Servers come first, because the result of a job is unknown while the engine is down.
+            servers = ended if ended == record.containers else [it for it in ended if not it.may_complete]
+            if failed := servers or [it for it in ended if not service.has_completed(it)]:
+                raise ServiceBrokenError(f"{sid}: the container {failed[0].name} has ended; see `hacore logs {sid}`")
         return True
+
+    def find_lock(self, sid: str, config: Config, released_by: Collection[str]) -> Busy | None:
+        """Return a container of ``compose run``, such as a backup, that works next to those of hacore."""
+        service = _Service(sid, config)
+        with as_service_error(sid):
+            strangers = service.note_strangers() if service.read() else []
+        return next((Busy(f"container {it.name}") for it in strangers if it.is_one_off), None)
+
+    def abort_operation(self, sid: str, config: Config) -> None:
+        engine = Engine(sid, config)
+        if names := [it.name for it in engine.list_strangers() if it.is_running and it.is_one_off]:
+            engine.call("stop", *names)
 
     def probe_copy(self, sid: str, config: Config) -> bool:
         """Also find a copy from outside hacore. Podman's monitor, conmon, outlives its container."""
@@ -178,7 +191,7 @@ class ContainerDriver(ServiceDriver):
         if any(ControlGroup(it).is_populated() for it in service.group.path.glob("*.scope") if "conmon" not in it.name):
             return True
         with suppress(ServiceError):
-            return bool(service.engine.list_strangers(include_stopped=False))
+            return any(it.is_running for it in service.engine.list_strangers())
         return False
 
     def list_main_pids(self, sid: str, config: Config) -> list[int]:
@@ -281,13 +294,26 @@ class _Service:
         systemctl.start_slice(self.sid, engine.slice)
         self._write("record", msgspec.json.encode(_Record()))
         self.group.unseal()
-        engine.call(*command, timeout_s=timeout_s, variables=variables if project else None)  # for Compose's secrets
+        try:
+            engine.call(
+                *command, timeout_s=timeout_s, variables=variables if project else None
+            )  # for Compose's secrets
+            self._record_containers()
+        except ServiceError as problem:
+            self._write("record", msgspec.json.encode(_Record(problem=str(problem))))
+            raise
+
+    def _record_containers(self) -> None:
+        engine = self.engine
         pause(MIN_UPTIME_S)
         containers, pids = engine.inspect(), self.group.pids()
         if names := [it.name for it in containers if it.main and it.main.pid not in pids and it.is_alive()]:
             raise ServiceError(f"{self.sid}: {names[0]} runs outside {engine.slice}; check the engine's configuration")
         check = engine.describe_health_check(containers, self.directory / "was-healthy")
         self._write("record", msgspec.json.encode(_Record(containers, check)))
+        for container in containers:
+            with suppress(ServiceError):  # otherwise the switch finds it when it sends something
+                engine.announce(container)
 
     def has_completed(self, container: Container) -> bool:
         """Whether a job that has ended has succeeded. The engine must answer, but only once."""
@@ -296,14 +322,16 @@ class _Service:
             marker.touch()
         return marker.exists()
 
-    def note_strangers(self) -> None:
-        """Remember whether the service runs here outside hacore, for the time when the engine does not answer."""
+    def note_strangers(self) -> list[Stranger]:
+        """Return what runs here outside hacore, and remember that for the time when the engine does not answer."""
+        running: list[Stranger] = []
         with suppress(ServiceError):
-            if names := self.engine.list_strangers(include_stopped=False):
+            if running := [it for it in self.engine.list_strangers() if it.is_running]:
                 make_private_directory(RUN_DIR)
-                self.strangers_file.write_text(_describe_strangers(self.engine, names))
+                self.strangers_file.write_text(_describe_strangers(self.engine, running))
             else:
                 self.strangers_file.unlink(missing_ok=True)
+        return running
 
     def require_no_strangers(self) -> None:
         """Keep the service on this node while it runs here outside hacore."""
@@ -346,6 +374,8 @@ def _prepare(engine: Engine, config: Config) -> dict[str, Any]:
     # Podman itself refuses a slice if it does not use systemd.
     if program == "docker" and engine.call("info", "--format={{.CgroupDriver}}").strip() != "systemd":
         raise ServiceError(f"{sid}: set native.cgroupdriver=systemd in the exec-opts of /etc/docker/daemon.json")
+    if program == "podman" and engine.compose_file and not PODMAN_SOCKET.exists():
+        raise ServiceError(f"{sid}: Compose needs Podman's socket; run `systemctl enable --now podman.socket`")
     layouts = _list_layouts(engine, config, project := _read_project(engine, config))
     for image in () if config.get("pull") else sorted({layout.image for layout in layouts}):
         try:
@@ -391,5 +421,6 @@ def _find_mounted(containers: list[Container]) -> str:
     return next((it.point for it in mounts if it.source.startswith("/dev/") and it.device not in others), "")
 
 
-def _describe_strangers(engine: Engine, names: list[str]) -> str:
+def _describe_strangers(engine: Engine, strangers: list[Stranger]) -> str:
+    names = [stranger.name for stranger in strangers]
     return f"{names[0]} was created outside hacore; run `{engine.program} rm --force {' '.join(names)}`"
