@@ -4,7 +4,7 @@ The kernel still delivers the writes of a killed process, possibly minutes later
 interface shows all such writes, nor which service has made them. So the question is asked for the whole machine, and
 storage counts as shared unless it is known to be local.
 
-Only /proc, /sys and fstab are read, which answer even if the storage does not.
+Only /proc and /sys are read for that, which answer even if the storage does not.
 """
 
 from __future__ import annotations
@@ -93,11 +93,10 @@ def is_local(path: str) -> bool:
 def find_unmounted(path: str) -> str:
     """Return a mount point of /etc/fstab that contains the path, but is not mounted; else "". Raises OSError."""
     lines = (line.split() for line in os.fsdecode(procfs.read_file(FSTAB) or b"").splitlines())
-    points = {os.path.normpath(words[1]) for words in lines if words[1:] and not words[0].startswith("#")}
-    points -= {mount.point for mount in procfs.read_mounts("self")}
-    return min(
-        (point for point in points if Path(path).is_relative_to(point) and not Path(point).is_symlink()), default=""
-    )
+    points = {Path(words[1]) for words in lines if words[1:] and not words[0].startswith("#")}
+    mounted = {Path(mount.point) for mount in procfs.read_mounts("self")}
+    needed = (point for point in points - mounted if point.is_absolute() and Path(path).is_relative_to(point))
+    return min((str(point) for point in needed if point.resolve() not in mounted), default="")
 
 
 def _is_container() -> bool:

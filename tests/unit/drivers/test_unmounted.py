@@ -1,0 +1,31 @@
+"""The search for a file system of fstab that a container needs, but that is not mounted."""
+
+from pathlib import Path
+
+import pytest
+
+from hacore.linux import shared_storage
+
+FSTAB = """
+# server:/old {root}/old nfs defaults
+server:/files {root}/files/ nfs defaults
+proc {root}/link/proc proc defaults
+/dev/sdb none swap sw
+"""
+
+
+@pytest.mark.parametrize(
+    ("path", "point"),
+    [
+        ("{root}/files/shop", "{root}/files"),
+        ("{root}/files2", ""),
+        ("{root}/old/shop", ""),
+        ("{root}/link/proc/1", ""),
+        ("none", ""),  # the name of a volume
+    ],
+)
+def test_unmounted_point_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, path: str, point: str) -> None:
+    (tmp_path / "link").symlink_to("/")
+    (tmp_path / "fstab").write_text(FSTAB.format(root=tmp_path))
+    monkeypatch.setattr(shared_storage, "FSTAB", str(tmp_path / "fstab"))
+    assert shared_storage.find_unmounted(path.format(root=tmp_path)) == point.format(root=tmp_path)
