@@ -294,10 +294,8 @@ class _Service:
         systemctl.start_slice(self.sid, engine.slice)
         self._write("record", msgspec.json.encode(_Record()))
         self.group.unseal()
-        try:
-            engine.call(
-                *command, timeout_s=timeout_s, variables=variables if project else None
-            )  # for Compose's secrets
+        try:  # Compose reads its secrets from the variables
+            engine.call(*command, timeout_s=timeout_s, variables=variables if project else None)
             self._record_containers()
         except ServiceError as problem:
             self._write("record", msgspec.json.encode(_Record(problem=str(problem))))
