@@ -10,6 +10,7 @@ from hacore.api import goals
 from hacore.api.lookup import require_member
 from hacore.api.operation import Operation, queue_command
 from hacore.api.planner import Planner
+from hacore.api.service_control import warn_of_doubtful_starts
 from hacore.api.status import StatusWarning, WarningCode
 from hacore.api.store_access import Connection, read
 from hacore.api.store_redundancy import find_quorum_warnings
@@ -35,7 +36,7 @@ def enable_maintenance(cluster: Connection, node: str) -> Operation:
     for sid, reason in expected.stranded.items():
         code = WarningCode.NO_ROOM if sid in expected.shortages else WarningCode.BLOCKS_MAINTENANCE
         warnings += (StatusWarning(code, sid, f"{sid} {reason}"),)
-    return replace(operation, warnings=warnings)
+    return replace(operation, warnings=warnings + warn_of_doubtful_starts(expected))
 
 
 def disable_maintenance(cluster: Connection, node: str) -> Operation:

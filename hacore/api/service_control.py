@@ -103,8 +103,14 @@ def _move(cluster: Connection, verb: str, sid: str, node: str) -> Operation:
         return f"{verb} {sid} {node}"
 
     seen = read(cluster.store)
-    warnings = tuple(_warn_of_other_node(Planner(seen).command(make_command(seen)), sid, node))
+    expected = Planner(seen).command(make_command(seen))
+    warnings = (*_warn_of_other_node(expected, sid, node), *warn_of_doubtful_starts(expected))
     return replace(queue_command(cluster, make_command, goals.move_progress(sid, node)), warnings=warnings)
+
+
+def warn_of_doubtful_starts(plan: Plan) -> tuple[StatusWarning, ...]:
+    """Return a warning for each service whose new node has reported to lack something, such as its image."""
+    return tuple(StatusWarning(WarningCode.START_MAY_FAIL, *entry) for entry in plan.doubtful_starts.items())
 
 
 def _warn_of_other_node(plan: Plan, sid: str, node: str) -> Iterator[StatusWarning]:

@@ -75,6 +75,7 @@ class WarningCode(StrEnum):
     STOP_QUEUED = auto()
     WILL_NOT_STAY = auto()
     RECOVERED_INSTEAD = auto()
+    START_MAY_FAIL = auto()
     COROSYNC_TIMING = auto()
     NEEDED_FOR_QUORUM = auto()
     NODES_DIFFER = auto()

@@ -210,6 +210,8 @@ def format_plan(result: Plan) -> Iterator[tuple[str, ...]]:
         yield "warning", "", warning
     for event in result.events:
         yield from _format_event(event.kind, event.fields)
+    for sid, text in result.doubtful_starts.items():
+        yield "warning", sid, text
     for sid, node in result.unplaced.items():
         reason = result.shortages.get(sid) or result.failed_checks.get(sid, "no remaining node is allowed")
         yield "no node", sid, f"was on {node}; {reason}"

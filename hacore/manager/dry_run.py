@@ -24,6 +24,7 @@ from hacore.documents.schema import (
     lrm_key,
     lrm_of,
     members_of,
+    prerequisites_of,
     presence_key,
     presence_of,
     settings_of,
@@ -73,6 +74,8 @@ class Plan:
     """By service: how much memory it would lack at the end."""
     failed_checks: Mapping[str, str] = field(default_factory=dict)
     """By unplaced service: the node checks that do not pass on the remaining nodes."""
+    doubtful_starts: Mapping[str, str] = field(default_factory=dict)
+    """By service: what its new node has reported to lack. An earlier member of its group may provide that."""
 
     @property
     def refused_commands(self) -> list[Mapping[str, JSON]]:
@@ -117,7 +120,8 @@ def plan(
         after, later, converged = _run_until_idle(after, frozenset(failed_nodes), describe, after_delays=True)
         events += tuple(event for event in later if event.fields.get("sid") not in unrelated)
     records = status_of(after).services
-    affected = {node for _, node in _list_started(after) - _list_started(before)}
+    starts = sorted(_list_started(after) - _list_started(before))
+    affected = {node for _, node in starts}
     affected |= {record.node for record in status_of(before).services.values() if record.node in failed_nodes}
     unplaced = {sid: record.node for sid, record in sorted(records.items()) if record.state in {"recovery", "fence"}}
     checks, online = read_checks(after), status_of(after).online_nodes()
@@ -131,6 +135,11 @@ def plan(
         {node: forecast_reset(before if node in failed_nodes else after, node) for node in sorted(affected)},
         shortages=find_shortages(after),
         failed_checks={sid: text for sid in unplaced if (text := checks.explain_obstacles(sid, online))},
+        doubtful_starts={
+            sid: f"the start on {node} may fail: {text}"
+            for sid, node in starts
+            if (text := prerequisites_of(after, node).get(sid))
+        },
     )
 
 

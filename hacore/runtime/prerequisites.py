@@ -1,4 +1,4 @@
-"""Publish what this node lacks for the start of services, such as an image, for ``doctor`` on the other nodes."""
+"""Publish what this node lacks for the start of services, such as an image, for ``doctor`` and ``plan``."""
 
 from __future__ import annotations
 

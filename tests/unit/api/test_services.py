@@ -13,7 +13,7 @@ from hacore import Cluster
 from hacore.api.goals import Progress
 from hacore.api.operation import Operation
 from hacore.api.services import Removal
-from hacore.documents.schema import RULES, lrm_key, presence_key
+from hacore.documents.schema import COMMANDS, RULES, lrm_key, prerequisites_key, presence_key
 from hacore.drivers.services.started_configs import StartedConfigs
 from hacore.errors import (
     ArgumentError,
@@ -163,6 +163,16 @@ def test_warnings_of_a_start_without_effect(api: Cluster, cluster: FakeCluster) 
     cluster.put(STATUS, {"services": {WEB: {"state": "error", "node": "node1", "request_id": "1"}}})
     assert codes(api.change(WEB, state="started")) == ["service_error"]
     assert codes(api.change(WEB, state="disabled")) == []
+
+
+def test_warning_of_a_target_without_prerequisites(api: Cluster, cluster: FakeCluster) -> None:
+    cluster.put(prerequisites_key("node2"), {WEB: "no image"})
+    assert api.plan().relocate(WEB, "node2").doubtful_starts == {WEB: "the start on node2 may fail: no image"}
+    assert api.plan().relocate(WEB, "node3").doubtful_starts == {}
+    assert "the start on node2 may fail" in cluster.run("plan", "node-down", "node1").stdout
+    assert codes(api.relocate(WEB, "node2")) == ["start_may_fail"]
+    cluster.put(COMMANDS, {})
+    assert codes(api.enable_maintenance("node1")) == ["start_may_fail"]
 
 
 def test_warnings_of_a_move(api: Cluster, cluster: FakeCluster) -> None:
