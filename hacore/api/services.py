@@ -34,6 +34,7 @@ from hacore.documents.schema import (
     resources_of,
     status_of,
 )
+from hacore.documents.service_problems import describe_doubtful_start
 from hacore.errors import RefusedError
 from hacore.manager.change_rules import (
     UNSTABLE_STATES,
@@ -138,18 +139,22 @@ def add(
 def check_new_service(directory: Path, sid: str, resource: Resource) -> tuple[StatusWarning, ...]:
     """Return the warnings of this machine, if it is a node. Raises RefusedError if it would refuse the service."""
     from hacore.drivers.services import NoSuchServiceError, ServiceError, create_driver
+    from hacore.runtime.prerequisites import find_missing
 
-    if node := load_config(directory).node:
-        with suppress(ServiceError):  # the service may not be installed here, and each start checks again
-            driver = create_driver(sid, state_path(directory, node), node)
-            if refusal := driver.check_starters(sid, resource.config).explain(sid):
-                raise RefusedError(refusal)
-            try:
-                if risk := driver.check_recovery(sid, resource.config):
-                    return (StatusWarning(Code.LOCAL_DATA, sid, risk),)
-            except NoSuchServiceError as problem:
-                raise RefusedError(str(problem)) from None
-    return ()
+    if not (node := load_config(directory).node):
+        return ()
+    home, risk = state_path(directory, node), ""
+    with suppress(ServiceError):  # the service may not be installed here, and each start checks again
+        driver = create_driver(sid, home, node)
+        if refusal := driver.check_starters(sid, resource.config).explain(sid):
+            raise RefusedError(refusal)
+        try:
+            risk = driver.check_recovery(sid, resource.config)
+        except NoSuchServiceError as problem:
+            raise RefusedError(str(problem)) from None
+    lack = find_missing(home, node, {sid: resource.config}).get(sid)
+    texts = {Code.LOCAL_DATA: risk, Code.START_MAY_FAIL: lack and describe_doubtful_start(node, lack)}
+    return tuple(StatusWarning(code, sid, text) for code, text in texts.items() if text)
 
 
 def _withdraw_if_running(cluster: Connection, sid: str) -> None:

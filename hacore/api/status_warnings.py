@@ -148,7 +148,7 @@ def _replica_warnings(replica: ReplicaStatus) -> Conditions:
             yield Code.REPLICA_RESYNCING, f"{subject} is being resynchronised: {device.synced_percent or 0} % done"
     elif replica.problem or (device and device.link != "connected"):
         state = f"is {device.link}" if device else f"cannot be inspected: {replica.problem}"
-        yield Code.REPLICA_DISCONNECTED, f"{subject} {state}; check the link, and run `hacore doctor` there"
+        yield Code.REPLICA_DISCONNECTED, f"{subject} {state}; check the link, and `hacore doctor` on both nodes"
     if not replica.is_current:
         text = f"{subject} is outdated, so {replica.service} cannot start there until it is resynchronised"
         yield Code.REPLICA_OUTDATED, text

@@ -17,8 +17,9 @@ becomes current again by itself, once it is resynchronised. `hacore status` show
 
 ACCEPT_HELP = """Make the outdated replica of NAME on NODE the only current one. The writes it has missed are lost.
 
-Use this only if the current replica is lost for good, or the record is damaged. The service then starts on NODE. If the
-other node returns after all, its replica stays outdated until you discard its data, and it is resynchronised.
+Use this only if the current replica is lost for good, or the record is damaged. The service then starts on NODE, unless
+the device refuses its disk: see docs/howto/postgresql-drbd.md. If the other node returns after all, its replica stays
+outdated until you discard its data, and it is resynchronised.
 
 \b
 Example:

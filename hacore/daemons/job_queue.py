@@ -100,6 +100,7 @@ class JobQueue:
 
     def record_outcomes(self, outcomes: tuple[Outcome, ...], duties: NodeDuties, now_s: float) -> None:
         """Process the outcomes of finished workers, and exit notices."""
+        self.changes.note_obsolete_problems(duties)
         for outcome in outcomes:
             self.changes.record_health(outcome, duties)
             if outcome.code == EXIT_NOTICE:

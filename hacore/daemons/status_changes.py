@@ -22,6 +22,8 @@ class StatusChanges:
     exits: Counter[str] = field(default_factory=Counter)
     """Added to the published counts."""
     problems: dict[str, Problem | None] = field(default_factory=dict)
+    obsolete_problems: set[str] = field(default_factory=set)
+    """The services that have run on another node since their problem was published. That is worth no write."""
     busy: dict[str, Busy | None] = field(default_factory=dict)
     cleared: dict[str, list[str]] = field(default_factory=dict)
     health: dict[str, Mapping[str, Health]] = field(default_factory=dict)
@@ -60,6 +62,10 @@ class StatusChanges:
             tries = job.tries + 1 if outcome.code == "retry" else 0
             self.problems[job.sid] = replace(outcome.problem, tries=tries)
 
+    def note_obsolete_problems(self, duties: NodeDuties) -> None:
+        """Otherwise a problem that an idle LRM has left would seem to be that of the service's next start here."""
+        self.obsolete_problems.update(sid for sid in duties.lrm_status.problems if _runs_elsewhere(sid, duties))
+
     def record_lock(self, outcome: Outcome, duties: NodeDuties) -> None:
         if outcome.busy != self.busy.get(outcome.sid, duties.lrm_status.busy.get(outcome.sid)):
             self.busy[outcome.sid] = outcome.busy
@@ -88,8 +94,8 @@ class StatusChanges:
         results = {id_: code for id_, code in sorted((old.results | self.results).items()) if id_ in named}
         versions, busy, health = old.versions | self.versions, old.busy | self.busy, old.health | self.health
         exits = sorted((Counter(old.exits) + self.exits).items())
-        problems, cleared = sorted((old.problems | self.problems).items()), sorted((old.cleared | self.cleared).items())
-        not_elsewhere = {sid for sid, record in records.items() if not record.running or record.node == duties.node}
+        problems = sorted((old.problems | dict.fromkeys(self.obsolete_problems) | self.problems).items())
+        cleared = sorted((old.cleared | self.cleared).items())
         return LrmStatus(
             mode,
             generation,
@@ -98,7 +104,7 @@ class StatusChanges:
             not_running=sorted(results.keys() & {*old.not_running, *self.not_running}),
             versions={sid: versions[sid] for sid, _ in local if versions.get(sid)},
             exits={key: count for key, count in exits if key.partition("/")[0] in duties.resources},
-            problems={sid: problem for sid, problem in problems if problem and sid in not_elsewhere},
+            problems={sid: problem for sid, problem in problems if problem and not _runs_elsewhere(sid, duties)},
             busy={sid: lock for sid, _ in local if (lock := busy.get(sid))},
             cleared={sid: ids for sid, ids in cleared if sid in duties.ordered_starts.requests},
             health={it.request_id: dict(parts) for _, it in local if (parts := health.get(it.request_id))},
@@ -112,3 +118,9 @@ class StatusChanges:
     def mark_published(self) -> None:
         for changes in vars(self).values():
             changes.clear()
+
+
+def _runs_elsewhere(sid: str, duties: NodeDuties) -> bool:
+    """Whether the service runs on another node, or is no longer managed."""
+    record = duties.status.services.get(sid)
+    return record is None or (record.running and record.node != duties.node)

@@ -80,6 +80,11 @@ def describe_failed_move(sid: str, record: ServiceRecord) -> str:
     return f"{sid} could not be moved to {record.failed_target}, so the move is retried after a pause: {reason}"
 
 
+def describe_doubtful_start(node: str, lack: str) -> str:
+    """Return a warning of a missing prerequisite. It is not certain, because the service's group may provide that."""
+    return f"the start on {node} may fail: {lack}"
+
+
 def describe_busy(sid: str, node: str, busy: Busy) -> str:
     """Return what the requests for a locked service wait for."""
     if busy.is_in_progress:

@@ -31,6 +31,7 @@ from hacore.documents.schema import (
     status_of,
 )
 from hacore.documents.service_facts import Describer
+from hacore.documents.service_problems import describe_doubtful_start
 from hacore.manager.decision_cache import DecisionCache
 from hacore.manager.node_checks import assume_passing, describe_held_starts, read_checks
 from hacore.manager.placement.selection import choose_node
@@ -75,7 +76,7 @@ class Plan:
     failed_checks: Mapping[str, str] = field(default_factory=dict)
     """By unplaced service: the node checks that do not pass on the remaining nodes."""
     doubtful_starts: Mapping[str, str] = field(default_factory=dict)
-    """By service: what its new node has reported to lack. An earlier member of its group may provide that."""
+    """By service: what its new node has reported to lack."""
 
     @property
     def refused_commands(self) -> list[Mapping[str, JSON]]:
@@ -136,9 +137,9 @@ def plan(
         shortages=find_shortages(after),
         failed_checks={sid: text for sid in unplaced if (text := checks.explain_obstacles(sid, online))},
         doubtful_starts={
-            sid: f"the start on {node} may fail: {text}"
+            sid: describe_doubtful_start(node, lack)
             for sid, node in starts
-            if (text := prerequisites_of(after, node).get(sid))
+            if (lack := prerequisites_of(after, node).get(sid))
         },
     )
 

@@ -282,7 +282,8 @@ class ServiceDriver(ABC):
 
     def remove_lock(self, sid: str, config: Config) -> None:
         """Remove a lock that no operation holds, after fencing. Raises :class:`ServiceError` if a lock remains."""
-        return
+        if busy := self.find_lock(sid, config, ()):
+            raise ServiceError(f"{sid}: hacore cannot remove its lock '{busy.operation}'")
 
     def has_local_data(self, sid: str, config: Config) -> bool:
         """Whether the stopped service must be moved with :meth:`migrate`, because its data is on this node only.

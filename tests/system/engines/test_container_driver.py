@@ -184,11 +184,16 @@ def test_ordinary_project_starts_as_with_compose(machine: EngineMachine, engine:
     """It has an override file, a secret from a variable, and a job that disables the health check."""
     job = {**WORK, "command": "true", "healthcheck": {"disable": True}}
     secrets = {"secrets": {"word": {"environment": "WORD"}}}
-    machine.write("/srv/app/compose.override.yaml", json.dumps({"services": {"app": {"secrets": ["word"]}}, **secrets}))
+    override = {"services": {"app": {"secrets": ["word"]}}, **secrets}
+    machine.write("/srv/app/docker-compose.override.yml", json.dumps(override))
+    machine.write("/srv/app/docker-compose.override.yaml", json.dumps({"services": {"ignored": WORK}}))
     try:
         call = start({"services": {"app": WORK, "job": job}}, environment={"WORD": "open"})
+        project = json.loads(machine.run_ok(f"cd /srv/app; {engine} compose config --format=json 2> /dev/null"))
     finally:
-        machine.run_ok("rm /srv/app/compose.override.yaml")
+        machine.run_ok("rm /srv/app/*.override.*")
+    assert ("word" in project["secrets"], "ignored" in project["services"]) == (True, False)
+    assert not machine.has(f"{engine} inspect my-app-ignored-1")
     machine.run_ok(f"{engine} wait my-app-job-1")
     assert call("probe")
     machine.run_ok(f"{engine} exec my-app-app-1 sh -c 'read word < /run/secrets/word; test $word = open'")
@@ -242,12 +247,14 @@ def test_pause_is_no_failure_and_prevents_no_kill(machine: EngineMachine, start:
         ("--mount type=volume,src=own,dst=/data/", "its own volume own"),
         ("--volume=nfs:/data -v /etc/hosts:/etc/hosts:ro -v /run/app:/run", ""),
         ("--tmpfs /data", ""),
+        ("-v bound:/data", "/srv is writable and on a local disk"),
     ],
 )
 def test_data_that_would_not_move_is_reported(machine: EngineMachine, engine: str, options: str, risk: str) -> None:
     machine.run_ok(f"""
         tar -C /run/image -c . | {engine} import -c 'VOLUME /data' - localhost/data
         {engine} volume inspect nfs || {engine} volume create -o type=nfs -o o=addr=192.0.2.1 -o device=:/data nfs
+        {engine} volume inspect bound || {engine} volume create -o type=none -o o=bind -o device=/srv bound
     """)
     found = machine.call("check_recovery", SID, {"engine": engine, "image": "localhost/data", "options": options})
     assert risk in found if risk else not found
@@ -260,6 +267,29 @@ def test_start_is_refused_without_the_file_system_of_its_data(machine: EngineMac
     machine.run_ok("mount /srv/files; mkdir /srv/files/app")
     start({"services": {"app": {**WORK, "volumes": ["/srv/files/app:/data"]}}})("stop", 0)
     machine.run_ok("umount /srv/files; : > /etc/fstab")
+
+
+@pytest.mark.parametrize("source", ["./link", "bound"])
+def test_indirect_path_needs_its_file_system_too(machine: EngineMachine, start: DriverCall, source: str) -> None:
+    machine.run_ok("mkdir -p /srv/{app,files}; ln -sfn ../files /srv/app/link; echo 'a /srv/files tmpfs' > /etc/fstab")
+    volumes = {"bound": {"driver_opts": {"type": "none", "o": "bind", "device": "/srv/files"}}}
+    try:
+        with pytest.raises(ServiceError, match="run `mount /srv/files`"):
+            start({"services": {"app": {**WORK, "volumes": [f"{source}:/data"]}}, "volumes": volumes})
+    finally:
+        machine.run_ok(": > /etc/fstab")
+
+
+def test_health_is_known_after_a_job_was_removed(machine: EngineMachine, engine: str, start: DriverCall) -> None:
+    app = {**WORK, "healthcheck": {"test": ["CMD", "false"], "interval": "1s", "retries": 1}}
+    job = {**app, "command": "true"}
+    app["depends_on"] = {"job": {"condition": "service_completed_successfully"}}
+    call = start({"services": {"app": app, "job": job}})
+    machine.run_ok(f"{engine} rm my-app-job-1")
+    check = f"sh -c {shlex.quote(call('find_health_check').command)}"
+    assert machine.run(check).returncode == 1
+    with without_engine(machine, engine):
+        assert machine.run(check).returncode == 127
 
 
 def test_server_that_exits_with_0_has_failed(machine: EngineMachine, engine: str, start: DriverCall) -> None:
@@ -290,6 +320,9 @@ def test_one_off_container_is_waited_for(machine: EngineMachine, engine: str, st
     call = start({"services": {"app": WORK}})
     machine.run_ok(f"cd /srv/app; {engine} compose run -d --no-deps --name backup app work backup")
     assert call("find_lock", ()).operation == "container backup"
+    if engine == "podman":  # the end of dockerd would end the backup
+        with without_engine(machine, engine):
+            assert call("find_lock", ()).operation == "container backup"
     call("abort_operation")
     assert (call("find_lock", ()), machine.is_running("backup")) == (None, False)
     call("stop", 0)

@@ -100,6 +100,7 @@ def test_loss_of_data_at_the_next_boot_is_reported(machine: EngineMachine, guest
     assert "writes to /dev/disk/by-id/SHARED" in guest("check_recovery")
     guest("kill")
     machine.run_ok(f"""sed -i "s#<devices>#&<tpm><backend type='emulator'/></tpm>#" {FILE}""")
+    assert "loses its TPM" in guest("check_recovery")
     with pytest.raises(ServiceError, match="persistent_state='yes'"):
         guest("start")
 

@@ -152,6 +152,15 @@ def test_migration_that_takes_too_long_is_aborted(move: Move) -> None:
     move.check_end(move.source, was_rebooted=False)
 
 
+def test_target_that_could_start_the_guest_by_itself_is_refused(move: Move) -> None:
+    move.source.run_ok("virsh dumpxml --migratable web > /srv/shared/web.xml")
+    move.target.run_ok("virsh define /srv/shared/web.xml")
+    failure = move.source.run(f"hacore migrate {SID} {move.target.name} --wait {MAX_WAIT_S}")
+    assert "could start it, too" in failure.stderr
+    move.target.run_ok(failure.stderr.rpartition("could start it, too")[2].split("`")[1])
+    move.check_end(move.source, was_rebooted=False)
+
+
 def test_guest_that_was_migrated_by_hand_is_not_started_a_second_time(move: Move) -> None:
     move.source.run_ok(f"{FULL_SPEED}; virsh migrate --live web qemu+ssh://{move.target.name}/system")
     move.wait_for("the advice", move.source, "hacore status | grep 'migrated without hacore'")

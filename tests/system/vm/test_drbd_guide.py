@@ -1,6 +1,7 @@
 """Type docs/howto/postgresql-drbd.md, and inject its faults while a client writes. ``make test-vm``."""
 
 import os
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
@@ -153,18 +154,29 @@ def test_orderly_shutdown_of_each_server(shop: Shop) -> None:
 
 
 def test_suspended_io_is_reported_and_resumed(shop: Shop) -> None:
-    """The handler fails for some time, as it does when DRBD gives up after a long outage of the store."""
+    """The handler fails for some time, as it does when DRBD gives up after a long outage of the store.
+
+    The health check hangs meanwhile, which must not restart the database.
+    """
     primary = shop.check()
+    check = "--health-cmd 'date > /srv/shop/check; sync /srv/shop/check' --health-interval 1"
+    primary.run(f"hacore set {GROUP} --health-member shop-db {check}")
+    wait_for("the health check", lambda: " healthy" in primary.run("hacore status"))
+    database = primary.run("pgrep --oldest postgres")
     primary.run("mv /usr/bin/hacore /usr/bin/hacore.real")
     wrapper = '#!/bin/sh\n[ $1 != replica ] && exec hacore.real "$@"'
     primary.run(f"echo '{wrapper}' > /usr/bin/hacore; chmod +x /usr/bin/hacore")
     shop.lab.break_replication()
     shop.wait_for_warning("replica_suspended")
     wait_for("the failure", lambda: "helper broken" in primary.run("dmesg | tail"))
+    time.sleep(45)  # longer than three timeouts of the check
+    shop.wait_for_warning("service_locked")
     primary.run("mv /usr/bin/hacore.real /usr/bin/hacore")
     shop.wait_for_rows(primary)
     shop.lab.net.heal()
     assert shop.check() is primary
+    assert primary.run("pgrep --oldest postgres") == database
+    primary.run(f"hacore set {GROUP} --health-member shop-db --no-healthcheck")
 
 
 def test_new_disk(shop: Shop) -> None:
@@ -179,13 +191,19 @@ def test_new_disk(shop: Shop) -> None:
     assert shop.check() is secondary
 
 
-def test_accepted_loss_and_split_brain(shop: Shop) -> None:
+@pytest.mark.parametrize("disk", ["UpToDate", "Outdated"])
+def test_accepted_loss_and_split_brain(shop: Shop, disk: str) -> None:
     """This also shows that the checks of the other tests can fail."""
     lab = shop.lab
     if shop.check() is lab.beta:
         lab.alpha.run(f"hacore relocate {GROUP} alpha --wait 300")
     lose_the_only_current_server(shop, lab.alpha)
+    if disk == "Outdated":
+        lab.beta.run("drbdadm outdate shop")
     lab.type_section("The current server is lost")
+    if disk == "Outdated":
+        wait_for("the advice", lambda: "DRBD refuses the disk" in lab.beta.run("hacore status"))
+        lab.type_section("DRBD refuses the disk")
     shop.wait_for_rows(lab.beta)
     lost = shop.find_lost_rows()
     assert lost

@@ -192,3 +192,11 @@ def test_settings_without_timing_are_done_at_once(api: Cluster) -> None:
 
 def test_doctor_returns_findings(api: Cluster) -> None:
     assert [(finding.level, finding.code) for finding in api.doctor()] == [("fail", "config_no_node")]
+
+
+def test_warning_of_a_new_service_that_this_node_cannot_start(cluster: FakeCluster) -> None:
+
+    (cluster.directory / "hacore.toml").write_text('node = "node1"')
+    with Cluster.open(cluster.directory) as api:
+        assert "start_may_fail" not in codes(api.add(NEW, "node1", command="x"))
+        assert "start_may_fail" in codes(api.add("libvirt:web", "node1", settings={"file": "/nonexistent.xml"}))

@@ -553,3 +553,12 @@ def test_problem_outlasts_the_request_that_follows_from_it(state: str, code: str
     harness.end("proc:a", "success")
     harness.publish()
     assert harness.problems == {"proc:a": problem}
+
+
+def test_problem_does_not_return_with_a_service_that_has_run_elsewhere() -> None:
+    harness = QueueHarness(a=ServiceRecord("started", "n2", "2", running=True))
+    harness.problems["proc:a"] = Problem("disk is locked", 1.0)
+    harness.queue.record_outcomes((), harness.duties, harness.now_s)
+    assert not harness.queue.changes.has_news
+    harness.records["proc:a"] = ServiceRecord("started", "n1", "3")
+    assert harness.make_status().problems == {}

@@ -8,6 +8,7 @@ import shutil
 import signal
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from itertools import islice
 from pathlib import Path
 from posixpath import normpath
 from typing import Any, NamedTuple
@@ -26,14 +27,17 @@ CALL_TIMEOUT_S, QUERY_TIMEOUT_S = 20.0, 5.0
 DEFAULT_GRACE_S, POLL_INTERVAL_S = 10, 0.05
 
 _LABEL, _JOB_LABEL = "hacore.service", "hacore.may-complete"
+_OVERRIDES = [f"{name}.override.{suffix}" for name in ("compose", "docker-compose") for suffix in ("yml", "yaml")]
+"""Compose applies the first of these files, whichever of its default names the main file has."""
 _ENDED = re.compile("created|initialized|exited|stopped|dead", re.IGNORECASE)
 _ONE_OFF = re.compile(r'com\.docker\.compose\.oneoff(=|":")True')
 _CONTROLS_NODE = re.compile(r"/|(/var)?/run(/.*)?|.*\.sock(et)?")
 """The paths through which a container can hand work to the node's daemons."""
-# With 127, the result is unknown. A dockerd that returns reports `starting` again, so the first pass is recorded.
+# With 127, the result is unknown. `inspect` also fails if a finished job was removed, but still prints the others.
+# A dockerd that returns reports `starting` again, so the first pass is recorded.
 # Docker calls a container unhealthy without a failed check from a pause, as for `docker commit`, until the next check.
 _HEALTH_COMMAND = """states=$({guard} timeout -s KILL 8 {engine} inspect --format '{template}' {ids}) ||
-    {{ echo '{engine} does not answer' >&2; exit 127; }}
+    test "$states" || {{ echo '{engine} does not answer' >&2; exit 127; }}
 test -e {marker} || early='|starting'
 echo "$states" | grep -Eo "[^/]*: paused" >&2 && exit 127
 echo "$states" | grep -Eo "[^/]*: (unhealthy$early)" && exit 1
@@ -184,12 +188,10 @@ class Engine:
 
     def _list_files(self) -> list[str]:
         """With ``--file``, Compose adds no override file by itself. A helper looks for one, because NFS may hang."""
-        main = re.fullmatch(r"(.*/(?:docker-)?compose)\.ya?ml", self.compose_file)
-        overrides = (f"{main[1]}.override.{suffix}" for suffix in ("yml", "yaml")) if main else ()
-        return [
-            self.compose_file,
-            *(it for it in overrides if not run(self.sid, ("test", "-e", it), CALL_TIMEOUT_S).code),
-        ]
+        main = re.fullmatch(r"(.*/)(docker-)?compose\.ya?ml", self.compose_file)
+        overrides = (main[1] + name for name in _OVERRIDES) if main else ()
+        found = (path for path in overrides if not run(self.sid, ("test", "-e", path), CALL_TIMEOUT_S).code)
+        return [self.compose_file, *islice(found, 1)]
 
     def inspect(self) -> list[Container]:
         """Return the containers of the service."""

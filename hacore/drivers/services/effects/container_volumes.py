@@ -9,9 +9,10 @@ from contextlib import suppress
 from itertools import pairwise
 from typing import Any, NamedTuple
 
-from hacore.drivers.services.base import ServiceError
-from hacore.drivers.services.effects.container_engine import Engine
-from hacore.linux.shared_storage import is_local
+from hacore.drivers.services.base import ServiceError, as_service_error
+from hacore.drivers.services.effects.container_engine import CALL_TIMEOUT_S, Engine
+from hacore.drivers.services.execution.helper_process import run
+from hacore.linux.shared_storage import find_unmounted, is_local
 
 _NO_DATA = re.compile(r"(/var)?/(run|dev|proc|sys)(/.*)?")
 
@@ -40,13 +41,14 @@ class Layout(NamedTuple):
 
     @classmethod
     def of_compose(cls, image: str, service: Mapping[str, Any], project: Mapping[str, Any]) -> Layout:
-        """Read a service of the output of ``compose config``. A volume with a driver or options counts as shared."""
+        """Read a service of the output of ``compose config``. A volume with a driver or a device counts as shared."""
         volumes = [Volume("", target.partition(":")[0], holds_data=False) for target in service.get("tmpfs", ())]
         for mount in service.get("volumes", ()):
             declared = project.get("volumes", {}).get(source := mount.get("source", ""), {})
-            is_shared = declared.get("driver", "local") != "local" or "driver_opts" in declared
+            directory = _get_bound_directory(options := declared.get("driver_opts", {}))
+            is_shared = declared.get("driver", "local") != "local" or (options and not directory)
             holds_data = not (is_shared or mount.get("read_only") or mount["type"] == "tmpfs")
-            volumes.append(Volume(declared.get("name", source), mount["target"], holds_data))
+            volumes.append(Volume(directory or declared.get("name", source), mount["target"], holds_data))
         return cls(image, volumes)
 
 
@@ -65,6 +67,31 @@ def _parse_option(option: str, value: str) -> Volume | None:
     return Volume(source, target, not is_exempt)
 
 
+def _get_bound_directory(options: Mapping[str, str]) -> str:
+    """Return the directory of a volume that is only a bind mount; "" for other volumes."""
+    return options.get("device", "") if {"bind", "rbind"} & {*options.get("o", "").split(",")} else ""
+
+
+def _list_paths(engine: Engine, source: str) -> list[str]:
+    """Return the directory of a volume, as written and without symbolic links; none if the engine manages it."""
+    if source and not source.startswith("/"):
+        with suppress(ServiceError):  # the start creates it
+            options = json.loads(engine.call("volume", "inspect", "--format={{json .Options}}", source))
+            source = _get_bound_directory(options or {})
+    if not source.startswith("/"):
+        return []
+    resolved = run(engine.sid, ("realpath", "-m", source), CALL_TIMEOUT_S)  # a helper, because NFS may hang
+    return [source, *resolved.output.splitlines()]
+
+
+def require_mounts(engine: Engine, layout: Layout) -> None:
+    """Raise :class:`ServiceError` if a volume's file system is not mounted: the containers would find no data."""
+    for path in (path for volume in layout.volumes for path in _list_paths(engine, volume.source)):
+        with as_service_error(engine.sid):
+            if point := find_unmounted(path):
+                raise ServiceError(f"{engine.sid}: the file system of {path} is not mounted; run `mount {point}`")
+
+
 def describe_local_data(engine: Engine, layout: Layout) -> Iterator[str]:
     """Yield the data that a restart or a move would leave behind, in clauses that follow the service's id."""
     declared: dict[str, object] = {}
@@ -72,12 +99,13 @@ def describe_local_data(engine: Engine, layout: Layout) -> Iterator[str]:
         declared = json.loads(engine.call("image", "inspect", "--format={{json .Config.Volumes}}", layout.image)) or {}
     targets = {volume.target.rstrip("/") for volume in layout.volumes}
     implicit = [Volume("", target, holds_data=True) for target in declared if target.rstrip("/") not in targets]
-    for source, target, holds_data in sorted(implicit + layout.volumes):
-        if holds_data and not source:
+    for source, target, _ in sorted(volume for volume in implicit + layout.volumes if volume.holds_data):
+        if not source:
             yield f"{target} is an anonymous volume, which is empty after each start; mount shared storage there"
-        elif holds_data and source.startswith("/") and is_local(source) and not _NO_DATA.fullmatch(source):
-            yield f"{source} is writable and on a local disk, so its data does not move unless the group mounts that"
-        elif holds_data and not source.startswith("/") and not _is_shared_volume(engine, source):
+        elif paths := _list_paths(engine, source):
+            if is_local(path := paths[-1]) and not _NO_DATA.fullmatch(path):
+                yield f"{path} is writable and on a local disk, so its data does not move unless the group mounts that"
+        elif not _is_shared_volume(engine, source):
             yield f"each node has its own volume {source}, so its data does not move"
 
 

@@ -38,7 +38,7 @@ from hacore.drivers.services.base import (
     as_service_error,
 )
 from hacore.drivers.services.effects.container_engine import Container, Engine, Stranger
-from hacore.drivers.services.effects.container_volumes import Layout, describe_local_data
+from hacore.drivers.services.effects.container_volumes import Layout, describe_local_data, require_mounts
 from hacore.drivers.services.execution import systemctl
 from hacore.drivers.services.execution.operation import pause, wait_until
 from hacore.drivers.services.settings import (
@@ -53,7 +53,6 @@ from hacore.linux.background_task import BackgroundTask
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import ControlGroup
 from hacore.linux.file_access import make_private_directory, replace_private
-from hacore.linux.shared_storage import find_unmounted
 from hacore.protocol.requests import JSON, Busy
 
 RUN_DIR, CGROUP_DIR = Path("/run/hacore-containers"), Path("/sys/fs/cgroup")
@@ -135,12 +134,8 @@ class ContainerDriver(ServiceDriver):
 
     def check_starters(self, sid: str, config: Config) -> Starters:
         """Search for its containers from outside hacore. Those of hacore have no restart policy."""
-        engine = Engine(sid, config)
         with suppress(ServiceError):
-            strangers = [it for it in engine.list_strangers() if it.is_running or not it.is_one_off]
-            found = (_describe_strangers(engine, strangers),) if strangers else ()
-            commands = tuple((engine.program, "stop", it.name) for it in strangers if it.is_running)
-            return Starters((f"{engine.program}'s containers",), found, commands)
+            return _find_starters(Engine(sid, config))
         return Starters((), ())
 
     def check_prerequisites(self, sid: str, config: Config) -> None:
@@ -177,7 +172,7 @@ class ContainerDriver(ServiceDriver):
         """Return a container of ``compose run``, such as a backup, that works next to those of hacore."""
         service = _Service(sid, config)
         with as_service_error(sid):
-            strangers = service.note_strangers() if service.read() else []
+            strangers = service.find_strangers() if service.read() else []
         return next((Busy(f"container {it.name}") for it in strangers if it.is_one_off), None)
 
     def abort_operation(self, sid: str, config: Config) -> None:
@@ -220,9 +215,10 @@ class ContainerDriver(ServiceDriver):
                 self.validate(sid, config)
                 project = _prepare(service.engine, config)
                 service.engine.remove_all()
+                refusal = _find_starters(service.engine).explain(sid)
             except ServiceError as problem:
-                raise StartRefusedError(str(problem)) from None
-            if refusal := self.check_starters(sid, config).explain(sid):
+                refusal = str(problem)
+            if refusal:
                 raise StartRefusedError(refusal)
             service.create(config, project)
         self.probe(sid, config)
@@ -320,22 +316,20 @@ class _Service:
             marker.touch()
         return marker.exists()
 
-    def note_strangers(self) -> list[Stranger]:
-        """Return what runs here outside hacore, and remember that for the time when the engine does not answer."""
-        running: list[Stranger] = []
+    def find_strangers(self) -> list[Stranger]:
+        """Return what runs here outside hacore; while the engine does not answer, its last answer."""
         with suppress(ServiceError):
             if running := [it for it in self.engine.list_strangers() if it.is_running]:
                 make_private_directory(RUN_DIR)
-                self.strangers_file.write_text(_describe_strangers(self.engine, running))
+                replace_private(self.strangers_file, msgspec.json.encode(running))
             else:
                 self.strangers_file.unlink(missing_ok=True)
-        return running
+        return msgspec.json.decode(procfs.read_file(str(self.strangers_file)) or b"[]", type=list[Stranger])
 
     def require_no_strangers(self) -> None:
         """Keep the service on this node while it runs here outside hacore."""
-        self.note_strangers()
-        if self.strangers_file.exists():
-            raise ServiceBrokenError(f"{self.sid}: {self.strangers_file.read_text()}")
+        if strangers := self.find_strangers():
+            raise ServiceBrokenError(f"{self.sid}: {_describe_strangers(self.engine, strangers)}")
 
     def end(self) -> list[Container]:
         """Kill all processes, remove all addresses, and verify both; return the containers that have ended."""
@@ -380,10 +374,8 @@ def _prepare(engine: Engine, config: Config) -> dict[str, Any]:
             engine.call("image", "inspect", "--format={{.Id}}", image)
         except ServiceError as problem:
             raise ServiceError(f"{problem}; run `{program} pull {image}`") from None
-    for source in sorted({volume.source for layout in layouts for volume in layout.volumes}):
-        with as_service_error(sid):
-            if point := find_unmounted(source):  # Docker would create an empty directory in its place
-                raise ServiceError(f"{sid}: the file system of {source} is not mounted; run `mount {point}`")
+    for layout in layouts:
+        require_mounts(engine, layout)
     return project
 
 
@@ -417,6 +409,13 @@ def _find_mounted(containers: list[Container]) -> str:
     volumes, mounts = {volume for it in containers for volume in it.volumes}, procfs.read_mounts("self")
     others = {mount.device for mount in mounts if mount.point not in volumes}
     return next((it.point for it in mounts if it.source.startswith("/dev/") and it.device not in others), "")
+
+
+def _find_starters(engine: Engine) -> Starters:
+    strangers = [it for it in engine.list_strangers() if it.is_running or not it.is_one_off]
+    found = (_describe_strangers(engine, strangers),) if strangers else ()
+    commands = tuple((engine.program, "stop", it.name) for it in strangers if it.is_running)
+    return Starters((f"{engine.program}'s containers",), found, commands)
 
 
 def _describe_strangers(engine: Engine, strangers: list[Stranger]) -> str:

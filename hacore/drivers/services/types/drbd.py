@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 import shutil
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from pathlib import Path
 from typing import TypeAlias
@@ -21,6 +21,7 @@ from hacore.drivers.services.execution.operation import pause
 from hacore.drivers.services.settings import get_duration_s, validate_durations, validate_keys
 from hacore.linux.clock import now_s
 from hacore.linux.process_search import command_line, is_from_trusted_user, processes_newest_first
+from hacore.protocol.requests import Busy
 
 MODULE_STATUS, HANDLER_DIR = Path("/proc/drbd"), Path("/etc/hacore")
 START_TIMEOUT_S, COMMAND_TIMEOUT_S, RETRY_INTERVAL_S = 60.0, 20.0, 0.5
@@ -83,19 +84,24 @@ class DrbdDriver(ServiceDriver):
             raise StartRefusedError(f"{sid}: DRBD 8.4 is not loaded; run `apt-get install drbd-utils; modprobe drbd`")
         files = _read_files(sid)
         if self.node not in (nodes := self._list_nodes(files)) or len({*nodes} - {self.node}) != 1:
-            raise StartRefusedError(f"{sid}: define it in /etc/drbd.d, with two sections: `on {self.node}`, `on PEER`")
+            sections = f"`on {self.node}`, `on PEER`; the host names must be the names of the nodes"
+            raise StartRefusedError(f"{sid}: define {_name(sid)} in /etc/drbd.d, with two sections: {sections}")
         _require_safe(sid, files, _read_state(sid))
 
     def probe(self, sid: str, config: Config) -> bool:
         """Whether the resource is primary, or is being promoted."""
+        if "Primary" in (state := _read_state(sid))["resource role"]:
+            return True
+        # A command cannot be killed while it waits in the kernel for the handler.
+        is_waiting = any(_is_running(rf"drbdsetup\S* primary {minor}\b") for minor in state["device minor"])
+        return is_waiting or self.probe_copy(sid, config)  # a promotion may just have ended
+
+    def find_lock(self, sid: str, config: Config, released_by: Collection[str]) -> Busy | None:
+        """Return a suspension of I/O. The later members of the group hang then, but so would their restart."""
         state = _read_state(sid)
-        if "Primary" not in state["resource role"]:  # the role is read again, because a promotion may just have ended
-            # A command cannot be killed while it waits in the kernel for the handler.
-            is_waiting = any(_is_running(rf"drbdsetup\S* primary {minor}\b") for minor in state["device minor"])
-            return is_waiting or self.probe_copy(sid, config)
-        if state["resource suspended"] != ["no"]:  # later members hang, but so would their restart
-            raise ServiceError(f"{sid}: I/O is suspended until the peer or the store is reachable; see `hacore status`")
-        return True
+        if "Primary" in state["resource role"] and state["resource suspended"] != ["no"]:
+            return Busy("suspended I/O", False, "restore the link to its peer or to the store", is_paused=True)
+        return None
 
     def probe_copy(self, sid: str, config: Config) -> bool:
         return "Primary" in _read_state(sid)["resource role"]
@@ -141,7 +147,8 @@ class DrbdDriver(ServiceDriver):
 
         def promote() -> None:
             if disks := set(_read_state(sid)["device disk"]) - {"UpToDate", "Consistent"}:
-                raise ServiceError(f"{sid}: its disk on {self.node} is {min(disks)}; see docs/howto/postgresql-drbd.md")
+                advice = "connect it to its peer, or see 'DRBD refuses the disk' in docs/howto/postgresql-drbd.md"
+                raise ServiceError(f"{sid}: its disk on {self.node} is {min(disks)}; {advice}")
             _run(sid, "drbdadm", "primary", _name(sid))
 
         _retry(promote, get_duration_s(config, "start_timeout_s", START_TIMEOUT_S))

@@ -93,6 +93,8 @@ class GroupDriver(ServiceDriver):
         for member in members:
             try:
                 find_driver(member.sid).validate(*member)
+            except StartRefusedError:  # the mistake is not in the member's settings
+                raise
             except ServiceError as problem:
                 raise ServiceError(
                     f"{problem}; a group defines its own members, with --set {_name(member.sid)}.KEY=VALUE"

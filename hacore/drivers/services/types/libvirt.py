@@ -160,10 +160,7 @@ class LibvirtDriver(ServiceDriver):
         name = _get_name(sid, config)
         with as_service_error(sid):
             is_defined = (LIBVIRT_DIR / "qemu" / f"{name}.xml").exists()
-        fix = (
-            f"save it with `virsh dumpxml --inactive --security-info {name}`, "
-            f"and run `virsh undefine --keep-nvram --keep-tpm {name}`"
-        )
+        fix = f"save it with `virsh dumpxml --inactive --security-info {name}`, and {_advise_undefine(name)}"
         found = (f"libvirt has a definition of {name}; {fix}",) if is_defined else ()
         destroy = ("virsh", "--connect", LOCAL_URI, "destroy", name)
         return Starters(("libvirt's definitions",), found, (destroy,) if found and self.probe_copy(sid, config) else ())
@@ -189,9 +186,10 @@ class LibvirtDriver(ServiceDriver):
         has_uefi = domain.findall("os[@firmware='efi']") or domain.findall("os/loader[@type='pflash']")
         if has_uefi and is_local(path := (domain.findtext("os/nvram") or "").strip() or NVRAM_DIR):
             return f"{sid} has its UEFI variables in {path}, so a recovery lacks them unless nodes share that"
-        if domain.findall(EMULATED_TPM) and is_local(TPM_DIR):
+        risk = _explain_tpm_loss(sid, domain if live is None else live)
+        if not risk and domain.findall(EMULATED_TPM) and is_local(TPM_DIR):
             return f"{sid} has a TPM whose keys are in {TPM_DIR}, so a recovery lacks them unless nodes share that"
-        return ""
+        return risk
 
     # ------------------------------------------------------------------------------------------------------- changing
 
@@ -200,8 +198,8 @@ class LibvirtDriver(ServiceDriver):
             return
         name, timeout_s = _get_name(sid, config), get_duration_s(config, "start_timeout_s", START_TIMEOUT_S)
         with self.refusing_starters(sid, config):
-            if any(tpm.get("persistent_state") != "yes" for tpm in _read_file(sid, config).findall(EMULATED_TPM)):
-                raise ServiceError(f"{sid}: each stop would erase its TPM; add persistent_state='yes' to its <backend>")
+            if risk := _explain_tpm_loss(sid, _read_file(sid, config)):
+                raise ServiceError(risk)
             if _read_status(sid, config).state:  # libvirt has not yet noticed the end of the last run
                 _try_virsh(sid, "destroy", name)
             _virsh(sid, "create", str(config["file"]), "--paused", timeout_s=timeout_s)
@@ -245,6 +243,8 @@ class LibvirtDriver(ServiceDriver):
         name, uri = _get_name(sid, config), str(config.get("migrate_uri", MIGRATE_URI)).replace("{node}", target)
         try:
             uuid = _virsh(sid, "domuuid", name)  # a daemon that hangs must not take the migration's whole timeout
+            if name in _virsh(sid, "list", "--all", "--persistent", "--name", uri=uri).splitlines():
+                raise ServiceError(f"{sid}: libvirt on {target} could start it, too; {_advise_undefine(name)} there")
             self._get_note_path(sid).unlink(missing_ok=True)
         except (ServiceError, OSError) as problem:
             raise MoveFailedError(str(problem)) from problem
@@ -304,6 +304,10 @@ def _get_name(sid: str, config: Config) -> str:
     return name
 
 
+def _advise_undefine(name: str) -> str:
+    return f"run `virsh undefine --keep-nvram --keep-tpm {name}`"
+
+
 def _find_processes(sid: str, config: Config) -> list[procfs.Process]:
     with as_service_error(sid):
         return libvirt_guest.find_processes(_get_name(sid, config))
@@ -333,6 +337,12 @@ def _read_file(sid: str, config: Config) -> ElementTree.Element:
     if (name := domain.findtext("name")) != _get_name(sid, config):
         raise NoSuchServiceError(f"{sid}: {path} describes the guest {name}; use --set domain={name}")
     return domain
+
+
+def _explain_tpm_loss(sid: str, domain: ElementTree.Element) -> str:
+    if any(tpm.get("persistent_state") != "yes" for tpm in domain.findall(EMULATED_TPM)):
+        return f"{sid} loses its TPM at each stop, unless it has booted with persistent_state='yes' in its <backend>"
+    return ""
 
 
 def _list_images(domain: ElementTree.Element) -> set[str]:
