@@ -84,9 +84,10 @@ def _list_paths(engine: Engine, source: str) -> list[str]:
     return [source, *resolved.output.splitlines()]
 
 
-def require_mounts(engine: Engine, layout: Layout) -> None:
+def require_mounts(engine: Engine, layouts: Sequence[Layout]) -> None:
     """Raise :class:`ServiceError` if a volume's file system is not mounted: the containers would find no data."""
-    for path in (path for volume in layout.volumes for path in _list_paths(engine, volume.source)):
+    sources = sorted({volume.source for layout in layouts for volume in layout.volumes})
+    for path in dict.fromkeys(path for source in sources for path in _list_paths(engine, source)):
         with as_service_error(engine.sid):
             if point := find_unmounted(path):
                 raise ServiceError(f"{engine.sid}: the file system of {path} is not mounted; run `mount {point}`")

@@ -374,8 +374,7 @@ def _prepare(engine: Engine, config: Config) -> dict[str, Any]:
             engine.call("image", "inspect", "--format={{.Id}}", image)
         except ServiceError as problem:
             raise ServiceError(f"{problem}; run `{program} pull {image}`") from None
-    for layout in layouts:
-        require_mounts(engine, layout)
+    require_mounts(engine, layouts)
     return project
 
 
