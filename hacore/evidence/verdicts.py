@@ -1,0 +1,206 @@
+"""The two verdicts about a service on one node: *does it work?* and *has all of it ended?*
+
+The questions are separate, because a service whose main process has died does not work, and has not ended either while
+a child lives. :func:`weigh` is the table of what each observation contributes to each answer. The contributions are
+then combined in the same way for both questions: one "no" decides, otherwise one "unknown" does, and "yes" needs an
+observation that supports it. So an observation that is missing or unknown never shows an end.
+
+    works    ended     state
+    yes      no        running
+    no       yes       stopped
+    no       no        broken: only a stop can show its end
+    anything else      unknown: the service stays on its node, and is left alone
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from enum import Enum
+from typing import Literal, NamedTuple, TypeAlias, assert_never
+
+from hacore.evidence.observations import (
+    Evidence,
+    HeldResource,
+    Leftover,
+    MainProcess,
+    Observations,
+    PendingStart,
+    PendingWrites,
+    Processes,
+    Report,
+    Unknown,
+)
+
+State: TypeAlias = Literal["running", "stopped", "broken", "unknown"]
+
+
+class Answer(Enum):
+    """The answer to one of the two questions."""
+
+    YES = "yes"
+    NO = "no"
+    UNKNOWN = "unknown"
+
+
+YES, NO, UNKNOWN = Answer.YES, Answer.NO, Answer.UNKNOWN
+
+
+class Verdict(NamedTuple):
+    """An answer, and the text of the observation that has decided it."""
+
+    answer: Answer
+    reason: str = ""
+
+
+class Weight(NamedTuple):
+    """What one observation contributes to each question; None for nothing."""
+
+    works: Answer | None
+    ended: Answer | None
+    text: str = ""
+    is_presence: bool = False
+    """Whether it shows the service itself on this node. A failure or a side effect may have other causes."""
+
+
+class Context(NamedTuple):
+    """What hacore has done with the service on this node. It decides whether an agent's lack of an answer counts."""
+
+    was_started: bool = True
+    """Whether the service may have been started since the node booted, and was not stopped since."""
+    lacks_prerequisites: bool = False
+    """Whether an earlier member of its group is stopped, such as the disk with its configuration."""
+    was_just_stopped: bool = False
+    """Whether the current operation has stopped the service, and has verified its end."""
+
+
+class Finding(NamedTuple):
+    """Both verdicts about a service or a member of a group, from the same observations."""
+
+    sid: str
+    works: Verdict
+    ended: Verdict
+    is_present: bool
+    """Whether an observation shows the service itself. Only then is it stopped as a second copy."""
+    observations: Observations
+
+    @property
+    def state(self) -> State:
+        return _STATES.get((self.works.answer, self.ended.answer), "unknown")
+
+    @property
+    def is_silent(self) -> bool:
+        """Whether the state is unknown because the service itself has not answered. If that lasts, it has failed."""
+        reports = (it for it in self.observations if isinstance(it, Report))
+        return self.state == "unknown" and any(report.state == "silent" for report in reports)
+
+    def explain(self) -> str:
+        """Return a line for operators about a service that does not work."""
+        reasons = dict.fromkeys(filter(None, (self.works.reason, self.ended.reason)))
+        return f"{self.sid}: {', but '.join(reasons) or 'it is not running'}"
+
+
+_STATES: dict[tuple[Answer, Answer], State] = {(YES, NO): "running", (NO, YES): "stopped", (NO, NO): "broken"}
+_REPORTS = {
+    "running": (YES, NO),
+    "stopped": (NO, YES),
+    "failed": (NO, NO),
+    "error": (UNKNOWN, UNKNOWN),
+    "silent": (UNKNOWN, UNKNOWN),
+    "missing": (UNKNOWN, UNKNOWN),
+}
+
+
+def weigh(observation: Evidence) -> Weight:
+    """Return what an observation contributes to the two verdicts."""
+    match observation:
+        case Report(state, text):
+            weight = Weight(*_REPORTS[state], text, is_presence=state == "running")
+        case PendingStart():
+            weight = Weight(YES, NO, "its start is in progress", is_presence=True)
+        case MainProcess(is_alive=True):
+            weight = Weight(YES, NO, "it still runs", is_presence=True)
+        case MainProcess(text=text):
+            weight = Weight(NO, None, text)
+        case Processes("") | HeldResource(""):
+            weight = Weight(None, YES)
+        case Processes(found):
+            weight = Weight(None, NO, f"its processes run: {found}", is_presence=True)
+        case HeldResource(text) | Leftover(text) | PendingWrites(text):
+            weight = Weight(None, NO, text)
+        case Unknown(text):
+            weight = Weight(UNKNOWN, UNKNOWN, text)
+        case _:
+            assert_never(observation)
+    return weight
+
+
+def judge(sid: str, observations: Observations, context: Context = Context()) -> Finding:  # noqa: B008 - immutable
+    """Return both verdicts."""
+    weights = [weigh(_correct(it, observations, context) if isinstance(it, Report) else it) for it in observations]
+    works = _combine(((it.works, it.text) for it in weights), Verdict(NO))
+    ended = _combine(((it.ended, it.text) for it in weights), Verdict(UNKNOWN, "nothing shows whether it has ended"))
+    return Finding(sid, works, ended, any(weight.is_presence for weight in weights), observations)
+
+
+def judge_end(observations: Observations) -> Verdict:
+    """Return whether all of a service has ended, by the observations after its stop or its kill."""
+    return judge("", observations).ended
+
+
+def _combine(contributions: Iterable[tuple[Answer | None, str]], default: Verdict) -> Verdict:
+    first: dict[Answer | None, str] = {}
+    for answer, text in contributions:
+        first.setdefault(answer, text)
+    for answer in (NO, UNKNOWN):
+        if answer in first:
+            return Verdict(answer, first[answer])
+    return Verdict(YES) if YES in first else default
+
+
+def _correct(report: Report, observations: Observations, context: Context) -> Report:
+    """Return the report that counts. These are the only cases in which better evidence replaces an agent's answer."""
+    kernel = [it for it in observations if isinstance(it, Processes | HeldResource)]
+    match report.state:
+        case "running" if HeldResource("", is_exact=True) in kernel:
+            # The agent may have reached the resource on another node, as IPv6addr does with a ping.
+            return Report("stopped", "the kernel does not have its resource")
+        case "silent" if context.was_just_stopped and kernel:
+            # The agent has just answered the stop. Otherwise a service whose monitor hangs could never leave its node.
+            return Report("stopped")
+        case "missing" if not context.was_started:
+            return Report("stopped", report.text)
+        case "failed" | "error" if context.lacks_prerequisites and not context.was_started and _is_clear(kernel):
+            # Many agents fail without the disk that has their configuration.
+            return Report("stopped", report.text)
+    return report
+
+
+def _is_clear(kernel: Observations) -> bool:
+    return judge_end(kernel).answer is YES
+
+
+class GroupFinding(NamedTuple):
+    """The verdicts about all members of a service, in start order. A service that is no group is its only member."""
+
+    members: Sequence[Finding]
+    position: int
+    """The index of the member that decides the state."""
+    running: tuple[str, ...]
+
+    @property
+    def decisive(self) -> Finding:
+        return self.members[self.position]
+
+    @property
+    def state(self) -> State:
+        """A group runs if all its members do, and is stopped if all have ended."""
+        return "broken" if self.running and self.decisive.state == "stopped" else self.decisive.state
+
+
+def judge_group(members: Sequence[Finding]) -> GroupFinding:
+    """Return the state of a service from those of its members, of which it has at least one."""
+    states = [member.state for member in members]
+    running = tuple(member.sid for member, state in zip(members, states, strict=True) if state == "running")
+    expected = "running" if running else "stopped"
+    position = next((number for number, state in enumerate(states) if state != expected), 0)
+    return GroupFinding(members, position, running)
