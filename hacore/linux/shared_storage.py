@@ -2,7 +2,8 @@
 
 The kernel still delivers the writes of a killed process, possibly minutes later and over the data of its successor. No
 interface shows all such writes, nor which service has made them. So the question is asked for the whole machine, and
-storage counts as shared unless it is known to be local.
+storage counts as shared unless it is in memory or on the disks of the system. The search can still miss storage, so an
+empty result proves nothing: see :mod:`hacore.evidence.reset`.
 
 Only /proc and /sys are read for that, which answer even if the storage does not.
 """
@@ -11,16 +12,19 @@ from __future__ import annotations
 
 import os
 import re
+import threading
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
 from hacore.linux import procfs
+from hacore.linux.clock import boot_id
+from hacore.linux.file_access import replace_private
 from hacore.linux.procfs import Mount
 
 SYSFS = Path("/sys")
 FSTAB = "/etc/fstab"
-CPU_INFO = Path("/proc/cpuinfo")
 HOST_PID_NAMESPACE = "pid:[4026531836]"  # PROC_PID_INIT_INO
 
 _IN_MEMORY = """autofs binder binfmt_misc bpf cgroup cgroup2 configfs debugfs devpts devtmpfs efivarfs fuse.lxcfs
@@ -30,10 +34,10 @@ LOCAL_FILESYSTEMS = frozenset(f"{_IN_MEMORY} {_ON_OTHER_STORAGE}".split())
 """File systems that write only to memory, or to disks and other file systems, which are examined by themselves."""
 KERNEL_INTERFACES = ("/proc/", "/sys/", "/dev/watchdog")
 """Mount points that hold no data, whichever file system emulates them."""
-DERIVED_DISK = re.compile(r"(bcache|dm-|loop|md|ram|zd|zram)\d+")
-"""Block devices that write only to memory, or to other disks and files."""
-INTERNAL_BUS = re.compile(r"/(ata|usb|mmc)\d+/")
-"""In the path of a disk that has a cable to one machine. SAS and RAID controllers may be connected to several."""
+DERIVED_DISK = re.compile(r"(loop|ram|zd|zram)\d+")
+"""Block devices that write only to memory, or to files and pools."""
+ASSEMBLED_DISK = re.compile(r"(bcache|dm-|md)\d+")
+"""Block devices that write to their members, which sysfs lists as slaves."""
 
 
 class Storage(NamedTuple):
@@ -47,10 +51,6 @@ class Storage(NamedTuple):
 class SharedStorage:
     """Finds the storage of this machine that is not known to be local."""
 
-    def __init__(self) -> None:
-        self._seen: dict[str, str] = {}
-        """By device number: the file systems that earlier searches have found."""
-
     def find(self) -> list[Storage]:
         """Return the writable file systems of all mount namespaces, then the disks. Raises OSError."""
         own = procfs.read_mounts("self")
@@ -61,7 +61,6 @@ class SharedStorage:
         for mount in filter(is_shared, mounts):
             path = mount.point if mount in own else ""
             found.setdefault(mount.device, Storage(f"{mount.point} ({mount.filesystem})", path))
-        self._seen.update({device: storage.description for device, storage in found.items()})
         return [*found.values(), *self._find_detached(mounts), *_find_disks(own)]
 
     def _find_detached(self, mounts: Sequence[Mount]) -> Iterator[Storage]:
@@ -69,13 +68,41 @@ class SharedStorage:
 
         The kernel lists each target of its writeback as MAJOR:MINOR, with major 0 for NFS and FUSE, or as TYPE-NUMBER.
         """
+        if _is_container():  # it also sees the targets of other containers
+            return
         examined = LOCAL_FILESYSTEMS | {"mtd"} | {name for mount in mounts for name in (mount.device, mount.filesystem)}
         for target in (SYSFS / "class/bdi").iterdir():
             name = target.name.partition("-")[0]
-            if name in examined or re.match("[1-9][0-9]*:", name):
-                continue
-            if name in self._seen or not _is_container():  # a container also sees the targets of other containers
-                yield Storage(f"the unmounted file system {self._seen.get(name, target.name)}", "")
+            if name not in examined and not re.match("[1-9][0-9]*:", name):
+                yield Storage(f"the unmounted file system {target.name}", "")
+
+
+class StorageHistory:
+    """The shared storage that was seen since the machine booted. A fault can hide storage that has a write queued."""
+
+    def __init__(self, path: Path) -> None:
+        """``path``: the file that passes the history on to later processes."""
+        self._path, self._lock = path, threading.Lock()
+        self._seen: dict[str, None] = {}
+
+    def update(self) -> list[str]:
+        """Search again, and return the descriptions of all storage seen, the present one first. Raises OSError."""
+        with self._lock:
+            present = dict.fromkeys(storage.description for storage in SharedStorage().find())
+            self._seen |= present
+            saved = self._read()
+            self._seen |= saved
+            if self._seen.keys() != saved.keys():
+                with suppress(OSError):  # the next update tries again
+                    replace_private(self._path, os.fsencode("\0".join((boot_id(), *self._seen))))
+            return [*present, *(f"{seen}, seen since the boot" for seen in self._seen if seen not in present)]
+
+    def _read(self) -> dict[str, None]:
+        try:
+            boot, *descriptions = os.fsdecode(self._path.read_bytes()).split("\0")
+        except FileNotFoundError:
+            return {}
+        return dict.fromkeys(descriptions) if boot == boot_id() else {}
 
 
 def is_shared(mount: Mount) -> bool:
@@ -105,13 +132,17 @@ def _is_container() -> bool:
 
 def _find_disks(mounts: Sequence[Mount]) -> list[Storage]:
     """Return disks whether or not they are mounted, because a service may write to the device itself."""
-    disks = [disk.resolve() for disk in sorted((SYSFS / "block").iterdir()) if not DERIVED_DISK.fullmatch(disk.name)]
-    disks = list(filter(_is_writable, disks))
-    if _is_container() and len(disks) == 1:  # it holds the host's system, which a container cannot see
-        return []
+    devices = [disk.resolve() for disk in sorted((SYSFS / "block").iterdir()) if not DERIVED_DISK.fullmatch(disk.name)]
+    devices = list(filter(_is_writable, devices))
+    maps = list(filter(_is_multipath, devices))
+    paths = {path.resolve() for disk in maps for path in disk.glob("slaves/*")}
+    assembled = [disk for disk in devices if ASSEMBLED_DISK.fullmatch(disk.name)]
+    disks = [disk for disk in devices if disk not in assembled and disk not in paths]
     system = {disk for mount in mounts if mount.point == "/" for disk in _find_disks_of(mount)}
-    shared = [disk for disk in disks if disk not in system and not _is_internal(disk)]
-    return [Storage(f"the disk /dev/{disk.name}", f"/dev/{disk.name}") for disk in shared]
+    if _is_container() and len(disks) == 1:  # it holds the host's system, which a container cannot see
+        system.update(disks)
+    shared = {*maps, *filter(_has_lost_members, assembled), *(disk for disk in disks if disk not in system)}
+    return [Storage(f"the disk /dev/{disk.name}", f"/dev/{disk.name}") for disk in devices if disk in shared]
 
 
 def _is_writable(disk: Path) -> bool:
@@ -120,15 +151,15 @@ def _is_writable(disk: Path) -> bool:
     return all(_read(disk / attribute) != value for attribute, value in exclusions.items())
 
 
-def _is_internal(disk: Path) -> bool:
-    """A hypervisor may attach any disk to several guests, and only the flags of x86 show that there is none."""
-    cpu = _read(CPU_INFO).split()
-    if "flags" not in cpu or "hypervisor" in cpu:
-        return False
-    transports = {
-        _read(file) for pattern in ("transport", "nvme*/transport") for file in (disk / "device").glob(pattern)
-    }
-    return transports == {"pcie"} or bool(INTERNAL_BUS.search(str(disk)))
+def _is_multipath(disk: Path) -> bool:
+    """Whether the disk is a multipath map. It stands for its paths, and queues writes while it has none."""
+    return _read(disk / "dm/uuid").startswith("mpath-")
+
+
+def _has_lost_members(disk: Path) -> bool:
+    """Whether a member has vanished, so that sysfs no longer shows where the disk's writes go."""
+    members = list((disk / "slaves").iterdir()) if (disk / "slaves").is_dir() else []
+    return not members or not all(member.exists() for member in members)
 
 
 def _find_disks_of(mount: Mount) -> Iterator[Path]:

@@ -19,7 +19,7 @@ from hacore.linux import procfs
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.file_access import replace_private
 from hacore.linux.shared_call import gather_threads
-from hacore.linux.shared_storage import SharedStorage
+from hacore.linux.shared_storage import StorageHistory
 from hacore.protocol.requests import Job
 from hacore.runtime.report_writer import ReportWriter
 
@@ -34,12 +34,12 @@ class Examiner:
     """Examines the services and the storage of a node. Every error is a finding against staying up."""
 
     def __init__(self, home: Path, node: str) -> None:
-        self._home, self._node, self._storage = home, node, SharedStorage()
+        self._home, self._node, self._storage = home, node, StorageHistory(home / "shared-storage")
 
     def find_storage(self) -> list[str]:
-        """Return the storage that is not known to be local."""
+        """Return the storage that is not known to be local, or was not at some time since the boot."""
         try:
-            return [storage.description for storage in self._storage.find()]
+            return self._storage.update()
         except OSError as problem:
             return [f"storage that cannot be examined ({problem})"]
 
