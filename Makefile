@@ -2,7 +2,7 @@
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
 unexport PYTHONDONTWRITEBYTECODE # otherwise each process that the tests start compiles hacore again
-.PHONY: help setup run check check-long faults test lint types tests test-system test-long coverage test-deploy test-guides test-engines test-etcd test-vm deb benchmark diagrams pages docs recording screenshots format audit clean constraints
+.PHONY: help setup run check check-long mutants faults test lint types tests test-system test-long coverage test-deploy test-guides test-engines test-etcd test-vm deb benchmark diagrams pages docs recording screenshots format audit clean constraints
 
 BIN := .venv/bin
 PYTEST := $(BIN)/pytest --dist loadfile --no-loadscope-reorder
@@ -26,6 +26,9 @@ check: setup ## Check the protocol, and the upgrade from the last release, in so
 
 check-long: setup ## Check the protocol in all configurations, which takes much longer
 	@$(BIN)/hacore protocol check --long
+
+mutants: setup ## Check that the model kills the listed mutants of the tables
+	@$(BIN)/hacore protocol mutants
 
 faults: setup ## Simulate 500 clusters with random faults, a day each
 	@$(BIN)/hacore sim faults --seeds 500 --minutes 1440
@@ -86,7 +89,6 @@ diagrams: setup ## Draw the tables into diagrams/
 pages: setup ## Generate the reference and the other pages that are derived from the code
 	@$(BIN)/python -m tools.pages.reference
 	@$(BIN)/python -m tools.pages.pve_deviations
-	@$(BIN)/python -m tools.pages.mutants
 	@$(BIN)/python -m model_check.tla.tables_module > spec/Tables.tla
 
 docs: pages ## Measure the coverage of the tables, and build all pages as a searchable website; takes minutes

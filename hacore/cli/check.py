@@ -29,7 +29,6 @@ HELP = """Check the protocol, that is, the tables that the daemons run, with sev
   must fail     weakened protocols, each of which must break a property
   pve           each deviation of Proxmox VE HA: it must break a property, or be harmless
   refine        each step of the model is a step of the specification in spec/ (TLC)
-  mutants       tables with one change: each is caught, or proved harmless; see `hacore protocol mutants`
   spec          the specification in spec/, and its configurations that must fail (TLC)
 
 Each check prints one line. --quick runs the first five, with small configurations, in about half a minute. The default

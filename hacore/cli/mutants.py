@@ -1,99 +1,80 @@
-"""``hacore protocol mutants``: mutation testing of the tables, which shows what each part of them is for."""
+"""``hacore protocol mutants``: mutation testing of the tables, which shows why their safeguards are needed."""
 
 from __future__ import annotations
 
-from collections import Counter
 from dataclasses import asdict
 
 import click
 
 from hacore.cli.extras import needs_extra
 from hacore.cli.options import json_option
-from hacore.cli.output import print_above_bar, print_answer, print_json, progress_bar
+from hacore.cli.output import print_above_bar, print_json, progress_bar
 
-HELP = """Test mutants of the tables: tables with one change, which should violate a property.
+HELP = """Test mutants of the tables: tables with one change. A run that violates a safety property kills a mutant.
 
-Without options, the command counts the mutants by result. --row tests the mutants of one row, and shows the run that
-violates a property, step by step. The website that `make docs` builds lists all mutants, and the purpose of each guard.
+Without options, the command tests the mutants that must be killed, in under a minute. They are listed in
+model_check/mutants/required.py.
 
---write tests the mutants that have no result or are undecided, and updates model_check/mutants/results.json. After a
-change of the tables or the model, and with --all, it tests all mutants, which takes about half an hour on two cores. It
-can be interrupted at any time.
+--row tests all mutants of one row in all configurations, which takes some minutes, and shows each run that kills one. A
+mutant that survives is not proved safe.
 
 \b
 Examples:
   hacore protocol mutants
   hacore protocol mutants --row lrm.wait.take_lock
-  hacore protocol mutants --write
 
 \b
-Exit codes: 0 done; 2 usage error.
+Exit codes: 0 done; 1 a mutant that must be killed has survived, or does not exist; 2 usage error.
 """
 
 
-@click.command(help=HELP, short_help="Test tables with one change, to see what each part is for.")
-@click.option("--row", metavar="ROW", help="Test the mutants of this row, and show each result.")
-@click.option("--write", is_flag=True, help="Test mutants without a current result, and store their results.")
-@click.option("--all", "test_all", is_flag=True, help="With --write: test all mutants again.")
+@click.command(help=HELP, short_help="Test tables with one change, to see why a safeguard is needed.")
+@click.option("--row", metavar="ROW", help="Test all mutants of this row, and show the runs that kill them.")
 @json_option
 @needs_extra("check")
-def mutants(*, row: str | None, write: bool, test_all: bool, as_json: bool) -> None:
-    if test_all and not write:
-        raise click.UsageError("--all requires --write")
+def mutants(*, row: str | None, as_json: bool) -> None:
     if row:
         _try_row(row, as_json)
-    elif write:
-        _update_results(test_all, as_json)
     else:
-        _print_summary(as_json)
+        _check_required(as_json)
 
 
 def _try_row(row: str, as_json: bool) -> None:
-    from hacore.protocol.tables import TABLES
+    from model_check.mutants.configs import CONFIGS
     from model_check.mutants.operators import builtin_mutants
-    from model_check.mutants.results import StoredResult
-    from model_check.mutants.runner import MutationRunner
+    from model_check.mutants.runner import try_mutants
 
     chosen = [mutant for mutant in builtin_mutants().values() if mutant.row == row]
     if not chosen:
         raise click.BadParameter(f"no mutant changes a row '{row}'; see `hacore tables`", param_hint="--row")
     results = []
     with progress_bar() as advance:
-        for trial in MutationRunner(TABLES).run(chosen, advance):
-            result = StoredResult.of(trial)
-            results.append({"name": trial.mutant.name, **asdict(result), "run": list(map(asdict, trial.steps))})
+        for result in try_mutants(chosen, CONFIGS, advance):
+            results.append(result)
             if not as_json:
-                print_above_bar(f"{trial.mutant.name}\n  {result}")
-                for step in trial.steps:
+                print_above_bar(str(result))
+                for step in result.steps:
                     changes = ", ".join(f"{name}: {old} -> {new}" for name, (old, new) in step.changes.items())
                     click.echo(f"  {step.number:3} {step.name}  {changes}")
     if as_json:
-        print_json(results)
+        print_json([*map(asdict, results)])
 
 
-def _update_results(test_all: bool, as_json: bool) -> None:
-    from model_check.mutants.operators import builtin_mutants
-    from model_check.mutants.results import load_current_results, run_mutants, save_results
-    from model_check.mutants.runner import MutantStatus
+def _check_required(as_json: bool) -> None:
+    from model_check.mutants.required import REQUIRED_KILLS
+    from model_check.mutants.runner import check_required
 
-    known = {} if test_all else load_current_results()
-    due = [name for name in builtin_mutants() if name not in known or known[name].status == MutantStatus.NEEDED]
-    save_results(known)
+    results = []
     with progress_bar() as advance:
-        for number, (name, entry) in enumerate(run_mutants(due, on_progress=advance), 1):
-            known[name] = entry
-            save_results(known)
+        for result in check_required(REQUIRED_KILLS, advance):
+            results.append(result)
             if not as_json:
-                print_above_bar(f"{number} of {len(due)}: {name}: {entry}")
+                print_above_bar(str(result))
     if as_json:
-        print_json({"tested": due, "stored": len(known)})
-
-
-def _print_summary(as_json: bool) -> None:
-    from model_check.mutants.operators import builtin_mutants
-    from model_check.mutants.results import UNTRIED, load_current_results
-
-    known = load_current_results()
-    counts = Counter(known[name].status if name in known else UNTRIED for name in builtin_mutants())
-    lines = (f"{number:5} {status}" for status, number in sorted(counts.items()))
-    print_answer({"mutants": sum(counts.values()), **counts}, lines, as_json)
+        print_json([*map(asdict, results)])
+    if failed := [result.mutant for result in results if not result.is_killed]:
+        row, _, _ = failed[0].partition(":")
+        raise click.ClickException(
+            f"{len(failed)} of {len(results)} mutants of model_check/mutants/required.py were not killed; "
+            f"run `hacore protocol mutants --row {row}`"
+        )

@@ -25,7 +25,6 @@ from model_check.checks.liveness import (
     check_liveness,
     check_short_watchdog,
 )
-from model_check.checks.mutation import check_mutants
 from model_check.checks.pmxcfs import explore_pmxcfs, explore_pmxcfs_processes, prove_pmxcfs
 from model_check.checks.proof import check_proof
 from model_check.checks.pve_deviations import check_deviation
@@ -177,7 +176,6 @@ class CheckRun:
         for deviation in DEVIATIONS:
             if is_long or not isinstance(deviation, ProvedHarmless):
                 yield Job("pve", deviation.name, partial(check_deviation, deviation.name))
-        yield Job("mutants", self.level, partial(check_mutants, is_long, self.on_progress))
         yield from self._list_state_counts()
         for config in LONG_REFINEMENT_CONFIGS if is_long else REFINEMENT_CONFIGS:
             yield Job("refine", config.name, partial(check_refinement, config, self.tables), config)

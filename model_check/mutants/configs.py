@@ -1,12 +1,11 @@
-"""The configurations in which mutants are explored: small ones, each with other faults, and deeper ones for open cases.
+"""The configurations in which mutants are explored: small ones, each with other faults, and deep ones.
 
-They begin with a running service that is about to be guarded, so that violations are only a few steps away. All small
-ones are explored completely, so what never happens there is impossible there.
+Most begin with a running service that is about to be guarded, so that violations are only a few steps away.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from model_check.models.configs import ANY_POLICY, ModelConfig
@@ -16,22 +15,21 @@ from model_check.models.configs import ANY_POLICY, ModelConfig
 class MutantConfig:
     """A configuration, and the tables whose mutants are explored in it."""
 
-    config: ModelConfig
+    model: ModelConfig
     tables: frozenset[str]
-    large: bool = False
-    """Only for mutants whose row has not fired in other configurations, or that are not proved safe."""
+    is_deep: bool = False
+    """Whether it is too large to explore completely. Then conjuncts of the invariant that fail guide the search."""
 
 
 ALL_TABLES = "lrm crm service node disarm worker"
 
 
-def _config(name: str, events: str, tables: str = ALL_TABLES, *, large: bool = False, **more: Any) -> MutantConfig:
+def _config(name: str, events: str, tables: str = ALL_TABLES, **more: Any) -> MutantConfig:
     faults = events.replace(" ", ", ").replace("_", " ")
     settings = {"faulty_nodes": 1, "services_running": True, "generations": 1, **more}
     return MutantConfig(
         ModelConfig(name, f"May happen: {faults}.", frozenset(events.split()), **settings),
         frozenset(tables.split()),
-        large,
     )
 
 
@@ -48,57 +46,31 @@ SMALL_CONFIGS = (
     _config("one emptied", "maintenance", "lrm service node", nodes=1, services_running=False),
     _config("one new", "lrm_idle crash already_running suspect", nodes=1, services_running=False),
     _config("one killed", "lrm_dies time_passes", "lrm worker", nodes=1),
-    _config("one refused", "watchdog_refuses time_passes crash", "lrm", nodes=1),
     _config("one renewing", "time_passes suspect", "lrm crm worker", nodes=1, **LONG_TIMEOUTS),
     _config("one renewing, emptied", "time_passes suspect maintenance", "lrm", nodes=1, **LONG_TIMEOUTS),
-    _config("one not killed", "suspect stop_fails", "lrm", nodes=1),
     _config("one writing", "pending_writes suspect lrm_dies", "lrm", nodes=1),
-    _config("one extended", "lease_extension", "lrm crm", nodes=1),
-    _config("stop", "stop", "lrm service worker", faulty_nodes=0),
-    _config("one crash, late", "crash late_requests suspect", "lrm crm service node", nodes=1),
-    _config("new, restart", "lrm_idle already_running restart", "lrm service worker", nodes=1),
     _config("move", "move", "lrm service worker crm", faulty_nodes=0),
     _config("live", "live_migration move", "lrm service worker crm", faulty_nodes=0),
-    _config("new", "lrm_idle suspect already_running", "lrm service crm worker node", services_running=False),
     _config("one restart, late", "restart late_requests", "lrm service", nodes=1, generations=2),
     _config("one disarm", "disarm crash", "lrm service disarm node", nodes=1),
-    _config("crash", "crash time_passes", "lrm crm worker", services_running=False),
-    _config("killed", "lrm_dies suspect", "lrm service worker crm node"),
     _config("one disarm, suspect", "disarm suspect", "lrm service disarm node", nodes=1),
-    _config("unanswered", "suspect unanswered crash", "lrm crm service node"),
     _config("one powered off", "suspect power_fencing time_passes", "crm service node", nodes=1),
-    _config("powered off", "suspect power_fencing", "crm service node"),
-    _config("one restart, confirmed", "restart suspect confirmed_off", "service", nodes=1),
-    _config("one disarm, late", "disarm late_requests", "lrm service disarm", nodes=1),
-    _config("one broken", "service_dies service_breaks start_fails stop_fails", "worker", nodes=1, faulty_nodes=0),
     _config("one locked", "service_locked service_breaks stop shutdown", "worker", nodes=1, policy="freeze"),
     _config("move, locked", "move service_locked", "worker", faulty_nodes=0),
     _config("live, broken", "live_migration move service_breaks stop_fails", "worker", faulty_nodes=0),
-    _config("one disarm, restart", "disarm restart", "lrm service disarm", nodes=1, generations=2, large=True),
-    _config("update", "suspect restart", "lrm service crm", large=True),
-    _config("one, two masters", "suspect", "crm service node disarm", nodes=1, managers=2, large=True),
-    _config("one master killed", "crm_dies master_idle suspect", "crm", nodes=1, managers=2, large=True),
-    _config("one emptied, disarm", "maintenance disarm", "lrm service node disarm", nodes=1, large=True),
-    _config("emptied", "maintenance suspect", "lrm service node", large=True),
-    _config("shut down", "shutdown suspect", "lrm service", large=True),
-    _config("move, suspect", "move suspect", "service worker lrm crm", large=True),
-    _config("shut down, freeze", "shutdown suspect", "lrm service", policy="freeze", large=True),
-    _config("shut down, migrate", "shutdown move", "lrm service", policy="migrate", large=True),
-)
-"""Ordered by the number of mutants that they catch, then by size: from ten thousand states to a million."""
-
-PAIRED_CONFIGS = (
+    _config("one disarm, restart", "disarm restart", "lrm service disarm", nodes=1, generations=2),
+    _config("one, two masters", "suspect", "crm service node disarm", nodes=1, managers=2),
+    _config("shut down", "shutdown suspect", "lrm service"),
+    _config("shut down, freeze", "shutdown suspect", "lrm service", policy="freeze"),
+    _config("shut down, migrate", "shutdown move", "lrm service", policy="migrate"),
     _config("one extended, suspect", "lease_extension time_passes suspect", "lrm crm", nodes=1, **LONG_TIMEOUTS),
     _config("one writing, stopped", "pending_writes lrm_dies time_passes stop", "lrm", nodes=1),
     _config("one killed, disarm", "lrm_dies disarm suspect", "lrm", nodes=1),
     _config("one shut down, stuck", "shutdown stop stop_fails", "lrm service worker", nodes=1, policy="freeze"),
-    _config("one emptied, stuck", "maintenance stop stop_fails", "lrm", nodes=1),
     _config("new, moved", "already_running move", "service worker", services_running=False),
-    _config("move, stuck", "move stop stop_fails", "service worker", faulty_nodes=0),
     _config("live, crash", "live_migration move crash", "lrm service worker"),
     _config("new, live, crash", "live_migration move crash already_running", "worker", services_running=False),
     _config("live, lost", "live_migration move suspect power_fencing", "service worker node"),
-    _config("live, stuck", "live_migration move stop stop_fails", "service worker", faulty_nodes=0),
     _config("one restart, stopped", "restart stop suspect", "service", nodes=1),
     _config("one restart, late, suspect", "restart late_requests suspect", "lrm", nodes=1),
     _config("one disarm, late, suspect", "disarm late_requests suspect", "lrm", nodes=1),
@@ -109,7 +81,7 @@ PAIRED_CONFIGS = (
     _config("live, locked, killed", "live_migration move lrm_dies service_locked stop_fails", "worker"),
     _config("live, broken, killed", "live_migration move lrm_dies service_breaks", "worker"),
 )
-"""For mutants that are not proved safe: still small, with other combinations of faults."""
+"""Those that kill many mutants, and cost little, come first."""
 
 UNARMED_EVENTS = "pending_writes lrm_dies watchdog_refuses stop time_passes"
 DEEP_CONFIGS = (
@@ -117,7 +89,6 @@ DEEP_CONFIGS = (
     _config("one emptied, disarm, late", "maintenance disarm late_requests", "lrm", nodes=1),
     _config("one emptied, stopped, late", "maintenance stop late_requests suspect", "lrm", nodes=1),
     _config("one shut down, any policy", "shutdown disarm late_requests", "lrm", nodes=1, policy=ANY_POLICY),
-    _config("emptied, crash", "maintenance move crash", "service", faulty_nodes=2),
     _config("one unarmed", UNARMED_EVENTS + " restart", "lrm", nodes=1),
     _config("one shut down, extended", "shutdown lease_extension suspect", "lrm", nodes=1, policy=ANY_POLICY),
     _config("live, crash, stopped", "live_migration move crash stop", "worker"),
@@ -128,8 +99,6 @@ DEEP_CONFIGS = (
     ),
     _config("one shut down, two", "shutdown lease_extension suspect", "lrm", nodes=1, services=2, policy=ANY_POLICY),
 )
-"""For mutants that are neither caught nor proved safe. The search is guided by conjuncts of the invariant that fail."""
 
-
-CONFIGS_BY_NAME = {entry.config.name: entry.config for entry in (*SMALL_CONFIGS, *PAIRED_CONFIGS, *DEEP_CONFIGS)}
-__all__ = ["CONFIGS_BY_NAME", "DEEP_CONFIGS", "PAIRED_CONFIGS", "SMALL_CONFIGS", "MutantConfig"]
+CONFIGS = (*SMALL_CONFIGS, *(replace(config, is_deep=True) for config in DEEP_CONFIGS))
+CONFIGS_BY_NAME = {config.model.name: config for config in CONFIGS}

@@ -1,4 +1,4 @@
-"""Combine many mutants in one model, so that a hundred mutants cost one compilation.
+"""Combine many mutants in one model, so that they cost one compilation.
 
 A *chosen* field selects the mutant for each run. New actions of a mutant are enabled only in its runs, and actions that
 it lacks are enabled in all other runs.
@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from copy import copy
 from dataclasses import dataclass, replace
 from functools import cached_property, partial
-from typing import Any, NamedTuple
+from typing import Any
 
 from hacore.protocol.table import ALWAYS, Row, Table
 from model_check.language.ground import GroundModel
@@ -112,39 +112,27 @@ class MutantModels:
         near = {name: _restrict_table(table, ()) for name, table in self.tables.items() if name not in kept}
         return {**self.tables, **near, changed: _restrict_table(mutant.table, rows)}
 
-    def combine(self, deltas: Sequence[MutantDelta], invariants: Iterable[Property] = ()) -> CombinedModel:
-        """Combine mutants in one model. ``invariants``: checked in addition to the safety properties."""
+    def combine(self, deltas: Sequence[MutantDelta], invariants: Iterable[Property] = ()) -> GroundModel:
+        """Combine mutants in one model, in which the choice ``str(k)`` runs mutant number k.
+
+        ``invariants``: checked in addition to the safety properties.
+        """
         number = Enum(MUTANT_FIELD, (ORIGINAL, *map(str, range(len(deltas)))))
         original = self.original
         model = Model(
             original.name, [*original.fields.values(), Field(MUTANT_FIELD, number, (), ORIGINAL, chosen=True)]
         )
         chosen = getattr(model.state(), MUTANT_FIELD)
-        mutants_of: dict[int, list[str]] = {}
         for action in original.actions:
             lacking = [str(k) for k, delta in enumerate(deltas) if action.identity in delta.removed]
             unless = [~any_of(chosen == name for name in lacking)] if lacking else []
             model.actions.append(replace(action, guards=(*unless, *action.guards)))
-            mutants_of[id(model.actions[-1])] = lacking
         for action, having in _group_actions(deltas):
             only = any_of(chosen == name for name in having)
             model.actions.append(replace(action, guards=(only, *action.guards)))
-            mutants_of[id(model.actions[-1])] = having
         add_safety(model, Dimensions.of(self.config))
         model.invariants |= {prop.name: prop.formula(model.state(), Dimensions.of(self.config)) for prop in invariants}
-        ground = GroundModel(model)
-        alive = {id(instance.action): instance.action for instance in ground.instances}
-        changes = {str(k): frozenset(key for key in alive if str(k) in mutants_of[key]) for k in range(len(deltas))}
-        return CombinedModel(ground, changes)
-
-
-class CombinedModel(NamedTuple):
-    """A combined model. Choose ``str(k)`` to run mutant number k, or ORIGINAL for the original tables."""
-
-    ground: GroundModel
-    changed_actions: Mapping[str, frozenset[int]]
-    """For each mutant, the reachable actions in which it differs from the original. Mutants with equal sets behave
-    alike."""
+        return GroundModel(model)
 
 
 def _group_actions(deltas: Sequence[MutantDelta]) -> Iterator[tuple[Action, list[str]]]:

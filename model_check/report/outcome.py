@@ -54,7 +54,7 @@ class Check:
     """One check: a line of the report."""
 
     group: str
-    """explore, tlc, prove, mutants, liveness, lint, upgrade ..."""
+    """explore, tlc, prove, liveness, lint, upgrade ..."""
     name: str
     sentence: str
     """What was checked. For a configuration: what it contains and what it leaves out."""

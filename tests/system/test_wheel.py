@@ -74,9 +74,9 @@ def test_coverage_needs_no_scenarios_of_a_checkout(run_installed: Run) -> None:
     assert "rows" in run_installed("protocol coverage")
 
 
-def test_checks_that_need_the_specification_and_the_mutants(run_installed: Run) -> None:
-    checks = json.loads(run_installed("protocol check --json --only refine --only mutants"))["checks"]
-    assert {check["group"] for check in checks} == {"refine", "mutants"}
+def test_checks_that_need_the_specification(run_installed: Run) -> None:
+    checks = json.loads(run_installed("protocol check --json --only refine"))["checks"]
+    assert {check["group"] for check in checks} == {"refine"}
 
 
 def test_traces_are_checked_against_the_specification(run_installed: Run) -> None:

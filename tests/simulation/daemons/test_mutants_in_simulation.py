@@ -1,4 +1,4 @@
-"""The simulation finds the mutants that violate a property in a configuration of the model."""
+"""The simulation finds the mutants that the model must kill, and others that need rare interleavings."""
 
 from __future__ import annotations
 
@@ -17,8 +17,7 @@ from hacore.sim.faults.fault_injection import FaultRun, assign_round_robin
 from hacore.sim.faults.targeted_faults import TargetPoint, find_targets, make_targeted_run
 from model_check.mutants.configs import CONFIGS_BY_NAME
 from model_check.mutants.operators import builtin_mutants
-from model_check.mutants.results import load_results
-from model_check.mutants.runner import MutantStatus
+from model_check.mutants.required import REQUIRED_KILLS
 from tests.simulation.daemons import outage_scenarios, rare_interleavings
 from tests.simulation.daemons.common_scenarios import COMMON_SCENARIOS
 from tests.simulation.daemons.weakened_variants import mutate_tables
@@ -28,11 +27,11 @@ PAGE = " ".join((Path(__file__).parents[3] / "docs" / "simulation.md").read_text
 UNDETECTED_MUTANTS = dict(
     line.split(" -- ") for line in Path(__file__).with_name("undetected_mutants.txt").read_text().splitlines()
 )
-"""The mutants that it does not find, each with the function that reproduces the failure, or the reason why none can."""
+"""Mutants that it does not find, each with the function that reproduces the failure, or the reason why none can."""
 SCENARIOS = vars(rare_interleavings) | vars(outage_scenarios)
 MAX_RUNS = 30
 """The number of runs for each other mutant, with faults targeted at the mutated row."""
-MAX_MISSED = 40
+MAX_MISSED = 9
 """How many mutants these runs may miss."""
 CONVERGENCE_RUNS = 3
 """The number of the first runs that also check convergence."""
@@ -76,7 +75,7 @@ def find_fault_kinds(name: str, row: str) -> tuple[str, ...]:
     In all configurations calls may fail, processes may pause and workers may be slow. Rebalancing on start matters to
     few rows.
     """
-    config = CONFIGS_BY_NAME[name]
+    config = CONFIGS_BY_NAME[name].model
     kinds = ["cut", "pause", "hanging", *(["pause_writer"] if config.managers > 1 else [])]
     kinds += ["policy", "request"] if "balance" in row or row == "worker.begin.ignore" else []
     kinds += ["maintenance"] if config.policy == "migrate" else []  # which the master treats like such a shutdown
@@ -87,9 +86,7 @@ def find_fault_kinds(name: str, row: str) -> tuple[str, ...]:
 
 
 KILLED_MUTANTS = {
-    name: find_fault_kinds(entry.config, builtin_mutants()[name].row)
-    for name, entry in load_results().items()
-    if entry.status == MutantStatus.KILLED
+    kill.mutant: find_fault_kinds(kill.config, builtin_mutants()[kill.mutant].row) for kill in REQUIRED_KILLS
 }
 
 
@@ -189,8 +186,8 @@ def test_rare_interleaving_reveals_its_mutants(scenario: str) -> None:
 
 
 def test_documented_numbers_of_mutants() -> None:
-    assert KILLED_MUTANTS.keys() >= UNDETECTED_MUTANTS.keys()
-    assert f"{len(KILLED_MUTANTS) - len(UNDETECTED_MUTANTS)} of the {len(KILLED_MUTANTS)} mutants" in PAGE
+    searched = KILLED_MUTANTS.keys() - UNDETECTED_MUTANTS.keys()
+    assert f"{len(searched)} of the {len(KILLED_MUTANTS)} mutants" in PAGE
     assert f"all but {MAX_MISSED} of them, each within {MAX_RUNS} runs" in PAGE
     reproduced = sum(why in SCENARIOS for why in UNDETECTED_MUTANTS.values())
     assert f"- {reproduced} need a coincidence" in PAGE

@@ -1,4 +1,4 @@
-"""``hacore protocol mutants``: counts, and the results of one row."""
+"""``hacore protocol mutants``: the mutants that must be killed, and those of one row."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ import pytest
 from click.testing import CliRunner
 
 from hacore.cli import main
+from model_check.mutants import required
+from model_check.mutants.required import RequiredKill
 
 
 def run(*args: str) -> tuple[int, str]:
@@ -15,20 +17,32 @@ def run(*args: str) -> tuple[int, str]:
     return result.exit_code, result.output
 
 
-def test_counts_all_mutants() -> None:
+def test_listed_mutant_must_exist_and_violate_its_property(monkeypatch: pytest.MonkeyPatch) -> None:
+    kills = (
+        RequiredKill("service.fence.none: left out", "SingleOwner", "suspect"),
+        RequiredKill("service.fence.fenced: without FENCED", "SingleOwner", "suspect"),
+        RequiredKill("service.fence.fenced: left out", "SingleOwner", "suspect"),
+        RequiredKill("lrm.active.no_quorum: left out", "OneMaster", "suspect"),
+    )
+    monkeypatch.setattr(required, "REQUIRED_KILLS", kills)
+    code, output = run()
+    assert code == 1
+    assert "service.fence.none: left out\n  missing" in output
+    assert "service.fence.fenced: without FENCED\n  killed: SingleOwner is broken" in output
+    assert "service.fence.fenced: left out\n  survived" in output
+    assert "lrm.active.no_quorum: left out\n  survived" in output, "it violates only another property"
+    assert "3 of 4 mutants" in output
+
+
+@pytest.mark.slow
+def test_guided_search_joins_its_runs(monkeypatch: pytest.MonkeyPatch) -> None:
+    kill = RequiredKill("lrm.wait.take_lock: without ACCEPTED", "NoLateWrite", "one unarmed")
+    monkeypatch.setattr(required, "REQUIRED_KILLS", (kill,))
     code, output = run("--json")
-    counts = json.loads(output)
-    assert code == 0
-    assert counts.pop("mutants") == sum(counts.values()) > 1000
-    assert run()[1].split()[0].isdigit()
-
-
-def test_mutants_of_a_row() -> None:
-    code, output = run("--row", "crm.wait.quit", "--json")
-    results = {result["name"]: result["status"] for result in json.loads(output)}
-    assert code == 0
-    assert results["crm.wait.quit: left out"] == "equivalent", "the model omits that a CRM quits"
-    assert results["crm.wait.quit: without RESTART_REQUESTED | SHUTDOWN_REQUESTED"] == "liveness", "it always quits"
+    (result,) = json.loads(output)
+    assert (code, result["is_killed"]) == (0, True)
+    assert [step["number"] for step in result["steps"]] == list(range(1, len(result["steps"]) + 1))
+    assert "lrm.wait.take_lock" in {step["row"] for step in result["steps"]}
 
 
 @pytest.mark.slow
@@ -37,10 +51,10 @@ def test_counterexample_of_a_row() -> None:
     assert code == 0
     assert "lrm.active.exit_frozen: without RELEASABLE\n  killed: NodeGuarded is broken" in output
     assert "lrm.active.close_to_exit(n=0)  " in output
+    assert "lrm.active.exit_frozen: left out\n  survived" in output
 
 
-def test_usage_errors() -> None:
+def test_unknown_row_is_a_usage_error() -> None:
     code, output = run("--row", "lrm.none")
     assert code == 2
     assert "no mutant changes a row 'lrm.none'" in output
-    assert run("--all")[0] == 2

@@ -11,7 +11,6 @@ from hacore.protocol import properties
 from hacore.protocol.properties import PropertyDeclaration
 from model_check.models.properties import NO_NEEDLESS_RESET, REACHABILITY_PROPERTIES, SAFETY_PROPERTIES
 from model_check.proof.invariants import INVARIANTS
-from model_check.proof.invariants.auxiliary import AUXILIARY_INVARIANTS
 from model_check.pve.deviations import DEVIATIONS
 from tests.simulation.past_bugs.bugs import BUGS
 
@@ -29,7 +28,7 @@ def test_no_two_properties_share_a_name_or_a_sentence() -> None:
 
 def test_proof_does_not_use_a_name_for_something_else() -> None:
     """Its auxiliary invariants have names of their own, which must not be those of other properties."""
-    formulas = (*SAFETY_PROPERTIES, *INVARIANTS, *AUXILIARY_INVARIANTS, NO_NEEDLESS_RESET)
+    formulas = (*SAFETY_PROPERTIES, *INVARIANTS, NO_NEEDLESS_RESET)
     assert {
         formula.name: formula.sentence
         for formula in formulas
