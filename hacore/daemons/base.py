@@ -24,6 +24,7 @@ from hacore.protocol.requests import (
     Conflict,
     EmitEvent,
     PendingSignals,
+    Request,
     RequestGenerator,
     RowDecision,
     RowFired,
@@ -110,7 +111,7 @@ class StateMachine:
     def __init__(self, tables: Mapping[str, Table] | None = None) -> None:
         """``tables``: variants of the tables, by name. Raises TypeError if a fact or action of one is unbound here."""
         default = type(self).table
-        self.active_table = tables[default.name] if tables else default
+        self.active_table = tables.get(default.name, default) if tables else default
         if self.active_table is not default:
             self._refuse_unbound(self.active_table)
         self.stepper = Stepper(self.active_table)
@@ -143,6 +144,10 @@ class StateMachine:
         """The row decisions that led to the changes chosen by this row."""
         return ()
 
+    def announce(self, row: Row, true_facts: tuple[str, ...]) -> Request[None] | None:
+        """Return the notification by which the host learns that the row has fired; None if it is not recorded."""
+        return RowFired(row.id, row.state, row.target, true_facts, self.decisions_of(row))
+
     def step(self) -> RequestGenerator[Row]:
         """Evaluate the facts, let the table choose a row, and perform its actions. The state changes before effects."""
         before = self.stepper.state
@@ -151,7 +156,8 @@ class StateMachine:
             yield from self.read_inputs(inputs.facts)
         true_facts = [fact for fact, holds in inputs.evaluators if holds()]
         row = self.stepper.step(true_facts)
-        yield RowFired(row.id, row.state, row.target, tuple([fact.name for fact in true_facts]), self.decisions_of(row))
+        if notification := self.announce(row, tuple([fact.name for fact in true_facts])):
+            yield notification
         self.given = row.given
         for action in self.stepper.pending_actions:
             requests = (self._action_methods.get(action.name) or self._find_action_method(action))()

@@ -43,7 +43,6 @@ from hacore.manager.node_checks import check_reports_of
 from hacore.manager.registration import machine_key
 from hacore.manager.start_order import find_ordered_starts, start_orders_of
 from hacore.protocol import lrm as protocol
-from hacore.protocol.copy import COPY
 from hacore.protocol.locks import Lock, agent_lock_key, heartbeat_key
 from hacore.protocol.requests import (
     JSON,
@@ -124,7 +123,7 @@ class Lrm(Daemon):
         """Whether an exception has interrupted this round, and the one before."""
         self._reported_exception = ""
         self.presence_checks = PresenceChecks(timing.monitor_s)
-        self.copies = SecondCopies((tables or {}).get(COPY.name, COPY), self.jobs)
+        self.copies = SecondCopies(tables, self.jobs)
         self.deadline_s = 0.0
         """The last deadline that the multiplexer has accepted."""
         self.may_have_orphan = True

@@ -9,6 +9,7 @@ from pathlib import Path
 from msgspec import json
 from msgspec.structs import replace
 
+from hacore.daemons import replicas
 from hacore.daemons.assignments import NodeDuties
 from hacore.documents.replicas import ReplicaReport, reports_key
 from hacore.drivers.services import (
@@ -21,16 +22,15 @@ from hacore.drivers.services import (
 from hacore.drivers.services.base import Member, ServiceDriver
 from hacore.drivers.services.execution.operation import pause
 from hacore.drivers.stores import Store
+from hacore.errors import RefusedError
 from hacore.linux.background_task import BackgroundTask
 from hacore.linux.clock import now_s
-from hacore.protocol.replica import FOR_START
 from hacore.protocol.requests import EmitEvent
-from hacore.runtime.replicas import RETRY_S, ReplicaRun
+from hacore.runtime.replicas import run_on_store
 from hacore.runtime.report_writer import ReportWriter
+from hacore.runtime.request_loop import Handlers
 from hacore.runtime.workers import make_problem
 
-START_TRIES = 3
-"""One slow answer of the store must not count as a failed start."""
 PERCENT_STEP = 10
 """The progress of a resynchronisation is published in these steps."""
 
@@ -53,14 +53,13 @@ class ReplicaKeeper:
 
     def require_current(self, members: Iterable[Member]) -> None:
         """Raise :class:`StartRefusedError` unless the store confirms now that this node may start these members."""
+        handlers: Handlers = {replicas.AwaitRetry: lambda request: pause(request.duration_s)}
         for member in members:
             for name in find_driver(member.sid).list_replicas(*member):
-                for tries in range(1, START_TRIES + 1):
-                    if (state := (run := ReplicaRun(self._store, self._node, name, FOR_START)).run()) == "done":
-                        break
-                    if state == "refused" or tries == START_TRIES:
-                        raise StartRefusedError(f"{member.sid}: {run.explain()}")
-                    pause(RETRY_S)
+                try:
+                    run_on_store(replicas.require_current(self._node, name), self._store, handlers)
+                except RefusedError as refusal:
+                    raise StartRefusedError(f"{member.sid}: {refusal}") from None
 
     def observe(self, duties: NodeDuties) -> None:
         """Begin a check if one is due. Does not wait."""
@@ -83,14 +82,16 @@ class ReplicaKeeper:
         """Return the report to publish, or why there is none; None if this node has no replica."""
         try:
             driver, member = self._find_user(name, service)
-            run = ReplicaRun(self._store, self._node, name, inspect=lambda: driver.read_replica(*member))
-            run.run()
-            if (report := run.device) and report.is_suspended and run.current == [self._node]:
-                driver.repeat_claim(*member)
+            handlers: Handlers = {
+                replicas.InspectReplica: lambda _: driver.read_replica(*member),
+                replicas.RepeatClaim: lambda _: driver.repeat_claim(*member),
+            }
+            run = run_on_store(replicas.check(self._node, name), self._store, handlers)
         except NotInstalledError:
             return None
         except Exception as problem:  # one driver must not prevent the checks of others
             return make_problem(problem).reason
+        report = run.device
         if report and run.current:
             about: dict[str, object] = {
                 "replica": name,

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from hacore.protocol.requests import Request, RequestGenerator
-from hacore.trace.recorder import Trace
+
+if TYPE_CHECKING:  # a claim of a replica has no trace, and must start quickly
+    from hacore.trace.recorder import Trace
 
 A = TypeVar("A")
 
@@ -15,7 +17,7 @@ Handlers = dict[type[Request[Any]], Callable[[Any], Any]]
 """The function that answers each type of request."""
 
 
-def run_requests(requests: RequestGenerator[A], handlers: Handlers, trace: Trace) -> A:
+def run_requests(requests: RequestGenerator[A], handlers: Handlers, trace: Trace | None) -> A:
     """Run a generator of requests until it ends, and return its result."""
     answer: Any = None
     while True:
@@ -25,7 +27,8 @@ def run_requests(requests: RequestGenerator[A], handlers: Handlers, trace: Trace
             result: A = end.value
             return result
         answer = handlers[type(request)](request)
-        trace.write_request(request, answer)
+        if trace:
+            trace.write_request(request, answer)
 
 
 def drain(queue: deque[A]) -> tuple[A, ...]:

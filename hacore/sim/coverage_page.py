@@ -70,7 +70,7 @@ UNSEEN_REASONS = {
     "worker.begin.restart": NO_RESTARTS_REASON,
     "worker.stopping.restart": NO_RESTARTS_REASON,
     **{f"service.{state}.follow": NO_HOLDER_REASON for state in ("started", "request_stop", "stopped", "relocate")},
-    "replica.": "The table runs outside the daemons' rounds, so it is not traced. Tests fire each row on a real store.",
+    "replica.": "The table runs beside the daemons, and is not traced. Tests run it in simulations and on real stores.",
     "service.new.node_off": NO_HOLDER_REASON,
 }
 """Why rows do not occur in runs, by the prefix of their ids."""

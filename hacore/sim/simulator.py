@@ -11,6 +11,7 @@ What is simulated:
 - *The hardware watchdog* resets its node ``hardware_s`` after it was last fed. If the multiplexer is killed, the next
   one continues with the hardware and its clients.
 - *Services* are sets of running ids, one set per node. Only workers start them, except for second copies.
+- *Replicated devices* have a link, and a version of the data on each of two nodes: :mod:`hacore.sim.state.mirror`.
 
 :class:`hacore.sim.checks.safety.SafetyChecker` checks the safety properties after each event.
 """
@@ -48,6 +49,7 @@ from hacore.protocol.timing import Timing
 from hacore.sim.checks.safety import SafetyChecker
 from hacore.sim.handlers.clones import Clones
 from hacore.sim.handlers.health_checks import track_health
+from hacore.sim.handlers.replicas import Replicas
 from hacore.sim.handlers.requests import RequestHandler
 from hacore.sim.simulator_core import SimulatorCore
 from hacore.sim.state.processes import Node, Process
@@ -115,7 +117,8 @@ class Simulator(SimulatorCore):
         self.stops_cold_moves, self.expires_locks = stops_cold_moves, expires_locks
         self.finds_locks, self.resets_on_any_fault = finds_locks, resets_on_any_fault
         self.checker: SafetyChecker = SafetyChecker(self)
-        self.handler = RequestHandler(self)
+        self.replicas = Replicas(self, tables)
+        self.handler = RequestHandler(self, self.replicas)
         self.clones = Clones(self)
 
     # -------------------------------------------------------------------------------------------- nodes and daemons
@@ -169,12 +172,13 @@ class Simulator(SimulatorCore):
         node.powered = node.armed = False
         node.opened_by = None
         node.saved_deadlines.clear()
-        for process in (*node.daemons.values(), *node.workers):
+        for process in (*node.daemons.values(), *node.workers, *node.replica_runs):
             process.alive = False
         for kind in node.daemons:
             self.log_event(f"{name}/{kind}", "daemon_killed", {})
         node.daemons.clear()
         node.workers.clear()
+        node.replica_runs.clear()
         node.operations.clear()
         node.pending_writes.clear()
         node.survivors.clear()
@@ -187,7 +191,7 @@ class Simulator(SimulatorCore):
         if process.paused or not process.alive:
             return
         self.log(process, f"PAUSED for {duration_s:.2f} s")
-        if process.kind != "crm":
+        if process.kind in {"lrm", "mux"}:
             self.disturb(process.node, duration_s)
         process.paused = True
         self.schedule(duration_s, lambda: self.resume(process))
@@ -197,16 +201,20 @@ class Simulator(SimulatorCore):
             return
         self.log(process, "RESUMED")
         process.paused = False
-        for each in [process, *(worker for worker in process.node.workers if worker.parent is process)]:
+        threads = [each for each in (*process.node.workers, *process.node.replica_runs) if each.parent is process]
+        for each in [process, *threads]:
             next_step, each.next_step = each.next_step, None
             if next_step:
                 self.schedule(0.0, partial(self.proceed, each, next_step))
 
     def kill(self, process: Process) -> None:
-        """Send SIGKILL to a process. The init system restarts it."""
+        """Send SIGKILL to a process. The init system restarts a daemon."""
         if not process.alive:
             return
         self.log(process, "KILLED")
+        if process.kind == "replica":
+            self.finish(process, None)
+            return
         self.log_event(process.actor, "daemon_killed", {})
         if process.kind != "crm":
             process.node.kills_s.append(self.now)
@@ -242,6 +250,8 @@ class Simulator(SimulatorCore):
         for worker in process.node.workers:
             worker.alive = worker.alive and worker.parent is not process
         process.node.workers = [worker for worker in process.node.workers if worker.alive]
+        for run in [run for run in process.node.replica_runs if run.parent is process]:
+            self.finish(run, None)
         self.handler.close_connections(process)
 
     def cut(self, name: str) -> None:
@@ -384,6 +394,9 @@ class Simulator(SimulatorCore):
             self.checker.on_outcome(lrm, result)
             if lrm.sleep and lrm.sleep.is_ended_by(result):
                 self.wake(lrm)
+        elif process.kind == "replica":
+            process.alive = False
+            process.node.replica_runs.remove(process)
         elif process.kind == "mux":
             if not process.machine.is_finished:
                 self._start_round(process)

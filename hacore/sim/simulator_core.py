@@ -17,6 +17,7 @@ from hacore.protocol.timing import Timing
 from hacore.sim.state.event_queue import EventQueue
 from hacore.sim.state.events import EventLog
 from hacore.sim.state.load_stats import LoadStats
+from hacore.sim.state.mirror import Mirror, Replica
 from hacore.sim.state.processes import BOOT_S, Deferral, Node, Process
 from hacore.sim.state.services import Services
 from hacore.sim.state.store import MemoryStore
@@ -32,6 +33,10 @@ class ClusterObserver(Protocol):
     def on_service_running(self, node: Node, sid: str) -> None: ...
 
     def on_service_action(self, node: Node, sid: str, action: str) -> None: ...
+
+    def on_promotion(self, mirror: Mirror, replica: Replica) -> None: ...
+
+    def on_mirror_changed(self, mirror: Mirror) -> None: ...
 
     def on_deadline_accepted(self, node: Node, deadline_s: float) -> None: ...
 

@@ -81,7 +81,7 @@ class Tracer:
         if process.kind == "worker":
             job = process.machine.job
             self._write(process, {"worker": job.sid, "request_id": job.request_id, **request_line(request, answer)})
-        elif process.kind != "mux" or not is_routine(request, answer):
+        elif process.kind in {"crm", "lrm"} or (process.kind == "mux" and not is_routine(request, answer)):
             self._write(process, request_line(request, answer))
 
     def on_node_off(self, node: Node, reason: str) -> None:

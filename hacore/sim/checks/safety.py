@@ -30,6 +30,7 @@ from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock
 from hacore.protocol.properties import UNTOUCHED_STATES, PropertyDeclaration
 from hacore.protocol.requests import JSON, Job, Outcome
 from hacore.sim.simulator_core import SimulatorCore
+from hacore.sim.state.mirror import Mirror, Replica
 from hacore.sim.state.processes import Node, Process
 
 RESET_GRACE_S = 30.0
@@ -110,6 +111,15 @@ class SafetyChecker:
             self.fail(properties.STOP_EXCLUDES_WORKERS, f"{sid} has a worker on {node.name} while its copy is stopped")
         if sid in node.running:
             self.fail(properties.ONLY_COPIES_STOPPED, f"{sid} is stopped on {node.name}, but is no copy")
+
+    def on_promotion(self, mirror: Mirror, replica: Replica) -> None:
+        if replica.version < mirror.confirmed:
+            text = f"{replica.node.name} promotes {mirror.name} with {replica.version} of {mirror.confirmed} writes"
+            self.fail(properties.NO_OUTDATED_PROMOTION, text)
+
+    def on_mirror_changed(self, mirror: Mirror) -> None:
+        if all(replica.version < mirror.confirmed for replica in mirror.replicas.values()):
+            self.fail(properties.NO_SPLIT_BRAIN, f"no replica of {mirror.name} has all {mirror.confirmed} writes")
 
     def on_deadline_accepted(self, node: Node, deadline_s: float) -> None:
         """The node's multiplexer has accepted this deadline, on the node's clock."""

@@ -10,11 +10,13 @@ from hacore.documents.rules import CheckOfNode, NodeCheck
 from hacore.documents.schema import RULES, SETTINGS, SHUTDOWN_POLICIES, Resource, dump
 from hacore.sim.operators import Operator
 from hacore.sim.simulator import Simulator
+from hacore.sim.state.mirror import Mirror
 from hacore.sim.state.processes import Process
 from hacore.sim.state.services import name_part
 
 DAEMON_KINDS = ("crm", "lrm", "mux")
 COIN_FLIP = 0.5
+MIRRORED_SID, MIRROR_NAME = "disk:db", "mirror:r0"
 QUICK_CHECK = {"tcp": "localhost:80", "interval_s": 1, "timeout_s": 1, "retries": 2, "start_period_s": 2}
 
 
@@ -64,6 +66,9 @@ class FaultActions:
         self.actions["lock"] = self._lock_service
         self.actions["hung"] = self._stop_answering
         self.actions["node_check"] = self._fail_node_check
+        self.actions["replica_link"] = self._cut_replica_link
+        self.actions["replica_disk"] = self._fail_replica_disk
+        self.actions["replica_primary"] = self._lose_primary
 
     def _lock_service(self) -> str:
         sid, duration_s = self._pick_sid(), self._draw_duration_s()
@@ -175,7 +180,9 @@ class FaultActions:
         return duration_s
 
     def _cut_power(self) -> str:
-        name, off_s = self._pick_node(), self.rng.uniform(0.5, 20)
+        return self._switch_off(self._pick_node(), self.rng.uniform(0.5, 20))
+
+    def _switch_off(self, name: str, off_s: float) -> str:
         self.sim.power_off(name, "power")
         self.sim.schedule(off_s * 0.9, partial(self._confirm_off, name))
         self.sim.schedule(off_s, lambda: self.sim.boot(name))
@@ -274,6 +281,47 @@ class FaultActions:
         outcomes.update(dict.fromkeys(keys, fault))
         self.sim.schedule(duration_s, lambda: outcomes.update(dict.fromkeys(keys, "passed")))
         return f"a check on {', '.join(names)} has the fault '{fault}' for {duration_s:.2f} s"
+
+    def _provide_mirror(self) -> Mirror | None:
+        """Return the cluster's replicated device, if it has two nodes. The first call adds it, with a service."""
+        mirrors = self.sim.replicas.mirrors
+        if not mirrors and len(self.sim.nodes) > 1:
+            first, second = self.rng.sample(sorted(self.sim.nodes), 2)
+            self.sim.replicas.add_mirror(MIRROR_NAME, first, second)
+            self.operator.configure(MIRRORED_SID, Resource(first, config={"device": MIRROR_NAME}))
+        return next(iter(mirrors.values()), None)
+
+    def _cut_replica_link(self) -> str:
+        if (mirror := self._provide_mirror()) is None:
+            return ""
+        mirror.is_cut, duration_s = True, self._draw_duration_s()
+        self.sim.schedule(duration_s, partial(setattr, mirror, "is_cut", False))
+        return f"the link of {mirror.name} is down for {duration_s:.2f} s"
+
+    def _fail_replica_disk(self) -> str:
+        """Let a disk fail until it is replaced. Only a mirror that is in sync can survive that."""
+        if (mirror := self._provide_mirror()) is None or not mirror.is_in_sync:
+            return ""
+        replica, duration_s = self.rng.choice(list(mirror.replicas.values())), self._draw_duration_s()
+        replica.has_failed_disk, replica.is_up_to_date, replica.version = True, False, 0
+        self.sim.schedule(duration_s, partial(setattr, replica, "has_failed_disk", False))
+        return f"the disk of {mirror.name} on {replica.node.name} fails, and is replaced after {duration_s:.2f} s"
+
+    def _lose_primary(self) -> str:
+        """Take the link and the store from a primary, and then its power: it must not have written alone meanwhile."""
+        if (mirror := self._provide_mirror()) is None or not mirror.is_in_sync:
+            return ""
+        if not (names := [name for name, replica in mirror.replicas.items() if mirror.is_primary(replica)]):
+            return ""
+        flag = self.rng.choice(["store_fails", "store_is_full", "loses_answers"])
+        mirror.is_cut, duration_s, off_s = True, self._set_fault(flag, names), self.rng.uniform(0.5, 20)
+
+        def switch_off() -> None:
+            self._switch_off(names[0], off_s)
+            mirror.is_cut = False
+
+        self.sim.schedule(duration_s, switch_off)
+        return f"{names[0]} has no link and the fault {flag} for {duration_s:.2f} s, then no power for {off_s:.2f} s"
 
     def _give_command(self, text: str) -> str:
         self.operator.give_command(text)

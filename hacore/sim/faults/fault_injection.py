@@ -273,11 +273,13 @@ class FaultInjector(FaultActions):
     def _check_move(self) -> None:
         """Check that a service moves on an operator's command."""
         operator, sim = self.operator, self.sim
-        sids, nodes = sorted(operator.resources), list(sim.nodes)
+        sids = sorted(operator.resources)
         if not sids:
             return
         sid = sids[sim.seed % len(sids)]
         [source] = operator.find_nodes(sid)
+        mirror = sim.replicas.mirrors.get(sim.nodes[source].instances.get(sid, sid))
+        nodes = list(mirror.replicas if mirror else sim.nodes)
         target = nodes[nodes.index(source) - 1]
         operator.give_command(f"migrate {sid} {target}")
         if not sim.run(
@@ -327,4 +329,4 @@ class FaultInjector(FaultActions):
                 return f"{sid} has the requested state {resource.state}"
         states = operator.status.get("nodes", {})
         unexpected = {name: state for name, state in states.items() if state != "online"}
-        return f"node states {unexpected}" if unexpected or not states else ""
+        return f"node states {unexpected}" if unexpected or not states else self.sim.replicas.find_problem()

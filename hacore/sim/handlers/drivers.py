@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from hacore.documents.replicas import describe_obstacle, read_current, record_key
-from hacore.protocol.requests import JSON, ServiceDescription, Start
-from hacore.sim.state.store import MemoryStore
+from hacore.protocol.requests import JSON, ServiceDescription
 
 
 def describe_service(sid: str, config: Mapping[str, JSON]) -> ServiceDescription:
@@ -16,12 +14,6 @@ def describe_service(sid: str, config: Mapping[str, JSON]) -> ServiceDescription
     return ServiceDescription(
         sid.startswith("vm:"), sid.startswith("disk:"), (sid, instance), (instance,), True, replicas
     )
-
-
-def is_outdated(store: MemoryStore, node: str, start: Start) -> bool:
-    """Whether the node refuses the start, because it has no current replica of the service's data."""
-    names = describe_service(start.sid, start.config).replicas
-    return any(describe_obstacle(name, read_current(store.read((record_key(name),)), name), node) for name in names)
 
 
 def name_instance(sid: str, config: Mapping[str, JSON]) -> str:

@@ -71,9 +71,10 @@ from hacore.protocol.requests import (
     WallClock,
 )
 from hacore.sim.handlers import health_checks
-from hacore.sim.handlers.drivers import describe_service, is_outdated, name_instance, survives_migration
+from hacore.sim.handlers.drivers import describe_service, name_instance, survives_migration
 from hacore.sim.handlers.fence_devices import FenceDevices
 from hacore.sim.handlers.peer_network import PeerNetwork
+from hacore.sim.handlers.replicas import Replicas
 from hacore.sim.simulator_core import SimulatorCore
 from hacore.sim.state.processes import (
     NO_LEADER,
@@ -105,8 +106,8 @@ ANSWER_LATER = (True, None)
 class RequestHandler:
     """Answers requests, immediately or by a later event."""
 
-    def __init__(self, sim: SimulatorCore) -> None:
-        self.sim = sim
+    def __init__(self, sim: SimulatorCore, replicas: Replicas) -> None:
+        self.sim, self.replicas = sim, replicas
         self.fence_devices = FenceDevices(sim)
         self._copy_outcomes: dict[int, list[Outcome]] = {}
         """By the number of an LRM's process."""
@@ -142,7 +143,7 @@ class RequestHandler:
             PowerOff: self.fence_devices.power_off,
             CollectPowerOutcomes: self.fence_devices.collect_outcomes,
             Probe: self._probe,
-            Start: self._start,
+            Start: partial(replicas.prepare_start, self._start),
             RestartMembers: self._start,
             Stop: self._stop,
             AbortOperation: self._unlock,
@@ -157,6 +158,7 @@ class RequestHandler:
             FeedHardware: self._feed,
             ShortenTimeout: self._shorten_timeout,
             CloseHardware: self._close_hardware,
+            **replicas.handlers,
         }
 
     def handle(self, process: Process, request: Request[Any]) -> tuple[bool, Any]:
@@ -605,7 +607,7 @@ class RequestHandler:
     def _start(self, process: Process, request: Start) -> tuple[bool, Any]:
         def start() -> None:
             self.sim.checker.on_service_action(process.node, request.sid, "start")
-            if is_outdated(self.sim.store, process.node.name, request):
+            if self.replicas.promote(process.node, request.sid, request.config):
                 return
             health_checks.start(self.sim, process, request.member if isinstance(request, RestartMembers) else "")
             if not isinstance(request, RestartMembers):

@@ -22,7 +22,7 @@ Deferral: TypeAlias = Callable[[Callable[[], None]], None]
 
 @dataclass(eq=False)
 class Process:
-    """A daemon or a worker. Workers are threads of their LRM: paused and killed with it."""
+    """A daemon, a worker, or a run of the replica table. The threads of an LRM are paused and killed with it."""
 
     number: int
     kind: str
@@ -139,6 +139,7 @@ class Node:
     """By service: the instance with which it was last started here."""
     daemons: dict[str, Process] = field(default_factory=dict)
     workers: list[Process] = field(default_factory=list)
+    replica_runs: list[Process] = field(default_factory=list)
     shutdown_kind: str = ""
     disturbed_s: float = -inf
     """The end of the last fault that justifies a reset, in simulated time."""

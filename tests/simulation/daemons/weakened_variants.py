@@ -14,7 +14,7 @@ from hacore.daemons.lrm import Lrm
 from hacore.daemons.watchdog_mux import WatchdogMux
 from hacore.documents.schema import LrmStatus
 from hacore.manager.round_state import NodeObservations
-from hacore.protocol import crm, lrm, service, watchdog
+from hacore.protocol import crm, lrm, replica, service, watchdog
 from hacore.protocol.locks import Lock, agent_lock_key
 from hacore.protocol.requests import Clock, KeepAlive, LeaseMessage, RequestGenerator, Snapshot, ask
 from hacore.protocol.shared_names import RESTART_REQUESTED
@@ -221,6 +221,11 @@ def with_service_table(table: Table) -> Callable[[], dict[str, Any]]:
     return lambda: {"tables": {**TABLES, "service": table}}
 
 
+def with_replica_row_that_grants(row_id: str) -> Callable[[], dict[str, Any]]:
+    table = replica.REPLICA.replace_rows({row_id: replica.REPLICA.copy_row(row_id, target="done")})
+    return lambda: {"tables": {**TABLES, "replica": table}}
+
+
 def with_mutant(name: str) -> Callable[[], dict[str, Any]]:
     return lambda: {"tables": mutate_tables(name)}
 
@@ -287,6 +292,20 @@ VARIANTS = {
         ),
         WeakenedVariant(
             "write without token", "OneMaster", ("pause_writer", "relocate"), 4, lambda: {"crm": TokenlessCrm}
+        ),
+        WeakenedVariant(
+            "grant a claim without the store",
+            "NoOutdatedPromotion",
+            ("replica_primary",),
+            3,
+            with_replica_row_that_grants("replica.begin.unread"),
+        ),
+        WeakenedVariant(
+            "grant an unconfirmed claim",
+            "NoOutdatedPromotion",
+            ("replica_primary",),
+            1,
+            with_replica_row_that_grants("replica.answered.unconfirmed"),
         ),
         make_mutant("lrm.active.exit_frozen: without RELEASABLE", "ServicesGuarded", 0, "update"),
         make_mutant("lrm.active.disarm: without DISARM_REQUESTED", "ServicesGuarded", 0, "disarm", "update"),

@@ -15,11 +15,12 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, rule, run_state_machine_as_test
 
+from hacore.daemons.replicas import InspectReplica, check, require_current
 from hacore.documents.replicas import ReplicaReport
 from hacore.drivers.stores import HIDDEN, HISTORY, Store, is_selected
-from hacore.protocol.replica import FOR_START
+from hacore.errors import RefusedError
 from hacore.protocol.requests import ABSENT, Committed, Conflict, Document, Snapshot, Unavailable
-from hacore.runtime.replicas import ReplicaRun, claim
+from hacore.runtime.replicas import claim, run_on_store
 from tests.support.etcd.member import needs_etcd
 from tests.support.store_locations import (
     StoreLocation,
@@ -48,13 +49,14 @@ def test_every_writing_transaction_has_the_next_revision(store: Store) -> None:
 
 
 def test_repeated_claim_of_a_replica_fails_a_check_that_has_read_before(store: Store) -> None:
-    def claim_after_inspection() -> ReplicaReport:
+    def claim_after_inspection(_: InspectReplica) -> ReplicaReport:
         claim(store, "a", "mirror:r0", print)  # the value stays the same, so only the revision shows it
         return ReplicaReport("mirror:r0", ("a", "b"), True, "connected", True, True)
 
     claim(store, "a", "mirror:r0", print)
-    assert ReplicaRun(store, "a", "mirror:r0", inspect=claim_after_inspection).run() == "again"
-    assert ReplicaRun(store, "b", "mirror:r0", FOR_START).run() == "refused"
+    assert run_on_store(check("a", "mirror:r0"), store, {InspectReplica: claim_after_inspection}).state == "again"
+    with pytest.raises(RefusedError, match="no current replica"):
+        run_on_store(require_current("b", "mirror:r0"), store, {})
 
 
 def test_conflict_names_the_key_and_writes_nothing(store: Store) -> None:

@@ -7,14 +7,15 @@ from typing import Any
 
 import pytest
 
+from hacore.daemons import replicas
+from hacore.daemons.replicas import InspectReplica, ReplicaRun
 from hacore.documents.replicas import ReplicaReport, record_key
 from hacore.documents.schema import STATUS
 from hacore.errors import RefusedError, StoreError
 from hacore.protocol.replica import FOR_CLAIM, FOR_START
 from hacore.protocol.requests import JSON, Committed, Conflict, Unavailable
 from hacore.protocol.table import Fact
-from hacore.runtime import replicas
-from hacore.runtime.replicas import ReplicaRun, claim
+from hacore.runtime.replicas import claim, run_on_store
 from tests.unit.cli.conftest import cluster
 from tests.unit.cli.fake_cluster import FakeCluster
 
@@ -38,11 +39,13 @@ def assign(cluster: FakeCluster, state: str, node: str, **more: JSON) -> None:
 
 
 def run(cluster: FakeCluster, node: str, purpose: Fact) -> str:
-    return ReplicaRun(cluster.store, node, NAME, purpose).run()
+    one = ReplicaRun(node, NAME, purpose, None)
+    run_on_store(one.run(), cluster.store, {})
+    return one.state
 
 
 def check(cluster: FakeCluster, node: str, inspect: Callable[[], ReplicaReport | None]) -> str:
-    return ReplicaRun(cluster.store, node, NAME, inspect=inspect).run()
+    return run_on_store(replicas.check(node, NAME), cluster.store, {InspectReplica: lambda _: inspect()}).state
 
 
 @pytest.mark.parametrize(("current", "state"), [(None, "done"), (BOTH, "done"), ([A], "done"), ([B], "refused")])
@@ -184,4 +187,4 @@ def test_claim_imports_neither_drivers_of_services_nor_the_manager(cluster: Fake
     script = f"import sys, hacore.cli; hacore.cli.main({words}, standalone_mode=False); print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", script], text=True).split()
     assert cluster.value(KEY) == {"current": [A]}
-    assert not {"hacore.drivers.services", "hacore.manager", "hacore.api", "hacore.daemons"} & {*loaded}
+    assert not {"hacore.drivers.services", "hacore.manager", "hacore.api", "hacore.trace"} & {*loaded}
