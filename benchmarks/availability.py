@@ -2,7 +2,7 @@
 
 Three nodes run two services each, on machines that take 120 s to boot. Each run has one fault, and is observed for ten
 minutes from the beginning of the fault. The profile ``pve`` gets the same faults: the tables of Proxmox VE HA, with its
-timeouts.
+timeouts. All services are declared safe to kill, so that an isolated node of hacore stays up.
 
 A service is down while it should run, and runs on no node, hangs, or its node has lost its gateway. It is "never back"
 if it has been down for the last minute of a run or longer. Downtime (the sum over all services), resets and services
@@ -298,7 +298,7 @@ def start_healthy_cluster(seed: int, profile: str) -> Simulator:
     sim.boot_s, sim.adapts_timeouts = BOOT_S, True
     if profile == "pve":
         sim.checker.disabled_properties = PVE_VIOLATIONS
-    sim.start_cluster(assign_round_robin(SERVICES, NODES))
+    sim.start_cluster(assign_round_robin(SERVICES, NODES), if_isolated="kill")
     operator = Operator(sim)
     if not sim.run(MAX_SETTLING_S, lambda: operator.is_running(*operator.resources)):
         raise RuntimeError(f"seed {seed}: not all services run after {MAX_SETTLING_S:.0f} s")

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from hacore.api import goals
 from hacore.api.cluster_file import (
+    FORMER_SERVICE_KEYS,
     SERVICE_KEYS,
     ClusterFile,
     format_key,
@@ -205,7 +206,7 @@ def _merge(directory: Path, snapshot: Snapshot, file: ClusterFile, *, prune: boo
 
 
 def _change_service(old: Resource, wanted: Resource, *, restart: bool) -> Resource:
-    new = replace(old, **{key: getattr(wanted, key) for key in SERVICE_KEYS})
+    new = replace(old, **{key: getattr(wanted, key) for key in (*SERVICE_KEYS, *FORMER_SERVICE_KEYS)})
     if old.state == "ignored" != new.state and wanted.node:  # it comes under management, like a new one
         new = replace(new, node=wanted.node)
     return count_change(new, restart=restart) if changed_start_settings(old.config, new.config) else new

@@ -25,6 +25,7 @@ from hacore.documents.rules import Rule
 from hacore.documents.schema import (
     ALLOWED_VALUES,
     REQUESTED_STATES,
+    SERVICE_ISOLATION_POLICIES,
     FenceDevice,
     Resource,
     Settings,
@@ -38,9 +39,11 @@ from hacore.protocol.requests import JSON
 
 SERVICE_KEYS = (
     *("state", "comment", "max_restart", "failback", "memory", "cpus", "priority", "rebalance"),
-    *("fence_if_stuck", "reset_if_fenced", "shared_storage", "config", "health", "member_health"),
+    *("fence_if_stuck", "if_isolated", "shared_storage", "config", "health", "member_health"),
 )
 """The fields of a Resource that a file determines. Its ``node`` counts only when the service is added."""
+FORMER_SERVICE_KEYS = ("reset_if_fenced",)
+"""Keys of version 0.1.0 that are read, but not exported."""
 
 
 class ClusterFileError(InvalidInputError):
@@ -177,7 +180,7 @@ def _parse_service(sid: str, entry: JSON) -> Resource:
     from hacore.drivers.services import validate
 
     table = _get_table({sid: entry}, sid, "services")
-    _check_keys(table, ("node", *SERVICE_KEYS), "services", sid)
+    _check_keys(table, ("node", *SERVICE_KEYS, *FORMER_SERVICE_KEYS), "services", sid)
     with locate("services", sid):
         check_sid(sid)
         resource = msgspec.convert({"node": "", **table}, Resource)
@@ -234,9 +237,11 @@ def make_schema() -> dict[str, JSON]:
         definition["additionalProperties"] = False
     service = {field.name: msgspec.json.schema(field.type) for field in fields(Resource)}
     service["state"] = {"enum": list(REQUESTED_STATES)}
+    service["if_isolated"] = {"enum": list(SERVICE_ISOLATION_POLICIES)}
+    service |= {key: service[key] | {"deprecated": True} for key in FORMER_SERVICE_KEYS}
     service["health"] = msgspec.json.schema(Check)["$defs"]["Check"]
     service["member_health"]["additionalProperties"] = service["health"]
-    types["Resource"] = describe_table({key: service[key] for key in ("node", *SERVICE_KEYS)})
+    types["Resource"] = describe_table({key: service[key] for key in ("node", *SERVICE_KEYS, *FORMER_SERVICE_KEYS)})
     settings = {name: msgspec.json.schema(kind) for name, kind in SETTING_TYPES.items()}
     settings |= {name: {"enum": list(allowed)} for name, allowed in ALLOWED_VALUES.items()}
     timing = {name.removeprefix("timing."): settings.pop(name) for name in SETTING_TYPES if "." in name}

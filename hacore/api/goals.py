@@ -10,8 +10,8 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple, TypeAlias
 
 from hacore.daemons.assignments import IDLE_STATES
+from hacore.documents.containment_reports import containment_of
 from hacore.documents.presence_reports import describe_obstacle, reports_on_new_service
-from hacore.documents.reset_forecast import containment_of, forecast_reset
 from hacore.documents.schema import (
     UNREADABLE,
     ServiceRecord,
@@ -23,6 +23,7 @@ from hacore.documents.schema import (
     status_of,
 )
 from hacore.documents.service_problems import explain_health, find_last_reason, find_lock
+from hacore.evidence.reset_forecast import forecast_reset
 from hacore.manager.dry_run import describe_delayed_starts
 from hacore.manager.shortages import find_shortages
 from hacore.manager.timing_change import TimingChange

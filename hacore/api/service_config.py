@@ -34,7 +34,7 @@ class ServiceOptions(TypedDict, total=False):
     max_restart: int
     failback: bool
     fence_if_stuck: bool
-    reset_if_fenced: bool
+    if_isolated: Literal["reset", "kill", "default"]
     shared_storage: bool
     comment: str
     stop_timeout_s: float
@@ -59,7 +59,7 @@ class ServiceConfig(msgspec.Struct, frozen=True):
     max_relocate: int
     failback: bool
     fence_if_stuck: bool
-    reset_if_fenced: bool
+    if_isolated: str
     shared_storage: bool
     comment: str
     lock: str
@@ -90,6 +90,8 @@ def apply_options(resource: Resource, options: ServiceOptions) -> Resource:
     try:
         # As the nodes will read them: a tuple becomes a list.
         changed = json.loads(json.dumps({"config": config, **_change_checks(resource, options)}))
+        if "if_isolated" in options:
+            changed["reset_if_fenced"] = False  # it would outrank the new value
         return msgspec.convert({**dump(resource), **options, **changed}, Resource)
     except (msgspec.ValidationError, TypeError, UnicodeEncodeError) as problem:
         raise ArgumentError(f"invalid option: {problem}") from None

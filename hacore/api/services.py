@@ -21,9 +21,9 @@ from hacore.api.status import StatusWarning
 from hacore.api.status import WarningCode as Code
 from hacore.api.store_access import Connection, describe_service, read, update
 from hacore.config.machine import load_config, state_path
+from hacore.documents.containment_reports import containment_of
 from hacore.documents.presence_reports import describe_obstacle, reports_on_new_service
 from hacore.documents.redaction import mask_secrets
-from hacore.documents.reset_forecast import ResetForecast, containment_of, describe_reset, forecast_reset
 from hacore.documents.schema import (
     MEMBERS,
     RESOURCES,
@@ -36,6 +36,7 @@ from hacore.documents.schema import (
 )
 from hacore.documents.service_problems import describe_doubtful_start
 from hacore.errors import RefusedError
+from hacore.evidence.reset_forecast import ResetForecast, describe_reset, forecast_reset
 from hacore.manager.change_rules import (
     UNSTABLE_STATES,
     check_absent_elsewhere,
@@ -196,7 +197,7 @@ def _warn_of_new_service(snapshot: Snapshot, sid: str, node: str) -> Iterator[St
         yield from _warn_of_unchecked_nodes(snapshot, sid)
     if shortage := find_shortages(snapshot).get(sid):
         yield StatusWarning(Code.NO_ROOM, sid, f"{sid} waits for room: {shortage}")
-    if reason := forecast_reset(snapshot, node).reasons.get(sid):
+    if reason := forecast_reset(snapshot, node).vetoes.get(sid):
         yield StatusWarning(Code.RESET_IF_ISOLATED, sid, f"{node} {describe_reset(reason)}; see `hacore doctor` there")
 
 

@@ -25,6 +25,9 @@ NAME= (without a value) restores the default.
                        freeze       frozen until their node returns
                        failover     recovered on other nodes
                        migrate      moved to other nodes before the shutdown
+  if_isolated          what a node does that must give up its services; see also `hacore set --if-isolated`:
+                       reset        its watchdog resets it
+                       kill         it kills them and stays up, unless it finds that this is not enough
   scheduler            how the load of nodes is compared:
                        basic        by the number of services
                        static       by the CPUs and memory configured for services

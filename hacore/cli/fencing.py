@@ -62,8 +62,9 @@ OFF_HELP = """Fence NODE now, although it seems to run, and recover its services
 Use it if NODE is faulty in a way that hacore cannot detect: a service cannot be stopped, or a disk or a network card
 fails now and then. If NODE still works, move its services away instead: `hacore node-maintenance enable`.
 
-The fence devices of NODE switch it off, and it stays off until you power it on. Without devices, or if they fail, it
-kills its services or is reset by its watchdog, and then rejoins. Either way its services are stopped by force.
+The fence devices of NODE switch it off, and it stays off until you power it on. Without devices, or if they fail, its
+watchdog resets it, and it rejoins. That holds even if its services are declared safe to kill, unless NODE cannot read
+the store: it then acts as any isolated node.
 
 \b
 Example:

@@ -9,7 +9,7 @@ import click
 import msgspec
 
 from hacore.cli.check_options import check_options
-from hacore.documents.schema import REQUESTED_STATES
+from hacore.documents.schema import REQUESTED_STATES, SERVICE_ISOLATION_POLICIES
 
 
 def _parse_settings(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> dict[str, Any] | None:
@@ -69,15 +69,16 @@ _OPTIONS = (
         help="Fence the node if the service cannot be stopped there (default: no).",
     ),
     click.option(
-        "--reset-if-fenced/--no-reset-if-fenced",
-        default=None,
-        help="Reset a node that must give up the service, because a kill would not end it (default: no).",
+        "--if-isolated",
+        type=click.Choice(SERVICE_ISOLATION_POLICIES),
+        help="kill declares that its isolated node may kill it and stay up, instead of being reset; a wrong "
+        "declaration can lose data (default: the cluster's setting if_isolated).",
     ),
     click.option(
         "--shared-storage/--no-shared-storage",
         default=None,
-        help="Whether it may write to storage that other nodes reach; an isolated node with such storage is "
-        "then reset (default: yes).",
+        help="Whether it may write to storage that other nodes reach. If not, such storage neither delays its stop "
+        "nor vetoes --if-isolated kill (default: yes).",
     ),
     click.option("--memory", metavar="SIZE", help="Memory that a node must have free for it, such as 48G; 0 for none."),
     click.option(

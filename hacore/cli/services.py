@@ -114,7 +114,7 @@ class TypeListingCommand(click.Command):
 def add(sid: str, node: str | None, wait_s: float, **options: Any) -> None:
     added = open_cluster().add(sid, node, check_timeout_s=wait_s, **given(options))
     report(added, summary=f"added {sid} on {added.node}, requested state {added.requested_state}")
-    if added.isolation and sid not in added.isolation.reasons:
+    if added.isolation and sid not in added.isolation.vetoes:
         click.echo(f"note: {added.node} {added.isolation.describe()[0]}", err=True)
 
 

@@ -229,13 +229,13 @@ class NodeDuties:
         ]
 
     def list_reset_reasons(self, stopped: Collection[str] = ()) -> tuple[str, ...]:
-        """Why, according to the documents, a service may run here that only a reset is certain to end."""
+        """Return why the documents require a reset of this node, whatever is declared for its services."""
         unreadable = [sid for sid, record in self.records if record.state == UNREADABLE and sid not in stopped]
-        declared = [job.sid for job in self.kill_jobs(stopped) if self.resource_or_default(job.sid).reset_if_fenced]
-        return (
-            *(f"{sid} has an invalid record or configuration" for sid in unreadable),
-            *(f"{sid} has the option --reset-if-fenced" for sid in declared),
-        )
+        reasons = [f"{sid} has an invalid record or configuration" for sid in unreadable]
+        # A mark does not show its cause, which may be `hacore fencing off` or a service that cannot be stopped.
+        if self.is_fence_requested():
+            reasons.append("a node that is marked for fencing is always reset")
+        return tuple(reasons)
 
     def kill_jobs(self, stopped: Collection[str] = ()) -> tuple[Job, ...]:
         """Jobs for all services that may run here. Without a configuration, the one of the last start is used.
@@ -247,7 +247,14 @@ class NodeDuties:
 
     def _make_stop_job(self, purpose: str, sid: str, state: str = "request_stop") -> Job:
         resource = self.resource_or_default(sid)
-        return Job(f"{purpose} {sid}", sid, state, resource.config, shared_storage=resource.shared_storage)
+        return Job(
+            f"{purpose} {sid}",
+            sid,
+            state,
+            resource.config,
+            shared_storage=resource.shared_storage,
+            is_safe_to_kill=sid in self.resources and resource.is_safe_to_kill(self.settings),
+        )
 
     def resource_or_default(self, sid: str) -> Resource:
         return self.resources.get(sid) or Resource(self.node)

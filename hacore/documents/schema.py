@@ -12,7 +12,7 @@ update          `hacore update`, while it updates a node
 manager/*       the master
 lrm/<node>      that node's LRM
 presence/<node> that node's LRM, while services are new or about to be changed
-containment/*   each node's LRM: see hacore.documents.reset_forecast
+containment/*   each node's LRM: see hacore.documents.containment_reports
 copies/<node>   that node's LRM, when it finds or stops a second copy
 checks/<node>   that node's LRM: see hacore.manager.node_checks
 replica/*       see hacore.documents.replicas
@@ -48,6 +48,8 @@ RULES, STATIC_STATS, DYNAMIC_STATS = "rules", "stats/static", "stats/dynamic"
 
 REQUESTED_STATES = ("started", "stopped", "disabled", "ignored")
 SHUTDOWN_POLICIES = ("conditional", "freeze", "failover", "migrate")
+ISOLATION_POLICIES = ("reset", "kill")
+SERVICE_ISOLATION_POLICIES = (*ISOLATION_POLICIES, "default")
 SCHEDULERS = ("basic", "static", "dynamic")
 REBALANCE_METHODS = ("bruteforce", "topsis")
 RELEASE_MODES = frozenset({"restart", "disarm"})
@@ -100,8 +102,10 @@ class Resource(msgspec.Struct, omit_defaults=True):
     failback: bool = True
     fence_if_stuck: bool = False
     """Whether its node is fenced if the service cannot be stopped there."""
+    if_isolated: str = "default"
+    """``kill`` declares it safe to kill instead of a reset of its node; ``default`` follows the cluster's setting."""
     reset_if_fenced: bool = False
-    """Whether a part of the service would survive a kill unnoticed, so that only a reset of its node ends it."""
+    """Version 0.1.0's form of ``if_isolated = "reset"``. Each implies the other, so that both versions obey them."""
     shared_storage: bool = True
     """False if the operator has declared that the service writes to no storage that another node can reach."""
     comment: str = ""
@@ -141,6 +145,15 @@ class Resource(msgspec.Struct, omit_defaults=True):
         if not 0 <= self.cpus <= MAX_FACTOR:
             raise ValueError(f"cpus must be between 0 and {MAX_FACTOR:.0f}")
         parse_memory(self.memory or "0")
+        if self.if_isolated not in SERVICE_ISOLATION_POLICIES:
+            raise ValueError(f"if_isolated '{self.if_isolated}' is not one of {', '.join(SERVICE_ISOLATION_POLICIES)}")
+        if self.reset_if_fenced or self.if_isolated == "reset":
+            self.if_isolated, self.reset_if_fenced = "reset", True
+
+    def is_safe_to_kill(self, settings: Settings) -> bool:
+        """Whether an operator has declared that its node may kill it, and stay up. See hacore.evidence.reset."""
+        policy = settings.if_isolated if self.if_isolated == "default" else self.if_isolated
+        return policy == "kill"
 
     def member_ids(self) -> list[str]:
         """The members of a group, in start order. Only for display, because traces hide the configuration."""
@@ -358,6 +371,8 @@ class Settings(msgspec.Struct, omit_defaults=True):
 
     shutdown_policy: str = "conditional"
     """What happens to the services of a node that is shut down."""
+    if_isolated: str = "reset"
+    """``kill`` declares all services safe to kill, so that an isolated node can stay up instead of being reset."""
     scheduler: str = "basic"
     """How the load of nodes is compared: by number of services, by their configured needs, or by measured use."""
     rebalance_on_start: bool = False
@@ -393,6 +408,7 @@ class Settings(msgspec.Struct, omit_defaults=True):
 
 ALLOWED_VALUES = {
     "shutdown_policy": SHUTDOWN_POLICIES,
+    "if_isolated": ISOLATION_POLICIES,
     "scheduler": SCHEDULERS,
     "rebalance_method": REBALANCE_METHODS,
 }

@@ -23,8 +23,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from hacore.documents.containment_reports import ContainmentReport, containment_key
 from hacore.documents.replicas import ReplicaRecord, ReplicaReport, record_key, reports_key
-from hacore.documents.reset_forecast import ContainmentReport, containment_key
 from hacore.documents.rules import Rule
 from hacore.documents.schema import (
     ADMITTED,

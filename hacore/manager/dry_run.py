@@ -14,7 +14,6 @@ from dataclasses import dataclass, field, replace
 
 from msgspec.structs import replace as changed
 
-from hacore.documents.reset_forecast import ResetForecast, forecast_reset
 from hacore.documents.rules import compile_rules, rules_of
 from hacore.documents.schema import (
     SETTINGS,
@@ -32,6 +31,7 @@ from hacore.documents.schema import (
 )
 from hacore.documents.service_facts import Describer
 from hacore.documents.service_problems import describe_doubtful_start
+from hacore.evidence.reset_forecast import ResetForecast, forecast_reset
 from hacore.manager.decision_cache import DecisionCache
 from hacore.manager.node_checks import assume_passing, describe_held_starts, read_checks
 from hacore.manager.placement.selection import choose_node

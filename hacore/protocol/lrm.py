@@ -140,8 +140,8 @@ NOTHING_LEFT = Fact("NOTHING_LEFT", FactSource.LOCAL, "Everything that was just 
 RESET_NEEDED = Fact(
     "RESET_NEEDED",
     FactSource.LOCAL,
-    "Since the node booted, an LRM had to kill a service without evidence that the service is contained and leaves no "
-    "write to shared storage pending.",
+    "Since the node booted, an LRM had to kill its services while the node was marked, or while one of them was not "
+    "declared safe to kill, or a finding vetoed that declaration.",
 )
 PEERS_KNOWN = Fact(
     "PEERS_KNOWN",

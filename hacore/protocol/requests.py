@@ -290,6 +290,8 @@ class Job:
     """The settings of its health checks, by the name of a member or WHOLE."""
     is_target_overdue: bool = False
     """Whether a live move has waited too long for the target's LRM."""
+    is_safe_to_kill: bool = False
+    """Whether the operator has declared that a kill of the service may replace a reset of its node."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -381,8 +383,8 @@ class CollectOutcomes(Request[tuple[Outcome, ...]]):
 class FindResetReasons(Request[tuple[str, ...]]):
     """Find out why a kill of the services of these jobs cannot replace a reset: sentences that name the service.
 
-    The answer is empty only on evidence that all these services are contained, and that a kill leaves no write to
-    shared storage pending. It arrives at ``until_s`` at the latest, and includes the LRM's own reasons, ``known``.
+    The answer is empty only if all these services are declared safe to kill, and no finding vetoes that. It arrives
+    at ``until_s`` at the latest, and includes the LRM's own reasons, ``known``.
 
     The kill destroys the evidence, so the host records the reasons before it answers, and repeats them to every LRM
     until the node is reset. Without jobs, the host examines nothing and answers at once.

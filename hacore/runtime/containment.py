@@ -10,11 +10,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hacore.daemons.assignments import NodeDuties
-from hacore.documents.reset_forecast import ContainmentReport, ServiceFinding, containment_key
+from hacore.documents.containment_reports import ContainmentReport, ServiceFinding, containment_key
 from hacore.documents.schema import dump
 from hacore.drivers.services import NotInstalledError, ServiceError, create_driver
 from hacore.drivers.services.started_configs import StartedConfigs, possible_configs
 from hacore.drivers.stores import Store
+from hacore.evidence.observations import Unknown
 from hacore.linux import procfs
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.file_access import replace_private
@@ -31,35 +32,35 @@ BATCH_SIZE = 32
 
 
 class Examiner:
-    """Examines the services and the storage of a node. Every error is a finding against staying up."""
+    """Examines the services and the storage of a node. Every error gives :class:`Unknown`."""
 
     def __init__(self, home: Path, node: str) -> None:
         self._home, self._node, self._storage = home, node, StorageHistory(home / "shared-storage")
 
-    def find_storage(self) -> list[str]:
+    def find_storage(self) -> list[str] | Unknown:
         """Return the storage that is not known to be local, or was not at some time since the boot."""
         try:
             return self._storage.update()
         except OSError as problem:
-            return [f"storage that cannot be examined ({problem})"]
+            return Unknown(f"storage that cannot be examined ({problem})")
 
-    def find_survivors(self, jobs: Sequence[Job], until_s: float | None = None) -> dict[str, str]:
-        """Return :meth:`find_survivor` by service, by ``until_s``. Simultaneous examinations share their scans."""
-        survivors = {job.sid: "its check took too long" for job in jobs}
+    def find_survivors(self, jobs: Sequence[Job], until_s: float | None = None) -> dict[str, str | Unknown]:
+        """Return :meth:`find_survivor` of the services whose examination has ended by ``until_s``."""
+        survivors: dict[str, str | Unknown] = {}
 
         def examine(job: Job) -> None:
             wait_for_others()
             survivors[job.sid] = self.find_survivor(job)
 
         threads = [threading.Thread(target=examine, args=(job,), daemon=True) for job in jobs]
-        with gather_threads() as wait_for_others:
+        with gather_threads() as wait_for_others:  # simultaneous examinations share their scans
             for thread in threads:
                 thread.start()
         for thread in threads:
             thread.join(None if until_s is None else max(0.0, until_s - now_s()))
-        return survivors
+        return survivors.copy()
 
-    def find_survivor(self, job: Job) -> str:
+    def find_survivor(self, job: Job) -> str | Unknown:
         """Return why a part of the service may survive a kill unnoticed; "" if it is contained."""
         recorded = None
         try:
@@ -69,7 +70,8 @@ class Examiner:
                     return containment.reason or "its driver gives no reason"
         except Exception as problem:
             if recorded is not None or not isinstance(problem, NotInstalledError):  # otherwise it cannot run here
-                return f"its check failed: {problem if isinstance(problem, ServiceError) else repr(problem)}"
+                text = str(problem) if isinstance(problem, ServiceError) else repr(problem)
+                return Unknown(f"its check failed: {text}")
         return ""
 
 
@@ -125,7 +127,8 @@ class ContainmentReporter:
         self._examine({job.sid: (job, records[job.sid].running) for job in duties.kill_jobs()})
         self._due_s = min([self._due_s, *(examination.due_s for examination in self._examinations.values())])
         findings = {sid: examination.finding for sid, examination in self._examinations.items()}
-        report = ContainmentReport(self._examiner.find_storage(), findings)
+        storage = self._examiner.find_storage()
+        report = ContainmentReport([storage.text] if isinstance(storage, Unknown) else storage, findings)
         self._writer.publish(containment_key(duties.node), dump(report))
 
     def _examine(self, services: Mapping[str, tuple[Job, bool]]) -> None:
@@ -140,4 +143,5 @@ class ContainmentReporter:
             for sid, survivor in self._examiner.find_survivors(due[first : first + BATCH_SIZE]).items():
                 job, is_running = services[sid]
                 interval_s = min(2 * known[sid].interval_s, MAX_INTERVAL_S) if sid in known else MIN_INTERVAL_S
-                known[sid] = _Examination(job, ServiceFinding(survivor, is_running), interval_s, now_s() + interval_s)
+                finding = ServiceFinding(survivor.text if isinstance(survivor, Unknown) else survivor, is_running)
+                known[sid] = _Examination(job, finding, interval_s, now_s() + interval_s)

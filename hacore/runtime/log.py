@@ -50,12 +50,12 @@ EVENTS = {
         "The LRM cannot renew its lock; peers extend its lease, so its services keep running.", "peers", WARNING
     ),
     "services_killed": EventType(
-        "The lease ends, or the node is marked for fencing: the LRM killed its services, and the machine stays up.",
+        "The lease ends: the LRM killed its services, which are declared safe to kill, and the machine stays up.",
         "services marked missing_peers",
         ERROR,
     ),
     "reset_needed": EventType(
-        "The LRM must give up its services, and a kill is not enough, so the watchdog will reset the machine.",
+        "The LRM must give up its services, and a kill may not be enough, so the watchdog will reset the machine.",
         "services marked missing_peers reasons",
         ERROR,
     ),

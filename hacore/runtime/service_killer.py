@@ -11,11 +11,11 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
-from hacore.documents.reset_forecast import explain_reset
 from hacore.drivers.services import Config, NotInstalledError, ServiceError, create_driver, find_driver
 from hacore.drivers.services.execution.operation import OperationThread
 from hacore.drivers.services.execution.orphans import Orphans, find_commands
 from hacore.drivers.services.started_configs import possible_configs, with_timeouts_of
+from hacore.evidence.reset import find_reset_reasons, list_declarations
 from hacore.linux.clock import now_s
 from hacore.linux.orphaned_connections import abort_orphaned_connections
 from hacore.linux.shared_call import gather_threads
@@ -57,9 +57,9 @@ class ServiceKiller:
         if not jobs:
             return []
         self._workers.cancel()
-        storage, survivors = self.examiner.find_storage(), self.examiner.find_survivors(jobs, until_s)
-        reasons = (explain_reset(job.sid, survivors[job.sid], storage if job.shared_storage else ()) for job in jobs)
-        return list(filter(None, reasons))
+        storage = self.examiner.find_storage()
+        survivors = self.examiner.find_survivors([job for job in jobs if job.is_safe_to_kill], until_s)
+        return list(find_reset_reasons(list_declarations(jobs), survivors, storage).values())
 
     def _with_unfinished_starts(self, jobs: Sequence[Job]) -> list[Job]:
         """Add the services that a worker is starting, although their records are gone."""

@@ -142,11 +142,13 @@ class Operator:
             self.change_service(sid, verb, *args)
 
     def change_service(self, sid: str, verb: str, *args: str) -> None:
-        """Lock or unlock a service, move it by hand, or request a state for it, if it is configured."""
+        """Lock, unlock or declare a service, move it by hand, or request a state for it, if it is configured."""
         resource = self.resources.get(sid)
         if resource is None:
             return
-        if verb == "lock":
+        if verb == "if-isolated":
+            resource.if_isolated, resource.reset_if_fenced = args[0], False
+        elif verb == "lock":
             resource.lock = args[0] if args else "backup"
             self.cluster.services.abandoned.discard(sid)
         elif verb == "unlock":

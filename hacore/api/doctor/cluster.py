@@ -27,13 +27,14 @@ from hacore.api.store_access import Connection, connect_store, describe_service,
 from hacore.config.directory import timing_of
 from hacore.config.machine import load_config, state_path
 from hacore.config.store_backends import EtcdBackend
-from hacore.documents.reset_forecast import containment_of, describe_reset, explain_reset, forecast_reset
+from hacore.documents.containment_reports import containment_of
 from hacore.documents.rules import compile_rules, rules_of
 from hacore.documents.schema import Settings, members_of, prerequisites_of, resources_of, settings_of
 from hacore.documents.validation import DocumentFilter
 from hacore.drivers.services import ServiceError, create_driver
 from hacore.drivers.services.effects.starters import check_machine
 from hacore.drivers.stores import Store, StoreError
+from hacore.evidence.reset_forecast import describe_reset, forecast_reset
 from hacore.linux.clock import now_s
 from hacore.manager.change_rules import explain_admissions
 from hacore.manager.registration import Registration, advise_refused_machine
@@ -189,13 +190,17 @@ def _check_isolation(snapshot: Snapshot, node: str) -> Iterator[Finding]:
     forecast, report = forecast_reset(snapshot, node), containment_of(snapshot, node)
     if report and report.storage:
         yield ok("isolation", f"{node} has storage that is not known to be local: {', '.join(report.storage)}")
-    for sid, reason in forecast.reasons.items():
-        fix = 'nothing, if that is acceptable; see "When a node is reset" in docs/outages.md'
-        if report and reason == explain_reset(sid, "", report.storage):
-            fix = f"nothing, unless it uses no shared storage: hacore set {sid} --no-shared-storage"
-        yield warn(Code.ISOLATION_RESETS, f"{node} {describe_reset(reason)}", fix)
-    if not forecast.reasons:
+    if forecast.undeclared or not forecast.reasons:
         yield ok("isolation", f"{node} {forecast.describe()[0]}")
+    if len(forecast.candidates) == len(forecast.reasons):  # otherwise the node would be reset all the same
+        for sid in forecast.candidates:
+            condition = f"if {sid} writes to no shared storage, and no other daemon works for it"
+            yield ok("isolation", f"{condition}, you can declare it: hacore set {sid} --if-isolated kill")
+    for sid, reason in forecast.vetoes.items():
+        fix = f"accept that: hacore set {sid} --if-isolated reset"
+        if report and sid in report.services and not report.services[sid].survivor:
+            fix += f"; or, if it writes to no shared storage: hacore set {sid} --no-shared-storage"
+        yield warn(Code.ISOLATION_RESETS, f"{node} {describe_reset(reason)}", fix)
 
 
 def _check_peers(directory: Path, snapshot: Snapshot | None) -> Iterator[Finding]:

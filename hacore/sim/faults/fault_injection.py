@@ -92,7 +92,8 @@ class FaultRun:
     ``fault_kinds``: the kinds of faults; by default each fault phase draws some. ``keep``: the names of the faults to
     inject; None: all. ``make_injector``: creates the fault injector. ``options``: see :class:`Simulator`.
 
-    In every second seed the nodes have fencing devices, which work, fail or hang.
+    In every second seed the nodes have fencing devices, which work, fail or hang. In every third seed only some
+    services are declared safe to kill; in the others, the cluster's setting declares all.
     """
 
     def __init__(
@@ -115,6 +116,8 @@ class FaultRun:
         sim = self.sim
         try:
             sim.start_cluster(self.services)
+            if _declares_single_services(sim.seed):
+                self._declare_some_services()
             sim.run(3.0)
             end_s = sim.now + self.duration_s
             while True:
@@ -130,6 +133,18 @@ class FaultRun:
         except (ViolationError, ConvergenceError) as problem:
             problem.add_note(sim.format_log())
             raise
+
+    def _declare_some_services(self) -> None:
+        """Declare about half of the services safe to kill. Examinations find nothing against the others."""
+        rng = Random(f"{self.sim.seed} declarations")
+        declared = rng.sample(sorted(self.services), len(self.services) // 2)
+        for sid in declared:
+            self.injector.operator.change_service(sid, "if-isolated", "kill")
+        self.sim.services.undetectable.update(self.services.keys() - declared)
+
+
+def _declares_single_services(seed: int) -> bool:
+    return seed % 3 == 0
 
 
 def _is_master_write(request: Transact) -> bool:
@@ -169,7 +184,8 @@ class FaultInjector(FaultActions):
             rng.choice(SLOW_CALL_RATES),
         )
         fencing = {"fencing": fencing_setting(sim.nodes)} if sim.seed % 2 else {}
-        sim.write(SETTINGS, {"shutdown_policy": rng.choice(SHUTDOWN_POLICIES), **fencing})
+        declaration = {} if _declares_single_services(sim.seed) else {"if_isolated": "kill"}
+        sim.write(SETTINGS, {"shutdown_policy": rng.choice(SHUTDOWN_POLICIES), **fencing, **declaration})
         self.phase_end_s = sim.now + duration_s
         self._schedules.clear()
         sim.before_request = self._before_request

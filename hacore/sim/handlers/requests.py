@@ -13,6 +13,7 @@ from hacore.daemons.worker import undetermined_outcome
 from hacore.documents.checks import parse_check
 from hacore.documents.schema import RESOURCES, STALE_LOCKS
 from hacore.documents.service_facts import collect_facts
+from hacore.evidence.reset import find_reset_reasons, list_declarations
 from hacore.protocol.locks import Lock
 from hacore.protocol.requests import (
     NO_ANSWER,
@@ -525,12 +526,12 @@ class RequestHandler:
 
     def _find_reset_reasons(self, lrm: Process, request: FindResetReasons) -> tuple[bool, Any]:
         node, services = lrm.node, self.sim.services
-        writers = services.on_shared_storage & {job.sid for job in request.jobs if job.shared_storage}
-        node.reset_reasons = node.reset_reasons or (
-            *request.known,
-            *(f"{sid} uses shared storage" for sid in sorted(writers)),
-            *(f"{job.sid} is not contained" for job in request.jobs if job.sid in services.uncontained),
-        )
+        sids = {job.sid for job in request.jobs}
+        visible = sids - services.undetectable
+        survivors = dict.fromkeys(sids, "") | dict.fromkeys(visible & services.uncontained, "it would survive a kill")
+        storage = [f"the storage of {sid}" for sid in sorted(visible & services.on_shared_storage)]
+        reasons = find_reset_reasons(list_declarations(request.jobs), survivors, storage)
+        node.reset_reasons = node.reset_reasons or (*request.known, *reasons.values())
         return False, node.reset_reasons
 
     def _retransmit_later(self, node: Node) -> None:

@@ -79,6 +79,8 @@ def _check_command(words: Sequence[str], scenario: Scenario, number: int) -> Non
             pass
         case ("skip-round", "crm" | "lrm", *rounds) if all(number.isdecimal() for number in rounds):
             pass
+        case ("service", _, "if-isolated", "kill" | "reset"):
+            pass
         case ("service", _, action, *args) if len(args) >= SERVICE_VERB_ARGS.get(action, inf):
             pass
         case _:

@@ -67,6 +67,8 @@ class Services:
     """Services whose kill leaves a write pending."""
     uncontained: set[str] = field(default_factory=set)
     """Services that survive a kill unnoticed."""
+    undetectable: set[str] = field(default_factory=set)
+    """Services of which an examination misses that they use shared storage, or are not contained."""
     hidden: set[str] = field(default_factory=set)
     """Services that currently seem not to run and cannot be stopped, as while their container engine is unreachable."""
     check_outcomes: dict[tuple[str, str], str] = field(default_factory=dict)

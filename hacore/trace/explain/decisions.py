@@ -122,6 +122,10 @@ def _fencing_event(history: History, node: str, at: float, mark: StateChange | N
     ends = [moment for moment in history.node_ends(node) if moment.at > since]
     ended = history.last_before(ends, taken.at if taken else at)
     kept = [moment for moment in history.commits(agent_lock_key(node), node) if moment.line.daemon == "lrm"]
+    if taken and not ended:  # with a wrong clock, the lock is taken before the reset that the mark has caused
+        limit = min([taken.at + LOOKBACK_S, *(moment.at for moment in kept if moment.at > taken.at)])
+        resets = (end for end in ends if end.line.fields["event"] == "watchdog_reset")
+        ended = next((reset for reset in resets if reset.at < limit), None)
     first = min([at, *(moment.at for moment in [ended] if moment)])
     return FencingEvent(history.last_before(kept, first), ended, mark, taken)
 

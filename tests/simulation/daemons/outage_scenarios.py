@@ -119,8 +119,8 @@ def join_during_an_outage(**options: Any) -> None:
     cluster.assert_uninterrupted(3 * cluster.timing.lock_ttl_s)
     assert cluster.operator.find_master() == "n4"
     cluster.regain_store()
+    cluster.wait_until(60, lambda: cluster.boot_numbers() == [2, 2, 2, 1])  # they read their marks
     cluster.wait_until(60, lambda: cluster.operator.is_running(*SIDS))
-    assert cluster.boot_numbers() == [1, 1, 1, 1]
 
 
 def fence_through_a_report(**options: Any) -> None:

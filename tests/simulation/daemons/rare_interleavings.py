@@ -241,6 +241,15 @@ def fail_to_stop_where_that_fences_the_node(**options: Any) -> None:
     cluster.wait_for_state("ct:1", "stopped")
 
 
+def isolate_with_a_service_that_survives_its_kill(**options: Any) -> None:
+    """The service is declared safe to kill. The network returns with the kill, so the lock could be released."""
+    cluster = CheckedCluster(**options)
+    cluster.sim.services.stuck.add("ct:1")
+    cluster.on_row("n1/lrm", "lrm.lost.kill", lambda _: cluster.sim.heal("n1"))
+    cluster.sim.cut("n1")
+    cluster.wait_until(60, lambda: cluster.operator.find_nodes("ct:1") not in ([], ["n1"]))
+
+
 def add_a_service_that_runs_elsewhere(**options: Any) -> None:
     """Random runs add a running service only on its own node."""
     cluster = CheckedCluster("ct:1", **options)

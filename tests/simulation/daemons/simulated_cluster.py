@@ -19,7 +19,10 @@ ALL_PROPERTIES = frozenset(value for value in vars(properties).values() if isins
 
 
 class SimulatedCluster:
-    """Three nodes with running services: the first on n1, the second on n2, the third on n3."""
+    """Three nodes with running services: the first on n1, the second on n2, the third on n3.
+
+    They are declared safe to kill.
+    """
 
     checker_type: type[SafetyChecker] = SafetyChecker
 
@@ -29,7 +32,7 @@ class SimulatedCluster:
         self.operator = Operator(self.sim)
         self.start()
         for number, sid in enumerate(sids or SIDS, 1):
-            self.operator.configure(sid, Resource(f"n{number}"))
+            self.operator.configure(sid, Resource(f"n{number}", if_isolated="kill"))
         self.wait_until(30, lambda: self.operator.is_running(*(sids or SIDS)))
         self.wait_until(60, lambda: bool(self.operator.find_master()))
 

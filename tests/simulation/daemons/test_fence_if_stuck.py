@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hacore.documents.schema import Resource
+from hacore.documents.schema import SETTINGS, Resource
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -37,13 +37,14 @@ def test_move() -> None:
     assert cluster.operator.find_nodes("ct:1") != ["n1"]
 
 
-@pytest.mark.parametrize("reset_if_fenced", [False, True])
-def test_service_can_require_a_reset(reset_if_fenced: bool) -> None:
+@pytest.mark.parametrize("if_isolated", ["default", "reset"])
+def test_service_can_require_a_reset(if_isolated: str) -> None:
     cluster = SimulatedCluster()
-    cluster.operator.configure("ct:1", Resource("n1", reset_if_fenced=reset_if_fenced))
+    cluster.sim.write(SETTINGS, {"if_isolated": "kill"})
+    cluster.operator.configure("ct:1", Resource("n1", if_isolated=if_isolated))
     cluster.sim.run(2)
     cluster.sim.disturb(cluster.sim.nodes["n1"])
     cluster.sim.cut("n1")
     cluster.sim.run(20)
     assert cluster.operator.find_nodes("ct:1") in (["n2"], ["n3"])
-    assert cluster.sim.nodes["n1"].boot_number == (2 if reset_if_fenced else 1)
+    assert cluster.sim.nodes["n1"].boot_number == (2 if if_isolated == "reset" else 1)

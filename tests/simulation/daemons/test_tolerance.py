@@ -20,7 +20,7 @@ def start_cluster(seed: int, preset: str = "default", *, delay_s: float = 0.0, a
     """Return a cluster with etcd's timing after a minute at most, at a moment of a round that depends on the seed."""
     sim = Simulator(seed, timing=Timing.from_settings({**EtcdBackend.timing, **PRESETS[preset]}))
     sim.store_delay_s, sim.adapts_timeouts = delay_s, adapts
-    sim.start_cluster(SERVICES)
+    sim.start_cluster(SERVICES, if_isolated="kill")
     sim.run(60, lambda: Operator(sim).is_running(*SERVICES))
     sim.run(2 + sim.rng.random())
     return sim

@@ -1,4 +1,4 @@
-"""A node that loses its lease kills its services, and a killed LRM is replaced. Neither resets the machine."""
+"""Without a reset, an isolated node kills services that are declared safe to kill, and a killed LRM is replaced."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from hacore.documents.schema import Resource
 from hacore.protocol.requests import KillServices
 from hacore.protocol.timing import Timing
 from hacore.sim.checks.safety import ViolationError
+from hacore.sim.faults.fault_injection import FaultRun
 from tests.simulation.daemons.outage_scenarios import OutageCluster
 from tests.simulation.daemons.simulated_cluster import SIDS
 from tests.simulation.daemons.weakened_variants import mutate_tables
@@ -28,13 +29,12 @@ def test_isolated_node_kills_its_services_and_rejoins(timing: Timing, name: str,
     assert cluster.boot_numbers() == [1, 1, 1]
 
 
-def test_marked_node_kills_its_services_and_releases_its_lock(timing: Timing) -> None:
+def test_marked_node_is_reset_although_its_services_are_declared_safe_to_kill(timing: Timing) -> None:
     cluster = OutageCluster(timing=timing)
     cluster.operator.give_command("fence n2")
     cluster.wait_until(timing.watchdog_s, lambda: not cluster.operator.find_nodes("ct:2"))
-    cluster.wait_until(timing.watchdog_s, lambda: cluster.operator.is_running(*SIDS))
-    cluster.assert_uninterrupted(timing.lock_ttl_s)
-    assert cluster.boot_numbers() == [1, 1, 1]
+    cluster.wait_until(timing.watchdog_s + timing.reset_s, lambda: not cluster.sim.nodes["n2"].powered)
+    cluster.wait_until(timing.failover_s, lambda: cluster.operator.is_running(*SIDS))
 
 
 @pytest.mark.parametrize("fault", ["monitor hangs", "LRM hangs"])
@@ -48,14 +48,43 @@ def test_isolated_node_is_reset_unless_the_end_of_its_services_is_verified(timin
     cluster.wait_until(timing.watchdog_s + timing.reset_s, lambda: not cluster.sim.nodes["n2"].powered)
 
 
-def test_false_declaration_of_no_shared_storage_allows_a_late_write() -> None:
+def isolate_a_writer(resource: Resource, *, is_detectable: bool) -> OutageCluster:
+    """Cut n2 off, where ct:2 with this configuration uses shared storage, and wait for the failover."""
     cluster = OutageCluster()
-    cluster.operator.configure("ct:2", Resource("n2", shared_storage=False))
+    cluster.operator.configure("ct:2", resource)
     cluster.sim.services.on_shared_storage.add("ct:2")
+    if not is_detectable:
+        cluster.sim.services.undetectable.add("ct:2")
     cluster.sim.run(2)
     cluster.sim.cut("n2")
+    cluster.wait_for_failover("ct:2", "n2")
+    return cluster
+
+
+@pytest.mark.parametrize("shared_storage", [True, False])
+def test_undeclared_service_causes_a_reset_although_nothing_is_found(shared_storage: bool) -> None:
+    cluster = isolate_a_writer(Resource("n2", shared_storage=shared_storage), is_detectable=False)
+    assert cluster.sim.nodes["n2"].boot_number == 2 or not cluster.sim.nodes["n2"].powered
+
+
+@pytest.mark.parametrize(("shared_storage", "is_detectable"), [(False, True), (True, False)])
+def test_false_declaration_allows_a_late_write(shared_storage: bool, is_detectable: bool) -> None:
+    resource = Resource("n2", if_isolated="kill", shared_storage=shared_storage)
     with pytest.raises(ViolationError, match="NoLateWrite"):
-        cluster.wait_for_failover("ct:2", "n2")
+        isolate_a_writer(resource, is_detectable=is_detectable)
+
+
+def test_fault_runs_notice_a_kill_of_undeclared_services(monkeypatch: pytest.MonkeyPatch) -> None:
+    """With every service taken for declared, detection alone decides, and misses storage."""
+
+    def run_seeds() -> None:
+        for seed in (3, 6, 9):
+            FaultRun(seed, fault_kinds=("cut", "shared_storage")).run(converge=False)
+
+    run_seeds()
+    monkeypatch.setattr(Resource, "is_safe_to_kill", lambda *_: True)
+    with pytest.raises(ViolationError, match="NoLateWrite"):
+        run_seeds()
 
 
 def test_storage_that_is_mounted_just_before_the_kill_causes_a_reset() -> None:

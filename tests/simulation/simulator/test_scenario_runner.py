@@ -31,6 +31,9 @@ def run_scenario(directory: Path, *commands: tuple[str, ...], seed: int = 0, **o
     return run
 
 
+DECLARATIONS = ("service vm:1 if-isolated kill", "service ct:2 if-isolated kill")
+
+
 def find_events(run: ScenarioRun, kind: str) -> list[dict[str, Any]]:
     return [event for event in run.sim.events.entries if event["event"] == kind]
 
@@ -73,7 +76,7 @@ def test_seed_determines_the_run(tmp_path: Path) -> None:
 
 
 def test_disconnected_node_with_a_locked_service_is_reset_and_boots_without_network(tmp_path: Path) -> None:
-    run = run_scenario(tmp_path, ("service ct:2 lock", "network node2 off"))
+    run = run_scenario(tmp_path, DECLARATIONS, ("service ct:2 lock", "network node2 off"))
     assert [event["node"] for event in find_events(run, "watchdog_reset")] == ["node2"]
     assert run.sim.nodes["node2"].powered
     assert run.operator.find_nodes("ct:2") != ["node2"]
@@ -81,7 +84,7 @@ def test_disconnected_node_with_a_locked_service_is_reset_and_boots_without_netw
 
 @pytest.mark.parametrize(("kind", "broken"), [("shared-storage", "NoLateWrite"), ("uncontained", "SingleOwner")])
 def test_disconnected_node_is_reset_if_a_kill_is_not_enough(tmp_path: Path, kind: str, broken: str) -> None:
-    run = run_scenario(tmp_path, (f"service ct:2 {kind}", "network node2 off"))
+    run = run_scenario(tmp_path, DECLARATIONS, (f"service ct:2 {kind}", "network node2 off"))
     assert [event["node"] for event in find_events(run, "watchdog_reset")] == ["node2"]
     assert [len(find_events(run, name)) for name in ("reset_needed", "kill_failed", "services_killed")] == [1, 0, 0]
     with pytest.raises(ViolationError, match=broken):
@@ -89,14 +92,14 @@ def test_disconnected_node_is_reset_if_a_kill_is_not_enough(tmp_path: Path, kind
 
 
 def test_without_a_majority_nothing_runs(tmp_path: Path) -> None:
-    run = run_scenario(tmp_path, ("network node2 off", "network node3 off"))
+    run = run_scenario(tmp_path, DECLARATIONS, ("network node2 off", "network node3 off"))
     assert run.operator.find_nodes("vm:1") == run.operator.find_nodes("ct:2") == []
     assert len(find_events(run, "services_killed")) == 2
     assert not find_events(run, "watchdog_reset")
 
 
 def test_store_failure_of_one_node_fences_it_without_a_reset(tmp_path: Path) -> None:
-    run = run_scenario(tmp_path, ("cfs node1 rw fail",), ("cfs node1 rw work",))
+    run = run_scenario(tmp_path, DECLARATIONS, ("cfs node1 rw fail",), ("cfs node1 rw work",))
     assert [event["node"] for event in find_events(run, "fence_done")] == ["node1"]
     assert not find_events(run, "watchdog_reset")
     assert run.operator.is_running("vm:1", "ct:2")

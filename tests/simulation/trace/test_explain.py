@@ -37,7 +37,7 @@ def simulate(directory: Path, action: Action, seconds: float = 25.0) -> History:
     """Return the history of a cluster that is healthy for 8 s, and runs on for ``seconds`` after an action."""
     sim = Simulator(1)
     with write_traces(sim, directory):
-        sim.start_cluster(SERVICES)
+        sim.start_cluster(SERVICES, if_isolated="kill")
         sim.run(8.0)
         action(sim)
         sim.run(seconds)
@@ -211,7 +211,7 @@ def assert_lines_exist(answer: Answer) -> None:
     [
         (combine(cut_all, resist_kills), "could not verify the end of vm:2"),
         (combine(cut_all, kill("lrm")), "could not read from the store which services it had to kill"),
-        (combine(cut_all, share_storage), "a kill was not enough: vm:2 uses shared storage"),
+        (combine(cut_all, share_storage), "a kill was not enough: vm:2 may have pending writes"),
         (kill_lrm_for_long, "did not pass the deadline on"),
     ],
 )
@@ -229,7 +229,7 @@ OUTAGE_CASES: dict[str, tuple[Action, float, str, str]] = {
     "survived": (lose_store("n1", "n2", "n3", seconds=6.0), 9.0, KEPT, "n1, n2 and n3 extended the lease of n2"),
     "ongoing": (STORE_DOWN, 6.0, "n2 has not renewed its lock for", "the store answered no node"),
     "resumed": (kill("lrm"), 5.0, KEPT, "the LRM of n2 resumed"),
-    "marked": (give_command("fence n2"), 5.0, KILLED, "killed vm:2 (the master had marked n2 for fencing)"),
+    "marked": (give_command("fence n2"), 7.0, "n2 was reset", "give up vm:2 (the master had marked n2 for fencing)"),
     "request lost": (combine(STORE_DOWN, isolate_peers), 5.0, KILLED, "did not reach n3"),
     "reply lost": (
         *(combine(STORE_DOWN, lambda sim: sim.nodes["n1"].unreachable_peers.add("n2")), 5.0, KILLED),
@@ -239,7 +239,7 @@ OUTAGE_CASES: dict[str, tuple[Action, float, str, str]] = {
     "refused": (lose_store("n2"), 27.0, KILLED, "refused to extend the lease after isolation_s"),
     "invalid document": (kill_lrm_without_resources, 9.0, "n2 was reset", "the document resources was invalid"),
     "invalid lock": (damage(agent_lock_key("n2")), 6.0, "n2 ", "was invalid (it names no owner)"),
-    "reset needed": (combine(cut_all, share_storage), 7.0, "n2 was reset", "vm:2 uses shared storage"),
+    "reset needed": (combine(cut_all, share_storage), 7.0, "n2 was reset", "vm:2 may have pending writes"),
     "reset": (combine(cut_all, resist_kills), 7.0, "n2 was reset", "could not verify the end of vm:2"),
 }
 

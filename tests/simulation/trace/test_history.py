@@ -36,7 +36,7 @@ SID_BY_NODE = {node: sid for sid, node in SERVICES.items()}
 def simulate(directory: Path, action: Action, seconds: float) -> Simulator:
     sim = Simulator(1)
     with record_history(sim, directory):
-        sim.start_cluster(SERVICES)
+        sim.start_cluster(SERVICES, if_isolated="kill")
         sim.run(4.0)
         action(sim)
         sim.run(seconds)

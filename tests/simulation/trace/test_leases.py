@@ -26,7 +26,7 @@ def traces(tmp_path_factory: pytest.TempPathFactory) -> TraceFiles:
     """The LRM of n2 is killed and resumes, survives an outage, and kills its service when it is cut off."""
     sim, directory = Simulator(1), tmp_path_factory.mktemp("leases")
     with write_traces(sim, directory):
-        sim.start_cluster({"vm:2": "n2"})
+        sim.start_cluster({"vm:2": "n2"}, if_isolated="kill")
         sim.run(5.0)
         sim.kill(sim.nodes["n2"].daemons["lrm"])
         sim.run(4.0)

@@ -89,7 +89,7 @@ def test_start_and_outage_follow_the_specification(tmp_path: Path) -> None:
     require_tlc()
     sim = Simulator(1)
     with write_traces(sim, tmp_path):
-        sim.start_cluster({"ct:1": "n1"})
+        sim.start_cluster({"ct:1": "n1"}, if_isolated="kill")
         sim.schedule(4.0, lambda: sim.kill(sim.nodes["n1"].daemons["lrm"]))
         sim.run(8.0)
         sim.nodes["n1"].store_fails = True

@@ -227,7 +227,7 @@ class ProcessCluster(Machines):
         serve = shlex.join([sys.executable, "-I", "-S", overlap_detector.__file__, "serve", str(self.detector_dir)])
         command = f'exec {serve} {sid} "${{{NODE_VARIABLE}##*/}}"'
         config = {"command": command, "environment": {"COLOUR": SECRET}}
-        return Resource(node, shared_storage=False, config=config, **limits)  # type: ignore[arg-type]
+        return Resource(node, if_isolated="kill", shared_storage=False, config=config, **limits)  # type: ignore[arg-type]
 
     def configure(self, services: Mapping[str, Resource]) -> None:
         """Add services, or change them."""

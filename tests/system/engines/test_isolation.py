@@ -1,4 +1,4 @@
-"""A node is cut off while it has a service that survives the stop of its unit.
+"""A node is cut off while it has a service that survives the stop of its unit, and that is declared safe to kill.
 
 Each case has a cluster of its own, because the reset that one service causes would also end the others.
 """
@@ -12,7 +12,7 @@ pytestmark = LAB_MARKS
 
 def check_failover(cluster: EngineCluster, is_on: Callable[[EngineMachine], bool], fault: str = "") -> None:
     """Start unit:app on a, run ``fault`` there, and cut a off: the service must be gone there when b has it."""
-    cluster.add("unit:app")
+    cluster.add("unit:app", "--if-isolated kill --no-shared-storage")
     cluster.wait_for("the start", lambda: is_on(cluster.a) and "running" in cluster.read_state("unit:app"))
     cluster.a.run_ok(fault)
     cluster.net.unplug(0)

@@ -110,6 +110,7 @@ def test_isolated_node_kills_its_group_without_a_reset(tmp_path: Path) -> None:
         cluster.settings["watchdog_s"] = 16
         cluster.start()
         cluster.follow("postgresql.md")
+        cluster.run_on("node1", f"hacore set {GROUP} --if-isolated kill")  # the shared disk is a local directory here
         workload = Workload(cluster)
         with workload.run():
             workload.measure_gap_s("isolate")

@@ -85,14 +85,6 @@ def test_services_run_on_after_all_daemons_of_a_node_were_killed(cluster: Proces
     assert cluster.daemon_pid(node, "watchdog") in spares
 
 
-def test_node_that_is_marked_for_fencing_kills_its_services(cluster: ProcessCluster) -> None:
-    node, pid = cluster.running_services()[WEB]
-    cluster.run_ok("fencing", "off", node, "--yes", "--wait", "30")
-    cluster.settle()
-    assert cluster.running_services()[WEB][1] != pid
-    assert count_events(cluster, node, "services_killed")
-
-
 @pytest.mark.slow
 def test_services_are_killed_without_the_store_and_a_peer(cluster: ProcessCluster) -> None:
     crm = cluster.daemon_pid("node3", "crm")

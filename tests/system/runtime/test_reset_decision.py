@@ -1,4 +1,4 @@
-"""A node that gives up its services stays up only if no write can be pending, and announces that in advance."""
+"""A node that gives up its services stays up only if they are declared safe to kill, and no finding vetoes that."""
 
 import errno
 import os
@@ -7,6 +7,7 @@ import socket
 import subprocess
 import sys
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 from unittest.mock import patch
 
@@ -14,6 +15,7 @@ import pytest
 
 from hacore.drivers.services import ServiceError
 from hacore.drivers.services.effects import storage_flush
+from hacore.linux import shared_storage
 from hacore.linux.clock import now_s
 from hacore.protocol.requests import CollectOutcomes, FindResetReasons, Job, Spawn
 from tests.support.clusters.process_cluster import ProcessCluster, run_hacore
@@ -21,7 +23,7 @@ from tests.support.file_server import mount_file_server
 from tests.support.needs import needs, needs_fuse
 from tests.support.own_namespaces import in_own_namespaces, run_shell
 from tests.support.watchdog_machine import ROOT, wait_until
-from tests.system.runtime.test_outages import OUTAGE_TIMING, count_events
+from tests.system.runtime.test_outages import OUTAGE_TIMING, block_writes, count_events
 from tests.system.runtime.test_service_killer import Node
 
 STORAGE_CLIENT = """
@@ -39,58 +41,112 @@ print(ResetRecord(pathlib.Path(sys.argv[1])).reasons)
 """
 
 
+DECLARED = Job("kill", "proc:it", "request_stop", {"command": "sleep 1000"}, is_safe_to_kill=True)
+
+
 def find_reasons(node: Node, *jobs: Job) -> tuple[str, ...]:
     return node.killer.find_reset_reasons(FindResetReasons(jobs, now_s() + 60))
+
+
+def list_resets(cluster: ProcessCluster) -> list[str]:
+    return sorted(event["node"] for event in cluster.hardware_events("watchdog_reset"))
 
 
 @needs_fuse
 @in_own_namespaces
 @pytest.mark.timed
-def test_node_is_reset_only_with_shared_storage_and_as_announced(tmp_path: Path) -> None:
+def test_nodes_are_reset_as_announced(tmp_path: Path) -> None:
+    """All nodes lose their leases: node1 has an undeclared service, and storage vetoes a declaration on node2."""
+
     def add(sid: str, node: str, *options: str) -> str:
         return run_hacore(cluster.directory, "add", sid, "--node", node, "--command", "sleep 1000", *options).stderr
 
-    def is_reset_when_fenced(node: str) -> bool:
-        cluster.run_ok("fencing", "off", node, "--yes", "--wait", "60")
-        was_reset = bool(cluster.hardware_events("watchdog_reset"))
-        assert count_events(cluster, node, "services_killed") == (not was_reset)
-        return was_reset
+    def await_advice(text: str) -> None:
+        cluster.wait_for(text, lambda: text in run_hacore(cluster.directory, "doctor").stdout)
 
     with closing(ProcessCluster(tmp_path, timing=OUTAGE_TIMING)) as cluster:
-        cluster.settle()
-        assert "warning" not in add("proc:plain", "node3")
-        cluster.wait_for(
-            "the forecast",
-            lambda: "node3 kills its services and stays up" in run_hacore(cluster.directory, "doctor").stdout,
-        )
-        assert not is_reset_when_fenced("node3")
-
-        cluster.run_ok("set", "proc:plain", "--no-shared-storage")
         mount_file_server(tmp_path / "share")
-        reason = f"is reset if it is isolated, because proc:writer may have pending writes to {tmp_path}/share"
-        assert f"warning: node1 {reason}" in add("proc:writer", "node1")
-        assert reason in run_hacore(cluster.directory, "plan", "relocate", "proc:writer", "node2").stdout
-        assert "hacore set proc:writer --no-shared-storage" in run_hacore(cluster.directory, "doctor").stdout
-        assert not is_reset_when_fenced("node2")
-        assert is_reset_when_fenced("node1")
+        cluster.settle()
+        because = "is reset if it is isolated, because"
+        assert f"note: node1 {because} proc:plain is not declared" in add("proc:plain", "node1", "--no-shared-storage")
+        veto = f"{because} proc:writer may have pending writes to {tmp_path}/share"
+        assert f"warning: node2 {veto}" in add("proc:writer", "node2", "--if-isolated", "kill")
+        assert veto in run_hacore(cluster.directory, "plan", "relocate", "proc:writer", "node3").stdout
+        await_advice("hacore set proc:plain --if-isolated kill")
+        await_advice("hacore set proc:writer --no-shared-storage")
+        await_advice("node3 kills its services and stays up")
+
+        with block_writes(cluster):
+            os.kill(cluster.daemon_pid("node1", "crm"), signal.SIGSTOP)
+            cluster.wait_for("the kill", lambda: count_events(cluster, "node3", "services_killed"))
+            cluster.wait_for("the resets", lambda: list_resets(cluster) == ["node1", "node2"])
+        assert not count_events(cluster, "node3", "reset_needed")
+
+
+@pytest.mark.slow
+@pytest.mark.timed
+def test_fencing_off_resets_a_node_whose_services_are_declared_safe_to_kill(tmp_path: Path) -> None:
+    with closing(ProcessCluster(tmp_path, timing=OUTAGE_TIMING)) as cluster:
+        cluster.settle()
+        cluster.run_ok("fencing", "off", "node2", "--yes", "--wait", "60")
+        assert list_resets(cluster) == ["node2"]
+
+
+@in_own_namespaces
+def test_undeclared_service_requires_a_reset(tmp_path: Path) -> None:
+    node = Node(tmp_path)
+    assert find_reasons(node, DECLARED) == ()
+    undeclared = replace(DECLARED, sid="proc:other", is_safe_to_kill=False, shared_storage=False)
+    assert find_reasons(node, DECLARED, undeclared) == ("proc:other is not declared safe to kill",)
 
 
 @needs_fuse
 @in_own_namespaces
 def test_reason_outlasts_its_evidence_and_the_lrm_but_not_the_node(tmp_path: Path) -> None:
-    node, job = Node(tmp_path), Job("kill", "proc:it", "request_stop", {"command": "sleep 1000"})
-    assert find_reasons(node, job) == ()
+    node = Node(tmp_path)
     mount_file_server(tmp_path / "share")
-    (reason,) = find_reasons(node, job)
+    (reason,) = find_reasons(node, DECLARED)
     run_shell(f"umount {tmp_path}/share")
-    assert find_reasons(node, job) == find_reasons(Node(tmp_path)) == (reason,)
+    assert find_reasons(node, DECLARED) == find_reasons(Node(tmp_path)) == (reason,)
     assert subprocess.check_output([sys.executable, "-c", READ_RECORD, tmp_path], cwd=ROOT) == b"()\n"
+
+
+@needs_fuse
+@in_own_namespaces
+def test_storage_that_an_earlier_lrm_has_seen_requires_a_reset(tmp_path: Path) -> None:
+    mount_file_server(tmp_path / "share")
+    Node(tmp_path).killer.examiner.find_storage()
+    run_shell(f"umount {tmp_path}/share")
+    (reason,) = find_reasons(Node(tmp_path), DECLARED)
+    assert f"{tmp_path}/share" in reason
 
 
 def test_service_that_cannot_be_examined_requires_a_reset(tmp_path: Path) -> None:
     node = Node(tmp_path)
-    (reason,) = find_reasons(node, Job("kill", "future:it", "request_stop", {}, shared_storage=False))
-    assert reason.startswith("future:it is not contained")
+    (reason,) = find_reasons(node, replace(DECLARED, sid="future:it", shared_storage=False))
+    assert reason.startswith("future:it may not be contained: its check failed")
+    node.workers.trace.close()
+
+
+def test_examination_that_hangs_requires_a_reset(tmp_path: Path) -> None:
+    """The examination reads the configuration of the last start, and a pipe in its place blocks like a dead disk."""
+    node, job = Node(tmp_path), replace(DECLARED, shared_storage=False)
+    node.workers.started.write(job.sid, job.config)
+    (record,) = (path for path in tmp_path.rglob("proc*") if path.is_file())
+    record.unlink()
+    os.mkfifo(record)
+    reasons = node.killer.find_reset_reasons(FindResetReasons((job,), now_s() + 0.1))
+    record.write_bytes(b"")
+    assert reasons == ("proc:it may not be contained: its check took too long",)
+    node.workers.trace.close()
+
+
+def test_storage_that_cannot_be_examined_requires_a_reset(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(shared_storage, "SYSFS", tmp_path / "unmounted")
+    node = Node(tmp_path)
+    assert find_reasons(node, replace(DECLARED, shared_storage=False)) == ()
+    (reason,) = find_reasons(node, DECLARED)
+    assert reason.startswith("proc:it may have pending writes to storage that cannot be examined")
     node.workers.trace.close()
 
 

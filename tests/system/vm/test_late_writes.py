@@ -106,7 +106,7 @@ class GuestCluster:
             self.alpha.send_line(action)
         self.alpha.wait_for("joining")
 
-    def add_service(self, command: str, **options: bool) -> None:
+    def add_service(self, command: str, **options: bool | str) -> None:
         self.wait_until(lambda: lrm_of(read_documents(self.directory, lrm_key("alpha")), "alpha").mode == "idle")
         service = {"node": "alpha", "config": {"command": command}, **options}
         with closing(open_store(self.directory, MAX_WAIT_S)) as store:
@@ -156,7 +156,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory, initramfs: Path) -> Iterat
         print(cluster.alpha.format_events())
 
 
-def fail_over_on_nfs(cluster: GuestCluster, **options: bool) -> str:
+def fail_over_on_nfs(cluster: GuestCluster, **options: bool | str) -> str:
     """Isolate alpha until beta has synced its data, reconnect alpha, and return whose data is stored."""
     data = cluster.export / "data"
     data.touch()
@@ -175,7 +175,8 @@ def fail_over_on_nfs(cluster: GuestCluster, **options: bool) -> str:
 
 
 def test_isolated_node_overwrites_nothing_on_nfs(cluster: GuestCluster) -> None:
-    assert fail_over_on_nfs(cluster) == "beta"
+    """The mount vetoes the wrong declaration."""
+    assert fail_over_on_nfs(cluster, if_isolated="kill") == "beta"
     assert cluster.alpha.has_event("WATCHDOG")
     [reason] = [event.detail for event in cluster.alpha.events if "reset_needed" in event.detail]
     assert SID in reason
@@ -184,12 +185,14 @@ def test_isolated_node_overwrites_nothing_on_nfs(cluster: GuestCluster) -> None:
 
 def test_false_declaration_loses_synced_data(cluster: GuestCluster) -> None:
     """This also shows that the kernel does hold a write in the test above."""
-    assert fail_over_on_nfs(cluster, shared_storage=False) == "alpha"
+    assert fail_over_on_nfs(cluster, if_isolated="kill", shared_storage=False) == "alpha"
 
 
 def test_isolated_node_with_local_disks_is_not_reset(cluster: GuestCluster) -> None:
     cluster.start_alpha(nfs=False)
-    cluster.add_service('while sleep 1; do [ "$HACORE_NODE_NAME" = beta ] || echo >> /var/data; done')
+    cluster.add_service(
+        'while sleep 1; do [ "$HACORE_NODE_NAME" = beta ] || echo >> /var/data; done', if_isolated="kill"
+    )
     cluster.isolate_alpha()
     cluster.network.heal()
     cluster.await_return()

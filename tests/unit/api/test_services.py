@@ -13,6 +13,7 @@ from hacore import Cluster
 from hacore.api.goals import Progress
 from hacore.api.operation import Operation
 from hacore.api.services import Removal
+from hacore.documents.containment_reports import containment_key
 from hacore.documents.schema import COMMANDS, RULES, lrm_key, prerequisites_key, presence_key
 from hacore.drivers.services.started_configs import StartedConfigs
 from hacore.errors import (
@@ -151,8 +152,9 @@ def test_running_service_is_removed_only_on_request(api: Cluster, cluster: FakeC
 def test_warnings_of_add(api: Cluster, cluster: FakeCluster) -> None:
     StartedConfigs(cluster.directory / "nodes/node1").write(NEW, {"command": "exec ./old"})
     cluster.put(heartbeat_key("node1"), {})
+    cluster.put(containment_key("node1"), {"storage": ["/srv (nfs4)"], "services": {}})
     with cluster.run_master(online=frozenset({"node1", "node2"})):
-        addition = api.add(NEW, "node1", command="exec ./new", reset_if_fenced=True, check_timeout_s=1)
+        addition = api.add(NEW, "node1", command="exec ./new", if_isolated="kill", check_timeout_s=1)
     assert codes(addition) == ["restart_needed", "nodes_unchecked", "reset_if_isolated"]
     assert {warning.subject for warning in addition.warnings} == {NEW}
 

@@ -96,6 +96,7 @@ def test_settings_are_shown(cluster: FakeCluster) -> None:
     assert cluster.run_json("settings") == {
         "memory_ratio": 1,
         "shutdown_policy": "conditional",
+        "if_isolated": "reset",
         "scheduler": "basic",
         "rebalance_on_start": False,
         "rebalance": False,
@@ -109,6 +110,7 @@ def test_settings_are_shown(cluster: FakeCluster) -> None:
     lines = cluster.run_ok("settings").splitlines()
     assert [line.split() for line in lines] == [
         ["shutdown_policy", "migrate"],
+        ["if_isolated", "reset"],
         ["scheduler", "basic"],
         ["rebalance_on_start", "false"],
         ["rebalance", "false"],
@@ -140,7 +142,7 @@ def test_settings_are_changed_and_reset(cluster: FakeCluster) -> None:
     [
         (
             "policy=freeze",
-            "unknown setting 'policy'; known settings: shutdown_policy, scheduler, rebalance_on_start, ",
+            "unknown setting 'policy'; known settings: shutdown_policy, if_isolated, scheduler, ",
         ),
         ("scheduler=fair", "scheduler 'fair' is not one of basic, static, dynamic"),
         ("rebalance_margin=NaN", "rebalance_margin must be at least 0"),

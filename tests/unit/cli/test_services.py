@@ -311,7 +311,7 @@ def test_config(populated_cluster: FakeCluster) -> None:
         "max_relocate": 1,
         "failback": True,
         "fence_if_stuck": False,
-        "reset_if_fenced": False,
+        "if_isolated": "default",
         "shared_storage": True,
         "comment": "",
         "lock": "",
@@ -320,7 +320,7 @@ def test_config(populated_cluster: FakeCluster) -> None:
     }
     lines = populated_cluster.run_ok("config").splitlines()
     assert [line for line in lines if not line.startswith(" ")] == list(shown)
-    assert "  comment          two lines" in lines
+    assert "  comment         two lines" in lines
     assert list(populated_cluster.run_json("config", "proc:db")) == ["proc:db"]
 
 

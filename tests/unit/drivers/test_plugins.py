@@ -193,7 +193,7 @@ def test_node_without_the_plug_in_reports_nothing_as_ended(
     workers.started.remove(sid)
 
     killer = ServiceKiller(workers)
-    assert "unknown type 'disk'" in killer.examiner.find_survivor(job)
+    assert "unknown type 'disk'" in str(killer.examiner.find_survivor(job))
     assert not killer.kill(KillServices((job,), now_s() + 60))
     workers.trace.close()
 

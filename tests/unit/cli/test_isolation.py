@@ -1,0 +1,89 @@
+"""The declaration that a service is safe to kill: how it is written, read from version 0.1.0, and forecast."""
+
+import tomllib
+from pathlib import Path
+
+import jsonschema
+import pytest
+
+from hacore.api.cluster_file import make_schema
+from hacore.documents.containment_reports import containment_key
+from hacore.documents.schema import resources_of, settings_of
+from hacore.evidence.reset_forecast import forecast_reset
+from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster, resource
+from tests.unit.cli.healthy_host import HealthyHost
+
+WEB, DB = "proc:web", "proc:db"
+CONTAINED = {"survivor": "", "was_running": True}
+
+
+def is_declared(cluster: FakeCluster) -> bool:
+    seen = cluster.snapshot()
+    return resources_of(seen)[WEB].is_safe_to_kill(settings_of(seen))
+
+
+@pytest.mark.parametrize(
+    ("service", "setting", "expected"),
+    [("default", "reset", False), ("kill", "reset", True), ("default", "kill", True), ("reset", "kill", False)],
+)
+def test_service_outranks_the_setting(cluster: FakeCluster, service: str, setting: str, expected: bool) -> None:
+    cluster.put(RESOURCES, {WEB: resource("node1", reset_if_fenced=True)})
+    cluster.run_ok("settings", "set", f"if_isolated={setting}")
+    assert not is_declared(cluster)
+    cluster.run_ok("set", WEB, "--if-isolated", service)
+    assert is_declared(cluster) == expected
+    assert cluster.value(RESOURCES)[WEB].get("reset_if_fenced", False) == (service == "reset"), "for version 0.1.0"
+
+
+@pytest.mark.parametrize(
+    ("line", "if_isolated"),
+    [
+        ("reset_if_fenced = true", "reset"),
+        ("reset_if_fenced = false", "default"),
+        ("shared_storage = false", "default"),
+    ],
+)
+def test_file_of_the_first_release_declares_nothing(
+    cluster: FakeCluster, tmp_path: Path, line: str, if_isolated: str
+) -> None:
+    file = tmp_path / "cluster.toml"
+    file.write_text(f'[services."{WEB}"]\nconfig.command = "web"\n{line}\n')
+    jsonschema.validate(tomllib.loads(file.read_text()), make_schema())
+    cluster.run_ok("apply", str(file))
+    assert not is_declared(cluster)
+    assert cluster.run_json("config")[WEB]["if_isolated"] == if_isolated
+    assert "reset_if_fenced" not in cluster.run_ok("export")
+
+    file.write_text(f'[services."{WEB}"]\nconfig.command = "web"\nif_isolated = "kill"\n')
+    cluster.run_ok("apply", str(file))
+    assert is_declared(cluster)
+    assert 'if_isolated = "kill"' in cluster.run_ok("export")
+
+
+def test_declared_service_is_unchecked_until_it_was_examined_while_it_ran(cluster: FakeCluster) -> None:
+    cluster.put(RESOURCES, {WEB: resource("node1", if_isolated="kill")})
+    assert forecast_reset(cluster.snapshot(), "node1").unchecked == [WEB]
+    for was_running in (False, True):
+        finding = CONTAINED | {"was_running": was_running}
+        cluster.put(containment_key("node1"), {"storage": [], "services": {WEB: finding}})
+        forecast = forecast_reset(cluster.snapshot(), "node1")
+        assert (forecast.reasons, forecast.unchecked) == ({}, [] if was_running else [WEB])
+
+
+@pytest.mark.parametrize(
+    ("storage", "db", "is_suggested"),
+    [
+        ([], CONTAINED, True),
+        (["/srv (nfs4)"], CONTAINED, False),
+        ([], CONTAINED | {"survivor": "it has a container"}, False),
+        ([], CONTAINED | {"was_running": False}, False),
+    ],
+)
+def test_doctor_suggests_declarations_only_if_the_node_would_stay_up(
+    host: HealthyHost, storage: list[str], db: dict[str, object], is_suggested: bool
+) -> None:
+    host.cluster.put(RESOURCES, {WEB: resource("node1"), DB: resource("node1")})
+    host.cluster.put(containment_key("node1"), {"storage": storage, "services": {WEB: CONTAINED, DB: db}})
+    output = host.run_doctor().stdout
+    assert "node1 is reset if it is isolated, because proc:db and 1 more are not declared" in output
+    assert (f"hacore set {WEB} --if-isolated kill" in output) == is_suggested
