@@ -24,6 +24,7 @@ from hacore.api.cluster_file import (
     to_tables,
 )
 from hacore.api.differences import Difference, find_differences
+from hacore.api.disk_conflicts import check_disks
 from hacore.api.fencing import ask_agent, list_devices, require_new_target
 from hacore.api.lookup import refuse_group_member, require_member
 from hacore.api.operation import Operation
@@ -270,6 +271,7 @@ class _MachineChecks:
 
     def run(self, old: Configuration, new: Configuration) -> Iterator[StatusWarning]:
         """Yield the warnings. Raises ClusterFileError and RefusedError."""
+        check_disks(old.services, new.services)
         for sid in _list_added(old, new):
             yield from check_new_service(self._directory, sid, new.services[sid])
             yield from warn_of_old_instance(self._directory, sid, new.services[sid])

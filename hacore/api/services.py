@@ -14,6 +14,7 @@ from msgspec.structs import asdict, replace
 
 from hacore.api import goals
 from hacore.api.config_proposal import propose, without_proposal
+from hacore.api.disk_conflicts import check_disks
 from hacore.api.lookup import get_configured, require_member
 from hacore.api.operation import Operation, follow
 from hacore.api.service_config import ServiceConfig, ServiceOptions, changed_start_settings, configure, count_change
@@ -119,7 +120,9 @@ def add(
             raise RefusedError(f"{sid} already exists; change it with `hacore set {sid}`")
         placed = assign_first_nodes(snapshot, {**configured, sid: resource})
         require_member(snapshot, placed[sid].node)
-        return check_resources(snapshot, placed, describe_service)
+        check_resources(snapshot, placed, describe_service)
+        check_disks(configured, placed)
+        return placed
 
     resource = update(cluster.store, RESOURCES, insert, depends_on=(MEMBERS,))[sid]
     node = resource.node
@@ -227,6 +230,7 @@ def change(
         old = get_configured(configured, sid)
         new = configure(sid, old, options)
         check_resources(snapshot, {**configured, sid: new}, describe_service)
+        check_disks(configured, {**configured, sid: new})
         return count_change(new, restart=restart) if changed_start_settings(old.config, new.config) else new
 
     def commit(snapshot: Snapshot, _: Resource) -> Resource:

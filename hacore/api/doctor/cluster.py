@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
+from hacore.api import disk_conflicts
 from hacore.api.doctor.findings import Finding, fail, ok, warn
 from hacore.api.doctor.findings import FindingCode as Code
 from hacore.api.doctor.machine import (
@@ -239,6 +240,8 @@ def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
             yield fail(Code.SERVICE_OTHER_STARTER, search.explain(sid), "do that on every node")
         elif search.checked:
             yield ok("service", f"{sid}: no other starter in {', '.join(search.checked)}; nothing else was checked")
+    for conflict in disk_conflicts.find_disk_conflicts(resources_of(snapshot), resources_of(snapshot)):
+        yield fail(Code.SERVICE_DISK_CONFLICT, conflict, disk_conflicts.ADVICE)
     for starter in check_machine().found:
         if not any(starter in refusal for refusal in refusals):
             yield warn(

@@ -57,6 +57,7 @@ class FindingCode(StrEnum):
     QUOTA_UNCHECKED = auto()
     SECRET_MISSING = auto()
     SECRET_READABLE = auto()
+    SERVICE_DISK_CONFLICT = auto()
     SERVICE_LOCAL_DATA = auto()
     SERVICE_NOT_STARTABLE = auto()
     SERVICE_OTHER_STARTER = auto()

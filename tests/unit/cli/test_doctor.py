@@ -12,6 +12,7 @@ from hacore.config.certificates import CertificateAuthority
 from hacore.config.machine import CONFIG_NAME
 from hacore.documents.schema import MEMBERS, RESOURCES, SETTINGS
 from hacore.drivers.stores import etcd
+from tests.unit.api.test_disk_conflicts import RBD, write_guest
 from tests.unit.cli.fake_cluster import FakeCluster
 from tests.unit.cli.healthy_host import HealthyHost, findings_at
 
@@ -40,8 +41,15 @@ def test_healthy_machine_passes(host: HealthyHost) -> None:
     assert host.run_doctor().stdout.count("->") == 1
 
 
+def add_guests_with_one_disk(host: HealthyHost) -> None:
+    files = {name: write_guest(host.path, name, RBD) for name in ("one", "two")}
+    guests = {f"libvirt:{name}": {"node": "node1", "config": {"file": file}} for name, file in files.items()}
+    host.cluster.put(RESOURCES, guests)
+
+
 ERROR_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
     "invalid config": ("config_invalid", lambda host: host.write("nod = 1\n")),
+    "two guests with one disk": ("service_disk_conflict", add_guests_with_one_disk),
     "no node name": ("config_no_node", lambda host: host.write("")),
     "world-writable state": ("state_writable", lambda host: (host.path / "state").chmod(0o777)),
     "readable state": ("state_readable", lambda host: (host.path / "state").chmod(0o755)),

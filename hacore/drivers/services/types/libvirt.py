@@ -36,6 +36,7 @@ from hacore.drivers.services.base import (
 )
 from hacore.drivers.services.effects import libvirt_guest
 from hacore.drivers.services.effects.footprint import Footprint
+from hacore.drivers.services.effects.guest_disks import list_written_disks
 from hacore.drivers.services.effects.starters import LIBVIRT_DIR
 from hacore.drivers.services.execution.helper_process import run
 from hacore.drivers.services.execution.operation import wait_until
@@ -294,6 +295,11 @@ class LibvirtDriver(ServiceDriver):
                 Footprint(self.home, sid, "").claim(scope.name)
             make_private_directory(self._get_note_path(sid).parent)
             replace_private(self._get_note_path(sid), _identify(sid, config).encode())
+
+
+def read_disks(sid: str, config: Config) -> dict[str, bool]:
+    """Return the disks that the guest's file lets it write to, each with whether it is shareable."""
+    return list_written_disks(_read_file(sid, config))
 
 
 def _get_name(sid: str, config: Config) -> str:
