@@ -18,7 +18,8 @@ from tests.system.engines.lab import EngineMachine
 SCRIPT = """python3 -P - <<'END'
 import pathlib, time
 try:
-    from hacore.drivers.services import create_driver
+    from hacore.testing.calls import ServiceCalls
+    create_driver = lambda _, home, node: ServiceCalls(home, node)
 except ImportError:
     from hacore.devices.resources import resource_for as create_driver
 driver, service = create_driver({sid!r}, pathlib.Path("/run/driver"), "a"), ({sid!r}, {config!r})

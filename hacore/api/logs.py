@@ -10,9 +10,12 @@ from hacore.api.lookup import get_configured
 from hacore.api.store_access import connect_store, has_cluster, read
 from hacore.config.machine import load_config, state_path
 from hacore.documents.schema import Resource, resources_of
-from hacore.drivers.services import create_driver, list_members
+from hacore.drivers.services import list_members
+from hacore.drivers.services.registry import find_type
 from hacore.drivers.stores import StoreError
 from hacore.errors import HacoreError
+from hacore.operations.config import Config
+from hacore.operations.driver import Inspectable
 from hacore.protocol.names import check_sid
 
 
@@ -31,7 +34,7 @@ def find_log_commands(
     journal = ["journalctl", "--no-pager", f"--lines={lines}", *["--follow"] * follow]
     configs = dict(list_members(sid, resource.config)) if resource else {check_sid(sid): {}}
     outputs = {
-        member: [create_driver(member, home, own_node).find_output(member, config) for home in homes or [directory]]
+        member: [_find_output(member, config, home, own_node) for home in homes or [directory]]
         for member, config in configs.items()
     }
     matches = [output for output, *_ in outputs.values() if isinstance(output, str)]
@@ -76,3 +79,8 @@ def _find_log_files(outputs: list[Path | str | None], *, follow: bool) -> list[P
     paths = [output for output in outputs if isinstance(output, Path)]
     written = sorted(filter(Path.exists, paths), key=lambda path: path.stat().st_mtime)
     return [*(path for path in paths if follow and path not in written), *written]
+
+
+def _find_output(sid: str, config: Config, home: Path, node: str) -> Path | str | None:
+    kind = find_type(sid)
+    return kind(home.resolve(), node).find_output(sid, config) if issubclass(kind, Inspectable) else None

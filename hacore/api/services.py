@@ -36,6 +36,7 @@ from hacore.documents.schema import (
     status_of,
 )
 from hacore.documents.service_problems import describe_doubtful_start
+from hacore.drivers.services.host import open_service
 from hacore.errors import RefusedError
 from hacore.evidence.reset_forecast import ResetForecast, describe_reset, forecast_reset
 from hacore.manager.change_rules import (
@@ -142,18 +143,18 @@ def add(
 
 def check_new_service(directory: Path, sid: str, resource: Resource) -> tuple[StatusWarning, ...]:
     """Return the warnings of this machine, if it is a node. Raises RefusedError if it would refuse the service."""
-    from hacore.drivers.services import NoSuchServiceError, ServiceError, create_driver
+    from hacore.drivers.services import NoSuchServiceError, ServiceError
     from hacore.runtime.prerequisites import find_missing
 
     if not (node := load_config(directory).node):
         return ()
     home, risk = state_path(directory, node), ""
     with suppress(ServiceError):  # the service may not be installed here, and each start checks again
-        driver = create_driver(sid, home, node)
-        if refusal := driver.check_starters(sid, resource.config).explain(sid):
+        service = open_service(sid, resource.config, home, node)
+        if refusal := service.check_starters().explain(sid):
             raise RefusedError(refusal)
         try:
-            risk = driver.check_recovery(sid, resource.config)
+            risk = service.check_recovery()
         except NoSuchServiceError as problem:
             raise RefusedError(str(problem)) from None
     lack = find_missing(home, node, {sid: resource.config}).get(sid)

@@ -12,11 +12,11 @@ from contextlib import closing
 from urllib.parse import urlsplit
 
 from hacore.documents.checks import Check, CheckResult
-from hacore.drivers.services.base import ServiceError
 from hacore.drivers.services.execution import helper_process
 from hacore.linux import procfs
 from hacore.linux.background_task import BackgroundTask
 from hacore.linux.clock import now_s
+from hacore.operations.errors import ServiceError
 
 MAX_REASON_LENGTH = 200
 MAX_OVERRUN_S = helper_process.GRACE_S + helper_process.KILL_WAIT_S + 1.0

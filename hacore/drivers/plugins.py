@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import cached_property
-from inspect import get_annotations
+from inspect import get_annotations, isabstract
 from typing import TYPE_CHECKING, Generic, TypeVar
 
 from hacore.errors import HacoreError
@@ -85,11 +85,13 @@ class Plugins(Generic[T]):
             raise PluginError(f"cannot load {subject} ({problem!r}); fix or reinstall {packages} {RELOAD}") from None
 
     def _check(self, loaded: object) -> type[T]:
-        """Return a class that defines all abstract methods and annotated attributes of the base. Raises TypeError."""
+        """Return a class that defines all abstract methods and annotated attributes of its bases. Raises TypeError."""
         if not (isinstance(loaded, type) and issubclass(loaded, self._base)):
             raise TypeError(f"it is not a subclass of {self._base.__name__}")
-        missing = [name for name in get_annotations(self._base) if not hasattr(loaded, name)]
-        missing += [name for name in vars(self._base) if getattr(getattr(loaded, name), "__isabstractmethod__", False)]
+        bases = [base for base in loaded.__mro__[1:] if issubclass(base, self._base)]
+        declared = (name for base in bases if isabstract(base) or base is self._base for name in get_annotations(base))
+        missing = [name for name in declared if not hasattr(loaded, name)]
+        missing += [name for name in dir(loaded) if getattr(getattr(loaded, name, None), "__isabstractmethod__", False)]
         if missing:
             raise TypeError(f"{loaded.__name__} does not define {', '.join(missing)}")
         return loaded

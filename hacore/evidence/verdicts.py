@@ -196,6 +196,11 @@ class GroupFinding(NamedTuple):
         """A group runs if all its members do, and is stopped if all have ended."""
         return "broken" if self.running and self.decisive.state == "stopped" else self.decisive.state
 
+    def list_main_pids(self) -> list[int]:
+        """Return the processes whose exit makes the next probe due at once."""
+        observations = (it for member in self.members for it in member.observations)
+        return [it.pid for it in observations if isinstance(it, MainProcess) and it.is_alive and it.pid]
+
 
 def judge_group(members: Sequence[Finding]) -> GroupFinding:
     """Return the state of a service from those of its members, of which it has at least one."""

@@ -355,7 +355,7 @@ class Outcome:
     busy: Busy | None = None
     """The lock that the last probe has found, unless the worker has ended it."""
     health: Mapping[str, Health] = field(default_factory=dict, compare=False)
-    """Added by the host, by member or WHOLE: see :mod:`hacore.daemons.health`."""
+    """Added by the host, by member or WHOLE: see :mod:`hacore.evidence.health`."""
     detection_s: float = field(default=0.0, compare=False)
     """Added by the host: how long the health checks may need, from a start, to find the service unhealthy."""
 

@@ -12,8 +12,9 @@ from pathlib import Path
 from hacore.daemons.assignments import NodeDuties
 from hacore.documents.containment_reports import ContainmentReport, ServiceFinding, containment_key
 from hacore.documents.schema import dump
-from hacore.drivers.services import NotInstalledError, ServiceError, create_driver
-from hacore.drivers.services.started_configs import StartedConfigs, possible_configs
+from hacore.drivers.services import NotInstalledError, ServiceError
+from hacore.drivers.services.host import open_service
+from hacore.drivers.services.started_configs import StartedConfigs
 from hacore.drivers.stores import Store
 from hacore.evidence.observations import Unknown
 from hacore.linux import procfs
@@ -21,6 +22,7 @@ from hacore.linux.clock import boot_id, now_s
 from hacore.linux.file_access import replace_private
 from hacore.linux.shared_call import gather_threads
 from hacore.linux.shared_storage import StorageHistory
+from hacore.operations.config import possible_configs
 from hacore.protocol.requests import Job
 from hacore.runtime.report_writer import ReportWriter
 
@@ -64,9 +66,10 @@ class Examiner:
         """Return why a part of the service may survive a kill unnoticed; "" if it is contained."""
         recorded = None
         try:
-            recorded, driver = StartedConfigs(self._home).read(job.sid), create_driver(job.sid, self._home, self._node)
+            recorded = StartedConfigs(self._home).read(job.sid)
             for config in possible_configs(job.config, recorded):
-                if not (containment := driver.check_containment(job.sid, config)).is_contained:
+                containment = open_service(job.sid, config, self._home, self._node).check_containment()
+                if not containment.is_contained:
                     return containment.reason or "its driver gives no reason"
         except Exception as problem:
             if recorded is not None or not isinstance(problem, NotInstalledError):  # otherwise it cannot run here

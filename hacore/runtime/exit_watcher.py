@@ -23,14 +23,13 @@ class ExitWatcher:
         self._pidfds: dict[str, list[int]] = {}
         """By watched service; empty for a service without main processes."""
 
-    def watch(self, sid: str, list_pids: Callable[[], Iterable[int]]) -> None:
+    def watch(self, sid: str, pids: Iterable[int]) -> None:
         """Give one notice when any of the processes has exited. Does nothing if the service is watched already.
 
-        Raises what ``list_pids`` raises, OSError, or RuntimeError if no thread can be started.
+        Raises OSError, or RuntimeError if no thread can be started.
         """
         if sid in self._pidfds:
             return
-        pids = list(list_pids())
         with self._lock:
             pidfds = self._pidfds.setdefault(sid, [])
             try:

@@ -1,4 +1,4 @@
-"""Repeat the health checks of a real node, each in a thread of its own: see :mod:`hacore.daemons.health`."""
+"""Repeat the health checks of a real node, each in a thread of its own: see :mod:`hacore.evidence.health`."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from hacore.daemons.health import Monitor
 from hacore.drivers.checks import run_check
 from hacore.drivers.services.execution.operation import OperationThread, pause, raise_if_cancelled
 from hacore.drivers.services.execution.orphans import Orphans
+from hacore.evidence.health import Monitor
 from hacore.linux.background_task import BackgroundTask
 from hacore.linux.clock import now_s
 

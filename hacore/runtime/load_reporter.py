@@ -9,12 +9,13 @@ from pathlib import Path
 from hacore.daemons.assignments import NodeDuties
 from hacore.documents.schema import Capacity, Usage, dump
 from hacore.documents.sizes import LoadReport, is_active, load_key
-from hacore.drivers.services import create_driver, list_members
+from hacore.drivers.services.host import open_service
 from hacore.drivers.stores import Store
 from hacore.linux.background_task import BackgroundTask
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import find_root
 from hacore.linux.load import Reading, read_group, read_machine, read_size
+from hacore.operations.driver import Inspectable
 from hacore.protocol.requests import Committed
 
 MONITORS_PER_INTERVAL = 3
@@ -69,8 +70,8 @@ class LoadReporter:
         local = {sid for sid, _ in duties.local_records}
         for sid in local - self._asked:
             with suppress(Exception):  # one driver must not prevent the report
-                members = list_members(sid, duties.resources[sid].config)
-                sizes = [create_driver(member.sid, self._home, duties.node).read_size(*member) for member in members]
+                service = open_service(sid, duties.resources[sid].config, self._home, duties.node)
+                sizes = [driver.read_size(*member) for driver, member in service.select(Inspectable)]
                 if known := [size for size in sizes if size]:
                     self._sizes[sid] = Capacity(sum(cpus for cpus, _ in known), sum(memory for _, memory in known))
                 self._asked.add(sid)
@@ -92,8 +93,9 @@ class LoadReporter:
     def _read(self, duties: NodeDuties, sid: str) -> Reading:
         readings = []
         with suppress(Exception):  # a service that cannot be measured counts as using nothing
-            for member in list_members(sid, duties.resources[sid].config):
-                group = create_driver(member.sid, self._home, duties.node).find_control_group(*member)
+            service = open_service(sid, duties.resources[sid].config, self._home, duties.node)
+            for driver, member in service.select(Inspectable):
+                group = driver.find_control_group(*member)
                 if group and group.exists():
                     readings.append(read_group(group))
         return _add(readings)

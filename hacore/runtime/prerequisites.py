@@ -7,11 +7,11 @@ from pathlib import Path
 
 from hacore.daemons.assignments import NodeDuties
 from hacore.documents.schema import dump, prerequisites_key
-from hacore.drivers.services import create_driver
-from hacore.drivers.services.base import Config
+from hacore.drivers.services.host import open_service
 from hacore.drivers.stores import Store
 from hacore.linux.background_task import BackgroundTask
 from hacore.linux.clock import now_s
+from hacore.operations.config import Config
 from hacore.runtime.report_writer import ReportWriter
 from hacore.runtime.workers import make_problem
 
@@ -25,7 +25,7 @@ def find_missing(home: Path, node: str, configs: Mapping[str, Config]) -> dict[s
     missing = {}
     for sid, config in configs.items():
         try:
-            create_driver(sid, home, node).check_prerequisites(sid, config)
+            open_service(sid, config, home, node).check_prerequisites()
         except Exception as problem:  # one driver must not prevent the checks of others
             missing[sid] = make_problem(problem).reason
     return missing

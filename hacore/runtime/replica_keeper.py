@@ -15,16 +15,18 @@ from hacore.documents.replicas import ReplicaReport, reports_key
 from hacore.drivers.services import (
     NotInstalledError,
     StartRefusedError,
-    create_driver,
-    find_driver,
-    list_members,
 )
-from hacore.drivers.services.base import Member, ServiceDriver
 from hacore.drivers.services.execution.operation import pause
+from hacore.drivers.services.host import open_service
+from hacore.drivers.services.registry import list_replicas
 from hacore.drivers.stores import Store
 from hacore.errors import RefusedError
 from hacore.linux.background_task import BackgroundTask
 from hacore.linux.clock import now_s
+from hacore.operations.config import Member
+from hacore.operations.driver import (
+    Replicated,
+)
 from hacore.protocol.requests import EmitEvent
 from hacore.runtime.replicas import run_on_store
 from hacore.runtime.report_writer import ReportWriter
@@ -55,7 +57,7 @@ class ReplicaKeeper:
         """Raise :class:`StartRefusedError` unless the store confirms now that this node may start these members."""
         handlers: Handlers = {replicas.AwaitRetry: lambda request: pause(request.duration_s)}
         for member in members:
-            for name in find_driver(member.sid).list_replicas(*member):
+            for name in list_replicas(member):
                 try:
                     run_on_store(replicas.require_current(self._node, name), self._store, handlers)
                 except RefusedError as refusal:
@@ -105,9 +107,9 @@ class ReplicaKeeper:
             return replace(report, synced_percent=report.synced_percent // PERCENT_STEP * PERCENT_STEP)
         return report
 
-    def _find_user(self, name: str, service: Member) -> tuple[ServiceDriver, Member]:
+    def _find_user(self, name: str, service: Member) -> tuple[Replicated, Member]:
         """Return the member that has this replica. Raises :class:`NotInstalledError` if its configuration has none."""
-        for member in list_members(*service):
-            if name in find_driver(member.sid).list_replicas(*member):
-                return create_driver(member.sid, self._home, self._node), member
+        for driver, member in open_service(*service, self._home, self._node).select(Replicated):
+            if name in driver.list_replicas(*member):
+                return driver, member
         raise NotInstalledError(f"{service.sid} no longer uses {name}")

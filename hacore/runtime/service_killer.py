@@ -11,15 +11,15 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
-from hacore.drivers.services import Config, NotInstalledError, ServiceError, create_driver, find_driver
+from hacore.drivers.services import Config, ServiceError
 from hacore.drivers.services.execution.operation import OperationThread
 from hacore.drivers.services.execution.orphans import Orphans, find_commands
-from hacore.drivers.services.started_configs import possible_configs, with_timeouts_of
 from hacore.evidence.reset import find_reset_reasons, list_declarations
 from hacore.linux.clock import now_s
 from hacore.linux.orphaned_connections import abort_orphaned_connections
 from hacore.linux.shared_call import gather_threads
-from hacore.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Migrate, Start
+from hacore.operations.kill import kill_instances, kill_service
+from hacore.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Start
 from hacore.runtime.containment import Examiner, ResetRecord
 from hacore.runtime.workers import Workers
 
@@ -114,28 +114,7 @@ class ServiceKiller:
             worker.join(WORKER_WAIT_S)
             if worker.is_alive():
                 with suppress(ServiceError):
-                    self._kill_service(sid, config)
+                    kill_instances(self._workers, sid, config)
                 worker.join()
-        self._kill_service(sid, config)
-        request = self._workers.unfinished.get(sid)
-        if request and find_driver(sid).can_continue_elsewhere(sid, request.config):
-            operation = "migration" if isinstance(request, Migrate) else "start"
-            raise ServiceError(f"{sid}: cannot verify that its interrupted {operation} has ended")
+        kill_service(self._workers, sid, config, self._workers.unfinished.get(sid))
         self._workers.unfinished.pop(sid, None)
-        self._workers.started.remove(sid)
-
-    def _kill_service(self, sid: str, config: Config) -> None:
-        resource = create_driver(sid, self._workers.home, self._workers.node)
-        try:
-            recorded = self._workers.started.read(sid)
-        except ServiceError:  # it may run with any configuration
-            resource.kill(sid, config)
-            raise
-        try:
-            resource.kill(sid, with_timeouts_of(config, recorded))
-        except NotInstalledError:
-            if recorded is not None:  # otherwise hacore has not started it here since the node booted
-                raise
-        for changed in possible_configs(config, recorded)[1:]:  # such as a new member of a group, which may run already
-            with suppress(NotInstalledError):
-                resource.kill(sid, changed)

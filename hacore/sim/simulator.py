@@ -25,11 +25,11 @@ from typing import Any, Protocol
 
 from hacore.daemons.base import use_table_stepper
 from hacore.daemons.crm import Crm
-from hacore.daemons.health import find_detection_s
 from hacore.daemons.lrm import Lrm
 from hacore.daemons.watchdog_mux import WatchdogMux
 from hacore.daemons.worker import Worker
 from hacore.documents.schema import COMMANDS, MEMBERS, RESOURCES, SETTINGS, STATUS
+from hacore.evidence.health import find_detection_s
 from hacore.manager.cluster_shutdown import end_shutdown
 from hacore.protocol.locks import MANAGER_LOCK_KEY
 from hacore.protocol.requests import (

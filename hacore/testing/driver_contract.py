@@ -8,10 +8,13 @@ from typing import Any, TypeAlias
 
 import pytest
 
-from hacore.drivers.services import Config, ServiceError, create_driver, find_driver
+from hacore.drivers.services import Config, ServiceError
+from hacore.drivers.services.registry import find_type
+from hacore.operations.driver import Migratable
+from hacore.testing.calls import ServiceCalls
 
 DriverCall: TypeAlias = Callable[..., Any]
-"""Calls a method of the driver, given its name and its arguments after id and configuration."""
+"""Calls a method of :class:`ServiceCalls`, given its name and its arguments after id and configuration."""
 
 
 @dataclass(frozen=True)
@@ -39,8 +42,7 @@ class DriverContract:
         (tmp_path / "node1").mkdir(exist_ok=True)  # as on a node
 
         def call(method: str, *arguments: object) -> object:
-            driver = create_driver(service.sid, tmp_path / "node1", "node1")
-            return getattr(driver, method)(service.sid, service.config, *arguments)
+            return getattr(ServiceCalls(tmp_path / "node1", "node1"), method)(service.sid, service.config, *arguments)
 
         yield call
         call("kill")
@@ -71,11 +73,12 @@ class DriverContract:
         assert call("check_containment").is_contained or not was_contained
 
     def test_statements_need_no_programs(self, service: ExampleService, monkeypatch: pytest.MonkeyPatch) -> None:
-        driver = find_driver(service.sid)
+        driver = find_type(service.sid)
         driver.validate(service.sid, service.config)
         monkeypatch.delattr("subprocess.Popen")
         assert driver.list_exclusive_uses(service.sid, service.config) or not driver.is_identified_by_config
-        assert driver.can_continue_elsewhere(service.sid, service.config) or not driver.can_migrate
+        if issubclass(driver, Migratable) and driver.can_migrate:
+            assert driver.can_continue_elsewhere(service.sid, service.config)
 
 
 def _start(service: ExampleService, call: DriverCall) -> object:

@@ -51,11 +51,12 @@ NAMESPACES = ("--mount", "--uts", "--ipc", "--pid", "--net", "--cgroup")
 DRIVER = """
 import json, sys, msgspec
 from pathlib import Path
-from hacore.drivers.services import ServiceError, create_driver
+from hacore.drivers.services import ServiceError
+from hacore.testing.calls import ServiceCalls
 for line in sys.stdin:
     do, sid, *arguments = json.loads(line)
     try:
-        answer = getattr(create_driver(sid, Path("/run/hacore"), "node1"), do)(sid, *arguments)
+        answer = getattr(ServiceCalls(Path("/run/hacore"), "node1"), do)(sid, *arguments)
         print(json.dumps([msgspec.to_builtins(answer, enc_hook=str), ""]), flush=True)
     except ServiceError as problem:
         print(json.dumps([None, str(problem)]), flush=True)

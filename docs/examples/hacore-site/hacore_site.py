@@ -4,6 +4,9 @@ import sys
 
 from hacore.drivers.services import Config, Containment, ServiceDriver, ServiceError, Starters
 from hacore.drivers.services.types.process import ProcessDriver
+from hacore.evidence.observations import (
+    Observations,
+)
 
 
 class SiteDriver(ServiceDriver):
@@ -11,7 +14,6 @@ class SiteDriver(ServiceDriver):
 
     usage = ("site:NAME   a directory, served on 127.0.0.1    root, port",)
     stop_timeout_s = 5.0
-    can_migrate = False
     is_identified_by_config = False  # a probe finds the process by the service's id
 
     @staticmethod
@@ -33,19 +35,17 @@ class SiteDriver(ServiceDriver):
     def check_starters(self, sid: str, config: Config) -> Starters:
         return Starters(checked=(), found=())
 
-    def probe(self, sid: str, config: Config) -> bool:
-        return ProcessDriver(self.home, self.node).probe(sid, {})
+    def observe(self, sid: str, config: Config) -> Observations:
+        return ProcessDriver(self.home, self.node).observe(sid, {})
 
     def start(self, sid: str, config: Config) -> None:
         self.validate(sid, config)
         options = ["--bind", "127.0.0.1", "--directory", config["root"], str(config["port"])]
         ProcessDriver(self.home, self.node).start(sid, {"command": [sys.executable, "-Im", "http.server", *options]})
 
-    def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
-        ProcessDriver(self.home, self.node).stop(sid, {"stop_timeout_s": self.stop_timeout_s, **config}, timeout_s)
+    def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
+        settings = {"stop_timeout_s": self.stop_timeout_s, **config}
+        return ProcessDriver(self.home, self.node).stop(sid, settings, timeout_s)
 
-    def kill(self, sid: str, config: Config) -> None:
-        ProcessDriver(self.home, self.node).kill(sid, {})
-
-    def migrate(self, sid: str, config: Config, target: str) -> bool:
-        return False
+    def kill(self, sid: str, config: Config) -> Observations:
+        return ProcessDriver(self.home, self.node).kill(sid, {})

@@ -32,8 +32,9 @@ from hacore.documents.containment_reports import containment_of
 from hacore.documents.rules import compile_rules, rules_of
 from hacore.documents.schema import Settings, members_of, prerequisites_of, resources_of, settings_of
 from hacore.documents.validation import DocumentFilter
-from hacore.drivers.services import ServiceError, create_driver
+from hacore.drivers.services import ServiceError
 from hacore.drivers.services.effects.starters import check_machine
+from hacore.drivers.services.host import open_service
 from hacore.drivers.stores import Store, StoreError
 from hacore.evidence.reset_forecast import describe_reset, forecast_reset
 from hacore.linux.clock import now_s
@@ -228,8 +229,8 @@ def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
     refusals: list[str] = []
     for sid, resource in resources_of(snapshot).items():
         try:
-            driver = create_driver(sid, state_path(directory, node), node)
-            search, risk = driver.check_starters(sid, resource.config), driver.check_recovery(sid, resource.config)
+            service = open_service(sid, resource.config, state_path(directory, node), node)
+            search, risk = service.check_starters(), service.check_recovery()
         except ServiceError as problem:
             yield fail(Code.SERVICE_UNCHECKED, str(problem), f"fix that on this node, or run `hacore set {sid}`")
             continue

@@ -2,20 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import json
 from pathlib import Path
 
 from hacore.drivers.plugins import PluginError, Plugins
-from hacore.drivers.services.base import Config, DriverUnavailableError, Member, ServiceDriver, ServiceError
-from hacore.drivers.services.settings import get_duration_s
+from hacore.operations.config import Config, Member, get_duration_s, split_config
+from hacore.operations.driver import Migratable, Replicated, ServiceDriver, ServiceType
+from hacore.operations.errors import DriverUnavailableError, ServiceError
 from hacore.protocol.names import InvalidNameError, check_sid
-from hacore.protocol.requests import EmitEvent
+from hacore.protocol.requests import ServiceDescription
 
-SERVICE_TYPES = Plugins("hacore.services", ServiceDriver, "type")  # type: ignore[type-abstract]
+SERVICE_TYPES = Plugins("hacore.services", ServiceType, "type")  # type: ignore[type-abstract]
 
 
-def find_driver(sid: str) -> type[ServiceDriver]:
-    """Return the class that manages ``sid``.
+def find_type(sid: str) -> type[ServiceType]:
+    """Return the class of the type of ``sid``.
 
     Raises :class:`DriverUnavailableError`, or :class:`ServiceError` for a malformed id.
     """
@@ -27,14 +28,21 @@ def find_driver(sid: str) -> type[ServiceDriver]:
         raise DriverUnavailableError(f"{sid}: {problem}") from None
 
 
-def create_driver(sid: str, home: Path, node: str, emit: Callable[[EmitEvent], None] = lambda _: None) -> ServiceDriver:
-    """Return the driver of ``sid``; see :class:`ServiceDriver` for the arguments. Raises like :func:`find_driver`."""
-    return find_driver(sid)(home, node, emit)
+def find_driver(sid: str) -> type[ServiceDriver]:
+    """Return the class that manages a service that is no group. Raises like :func:`find_type`."""
+    if not issubclass(found := find_type(sid), ServiceDriver):
+        raise DriverUnavailableError(f"{sid}: {found.__name__} is not a subclass of ServiceDriver")
+    return found
+
+
+def create_driver(sid: str, home: Path, node: str) -> ServiceDriver:
+    """Return the driver of ``sid``; see :class:`ServiceDriver` for the arguments. Raises like :func:`find_type`."""
+    return find_driver(sid)(home.resolve(), node)
 
 
 def list_members(sid: str, config: Config) -> list[Member]:
     """Return the members of a group in start order, or else the service itself. Raises :class:`ServiceError`."""
-    return find_driver(sid).list_members(sid, config)
+    return find_type(sid).list_members(sid, config)
 
 
 def stop_timeout_s(sid: str, config: Config) -> float:
@@ -46,3 +54,52 @@ def stop_timeout_s(sid: str, config: Config) -> float:
         get_duration_s(member.config, "stop_timeout_s", find_driver(member.sid).stop_timeout_s)
         for member in list_members(sid, config)
     )
+
+
+def validate(sid: str, config: Config) -> None:
+    """Raise :class:`ServiceError`, with a one-line message, if ``sid`` with ``config`` could never be started."""
+    find_type(sid).validate(sid, config)
+
+
+def list_exclusive_uses(sid: str, config: Config) -> list[str]:
+    """Return the id of the service and what it uses exclusively; only the id if its configuration is invalid.
+
+    Raises :class:`DriverUnavailableError`.
+    """
+    try:
+        return [sid, *find_type(sid).list_exclusive_uses(sid, config)]
+    except DriverUnavailableError:
+        raise
+    except ServiceError:
+        return [sid]
+
+
+def list_replicas(member: Member) -> list[str]:
+    """See :meth:`Replicated.list_replicas`. Raises :class:`ServiceError`."""
+    kind = find_type(member.sid)
+    return kind.list_replicas(*member) if issubclass(kind, Replicated) else []
+
+
+def describe_service(sid: str, config: Config) -> ServiceDescription:
+    """Return the driver's answers for the master. Accepts any id and configuration, and never raises."""
+    try:
+        kind, uses = find_type(sid), tuple(list_exclusive_uses(sid, config))
+        members = list_members(sid, config)
+        instances = tuple(_name_instance(*member) for member in members)
+        replicas = tuple(name for member in members for name in list_replicas(member))
+        can_migrate = issubclass(kind, Migratable) and kind.can_migrate
+        return ServiceDescription(can_migrate, kind.is_identified_by_config, uses, instances, replicas=replicas)
+    except Exception as problem:  # a bug in a plug-in must not end one master after the other
+        # An invalid service starts nowhere, so its repair is admitted like any change. Any other may run and use more.
+        is_invalid = isinstance(problem, ServiceError) and not isinstance(problem, DriverUnavailableError)
+        return ServiceDescription(
+            can_migrate=False, is_identified_by_config=is_invalid, uses=(sid,), instances=(), is_complete=is_invalid
+        )
+
+
+def _name_instance(sid: str, config: Config) -> str:
+    """Return what a probe searches for. Without exclusive uses, any setting may name the instance."""
+    if not find_type(sid).is_identified_by_config:
+        return sid
+    uses = list_exclusive_uses(sid, config)[1:]
+    return ", ".join(uses) or f"{sid} {json.dumps(split_config(config)[0], sort_keys=True)}"

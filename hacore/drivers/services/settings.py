@@ -10,14 +10,14 @@ Everything but the command is optional.
 
 from __future__ import annotations
 
-import math
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TypeAlias, TypeGuard
+from typing import TypeAlias
 
-from hacore.drivers.services.base import Config, ServiceError
 from hacore.linux.secret_file import SecretFileError, is_secret_file, read_secret
+from hacore.operations.config import Config, is_duration
+from hacore.operations.errors import ServiceError
 
 ConfiguredText: TypeAlias = str | Mapping[str, str]
 """A text, or the file that contains it on each node."""
@@ -63,17 +63,7 @@ def validate_keys(sid: str, config: Config, *known: str) -> None:
 def validate_durations(sid: str, config: Config, *keys: str) -> None:
     """Raise :class:`ServiceError` if one of these keys is set to anything but a number of seconds."""
     for key in keys:
-        _require(_is_seconds(config.get(key, 0)), f"{sid}: {key!r} must be a number of seconds, 0 or more")
-
-
-def get_duration_s(config: Config, key: str, default_s: float) -> float:
-    """Return the configured duration, or ``default_s`` if it is missing or invalid: nothing may prevent a stop."""
-    value = config.get(key)
-    return float(value) if _is_seconds(value) else default_s
-
-
-def _is_seconds(value: object) -> TypeGuard[float]:
-    return isinstance(value, (int, float)) and not isinstance(value, bool) and 0 <= value < math.inf
+        _require(is_duration(config.get(key, 0)), f"{sid}: {key!r} must be a number of seconds, 0 or more")
 
 
 def _parse_command(sid: str, value: object) -> tuple[tuple[str, ...], str]:

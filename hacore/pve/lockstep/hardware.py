@@ -304,11 +304,12 @@ class Hardware:
 
     def _start(self, slot: DaemonSlot, request: Start) -> None:
         self._log_action("started")
-        self.services.start(slot.node, request.sid)
+        self.services.start(slot.node, request.sid, request.sid)
 
     def _stop(self, slot: DaemonSlot, request: Stop) -> bool:
         self._log_action("stopped")
-        return self.services.stop(slot.node, request.sid)
+        self.services.stop(slot.node, request.sid, request.sid)
+        return not self.services.is_running(slot.node, request.sid)
 
     def _log_action(self, action: str) -> None:
         if self._job:

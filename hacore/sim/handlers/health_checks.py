@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from functools import partial
 
-from hacore.daemons.health import HealthTracker, Monitor, find_last_to_start
 from hacore.documents.checks import CheckResult
-from hacore.protocol.requests import EXIT_NOTICE, WHOLE, Job, Observation, Outcome
+from hacore.evidence.health import HealthTracker, Monitor
+from hacore.protocol.requests import EXIT_NOTICE, Outcome
 from hacore.sim.simulator_core import SimulatorCore
 from hacore.sim.state.processes import Process
-from hacore.sim.state.services import MEMBERS, list_members
 
 PASSED, TIMED_OUT = CheckResult("passed"), CheckResult("failed", "timed out")
 
@@ -32,25 +30,3 @@ def track_health(sim: SimulatorCore, lrm: Process) -> HealthTracker:
 
     tracker = HealthTracker(begin)
     return tracker
-
-
-def assess(sim: SimulatorCore, worker: Process, found: Observation) -> Observation:
-    """Add the results of the checks to what the worker's probe has found."""
-    job: Job = worker.machine.job
-    node, members = worker.node.name, MEMBERS if list_members(job.sid) == MEMBERS else ()
-    is_held = found.is_repairable and found.failed_member in sim.services.held_members.get((node, job.sid), ())
-    if is_held and worker.root.health.has_waited(job, MEMBERS, MEMBERS.index(found.failed_member)):
-        found = replace(found, failed_member="", next_member=found.failed_member)
-    return worker.root.health.assess(job, members, found, sim.read_clock(worker.node))
-
-
-def start(sim: SimulatorCore, worker: Process, first: str) -> None:
-    """Start a service; or restart the members of a group from ``first`` on."""
-    job: Job = worker.machine.job
-    members = MEMBERS[MEMBERS.index(first) :] if first else list_members(job.sid)
-    last = find_last_to_start(job, members) if members[0] in MEMBERS else ""
-    if not first:
-        worker.root.health.forget(job.sid)
-        sim.services.start(worker.node.name, job.sid, last=last)
-    elif sim.services.restart_members(worker.node.name, job.sid, first, last):
-        worker.root.health.forget(job.sid, (*members, WHOLE))

@@ -4,16 +4,19 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from dataclasses import replace
-from functools import partial
+from contextlib import suppress
+from functools import cache, partial
 from typing import Any
 
 from hacore.daemons.job_queue import is_shutdown_stop
 from hacore.daemons.worker import undetermined_outcome
 from hacore.documents.checks import parse_check
-from hacore.documents.schema import RESOURCES, STALE_LOCKS
 from hacore.documents.service_facts import collect_facts
 from hacore.evidence.reset import find_reset_reasons, list_declarations
+from hacore.operations.errors import ServiceError
+from hacore.operations.jobs import JobOperations
+from hacore.operations.kill import kill_service
+from hacore.operations.searches import CopySearch, is_present
 from hacore.protocol.locks import Lock
 from hacore.protocol.requests import (
     NO_ANSWER,
@@ -36,12 +39,12 @@ from hacore.protocol.requests import (
     FindCopies,
     FindResetReasons,
     FindServices,
+    Job,
     KeepAlive,
     KillServices,
     ListStarted,
     Message,
     Migrate,
-    Observation,
     OpenHardware,
     OpenWatchdog,
     Outcome,
@@ -71,11 +74,11 @@ from hacore.protocol.requests import (
     Unavailable,
     WallClock,
 )
-from hacore.sim.handlers import health_checks
 from hacore.sim.handlers.drivers import describe_service, name_instance, survives_migration
 from hacore.sim.handlers.fence_devices import FenceDevices
 from hacore.sim.handlers.peer_network import PeerNetwork
 from hacore.sim.handlers.replicas import Replicas
+from hacore.sim.handlers.service_host import CopyDriver, SimulatedHost
 from hacore.sim.simulator_core import SimulatorCore
 from hacore.sim.state.processes import (
     NO_LEADER,
@@ -112,6 +115,9 @@ class RequestHandler:
         self.fence_devices = FenceDevices(sim)
         self._copy_outcomes: dict[int, list[Outcome]] = {}
         """By the number of an LRM's process."""
+        self._copy_searches: dict[int, CopySearch] = {}
+        """By the number of an LRM's process."""
+        self._get_host = cache(partial(SimulatedHost, sim, replicas))
         peers = PeerNetwork(sim)
         self._handlers: dict[type[Request[Any]], Callable[[Process, Any], tuple[bool, Any]]] = {
             RowFired: self._log_row,
@@ -178,6 +184,7 @@ class RequestHandler:
 
     def _spawn(self, process: Process, request: Spawn) -> tuple[bool, None]:
         self.sim.log(process, f"spawns {request.job.state} {request.job.sid}, request {request.job.request_id}")
+        self._get_copy_search(process).forget(request.job.sid)
         self.sim.spawn(process, request.job)
         return False, None
 
@@ -202,34 +209,44 @@ class RequestHandler:
         ended, lrm.check_results = lrm.check_results, {}
         return False, ended
 
+    def _get_copy_search(self, lrm: Process) -> CopySearch:
+        if lrm.number not in self._copy_searches:
+            self._copy_searches[lrm.number] = CopySearch(SimulatedHost(self.sim, self.replicas, lrm.node, CopyDriver))
+        return self._copy_searches[lrm.number]
+
     def _find_copies(self, lrm: Process, request: FindCopies) -> tuple[bool, Any]:
-        """Like a real probe, the search cannot tell a copy from an instance that hacore has brought here."""
-        found = lrm.node.running | lrm.node.copies
+        search = self._get_copy_search(lrm)
         searches = (
-            Outcome(job.request_id, job.sid, "running" if job.sid in found else "absent") for job in request.jobs
+            Outcome(job.request_id, job.sid, "running" if search.list_copies(job, request.own) else "absent")
+            for job in request.jobs
         )
         return False, (*self._copy_outcomes.pop(lrm.number, ()), *searches)
 
     def _stop_copy(self, lrm: Process, request: StopCopy) -> tuple[bool, None]:
-        sid, copies = request.job.sid, lrm.node.copies
+        job = request.job
 
         def stop() -> None:
-            self.sim.checker.on_copy_stop(lrm.node, sid)
-            if sid not in self.sim.services.stuck:
-                copies.discard(sid)
-                self.sim.log(lrm, f"STOPS a copy of {sid}")
-            outcome = Outcome(request.job.request_id, sid, "stuck" if sid in copies else "success")
-            self._copy_outcomes.setdefault(lrm.number, []).append(outcome)
+            self.sim.checker.on_copy_stop(lrm.node, job.sid)
+            code = "stuck"
+            with suppress(ServiceError):
+                self._get_copy_search(lrm).stop_copies(job, request.own)
+                self.sim.log(lrm, f"STOPS a copy of {job.sid}")
+                code = "success"
+            self._copy_outcomes.setdefault(lrm.number, []).append(Outcome(job.request_id, job.sid, code))
 
-        self.sim.schedule(self._draw_duration_s(sid, 0.01, 1.5), lambda: stop() if lrm.alive else None)
+        self.sim.schedule(self._draw_duration_s(job.sid, 0.01, 1.5), lambda: stop() if lrm.alive else None)
         return False, None
 
-    def _find_services(self, process: Process, request: FindServices) -> tuple[bool, Any]:
-        running = {process.node.instances.get(sid, sid) for sid in process.node.running}
+    def _find_services(self, lrm: Process, request: FindServices) -> tuple[bool, Any]:
+        working = [worker.machine.job for worker in lrm.node.workers]
         return False, tuple(
-            Outcome(job.request_id, job.sid, "running" if name_instance(job.sid, job.config) in running else "absent")
-            for job in request.jobs
+            Outcome(job.request_id, job.sid, self._search(lrm.node, job, working)) for job in request.jobs
         )
+
+    def _search(self, node: Node, job: Job, working: list[Job]) -> str:
+        with suppress(ServiceError):
+            return "running" if is_present(self._get_host(node), job, working) else "absent"
+        return "unknown"
 
     # ------------------------------------------------------------------------------------------------------- calls
 
@@ -558,60 +575,56 @@ class RequestHandler:
         self._retransmit_later(node)
 
         def kill() -> bool:
-            for sid in sorted(sids):
-                services.stop(node.name, sid)
+            killed = set()
+            for job in request.jobs:
+                with suppress(ServiceError):
+                    kill_service(self._get_host(node), job.sid, job.config)
+                    killed.add(job.sid)
             self.sim.log(lrm, f"KILLS {sorted(sids - node.running)}")
-            is_verified = sids.isdisjoint(node.running | services.started[node.name] | services.unresponsive)
-            if not is_verified:
+            if killed != sids:
                 self.sim.disturb(node)
-            return is_verified
+            return killed == sids
 
         return self._finish_later(lrm, self.sim.rng.uniform(0.01, MAX_KILL_S), kill)
 
+    def _get_operations(self, worker: Process) -> JobOperations:
+        if worker.operations is None:
+            lrm = worker.root
+            worker.operations = JobOperations(self._get_host(worker.node), lrm.health, lrm.silent, worker.machine.job)
+        return worker.operations
+
     def _probe(self, process: Process, request: Probe) -> tuple[bool, Any]:
         """Answer at once; if the monitor hangs, answer or end the worker after ``PROBE_GIVE_UP_S``."""
-        sid, unresponsive = request.sid, self.sim.services.unresponsive
-        if sid not in unresponsive:
-            return False, self._observe(process, sid)
+        operations = self._get_operations(process)
+        if request.sid not in self.sim.services.unresponsive:
+            return False, operations.probe(request)
 
         def finish() -> None:
-            if sid in unresponsive:
+            try:
+                answer = operations.probe(request)
+            except ServiceError:
                 self.sim.finish(process, undetermined_outcome(process.machine.job))
             else:
-                self.sim.answer(process, self._observe(process, sid))
+                self.sim.answer(process, answer)
 
         self.sim.schedule(PROBE_GIVE_UP_S, lambda: self.sim.proceed(process, finish))
         return ANSWER_LATER
 
-    def _observe(self, worker: Process, sid: str) -> Observation:
-        services = self.sim.services
-        observation, busy = services.probe(worker.node.name, sid), services.find_lock(sid)
-        if self.sim.finds_locks and (busy or sid in services.with_local_data):
-            observation = replace(observation, busy=busy, has_local_data=sid in services.with_local_data)
-        return health_checks.assess(self.sim, worker, observation)
-
     def _unlock(self, process: Process, request: AbortOperation | RemoveLock) -> tuple[bool, Any]:
-        """An operation that is aborted removes its lock."""
-
         def unlock() -> bool:
-            sid, resources = request.sid, self.sim.store[RESOURCES].value
             if not is_shutdown_stop(process.machine.job.request_id):
-                self.sim.checker.on_service_action(process.node, sid, "unlock")
-            busy = self.sim.services.find_lock(sid)
-            if busy is None or (isinstance(request, RemoveLock) and busy.operation not in STALE_LOCKS):
-                return False
-            self.sim.commit(None, Transact({}, {RESOURCES: {**resources, sid: {**resources[sid], "lock": ""}}}))
-            return True
+                self.sim.checker.on_service_action(process.node, request.sid, "unlock")
+            return self._get_operations(process).unlock(request)
 
         return self._finish_later(process, self._draw_duration_s(request.sid, 0.01, 0.4), unlock)
 
     def _start(self, process: Process, request: Start) -> tuple[bool, Any]:
         def start() -> None:
             self.sim.checker.on_service_action(process.node, request.sid, "start")
-            if self.replicas.promote(process.node, request.sid, request.config):
-                return
-            health_checks.start(self.sim, process, request.member if isinstance(request, RestartMembers) else "")
-            if not isinstance(request, RestartMembers):
+            if isinstance(request, RestartMembers):
+                self._get_operations(process).restart_members(request)
+            else:
+                self._get_operations(process).start(request)
                 process.node.instances[request.sid] = name_instance(request.sid, request.config)
             if request.sid in process.node.running:
                 process.node.copies.discard(request.sid)  # it is the legitimate instance now
@@ -624,13 +637,12 @@ class RequestHandler:
         def stop() -> bool:
             if not is_shutdown_stop(process.machine.job.request_id):
                 self.sim.checker.on_service_action(process.node, request.sid, "stop")
-            has_stopped = self.sim.services.stop(process.node.name, request.sid)
+            has_stopped = self._get_operations(process).stop(request)
             if has_stopped:
                 self.sim.log(process, f"STOPS {request.sid}")
-                process.root.health.forget(request.sid)
             return has_stopped
 
-        process.root.health.prepare_stop(request.sid)
+        process.root.health.prepare_stop(request.sid)  # a real stop begins with this, and takes its time afterwards
         if request.sid not in process.node.running:
             return False, stop()
         return self._finish_later(process, self._draw_duration_s(request.sid, 0.01, 1.5), stop)
@@ -647,7 +659,7 @@ class RequestHandler:
             )
             if not reachable or not (may_be_down or request.sid in process.node.running):
                 return False
-            if not self.sim.services.move(process.node.name, request.sid):
+            if not self._get_operations(process).migrate(request):
                 return False
             self.sim.log(process, f"MOVES {request.sid} to {target.name}")
             if request.live or (survives_migration(request.sid) and not (self.sim.stops_cold_moves or is_data_only)):

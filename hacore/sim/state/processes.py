@@ -8,7 +8,8 @@ from dataclasses import dataclass, field
 from math import inf
 from typing import Any, TypeAlias
 
-from hacore.daemons.health import HealthTracker
+from hacore.evidence.health import HealthTracker
+from hacore.operations.jobs import JobOperations
 from hacore.protocol.requests import Message, Outcome, PowerOutcome, Request, RequestGenerator, Sleep, Unavailable
 
 BOOT_S = 2.0
@@ -52,6 +53,10 @@ class Process:
     """By node: the LRM whose request a CRM has collected last."""
     collected_s: float = 0.0
     """When the CRM collected these requests, without skipped time."""
+    silent: set[str] = field(default_factory=set)
+    """Of an LRM: see :class:`JobOperations`."""
+    operations: JobOperations | None = None
+    """Of a worker, from its first request about its service."""
     connection: MuxConnection | None = None
     messages: deque[Message] = field(default_factory=deque)
     receive_number: int = 0

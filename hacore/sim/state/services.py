@@ -20,7 +20,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 from hacore.documents.schema import RESOURCES, member_key
-from hacore.protocol.requests import Busy, Observation
+from hacore.operations.config import Config
+from hacore.protocol.requests import Busy
 from hacore.sim.state.store import MemoryStore
 
 MEMBERS = ("ocf:address", "ocf:disk", "proc:server")
@@ -55,6 +56,8 @@ class Services:
     """Locked services whose operation has ended. They can be stopped."""
     with_local_data: set[str] = field(default_factory=set)
     """Services whose data must be moved with them."""
+    pinned: set[str] = field(default_factory=set)
+    """Services whose data cannot be moved."""
     failing: set[str] = field(default_factory=set)
     """Services whose starts currently fail."""
     stuck: set[str] = field(default_factory=set)
@@ -73,12 +76,12 @@ class Services:
     """Services that currently seem not to run and cannot be stopped, as while their container engine is unreachable."""
     check_outcomes: dict[tuple[str, str], str] = field(default_factory=dict)
     """By node and node check: ``failed``, ``unknown``, ``hangs``, or the default, ``passed``."""
-    started: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
-    """By node: the services that were started or found there, and not stopped since."""
+    started: defaultdict[str, dict[str, Config]] = field(default_factory=lambda: defaultdict(dict))
+    """By node: the start records of its services."""
+    started_members: defaultdict[str, set[tuple[str, str]]] = field(default_factory=lambda: defaultdict(set))
+    """By node: the start records of members, each with its group."""
     down_members: dict[tuple[str, str], set[str]] = field(default_factory=dict)
     """By node and running service: the members that do not run."""
-    held_members: dict[tuple[str, str], Collection[str]] = field(default_factory=dict)
-    """By node and group: the members that its last start has left out, to wait for the health of another."""
     hung: set[tuple[str, str]] = field(default_factory=set)
     """Nodes, each with a service or member that runs there but does not answer, until it is stopped."""
     never_healthy: set[tuple[str, str]] = field(default_factory=set)
@@ -109,60 +112,27 @@ class Services:
             self.running[node].discard(sid)
             self.down_members.pop((node, sid), None)
 
-    def probe(self, node: str, sid: str) -> Observation:
-        """Answer as a real node does, and record a service that is found."""
-        if self._is_hidden(node, sid) or not self.is_running(node, sid):
-            return Observation("broken" if sid in self.started[node] else "stopped")
-        self.started[node].add(sid)
-        if down := self.down_members.get((node, sid)):
-            failed = min(down, key=MEMBERS.index)
-            return Observation(
-                "broken", failed, failed != MEMBERS[0], running_members=(*self.running_members(node, sid),)
-            )
-        return Observation("running")
-
     def crash(self, node: str, sid: str, member: str) -> None:
         """End one member without a stop."""
         self._set_running_members(node, sid, {*self.running_members(node, sid)} - {member})
 
-    def start(self, node: str, sid: str, position: int = 0, last: str = "") -> None:
-        """Start the members from this position on, up to ``last`` if given. A start that fails does so at its end."""
-        self.started[node].add(sid)
-        fails = sid in self.failing or self.is_locked(sid) or self._should_fail(node, sid, "start", 1)
-        members = list_members(sid)
-        end = members.index(last) + 1 if last else len(members)
-        starting, self.held_members[node, sid] = members[position : end - fails], members[end:]
-        self._set_running_members(node, sid, {*self.running_members(node, sid), *starting})
+    def start(self, node: str, sid: str, member: str) -> None:
+        """Start a service or one of its members. The start of a group that fails does so at its last member."""
+        is_last = member == list_members(sid)[-1]
+        if not (is_last and (sid in self.failing or self.is_locked(sid) or self._should_fail(node, sid, "start", 1))):
+            self._set_running_members(node, sid, {*self.running_members(node, sid), member})
 
-    def restart_members(self, node: str, sid: str, member: str, last: str = "") -> bool:
-        """Returns whether the members could be stopped."""
-        if has_stopped := self._stop_members(node, sid, MEMBERS.index(member)):
-            self.start(node, sid, MEMBERS.index(member), last)
-        return has_stopped
-
-    def stop(self, node: str, sid: str) -> bool:
-        """Stop a service. Returns whether it succeeded."""
-        has_stopped = self._stop_members(node, sid, 0)
-        if has_stopped:
-            self.started[node].discard(sid)
-        return has_stopped
-
-    def _stop_members(self, node: str, sid: str, position: int) -> bool:
-        """Stop the members from this position on, in reverse order. The last one to stop is the one that gets stuck."""
-        if self._is_hidden(node, sid):
-            return False
-        running = self.running_members(node, sid)
-        stopping = [member for member in running if member in list_members(sid)[position:]]
-        stuck = stopping[:1] if sid in self.stuck or self._is_in_use(sid) or failure_digit(sid, 3) else []
-        self._set_running_members(node, sid, {*running}.difference(stopping).union(stuck))
-        return not stuck
+    def stop(self, node: str, sid: str, member: str) -> None:
+        """Stop a service or one of its members. A group that is stuck keeps the member that is the last to stop."""
+        is_stuck = sid in self.stuck or self._is_in_use(sid) or failure_digit(sid, 3)
+        if not (is_stuck and self.running_members(node, sid)[:1] == [member]):
+            self.crash(node, sid, member)
 
     def move(self, node: str, sid: str) -> bool:
         """Move a service away from the node. Returns whether it succeeded."""
         if sid in self.stuck | self.hidden or self.is_locked(sid) or self._should_fail(node, sid, "move", 2):
             return False
         self._set_running_members(node, sid, ())
-        self.started[node].discard(sid)
         return True
 
     def end_all(self, node: str) -> None:
@@ -170,11 +140,12 @@ class Services:
         for sid in self.running[node].copy():
             self._set_running_members(node, sid, ())
         self.started[node].clear()
+        self.started_members[node].clear()
         with suppress(TypeError, KeyError):  # the document may be invalid on purpose
             resources = self.store[RESOURCES].value
             self.abandoned |= {sid for sid in resources if self.is_locked(sid) and resources[sid]["node"] == node}
 
-    def _is_hidden(self, node: str, sid: str) -> bool:
+    def is_hidden(self, node: str, sid: str) -> bool:
         """Only a recorded service is hidden: hacore assumes that a probe finds a service that it has not started."""
         return sid in self.hidden and sid in self.started[node]
 

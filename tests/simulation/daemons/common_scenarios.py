@@ -156,7 +156,8 @@ def move_a_crashed_guest(**options: Any) -> None:
     cluster = CheckedCluster("vm:1", **options)
     cluster.operator.give_command("migrate vm:1 n2")
     cluster.wait_for_state("vm:1", "migrate")
-    cluster.sim.services.stop("n1", "vm:1")
+    cluster.sim.services.crash("n1", "vm:1", "vm:1")
+    del cluster.sim.services.started["n1"]["vm:1"]
     cluster.wait_until(20, lambda: cluster.operator.is_running("vm:1"))
 
 

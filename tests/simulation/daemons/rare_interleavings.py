@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager
-from dataclasses import replace
 from typing import Any
 from unittest.mock import patch
 
@@ -16,6 +15,7 @@ from hacore.protocol.locks import agent_lock_key
 from hacore.protocol.requests import Transact
 from hacore.protocol.timing import Timing
 from hacore.sim.checks.invariants import InvariantChecker
+from hacore.sim.handlers.service_host import SimulatedDriver
 from hacore.sim.state.processes import Deferral, Process
 from hacore.sim.state.services import MEMBERS
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
@@ -310,7 +310,7 @@ def repeat_a_live_move_that_left_its_start_record(**options: Any) -> None:
     """The worker was killed before it removed the record of the start, so the guest is broken on the source."""
     cluster = CheckedCluster("vm:1", **options)
     _kill_the_lrm_after_a_live_move(cluster)
-    cluster.sim.services.started["n1"].add("vm:1")
+    cluster.sim.services.started["n1"]["vm:1"] = {}
     cluster.wait_until(20, lambda: cluster.operator.is_running("vm:1"))
 
 
@@ -318,13 +318,12 @@ def repeat_a_live_move_where_stops_fail(**options: Any) -> None:
     """The guest has left, so the repeated move needs no stop, whose failure would be reported as a failed move."""
     cluster = CheckedCluster("vm:1", **options)
     _kill_the_lrm_after_a_live_move(cluster)
-    with patch.object(cluster.sim.services, "stop", return_value=False):  # a stuck service fails only while it runs
+    with patch.object(SimulatedDriver, "stop", return_value=()):  # a stuck service fails only while it runs
         cluster.wait_until(20, lambda: cluster.operator.is_running("vm:1"))
 
 
 def _report_pinned(cluster: CheckedCluster) -> AbstractContextManager[object]:
-    probe = cluster.sim.services.probe
-    return patch.object(cluster.sim.services, "probe", lambda *where: replace(probe(*where), is_pinned=True))
+    return patch.object(cluster.sim.services, "pinned", {"vm:1", "ct:1"})
 
 
 def repeat_a_live_move_with_local_data(**options: Any) -> None:

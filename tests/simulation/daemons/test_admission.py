@@ -99,7 +99,7 @@ def test_change_waits_while_it_runs_unmanaged_on_another_node() -> None:
     cluster.write(OTHER, "sda", restart=True)
     cluster.assert_stays(both)
     assert cluster.operator.status["held_back"] == {OTHER: "its new configuration already runs on n1"}
-    cluster.sim.services.stop("n1", OWNER)
+    cluster.sim.services.crash("n1", OWNER, OWNER)
     cluster.wait_for({OTHER: "sda"})
 
 

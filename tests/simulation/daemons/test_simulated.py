@@ -257,7 +257,7 @@ def test_service_that_only_one_node_can_run_finds_it(name: str, monkeypatch: pyt
     services = cluster.sim.services
     start = services.start
     monkeypatch.setattr(
-        services, "start", lambda node, sid, **more: start(node, sid, **more) if name == node or sid != "ct:2" else None
+        services, "start", lambda node, sid, member: start(node, sid, member) if name == node or sid != "ct:2" else None
     )
     cluster.sim.nodes["n2"].running.discard("ct:2")
     cluster.wait_until(30, lambda: cluster.operator.find_nodes("ct:2") == [name])

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from hacore.drivers.services.execution import service_processes
-from hacore.drivers.services.types.process import ProcessDriver
 from hacore.drivers.stores import Store
 from hacore.drivers.stores.etcd import EtcdStore
 from hacore.drivers.stores.sqlite import SqliteStore
+from hacore.testing.calls import ServiceCalls
 from tests.support.etcd.member import needs_etcd, one_member, wait_for_answer
 from tests.support.needs import needs_fuse
 from tests.support.pmxcfs.pmxcfs_cluster import PmxcfsCluster, pmxcfs_cluster
@@ -68,8 +68,8 @@ def store(location: StoreLocation) -> Iterator[Store]:
 
 
 @pytest.fixture
-def resource(tmp_path: Path) -> Iterator[ProcessDriver]:
-    yield (made := ProcessDriver(tmp_path / "node1", "node1"))
+def resource(tmp_path: Path) -> Iterator[ServiceCalls]:
+    yield (made := ServiceCalls(tmp_path / "node1", "node1"))
     made.stop(SID, {}, 0)
 
 

@@ -9,7 +9,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from hacore.drivers.services.types.process import ProcessDriver
+import pytest
+
+from hacore.drivers.services import ServiceError
+from hacore.testing.calls import ServiceBrokenError, ServiceCalls
 
 SID = "proc:web"
 TOKEN = f"300.{os.getpid():09d}"  # seconds, unique to this process, to identify its sleep processes
@@ -40,11 +43,22 @@ def find_pids(text: str, proc_file: str) -> set[int]:
     return pids - {os.getpid()}
 
 
-def service_pids(resource: ProcessDriver) -> set[int]:
+def service_pids(resource: ServiceCalls) -> set[int]:
     return find_pids(f"HACORE_SERVICE={resource.home}/{SID}/", "environ")
 
 
-def read_log(resource: ProcessDriver) -> str:
+def leave_daemon(resource: ServiceCalls, config: dict[str, Any]) -> None:
+    """Start a command whose main process exits at once, and leaves another one."""
+    with pytest.raises(ServiceError, match="its command must stay in the foreground"):
+        resource.start(SID, config)
+
+
+def assert_broken(resource: ServiceCalls) -> None:
+    with pytest.raises(ServiceBrokenError, match="its main process has ended, but its processes run"):
+        resource.probe(SID, {})
+
+
+def read_log(resource: ServiceCalls) -> str:
     return (resource.home / "services" / "proc%3Aweb.log").read_text()
 
 

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services import Config, ServiceError, create_driver, validate
+from hacore.drivers.services import Config, ServiceError, validate
+from hacore.testing.calls import ServiceCalls
 from tests.support.needs import needs
 from tests.support.systemd_machine import ROOT, UNITS, SystemdMachine
 
@@ -35,13 +36,13 @@ client = socket.socket(socket.AF_UNIX)
 client.connect("/run/server.sock")
 time.sleep(1000)
 """
-ENTER_DAEMON_GROUP = "cd /sys/fs/cgroup; mkdir daemon; pgrep -f '[c]reate_driver' > daemon/cgroup.procs"
+ENTER_DAEMON_GROUP = "cd /sys/fs/cgroup; mkdir daemon; pgrep -f '[S]erviceCalls' > daemon/cgroup.procs"
 """The process with the drivers comes from outside the machine's control groups, where it can create none."""
 START_TOGETHER = """
 import pathlib, sys, threading
-from hacore.drivers.services import create_driver
+from hacore.testing.calls import ServiceCalls
 for sid in sys.argv[1:]:
-    threading.Thread(target=create_driver(sid, pathlib.Path("/run/hacore"), "node1").start, args=(sid, {})).start()
+    threading.Thread(target=ServiceCalls(pathlib.Path("/run/hacore"), "node1").start, args=(sid, {})).start()
 """
 SEARCH_SHARE = """
 import pathlib, threading
@@ -318,7 +319,7 @@ def test_container_of_an_agent_stays_in_its_scope_and_is_checked_there(machine: 
 
 @pytest.mark.parametrize("agent", ["heartbeat:docker", "heartbeat:LVM-activate", "own:agent"])
 def test_agent_without_a_kernel_check_is_not_contained(tmp_path: Path, agent: str) -> None:
-    assert not create_driver("ocf:it", tmp_path, "node1").check_containment("ocf:it", {"agent": agent}).is_contained
+    assert not ServiceCalls(tmp_path, "node1").check_containment("ocf:it", {"agent": agent}).is_contained
 
 
 @pytest.mark.parametrize("sid", ["unit:srv-disk.mount", "unit:backup.timer", "unit:shop.target"])

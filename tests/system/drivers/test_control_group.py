@@ -10,16 +10,18 @@ import pytest
 
 from hacore.drivers.services.execution import service_processes
 from hacore.drivers.services.execution.service_processes import ServiceProcesses
-from hacore.drivers.services.types.process import ProcessDriver
 from hacore.linux import control_group
 from hacore.linux.control_group import ControlGroup
+from hacore.testing.calls import ServiceCalls
 from tests.support.needs import needs_control_groups
 from tests.support.other_user import needs_root
 from tests.system.drivers.proc_services import (
     DAEMON,
     SID,
     TOKEN,
+    assert_broken,
     find_pids,
+    leave_daemon,
     python_service,
     read_log,
     service_pids,
@@ -46,13 +48,13 @@ def sleepers() -> set[int]:
     return find_pids(f"sleep\0{TOKEN}", "cmdline")
 
 
-def test_process_without_any_other_mark_is_found_and_stopped(resource: ProcessDriver) -> None:
-    resource.start(SID, DROPS_ALL_MARKS)
+def test_process_without_any_other_mark_is_found_and_stopped(resource: ServiceCalls) -> None:
+    leave_daemon(resource, DROPS_ALL_MARKS)
     wait_until(sleepers)
     group = ServiceProcesses(resource.home, SID).group
     directory = group.path.resolve()
     assert group.pids() == sleepers()
-    assert resource.probe(SID, {})
+    assert_broken(resource)
     resource.stop(SID, {}, 0.1)
     assert not sleepers()
     assert not resource.probe(SID, {})
@@ -60,27 +62,27 @@ def test_process_without_any_other_mark_is_found_and_stopped(resource: ProcessDr
     assert not group.path.is_symlink()
 
 
-def test_nodes_on_one_machine_have_groups_of_their_own(resource: ProcessDriver, tmp_path: Path) -> None:
-    other = ProcessDriver(tmp_path / "node2", "node2")
-    resource.start(SID, DROPS_ALL_MARKS)
+def test_nodes_on_one_machine_have_groups_of_their_own(resource: ServiceCalls, tmp_path: Path) -> None:
+    other = ServiceCalls(tmp_path / "node2", "node2")
+    leave_daemon(resource, DROPS_ALL_MARKS)
     wait_until(sleepers)
     assert not other.probe(SID, {})
     other.stop(SID, {}, 0)
-    assert resource.probe(SID, {})
+    assert_broken(resource)
 
 
-def test_group_is_found_by_a_daemon_in_another_group(resource: ProcessDriver, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_group_is_found_by_a_daemon_in_another_group(resource: ServiceCalls, monkeypatch: pytest.MonkeyPatch) -> None:
     """As after an upgrade that moves the daemons."""
-    resource.start(SID, DROPS_ALL_MARKS)
+    leave_daemon(resource, DROPS_ALL_MARKS)
     wait_until(sleepers)
     monkeypatch.setattr(control_group, "find_group", lambda _: None)
-    assert resource.probe(SID, {})
+    assert_broken(resource)
     resource.stop(SID, {}, 0)
     assert not sleepers()
 
 
 @needs_root
-def test_daemon_that_was_moved_to_another_group_is_found_and_stopped(resource: ProcessDriver) -> None:
+def test_daemon_that_was_moved_to_another_group_is_found_and_stopped(resource: ServiceCalls) -> None:
     """As by ``systemd-run --scope``."""
     daemon = f"echo 0 > {control_group.find_group('self')}/cgroup.procs; exec sleep {TOKEN}"
     resource.start(SID, {"command": f"setsid -f sh -c '{daemon}'; exec sleep 3{TOKEN}"})
@@ -88,14 +90,14 @@ def test_daemon_that_was_moved_to_another_group_is_found_and_stopped(resource: P
     (main,) = find_pids(f"sleep\0003{TOKEN}", "cmdline")
     os.kill(main, signal.SIGKILL)
     wait_until(lambda: not ServiceProcesses(resource.home, SID).group.is_populated())
-    assert resource.probe(SID, {})
+    assert_broken(resource)
     resource.stop(SID, {}, 1)
     assert not sleepers()
 
 
-def test_service_is_found_though_its_files_were_deleted(resource: ProcessDriver) -> None:
+def test_service_is_found_though_its_files_were_deleted(resource: ServiceCalls) -> None:
     """As when an operator cleans up the directory of its log."""
-    resource.start(SID, DROPS_ALL_MARKS)
+    leave_daemon(resource, DROPS_ALL_MARKS)
     wait_until(sleepers)
     for file in (resource.home / "services").iterdir():
         file.unlink()
@@ -106,7 +108,7 @@ def test_service_is_found_though_its_files_were_deleted(resource: ProcessDriver)
     assert not sleepers()
 
 
-def test_main_process_that_was_moved_to_another_group_is_found_and_stopped(resource: ProcessDriver) -> None:
+def test_main_process_that_was_moved_to_another_group_is_found_and_stopped(resource: ServiceCalls) -> None:
     """As ``su -`` does under systemd: PAM moves its process to a session."""
     leave = f"echo 0 > {control_group.find_group('self')}/cgroup.procs; exec env -i sleep {TOKEN}"
     resource.start(SID, {"command": leave})
@@ -118,7 +120,7 @@ def test_main_process_that_was_moved_to_another_group_is_found_and_stopped(resou
 
 
 def test_service_that_cannot_enter_its_group_is_found_by_its_environment(
-    resource: ProcessDriver, monkeypatch: pytest.MonkeyPatch
+    resource: ServiceCalls, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The kernel refuses to let processes enter a group below a threaded one."""
     parent = control_group.find_group("self")
@@ -135,9 +137,9 @@ def test_service_that_cannot_enter_its_group_is_found_by_its_environment(
     try:
         (threaded / "cgroup.type").write_text("threaded")
         monkeypatch.setattr(service_processes, "create_group", create_group)
-        resource.start(SID, DAEMON)
+        leave_daemon(resource, DAEMON)
         wait_until(lambda: "ready" in read_log(resource))
-        assert resource.probe(SID, {})
+        assert_broken(resource)
         resource.stop(SID, {}, 1)
         assert not service_pids(resource)
     finally:

@@ -6,27 +6,29 @@ import shlex
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from hacore.drivers.services import ServiceBrokenError, ServiceError
+from hacore.drivers.services import ServiceError
 from hacore.drivers.services.effects.held_resources import MountCheck
 from hacore.drivers.services.execution.service_processes import ServiceProcesses
 from hacore.drivers.services.types import ocf
-from hacore.drivers.services.types.ocf import OcfDriver
+from hacore.testing.calls import ServiceBrokenError, ServiceCalls
 from tests.support.needs import needs
 from tests.support.own_namespaces import in_own_namespaces, run_shell
 from tests.support.systemd_machine import DRIVER
+from tests.system.drivers.proc_services import wait_until
 
 AGENTS = Path(ocf.DEFAULT_OCF_ROOT, "resource.d", "heartbeat")
 SID = "ocf:it"
 
 
 @pytest.fixture
-def resource(tmp_path: Path) -> Iterator[OcfDriver]:
-    yield OcfDriver(tmp_path, "node1")
+def resource(tmp_path: Path) -> Iterator[ServiceCalls]:
+    yield ServiceCalls(tmp_path, "node1")
     ServiceProcesses(tmp_path, SID).group.remove()
 
 
@@ -53,7 +55,13 @@ class Network:
 
 @pytest.fixture
 def network() -> Iterator[Network]:
-    network = Network(f"hacore-held-{os.getpid()}")
+    with make_network("held") as network:
+        yield network
+
+
+@contextmanager
+def make_network(name: str) -> Iterator[Network]:
+    network = Network(f"hacore-{name}-{os.getpid()}")
     subprocess.run(["ip", "netns", "add", network.name], check=True)
     try:
         for command in (
@@ -72,7 +80,9 @@ needs_address_agent = needs(str(AGENTS / "IPaddr2"), "ip", namespaces=True)
 
 
 @needs_address_agent
-def test_address_on_another_interface_counts_as_running_and_is_removed(resource: OcfDriver, network: Network) -> None:
+def test_address_on_another_interface_counts_as_running_and_is_removed(
+    resource: ServiceCalls, network: Network
+) -> None:
     assert not resource.probe(SID, network.config)
     resource.start(SID, network.config)
     assert network.interfaces_with_address() == ["eth0"]
@@ -86,14 +96,14 @@ def test_address_on_another_interface_counts_as_running_and_is_removed(resource:
 
 
 @needs_address_agent
-def test_arp_sender_of_a_removed_address_does_not_count_as_running(resource: OcfDriver, network: Network) -> None:
+def test_arp_sender_of_a_removed_address_does_not_count_as_running(resource: ServiceCalls, network: Network) -> None:
     resource.start(SID, network.config)
     network.ip("address delete 192.0.2.7/24 dev eth0")
     assert not resource.probe(SID, network.config)
 
 
 @needs_address_agent
-def test_stopped_address_may_stay_on_the_loopback_interface_for_lvs(resource: OcfDriver, network: Network) -> None:
+def test_stopped_address_may_stay_on_the_loopback_interface_for_lvs(resource: ServiceCalls, network: Network) -> None:
     network.config["parameters"]["lvs_support"] = "true"
     network.ip("address add 192.0.2.7/32 dev lo")
     assert not resource.probe(SID, network.config)
@@ -102,6 +112,29 @@ def test_stopped_address_may_stay_on_the_loopback_interface_for_lvs(resource: Oc
     resource.stop(SID, network.config, None)
     assert network.interfaces_with_address() == ["lo"]
     assert not resource.probe(SID, network.config)
+
+
+@needs(str(AGENTS / "IPv6addr"), "ip", namespaces=True)
+def test_address_of_another_machine_neither_runs_here_nor_is_a_copy(network: Network, tmp_path: Path) -> None:
+    """The monitor of IPv6addr pings the address, so it reports "running" on every machine that reaches it."""
+    config = {"agent": "heartbeat:IPv6addr", "parameters": {"ipv6addr": "2001:db8::7", "cidr_netmask": 64}}
+    with make_network("other") as other:
+        network.ip(f"link add near type veth peer far netns {other.name}")
+        for machine, link, address in ((network, "near", "2001:db8::1"), (other, "far", "2001:db8::7")):
+            machine.ip(f"address add {address}/64 dev {link} nodad")
+            machine.ip(f"link set {link} up")
+
+        def ask(machine: Network) -> list[Any]:
+            requests = "".join(json.dumps([method, SID, config]) + "\n" for method in ("glance", "probe", "probe_copy"))
+            script = DRIVER.replace("/run/hacore", str(tmp_path))
+            command = ["ip", "netns", "exec", machine.name, sys.executable, "-c", script]
+            lines = subprocess.check_output(command, input=requests, text=True).splitlines()
+            glance, *answers = (json.loads(line)[0] for line in lines)
+            return [glance[0]["state"], *answers]
+
+        assert ask(other) == ["running", True, True]
+        wait_until(lambda: ask(network)[0] == "running", 60)  # the link takes a moment to come up
+        assert ask(network) == ["running", False, False]
 
 
 # ------------------------------------------------------------------------------------------------- mounts

@@ -12,13 +12,13 @@ from typing import Any
 
 import pytest
 
-from hacore.drivers.services import Config, ServiceBrokenError, ServiceError, validate
+from hacore.drivers.services import Config, ServiceError, validate
 from hacore.drivers.services.execution import helper_process
 from hacore.drivers.services.execution.service_processes import ServiceProcesses
 from hacore.drivers.services.types import ocf
-from hacore.drivers.services.types.ocf import OcfDriver
 from hacore.linux import process_search
 from hacore.linux.control_group import find_group
+from hacore.testing.calls import ServiceBrokenError, ServiceCalls
 from tests.support.needs import needs, needs_control_groups
 from tests.support.other_user import NOBODY_UID, needs_root
 
@@ -30,8 +30,8 @@ SID = "ocf:it"
 
 
 @pytest.fixture
-def resource(tmp_path: Path) -> Iterator[OcfDriver]:
-    yield OcfDriver(tmp_path, "node1")
+def resource(tmp_path: Path) -> Iterator[ServiceCalls]:
+    yield ServiceCalls(tmp_path, "node1")
     ServiceProcesses(tmp_path, SID).group.remove()
 
 
@@ -39,7 +39,7 @@ def resource(tmp_path: Path) -> Iterator[OcfDriver]:
 
 
 @needs_dummy_agent
-def test_dummy(resource: OcfDriver, tmp_path: Path) -> None:
+def test_dummy(resource: ServiceCalls, tmp_path: Path) -> None:
     config = {"agent": "heartbeat:Dummy", "parameters": {"state": f"{tmp_path}/state"}}
     validate(SID, config)
     assert not resource.probe(SID, config)
@@ -50,10 +50,9 @@ def test_dummy(resource: OcfDriver, tmp_path: Path) -> None:
     for _ in range(2):
         resource.stop(SID, config, None)
         assert not resource.probe(SID, config)
-    assert not resource.migrate(SID, config, "node2")
 
 
-def broken_reason(resource: OcfDriver, config: Config) -> str:
+def broken_reason(resource: ServiceCalls, config: Config) -> str:
     try:
         resource.probe(SID, config)
     except ServiceBrokenError as problem:
@@ -62,7 +61,7 @@ def broken_reason(resource: OcfDriver, config: Config) -> str:
 
 
 @needs_dummy_agent
-def test_killed_service_is_broken_until_stopped(resource: OcfDriver, tmp_path: Path) -> None:
+def test_killed_service_is_broken_until_stopped(resource: ServiceCalls, tmp_path: Path) -> None:
     parameters = {"binfile": "/bin/sleep", "cmdline_options": 1000, "pidfile": f"{tmp_path}/pid"}
     config = {"agent": "ocf:heartbeat:anything", "parameters": parameters}
     validate(SID, config)
@@ -83,7 +82,7 @@ def test_killed_service_is_broken_until_stopped(resource: OcfDriver, tmp_path: P
 
 
 @needs_dummy_agent
-def test_agent_that_has_lost_sight_of_its_process_is_not_believed(resource: OcfDriver, tmp_path: Path) -> None:
+def test_agent_that_has_lost_sight_of_its_process_is_not_believed(resource: ServiceCalls, tmp_path: Path) -> None:
     parameters = {"binfile": "/bin/sleep", "cmdline_options": 1000, "pidfile": f"{tmp_path}/pid"}
     config = {"agent": "heartbeat:anything", "parameters": parameters}
     resource.start(SID, config)
@@ -119,7 +118,7 @@ def namespace() -> Iterator[str]:
 
 @needs_dummy_agent
 @needs_namespace
-def test_ip_address(resource: OcfDriver, agent: "FakeAgent", namespace: str) -> None:
+def test_ip_address(resource: ServiceCalls, agent: "FakeAgent", namespace: str) -> None:
     """Run IPaddr2 in a network namespace, through an agent that only enters it."""
     (agent.root / "lib").symlink_to(f"{ocf.DEFAULT_OCF_ROOT}/lib")
     agent.write(f'exec ip netns exec {namespace} {AGENTS}/IPaddr2 "$@"')
@@ -185,7 +184,7 @@ def test_invalid_configuration_is_reported_in_one_line(config: dict[str, Any], m
     assert "\n" not in str(error.value)
 
 
-def test_configuration_is_valid_without_the_agent(resource: OcfDriver) -> None:
+def test_configuration_is_valid_without_the_agent(resource: ServiceCalls) -> None:
     config = {"agent": "test:NoSuch", "parameters": {"any": 1}}
     validate(SID, config)
     asked: tuple[Callable[[], object], ...] = (
@@ -221,7 +220,7 @@ def agent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeAgent:
     return FakeAgent(tmp_path / "ocf")
 
 
-def test_only_exit_code_7_means_not_running(resource: OcfDriver, agent: FakeAgent) -> None:
+def test_only_exit_code_7_means_not_running(resource: ServiceCalls, agent: FakeAgent) -> None:
     agent.write("exit $OCF_RESKEY_code")
     codes_by_answer: dict[object, list[int]] = {}
     for code in (*range(12), 77, 126, 127, 137, *range(189, 193), 255):
@@ -246,7 +245,7 @@ def test_only_exit_code_7_means_not_running(resource: OcfDriver, agent: FakeAgen
     ],
 )
 def test_unclear_state_is_an_error(
-    resource: OcfDriver, agent: FakeAgent, monkeypatch: pytest.MonkeyPatch, script: str, message: str
+    resource: ServiceCalls, agent: FakeAgent, monkeypatch: pytest.MonkeyPatch, script: str, message: str
 ) -> None:
     monkeypatch.setattr(helper_process, "GRACE_S", 0.1)
     agent.write(script)
@@ -260,7 +259,7 @@ def test_unclear_state_is_an_error(
     [("echo no >&2; exit 1", 60, r"no \(exit code 1\)"), ("sleep 1000", 0.3, "0.3 s")],
 )
 def test_failed_actions_are_reported(
-    resource: OcfDriver, agent: FakeAgent, monkeypatch: pytest.MonkeyPatch, failure: tuple[str, float, str]
+    resource: ServiceCalls, agent: FakeAgent, monkeypatch: pytest.MonkeyPatch, failure: tuple[str, float, str]
 ) -> None:
     script, timeout_s, message = failure
     monkeypatch.setattr(helper_process, "GRACE_S", 0.1)
@@ -274,7 +273,7 @@ def test_failed_actions_are_reported(
 
 @needs_control_groups
 def test_daemon_that_was_moved_to_another_group_is_moved_back(
-    resource: OcfDriver, agent: FakeAgent, tmp_path: Path
+    resource: ServiceCalls, agent: FakeAgent, tmp_path: Path
 ) -> None:
     """As ``su -`` does under systemd: PAM moves the daemon to a session, and its environment is cleared."""
     leave = f"echo 0 > {find_group('self')}/cgroup.procs; echo $$ > {tmp_path}/pid; exec env -i sleep 1000"
@@ -293,13 +292,13 @@ esac"""
     assert process_search.find_process(pid) is None
 
 
-def test_agent_has_a_minimum_time_to_stop(resource: OcfDriver, agent: FakeAgent, tmp_path: Path) -> None:
+def test_agent_has_a_minimum_time_to_stop(resource: ServiceCalls, agent: FakeAgent, tmp_path: Path) -> None:
     agent.write(f"sleep 0.3; echo $OCF_RESKEY_CRM_meta_timeout > {tmp_path}/stopped")
     resource.stop(SID, agent.config, 0)
     assert (tmp_path / "stopped").read_text() == "20000\n"
 
 
-def test_environment_of_the_agent(resource: OcfDriver, agent: FakeAgent, tmp_path: Path) -> None:
+def test_environment_of_the_agent(resource: ServiceCalls, agent: FakeAgent, tmp_path: Path) -> None:
     agent.write(f"env > {tmp_path}/environment; [ $1 = monitor ]; exit 0")
     (tmp_path / "password").write_text("s3cret\n")
     parameters = {"a": "b c", "n": 3, "yes": True, "password": {"file": f"{tmp_path}/password"}}
@@ -324,12 +323,14 @@ def test_environment_of_the_agent(resource: OcfDriver, agent: FakeAgent, tmp_pat
     }
 
 
-def test_start_by_an_earlier_process_counts_as_running(resource: OcfDriver, agent: FakeAgent, tmp_path: Path) -> None:
+def test_start_by_an_earlier_process_counts_as_running(
+    resource: ServiceCalls, agent: FakeAgent, tmp_path: Path
+) -> None:
     agent.write(f"[ $1 = start ] && touch {tmp_path}/began && sleep 1000; exit 7")
     starter = f"""
 from pathlib import Path
-from hacore.drivers.services.types.ocf import OcfDriver
-OcfDriver(Path("{resource.home}"), "node1").start("{SID}", {dict(agent.config)!r})
+from hacore.testing.calls import ServiceCalls
+ServiceCalls(Path("{resource.home}"), "node1").start("{SID}", {dict(agent.config)!r})
 """
     environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[3])}
     child = subprocess.Popen([sys.executable, "-c", starter], env=environment)
@@ -342,7 +343,7 @@ OcfDriver(Path("{resource.home}"), "node1").start("{SID}", {dict(agent.config)!r
     try:
         assert resource.probe(SID, agent.config)
         assert not resource.probe("ocf:another", agent.config)
-        assert not OcfDriver(tmp_path / "node2", "node2").probe(SID, agent.config)
+        assert not ServiceCalls(tmp_path / "node2", "node2").probe(SID, agent.config)
     finally:
         found = subprocess.run(
             ["pgrep", "--oldest", "-f", f"{agent.path} start"], check=True, capture_output=True, text=True
@@ -354,7 +355,7 @@ OcfDriver(Path("{resource.home}"), "node1").start("{SID}", {dict(agent.config)!r
 
 @needs_root
 @needs_control_groups
-def test_process_of_another_user_does_not_pass_for_a_start(resource: OcfDriver, agent: FakeAgent) -> None:
+def test_process_of_another_user_does_not_pass_for_a_start(resource: ServiceCalls, agent: FakeAgent) -> None:
     """Not even with the environment of the service, which a service may disclose."""
     agent.write("[ $1 = monitor ] && exit 7; exit 0")
     resource.start(SID, agent.config)

@@ -34,11 +34,14 @@ def test_example_has_fewer_than_100_lines() -> None:
 
 @needs("pgrep", "pkill")
 @pytest.mark.parametrize(
-    ("bug", "summary"), [("", "3 passed"), ("SiteDriver.probe = lambda *_: False", "1 failed, 2 passed")]
+    ("bug", "summary"),
+    [("", "3 passed"), ("SiteDriver.observe = lambda *_: [Report('stopped')]", "1 failed, 2 passed")],
 )
 def test_contract_runs_outside_the_checkout(installed: Path, tmp_path: Path, bug: str, summary: str) -> None:
     shutil.copy(EXAMPLE / "test_site.py", tmp_path)
-    (tmp_path / "conftest.py").write_text(f"from hacore_site import SiteDriver\n{bug}")
+    (tmp_path / "conftest.py").write_text(
+        f"from hacore_site import SiteDriver\nfrom hacore.evidence.observations import Report\n{bug}"
+    )
     command = [sys.executable, "-m", "pytest", "-q", f"--basetemp={tmp_path / 'temp'}"]
     variables = {**os.environ, "PYTHONPATH": str(installed), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     result = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True, check=False)

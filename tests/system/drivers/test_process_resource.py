@@ -3,6 +3,7 @@
 import os
 import signal
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +16,7 @@ from hacore.linux import process_search, procfs
 from hacore.linux.control_group import ControlGroup
 from hacore.runtime import service_logs
 from hacore.runtime.service_logs import cap_logs
+from hacore.testing.calls import ServiceCalls
 from tests.support.needs import needs
 from tests.support.read_only_directory import make_read_only
 from tests.system.drivers.proc_services import (
@@ -22,7 +24,9 @@ from tests.system.drivers.proc_services import (
     DAEMON,
     SID,
     TOKEN,
+    assert_broken,
     find_pids,
+    leave_daemon,
     python_service,
     read_log,
     service_pids,
@@ -33,7 +37,7 @@ from tests.system.drivers.zombies import find_zombies
 # ------------------------------------------------------------------------------------------------- start, probe, stop
 
 
-def test_start_probe_stop(resource: ProcessDriver) -> None:
+def test_start_probe_stop(resource: ServiceCalls) -> None:
     config = {"command": "echo hello; echo trouble >&2; sleep 300"}
     assert not resource.probe(SID, config)
     resource.start(SID, config)
@@ -45,7 +49,7 @@ def test_start_probe_stop(resource: ProcessDriver) -> None:
 
 
 @needs(namespaces=True)
-def test_service_on_a_read_only_disk_can_be_stopped_but_not_started(resource: ProcessDriver) -> None:
+def test_service_on_a_read_only_disk_can_be_stopped_but_not_started(resource: ServiceCalls) -> None:
     resource.start(SID, CONFIG)
     with make_read_only(resource.home):
         resource.stop(SID, CONFIG, 5)
@@ -54,7 +58,7 @@ def test_service_on_a_read_only_disk_can_be_stopped_but_not_started(resource: Pr
             resource.start(SID, CONFIG)
 
 
-def test_running_service_is_not_started_again(resource: ProcessDriver) -> None:
+def test_running_service_is_not_started_again(resource: ServiceCalls) -> None:
     config = {"command": f"echo up; exec sleep {TOKEN}"}
     resource.start(SID, config)
     wait_until(lambda: find_pids(f"sleep\0{TOKEN}", "cmdline"))
@@ -63,7 +67,7 @@ def test_running_service_is_not_started_again(resource: ProcessDriver) -> None:
     assert (service_pids(resource), read_log(resource)) == (before, "up\n")
 
 
-def test_exited_service_is_not_running_and_leaves_no_zombie(resource: ProcessDriver) -> None:
+def test_exited_service_is_not_running_and_leaves_no_zombie(resource: ServiceCalls) -> None:
     before = find_zombies()
     with pytest.raises(ServiceError, match=r"proc:web: exited right after its start; see .*web\.log"):
         resource.start(SID, {"command": ["true"]})
@@ -71,7 +75,7 @@ def test_exited_service_is_not_running_and_leaves_no_zombie(resource: ProcessDri
     assert find_zombies() <= before
 
 
-def test_error_contains_the_last_log_line(resource: ProcessDriver) -> None:
+def test_error_contains_the_last_log_line(resource: ServiceCalls) -> None:
     for word in ("old", "no such database"):
         with pytest.raises(ServiceError, match=f"exited right after its start: '{word}'; see"):
             resource.start(SID, {"command": f"echo {word}; echo; exit 3"})
@@ -79,19 +83,19 @@ def test_error_contains_the_last_log_line(resource: ProcessDriver) -> None:
         resource.start(SID, {"command": "exit 3"})
 
 
-def test_services_do_not_see_each_other(resource: ProcessDriver) -> None:
+def test_services_do_not_see_each_other(resource: ServiceCalls) -> None:
     resource.start(SID, CONFIG)
     assert not resource.probe("proc:we", {}) | resource.probe("proc:web2", {})
-    assert not ProcessDriver(resource.home.with_name("node2"), "node2").probe(SID, {})
+    assert not ServiceCalls(resource.home.with_name("node2"), "node2").probe(SID, {})
 
 
-def test_stop_of_an_unknown_service_succeeds_and_migration_does_not(resource: ProcessDriver) -> None:
+def test_stop_of_an_unknown_service_succeeds(resource: ServiceCalls) -> None:
     resource.stop(SID, {}, None)
-    assert resource.migrate(SID, {}, "node2") is False
+    assert not resource.probe(SID, {})
 
 
 def test_log_is_capped_while_the_service_has_it_open(
-    resource: ProcessDriver, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    resource: ServiceCalls, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setattr(service_logs, "LOG_CAP_BYTES", 6)
     wait = f"until [ -e {tmp_path}/capped ]; do sleep 0.02; done"
@@ -105,7 +109,7 @@ def test_log_is_capped_while_the_service_has_it_open(
     assert (resource.home / "services" / "proc%3Aweb.log.1").read_text() == "econd\n"
 
 
-def test_service_cannot_fill_the_disk_beyond_the_end_of_its_log(resource: ProcessDriver) -> None:
+def test_service_cannot_fill_the_disk_beyond_the_end_of_its_log(resource: ServiceCalls) -> None:
     keep_size, length = 1, service_logs.SPACE_CAP_BYTES + 1  # FALLOC_FL_KEEP_SIZE
     call = f"fallocate(1, {keep_size}, ctypes.c_long(0), ctypes.c_long({length}))"
     resource.start(
@@ -122,7 +126,7 @@ def test_service_cannot_fill_the_disk_beyond_the_end_of_its_log(resource: Proces
 # ------------------------------------------------------------------------------------------------- what a service gets
 
 
-def test_missing_secret_is_named(resource: ProcessDriver, tmp_path: Path) -> None:
+def test_missing_secret_is_named(resource: ServiceCalls, tmp_path: Path) -> None:
     """It prevents the start, but neither a check nor a stop."""
     config = {**CONFIG, "environment": {"PASSWORD": {"file": f"{tmp_path}/none"}}}
     ProcessDriver.validate(SID, config)
@@ -133,7 +137,7 @@ def test_missing_secret_is_named(resource: ProcessDriver, tmp_path: Path) -> Non
 
 
 def test_service_has_a_clean_environment(
-    resource: ProcessDriver, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    resource: ServiceCalls, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """It inherits no blocked or ignored signals, descriptors or systemd variables from this process."""
     monkeypatch.setenv("HACORE_NODE", "the-node's-marker")
@@ -218,24 +222,31 @@ HARD_TO_STOP = [STUBBORN, DAEMON, CLOSES_ALL, DROPS_EVERYTHING, FIRST_THREAD_END
 
 @pytest.mark.usefixtures("search")
 @pytest.mark.parametrize("config", HARD_TO_STOP)
-def test_service_is_found_and_stopped(resource: ProcessDriver, config: dict[str, Any]) -> None:
-    resource.start(SID, config)
+def test_service_is_found_and_stopped(resource: ServiceCalls, config: dict[str, Any]) -> None:
+    is_daemon = config in (DAEMON, CLOSES_ALL, FIRST_THREAD_ENDS)
+    if is_daemon:
+        leave_daemon(resource, config)
+    else:
+        resource.start(SID, config)
     wait_until(lambda: "ready" in read_log(resource))
     time.sleep(0.05)
-    assert resource.probe(SID, config)
+    if is_daemon:
+        assert_broken(resource)
+    else:
+        assert resource.probe(SID, config)
     resource.stop(SID, config, 0.2)
     assert not service_pids(resource) | find_pids(TOKEN, "cmdline")
     assert not resource.probe(SID, config)
 
 
-def test_sigkill_is_sent_only_after_the_timeout(resource: ProcessDriver) -> None:
+def test_sigkill_is_sent_only_after_the_timeout(resource: ServiceCalls) -> None:
     resource.start(SID, {"command": "trap 'sleep 0.3; echo bye; exit' TERM; echo ready; while :; do sleep 0.01; done"})
     wait_until(lambda: read_log(resource))
     resource.stop(SID, {"stop_timeout_s": 5}, None)
     assert read_log(resource).endswith("bye\n")
 
 
-def test_frozen_service_can_stop_in_order(resource: ProcessDriver) -> None:
+def test_frozen_service_can_stop_in_order(resource: ServiceCalls) -> None:
     resource.start(
         SID, python_service("import os, signal; print('ready', flush=True); os.kill(os.getpid(), signal.SIGSTOP)")
     )
@@ -261,20 +272,22 @@ while True:
 
 @pytest.mark.usefixtures("search")
 def test_service_that_changes_its_pid_is_found_and_stopped(
-    resource: ProcessDriver, monkeypatch: pytest.MonkeyPatch
+    resource: ServiceCalls, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
         service_processes, "KILL_WAIT_S", 60.0
     )  # on a busy machine its process is often gone before it is found
-    resource.start(SID, FORKS_ENDLESSLY)
+    with suppress(ServiceError):  # its main process exits
+        resource.start(SID, FORKS_ENDLESSLY)
     wait_until(lambda: read_log(resource))
-    assert all(resource.probe(SID, {}) for _ in range(100))
+    for _ in range(100):
+        assert_broken(resource)
     resource.stop(SID, {}, 0)
     assert not resource.probe(SID, {})
 
 
 def test_service_with_surviving_processes_is_not_reported_as_stopped(
-    resource: ProcessDriver, monkeypatch: pytest.MonkeyPatch
+    resource: ServiceCalls, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As if its processes were in an uninterruptible sleep, or invisible to this user."""
     resource.start(SID, CONFIG)
@@ -290,7 +303,7 @@ def test_service_with_surviving_processes_is_not_reported_as_stopped(
     assert resource.probe(SID, {})
 
 
-def test_unreadable_processes_are_an_error(resource: ProcessDriver, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unreadable_processes_are_an_error(resource: ServiceCalls, monkeypatch: pytest.MonkeyPatch) -> None:
     def full(*_: object) -> None:
         raise OSError(24, "Too many open files")
 

@@ -10,14 +10,16 @@ import pytest
 
 from hacore.drivers.services import ServiceError
 from hacore.drivers.services.types import process
-from hacore.drivers.services.types.process import ProcessDriver
 from hacore.linux import process_search
+from hacore.testing.calls import ServiceCalls
 from tests.system.drivers.proc_services import (
     CONFIG,
     DAEMON,
     SID,
     TOKEN,
+    assert_broken,
     find_pids,
+    leave_daemon,
     read_log,
     run_in_child,
     service_pids,
@@ -26,17 +28,17 @@ from tests.system.drivers.proc_services import (
 )
 
 
-def test_service_survives_its_starter_and_is_stopped_by_another(resource: ProcessDriver) -> None:
-    assert wait_for_exit(run_in_child(lambda: resource.start(SID, DAEMON))) == 0
+def test_service_survives_its_starter_and_is_stopped_by_another(resource: ServiceCalls) -> None:
+    assert wait_for_exit(run_in_child(lambda: leave_daemon(resource, DAEMON))) == 0
     wait_until(lambda: "ready" in read_log(resource))
     (daemon,) = service_pids(resource)
-    assert resource.probe(SID, {})
+    assert_broken(resource)
     assert wait_for_exit(run_in_child(lambda: resource.stop(SID, {}, 5))) == 0
     assert process_search.find_process(daemon) is None
     assert not resource.probe(SID, {})
 
 
-def test_only_one_of_many_starters_starts_the_service(resource: ProcessDriver) -> None:
+def test_only_one_of_many_starters_starts_the_service(resource: ServiceCalls) -> None:
     config = {"command": "echo up; sleep 300"}
     starters = [run_in_child(lambda: resource.start(SID, config)) for _ in range(6)]
     assert [wait_for_exit(starter) for starter in starters] == [0] * 6
@@ -45,7 +47,7 @@ def test_only_one_of_many_starters_starts_the_service(resource: ProcessDriver) -
     assert read_log(resource) == "up\n"
 
 
-def test_state_is_clear_after_a_starter_was_killed(resource: ProcessDriver) -> None:
+def test_state_is_clear_after_a_starter_was_killed(resource: ServiceCalls) -> None:
     """Kill a starter at a random moment: if the service is then reported as down, it is down and stays down."""
     seed = random.randrange(10**6)
     moments = random.Random(seed)
@@ -74,7 +76,7 @@ def test_state_is_clear_after_a_starter_was_killed(resource: ProcessDriver) -> N
             assert not find_pids(TOKEN, "cmdline")
 
 
-def test_starter_killed_between_fork_and_exec(resource: ProcessDriver, tmp_path: Path) -> None:
+def test_starter_killed_between_fork_and_exec(resource: ServiceCalls, tmp_path: Path) -> None:
     """The child has no marker yet, and hangs while it opens a FIFO in place of /dev/null."""
     fifo = tmp_path / "fifo"
     os.mkfifo(fifo)
@@ -96,7 +98,7 @@ def test_starter_killed_between_fork_and_exec(resource: ProcessDriver, tmp_path:
     assert not resource.probe(SID, {})
 
 
-def test_starter_frozen_before_the_spawn_counts_as_running(resource: ProcessDriver) -> None:
+def test_starter_frozen_before_the_spawn_counts_as_running(resource: ServiceCalls) -> None:
     """It may continue at any time, and must not be killed instead of the service."""
 
     def freeze(*_: object, **__: object) -> int:

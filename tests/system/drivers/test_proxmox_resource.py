@@ -13,12 +13,13 @@ from typing import Any
 
 import pytest
 
-from hacore.drivers.services import ServiceError, create_driver, validate
-from hacore.drivers.services.base import ServiceDriver
+from hacore.drivers.services import ServiceError, validate
 from hacore.drivers.services.execution import helper_process, proxmox_tasks
+from hacore.drivers.services.host import open_service
 from hacore.drivers.services.types import proxmox
 from hacore.linux import process_search
 from hacore.linux.procfs import Process
+from hacore.testing.calls import ServiceCalls
 from tests.support.other_user import NOBODY_UID, needs_root, open_path
 
 __all__ = ["open_path"]
@@ -143,8 +144,8 @@ class FakeProxmox:
         content = {"nodename": self.local_node, "cluster": {"name": "c", "quorate": quorate}, "nodelist": nodes}
         self.write("pve/.members", json.dumps(content))
 
-    def resource(self, sid: str) -> ServiceDriver:
-        return create_driver(sid, self.directory, self.local_node)
+    def resource(self, sid: str) -> ServiceCalls:
+        return ServiceCalls(self.directory, self.local_node)
 
     def state(self, sid: str) -> str:
         return (self.directory / f"state.{sid[3:]}").read_text().strip()
@@ -281,7 +282,7 @@ def test_guest_that_survives_its_stop_is_reported(
 ) -> None:
     monkeypatch.setattr(proxmox, "KILL_WAIT_S", 0.5)
     proxmox_cluster.cgroups.add("/qemu.slice/100.scope")
-    with pytest.raises(ServiceError, match="qm has stopped it, but some of its processes still run on pve1"):
+    with pytest.raises(ServiceError, match="qm has stopped it, but it still runs"):
         proxmox_cluster.resource("vm:100").stop("vm:100", {}, 0)
 
 
@@ -425,12 +426,12 @@ def test_configuration_stays_on_a_node_that_has_not_released_it(
 ) -> None:
     proxmox_cluster.set_local_node("pve2")
     proxmox_cluster.write_members(offline=offline)
-    resource = proxmox_cluster.resource(sid)
+    service = open_service(sid, config, proxmox_cluster.directory, "pve2")
     with pytest.raises(ServiceError):
-        resource.start(sid, config)
+        service.start()
     with pytest.raises(ServiceError, match="pve1 has its configuration"):
-        resource.take_over(sid, config, ["pve3"])
-    assert [resource.find_holder(sid, config, [node]) for node in ("pve3", "pve1")] == ["pve1", ""]
+        service.take_over(["pve3"])
+    assert [service.find_holder([node]) for node in ("pve3", "pve1")] == ["pve1", ""]
     assert proxmox_cluster.nodes_with("vm:100") == ["pve1"]
 
 

@@ -13,8 +13,8 @@ from types import MappingProxyType
 import pytest
 
 from hacore.drivers.services.execution.service_processes import ServiceProcesses
-from hacore.drivers.services.types.process import ProcessDriver
 from hacore.linux import process_search, procfs
+from hacore.testing.calls import ServiceCalls
 from tests.support.needs import needs_control_groups, needs_fuse
 from tests.support.other_user import NOBODY_UID, needs_root, open_path, run_as_nobody
 from tests.system.drivers.proc_services import (
@@ -54,7 +54,7 @@ SLEEPER = ("/bin/sh", "-c", "echo; exec sleep 1000")
 @pytest.mark.usefixtures("search")
 def test_process_of_another_user_does_not_pass_for_the_service(open_path: Path) -> None:
     """It has the service's environment, as far as that is known to other users."""
-    resource = ProcessDriver(open_path / "node1", "node1")
+    resource = ServiceCalls(open_path / "node1", "node1")
     resource.start(SID, CONFIG)
     wait_until(lambda: find_pids(f"sleep\0{TOKEN}", "cmdline"))
     (pid,) = find_pids(f"sleep\0{TOKEN}", "cmdline")
@@ -75,7 +75,7 @@ def test_process_of_another_user_does_not_pass_for_the_service(open_path: Path) 
 
 @needs_root
 @needs_control_groups
-def test_environment_does_not_count_where_control_groups_are_available(resource: ProcessDriver) -> None:
+def test_environment_does_not_count_where_control_groups_are_available(resource: ServiceCalls) -> None:
     """Even if the service has disclosed it to another user."""
     resource.start(SID, CONFIG)
     with running(*SLEEPER, variables=ServiceProcesses(resource.home, SID).read_mark()) as forger:
@@ -98,7 +98,7 @@ time.sleep(1000)
 
 @pytest.mark.usefixtures("search")
 @pytest.mark.parametrize("starts", [0, 1])
-def test_running_service_is_found_after_the_loss_of_its_disk(resource: ProcessDriver, starts: int) -> None:
+def test_running_service_is_found_after_the_loss_of_its_disk(resource: ServiceCalls, starts: int) -> None:
     """It is neither started a second time, nor left behind by a stop."""
     resource.start(SID, CONFIG)
     running = service_pids(resource)
@@ -114,7 +114,7 @@ def test_running_service_is_found_after_the_loss_of_its_disk(resource: ProcessDr
 
 @needs_root
 @pytest.mark.usefixtures("search")
-def test_service_cannot_name_another_process_as_its_own(resource: ProcessDriver) -> None:
+def test_service_cannot_name_another_process_as_its_own(resource: ServiceCalls) -> None:
     with running(*SLEEPER, user=0) as victim:
         process = procfs.read_process(victim.pid)
         assert process
@@ -147,7 +147,7 @@ def mount(open_path: Path) -> Iterator[tuple[Path, Path, subprocess.Popen[bytes]
 @needs_fuse
 @pytest.mark.usefixtures("search")
 def test_file_systems_of_other_processes_are_not_accessed(
-    resource: ProcessDriver, mount: tuple[Path, Path, subprocess.Popen[bytes]]
+    resource: ServiceCalls, mount: tuple[Path, Path, subprocess.Popen[bytes]]
 ) -> None:
     """So it does not matter whether they answer, with an error or at all."""
     point, log, server = mount

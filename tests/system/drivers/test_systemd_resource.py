@@ -8,17 +8,18 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services import ServiceError, create_driver
+from hacore.drivers.services import ServiceError
 from hacore.drivers.services.execution import helper_process, systemctl
 from hacore.drivers.services.types import systemd
 from hacore.linux import procfs
 from hacore.linux.procfs import read_file
+from hacore.testing.calls import ServiceCalls
 from tests.support.systemd_machine import ROOT, UNITS, SystemdMachine, needs_systemd
 
 START_SERVICE = """
 from pathlib import Path
-from hacore.drivers.services import create_driver
-create_driver("proc:web", Path("/run/hacore"), "node1").start("proc:web", {"command": ["sleep", "1000"]})
+from hacore.testing.calls import ServiceCalls
+ServiceCalls(Path("/run/hacore"), "node1").start("proc:web", {"command": ["sleep", "1000"]})
 """
 LEAVE_BEHIND = "Type=forking\nKillMode=process\nExecStart=/bin/sh -c 'sleep 1000 & sleep 1000 &'"
 
@@ -300,7 +301,7 @@ def test_unclear_state_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     install_systemctl(tmp_path, monkeypatch, script)
     monkeypatch.setattr(systemctl, "CALL_TIMEOUT_S", 0.5)
     monkeypatch.setattr(helper_process, "GRACE_S", 0.1)
-    resource = create_driver("unit:it", tmp_path, "node1")
+    resource = ServiceCalls(tmp_path, "node1")
     for unclear in (
         lambda: resource.probe("unit:it", {}),
         lambda: resource.start("unit:it", {}),
@@ -313,13 +314,13 @@ def test_unclear_state_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPat
 @pytest.mark.parametrize("state", ["refreshing", "maintenance", "somewhat-active"])
 def test_unknown_unit_state_is_not_down(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, state: str) -> None:
     install_systemctl(tmp_path, monkeypatch, f"printf '{INACTIVE_UNIT.replace('inactive', state)}'")
-    assert create_driver("unit:it", tmp_path, "node1").probe("unit:it", {})
+    assert ServiceCalls(tmp_path, "node1").probe("unit:it", {})
 
 
 def test_unreadable_control_groups_are_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """For example because /proc is mounted with hidepid."""
     install_systemctl(tmp_path, monkeypatch, f"printf '{INACTIVE_UNIT}'")
-    resource = create_driver("unit:it", tmp_path, "node1")
+    resource = ServiceCalls(tmp_path, "node1")
     assert not resource.probe("unit:it", {})
     monkeypatch.setattr(procfs, "read_file", lambda path: None if path == "/proc/1/cgroup" else read_file(path))
     with pytest.raises(ServiceError, match=r"^unit:it: cannot read the control groups of processes"):
@@ -329,4 +330,4 @@ def test_unreadable_control_groups_are_an_error(tmp_path: Path, monkeypatch: pyt
 def test_missing_systemctl_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(ServiceError, match=r"^unit:it: cannot run systemctl: No such file"):
-        create_driver("unit:it", tmp_path, "node1").probe("unit:it", {})
+        ServiceCalls(tmp_path, "node1").probe("unit:it", {})

@@ -126,9 +126,10 @@ class EngineMachine(Machine):
         """Call the driver of ``sid``; return the ``repr`` of its result or of its :class:`ServiceError`."""
         return self.run_ok(f"""python3 -P - <<'END_OF_FILE'
 from pathlib import Path
-from hacore.drivers.services import ServiceError, create_driver
+from hacore.drivers.services import ServiceError
+from hacore.testing.calls import ServiceCalls
 try:
-    print(repr(create_driver({sid!r}, Path("/run/driver"), {self.name!r}).{method}({sid!r}, *{arguments!r})))
+    print(repr(ServiceCalls(Path("/run/driver"), {self.name!r}).{method}({sid!r}, *{arguments!r})))
 except ServiceError as problem:
     print(repr(problem))
 END_OF_FILE""").strip()

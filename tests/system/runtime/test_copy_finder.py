@@ -4,9 +4,9 @@ import threading
 
 import pytest
 
-from hacore.drivers.services import create_driver
 from hacore.protocol.requests import FindCopies, Job, StopCopy
 from hacore.runtime.copy_finder import CopyFinder
+from hacore.testing.calls import ServiceCalls
 from tests.support.watchdog_machine import wait_until
 from tests.system.runtime.test_groups import CONFIG, NAMES, SID, Node, make_group, node
 
@@ -80,7 +80,7 @@ def test_hanging_search_delays_nothing(node: Node, finder: CopyFinder, *, kills:
 
 def test_command_that_was_left_running_is_stopped(node: Node, finder: CopyFinder) -> None:
     job = Job("copy", "proc:left", "stopped", {"command": "sleep 100"})
-    create_driver(job.sid, node.home, "node1").start(job.sid, job.config)
+    ServiceCalls(node.home, "node1").start(job.sid, job.config)
     assert search(finder, job) == "running"
     finder.stop(StopCopy(job, ()))
     assert (await_outcome(finder, job), search(finder, job)) == ("success", "absent")

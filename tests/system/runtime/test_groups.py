@@ -11,8 +11,9 @@ import pytest
 from hacore.drivers.services import Config, join_config, split_config
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import remove_empty_groups
+from hacore.operations import jobs
 from hacore.protocol.requests import CollectOutcomes, FindServices, Job, KillServices, Outcome, Spawn
-from hacore.runtime import probes, workers
+from hacore.runtime import workers
 from hacore.runtime.presence_probe import ServiceFinder
 from hacore.runtime.service_killer import ServiceKiller
 from hacore.trace.recorder import Trace
@@ -88,7 +89,7 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
     agent.write_text(AGENT)
     agent.chmod(0o755)
     monkeypatch.setenv("OCF_ROOT", str(tmp_path))
-    monkeypatch.setattr(probes, "PROBE_RETRY_DELAY_S", 0.01)
+    monkeypatch.setattr(jobs, "PROBE_RETRY_DELAY_S", 0.01)
     yield Node(tmp_path)
     remove_empty_groups(tmp_path / "services")
 

@@ -7,13 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services import Config, create_driver
+from hacore.drivers.services import Config
 from hacore.drivers.services.execution.service_processes import ServiceProcesses
 from hacore.linux.clock import now_s
 from hacore.linux.process_search import find_process
 from hacore.protocol.requests import CollectOutcomes, EndOrphans, Job, KillServices, Migrate, Spawn
 from hacore.runtime.service_killer import ServiceKiller
 from hacore.runtime.workers import Workers
+from hacore.testing.calls import ServiceCalls
 from hacore.trace.recorder import Trace
 from tests.support.store_locations import becomes_true
 from tests.support.watchdog_machine import ROOT, wait_until
@@ -80,11 +81,11 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
 def test_services_are_killed_as_they_were_started(node: Node) -> None:
     node.start()
     node.start("proc:it", {"command": "trap '' TERM; sleep 1000", "stop_timeout_s": 1000})
-    assert create_driver("proc:it", node.home, "node1").probe("proc:it", {})
+    assert ServiceCalls(node.home, "node1").probe("proc:it", {})
     assert node.kill({SID: {**CONFIG, "parameters": {"ip": "new"}}, "proc:it": {}, "ocf:absent": {"agent": "no:such"}})
     assert not node.is_alive("daemon")
     assert not (node.home / "up-old").exists()
-    assert not create_driver("proc:it", node.home, "node1").probe("proc:it", {})
+    assert not ServiceCalls(node.home, "node1").probe("proc:it", {})
     assert node.workers.collect_outcomes(CollectOutcomes()) == ()
     node.start()
     assert [outcome.code for outcome in node.workers.collect_outcomes(CollectOutcomes())] == ["success"]
@@ -143,12 +144,12 @@ def test_orphaned_migration_of_a_guest_must_finish_by_itself(node: Node) -> None
     (node.home / "qm").write_text('cd "${0%/*}"; echo $$ > new; mv new tool; until [ -e done ]; do sleep 0.05; done')
     script = f"""
 import os, pathlib, time
-from hacore.drivers.services import create_driver
+from hacore.testing.calls import ServiceCalls
 from hacore.drivers.services.execution.operation import OperationThread
 home = pathlib.Path({str(node.home)!r})
 (home / "qm").chmod(0o755)
 os.environ["PATH"] = f"{{home}}:{{os.environ['PATH']}}"
-OperationThread(home, "vm:100", lambda: create_driver("vm:100", home, "node1").migrate("vm:100", {{}}, "node2")).start()
+OperationThread(home, "vm:100", lambda: ServiceCalls(home, "node1").migrate("vm:100", {{}}, "node2")).start()
 time.sleep(1000)
 """
     with subprocess.Popen([sys.executable, "-c", script], cwd=ROOT) as lrm:

@@ -1,6 +1,8 @@
 """Workers on a real node: services that die, break, or cannot be probed for a moment."""
 
 import fcntl
+import os
+import signal
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -9,8 +11,10 @@ import pytest
 
 from hacore.daemons.assignments import MAX_WORKERS
 from hacore.drivers.services import split_config, started_configs
-from hacore.protocol.requests import CollectOutcomes, EmitEvent, Job, Outcome, Spawn, Stop
-from hacore.runtime import probes
+from hacore.linux.process_search import find_process
+from hacore.operations import jobs
+from hacore.operations.config import with_timeouts_of
+from hacore.protocol.requests import EXIT_NOTICE, CollectOutcomes, EmitEvent, Job, Outcome, Spawn
 from hacore.runtime.workers import Workers
 from hacore.trace.recorder import Trace
 from tests.support.store_locations import becomes_true
@@ -91,7 +95,7 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[WorkerNode
         (agents / name).write_text(text.format(place=tmp_path))
         (agents / name).chmod(0o755)
     monkeypatch.setenv("OCF_ROOT", str(tmp_path / "ocf"))
-    monkeypatch.setattr(probes, "PROBE_RETRY_DELAY_S", 0.01)
+    monkeypatch.setattr(jobs, "PROBE_RETRY_DELAY_S", 0.01)
     node = WorkerNode(tmp_path)
     yield node
     node.workers.trace.close()
@@ -176,6 +180,36 @@ def test_crash_is_followed_by_a_stop(node: WorkerNode) -> None:
     assert (node.run_job("watch", 7), node.agent_calls()) == ("down", ["monitor", "stop"])
 
 
+def test_command_whose_main_process_has_died_is_stopped_although_its_child_lives(node: WorkerNode) -> None:
+    def run(state: str) -> str:
+        command = f"sleep 1000 & echo $$ $! > {node.directory}/pids; exec sleep 1000"
+        node.workers.spawn(Spawn(Job("1", "proc:it", state, {"command": command})))
+        assert becomes_true(lambda: bool(node.workers.peek_outcomes()))
+        return node.workers.collect_outcomes(CollectOutcomes())[0].code
+
+    assert run("started") == "success"
+    main, child = map(int, (node.directory / "pids").read_text().split())
+    os.kill(main, signal.SIGKILL)
+    assert becomes_true(lambda: bool(node.workers.peek_outcomes()))
+    assert [outcome.code for outcome in node.workers.collect_outcomes(CollectOutcomes())] == [EXIT_NOTICE]
+    assert (run("watch"), find_process(child)) == ("down", None)
+
+
+def test_monitor_that_hangs_shows_no_end_without_a_stop_by_the_same_worker(node: WorkerNode) -> None:
+    def run(state: str) -> tuple[str, int]:
+        (node.directory / "asked").write_text("")
+        node.workers.spawn(Spawn(Job("1", SID, state, {**CONFIG, "monitor_timeout_s": 0.5})))
+        assert becomes_true(lambda: bool(node.workers.peek_outcomes()))
+        return node.workers.collect_outcomes(CollectOutcomes())[0].code, node.agent_calls().count("stop")
+
+    assert node.run_job("started", 7) == "success"
+    agent = node.directory / "ocf/resource.d/test/it"
+    agent.write_text(agent.read_text().replace("monitor) ", "monitor) exec sleep 1000; "))
+    assert run("request_stop") == ("success", 1)
+    (node.directory / "fail-stop").write_text("1")
+    assert run("relocate") == ("stuck", 1)
+
+
 def test_failed_start_is_followed_by_a_stop(node: WorkerNode) -> None:
     (node.directory / "fail-start").write_text("1")
     assert (node.run_job("started", 7), node.agent_calls()[-1]) == ("failed", "stop")
@@ -246,11 +280,9 @@ def test_record_is_private_and_outlives_the_process(node: WorkerNode) -> None:
     assert not node.workers.started.path(ADDRESS).exists()
 
 
-def test_timeouts_take_effect_at_once(node: WorkerNode) -> None:
+def test_timeouts_take_effect_at_once() -> None:
     started = {"agent": "x:y", "parameters": {"ip": "192.0.2.7"}, "stop_timeout_s": 60, "monitor_timeout_s": 5}
-    node.workers.started.write(SID, split_config(started)[0])
-    asked = Stop(SID, {"agent": "x:z", "stop_timeout_s": 90}, None)
-    assert node.workers._started_config(asked) == {
+    assert with_timeouts_of({"agent": "x:z", "stop_timeout_s": 90}, split_config(started)[0]) == {
         "agent": "x:y",
         "parameters": {"ip": "192.0.2.7"},
         "stop_timeout_s": 90,

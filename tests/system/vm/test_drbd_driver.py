@@ -17,11 +17,12 @@ pytestmark = LAB_MARKS
 SID = "drbd:shop"
 DRIVER = """
 import os, pathlib, pickle, sys
-from hacore.drivers.services import ServiceError, create_driver
+from hacore.drivers.services import ServiceError
+from hacore.testing.calls import ServiceCalls
 while True:
     method, sid, *arguments = pickle.load(sys.stdin.buffer)
     try:
-        answer = getattr(create_driver(sid, pathlib.Path("/run"), os.uname().nodename), method)(sid, *arguments)
+        answer = getattr(ServiceCalls(pathlib.Path("/run"), os.uname().nodename), method)(sid, *arguments)
     except ServiceError as problem:
         answer = problem
     os.write(1, pickle.dumps(answer))

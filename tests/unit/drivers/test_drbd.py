@@ -7,6 +7,7 @@ import pytest
 from hacore.drivers.services import ServiceError, StartRefusedError, validate
 from hacore.drivers.services.types import drbd
 from hacore.drivers.services.types.drbd import DrbdDriver
+from hacore.testing.calls import ServiceCalls
 
 SID = "drbd:shop"
 FILES = """\
@@ -102,7 +103,7 @@ def test_node_that_the_resource_does_not_name_is_refused(files: Path) -> None:
 
 def test_without_the_module_nothing_runs_or_starts(files: Path) -> None:
     files.with_name("module").unlink()
-    driver = DrbdDriver(files.parent, "alpha")
+    driver = ServiceCalls(files.parent, "alpha")
     assert not driver.probe(SID, {})
     driver.stop(SID, {}, None)
     with pytest.raises(StartRefusedError, match="modprobe drbd"):

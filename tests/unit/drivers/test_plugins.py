@@ -21,7 +21,6 @@ from hacore.drivers.services import DriverUnavailableError, describe_service, fi
 from hacore.drivers.services.registry import SERVICE_TYPES
 from hacore.linux.clock import now_s
 from hacore.protocol.requests import CollectOutcomes, FindCopies, FindServices, Job, KillServices, Outcome, Spawn
-from hacore.runtime import probes
 from hacore.runtime.copy_finder import CopyFinder
 from hacore.runtime.presence_probe import ServiceFinder
 from hacore.runtime.service_killer import ServiceKiller
@@ -121,7 +120,9 @@ class TestContract:
 
     @pytest.fixture
     def service(self, install: Install) -> ExampleService:
-        install(f"{DISK}    def kill(self, sid, config): (self.home / 'killed').touch()")
+        install(
+            f"{DISK}    def kill(self, sid, config): (self.home / 'killed').touch(); return super().kill(sid, config)"
+        )
         return ExampleService("disk:a", {}, bool, bool)
 
     def test_home_exists_as_on_a_node(self, call: DriverCall, tmp_path: Path) -> None:
@@ -143,13 +144,13 @@ def test_plug_in_is_listed_in_the_help_and_can_be_a_member(install: Install, clu
     [
         (["import lost"], r"cannot load type 'disk' \(ModuleNotFoundError.*lost.*\); fix or reinstall p0"),
         (["raise SystemExit"], "cannot load type 'disk'"),
-        (["Plugin = int"], "not a subclass of ServiceDriver"),
+        (["Plugin = int"], "not a subclass of ServiceType"),
         ([DISK, DISK], "type 'disk' is defined by both p0 and p1; uninstall one"),
         *(
             ([INCOMPLETE.format(name)], f"does not define {name}'")
             for name in (
                 *("list_exclusive_uses", "can_continue_elsewhere", "check_containment", "check_starters"),
-                *("can_migrate", "is_identified_by_config"),
+                *("observe", "stop_timeout_s", "is_identified_by_config"),
             )
         ),
     ],
@@ -172,10 +173,7 @@ def wait_for_outcome(collect: Callable[[], tuple[Outcome, ...]]) -> Outcome:
 
 @pytest.mark.parametrize("state", ["started", "request_stop"])
 @pytest.mark.parametrize("sid", ["disk:a", "group:g"])
-def test_node_without_the_plug_in_reports_nothing_as_ended(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, sid: str, state: str
-) -> None:
-    monkeypatch.setattr(probes, "PROBE_RETRY_DELAY_S", 0)
+def test_node_without_the_plug_in_reports_nothing_as_ended(tmp_path: Path, sid: str, state: str) -> None:
     job, wake = Job("1", sid, state, {"members": ["disk:a"]}), threading.Event()
     workers = Workers("node1", tmp_path, Trace(tmp_path / "trace.jsonl", "node1", "lrm"))
     workers.spawn(Spawn(job))

@@ -13,6 +13,7 @@ from hacore.drivers.services import ServiceError, create_driver, validate
 from hacore.drivers.services.execution.service_processes import LAUNCH_BYTE
 from hacore.drivers.services.types.process import START_STOP_BYTE, ProcessDriver
 from hacore.linux import ofd_locks
+from hacore.testing.calls import ServiceCalls
 
 SID = "proc:web"
 
@@ -104,7 +105,7 @@ def test_good_configuration_passes() -> None:
     ],
 )
 def test_command_that_cannot_be_executed_is_reported(tmp_path: Path, config: dict[str, Any], message: str) -> None:
-    resource = create_driver(SID, tmp_path, "node1")
+    resource = ServiceCalls(tmp_path, "node1")
     with pytest.raises(ServiceError, match=r"^proc:web: ") as error:
         resource.start(SID, config)
     assert message in str(error.value)

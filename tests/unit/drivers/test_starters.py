@@ -5,9 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services import create_driver
-from hacore.drivers.services.base import Starters, StartRefusedError
 from hacore.drivers.services.effects.starters import check_commands
+from hacore.operations.driver import Starters
+from hacore.operations.errors import StartRefusedError
+from hacore.testing.calls import ServiceCalls
 
 
 @pytest.mark.parametrize(
@@ -54,5 +55,5 @@ def test_start_is_refused_before_a_wrapper_runs(tmp_path: Path) -> None:
     (tmp_path / "inner").write_text("false && docker run --restart always image")
     config = {"command": "exec sh outer", "directory": str(tmp_path)}
     with pytest.raises(StartRefusedError, match="restart policy always; remove --restart"):
-        create_driver("proc:web", tmp_path, "node1").start("proc:web", config)
+        ServiceCalls(tmp_path, "node1").start("proc:web", config)
     assert not (tmp_path / "ran").exists()

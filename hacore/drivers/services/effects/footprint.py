@@ -25,16 +25,20 @@ from pathlib import Path
 
 import msgspec
 
-from hacore.drivers.services.base import Containment, ServiceBrokenError, ServiceError
 from hacore.drivers.services.effects import side_effects
 from hacore.drivers.services.effects.side_effects import SideEffect
 from hacore.drivers.services.execution import systemctl
 from hacore.drivers.services.execution.operation import pause
 from hacore.drivers.services.execution.service_processes import service_file
+from hacore.evidence.observations import (
+    Leftover,
+)
 from hacore.linux import procfs
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.linux.shared_call import share_calls
+from hacore.operations.driver import Containment
+from hacore.operations.errors import ServiceError
 
 MAX_SETTLE_S = 3.0
 """For how long a start is observed while the service computes, or is connected to a daemon of root."""
@@ -184,30 +188,29 @@ class Footprint:
         with suppress(OSError):  # a full disk must not prevent a stop
             self._save(record)
 
-    def finish_stop(self, until_s: float, *, was_orderly: bool) -> None:
-        """Wait until the side effects have ended, and forget them. ``was_orderly``: nothing had to be killed."""
+    def finish_stop(self, until_s: float, *, was_orderly: bool) -> list[Leftover]:
+        """Wait for the end of the side effects, and return those that remain. ``was_orderly``: nothing was killed."""
         if not was_orderly and (record := self._record):
             if self._was_attached and not any(found.is_workload for found in self._suspects_at_stop):
                 self._save(msgspec.structs.replace(record, began_s=0))  # its container must be older than the client
             self._suspects_at_stop = set()
-        while remains := self._find_remains():
+        while leftovers := self.list_leftovers():
             if now_s() >= until_s:
-                raise ServiceError(self._explain(remains))
+                return leftovers
             pause(POLL_INTERVAL_S)
         self.forget()
+        return []
 
-    def require_no_remains(self) -> None:
-        """Raise :class:`ServiceBrokenError` if a side effect has survived the service."""
-        if remains := self._find_remains():
-            raise ServiceBrokenError(self._explain(remains))
+    def list_leftovers(self) -> list[Leftover]:
+        """Return the side effects that keep the service on this node once its processes have ended."""
+        if not (remains := self._find_remains()):
+            return []
+        return [Leftover(f"it has left {_describe(remains)}; end that, or if it is unrelated, delete {self.path}")]
 
     def forget(self) -> None:
         """Remove the record."""
         with suppress(OSError):
             self.path.unlink()
-
-    def _explain(self, remains: Collection[SideEffect]) -> str:
-        return f"{self.sid}: it has left {_describe(remains)}; end that, or if it is unrelated, delete {self.path}"
 
     # --------------------------------------------------------------------------------------------------- ownership
 

@@ -18,10 +18,10 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Protocol
 
-from hacore.drivers.services.base import ServiceError
 from hacore.drivers.services.execution.helper_process import run
 from hacore.linux import process_search, procfs
 from hacore.linux.procfs import Mount
+from hacore.operations.errors import ServiceError
 
 CALL_TIMEOUT_S = 10.0
 """How long a disk or the program ``ip`` may take to answer."""
@@ -46,6 +46,9 @@ class HeldResourceCheck(Protocol):
     def find_holder(self, sid: str, parameters: Parameters) -> str:
         """Return how the resource is held, for operators; "" if it is not. Raises :class:`ServiceError`."""
 
+    def is_exact(self, parameters: Parameters) -> bool:
+        """Whether :meth:`find_holder` cannot miss the resource, so that it outranks an agent's "running"."""
+
     def release(self, sid: str, parameters: Parameters) -> None:
         """Release the resource by force, if that is possible without harm."""
 
@@ -67,6 +70,10 @@ class AddressCheck:
         """See :meth:`HeldResourceCheck.find_holder`."""
         found = [f"{address} is configured on {interface}" for interface, address in self._find(sid, parameters)]
         return " and ".join(found)
+
+    def is_exact(self, parameters: Parameters) -> bool:
+        """Whether the parameter is an address, and not a name that the agent resolves."""
+        return bool(self.get_name(parameters))
 
     def release(self, sid: str, parameters: Parameters) -> None:
         """Remove the address from all interfaces."""
@@ -110,6 +117,10 @@ class MountCheck:
         if source.startswith("/dev/") or _BY_ID.fullmatch(source):
             return _find_mounted_disk(directory)
         return _find_mount(source, directory)
+
+    def is_exact(self, parameters: Parameters) -> bool:
+        """Return False: the kernel may spell the source of a mount in another way than the parameter does."""
+        return False
 
     def release(self, sid: str, parameters: Parameters) -> None:
         """Do nothing: the agent has already killed and unmounted what can be, and the rest belongs to others."""

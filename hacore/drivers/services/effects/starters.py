@@ -17,9 +17,10 @@ from itertools import pairwise
 from pathlib import Path
 from string import Template
 
-from hacore.drivers.services.base import ServiceError, Starters
 from hacore.drivers.services.execution.helper_process import run
 from hacore.linux import process_search
+from hacore.operations.driver import Starters
+from hacore.operations.errors import ServiceError
 
 ENGINES = ("docker", "podman")
 LIBVIRT_DIR = Path("/etc/libvirt")

@@ -5,10 +5,10 @@ from __future__ import annotations
 import errno
 import os
 
-from hacore.drivers.services.base import ServiceError, as_service_error
 from hacore.drivers.services.execution.helper_process import run
 from hacore.linux import procfs
 from hacore.linux.shared_storage import is_shared
+from hacore.operations.errors import ServiceError, as_service_error
 
 FLUSH_TIMEOUT_S = 60.0
 PMXCFS_TYPE = "fuse"

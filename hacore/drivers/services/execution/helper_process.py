@@ -18,13 +18,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
 
-from hacore.drivers.services.base import ServiceError
 from hacore.drivers.services.execution.operation import CancelledError, current_operation, raise_if_cancelled
 from hacore.drivers.services.execution.orphans import kill_command, mark_command
 from hacore.linux import cgroup_exec
 from hacore.linux.clock import now_s
 from hacore.linux.pidfd import open_pidfd
 from hacore.linux.realtime import ordinary_priority_prefix
+from hacore.operations.errors import ServiceError
 
 GRACE_S = 2.0
 """Time from SIGTERM to SIGKILL, in which a helper can clean up."""

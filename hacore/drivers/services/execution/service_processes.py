@@ -26,14 +26,17 @@ from pathlib import Path
 from secrets import token_hex
 from urllib.parse import quote
 
-from hacore.drivers.services.base import ServiceError
 from hacore.drivers.services.execution.operation import pause
+from hacore.evidence.observations import (
+    Processes,
+)
 from hacore.linux import ofd_locks, process_search, procfs
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.control_group import create_group, find_linked_group
 from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.linux.process_search import ProcessTable
 from hacore.linux.procfs import Process
+from hacore.operations.errors import ServiceError
 
 LAUNCH_BYTE = 0
 """The byte of a service's lock file that is locked while a launch is in progress."""
@@ -137,9 +140,19 @@ class ServiceProcesses:
             found.update(table.by_session[pid])
         return table.with_descendants(found)
 
+    def read_main(self) -> Process | None:
+        """Return the process that hacore has started last in this boot for a ``proc`` service. It may have ended."""
+        record = _main_process(self.file(".lock"))
+        return None if record == _NO_PROCESS else Process(*record)
+
     def is_main_alive(self) -> bool:
-        """Whether the process that hacore has started last for a ``proc`` service still runs."""
-        return procfs.is_alive(Process(*_main_process(self.file(".lock"))))
+        """Whether that process still runs."""
+        return (main := self.read_main()) is not None and procfs.is_alive(main)
+
+    def observe(self, within_s: float = 0.0) -> Processes:
+        """Return the processes that are left after up to ``within_s``."""
+        remaining = self.wait_for_end(within_s)
+        return Processes("" if remaining is None else describe(remaining))
 
     def find_pids(self) -> set[int]:
         """Return the pids of all processes of the service."""

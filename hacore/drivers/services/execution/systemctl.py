@@ -6,9 +6,9 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import TypeAlias
 
-from hacore.drivers.services.base import ServiceError
 from hacore.drivers.services.execution.helper_process import run
 from hacore.linux.file_access import replace_file
+from hacore.operations.errors import ServiceError
 
 CALL_TIMEOUT_S = 10.0
 """How long systemd may take to answer."""

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import shlex
 
-from hacore.drivers.services.base import ServiceError
 from hacore.drivers.services.execution import systemctl
 from hacore.drivers.services.execution.helper_process import run
+from hacore.operations.errors import ServiceError
 
 HACORE_UNIT = "hacore.service"
 

@@ -27,32 +27,33 @@ from typing import Any, ClassVar
 
 import msgspec
 
-from hacore.drivers.services.base import (
-    Config,
-    Containment,
-    ServiceBrokenError,
-    ServiceDriver,
-    ServiceError,
-    Starters,
-    StartRefusedError,
-    as_service_error,
-)
 from hacore.drivers.services.effects.container_engine import Container, Engine, Stranger
 from hacore.drivers.services.effects.container_volumes import Layout, describe_local_data, require_mounts
 from hacore.drivers.services.execution import systemctl
 from hacore.drivers.services.execution.operation import pause, wait_until
-from hacore.drivers.services.settings import (
-    get_duration_s,
-    parse_environment,
-    read_text,
-    validate_durations,
-    validate_keys,
+from hacore.drivers.services.settings import parse_environment, read_text, validate_durations, validate_keys
+from hacore.evidence.observations import (
+    Leftover,
+    MainProcess,
+    Observations,
+    Processes,
+    Report,
 )
+from hacore.evidence.verdicts import judge
 from hacore.linux import procfs
 from hacore.linux.background_task import BackgroundTask
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import ControlGroup
 from hacore.linux.file_access import make_private_directory, replace_private
+from hacore.operations.config import Config, get_duration_s
+from hacore.operations.driver import (
+    Containment,
+    Inspectable,
+    Lockable,
+    SelfChecking,
+    Starters,
+)
+from hacore.operations.errors import ServiceError, StartRefusedError, as_service_error
 from hacore.protocol.requests import JSON, Busy
 
 RUN_DIR, CGROUP_DIR = Path("/run/hacore-containers"), Path("/sys/fs/cgroup")
@@ -74,14 +75,13 @@ class _Record(msgspec.Struct):
     """Why the start has failed."""
 
 
-class ContainerDriver(ServiceDriver):
+class ContainerDriver(Inspectable, Lockable, SelfChecking):
     """Manages the ``container`` services of one node."""
 
     usage = (
         "container:NAME  a container or a Compose project, with the engine docker (default) or podman",
         "              image, command, options; or compose; engine, environment.NAME, pull",
     )
-    can_migrate = False
     is_identified_by_config = True
     stop_timeout_s: ClassVar[float] = 30.0
 
@@ -151,22 +151,21 @@ class ContainerDriver(ServiceDriver):
                     return f"{sid}: {risk}"
         return ""
 
-    def probe(self, sid: str, config: Config) -> bool:
-        """True if all containers run or have completed, and at least one runs."""
+    def observe(self, sid: str, config: Config) -> Observations:
+        """Return the main process of each container, except for jobs that have completed while a server runs."""
         service = _Service(sid, config)
-        with as_service_error(sid):
-            record = service.read()
-            if record is None and not service.group.is_populated():
-                service.require_no_strangers()
-                return False
-            if not (record and record.containers):
-                raise ServiceBrokenError((record and record.problem) or f"{sid}: its start was interrupted")
-            ended = [it for it in record.containers if not it.is_alive()]
-            # Servers come first, because the result of a job is unknown while the engine is down.
-            servers = ended if ended == record.containers else [it for it in ended if not it.may_complete]
-            if failed := servers or [it for it in ended if not service.has_completed(it)]:
-                raise ServiceBrokenError(f"{sid}: the container {failed[0].name} has ended; see `hacore logs {sid}`")
-        return True
+        record = service.read()
+        if record is None and not (processes := service.observe_slice()).found:
+            return [processes, *service.observe_strangers()]
+        if not (record and record.containers):
+            problem = record.problem.removeprefix(f"{sid}: ") if record else ""
+            return [Report("failed", problem or "its start was interrupted")]
+        ended = [it for it in record.containers if not it.is_alive()]
+        # Servers come first, because the result of a job is unknown while the engine is down.
+        servers = ended if ended == record.containers else [it for it in ended if not it.may_complete]
+        if failed := servers or [it for it in ended if not service.has_completed(it)]:
+            return [Report("failed", f"the container {failed[0].name} has ended; see `hacore logs {sid}`")]
+        return [MainProcess(is_alive=True, pid=it.main.pid) for it in record.containers if it.main and it not in ended]
 
     def find_lock(self, sid: str, config: Config, released_by: Collection[str]) -> Busy | None:
         """Return a container of ``compose run``, such as a backup, that works next to those of hacore."""
@@ -180,19 +179,12 @@ class ContainerDriver(ServiceDriver):
         if names := [it.name for it in engine.list_strangers() if it.is_running and it.is_one_off]:
             engine.call("stop", *names)
 
-    def probe_copy(self, sid: str, config: Config) -> bool:
+    def glance(self, sid: str, config: Config) -> Observations:
         """Also find a copy from outside hacore. Podman's monitor, conmon, outlives its container."""
         service = _Service(sid, config)
-        if any(ControlGroup(it).is_populated() for it in service.group.path.glob("*.scope") if "conmon" not in it.name):
-            return True
-        with suppress(ServiceError):
-            return any(it.is_running for it in service.engine.list_strangers())
-        return False
-
-    def list_main_pids(self, sid: str, config: Config) -> list[int]:
-        return [
-            it.main.pid for it in (_Service(sid, config).read() or _Record()).containers if it.main and it.is_alive()
-        ]
+        scopes = (it for it in service.group.path.glob("*.scope") if "conmon" not in it.name)
+        names = [it.name for it in scopes if ControlGroup(it).is_populated()]
+        return [Processes(", ".join(names or (it.name for it in service.engine.list_strangers() if it.is_running)))]
 
     def find_health_check(self, sid: str, config: Config) -> Config:
         return (_Service(sid, config).read() or _Record()).health_check
@@ -205,9 +197,8 @@ class ContainerDriver(ServiceDriver):
 
     def start(self, sid: str, config: Config) -> None:
         """Replace what is left of earlier starts by new containers."""
-        with suppress(ServiceBrokenError):
-            if self.probe(sid, config):
-                return
+        if judge(sid, self.observe(sid, config)).state == "running":
+            return
         service = _Service(sid, config)
         with as_service_error(sid):
             service.end()
@@ -221,9 +212,10 @@ class ContainerDriver(ServiceDriver):
             if refusal:
                 raise StartRefusedError(refusal)
             service.create(config, project)
-        self.probe(sid, config)
+        if (found := judge(sid, self.observe(sid, config))).state != "running":
+            raise ServiceError(found.explain())
 
-    def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
+    def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
         """Send each container its stop signal, the newest first. They share the time by their grace periods."""
         timeout_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s) if timeout_s is None else timeout_s
         service, until_s = _Service(sid, config), now_s() + timeout_s
@@ -236,18 +228,15 @@ class ContainerDriver(ServiceDriver):
             with suppress(ServiceError):  # otherwise the next start removes them
                 service.engine.remove_all()
             service.end()
-            service.require_no_strangers()
+            return [service.observe_slice(), *service.observe_strangers()]
 
-    def kill(self, sid: str, config: Config) -> None:
+    def kill(self, sid: str, config: Config) -> Observations:
         """Do not wait for the engine, which removes the containers and the rules for their ports afterwards."""
         service = _Service(sid, config)
         with as_service_error(sid):
             if ids := [container.id for container in service.end()]:
                 BackgroundTask(partial(service.engine.remove, ids)).start()
-
-    def migrate(self, sid: str, config: Config, target: str) -> bool:
-        """Return False: a container cannot be migrated."""
-        return False
+            return [service.observe_slice()]
 
 
 class _Service:
@@ -326,10 +315,13 @@ class _Service:
                 self.strangers_file.unlink(missing_ok=True)
         return msgspec.json.decode(procfs.read_file(str(self.strangers_file)) or b"[]", type=list[Stranger])
 
-    def require_no_strangers(self) -> None:
-        """Keep the service on this node while it runs here outside hacore."""
-        if strangers := self.find_strangers():
-            raise ServiceBrokenError(f"{self.sid}: {_describe_strangers(self.engine, strangers)}")
+    def observe_slice(self) -> Processes:
+        return Processes(f"those in {self.engine.slice}" if self.group.is_populated() else "")
+
+    def observe_strangers(self) -> list[Leftover]:
+        """Return the containers of the service that run here outside hacore."""
+        strangers = self.find_strangers()
+        return [Leftover(_describe_strangers(self.engine, strangers))] if strangers else []
 
     def end(self) -> list[Container]:
         """Kill all processes, remove all addresses, and verify both; return the containers that have ended."""

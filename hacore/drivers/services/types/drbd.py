@@ -15,12 +15,26 @@ from pathlib import Path
 from typing import TypeAlias
 
 from hacore.documents.replicas import Link, ReplicaReport
-from hacore.drivers.services.base import Config, Containment, ServiceDriver, ServiceError, Starters, StartRefusedError
 from hacore.drivers.services.execution.helper_process import run
 from hacore.drivers.services.execution.operation import pause
-from hacore.drivers.services.settings import get_duration_s, validate_durations, validate_keys
+from hacore.drivers.services.settings import validate_durations, validate_keys
+from hacore.evidence.observations import (
+    Observations,
+    PendingStart,
+    Report,
+)
 from hacore.linux.clock import now_s
 from hacore.linux.process_search import command_line, is_from_trusted_user, processes_newest_first
+from hacore.operations.config import Config, get_duration_s
+from hacore.operations.driver import (
+    Containment,
+    Inspectable,
+    Lockable,
+    Replicated,
+    Starters,
+)
+from hacore.operations.errors import ServiceError, StartRefusedError
+from hacore.operations.service import require_end
 from hacore.protocol.requests import Busy
 
 MODULE_STATUS, HANDLER_DIR = Path("/proc/drbd"), Path("/etc/hacore")
@@ -40,11 +54,10 @@ State: TypeAlias = defaultdict[str, list[str]]
 """The kernel's state of a resource by keys such as "device disk", with a value per volume."""
 
 
-class DrbdDriver(ServiceDriver):
+class DrbdDriver(Inspectable, Lockable, Replicated):
     """Promotes and demotes DRBD resources. A secondary stays up, and is no running service."""
 
     usage = ("drbd:NAME   the DRBD 8.4 resource NAME as primary, first in a group; start_timeout_s",)
-    can_migrate = False
     is_identified_by_config = False
     stop_timeout_s = 20.0
 
@@ -88,13 +101,17 @@ class DrbdDriver(ServiceDriver):
             raise StartRefusedError(f"{sid}: define {_name(sid)} in /etc/drbd.d, with two sections: {sections}")
         _require_safe(sid, files, _read_state(sid))
 
-    def probe(self, sid: str, config: Config) -> bool:
-        """Whether the resource is primary, or is being promoted."""
+    def observe(self, sid: str, config: Config) -> Observations:
+        """Return the role of the resource, and a promotion that is in progress."""
         if "Primary" in (state := _read_state(sid))["resource role"]:
-            return True
+            return [_report_role(sid, state)]
         # A command cannot be killed while it waits in the kernel for the handler.
-        is_waiting = any(_is_running(rf"drbdsetup\S* primary {minor}\b") for minor in state["device minor"])
-        return is_waiting or self.probe_copy(sid, config)  # a promotion may just have ended
+        if any(_is_running(rf"drbdsetup\S* primary {minor}\b") for minor in state["device minor"]):
+            return [PendingStart()]
+        return self.glance(sid, config)  # a promotion may just have ended
+
+    def glance(self, sid: str, config: Config) -> Observations:
+        return [_report_role(sid, _read_state(sid))]
 
     def find_lock(self, sid: str, config: Config, released_by: Collection[str]) -> Busy | None:
         """Return a suspension of I/O. The later members of the group hang then, but so would their restart."""
@@ -102,9 +119,6 @@ class DrbdDriver(ServiceDriver):
         if "Primary" in state["resource role"] and state["resource suspended"] != ["no"]:
             return Busy("suspended I/O", False, "restore the link to its peer or to the store", is_paused=True)
         return None
-
-    def probe_copy(self, sid: str, config: Config) -> bool:
-        return "Primary" in _read_state(sid)["resource role"]
 
     def read_replica(self, sid: str, config: Config) -> ReplicaReport | None:
         if not (files := _read_files(sid)):
@@ -140,7 +154,7 @@ class DrbdDriver(ServiceDriver):
     def start(self, sid: str, config: Config) -> None:
         """Promote the resource, with retries: DRBD may notice a lost primary late, or refuse despite the handler."""
         self.check_prerequisites(sid, config)
-        if self.probe_copy(sid, config):
+        if "Primary" in _read_state(sid)["resource role"]:
             return
         if not _read_state(sid):
             _run(sid, "drbdadm", "up", _name(sid))
@@ -153,23 +167,20 @@ class DrbdDriver(ServiceDriver):
 
         _retry(promote, get_duration_s(config, "start_timeout_s", START_TIMEOUT_S))
 
-    def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
+    def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
         """Demote the resource, with retries, because udev opens the device for a moment after each writer."""
 
         def demote() -> None:
             for minor in _read_state(sid)["device minor"]:
                 _run(sid, "drbdsetup", "secondary", minor)  # unlike drbdadm, it needs no valid files
-            if self.probe(sid, config):
-                raise ServiceError(f"{sid}: it is still primary; see `drbdadm status {_name(sid)}`")
+            require_end(sid, self.observe(sid, config))
 
         stop_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s)
         _retry(demote, stop_s if timeout_s is None else timeout_s)
+        return self.glance(sid, config)
 
-    def kill(self, sid: str, config: Config) -> None:
-        self.stop(sid, config, None)
-
-    def migrate(self, sid: str, config: Config, target: str) -> bool:
-        return False
+    def kill(self, sid: str, config: Config) -> Observations:
+        return self.stop(sid, config, None)
 
     def _list_nodes(self, files: str) -> tuple[str, ...]:
         """Return the hosts of the resource, without their domain unless this node's name has one."""
@@ -179,6 +190,12 @@ class DrbdDriver(ServiceDriver):
 
 def _name(sid: str) -> str:
     return sid.partition(":")[2]
+
+
+def _report_role(sid: str, state: State) -> Report:
+    if "Primary" in state["resource role"]:
+        return Report("running", f"it is still primary; see `drbdadm status {_name(sid)}`")
+    return Report("stopped")
 
 
 def _run(sid: str, *command: str) -> str:

@@ -23,17 +23,6 @@ from pathlib import Path
 from posixpath import normpath
 from xml.etree import ElementTree
 
-from hacore.drivers.services.base import (
-    Config,
-    Containment,
-    MoveFailedError,
-    NoSuchServiceError,
-    ServiceBrokenError,
-    ServiceDriver,
-    ServiceError,
-    Starters,
-    as_service_error,
-)
 from hacore.drivers.services.effects import libvirt_guest
 from hacore.drivers.services.effects.footprint import Footprint
 from hacore.drivers.services.effects.guest_disks import list_written_disks
@@ -41,12 +30,29 @@ from hacore.drivers.services.effects.starters import LIBVIRT_DIR
 from hacore.drivers.services.execution.helper_process import run
 from hacore.drivers.services.execution.operation import wait_until
 from hacore.drivers.services.execution.service_processes import service_file
-from hacore.drivers.services.settings import get_duration_s, validate_durations, validate_keys
+from hacore.drivers.services.settings import validate_durations, validate_keys
+from hacore.evidence.observations import (
+    MainProcess,
+    Observations,
+    Processes,
+    Report,
+    Unknown,
+)
+from hacore.evidence.verdicts import judge
 from hacore.linux import procfs
 from hacore.linux.clock import boot_id
 from hacore.linux.control_group import find_group
 from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.linux.shared_storage import is_local
+from hacore.operations.config import Config, get_duration_s
+from hacore.operations.driver import (
+    Containment,
+    Inspectable,
+    Lockable,
+    Migratable,
+    Starters,
+)
+from hacore.operations.errors import MoveFailedError, NoSuchServiceError, ServiceError, as_service_error
 from hacore.protocol.requests import Busy
 
 LOCAL_URI, MIGRATE_URI = "qemu:///system", "qemu+ssh://{node}/system"
@@ -62,7 +68,7 @@ EMULATED_TPM, TPM_DIR = "devices/tpm/backend[@type='emulator']", "/var/lib/libvi
 NVRAM_DIR = "/var/lib/libvirt/qemu/nvram"
 
 
-class LibvirtDriver(ServiceDriver):
+class LibvirtDriver(Inspectable, Lockable, Migratable):
     """Manages the ``libvirt`` services of one node."""
 
     usage = (
@@ -95,30 +101,26 @@ class LibvirtDriver(ServiceDriver):
 
     # ------------------------------------------------------------------------------------------------------ observing
 
-    def probe(self, sid: str, config: Config) -> bool:
-        """See :meth:`ServiceDriver.probe`. Needs neither libvirt's daemon nor the XML file."""
+    def observe(self, sid: str, config: Config) -> Observations:
+        """Return QEMU's process and libvirt's last status. Needs neither libvirt's daemon nor the XML file."""
         name, status = _get_name(sid, config), _read_status(sid, config)
-        with as_service_error(sid):
-            if not self.list_main_pids(sid, config):
-                if self._read_note(sid).startswith(boot_id()) and libvirt_guest.has_migrated(name):
-                    advice = f"when it runs on no other node, delete {self._get_note_path(sid)}"
-                    raise ServiceError(f"{sid}: it was migrated without hacore; {advice}")
-                return False
+        if not (processes := _find_processes(sid, config)):
+            if self._read_note(sid).startswith(boot_id()) and libvirt_guest.has_migrated(name):
+                advice = f"when it runs on no other node, delete {self._get_note_path(sid)}"
+                return [Unknown(f"it was migrated without hacore; {advice}")]
+            return [Processes("")]
         if status.state == "crashed" or status.reason in FAILURE_REASONS:
-            raise ServiceBrokenError(f"{sid}: libvirt reports it as {status.state} ({status.reason})")
+            return [Report("failed", f"libvirt reports it as {status.state} ({status.reason})")]
         if not self._is_noted(sid, config):
             if status.state == "paused" and status.job in {"", "start", "migration in"}:
-                raise ServiceBrokenError(f"{sid}: it is paused, because its start or migration was interrupted")
+                return [Report("failed", "it is paused, because its start or migration was interrupted")]
             if status.state == "running" and not status.job:
                 self._write_note(sid, config)
-        return True
+        return [MainProcess(is_alive=True, pid=process.pid) for process in processes]
 
-    def probe_copy(self, sid: str, config: Config) -> bool:
-        """A paused guest counts, too."""
-        return bool(self.list_main_pids(sid, config))
-
-    def list_main_pids(self, sid: str, config: Config) -> list[int]:
-        return [process.pid for process in _find_processes(sid, config)]
+    def glance(self, sid: str, config: Config) -> Observations:
+        """Return QEMU's process, even if the guest is paused."""
+        return [Processes(", ".join(str(process.pid) for process in _find_processes(sid, config)))]
 
     def find_lock(self, sid: str, config: Config, released_by: Collection[str]) -> Busy | None:
         """Return a job of libvirt, such as a backup, or a pause that is no failure."""
@@ -132,7 +134,7 @@ class LibvirtDriver(ServiceDriver):
 
     def find_control_group(self, sid: str, config: Config) -> Path | None:
         """Return the guest's scope, if libvirt has made one."""
-        groups = filter(None, map(find_group, self.list_main_pids(sid, config)))
+        groups = filter(None, (find_group(process.pid) for process in _find_processes(sid, config)))
         return next((path for group in groups for path in (group, *group.parents) if path.suffix == ".scope"), None)
 
     def find_output(self, sid: str, config: Config) -> Path:
@@ -141,7 +143,7 @@ class LibvirtDriver(ServiceDriver):
     def read_size(self, sid: str, config: Config) -> tuple[float, int]:
         """Return the size of the running guest, or else that in its file."""
         domain = _read_status(sid, config).domain
-        if domain is None or not self.list_main_pids(sid, config):
+        if domain is None or not _find_processes(sid, config):
             domain = _read_file(sid, config)
         unit = next((memory.get("unit", "k") for memory in domain.findall("memory")), "k").lower()
         try:
@@ -164,7 +166,8 @@ class LibvirtDriver(ServiceDriver):
         fix = f"save it with `virsh dumpxml --inactive --security-info {name}`, and {_advise_undefine(name)}"
         found = (f"libvirt has a definition of {name}; {fix}",) if is_defined else ()
         destroy = ("virsh", "--connect", LOCAL_URI, "destroy", name)
-        return Starters(("libvirt's definitions",), found, (destroy,) if found and self.probe_copy(sid, config) else ())
+        is_running = found and _find_processes(sid, config)
+        return Starters(("libvirt's definitions",), found, (destroy,) if is_running else ())
 
     def check_prerequisites(self, sid: str, config: Config) -> None:
         """Check that libvirt is installed, and that the file describes the guest."""
@@ -175,7 +178,7 @@ class LibvirtDriver(ServiceDriver):
     def check_recovery(self, sid: str, config: Config) -> str:
         """Return the first data that another node would miss, or find without the last writes."""
         domain = _read_file(sid, config)
-        live = _read_status(sid, config).domain if self.list_main_pids(sid, config) else None
+        live = _read_status(sid, config).domain if _find_processes(sid, config) else None
         if live is not None and (unlisted := _list_images(live) - _list_images(domain)):
             return f"{sid} writes to {min(unlisted)}, which is not in {config['file']}, so its next boot loses data"
         for disk in domain.findall("devices/disk"):
@@ -195,34 +198,40 @@ class LibvirtDriver(ServiceDriver):
     # ------------------------------------------------------------------------------------------------------- changing
 
     def start(self, sid: str, config: Config) -> None:
-        if self.probe(sid, config):
+        if not self._is_stopped(sid, config):
             return
         name, timeout_s = _get_name(sid, config), get_duration_s(config, "start_timeout_s", START_TIMEOUT_S)
-        with self.refusing_starters(sid, config):
-            if risk := _explain_tpm_loss(sid, _read_file(sid, config)):
-                raise ServiceError(risk)
-            if _read_status(sid, config).state:  # libvirt has not yet noticed the end of the last run
-                _try_virsh(sid, "destroy", name)
-            _virsh(sid, "create", str(config["file"]), "--paused", timeout_s=timeout_s)
-            _virsh(sid, "resume", name)
-            self.probe(sid, config)
+        if risk := _explain_tpm_loss(sid, _read_file(sid, config)):
+            raise ServiceError(risk)
+        if _read_status(sid, config).state:  # libvirt has not yet noticed the end of the last run
+            _try_virsh(sid, "destroy", name)
+        _virsh(sid, "create", str(config["file"]), "--paused", timeout_s=timeout_s)
+        _virsh(sid, "resume", name)
+        self._is_stopped(sid, config)  # notes the new process
 
-    def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
+    def _is_stopped(self, sid: str, config: Config) -> bool:
+        """Raises :class:`ServiceError` if the guest neither runs nor has ended."""
+        found = judge(sid, self.observe(sid, config))
+        if found.state not in {"running", "stopped"}:
+            raise ServiceError(found.explain())
+        return found.state == "stopped"
+
+    def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
         """Request the shutdown again and again, because a guest that is booting ignores it."""
         if timeout_s is None:
             timeout_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s)
 
         def shut_down() -> bool:
-            if not self.list_main_pids(sid, config) or _read_status(sid, config).state in {"paused", "crashed"}:
+            if not _find_processes(sid, config) or _read_status(sid, config).state in {"paused", "crashed"}:
                 return True
             _try_virsh(sid, "shutdown", _get_name(sid, config), timeout_s=min(timeout_s, CALL_TIMEOUT_S))
-            return wait_until(lambda: not self.list_main_pids(sid, config), REPEAT_INTERVAL_S, POLL_INTERVAL_S)
+            return wait_until(lambda: not _find_processes(sid, config), REPEAT_INTERVAL_S, POLL_INTERVAL_S)
 
         if timeout_s > 0:
             wait_until(shut_down, timeout_s, 0)
-        self.kill(sid, config)
+        return self.kill(sid, config)
 
-    def kill(self, sid: str, config: Config) -> None:
+    def kill(self, sid: str, config: Config) -> Observations:
         def kill_processes() -> bool:
             processes = _find_processes(sid, config)
             for process in processes:
@@ -235,6 +244,7 @@ class LibvirtDriver(ServiceDriver):
         with suppress(OSError, ServiceError):
             self._get_note_path(sid).unlink(missing_ok=True)
             Footprint(self.home, sid, "").forget()
+        return self.glance(sid, config)
 
     def abort_operation(self, sid: str, config: Config) -> None:
         _virsh(sid, "domjobabort", _get_name(sid, config))

@@ -13,7 +13,8 @@ is stopped. With any other code the state is unknown. Agents are less strict abo
 0), so they are called as for a recurring monitor.
 
 Many agents report "not running" or "stopped" also when they cannot find out: the configuration is gone, or no process
-can be started. So the kernel has the last word. Agents run in the service's control group, and "not running" counts
+can be started. IPv6addr reports "running" if another node has the address. So the kernel has the last word.
+Agents run in the service's control group, and "not running" counts
 only if no process is left there, and if the kernel has released the service's disk or address. Otherwise the service
 has failed: it is stopped by its agent, then by force, and counts as stopped once nothing is left. That includes the
 containers and guests that appeared with its start (:mod:`hacore.drivers.services.effects.footprint`).
@@ -30,28 +31,31 @@ from pathlib import Path
 from typing import ClassVar
 from xml.etree import ElementTree
 
-from hacore.drivers.services.base import (
-    Config,
-    Containment,
-    MonitorTimeoutError,
-    NotInstalledError,
-    ServiceBrokenError,
-    ServiceDriver,
-    ServiceError,
-    Starters,
-    StartRefusedError,
-    as_service_error,
-)
 from hacore.drivers.services.effects import held_resources, side_effects, starters
 from hacore.drivers.services.effects.exclusive_use import list_agent_uses
 from hacore.drivers.services.effects.footprint import Footprint
-from hacore.drivers.services.execution import service_processes
 from hacore.drivers.services.execution.helper_process import HelperTimeoutError, ProcessResult, run
 from hacore.drivers.services.execution.service_processes import ServiceProcesses
-from hacore.drivers.services.settings import get_duration_s, read_text, validate_durations, validate_keys
+from hacore.drivers.services.settings import read_text, validate_durations, validate_keys
+from hacore.evidence.observations import (
+    Evidence,
+    HeldResource,
+    Observations,
+    PendingStart,
+    Report,
+    Unknown,
+)
+from hacore.evidence.verdicts import NO, YES, judge_end
 from hacore.linux import process_search
 from hacore.linux.clock import now_s
 from hacore.linux.secret_file import is_secret_file
+from hacore.operations.config import Config, get_duration_s
+from hacore.operations.driver import (
+    Containment,
+    Inspectable,
+    Starters,
+)
+from hacore.operations.errors import NotInstalledError, ServiceError, StartRefusedError, as_service_error
 
 DEFAULT_OCF_ROOT = "/usr/lib/ocf"
 """Where the agents are, unless OCF_ROOT is set in the environment."""
@@ -97,7 +101,7 @@ _AGENT = re.compile(r"(?:ocf:)?(\w[\w.-]*):(\w[\w.-]*)\Z")
 _PARAMETER = re.compile(r"\w[\w-]*\Z")
 
 
-class OcfDriver(ServiceDriver):
+class OcfDriver(Inspectable):
     """Manages the ``ocf`` services of one node. Agents identify a service by its name, without ``ocf:``, and
     parameters."""
 
@@ -106,7 +110,6 @@ class OcfDriver(ServiceDriver):
         "              agent=PROVIDER:AGENT, parameters.NAME; start_timeout_s, monitor_timeout_s,",
         "              check_level, require_link=INTERFACE, validate",
     )
-    can_migrate = False
     is_identified_by_config = True
     stop_timeout_s: ClassVar[float] = 60.0
 
@@ -160,37 +163,25 @@ class OcfDriver(ServiceDriver):
             named = starters.check_agent(agent_id(sid, config), _instance_name(sid), plain)
             return Starters.join([named, starters.check_workloads(self._footprint(sid, config).list_own_workloads())])
 
-    def probe(self, sid: str, config: Config, *, expects_errors: bool = False) -> bool:
-        """Run the agent's action ``monitor``, and check "not running" with the kernel. Also true while a start is in
-        progress, even one by an earlier process. With ``expects_errors``, the agent's errors mean "not running"."""
+    def observe(self, sid: str, config: Config) -> Observations:
+        """Return the answer of the action ``monitor``, and unless the service runs, all that the kernel shows."""
         if self._is_being_started(sid, config):
-            return True
-        result = self._monitor(sid, config)
-        if result.code in RUNNING_CODES:
-            _require_link(sid, config)
-            return True
-        if result.code in BROKEN_CODES and not expects_errors:
-            raise ServiceBrokenError(f"{sid}: the service has failed: {result.reason}")
-        if result.code != NOT_RUNNING and not expects_errors:
-            error = NotInstalledError if result.code == NOT_INSTALLED else ServiceError
-            raise error(f"{sid}: {_agent_name(config)} cannot determine whether it runs: {_failure_reason(result)}")
-        with as_service_error(sid):
-            if remains := self._find_remains(sid, config):
-                raise ServiceBrokenError(f"{sid}: {_agent_name(config)} reports that it is not running, but {remains}")
-            _require_engine(sid, config)
-            self._footprint(sid, config).require_no_remains()
-        return False
+            return [PendingStart()]
+        processes = ServiceProcesses(self.home, sid)
+        if not (agent := _agent_path(sid, config)).exists():
+            return [Report("missing", f"cannot run {agent}: {os.strerror(errno.ENOENT)}"), processes.observe()]
+        report = self._monitor(sid, config)
+        if report.state == "running":
+            observations: Observations = [report, *_observe_exact_resource(sid, config), *_observe_link(sid, config)]
+            if judge_end(observations).answer is NO:
+                return observations
+        remains = self._observe_remains(sid, config, LEFTOVER_S if report.state == "stopped" else 0.0)
+        return [report, *remains, *self._footprint(sid, config).list_leftovers()]
 
-    def probe_without_prerequisites(self, sid: str, config: Config) -> bool:
-        """Let the kernel answer if the agent fails, as it does without the disk that has its configuration."""
-        return self.probe(sid, config, expects_errors=True)
-
-    def probe_copy(self, sid: str, config: Config) -> bool:
-        """Ask only the agent. The kernel's checks never show that the service runs, and they scan all processes."""
-        result = self._monitor(sid, config)
-        if result.code not in {*RUNNING_CODES, NOT_RUNNING}:
-            raise ServiceError(f"{sid}: the monitor of {_agent_name(config)} failed: {_failure_reason(result)}")
-        return result.code != NOT_RUNNING
+    def glance(self, sid: str, config: Config) -> Observations:
+        """Leave out the kernel's searches for remains, which scan all processes."""
+        report = self._monitor(sid, config)
+        return [report, *_observe_exact_resource(sid, config)] if report.state == "running" else [report]
 
     def list_probed_names(self, sid: str, config: Config) -> list[str]:
         """Add the mount point: two services may mount one share there, and the agent cannot tell which of them has."""
@@ -198,30 +189,39 @@ class OcfDriver(ServiceDriver):
         held = [f"{agent_id(sid, config)} at {check.get_name(_parameters(sid, config))}"] if check else []
         return [*super().list_probed_names(sid, config), *held]
 
-    def _monitor(self, sid: str, config: Config) -> ProcessResult:
-        timeout_s = get_duration_s(config, "monitor_timeout_s", MONITOR_TIMEOUT_S)
+    def _monitor(self, sid: str, config: Config) -> Report:
+        agent, timeout_s = _agent_name(config), get_duration_s(config, "monitor_timeout_s", MONITOR_TIMEOUT_S)
         try:
-            return self._run_agent(sid, config, "monitor", timeout_s)
+            result = self._run_agent(sid, config, "monitor", timeout_s)
         except HelperTimeoutError as problem:
             if agent_id(sid, config) in ENGINE_AGENTS:
                 raise
-            raise MonitorTimeoutError(ServiceBrokenError(str(problem))) from problem
+            return Report("silent", str(problem).removeprefix(f"{sid}: "))
+        if result.code in RUNNING_CODES:
+            return Report("running", f"{agent} reports that it runs")
+        if result.code == NOT_RUNNING:
+            return Report("stopped", f"{agent} reports that it is not running")
+        if result.code in BROKEN_CODES:
+            return Report("failed", f"the service has failed: {result.reason}")
+        text = f"{agent} cannot determine whether it runs: {_failure_reason(result)}"
+        return Report("missing" if result.code == NOT_INSTALLED else "error", text)
 
     def start(self, sid: str, config: Config) -> None:
         """Run the agent's actions ``validate-all`` and ``start``, which returns when the service is up."""
         if self._is_being_started(sid, config):
             return
-        _require_link(sid, config)
+        for report in _observe_link(sid, config):
+            raise ServiceError(f"{sid}: {report.text}")
         timeout_s = get_duration_s(config, "start_timeout_s", START_TIMEOUT_S)
         if config.get("validate", True):
             result = self._run_agent(sid, config, "validate-all", timeout_s)
             if result.code in INVALID_CODES:
                 error = NotInstalledError if result.code == NOT_INSTALLED else StartRefusedError
                 raise error(f"{sid}: validate-all of {_agent_name(config)} failed: {_failure_reason(result)}")
-        with as_service_error(sid), self.refusing_starters(sid, config), self._watch_start(sid, config):
+        with as_service_error(sid), self._watch_start(sid, config):
             self._run_action(sid, config, "start", timeout_s)
 
-    def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
+    def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
         """Run the agent's action ``stop``, and end by force what it leaves behind. Without the agent the service cannot
         be stopped."""
         stop_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s)
@@ -238,22 +238,16 @@ class OcfDriver(ServiceDriver):
                 raise failure
             if check := held_resources.CHECKS.get(agent_id(sid, config)):
                 check.release(sid, _parameters(sid, config))
-            if remains := self._find_remains(sid, config):
-                raise ServiceError(f"{sid}: {_agent_name(config)} reports that it is stopped, but {remains}")
-            _require_engine(sid, config)
-            footprint.finish_stop(until_s, was_orderly=True)
+            report = Report("stopped", f"{_agent_name(config)} reports that it is stopped")
+            observations = [report, *self._observe_remains(sid, config, LEFTOVER_S)]
+            if judge_end(observations).answer is not YES:  # the footprint is needed for the next stop
+                return observations
+            return [*observations, *footprint.finish_stop(until_s, was_orderly=True)]
 
-    def kill(self, sid: str, config: Config) -> None:
+    def kill(self, sid: str, config: Config) -> Observations:
         """Kill the service's processes, then run the agent's ``stop`` for addresses, mounts and the like."""
-        with as_service_error(sid):
-            ServiceProcesses(self.home, sid).kill()
-        self.stop(sid, config, None)
-        if self.probe(sid, config):
-            raise ServiceError(f"{sid}: {_agent_name(config)} reports that it still runs after its stop")
-
-    def migrate(self, sid: str, config: Config, target: str) -> bool:
-        """Return False: the migration actions that some agents have are not used."""
-        return False
+        ServiceProcesses(self.home, sid).kill()
+        return [*self.stop(sid, config, None), *self.observe(sid, config)]
 
     def _footprint(self, sid: str, config: Config) -> Footprint:
         if agent_id(sid, config) in held_resources.CHECKS:
@@ -284,16 +278,13 @@ class OcfDriver(ServiceDriver):
             ]
             return bool(ServiceProcesses(self.home, sid).find_by_environment(starters))
 
-    def _find_remains(self, sid: str, config: Config) -> str:
-        """Return what the kernel still has of the service, such as "its processes run: 812 (postgres)"; "" if
-        nothing."""
+    def _observe_remains(self, sid: str, config: Config, within_s: float) -> list[Evidence]:
+        """Return what the kernel has of the service. Its processes get up to ``within_s`` to end."""
         processes = ServiceProcesses(self.home, sid)
-        remaining = processes.wait_for_end(LEFTOVER_S)
-        if remaining is not None:
-            return f"its processes run: {service_processes.describe(remaining)}"
+        if (remaining := processes.observe(within_s)).found:
+            return [remaining]
         processes.forget()
-        check = held_resources.CHECKS.get(agent_id(sid, config))
-        return check.find_holder(sid, _parameters(sid, config)) if check else ""
+        return [remaining, *_observe_resource(sid, config), *_observe_engine(sid, config)]
 
     def _try_to_stop(self, sid: str, config: Config, timeout_s: float) -> ServiceError | None:
         """Run the agent's action ``stop``; return why it failed, or None."""
@@ -325,21 +316,36 @@ class OcfDriver(ServiceDriver):
         return run(sid, (str(agent), action), timeout_s, variables, group, leaves_daemons=action == "start")
 
 
-def _require_engine(sid: str, config: Config) -> None:
-    """Raise :class:`ServiceError` if containers run while Docker is down. An adopted one is in no footprint."""
+def _observe_resource(sid: str, config: Config) -> list[HeldResource]:
+    """Return the address or the mount, if hacore has a kernel check for the agent."""
+    if not (check := held_resources.CHECKS.get(agent_id(sid, config))):
+        return []
+    parameters = _parameters(sid, config)
+    return [HeldResource(check.find_holder(sid, parameters), check.is_exact(parameters))]
+
+
+def _observe_exact_resource(sid: str, config: Config) -> list[HeldResource]:
+    check = held_resources.CHECKS.get(agent_id(sid, config))
+    return _observe_resource(sid, config) if check and check.is_exact(_parameters(sid, config)) else []
+
+
+def _observe_engine(sid: str, config: Config) -> list[Unknown]:
+    """Return whether containers run while Docker is down. An adopted one is in no footprint."""
     if agent_id(sid, config) not in DOCKER_AGENTS:
-        return
+        return []
     if any(re.match(r"(?!.*/user@).*/docker[-/]", found.name) for found in side_effects.list_workloads()):
         result = run(sid, ("docker", "version"), MONITOR_TIMEOUT_S)
         if result.code != 0:
-            raise ServiceError(f"{sid}: containers run, but Docker does not answer: {result.reason}; start Docker")
+            return [Unknown(f"containers run, but Docker does not answer: {result.reason}; start Docker")]
+    return []
 
 
-def _require_link(sid: str, config: Config) -> None:
-    """Raise :class:`ServiceBrokenError` if the service needs a network link that is down. IPaddr2 does not notice."""
+def _observe_link(sid: str, config: Config) -> list[Report]:
+    """Return a failure if the service needs a network link that is down. IPaddr2 does not notice."""
     interface = config.get("require_link")
     if interface and not held_resources.has_link(sid, _parameters(sid, config), interface):
-        raise ServiceBrokenError(f"{sid}: {interface} has no link; see `ip link show {interface}`")
+        return [Report("failed", f"{interface} has no link; see `ip link show {interface}`")]
+    return []
 
 
 def _root() -> str:

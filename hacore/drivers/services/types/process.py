@@ -4,6 +4,8 @@ Theory of operation. Whether a service runs is not recorded in any state file, b
 starting the service and writing the record. Instead, its processes are found as
 :mod:`hacore.drivers.services.execution.service_processes` describes.
 
+The service works while its main process lives, and has ended when all its processes have.
+
 A service counts as running from the moment when it can no longer be kept from starting: while the *launch* lock is
 taken. The starter takes it and then spawns the launcher, which inherits the open file description. If the starter is
 killed before the spawn, the kernel drops the lock; if after it, the launcher holds it until it executes the service's
@@ -29,18 +31,29 @@ from operator import attrgetter
 from pathlib import Path
 from typing import ClassVar
 
-from hacore.drivers.services.base import Config, Containment, ServiceDriver, ServiceError, Starters, as_service_error
 from hacore.drivers.services.effects import starters
 from hacore.drivers.services.effects.footprint import MAX_SETTLE_S, Footprint
 from hacore.drivers.services.execution import launch
 from hacore.drivers.services.execution.helper_process import clean_environment
 from hacore.drivers.services.execution.operation import raise_if_cancelled, wait_until
 from hacore.drivers.services.execution.service_processes import KILL_WAIT_S, LAUNCH_BYTE, ServiceProcesses, service_file
-from hacore.drivers.services.settings import ProcConfig, get_duration_s, read_text
+from hacore.drivers.services.settings import ProcConfig, read_text
+from hacore.evidence.observations import (
+    MainProcess,
+    Observations,
+    PendingStart,
+)
 from hacore.linux import ofd_locks, procfs
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory, open_lock_file
 from hacore.linux.shared_call import share_calls
+from hacore.operations.config import Config, get_duration_s
+from hacore.operations.driver import (
+    Containment,
+    Inspectable,
+    Starters,
+)
+from hacore.operations.errors import ServiceError, as_service_error
 
 START_STOP_BYTE = 1
 """The byte of a service's lock file that starters and stoppers lock."""
@@ -59,7 +72,7 @@ _FIRST_FD = 3
 _children: set[int] = set()
 
 
-class ProcessDriver(ServiceDriver):
+class ProcessDriver(Inspectable):
     """Manages the ``proc`` services of a node. ``home`` is the node's directory; ``services`` below it has locks and
     logs.
 
@@ -71,7 +84,6 @@ class ProcessDriver(ServiceDriver):
         "            program itself receives SIGTERM. It runs in / unless `directory` is set.",
         "              --command TEXT; directory, environment.NAME",
     )
-    can_migrate = False
     is_identified_by_config = False
     stop_timeout_s: ClassVar[float] = 10.0
 
@@ -105,40 +117,34 @@ class ProcessDriver(ServiceDriver):
             named = starters.check_commands(*_describe_start(settings))
             return Starters.join([named, starters.check_workloads(self._footprint(sid, config).list_own_workloads())])
 
-    def probe(self, sid: str, config: Config) -> bool:
-        """See :meth:`ServiceDriver.probe`. Also true while a start is in progress: the service may run before the
-        caller acts."""
-        if self._has_processes(sid):
-            return True
-        with as_service_error(sid):
-            self._footprint(sid, config).require_no_remains()
-        return False
+    def observe(self, sid: str, config: Config) -> Observations:
+        """Return the launch or the main process; if there is neither, all that may be left of the service."""
+        _reap()
+        if ofd_locks.is_locked(self._file(sid, ".lock"), LAUNCH_BYTE):
+            return [PendingStart()]
+        processes = ServiceProcesses(self.home, sid)
+        processes.restore_mark()
+        # If the record was lost with its disk, the oldest process is the main process most likely.
+        main = processes.read_main() or min(processes.find(), key=attrgetter("start_ticks", "pid"), default=None)
+        if main and procfs.is_alive(main):
+            return [MainProcess(is_alive=True, pid=main.pid)]
+        return [MainProcess(is_alive=False), processes.observe(), *self._footprint(sid, config).list_leftovers()]
 
-    def list_main_pids(self, sid: str, config: Config) -> list[int]:
-        """Return the oldest process. The others may be workers that come and go."""
-        with as_service_error(sid):
-            processes = ServiceProcesses(self.home, sid)
-            members = filter(None, map(procfs.read_process, processes.group.pids() or processes.find_pids()))
-            return [process.pid for process in sorted(members, key=attrgetter("start_ticks", "pid"))[:1]]
-
-    def probe_copy(self, sid: str, config: Config) -> bool:
+    def glance(self, sid: str, config: Config) -> Observations:
         """Only what hacore has left running here can be found. Without a mark, the scan of all processes is saved."""
-        return self._file(sid, ".mark").exists() and self._has_processes(sid)
+        return self.observe(sid, config) if self._file(sid, ".mark").exists() else []
 
     def _has_processes(self, sid: str) -> bool:
         _reap()
-        with as_service_error(sid):
-            if ofd_locks.is_locked(self._file(sid, ".lock"), LAUNCH_BYTE):
-                return True
-            processes = ServiceProcesses(self.home, sid)
-            processes.restore_mark()
-            return processes.is_main_alive() or processes.group.is_populated() or processes.find_remaining() is not None
+        processes = ServiceProcesses(self.home, sid)
+        processes.restore_mark()
+        return processes.is_main_alive() or processes.find_remaining() is not None
 
     def start(self, sid: str, config: Config) -> None:
         """Start the service unless it is running; returns once it has run for MIN_UPTIME_S, and has settled."""
         settings, log = ProcConfig.from_config(sid, config), self._file(sid, ".log")
         log_start = log.stat().st_size if log.exists() else 0
-        with as_service_error(sid), self.refusing_starters(sid, config), self._start_stop_lock(sid, START_STOP_WAIT_S):
+        with as_service_error(sid), self._start_stop_lock(sid, START_STOP_WAIT_S):
             if self._has_processes(sid):
                 return
             ServiceProcesses(self.home, sid).forget()
@@ -151,10 +157,11 @@ class ProcessDriver(ServiceDriver):
                         self._launch(sid, settings, launch_fd)
                 processes = ServiceProcesses(self.home, sid)
                 footprint.settle(lambda: processes.group.pids() or processes.find_pids(), MIN_UPTIME_S)
-            if not self._has_processes(sid):
-                raise ServiceError(f"{sid}: exited right after its start{_last_log_line(log, log_start)}; see {log}")
+            if not processes.is_main_alive():
+                advice = "its command must stay in the foreground" if self._has_processes(sid) else f"see {log}"
+                raise ServiceError(f"{sid}: exited right after its start{_last_log_line(log, log_start)}; {advice}")
 
-    def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
+    def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
         """Send SIGTERM to all processes of the service, and SIGKILL after the timeout; then await its side effects."""
         timeout_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s) if timeout_s is None else timeout_s
         with as_service_error(sid), self._start_stop_lock(sid, timeout_s + KILL_WAIT_S + START_STOP_WAIT_S):
@@ -164,24 +171,20 @@ class ProcessDriver(ServiceDriver):
             footprint.begin_stop(processes.find_pids())
             was_orderly = processes.terminate(timeout_s)
             _reap()
-            footprint.finish_stop(until_s, was_orderly=was_orderly)
+            return [processes.observe(), *footprint.finish_stop(until_s, was_orderly=was_orderly)]
 
-    def kill(self, sid: str, config: Config) -> None:
+    def kill(self, sid: str, config: Config) -> Observations:
         """See :meth:`ServiceDriver.kill`. Does not wait for other starters and stoppers."""
         with as_service_error(sid):
             processes = ServiceProcesses(self.home, sid)
             processes.restore_mark()
             processes.kill()
             _reap()
-            self._footprint(sid, config).finish_stop(now_s(), was_orderly=False)
+            return [processes.observe(), *self._footprint(sid, config).finish_stop(now_s(), was_orderly=False)]
 
     def find_output(self, sid: str, config: Config) -> Path:
         """Return the file with its standard output and standard error."""
         return self._file(sid, ".log")
-
-    def migrate(self, sid: str, config: Config, target: str) -> bool:
-        """Return False: a plain process cannot be migrated."""
-        return False
 
     # ------------------------------------------------------------------------------------------------- names and locks
 

@@ -31,16 +31,6 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 from hacore.documents.schema import STALE_LOCKS
-from hacore.drivers.services.base import (
-    Config,
-    Containment,
-    MoveFailedError,
-    NoSuchServiceError,
-    ServiceDriver,
-    ServiceError,
-    Starters,
-    as_service_error,
-)
 from hacore.drivers.services.execution.helper_process import HelperTimeoutError, ProcessResult, run
 from hacore.drivers.services.execution.operation import wait_until
 from hacore.drivers.services.execution.orphans import MUST_FINISH_VARIABLE
@@ -51,10 +41,29 @@ from hacore.drivers.services.execution.proxmox_tasks import (
     signal_tasks,
     wait_for_tasks,
 )
-from hacore.drivers.services.settings import get_duration_s, validate_durations, validate_keys
+from hacore.drivers.services.settings import validate_durations, validate_keys
+from hacore.evidence.observations import (
+    MainProcess,
+    Observations,
+    PendingStart,
+    Processes,
+    Report,
+)
+from hacore.evidence.verdicts import YES, judge_end
 from hacore.linux import process_search
 from hacore.linux.control_group import find_root
 from hacore.linux.procfs import Process, send_signal
+from hacore.operations.config import Config, get_duration_s
+from hacore.operations.driver import (
+    Containment,
+    Inspectable,
+    Lockable,
+    Migratable,
+    Registered,
+    Starters,
+)
+from hacore.operations.errors import MoveFailedError, NoSuchServiceError, ServiceError, as_service_error
+from hacore.operations.service import require_end
 from hacore.protocol.requests import Busy
 
 PVE_ROOT = Path("/etc/pve")
@@ -73,7 +82,7 @@ REMOVE_LOCK_SCRIPT = r"""sed '/^\[/,$!{/^lock:/d}' "$0" > "$0.tmp.$$" && mv "$0.
 """``qm unlock`` works only on the node that has the file. The sections of snapshots are left as they are."""
 
 
-class _Guest(ServiceDriver):
+class _Guest(Inspectable, Lockable, Migratable, Registered):
     """Base class of virtual machines and containers."""
 
     is_identified_by_config = False
@@ -125,17 +134,22 @@ class _Guest(ServiceDriver):
         starter = f"Proxmox starts it when its node boots; run {self.tool} set {_guest_id(sid)} --onboot 0"
         return Starters(("its setting onboot",), (starter,) if ["onboot:", "1"] in settings else ())
 
-    def probe(self, sid: str, config: Config) -> bool:
-        """See :meth:`ServiceDriver.probe`. True in any state but ``stopped``, and during a start or an incoming
-        migration."""
+    def observe(self, sid: str, config: Config) -> Observations:
+        """Return a start in progress, or else the guest's control group and its status. Only ``stopped`` is stopped."""
         number = _guest_id(sid)
         with as_service_error(sid):
             processes = process_search.running_processes().values()
             if any(self._is_starter(number, process) for process in processes):
-                return True
+                return [PendingStart()]
             if process_search.in_cgroup(processes, self.cgroup.format(number)):
-                return True
-        return self._find_node(sid) == self.node and self._status(sid) != "stopped"
+                return [MainProcess(is_alive=True)]
+        if self._find_node(sid) != self.node:
+            return [Processes("")]
+        status = self._status(sid)
+        return [Processes(""), Report("stopped" if status == "stopped" else "running", f"it is {status}")]
+
+    def _has_ended(self, sid: str, config: Config) -> bool:
+        return judge_end(self.observe(sid, config)).answer is YES
 
     def find_control_group(self, sid: str, config: Config) -> Path | None:
         return (root := find_root()) and root / self.cgroup.format(_guest_id(sid)).removeprefix("/")
@@ -147,32 +161,29 @@ class _Guest(ServiceDriver):
         numbers = {"memory": 512, "cores": self.default_cores, "sockets": 1} | {key: int(text) for key, text in found}
         return numbers["cores"] * numbers["sockets"], numbers["memory"] << 20
 
-    def probe_copy(self, sid: str, config: Config) -> bool:
-        """Return False: Proxmox runs a guest only where its configuration is, or is migrating to. That is no copy."""
-        return False
+    def glance(self, sid: str, config: Config) -> Observations:
+        """Return nothing: Proxmox runs a guest only where its configuration is, or is migrating to. That is no copy."""
+        return []
 
     def start(self, sid: str, config: Config) -> None:
         """Start the guest, whose configuration must be on this node."""
-        if self.probe(sid, config):
-            return
-        with self.refusing_starters(sid, config):
+        if self._has_ended(sid, config):
             self._run_tool(sid, get_duration_s(config, "start_timeout_s", START_TIMEOUT_S), "start")
 
-    def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
+    def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
         """Shut the guest down, and power it off after the timeout, unless an operation has begun meanwhile."""
         if timeout_s is None:
             timeout_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s)
-        if not self.probe(sid, config):
-            return
-        if timeout_s > 0:
+        if timeout_s > 0 and not self._has_ended(sid, config):
             with suppress(ServiceError):  # if it fails, the guest is stopped by force below
                 self._shut_down(sid, f"{math.ceil(timeout_s)}", timeout_s + CALL_TIMEOUT_S)
-        if self.probe(sid, config):
-            if operation := self._find_operation(sid, self.node):
-                raise ServiceError(f"{sid}: it is not powered off during its {operation}")
-            self._run_tool(sid, KILL_WAIT_S, "stop", "--skiplock", "1")
-        if not wait_until(lambda: not self.probe(sid, config), KILL_WAIT_S, POLL_INTERVAL_S):
-            raise ServiceError(f"{sid}: {self.tool} has stopped it, but some of its processes still run on {self.node}")
+        if judge_end(observations := self.observe(sid, config)).answer is YES:
+            return observations
+        if operation := self._find_operation(sid, self.node):
+            raise ServiceError(f"{sid}: it is not powered off during its {operation}")
+        self._run_tool(sid, KILL_WAIT_S, "stop", "--skiplock", "1")
+        wait_until(lambda: self._has_ended(sid, config), KILL_WAIT_S, POLL_INTERVAL_S)
+        return [Report("stopped", f"{self.tool} has stopped it"), *self.observe(sid, config)]
 
     def _shut_down(self, sid: str, seconds: str, limit_s: float) -> None:
         try:
@@ -181,7 +192,7 @@ class _Guest(ServiceDriver):
             if "lock" in self._read_settings(sid, self.node) and not self._find_operation(sid, self.node):
                 run(sid, self.locked_shutdown.format(_guest_id(sid), seconds).split(), limit_s)
 
-    def kill(self, sid: str, config: Config) -> None:
+    def kill(self, sid: str, config: Config) -> Observations:
         """Kill the guest's tasks and its control group, then power it off. Raises while Proxmox migrates it."""
         number = _guest_id(sid)
         with as_service_error(sid):
@@ -193,7 +204,7 @@ class _Guest(ServiceDriver):
         for task in tasks:
             if task.operation == "migration" or not wait_for_tasks([task], KILL_WAIT_S):
                 raise ServiceError(f"{sid}: its {task.operation} is still in progress (process {task.process.pid})")
-        self.stop(sid, config, 0)
+        return self.stop(sid, config, 0)
 
     def migrate(self, sid: str, config: Config, target: str) -> bool:
         """Migrate the guest; True if its configuration is on ``target`` and no part of it runs here."""
@@ -204,7 +215,7 @@ class _Guest(ServiceDriver):
             if self.find_lock(sid, config, ()) or self._find_node(sid) != self.node:
                 raise
             raise MoveFailedError(str(problem)) from problem
-        return self._find_node(sid) == target and not self.probe(sid, config)
+        return self._find_node(sid) == target and self._has_ended(sid, config)
 
     def _is_starter(self, number: str, process: Process) -> bool:
         """Whether the process is the tool or the Proxmox task that starts the guest."""
@@ -217,7 +228,7 @@ class _Guest(ServiceDriver):
     # ---------------------------------------------------------------------------------------------------------- locks
 
     def find_lock(self, sid: str, config: Config, released_by: Collection[str]) -> Busy | None:
-        """See :meth:`ServiceDriver.find_lock`."""
+        """See :meth:`Lockable.find_lock`."""
         owner = self._find_node(sid) if released_by else ""
         node, lock = owner if owner in released_by else self.node, ""
         with suppress(ServiceError):  # the file may be elsewhere, and tasks are found without it
@@ -264,14 +275,14 @@ class _Guest(ServiceDriver):
     # ---------------------------------------------------------------------------------------------------------- disks
 
     def has_local_data(self, sid: str, config: Config) -> bool:
-        """See :meth:`ServiceDriver.has_local_data`."""
+        """See :meth:`Migratable.has_local_data`."""
         disks = self._list_local_disks(sid, self.node) if self._find_node(sid) == self.node else {}
         if path := next((disk for disk in disks if disk.startswith("/")), ""):
             raise MoveFailedError(f"{sid}: {path} cannot be moved; if all nodes share it, give it the option shared=1")
         return bool(disks)
 
     def check_recovery(self, sid: str, config: Config) -> str:
-        """See :meth:`ServiceDriver.check_recovery`."""
+        """See :meth:`Inspectable.check_recovery`."""
         owner = self._find_node(sid)
         if not owner:
             raise NoSuchServiceError(f"{sid}: no node has a guest of this type with this id; see `{self.tool} list`")
@@ -404,7 +415,7 @@ class ContainerDriver(_Guest):
 
     def migrate(self, sid: str, config: Config, target: str) -> bool:
         """Stop the container and move it; the LRM of the target starts it there."""
-        self.stop(sid, config, None)
+        require_end(sid, self.stop(sid, config, None))
         return super().migrate(sid, config, target)
 
 

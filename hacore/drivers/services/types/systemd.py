@@ -27,26 +27,31 @@ import time
 from pathlib import Path
 from typing import ClassVar
 
-from hacore.drivers.services.base import (
-    Config,
-    Containment,
-    ServiceBrokenError,
-    ServiceDriver,
-    ServiceError,
-    Starters,
-    as_service_error,
-)
 from hacore.drivers.services.effects import starters
 from hacore.drivers.services.effects.footprint import Footprint
 from hacore.drivers.services.effects.side_effects import TICK_S
 from hacore.drivers.services.execution import systemctl, unit_hold
-from hacore.drivers.services.execution.operation import pause, wait_until
+from hacore.drivers.services.execution.operation import pause
 from hacore.drivers.services.execution.systemctl import STARTER_PROPERTIES, UnitProperties
-from hacore.drivers.services.settings import get_duration_s, validate_durations, validate_keys
+from hacore.drivers.services.settings import validate_durations, validate_keys
+from hacore.evidence.observations import (
+    MainProcess,
+    Observations,
+    PendingStart,
+    Report,
+)
 from hacore.linux import process_search, procfs
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import ControlGroup, find_root
 from hacore.linux.procfs import Process
+from hacore.operations.config import Config, get_duration_s
+from hacore.operations.driver import (
+    Adoptable,
+    Containment,
+    Inspectable,
+    Starters,
+)
+from hacore.operations.errors import ServiceError, as_service_error
 from hacore.protocol.requests import EmitEvent
 
 START_WAIT_S = 10.0
@@ -75,6 +80,7 @@ _PROPERTIES = (
     "ActiveState",
     "SubState",
     "Job",
+    "MainPID",
     "Slice",
     "Result",
     "NRestarts",
@@ -97,14 +103,13 @@ _PROPERTIES = (
 )
 
 
-class SystemdDriver(ServiceDriver):
+class SystemdDriver(Adoptable, Inspectable):
     """Manages the ``unit`` services of one node."""
 
     usage = (
         "unit:NAME   the systemd unit NAME.service; disable it, so that only hacore starts it",
         "              unit",
     )
-    can_migrate = False
     is_identified_by_config = True
     stop_timeout_s: ClassVar[float] = 90.0
 
@@ -150,31 +155,26 @@ class SystemdDriver(ServiceDriver):
             started = starters.check_workloads(self._footprint(sid, properties).list_own_workloads())
         return Starters.join([_check_systemd_starters(properties), named, started])
 
-    def probe(self, sid: str, config: Config) -> bool:
-        """See :meth:`ServiceDriver.probe`. Also true while systemd starts the unit, or has a job queued to do so."""
+    def observe(self, sid: str, config: Config) -> Observations:
+        """Return systemd's report, and for a unit that is down, its side effects."""
         unit = unit_name(sid, config)
-        with as_service_error(sid):
-            properties = _read_properties(sid, unit)
-            if properties["ActiveState"] == "deactivating" or properties["SubState"].startswith("auto-restart"):
-                raise ServiceBrokenError(f"{sid}: {unit} has ended, and is {properties['SubState']}")
-            if _has_just_restarted(properties):
-                raise ServiceBrokenError(f"{sid}: {unit} has ended, and systemd restarted it; see journalctl -u {unit}")
-            if not _is_down(properties):
-                return True
-            footprint = self._footprint(sid, properties)
-            if failure := _find_failed_stop(properties, footprint):
-                raise ServiceBrokenError(f"{sid}: {failure}")
-            footprint.require_no_remains()
-            return False
+        properties = _read_properties(sid, unit)
+        if properties["ActiveState"] == "deactivating" or properties["SubState"].startswith("auto-restart"):
+            return [Report("failed", f"{unit} has ended, and is {properties['SubState']}")]
+        if _has_just_restarted(properties):
+            return [Report("failed", f"{unit} has ended, and systemd restarted it; see journalctl -u {unit}")]
+        if _has_pending_job(properties):
+            return [PendingStart()]
+        if not _is_down(properties):
+            return [MainProcess(is_alive=True, pid=int(properties["MainPID"] or 0))]
+        footprint = self._footprint(sid, properties)
+        if failure := _find_failed_stop(properties, footprint):
+            return [Report("failed", failure)]
+        return [Report("stopped"), *footprint.list_leftovers()]
 
     def find_control_group(self, sid: str, config: Config) -> Path | None:
         root, paths = find_root(), _cgroup_paths(_read_properties(sid, unit_name(sid, config)))
         return root and next(filter(Path.exists, (root / path.removeprefix("/") for path in paths)), None)
-
-    def list_main_pids(self, sid: str, config: Config) -> list[int]:
-        """Return the unit's main process, if it has one."""
-        (properties,) = systemctl.show(sid, [unit_name(sid, config)], ["MainPID"])
-        return [pid] if (pid := int(properties["MainPID"] or 0)) else []
 
     def start(self, sid: str, config: Config) -> None:
         """Start the unit; returns once it has been up for MIN_UPTIME_S, or after START_WAIT_S."""
@@ -183,10 +183,9 @@ class SystemdDriver(ServiceDriver):
             properties = _read_properties(sid, unit)
             if not _is_down(properties):
                 return
-            with self.refusing_starters(sid, config):
-                if properties["ActiveState"] == "failed" or _has_restarts(properties):
-                    systemctl.call(sid, "reset-failed", unit)  # hacore counts failures, not systemd
-                self._start_unit(sid, properties)
+            if properties["ActiveState"] == "failed" or _has_restarts(properties):
+                systemctl.call(sid, "reset-failed", unit)  # hacore counts failures, not systemd
+            self._start_unit(sid, properties)
             properties = _read_properties(sid, unit)
             if _is_down(properties):
                 raise ServiceError(
@@ -218,13 +217,7 @@ class SystemdDriver(ServiceDriver):
                 footprint.exclude_period(began_s, waited_until_s)
             footprint.settle(lambda: _list_pids(properties), MIN_UPTIME_S)
 
-    def wait_for_start(self, sid: str, config: Config, within_s: float) -> bool:
-        """Wait until systemd has finished starting the unit, successfully or not; False after ``within_s``."""
-        unit = unit_name(sid, config)
-        with as_service_error(sid):
-            return wait_until(lambda: not _has_pending_job(_read_properties(sid, unit)), within_s, POLL_INTERVAL_S)
-
-    def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
+    def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
         """Stop the unit with systemd, kill its remaining processes after the timeout, and await its side effects."""
         unit = unit_name(sid, config)
         if timeout_s is None:
@@ -248,9 +241,9 @@ class SystemdDriver(ServiceDriver):
                 if now_s() >= kill_s or properties["ActiveState"] in _STOPPED_STATES:
                     _kill_remaining(properties)
                 pause(POLL_INTERVAL_S)
-            _finish_stop(sid, properties, footprint, kill_s)
+            return _finish_stop(properties, footprint, kill_s)
 
-    def kill(self, sid: str, config: Config) -> None:
+    def kill(self, sid: str, config: Config) -> Observations:
         """Stop the unit, and kill its processes as soon as systemd has sent them SIGTERM.
 
         Not earlier, because systemd may then skip ``ExecStop=``. Stop commands must finish: they may end something
@@ -273,15 +266,11 @@ class SystemdDriver(ServiceDriver):
                         procfs.send_signal(process, signal.SIGKILL)
                 pause(POLL_INTERVAL_S / 10)
                 remaining = _remaining_processes(properties)
-            _finish_stop(sid, properties, footprint, now_s())
+            return _finish_stop(properties, footprint, now_s())
 
     def find_output(self, sid: str, config: Config) -> str:
         """Return the unit's name."""
         return unit_name(sid, config)
-
-    def migrate(self, sid: str, config: Config, target: str) -> bool:
-        """Return False: a unit cannot be migrated."""
-        return False
 
     def _footprint(self, sid: str, properties: UnitProperties) -> Footprint:
         return Footprint(self.home, sid, _join_start_commands(properties))
@@ -357,12 +346,13 @@ def _find_failed_stop(properties: UnitProperties, footprint: Footprint) -> str:
     return footprint.stop_failure
 
 
-def _finish_stop(sid: str, properties: UnitProperties, footprint: Footprint, until_s: float) -> None:
-    """Raise :class:`ServiceError` unless the stop of a unit that is down has succeeded."""
+def _finish_stop(properties: UnitProperties, footprint: Footprint, until_s: float) -> Observations:
+    """Return the observations after the stop of a unit that is down."""
     if failure := _find_failed_stop(properties, footprint):
         footprint.record_stop_failure(failure)  # systemd may drop the status of commands when it reloads
-        raise ServiceError(f"{sid}: {failure}")
-    footprint.finish_stop(until_s, was_orderly=now_s() < until_s and properties["Result"] != "timeout")
+        return [Report("failed", failure)]
+    was_orderly = now_s() < until_s and properties["Result"] != "timeout"
+    return [Report("stopped"), *footprint.finish_stop(until_s, was_orderly=was_orderly)]
 
 
 def _list_pids(properties: UnitProperties) -> list[int]:

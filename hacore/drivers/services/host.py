@@ -1,0 +1,61 @@
+"""This machine as the host of operations on services."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from pathlib import Path
+
+from hacore.drivers.services import registry
+from hacore.drivers.services.effects.storage_flush import flush_shared_file_systems
+from hacore.drivers.services.execution.operation import pause
+from hacore.drivers.services.started_configs import StartedConfigs
+from hacore.evidence.observations import Observations, Report
+from hacore.linux.clock import now_s
+from hacore.operations.config import Config, Member
+from hacore.operations.driver import ServiceDriver
+from hacore.operations.host import ServiceHost
+from hacore.operations.service import Service
+from hacore.protocol.requests import EmitEvent
+
+
+class LocalHost(ServiceHost):
+    """The node ``node``, whose files are below ``home``. It has no log and no store; an LRM adds both."""
+
+    started: StartedConfigs
+
+    def __init__(self, home: Path, node: str) -> None:
+        self.home, self.node = home.resolve(), node
+        self.started = StartedConfigs(self.home)
+
+    def list_members(self, sid: str, config: Config) -> list[Member]:
+        return registry.list_members(sid, config)
+
+    def list_exclusive_uses(self, sid: str, config: Config) -> list[str]:
+        return registry.list_exclusive_uses(sid, config)
+
+    def get_driver(self, sid: str) -> ServiceDriver:
+        return registry.find_driver(sid)(self.home, self.node, self.emit)
+
+    def observe_storage(self, sid: str) -> Observations:
+        flush_shared_file_systems(sid)
+        return [Report("stopped")]
+
+    def require_current(self, members: Iterable[Member]) -> None:
+        """Check nothing, because only the store shows which replica is current."""
+
+    def read_clock_s(self) -> float:
+        return now_s()
+
+    def pause(self, duration_s: float) -> None:
+        pause(duration_s)
+
+    def emit(self, event: EmitEvent) -> None:
+        """Discard the event."""
+
+    def report_problem(self, sid: str, problem: Exception) -> None:
+        """Discard the problem."""
+
+
+def open_service(sid: str, config: Config, home: Path, node: str) -> Service:
+    """Return a service of the node whose files are below ``home``. Raises :class:`ServiceError`."""
+    return Service(LocalHost(home, node), sid, config)

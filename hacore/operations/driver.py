@@ -1,0 +1,257 @@
+"""The interface that every type of service implements, and the capabilities that some types add.
+
+A driver observes and acts, but concludes nothing: it returns :mod:`hacore.evidence.observations`, from which
+:mod:`hacore.evidence.verdicts` decides whether the service works, and whether it has ended. Each method may raise
+:class:`ServiceError`; that never counts as an end.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Collection, Iterable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import ClassVar
+
+from hacore.documents.replicas import ReplicaReport
+from hacore.evidence.observations import Observations
+from hacore.operations.config import Config, Member
+from hacore.operations.errors import ServiceError
+from hacore.protocol.requests import Busy, EmitEvent
+
+
+@dataclass(frozen=True)
+class Containment:
+    """Whether the kernel can show that a service has ended."""
+
+    is_contained: bool
+    reason: str
+    """The evidence, or what could survive a kill unnoticed: a clause for operators, without the service's id."""
+
+
+@dataclass(frozen=True)
+class Starters:
+    """The result of a search for anything but hacore that would start a service on this node."""
+
+    checked: tuple[str, ...]
+    """What was searched, such as "systemd's dependencies". Nothing is known about other starters."""
+    found: tuple[str, ...]
+    """Each starter, and how to disable it: clauses for operators, without the service's id."""
+    stop_commands: tuple[tuple[str, ...], ...] = ()
+    """A command for each container or guest that has such a starter, and is running."""
+
+    @classmethod
+    def join(cls, searches: Iterable[Starters]) -> Starters:
+        """Return the result of all these searches, without duplicates."""
+        results = list(searches)
+        checked = dict.fromkeys(place for result in results for place in result.checked)
+        found = dict.fromkeys(starter for result in results for starter in result.found)
+        commands = dict.fromkeys(command for result in results for command in result.stop_commands)
+        return cls(tuple(checked), tuple(found), tuple(commands))
+
+    def explain(self, sid: str) -> str:
+        """Return why the service is refused; "" if no starter was found."""
+        return f"{sid}: only hacore may start it, but {'; '.join(self.found)}" if self.found else ""
+
+
+class ServiceType(ABC):
+    """The statements about a type of service that are the same on all nodes. A group has nothing else."""
+
+    usage: ClassVar[tuple[str, ...]]
+    """The lines of `hacore add --help`: what a service of this type is, and its settings."""
+    is_identified_by_config: ClassVar[bool]
+    """Whether the configuration determines which instance is managed. Otherwise the id alone does, and determines the
+    exclusive uses, too."""
+
+    @staticmethod
+    def list_members(sid: str, config: Config) -> list[Member]:
+        """Return the services that this one consists of, in start order."""
+        return [Member(sid, config)]
+
+    @staticmethod
+    @abstractmethod
+    def validate(sid: str, config: Config) -> None:
+        """Raise :class:`ServiceError`, with a one-line message, if the service could never be started."""
+
+    @staticmethod
+    @abstractmethod
+    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
+        """Return what no other service may manage, such as ``nginx.service``, an address or a disk.
+
+        Does no input or output, so all nodes get the same answer.
+        """
+
+
+class ServiceDriver(ServiceType):
+    """Manages the services of one type on one node. Several threads and processes may call it at the same time.
+
+    No answer on which safety depends has a default, so a driver that omits one cannot be loaded.
+    """
+
+    stop_timeout_s: ClassVar[float]
+    """How long a service may take to stop before it is killed, if neither request nor configuration sets a timeout."""
+
+    def __init__(self, home: Path, node: str, emit: Callable[[EmitEvent], None] = lambda _: None) -> None:
+        """Manage the services of ``node``, whose files are below the resolved path ``home``. ``emit`` logs events."""
+        self.home, self.node, self.emit = home, node, emit
+
+    @abstractmethod
+    def observe(self, sid: str, config: Config) -> Observations:
+        """Return what this node shows of the service, without starting or stopping anything.
+
+        Once an observation shows that the service runs, those that only search for its remains may be left out.
+        """
+
+    def glance(self, sid: str, config: Config) -> Observations:
+        """Return the cheap part of :meth:`observe`, on a node where the service does not belong.
+
+        A service that shows in it is stopped as a second copy. It is never taken as evidence of an end.
+        """
+        return self.observe(sid, config)
+
+    @abstractmethod
+    def start(self, sid: str, config: Config) -> None:
+        """Start the service unless it is running; return as soon as the start is in progress."""
+
+    @abstractmethod
+    def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
+        """Stop the service, by force after ``timeout_s`` seconds (None: the timeout in the service's configuration).
+
+        Returns the observations afterwards. They must cover all that the service may have left.
+        """
+
+    @abstractmethod
+    def kill(self, sid: str, config: Config) -> Observations:
+        """Send SIGKILL to the service at once, release what it holds without processes; return like :meth:`stop`."""
+
+    @staticmethod
+    @abstractmethod
+    def can_continue_elsewhere(sid: str, config: Config) -> bool:
+        """Whether another daemon or node may complete an interrupted start or migration, despite :meth:`kill`."""
+
+    @abstractmethod
+    def check_containment(self, sid: str, config: Config) -> Containment:
+        """Return whether :meth:`kill` can show the end of the service. Otherwise only a reset of the node can.
+
+        Changes nothing, and works whether or not the service runs. An error counts as not contained.
+        """
+
+    @abstractmethod
+    def check_starters(self, sid: str, config: Config) -> Starters:
+        """Search for anything else that would start the service here. A start is refused if there is any."""
+
+    def list_probed_names(self, sid: str, config: Config) -> list[str]:
+        """Return what :meth:`observe` recognizes the service by. It cannot tell apart services that share a name."""
+        return [sid, *self.list_exclusive_uses(sid, config)]
+
+
+# ------------------------------------------------------------------------------------------- optional capabilities
+
+
+class Adoptable(ServiceDriver):
+    """A start records something that a service also needs if it was found running."""
+
+    @abstractmethod
+    def adopt(self, sid: str, config: Config) -> None:
+        """Record that for a service that was found running."""
+
+
+class Lockable(ServiceDriver):
+    """Operations outside hacore, such as backups, may lock the service. It is left alone meanwhile."""
+
+    @abstractmethod
+    def find_lock(self, sid: str, config: Config, released_by: Collection[str]) -> Busy | None:
+        """Return the lock, here or where :meth:`Registered.take_over` would take the service from. Changes nothing."""
+
+    def abort_operation(self, sid: str, config: Config) -> None:
+        """End the operations on the service, for a shutdown of this node."""
+
+    def remove_lock(self, sid: str, config: Config) -> None:
+        """Remove a lock that no operation holds, after fencing. Raises :class:`ServiceError` if a lock remains."""
+        if busy := self.find_lock(sid, config, ()):
+            raise ServiceError(f"{sid}: hacore cannot remove its lock '{busy.operation}'")
+
+
+class Migratable(ServiceDriver):
+    """The old node moves the service, or its data, to the new one."""
+
+    can_migrate: ClassVar[bool]
+    """Whether :meth:`migrate` moves a service while it runs."""
+
+    @abstractmethod
+    def migrate(self, sid: str, config: Config, target: str) -> bool:
+        """Migrate the service to the node ``target``; True if it is there now, and no longer runs here.
+
+        :class:`MoveFailedError` is like False, with a reason. After any other error the service may be on either node,
+        so the migration is repeated until that is known.
+        """
+
+    def has_local_data(self, sid: str, config: Config) -> bool:
+        """Whether the stopped service must be moved with :meth:`migrate`, because its data is on this node only.
+
+        Raises :class:`MoveFailedError` if that data cannot be moved.
+        """
+        return False
+
+
+class Registered(ServiceDriver):
+    """The service belongs to one node outside hacore, too. ``released_by``: the nodes on which hacore has ended it."""
+
+    @abstractmethod
+    def find_holder(self, sid: str, config: Config, released_by: Collection[str]) -> str:
+        """Return the other node with which the service is registered, and on which it may run; else ""."""
+
+    @abstractmethod
+    def take_over(self, sid: str, config: Config, released_by: Collection[str]) -> None:
+        """Register the service with this node, before its start. Raises :class:`ServiceError` if it has a holder."""
+
+
+class Replicated(ServiceDriver):
+    """The service's data has a replica on each of two nodes."""
+
+    @staticmethod
+    @abstractmethod
+    def list_replicas(sid: str, config: Config) -> list[str]:
+        """Return the exclusive uses that are replicated. Does no input or output."""
+
+    @abstractmethod
+    def read_replica(self, sid: str, config: Config) -> ReplicaReport | None:
+        """Return this node's view of the data, wherever the service runs; None if it has no replica. Is cheap."""
+
+    @abstractmethod
+    def repeat_claim(self, sid: str, config: Config) -> None:
+        """Make a device that still waits for a claim request it again, unless it is doing so.
+
+        Called when I/O is suspended although this node has the only current replica.
+        """
+
+
+class SelfChecking(ServiceDriver):
+    """The service may bring a health check along, as the image of a container does."""
+
+    @abstractmethod
+    def find_health_check(self, sid: str, config: Config) -> Config:
+        """Return its settings; {} if there is none. A configured check replaces it. Called at each probe."""
+
+
+class Inspectable(ServiceDriver):
+    """Answers for operators and for placement. Safety depends on none of them, so each has a default."""
+
+    def check_prerequisites(self, sid: str, config: Config) -> None:
+        """Raise :class:`ServiceError` if this node lacks something for a start, such as an image."""
+
+    def check_recovery(self, sid: str, config: Config) -> str:
+        """Return what prevents a recovery without a loss of data; else "". Raises :class:`NoSuchServiceError`."""
+        return ""
+
+    def find_output(self, sid: str, config: Config) -> Path | str | None:
+        """Return the service's log file, or the systemd unit or FIELD=VALUE of its lines in the journal; else None."""
+        return None
+
+    def find_control_group(self, sid: str, config: Config) -> Path | None:
+        """Return the directory of the control group that shows the service's usage."""
+        return None
+
+    def read_size(self, sid: str, config: Config) -> tuple[float, int] | None:
+        """Return the processors (0 for all) and bytes of memory that are configured for the service outside hacore."""
+        return None

@@ -1,0 +1,106 @@
+"""The parts of a node that operations on services use. A real node and the simulator each provide them."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterable
+from contextlib import AbstractContextManager, nullcontext
+
+from hacore.evidence.observations import Observations
+from hacore.operations.config import Config, Member
+from hacore.operations.driver import ServiceDriver
+from hacore.protocol.requests import EmitEvent, Job
+
+
+class StartRecords(ABC):
+    """The configuration with which each service of a node was started, and the started members of its groups.
+
+    Services must be probed, stopped and moved with the configuration with which they were started. An OCF agent that
+    gets another address or data directory reports that nothing runs, while the old instance does. So the record is
+    written before the start, and is removed only after a stop, kill or migration that succeeded, or a start that was
+    refused. While it exists, the service does not count as stopped on this node.
+
+    Records are valid for one boot, because nothing survives a reboot.
+    """
+
+    @abstractmethod
+    def read(self, sid: str) -> Config | None:
+        """Return the recorded configuration; None if there is none of this boot. Raises :class:`ServiceError`."""
+
+    @abstractmethod
+    def write(self, sid: str, config: Config) -> None:
+        """Replace the record. Raises :class:`ServiceError`; the record counts all the same until this process ends."""
+
+    @abstractmethod
+    def remove(self, sid: str) -> None:
+        """Remove the record, if there is one."""
+
+    @abstractmethod
+    def is_saved(self, sid: str) -> bool:
+        """Whether the next LRM would read the same record."""
+
+    @abstractmethod
+    def locate(self, sid: str) -> str:
+        """Return the place of the record, for an operator who must delete it."""
+
+    @abstractmethod
+    def list_sids(self) -> list[str]:
+        """Return the services that have a record, which may be one of an earlier boot."""
+
+    @abstractmethod
+    def is_member_started(self, member: Member) -> bool:
+        """Whether the member was started or found in this boot, and was not stopped since; True in doubt."""
+
+    @abstractmethod
+    def write_member(self, member: Member) -> None:
+        """Record the start of a member. Raises :class:`ServiceError`."""
+
+    @abstractmethod
+    def remove_member(self, member: Member) -> None:
+        """Record the end of a member."""
+
+
+class ServiceHost(ABC):
+    """A node, as far as operations on its services depend on it."""
+
+    started: StartRecords
+
+    @abstractmethod
+    def list_members(self, sid: str, config: Config) -> list[Member]:
+        """Return the members of a group in start order, or else the service itself. Raises :class:`ServiceError`."""
+
+    @abstractmethod
+    def list_exclusive_uses(self, sid: str, config: Config) -> list[str]:
+        """Return the id of the service, and what no other service may manage."""
+
+    @abstractmethod
+    def get_driver(self, sid: str) -> ServiceDriver:
+        """Return the driver of a service that is no group. Raises :class:`ServiceError`."""
+
+    @abstractmethod
+    def observe_storage(self, sid: str) -> Observations:
+        """Wait for the writes that a stopped service may have left; return those that may still be pending."""
+
+    @abstractmethod
+    def require_current(self, members: Iterable[Member]) -> None:
+        """Raise :class:`StartRefusedError` if members must not start here, because their data may be outdated."""
+
+    @abstractmethod
+    def read_clock_s(self) -> float:
+        """Return the node's CLOCK_BOOTTIME."""
+
+    @abstractmethod
+    def pause(self, duration_s: float) -> None:
+        """Wait, unless the operation is cancelled."""
+
+    @abstractmethod
+    def emit(self, event: EmitEvent) -> None:
+        """Log an event."""
+
+    @abstractmethod
+    def report_problem(self, sid: str, problem: Exception) -> None:
+        """Show operators an error that is part of an answer."""
+
+    def take_turn(self, job: Job) -> AbstractContextManager[object]:
+        """Return a context that limits how many probes run at the same time."""
+        return nullcontext()

@@ -1,0 +1,296 @@
+"""Answer the requests of a worker (:mod:`hacore.daemons.worker`): probe, start, stop, move and unlock its service."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+
+from hacore.documents.checks import UNHEALTHY
+from hacore.evidence.health import HealthTracker, find_last_to_start
+from hacore.evidence.verdicts import Context, GroupFinding
+from hacore.operations.config import Config, possible_configs, split_config, with_timeouts_of
+from hacore.operations.driver import Lockable
+from hacore.operations.errors import MoveFailedError, NotInstalledError, ServiceError, StartRefusedError
+from hacore.operations.host import ServiceHost
+from hacore.operations.service import Service, require_end
+from hacore.protocol.requests import (
+    WHOLE,
+    AbortOperation,
+    Busy,
+    Job,
+    Migrate,
+    Observation,
+    Probe,
+    RemoveLock,
+    RestartMembers,
+    Start,
+    Stop,
+)
+
+PROBE_TRIES = 3
+PROBE_RETRY_DELAY_S = 1.0
+
+
+class JobOperations:
+    """The operations of one worker. ``health`` and ``silent`` are shared by all workers of an LRM.
+
+    ``silent`` has the services that have failed because their monitor kept timing out, and has not answered since.
+    """
+
+    def __init__(self, host: ServiceHost, health: HealthTracker, silent: set[str], job: Job) -> None:
+        self._host, self._health, self._silent, self._job, self._sid = host, health, silent, job, job.sid
+        self._has_stopped = False
+        """Whether the last change by this worker was a stop that has verified the end of the service."""
+        self.main_pids: list[int] = []
+        """The main processes as of the last probe."""
+
+    # ------------------------------------------------------------------------------------------------------- probe
+
+    def probe(self, _: Probe) -> Observation:
+        """See :class:`Probe`. Raises :class:`ServiceError` if the state is unknown."""
+        job = self.add_own_checks()
+        # An operation may begin or end during the probe, so a lock is searched for before it, and in doubt after.
+        with self._host.take_turn(job):
+            found = self._probe_locked(busy) if (busy := self._find_lock()) else None
+        if found is None and (found := self._probe_unlocked(job)).state != "running":
+            with self._host.take_turn(job):
+                found = replace(found, busy=self._find_lock())
+        if found.busy:
+            found = self._assess(job, job.config, found)
+        return self._add_local_data(found) if job.target else found
+
+    def add_own_checks(self) -> Job:
+        """Return the job with the health checks that its running parts have brought along."""
+        with suppress(ServiceError):
+            if checks := self._open(self._job.config).find_health_checks():
+                return replace(self._job, checks={**checks, **self._job.checks})
+        return self._job
+
+    def find_holder(self) -> str:
+        """See :attr:`Outcome.holder`. Raises :class:`ServiceError`."""
+        if self._host.started.read(self._sid) is not None:
+            return ""
+        with self._host.take_turn(self._job):
+            return self._open(self._job.config).find_holder(self._job.released_by)
+
+    def _find_lock(self) -> Busy | None:
+        with suppress(ServiceError):  # an error counts as no lock, because starts and stops check again
+            return self._open(self._job.config).find_lock(self._job.released_by)
+        return None
+
+    def _add_local_data(self, found: Observation) -> Observation:
+        try:
+            return replace(found, has_local_data=self._open(self._job.config).has_local_data())
+        except MoveFailedError as problem:
+            self._host.report_problem(self._sid, problem)
+            return replace(found, has_local_data=True, is_pinned=True)
+
+    def _probe_locked(self, busy: Busy) -> Observation:
+        """Observe a service that is locked outside hacore. Nothing counts as a failure, and nothing is recorded."""
+        state = "broken" if busy.is_paused else self._observe(self._job.config, Context()).state
+        if state == "running":
+            return Observation("running", busy=busy)
+        has_ended = state == "stopped" and self._read_record() is None
+        return Observation("stopped" if has_ended else "broken", busy=busy)
+
+    def _probe_unlocked(self, job: Job) -> Observation:
+        """Observe the service as it was started, and else as it is configured now; record what is found."""
+        recorded = self._read_record()
+        for config in possible_configs(job.config, recorded):
+            with self._host.take_turn(job), self._explain_outdated(config):
+                found = self._observe_with_retries(job, config, was_started=recorded is not None)
+                observation = self._conclude(job, config, found, was_started=recorded is not None)
+            replaces_record = recorded not in (None, split_config(config)[0])
+            if observation.state == "running" or (observation.state == "broken" and not replaces_record):
+                self._adopt(config, found)
+                return self._assess(job, config, observation)
+        return self._assess(job, job.config, Observation("stopped" if recorded is None else "broken"))
+
+    def _observe_with_retries(self, job: Job, config: Config, *, was_started: bool) -> GroupFinding:
+        """Return the first verdict that is known, because a transient error must not put a service into state error."""
+        context = Context(was_just_stopped=self._has_stopped and self._sid in self._silent)
+        failures: list[GroupFinding] = []
+        while (found := self._observe(config, context)).state == "unknown":
+            failures.append(found)
+            if len(failures) == PROBE_TRIES or self._health.is_unhealthy(job):
+                return next((it for it in reversed(failures) if not it.decisive.is_silent), found)
+            self._host.report_problem(self._sid, ServiceError(found.decisive.explain()))
+            self._host.pause(PROBE_RETRY_DELAY_S)
+            if len(failures) == PROBE_TRIES - 1:  # only now, because an agent may seem to be missing for a moment
+                context = context._replace(was_started=was_started or job.state == "watch")
+        if not context.was_just_stopped:
+            self._silent.discard(self._sid)
+        return found
+
+    def _observe(self, config: Config, context: Context) -> GroupFinding:
+        found = self._open(config).observe(context)
+        self.main_pids = found.list_main_pids()
+        return found
+
+    def _conclude(self, job: Job, config: Config, found: GroupFinding, *, was_started: bool) -> Observation:
+        """Return the state for the worker's table. Raises :class:`ServiceError` if it is unknown."""
+        if found.state == "running" or found.state == "stopped":  # noqa: PLR1714 - mypy needs this form
+            return Observation(found.state)
+        decisive = found.decisive
+        problem = ServiceError(decisive.explain())
+        if decisive.is_silent and (was_started or self._sid in self._silent):
+            self._silent.add(self._sid)
+        elif found.state == "unknown" and not self._health.is_unhealthy(job):
+            raise problem
+        observation = Observation("broken")
+        if found.running and (found.state == "broken" or decisive.is_silent):
+            observation = Observation("broken", decisive.sid, found.position > 0, running_members=found.running)
+            service = self._open(config)
+            was_tried = self._host.started.is_member_started(service.members[found.position])
+            if not was_tried and self._health.has_waited(job, service.member_ids, found.position):
+                return replace(observation, failed_member="", next_member=decisive.sid)
+        self._host.report_problem(self._sid, problem)
+        return observation
+
+    def _assess(self, job: Job, config: Config, found: Observation) -> Observation:
+        """Add the results of the health checks."""
+        judged = self._health.assess(job, self._open(config).member_ids, found, self._host.read_clock_s())
+        for part, health in self._health.report(self._sid).items():
+            if health.state == UNHEALTHY and judged.state == "broken":
+                problem = ServiceError(f"{part or self._sid}: health check failed: {health.reason}")
+                self._host.report_problem(self._sid, problem)
+        # After a change, a former member may belong to another service.
+        return judged if self._is_current(config) else replace(judged, is_repairable=False)
+
+    def _adopt(self, config: Config, found: GroupFinding) -> None:
+        """Record a service that was found here as started, unless the disk has that record."""
+        started, settings = self._host.started, split_config(config)[0]
+        with suppress(ServiceError):
+            if started.read(self._sid) == settings and started.is_saved(self._sid):
+                return
+        self._try(lambda: self._open(config).adopt(found))
+        self._try(lambda: started.write(self._sid, settings))
+
+    # ----------------------------------------------------------------------------------------------------- changes
+
+    def start(self, request: Start) -> None:
+        """See :class:`Start`."""
+        self._has_stopped = False
+        self._health.forget(self._sid)
+        if not self._try(lambda: self._prepare_start(request.config)):
+            return
+        # The record comes first, because a kill may follow.
+        if not self._try(lambda: self._host.started.write(self._sid, split_config(request.config)[0])):
+            self._host.started.remove(self._sid)
+            return
+        try:
+            service = self._open(request.config)
+            service.start(find_last_to_start(self._job, service.member_ids))
+        except ServiceError as problem:
+            self._host.report_problem(self._sid, problem)
+            if isinstance(problem, NotInstalledError | StartRefusedError):
+                self._host.started.remove(self._sid)
+
+    def _prepare_start(self, config: Config) -> None:
+        service = self._open(config)
+        self._host.require_current(service.members)
+        service.take_over(self._job.released_by)
+
+    def restart_members(self, request: RestartMembers) -> None:
+        """See :class:`RestartMembers`."""
+
+        def restart() -> None:
+            service = self._open(request.config)
+            position = service.member_ids.index(request.member)
+            affected = service.member_ids[position:]
+            self._host.require_current(service.members[position:])
+            self._health.prepare_stop(self._sid, (*affected, WHOLE))
+            service.restart_members(request.member, find_last_to_start(self._job, affected))
+            self._health.forget(self._sid, (*affected, WHOLE))
+
+        self._has_stopped = False
+        self._try(restart)
+
+    def stop(self, request: Stop) -> bool:
+        """See :class:`Stop`."""
+
+        def stop() -> None:
+            config = with_timeouts_of(request.config, self._read_record())
+            with self._explain_outdated(config):
+                service = self._open(config)
+                service.add_running_members(request.config)
+                service.stop(request.timeout_s)
+            # The instance of a changed configuration may have been started by hand.
+            if request.config not in ({}, config) and self._is_found(request.config):
+                self._open(request.config).stop(request.timeout_s)
+            if self._job.shared_storage:
+                require_end(self._sid, self._host.observe_storage(self._sid))
+            self._host.started.remove(self._sid)
+            self._health.forget(self._sid)
+
+        self._health.prepare_stop(self._sid)
+        self._has_stopped = self._try(stop)
+        return self._has_stopped
+
+    def _is_found(self, config: Config) -> bool:
+        """Whether any part of the service is found. If that is unknown, the worker's next probe decides."""
+        with suppress(ServiceError):
+            return self._open(config).observe(Context()).state in {"running", "broken"}
+        return False
+
+    def unlock(self, request: AbortOperation | RemoveLock) -> bool:
+        """See :class:`AbortOperation` and :class:`RemoveLock`."""
+
+        def unlock() -> None:
+            for driver, member in self._open(request.config).select(Lockable):
+                if isinstance(request, RemoveLock):
+                    driver.remove_lock(*member)
+                else:
+                    driver.abort_operation(*member)
+
+        return self._try(unlock)
+
+    def migrate(self, request: Migrate) -> bool:
+        """See :class:`Migrate`. Raises :class:`ServiceError` if the service may be on either node."""
+        try:
+            has_moved = self._open(with_timeouts_of(request.config, self._read_record())).migrate(request.target)
+        except MoveFailedError as problem:
+            self._host.report_problem(self._sid, problem)
+            return False
+        if has_moved:
+            self._host.started.remove(self._sid)
+        return has_moved
+
+    # ----------------------------------------------------------------------------------------------------- helpers
+
+    def _open(self, config: Config) -> Service:
+        return Service(self._host, self._sid, config)
+
+    def _is_current(self, config: Config) -> bool:
+        return config == self._job.config or split_config(config)[0] == split_config(self._job.config)[0]
+
+    def _read_record(self) -> Config | None:
+        """Return the recorded configuration. An unreadable record counts as a start with the current one."""
+        try:
+            return self._host.started.read(self._sid)
+        except ServiceError as problem:
+            self._host.report_problem(self._sid, problem)
+            return split_config(self._job.config)[0]
+
+    @contextmanager
+    def _explain_outdated(self, used: Config) -> Iterator[None]:
+        """Add the way out to errors that no change of the current configuration can fix."""
+        try:
+            yield
+        except ServiceError as problem:
+            if self._is_current(used):
+                raise
+            raise ServiceError(
+                f"{problem}; this is the configuration it was started with. If it does not run any more, "
+                f"delete {self._host.started.locate(self._sid)}"
+            ) from problem
+
+    def _try(self, operation: Callable[[], None]) -> bool:
+        """Run an operation, report its failure, and return whether it succeeded."""
+        try:
+            operation()
+        except ServiceError as problem:
+            self._host.report_problem(self._sid, problem)
+            return False
+        return True

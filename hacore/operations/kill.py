@@ -1,0 +1,41 @@
+"""Kill a service in place of a reset. The watchdog is closed afterwards, so each doubt is an error."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from hacore.operations.config import Config, possible_configs, with_timeouts_of
+from hacore.operations.errors import NotInstalledError, ServiceError
+from hacore.operations.host import ServiceHost
+from hacore.operations.service import Service
+from hacore.protocol.requests import Migrate, Start
+
+
+def kill_service(host: ServiceHost, sid: str, config: Config, interrupted: Start | Migrate | None = None) -> None:
+    """Kill the service, whose worker must have ended, and remove its record.
+
+    ``interrupted`` is the request that the worker has not completed. Raises :class:`ServiceError` unless all of the
+    service has ended.
+    """
+    kill_instances(host, sid, config)
+    if interrupted and Service(host, sid, interrupted.config).can_continue_elsewhere():
+        operation = "migration" if isinstance(interrupted, Migrate) else "start"
+        raise ServiceError(f"{sid}: cannot verify that its interrupted {operation} has ended")
+    host.started.remove(sid)
+
+
+def kill_instances(host: ServiceHost, sid: str, config: Config) -> None:
+    """Kill the service as it was started, and as it is configured now. Raises :class:`ServiceError`."""
+    try:
+        recorded = host.started.read(sid)
+    except ServiceError:  # it may run with any configuration
+        Service(host, sid, config).kill()
+        raise
+    try:
+        Service(host, sid, with_timeouts_of(config, recorded)).kill()
+    except NotInstalledError:
+        if recorded is not None:  # otherwise hacore has not started it here since the node booted
+            raise
+    for changed in possible_configs(config, recorded)[1:]:  # such as a new member of a group, which may run already
+        with suppress(NotInstalledError):
+            Service(host, sid, changed).kill()

@@ -1,0 +1,198 @@
+"""A simulated node as the host of :mod:`hacore.operations`, with a driver that observes and changes its services.
+
+Only the machine is simulated. The order of the steps, the start records and all verdicts are those of a real node.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from pathlib import Path
+
+from hacore.documents.schema import RESOURCES, STALE_LOCKS
+from hacore.evidence.observations import MainProcess, Observations, PendingWrites, Processes, Report, Unknown
+from hacore.operations.config import Config, Member
+from hacore.operations.driver import Containment, Lockable, Migratable, ServiceDriver, Starters
+from hacore.operations.errors import MoveFailedError, ServiceError, StartRefusedError
+from hacore.operations.host import ServiceHost, StartRecords
+from hacore.protocol.requests import Busy, EmitEvent, Transact
+from hacore.sim.handlers.drivers import describe_service
+from hacore.sim.handlers.replicas import Replicas
+from hacore.sim.simulator_core import SimulatorCore
+from hacore.sim.state.processes import Node
+from hacore.sim.state.services import list_members, name_part
+
+_NO_HOME = Path()
+_NO_STARTERS = Starters((), ())
+_RUNS = (MainProcess(is_alive=True),)
+_HAS_ENDED = (Processes(""),)
+_NO_ANSWER = (Unknown("its manager does not answer"),)
+
+
+def _find_service(sid: str, config: Config) -> str:
+    """Return the group of a member, or else the service itself. All groups have members with the same ids."""
+    return str(config.get("member_of", sid))
+
+
+class SimulatedDriver(Lockable, Migratable):
+    """The driver of all types."""
+
+    def __init__(self, sim: SimulatorCore, node: Node) -> None:
+        super().__init__(_NO_HOME, node.name)
+        self._sim, self._services, self._machine = sim, sim.services, node
+
+    stop_timeout_s = 0.0
+
+    @staticmethod
+    def validate(sid: str, config: Config) -> None:
+        """Accept every configuration."""
+
+    @staticmethod
+    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
+        return [*describe_service(sid, config).uses]
+
+    def list_probed_names(self, sid: str, config: Config) -> list[str]:
+        return [name_part(_find_service(sid, config), sid)]
+
+    @staticmethod
+    def can_continue_elsewhere(sid: str, config: Config) -> bool:
+        return False
+
+    def check_containment(self, sid: str, config: Config) -> Containment:
+        return Containment(_find_service(sid, config) not in self._services.uncontained, "an injected fault")
+
+    def check_starters(self, sid: str, config: Config) -> Starters:
+        return _NO_STARTERS
+
+    def observe(self, sid: str, config: Config) -> Observations:
+        service = _find_service(sid, config)
+        if service in self._services.unresponsive:
+            return _NO_ANSWER
+        if self._services.is_hidden(self.node, service):
+            return (Report("stopped"),)
+        return self._observe_processes(service, sid)
+
+    def _observe_processes(self, service: str, member: str) -> Observations:
+        return _RUNS if member in self._services.running_members(self.node, service) else _HAS_ENDED
+
+    def start(self, sid: str, config: Config) -> None:
+        self._services.start(self.node, _find_service(sid, config), sid)
+
+    def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
+        service = _find_service(sid, config)
+        if self._services.is_hidden(self.node, service):
+            return _NO_ANSWER
+        self._services.stop(self.node, service, sid)
+        return self._observe_processes(service, sid)
+
+    def kill(self, sid: str, config: Config) -> Observations:
+        return (*self.stop(sid, config, None), *self.observe(sid, config))
+
+    def find_lock(self, sid: str, config: Config, released_by: Collection[str]) -> Busy | None:
+        return self._services.find_lock(_find_service(sid, config)) if self._sim.finds_locks else None
+
+    def abort_operation(self, sid: str, config: Config) -> None:
+        """An operation that is aborted removes its lock."""
+        service, resources = _find_service(sid, config), self._sim.store[RESOURCES].value
+        if self._services.is_locked(service):
+            self._sim.commit(
+                None, Transact({}, {RESOURCES: {**resources, service: {**resources[service], "lock": ""}}})
+            )
+
+    def remove_lock(self, sid: str, config: Config) -> None:
+        if (busy := self._services.find_lock(_find_service(sid, config))) and busy.operation not in STALE_LOCKS:
+            raise ServiceError(f"{sid}: its lock is not known to be stale")
+        self.abort_operation(sid, config)
+
+    def has_local_data(self, sid: str, config: Config) -> bool:
+        if sid in self._services.pinned:
+            raise MoveFailedError(f"{sid}: its data cannot be moved")
+        return self._sim.finds_locks and sid in self._services.with_local_data
+
+    def migrate(self, sid: str, config: Config, target: str) -> bool:
+        return self._services.move(self.node, sid)
+
+
+class CopyDriver(SimulatedDriver):
+    """Also observes what something else has started on the node, and stops only that."""
+
+    def _observe_processes(self, service: str, member: str) -> Observations:
+        return _RUNS if service in self._machine.copies else super()._observe_processes(service, member)
+
+    def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
+        if (service := _find_service(sid, config)) not in self._services.stuck:
+            self._machine.copies.discard(service)
+        return self._observe_processes(service, sid)
+
+
+class _Records(StartRecords):
+    def __init__(self, sim: SimulatorCore, node: str) -> None:
+        self._configs, self._members = sim.services.started[node], sim.services.started_members[node]
+
+    def read(self, sid: str) -> Config | None:
+        return self._configs.get(sid)
+
+    def write(self, sid: str, config: Config) -> None:
+        self._configs[sid] = config
+
+    def remove(self, sid: str) -> None:
+        self._configs.pop(sid, None)
+
+    def is_saved(self, sid: str) -> bool:
+        return True
+
+    def locate(self, sid: str) -> str:
+        return f"the record of {sid}"
+
+    def list_sids(self) -> list[str]:
+        return [*self._configs]
+
+    def is_member_started(self, member: Member) -> bool:
+        return (_find_service(*member), member.sid) in self._members
+
+    def write_member(self, member: Member) -> None:
+        self._members.add((_find_service(*member), member.sid))
+
+    def remove_member(self, member: Member) -> None:
+        self._members.discard((_find_service(*member), member.sid))
+
+
+class SimulatedHost(ServiceHost):
+    """A simulated node. Its operations take no time, because the handler of each request has waited for them."""
+
+    def __init__(
+        self, sim: SimulatorCore, replicas: Replicas, node: Node, driver: type[SimulatedDriver] = SimulatedDriver
+    ) -> None:
+        self._sim, self._node, self._driver = sim, node, driver(sim, node)
+        self._replicas = replicas
+        self.started = _Records(sim, node.name)
+
+    def list_members(self, sid: str, config: Config) -> list[Member]:
+        if (members := list_members(sid)) == (sid,):
+            return [Member(sid, config)]
+        return [Member(member, {"member_of": sid}) for member in members]
+
+    def list_exclusive_uses(self, sid: str, config: Config) -> list[str]:
+        return self._driver.list_exclusive_uses(sid, config)
+
+    def get_driver(self, sid: str) -> ServiceDriver:
+        return self._driver
+
+    def observe_storage(self, sid: str) -> Observations:
+        return (PendingWrites("a killed process has left a write"),) if sid in self._node.pending_writes else _HAS_ENDED
+
+    def require_current(self, members: Iterable[Member]) -> None:
+        for member in members:
+            if refusal := self._replicas.promote(self._node, *member):
+                raise StartRefusedError(refusal)
+
+    def read_clock_s(self) -> float:
+        return self._sim.read_clock(self._node)
+
+    def pause(self, duration_s: float) -> None:
+        """Continue at once."""
+
+    def emit(self, event: EmitEvent) -> None:
+        """Discard the event, because the simulator logs its own view of each start and stop."""
+
+    def report_problem(self, sid: str, problem: Exception) -> None:
+        """Discard the problem, because the simulator has logged its cause."""

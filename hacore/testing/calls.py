@@ -1,0 +1,61 @@
+"""Call a driver through the verdicts of a node, but without a worker, its retries and its start records."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from hacore.drivers.services.host import LocalHost
+from hacore.evidence.verdicts import Context
+from hacore.operations.config import Config
+from hacore.operations.driver import Containment, Starters
+from hacore.operations.errors import ServiceError
+from hacore.operations.searches import shows_copy
+from hacore.operations.service import Service
+
+
+class ServiceBrokenError(ServiceError):
+    """The service does not work, and has not ended."""
+
+
+class ServiceCalls:
+    """Operations on the services of a node. Each takes the id and the configuration, and may raise ServiceError."""
+
+    def __init__(self, home: Path, node: str) -> None:
+        self._host = LocalHost(home, node)
+        self.home, self.node = self._host.home, node
+
+    def probe(self, sid: str, config: Config) -> bool:
+        """True if the service runs, False if it has ended. Raises :class:`ServiceBrokenError`, or else if unknown."""
+        found = Service(self._host, sid, config).observe(Context())
+        if found.state in {"broken", "unknown"}:
+            raise (ServiceBrokenError if found.state == "broken" else ServiceError)(found.decisive.explain())
+        return found.state == "running"
+
+    def probe_copy(self, sid: str, config: Config) -> bool:
+        """Whether the search for second copies would find any member."""
+        members = self._host.list_members(sid, config)
+        return any(shows_copy(self._host.get_driver(member.sid), member) for member in members)
+
+    def list_main_pids(self, sid: str, config: Config) -> list[int]:
+        """Return the processes whose exit makes a probe due at once."""
+        return Service(self._host, sid, config).observe(Context()).list_main_pids()
+
+    def start(self, sid: str, config: Config) -> None:
+        Service(self._host, sid, config).start()
+
+    def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
+        Service(self._host, sid, config).stop(timeout_s)
+
+    def kill(self, sid: str, config: Config) -> None:
+        Service(self._host, sid, config).kill()
+
+    def check_containment(self, sid: str, config: Config) -> Containment:
+        return Service(self._host, sid, config).check_containment()
+
+    def check_starters(self, sid: str, config: Config) -> Starters:
+        return Service(self._host, sid, config).check_starters()
+
+    def __getattr__(self, method: str) -> Any:
+        """Return any other method of the service's driver."""
+        return lambda sid, *arguments: getattr(self._host.get_driver(sid), method)(sid, *arguments)
