@@ -35,10 +35,11 @@ faults: setup ## Simulate 500 clusters with random faults, a day each
 
 test: lint types tests ## Check style and types, and run the quick tests
 
-lint: setup ## Check style, formatting and imports
+lint: setup ## Check style, formatting and imports; count the lines that are not simulated
 	@$(BIN)/ruff check
 	@$(BIN)/ruff format --check
 	@$(BIN)/lint-imports --no-logo --no-cache
+	@$(BIN)/python -m tools.trusted_base
 
 types: setup ## Check types
 	@$(BIN)/mypy --num-workers 2

@@ -1,0 +1,38 @@
+"""The count of the lines that safety depends on, and that the simulator does not run."""
+
+from fnmatch import filter as select
+from pathlib import Path
+
+import grimp
+import pytest
+
+from tools import trusted_base
+from tools.trusted_base import NOT_NEEDED_FOR_SAFETY, SIMULATOR, build_graph, find_unsimulated, is_needed_for_safety
+
+
+@pytest.fixture
+def graph(monkeypatch: pytest.MonkeyPatch) -> grimp.ImportGraph:
+    monkeypatch.chdir(Path(__file__).parents[2])
+    return build_graph()
+
+
+def test_each_exemption_applies_to_a_module_of_a_node(graph: grimp.ImportGraph) -> None:
+    unsimulated = find_unsimulated(graph)
+    patterns = [pattern for patterns in NOT_NEEDED_FOR_SAFETY.values() for pattern in patterns]
+    assert [pattern for pattern in patterns if not select(unsimulated, f"hacore.{pattern}")] == []
+
+
+def test_new_module_counts_until_the_simulator_imports_it(graph: grimp.ImportGraph) -> None:
+    graph.add_import(importer="hacore.runtime.workers", imported="hacore.linux.new")
+    assert "hacore.linux.new" in filter(is_needed_for_safety, find_unsimulated(graph))
+    graph.add_import(importer=SIMULATOR, imported="hacore.linux.new")
+    assert "hacore.linux.new" not in find_unsimulated(graph)
+
+
+def test_verdict_that_only_nodes_use_is_an_error(graph: grimp.ImportGraph, monkeypatch: pytest.MonkeyPatch) -> None:
+    module = "hacore.evidence.verdicts"
+    graph.remove_module(module)
+    graph.add_import(importer="hacore.runtime.workers", imported=module)
+    monkeypatch.setattr(trusted_base, "build_graph", lambda: graph)
+    with pytest.raises(SystemExit, match=module):
+        trusted_base.main()

@@ -1,0 +1,102 @@
+"""Count the lines on which "never twice" depends, and that the simulator does not run. `make lint` prints the count.
+
+They are the modules that a node's programs import, without those that the simulator imports, and without those of
+:data:`NOT_NEEDED_FOR_SAFETY`. So a new module counts until it is listed there. Lines include comments and blank lines.
+Exits with 1 if a node uses a module of :data:`VERDICT_PACKAGES` that the simulator does not.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections import Counter
+from collections.abc import Iterable
+from fnmatch import fnmatchcase
+from pathlib import Path
+
+import grimp
+
+NODE_PACKAGES = ("hacore.runtime", "hacore.drivers.services")
+"""All their modules run on nodes, including those that are loaded by name or run as scripts."""
+SIMULATOR = "hacore.sim.faults.fault_injection"
+VERDICT_PACKAGES = ("hacore.evidence.", "hacore.operations.")
+
+NOT_NEEDED_FOR_SAFETY = {
+    "they record and report, and no decision reads their output": (
+        "history.*",
+        "trace.*",
+        "documents.redaction",
+        "documents.service_problems",
+        "linux.background_writer",
+        "runtime.history",
+        "runtime.incidents",
+        "runtime.log",
+        "runtime.notify",
+        "runtime.prerequisites",
+        "runtime.service_logs",
+        "runtime.store_health",
+    ),
+    "they affect only when and where a service should run, and the tables are safe for each choice": (
+        "drivers.checks",
+        "linux.load",
+        "runtime.exit_watcher",
+        "runtime.health_checks",
+        "runtime.load_reporter",
+        "runtime.node_checks",
+        "runtime.round_alignment",
+    ),
+    "they serve operators' commands, and no daemon calls them": (
+        "drivers.stores.etcd_admin",
+        "drivers.stores.etcd_health",
+        "drivers.stores.etcd_space",
+    ),
+    "the count is for real machines with etcd, which use no other store and no emulated watchdog": (
+        "config.corosync",
+        "drivers.stores.pmxcfs*",
+        "drivers.stores.sqlite",
+        "drivers.watchdogs.emulated",
+    ),
+}
+"""Patterns of modules below ``hacore``, by the reason."""
+
+
+def find_unsimulated(graph: grimp.ImportGraph) -> set[str]:
+    """Return the modules that nodes import, also inside functions, and that the simulator does not."""
+    programs = {module for package in NODE_PACKAGES for module in graph.find_descendants(package)}
+    return _add_imports(graph, programs) - _add_imports(graph, [SIMULATOR])
+
+
+def _add_imports(graph: grimp.ImportGraph, modules: Iterable[str]) -> set[str]:
+    return {found for module in modules for found in (module, *graph.find_upstream_modules(module))}
+
+
+def is_needed_for_safety(module: str) -> bool:
+    patterns = (pattern for patterns in NOT_NEEDED_FOR_SAFETY.values() for pattern in patterns)
+    return not any(fnmatchcase(module, f"hacore.{pattern}") for pattern in patterns)
+
+
+def count_lines(modules: Iterable[str]) -> Counter[str]:
+    """Return the lines of these modules by package, and by kind for drivers."""
+    lines = Counter[str]()
+    for module in modules:
+        path = Path(*module.split("."))
+        source = path / "__init__.py" if path.is_dir() else path.with_suffix(".py")
+        part = "/".join(source.parent.parts[1:3]) or "hacore"
+        lines[part] += len(source.read_text().splitlines())
+    return lines
+
+
+def build_graph() -> grimp.ImportGraph:
+    return grimp.build_graph("hacore", exclude_type_checking_imports=True, cache_dir=None)
+
+
+def main() -> None:
+    unsimulated = find_unsimulated(build_graph())
+    lines = count_lines(filter(is_needed_for_safety, unsimulated))
+    print(f'"Never twice" depends on {lines.total():,} lines that the simulator does not run:')
+    print("  " + ", ".join(f"{part} {count:,}" for part, count in lines.most_common()))
+    if verdicts := sorted(module for module in unsimulated if module.startswith(VERDICT_PACKAGES)):
+        sys.exit(f"{', '.join(verdicts)}: used by nodes, but not by the simulator; call its verdicts in hacore/sim")
+
+
+if __name__ == "__main__":
+    main()
