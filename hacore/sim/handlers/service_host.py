@@ -9,7 +9,8 @@ from collections.abc import Collection, Iterable
 from pathlib import Path
 
 from hacore.documents.schema import RESOURCES, STALE_LOCKS
-from hacore.evidence.observations import MainProcess, Observations, PendingWrites, Processes, Report, Unknown
+from hacore.evidence.observations import Leftover, MainProcess, Observations, PendingWrites, Processes, Report, Unknown
+from hacore.evidence.side_effects import SideEffect
 from hacore.operations.config import Config, Member
 from hacore.operations.driver import Containment, Lockable, Migratable, ServiceDriver, Starters
 from hacore.operations.errors import MoveFailedError, ServiceError, StartRefusedError
@@ -33,12 +34,18 @@ def _find_service(sid: str, config: Config) -> str:
     return str(config.get("member_of", sid))
 
 
+def _report_remains(remains: Iterable[SideEffect]) -> Observations:
+    """Return the observations of a service whose own processes have ended."""
+    return (*_HAS_ENDED, *(Leftover(f"it has left {found}") for found in sorted(remains)))
+
+
 class SimulatedDriver(Lockable, Migratable):
     """The driver of all types."""
 
     def __init__(self, sim: SimulatorCore, node: Node) -> None:
         super().__init__(_NO_HOME, node.name)
         self._sim, self._services, self._machine = sim, sim.services, node
+        self._engine = node.engine
 
     stop_timeout_s = 0.0
 
@@ -68,6 +75,8 @@ class SimulatedDriver(Lockable, Migratable):
         if service in self._services.unresponsive:
             return _NO_ANSWER
         if self._services.is_hidden(self.node, service):
+            if self._engine.has_container(service):
+                return _report_remains(self._engine.find_remains(service))
             return (Report("stopped"),)
         return self._observe_processes(service, sid)
 
@@ -75,12 +84,20 @@ class SimulatedDriver(Lockable, Migratable):
         return _RUNS if member in self._services.running_members(self.node, service) else _HAS_ENDED
 
     def start(self, sid: str, config: Config) -> None:
-        self._services.start(self.node, _find_service(sid, config), sid)
+        service = _find_service(sid, config)
+        was_running = self._services.is_running(self.node, service)
+        self._services.start(self.node, service, sid)
+        if not was_running:
+            self._engine.record_start(service)
 
     def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
         service = _find_service(sid, config)
         if self._services.is_hidden(self.node, service):
-            return _NO_ANSWER
+            if not self._engine.has_container(service):
+                return _NO_ANSWER
+            if remains := self._engine.find_remains_of_kill(service):
+                return _report_remains(remains)
+            self._machine.survivors.add(service)  # hacore has overlooked its container
         self._services.stop(self.node, service, sid)
         return self._observe_processes(service, sid)
 

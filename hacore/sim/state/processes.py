@@ -11,6 +11,7 @@ from typing import Any, TypeAlias
 from hacore.evidence.health import HealthTracker
 from hacore.operations.jobs import JobOperations
 from hacore.protocol.requests import Message, Outcome, PowerOutcome, Request, RequestGenerator, Sleep, Unavailable
+from hacore.sim.state.containers import ContainerEngine
 
 BOOT_S = 2.0
 """The duration of a boot, unless a run sets another one. It is short, to save simulated time."""
@@ -152,6 +153,9 @@ class Node:
     """When a call to the store last timed out or was refused."""
     kills_s: list[float] = field(default_factory=list)
     """When the LRM or the multiplexer was killed."""
+
+    def __post_init__(self) -> None:
+        self.engine = ContainerEngine(self.running)
 
     def can_reach(self, peer: Node) -> bool:
         """Whether this node's messages reach that one."""

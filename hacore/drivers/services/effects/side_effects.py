@@ -1,8 +1,7 @@
-"""The side effects that a service can have on this machine, and that survive its processes.
+"""List the mounts, addresses and workloads of this machine, which may be side effects of a service.
 
-These are mounts, addresses, and *workloads*: control groups in which another daemon runs something, such as a
-container, a guest or a unit. Everything counts unless it is known to be harmless, so no engine must be known by name.
-:mod:`hacore.drivers.services.effects.footprint` decides to which service a side effect belongs.
+Everything counts unless it is known to be harmless, so no engine must be known by name.
+:mod:`hacore.evidence.side_effects` decides to which service a side effect belongs.
 """
 
 from __future__ import annotations
@@ -12,9 +11,9 @@ import re
 from collections.abc import Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Literal, NamedTuple
 
 from hacore.drivers.services.effects import held_resources
+from hacore.evidence.side_effects import SideEffect
 from hacore.linux import netlink, process_search, procfs
 from hacore.linux.control_group import ControlGroup, find_group, find_root
 from hacore.linux.netlink import Server
@@ -27,62 +26,12 @@ _NO_WORKLOAD = re.compile(r"hacore-hold-.*|hacore-.*(?<!\.service)|init\.scope|.
 _LOGIN = re.compile(r"session\.slice|dbus(-broker)?\.service|(session-\d+|(podman-pause|rootless-netns)-\w+)\.scope")
 """The control groups of logins, and of the helpers that all programs of a user share."""
 _USER_MANAGER = re.compile(r"user@\d+\.service")
-_PROXMOX_GUEST = re.compile(r"/(?:qemu\.slice/|lxc(?:\.monitor)?/|pve-container@)(\d+)\b")
-_ENGINE_CLIENTS = {"libpod": {"podman", "podman-compose"}, "docker": {"docker-compose"}, "run": {"systemd-run"}}
-"""By the first word of a control group: the programs of another name that ask for such groups."""
 _SHARED_HELPER = b"aardvark-dns\n"
 """Podman's name server starts with the first container of a network, and serves all of them."""
 _DISKLESS = re.compile(r"ramfs|nsfs|autofs|proc|binfmt_misc|tracefs|rpc_pipefs|cgroup2?|fuse(\..*)?")
 """File systems that the kernel connects to no storage of their own."""
 _PASSIVE_SERVER = re.compile(r"/dev/log|(/var)?/run/(systemd/(journal|userdb|resolve)|nscd/).*|/var/lib/sss/pipes/.*")
 """The sockets of daemons that only log, or look up names."""
-
-
-class SideEffect(NamedTuple):
-    """A mount, an address or a workload."""
-
-    kind: Literal["mount", "address", "control group"]
-    name: str
-
-    def __str__(self) -> str:
-        return f"the {self.kind} {self.name}"
-
-    @property
-    def is_workload(self) -> bool:
-        return self.kind == "control group"
-
-    @property
-    def short_name(self) -> str:
-        """The mount point, the address, or the name of the unit."""
-        return Path(self.name).name if self.is_workload else self.name
-
-    @property
-    def is_system_unit(self) -> bool:
-        """False for the units of a user or a container, which may have the names of this machine's units."""
-        parents = (parent for parent in Path(self.name).parents if parent.suffix != ".slice")
-        return self.is_workload and next(parents) == find_root()
-
-    @property
-    def is_su_session(self) -> bool:
-        """Whether it is a session without a login, such as ``su`` opens for a service: logind numbers these c1, c2."""
-        return self.short_name.startswith("session-c")
-
-    @property
-    def guest_id(self) -> str:
-        """The id of the Proxmox VE guest that it is a part of; "" if there is none."""
-        return match[1] if self.is_workload and (match := _PROXMOX_GUEST.search(self.name)) else ""
-
-    def is_made_by(self, programs: set[str]) -> bool:
-        """Whether one of the programs asks for such workloads. Engines put their name first: docker-ID.scope."""
-        engine = self.short_name.partition("-")[0]
-        return not programs.isdisjoint({engine, *_ENGINE_CLIENTS.get(engine, ())})
-
-    def is_named_in(self, words: Collection[str]) -> bool:
-        """Whether a command with these words names it, as ``virsh start db`` does ``machine-qemu-1-db.scope``."""
-        if self.guest_id:  # a number alone may be a port or a duration
-            return self.guest_id in words and any(Path(word).name in {"qm", "pct"} for word in words)
-        stem = Path(self.name).stem.replace("\\x2d", "-") if self.is_workload else self.name
-        return self.short_name in words or re.sub(r"^machine-(\w+-\d+-)?", "", stem) in words
 
 
 def list_mounts() -> dict[SideEffect, bool]:
