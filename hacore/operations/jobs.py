@@ -21,6 +21,7 @@ from hacore.protocol.requests import (
     Job,
     Migrate,
     Observation,
+    Outcome,
     Probe,
     RemoveLock,
     RestartMembers,
@@ -67,12 +68,12 @@ class JobOperations:
                 return replace(self._job, checks={**checks, **self._job.checks})
         return self._job
 
-    def find_holder(self) -> str:
-        """See :attr:`Outcome.holder`. Raises :class:`ServiceError`."""
-        if self._host.started.read(self._sid) is not None:
-            return ""
+    def add_holder(self, outcome: Outcome) -> Outcome:
+        """Return the worker's outcome with its :attr:`Outcome.holder`. Raises :class:`ServiceError`."""
+        if outcome.code not in {"success", "failed", "down"} or self._host.started.read(self._sid) is not None:
+            return outcome
         with self._host.take_turn(self._job):
-            return self._open(self._job.config).find_holder(self._job.released_by)
+            return replace(outcome, holder=self._open(self._job.config).find_holder(self._job.released_by))
 
     def _find_lock(self) -> Busy | None:
         with suppress(ServiceError):  # an error counts as no lock, because starts and stops check again

@@ -141,9 +141,8 @@ class Workers(LocalHost):
         if outcome.code == "success" and job.state in {"started", "watch"}:
             with suppress(OSError, RuntimeError):  # the regular checks remain
                 self._exits.watch(job.sid, operations.main_pids)
-        if outcome.code in {"success", "failed", "down"}:
-            with suppress(Exception):  # each start checks again
-                outcome = replace(outcome, holder=operations.find_holder())
+        with suppress(Exception):  # each start checks again
+            outcome = operations.add_holder(outcome)
         outcome = replace(outcome, problem=self._problems.pop(job.sid, None))
         outcomes.append(replace(outcome, health=self._health.report(job.sid), detection_s=detection_s))
         self._wake()

@@ -59,7 +59,7 @@ SHORT_STATE_REASON = (
     "Another node is chosen for a start within a moment, and something else would have to happen just then."
 )
 NO_RESTARTS_REASON = "The simulated operators do not restart single services. A test lets them do so among faults."
-NO_HOLDER_REASON = "Simulated guests are moved only by hacore. A test with real processes migrates one by hand."
+NO_HOLDER_REASON = "In these runs, only hacore moves guests. Tests migrate simulated and real ones by hand."
 UNSEEN_REASONS = {
     "watchdog.armed.admit": ONE_CLIENT_REASON,
     "watchdog.armed.remove_client": ONE_CLIENT_REASON,

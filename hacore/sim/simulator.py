@@ -390,6 +390,8 @@ class Simulator(SimulatorCore):
                 result = replace(result, problem=Problem("it could not be stopped", self.now, is_cleanup=True))
             if (job := process.machine.job).checks or lrm.health.report(job.sid):
                 result = replace(result, health=lrm.health.report(job.sid), detection_s=find_detection_s(job))
+            if process.operations:
+                result = process.operations.add_holder(result)
             lrm.outcomes.append(result)
             self.checker.on_outcome(lrm, result)
             if lrm.sleep and lrm.sleep.is_ended_by(result):

@@ -9,10 +9,11 @@ from collections.abc import Collection, Iterable
 from pathlib import Path
 
 from hacore.documents.schema import RESOURCES, STALE_LOCKS
+from hacore.evidence import holders
 from hacore.evidence.observations import Leftover, MainProcess, Observations, PendingWrites, Processes, Report, Unknown
 from hacore.evidence.side_effects import SideEffect
 from hacore.operations.config import Config, Member
-from hacore.operations.driver import Containment, Lockable, Migratable, ServiceDriver, Starters
+from hacore.operations.driver import Containment, Lockable, Migratable, Registered, ServiceDriver, Starters
 from hacore.operations.errors import MoveFailedError, ServiceError, StartRefusedError
 from hacore.operations.host import ServiceHost, StartRecords
 from hacore.protocol.requests import Busy, EmitEvent, Transact
@@ -129,6 +130,24 @@ class SimulatedDriver(Lockable, Migratable):
         return self._services.move(self.node, sid)
 
 
+class GuestDriver(SimulatedDriver, Registered):
+    """The type ``guest``, which can be started only on the node with which it is registered."""
+
+    def find_holder(self, sid: str, config: Config, released_by: Collection[str]) -> str:
+        def read_status(name: str) -> str | None:
+            owner = self._sim.nodes[name]
+            if not (owner.powered and self._machine.can_reach(owner)):
+                return None
+            return "running" if sid in owner.running else "stopped"
+
+        return holders.find_holder(self.node, self._services.owners.get(sid, ""), released_by, read_status)
+
+    def take_over(self, sid: str, config: Config, released_by: Collection[str]) -> None:
+        if holder := self.find_holder(sid, config, released_by):
+            raise ServiceError(f"{sid}: it may run on {holder}")
+        self._services.owners[sid] = self.node
+
+
 class CopyDriver(SimulatedDriver):
     """Also observes what something else has started on the node, and stops only that."""
 
@@ -181,6 +200,7 @@ class SimulatedHost(ServiceHost):
     ) -> None:
         self._sim, self._node, self._driver = sim, node, driver(sim, node)
         self._replicas = replicas
+        self._guests = GuestDriver(sim, node) if driver is SimulatedDriver else self._driver
         self.started = _Records(sim, node.name)
 
     def list_members(self, sid: str, config: Config) -> list[Member]:
@@ -192,7 +212,7 @@ class SimulatedHost(ServiceHost):
         return self._driver.list_exclusive_uses(sid, config)
 
     def get_driver(self, sid: str) -> ServiceDriver:
-        return self._driver
+        return self._guests if sid.startswith("guest:") else self._driver
 
     def observe_storage(self, sid: str) -> Observations:
         return (PendingWrites("a killed process has left a write"),) if sid in self._node.pending_writes else _HAS_ENDED

@@ -58,6 +58,8 @@ class Services:
     """Services whose data must be moved with them."""
     pinned: set[str] = field(default_factory=set)
     """Services whose data cannot be moved."""
+    owners: dict[str, str] = field(default_factory=dict)
+    """By service of type ``guest``: the node with which it is registered."""
     failing: set[str] = field(default_factory=set)
     """Services whose starts currently fail."""
     stuck: set[str] = field(default_factory=set)

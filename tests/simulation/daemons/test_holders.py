@@ -1,30 +1,49 @@
-"""A guest that was moved without hacore to a node that is lost waits until that node is verified to be off."""
+"""A guest that was moved without hacore is followed. On a lost node, it waits until that node is verified to be off."""
 
-from dataclasses import replace
+import pytest
 
 from hacore.documents.schema import SETTINGS
-from hacore.protocol.requests import CollectOutcomes, Request
+from hacore.evidence import holders
 from hacore.protocol.timing import Timing
+from hacore.sim.checks.safety import ViolationError
+from hacore.sim.faults.fault_injection import FaultRun
 from hacore.sim.handlers.fence_devices import fencing_setting
-from hacore.sim.state.processes import Process
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests
-SID = "vm:1"
+SID = "guest:1"
+
+
+def move_by_hand(cluster: SimulatedCluster, target: str) -> None:
+    cluster.sim.run(5)
+    cluster.sim.nodes["n1"].running.discard(SID)
+    cluster.sim.services.owners[SID] = target
 
 
 def move_to_n3(cluster: SimulatedCluster) -> None:
-    """Simulated services have no holder, so it is added to the outcome here, as a real host does."""
-
-    def add_holder(lrm: Process, request: Request[object]) -> None:
-        if isinstance(request, CollectOutcomes):
-            lrm.outcomes = [replace(end, holder="n3") if end.code == "down" else end for end in lrm.outcomes]
-
-    cluster.sim.run(5)
-    cluster.sim.before_request = add_holder
-    cluster.sim.nodes["n1"].running.discard(SID)
+    move_by_hand(cluster, "n3")
     cluster.wait_until(30, lambda: cluster.operator.service_state(SID) == "new")
+
+
+def test_guest_is_followed_and_not_taken_back(monkeypatch: pytest.MonkeyPatch) -> None:
+    def migrate_to_n2() -> None:
+        cluster = SimulatedCluster(SID, "ct:2")
+        move_by_hand(cluster, "n2")
+        cluster.sim.nodes["n2"].running.add(SID)
+        cluster.sim.run(30)
+        assert cluster.operator.is_running(SID)
+        assert cluster.operator.find_nodes(SID) == ["n2"]
+
+    migrate_to_n2()
+    monkeypatch.setattr(holders, "find_holder", lambda *_: "")
+    with pytest.raises(ViolationError, match="SingleOwner"):
+        migrate_to_n2()
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 50))])
+def test_guests_are_released_whenever_hacore_moves_them(seed: int) -> None:
+    FaultRun(seed, {SID: "n1", "guest:2": "n2"}).run()
 
 
 def test_only_a_confirmation_after_the_move_counts() -> None:

@@ -27,6 +27,7 @@ import re
 import signal
 from collections.abc import Collection
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar
 
@@ -42,6 +43,7 @@ from hacore.drivers.services.execution.proxmox_tasks import (
     wait_for_tasks,
 )
 from hacore.drivers.services.settings import validate_durations, validate_keys
+from hacore.evidence import holders
 from hacore.evidence.observations import (
     MainProcess,
     Observations,
@@ -363,12 +365,7 @@ class _Guest(Inspectable, Lockable, Migratable, Registered):
 
     def find_holder(self, sid: str, config: Config, released_by: Collection[str]) -> str:
         """Return the node that has the configuration, unless it may be taken from there."""
-        owner = self._find_node(sid)
-        return "" if owner in {"", self.node} or self._can_take_from(sid, owner, released_by) else owner
-
-    def _can_take_from(self, sid: str, owner: str, released_by: Collection[str]) -> bool:
-        """A released guest may have been started again by hand, which only a node that is online can show."""
-        return owner in released_by and not (_is_online(sid, owner) and self._status_on(sid, owner) != "stopped")
+        return holders.find_holder(self.node, self._find_node(sid), released_by, partial(self._status_on, sid))
 
     def take_over(self, sid: str, config: Config, released_by: Collection[str]) -> None:
         """Move the configuration to this node."""
@@ -377,7 +374,7 @@ class _Guest(Inspectable, Lockable, Migratable, Registered):
             return
         if not owner:
             raise ServiceError(f"{sid}: no node has a guest with this id")
-        if not self._can_take_from(sid, owner, released_by):
+        if holders.find_holder(self.node, owner, released_by, partial(self._status_on, sid)):
             raise ServiceError(f"{sid}: {owner} has its configuration, and it may run there; see hacore status")
         if "lock" in self._read_settings(sid, owner):
             raise ServiceError(f"{sid}: it is locked on {owner}")
@@ -387,7 +384,10 @@ class _Guest(Inspectable, Lockable, Migratable, Registered):
         if self._find_node(sid) != self.node:
             raise ServiceError(f"{sid}: could not move its configuration from {owner} to {self.node}")
 
-    def _status_on(self, sid: str, node: str) -> str:
+    def _status_on(self, sid: str, node: str) -> str | None:
+        """Return the status of the guest on another node; None if that node is offline."""
+        if not _is_online(sid, node):
+            return None
         api_path = f"/nodes/{node}/{self.api_type}/{_guest_id(sid)}/status/current"
         return str(_run_json(sid, dict, "pvesh", "get", api_path, "--output-format", "json").get("status"))
 
