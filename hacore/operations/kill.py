@@ -4,11 +4,30 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+from hacore.evidence.observations import (
+    Unknown,
+)
 from hacore.operations.config import Config, possible_configs, with_timeouts_of
 from hacore.operations.errors import NotInstalledError, ServiceError
 from hacore.operations.host import ServiceHost
 from hacore.operations.service import Service
-from hacore.protocol.requests import Migrate, Start
+from hacore.protocol.requests import Job, Migrate, Start
+
+
+def find_survivor(host: ServiceHost, job: Job) -> str | Unknown:
+    """Return why a part of the service may survive a kill unnoticed; "" if it is contained."""
+    recorded = None
+    try:
+        recorded = host.started.read(job.sid)
+        for config in possible_configs(job.config, recorded):
+            containment = Service(host, job.sid, config).check_containment()
+            if not containment.is_contained:
+                return containment.reason or "its driver gives no reason"
+    except Exception as problem:
+        if recorded is not None or not isinstance(problem, NotInstalledError):  # otherwise it cannot run here
+            text = str(problem) if isinstance(problem, ServiceError) else repr(problem)
+            return Unknown(f"its check failed: {text}")
+    return ""
 
 
 def kill_service(host: ServiceHost, sid: str, config: Config, interrupted: Start | Migrate | None = None) -> None:

@@ -12,9 +12,7 @@ from pathlib import Path
 from hacore.daemons.assignments import NodeDuties
 from hacore.documents.containment_reports import ContainmentReport, ServiceFinding, containment_key
 from hacore.documents.schema import dump
-from hacore.drivers.services import NotInstalledError, ServiceError
-from hacore.drivers.services.host import open_service
-from hacore.drivers.services.started_configs import StartedConfigs
+from hacore.drivers.services.host import LocalHost
 from hacore.drivers.stores import Store
 from hacore.evidence.observations import Unknown
 from hacore.linux import procfs
@@ -22,7 +20,7 @@ from hacore.linux.clock import boot_id, now_s
 from hacore.linux.file_access import replace_private
 from hacore.linux.shared_call import gather_threads
 from hacore.linux.shared_storage import StorageHistory
-from hacore.operations.config import possible_configs
+from hacore.operations.kill import find_survivor
 from hacore.protocol.requests import Job
 from hacore.runtime.report_writer import ReportWriter
 
@@ -37,7 +35,7 @@ class Examiner:
     """Examines the services and the storage of a node. Every error gives :class:`Unknown`."""
 
     def __init__(self, home: Path, node: str) -> None:
-        self._home, self._node, self._storage = home, node, StorageHistory(home / "shared-storage")
+        self._host, self._storage = LocalHost(home, node), StorageHistory(home / "shared-storage")
 
     def find_storage(self) -> list[str] | Unknown:
         """Return the storage that is not known to be local, or was not at some time since the boot."""
@@ -47,12 +45,12 @@ class Examiner:
             return Unknown(f"storage that cannot be examined ({problem})")
 
     def find_survivors(self, jobs: Sequence[Job], until_s: float | None = None) -> dict[str, str | Unknown]:
-        """Return :meth:`find_survivor` of the services whose examination has ended by ``until_s``."""
+        """Return :func:`find_survivor` of the services whose examination has ended by ``until_s``."""
         survivors: dict[str, str | Unknown] = {}
 
         def examine(job: Job) -> None:
             wait_for_others()
-            survivors[job.sid] = self.find_survivor(job)
+            survivors[job.sid] = find_survivor(self._host, job)
 
         threads = [threading.Thread(target=examine, args=(job,), daemon=True) for job in jobs]
         with gather_threads() as wait_for_others:  # simultaneous examinations share their scans
@@ -61,21 +59,6 @@ class Examiner:
         for thread in threads:
             thread.join(None if until_s is None else max(0.0, until_s - now_s()))
         return survivors.copy()
-
-    def find_survivor(self, job: Job) -> str | Unknown:
-        """Return why a part of the service may survive a kill unnoticed; "" if it is contained."""
-        recorded = None
-        try:
-            recorded = StartedConfigs(self._home).read(job.sid)
-            for config in possible_configs(job.config, recorded):
-                containment = open_service(job.sid, config, self._home, self._node).check_containment()
-                if not containment.is_contained:
-                    return containment.reason or "its driver gives no reason"
-        except Exception as problem:
-            if recorded is not None or not isinstance(problem, NotInstalledError):  # otherwise it cannot run here
-                text = str(problem) if isinstance(problem, ServiceError) else repr(problem)
-                return Unknown(f"its check failed: {text}")
-        return ""
 
 
 class ResetRecord:

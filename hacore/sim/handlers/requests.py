@@ -15,7 +15,7 @@ from hacore.documents.service_facts import collect_facts
 from hacore.evidence.reset import find_reset_reasons, list_declarations
 from hacore.operations.errors import ServiceError
 from hacore.operations.jobs import JobOperations
-from hacore.operations.kill import kill_service
+from hacore.operations.kill import find_survivor, kill_service
 from hacore.operations.searches import CopySearch, is_present
 from hacore.protocol.locks import Lock
 from hacore.protocol.requests import (
@@ -543,9 +543,8 @@ class RequestHandler:
 
     def _find_reset_reasons(self, lrm: Process, request: FindResetReasons) -> tuple[bool, Any]:
         node, services = lrm.node, self.sim.services
-        sids = {job.sid for job in request.jobs}
-        visible = sids - services.undetectable
-        survivors = dict.fromkeys(sids, "") | dict.fromkeys(visible & services.uncontained, "it would survive a kill")
+        survivors = {job.sid: find_survivor(self._get_host(node), job) for job in request.jobs}
+        visible = survivors.keys() - services.undetectable
         storage = [f"the storage of {sid}" for sid in sorted(visible & services.on_shared_storage)]
         reasons = find_reset_reasons(list_declarations(request.jobs), survivors, storage)
         node.reset_reasons = node.reset_reasons or (*request.known, *reasons.values())

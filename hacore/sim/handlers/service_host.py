@@ -66,7 +66,8 @@ class SimulatedDriver(Lockable, Migratable):
         return False
 
     def check_containment(self, sid: str, config: Config) -> Containment:
-        return Containment(_find_service(sid, config) not in self._services.uncontained, "an injected fault")
+        detected = self._services.uncontained - self._services.undetectable
+        return Containment(_find_service(sid, config) not in detected, "it would survive a kill")
 
     def check_starters(self, sid: str, config: Config) -> Starters:
         return _NO_STARTERS

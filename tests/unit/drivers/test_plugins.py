@@ -20,6 +20,7 @@ from hacore.drivers.plugins import Plugins
 from hacore.drivers.services import DriverUnavailableError, describe_service, find_driver, validate
 from hacore.drivers.services.registry import SERVICE_TYPES
 from hacore.linux.clock import now_s
+from hacore.operations.kill import find_survivor
 from hacore.protocol.requests import CollectOutcomes, FindCopies, FindServices, Job, KillServices, Outcome, Spawn
 from hacore.runtime.copy_finder import CopyFinder
 from hacore.runtime.presence_probe import ServiceFinder
@@ -191,7 +192,7 @@ def test_node_without_the_plug_in_reports_nothing_as_ended(tmp_path: Path, sid: 
     workers.started.remove(sid)
 
     killer = ServiceKiller(workers)
-    assert "unknown type 'disk'" in str(killer.examiner.find_survivor(job))
+    assert "unknown type 'disk'" in str(find_survivor(workers, job))
     assert not killer.kill(KillServices((job,), now_s() + 60))
     workers.trace.close()
 
