@@ -23,7 +23,7 @@ class ResetForecast:
     reasons: Mapping[str, str]
     """By service: why it requires a reset, in a sentence that names it."""
     unchecked: Sequence[str]
-    """Services that may require one, too: they have not been examined while they ran."""
+    """The services against which nothing was found, but that have not been examined while they ran."""
     undeclared: Sequence[str] = ()
     """The services of ``reasons`` that are not declared safe to kill."""
     candidates: Sequence[str] = ()
@@ -64,13 +64,13 @@ def forecast_reset(snapshot: Snapshot, node: str) -> ResetForecast:
 
     # A service without a finding is unchecked, but its node may yet find nothing against it.
     assumed = {declaration.sid: survivors.get(declaration.sid, "") for declaration in declarations}
-    reasons = find_reset_reasons(declarations, assumed, storage)
     all_declared = [replace(declaration, is_safe_to_kill=True) for declaration in declarations]
+    vetoed = find_reset_reasons(all_declared, assumed, storage)
     doubtful = find_reset_reasons(all_declared, examined, storage if own else Unknown("unexamined storage"))
     undeclared = [declaration.sid for declaration in declarations if not declaration.is_safe_to_kill]
     return ResetForecast(
-        reasons,
-        unchecked=[sid for sid in doubtful if sid not in reasons],
+        find_reset_reasons(declarations, assumed, storage),
+        unchecked=[sid for sid in doubtful if sid not in vetoed],
         undeclared=undeclared,
         candidates=[sid for sid in undeclared if sid not in doubtful],
     )
