@@ -49,6 +49,9 @@ iproute2        # their network
 nftables        # and its faults
 etcd-server     # the store of a node that is isolated
 nfs-ganesha-vfs # its shared storage
+tgt qemu-block-extra # its iSCSI disk, and QEMU's initiator
+dmsetup         # its multipath map
+nbd-client      # its NBD disk
 mmdebstrap debian-archive-keyring # the servers with DRBD
 e2fsprogs       # their disks
 postgresql      # their client

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import socket
 import struct
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
 from hacore.linux.shared_call import share_calls
@@ -19,6 +19,7 @@ _SOCK_DESTROY, _ANY = 21, 0xFFFFFFFF
 _RTM_GETADDR, _IFA_ADDRESS, _IFA_LOCAL, _IFA_F_PERMANENT, _RT_SCOPE_LINK = 22, 1, 2, 0x80, 253
 _NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, _ESTABLISHED = 4, 20, 1 << 1
 _SHOW_NAME_PEER_UID, _UNIX_DIAG_NAME, _UNIX_DIAG_PEER, _UNIX_DIAG_UID = 0x45, 0, 2, 7
+_ADDRESS_BYTES = {socket.AF_INET: 4, socket.AF_INET6: 16}
 
 
 class Server(NamedTuple):
@@ -27,6 +28,25 @@ class Server(NamedTuple):
     path: str
     inode: int
     uid: int
+
+
+class Connection(NamedTuple):
+    """The addresses and ports of a TCP socket, and the interface to which it is bound."""
+
+    source: bytes
+    source_port: int
+    target: bytes
+    target_port: int
+    interface: int = 0
+
+
+class TcpSocket(NamedTuple):
+    """A TCP socket. Its ``inode`` is 0 once it is closed."""
+
+    connection: Connection
+    state: int
+    unsent_bytes: int
+    inode: int
 
 
 def list_addresses() -> dict[str, int]:
@@ -55,14 +75,25 @@ def list_unix_servers() -> dict[int, Server]:
     return servers
 
 
-def abort_connection(family: int, endpoints: bytes, interface: int) -> bool:
-    """Abort a TCP connection, given as in struct inet_diag_sockid; False if the kernel does not find it."""
+def list_tcp_sockets(states: Collection[int]) -> Iterator[TcpSocket]:
+    """Yield those in the given states of include/net/tcp_states.h. That takes the kernel's module tcp_diag."""
+    mask = sum(1 << state for state in states)
+    for family, size in _ADDRESS_BYTES.items():
+        request = struct.pack("=BB2xI48x", family, socket.IPPROTO_TCP, mask)
+        for message in _ask(_NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, request):
+            state, source_port, target_port, source, target = struct.unpack_from("!xB2xHH16s16s", message)
+            interface, unsent_bytes, inode = struct.unpack_from("=40xI16xI4xI", message)
+            connection = Connection(source[:size], source_port, target[:size], target_port, interface)
+            yield TcpSocket(connection, state, unsent_bytes, inode)
+
+
+def abort_connection(connection: Connection) -> None:
+    """Discard its data, as a reset would. That takes root, and a kernel with CONFIG_INET_DIAG_DESTROY."""
+    source, source_port, target, target_port, interface = connection
+    [family] = (family for family, size in _ADDRESS_BYTES.items() if size == len(target))
+    endpoints = struct.pack("!HH16s16s", source_port, target_port, source, target)
     request = struct.pack("=BB2xI36s3I", family, socket.IPPROTO_TCP, _ANY, endpoints, interface, _ANY, _ANY)
-    try:
-        list(_ask(_NETLINK_SOCK_DIAG, _SOCK_DESTROY, request, _ACKNOWLEDGED_REQUEST))
-    except FileNotFoundError:
-        return False
-    return True
+    list(_ask(_NETLINK_SOCK_DIAG, _SOCK_DESTROY, request, _ACKNOWLEDGED_REQUEST))
 
 
 def _ask(protocol: int, request_type: int, request: bytes, flags: int = _DUMP_REQUEST) -> Iterator[bytes]:

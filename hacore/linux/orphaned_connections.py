@@ -1,43 +1,55 @@
 """TCP connections that no process has open any more, but whose data the kernel still tries to deliver.
 
-A service that reaches its storage without the kernel's file systems (librbd, libnfs, S3, a database) leaves its pending
-writes there. They would arrive when the network returns. See man 7 sock_diag.
+A service that reaches its storage without the kernel's file systems (librbd, libiscsi, S3, a database) leaves its
+pending writes there. So does the kernel's NBD client when a request times out. The writes would arrive when the network
+returns. See man 7 sock_diag.
 """
 
 from __future__ import annotations
 
-import socket
 import struct
 from collections.abc import Iterator
 from ipaddress import ip_address
 
 from hacore.linux import netlink, procfs
+from hacore.linux.netlink import Connection, TcpSocket
+from hacore.linux.process_search import list_sockets
 
-_CLOSING_STATES = {"04", "09", "0B"}  # FIN_WAIT1, LAST_ACK, CLOSING
+_CLOSING_STATES = {4, 9, 11}  # FIN_WAIT1, LAST_ACK, CLOSING
+_LISTEN = 10
 
 
-def abort_orphaned_connections() -> None:
-    """Discard the data that they have for other machines, as a reset would.
+def find_orphaned_connections() -> set[Connection]:
+    """Return those of this network namespace that have data for other machines. Raises OSError.
 
-    Raises OSError if that fails: it takes root, and a kernel with CONFIG_INET_DIAG_DESTROY.
+    A connection to a port that still listens is left out: it has the answer of a server that runs, and is no write.
     """
-    for family, table in ((socket.AF_INET, "tcp"), (socket.AF_INET6, "tcp6")):
-        for endpoints in _find_orphans(table):
-            # The table omits the interface to which a socket may be bound.
-            interfaces = (0, *(index for index, _ in socket.if_nameindex()))
-            is_destroyed = any(netlink.abort_connection(family, endpoints, interface) for interface in interfaces)
-            if not is_destroyed and endpoints in _find_orphans(table):
-                raise OSError("the kernel cannot abort connections; load its module tcp_diag")
+    try:
+        sockets = list(netlink.list_tcp_sockets({_LISTEN, *_CLOSING_STATES}))
+    except OSError:  # the kernel lacks tcp_diag; its tables take a hundred times as long
+        sockets = list(_read_tables())
+    listening = {it.connection.source_port for it in sockets if it.state == _LISTEN}
+    closing = (it for it in sockets if it.state in _CLOSING_STATES and it.unsent_bytes > 1)  # the FIN counts, too
+    writers = [it for it in closing if it.connection.source_port not in listening and _is_remote(it.connection)]
+    open_sockets = list_sockets(procfs.pids()) if any(it.inode for it in writers) else set()
+    return {it.connection for it in writers if it.inode not in open_sockets}
 
 
-def _find_orphans(table: str) -> Iterator[bytes]:
-    """Yield the ports and addresses of each, as in struct inet_diag_sockid."""
-    for line in (procfs.read_file(f"/proc/net/{table}") or b"").decode().splitlines()[1:]:
-        _, local, remote, state, queues, _, _, _, _, inode, *_ = line.split()
-        if state in _CLOSING_STATES and inode == "0" and int(queues.partition(":")[0], 16) > 1:  # the FIN counts, too
-            (source, source_port), (target, target_port) = _parse_endpoint(local), _parse_endpoint(remote)
-            if source != target and not ip_address(target).is_loopback:
-                yield struct.pack("!HH16s16s", source_port, target_port, source, target)
+def describe_peer(connection: Connection) -> str:
+    """Return the address and port of its other end."""
+    return f"{ip_address(connection.target)} port {connection.target_port}"
+
+
+def _read_tables() -> Iterator[TcpSocket]:
+    for table in ("tcp", "tcp6"):
+        for line in (procfs.read_file(f"/proc/net/{table}") or b"").decode().splitlines()[1:]:
+            _, local, remote, state, queues, _, _, _, _, inode, *_ = line.split()
+            connection = Connection(*_parse_endpoint(local), *_parse_endpoint(remote))
+            yield TcpSocket(connection, int(state, 16), int(queues.partition(":")[0], 16), int(inode))
+
+
+def _is_remote(connection: Connection) -> bool:
+    return connection.source != connection.target and not ip_address(connection.target).is_loopback
 
 
 def _parse_endpoint(text: str) -> tuple[bytes, int]:

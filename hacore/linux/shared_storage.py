@@ -61,7 +61,7 @@ class SharedStorage:
         for mount in filter(is_shared, mounts):
             path = mount.point if mount in own else ""
             found.setdefault(mount.device, Storage(f"{mount.point} ({mount.filesystem})", path))
-        return [*found.values(), *self._find_detached(mounts), *_find_disks(own)]
+        return [*found.values(), *self._find_detached(mounts), *find_disks(own)]
 
     def _find_detached(self, mounts: Sequence[Mount]) -> Iterator[Storage]:
         """Yield file systems that are unmounted, but that an open file or a pending write keeps alive.
@@ -130,7 +130,7 @@ def _is_container() -> bool:
     return procfs.read_link("/proc/self/ns/pid") not in {"", HOST_PID_NAMESPACE}
 
 
-def _find_disks(mounts: Sequence[Mount]) -> list[Storage]:
+def find_disks(mounts: Sequence[Mount]) -> list[Storage]:
     """Return disks whether or not they are mounted, because a service may write to the device itself."""
     devices = [disk.resolve() for disk in sorted((SYSFS / "block").iterdir()) if not DERIVED_DISK.fullmatch(disk.name)]
     devices = list(filter(_is_writable, devices))

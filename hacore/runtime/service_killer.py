@@ -16,9 +16,9 @@ from hacore.drivers.services.execution.operation import OperationThread
 from hacore.drivers.services.execution.orphans import Orphans, find_commands
 from hacore.evidence.reset import find_reset_reasons, list_declarations
 from hacore.linux.clock import now_s
-from hacore.linux.orphaned_connections import abort_orphaned_connections
 from hacore.linux.shared_call import gather_threads
 from hacore.operations.kill import kill_instances, kill_service
+from hacore.operations.service import require_end
 from hacore.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Start
 from hacore.runtime.containment import Examiner, ResetRecord
 from hacore.runtime.workers import Workers
@@ -100,9 +100,9 @@ class ServiceKiller:
             thread.join()
         if writer := next((job.sid for job in jobs if job.shared_storage), None):
             try:
-                abort_orphaned_connections()
-            except OSError as error:
-                self._workers.report_problem(writer, ServiceError(f"{writer}: cannot discard unsent data: {error}"))
+                require_end(writer, self._workers.observe_storage(writer, is_urgent=True))
+            except ServiceError as problem:
+                self._workers.report_problem(writer, problem)
                 return
         with suppress(OSError):
             if killed == configs.keys() and not unfinished and not find_commands(home):

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from hacore.drivers.services import registry
-from hacore.drivers.services.effects.storage_flush import flush_shared_file_systems
+from hacore.drivers.services.effects.pending_writes import observe_storage
 from hacore.drivers.services.execution.operation import pause
 from hacore.drivers.services.started_configs import StartedConfigs
 from hacore.evidence.observations import Observations, Report
@@ -36,9 +36,8 @@ class LocalHost(ServiceHost):
     def get_driver(self, sid: str) -> ServiceDriver:
         return registry.find_driver(sid)(self.home, self.node, self.emit)
 
-    def observe_storage(self, sid: str) -> Observations:
-        flush_shared_file_systems(sid)
-        return [Report("stopped")]
+    def observe_storage(self, sid: str, *, is_urgent: bool = False) -> Observations:
+        return [Report("stopped"), *observe_storage(sid, is_urgent=is_urgent)]
 
     def require_current(self, members: Iterable[Member]) -> None:
         """Check nothing, because only the store shows which replica is current."""

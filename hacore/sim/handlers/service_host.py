@@ -10,8 +10,9 @@ from pathlib import Path
 
 from hacore.documents.schema import RESOURCES, STALE_LOCKS
 from hacore.evidence import holders
-from hacore.evidence.observations import Leftover, MainProcess, Observations, PendingWrites, Processes, Report, Unknown
+from hacore.evidence.observations import Leftover, MainProcess, Observations, Processes, Report, Unknown
 from hacore.evidence.side_effects import SideEffect
+from hacore.evidence.storage import Barriers, find_pending_writes
 from hacore.operations.config import Config, Member
 from hacore.operations.driver import Containment, Lockable, Migratable, Registered, ServiceDriver, Starters
 from hacore.operations.errors import MoveFailedError, ServiceError, StartRefusedError
@@ -216,7 +217,9 @@ class SimulatedHost(ServiceHost):
         return self._guests if sid.startswith("guest:") else self._driver
 
     def observe_storage(self, sid: str) -> Observations:
-        return (PendingWrites("a killed process has left a write"),) if sid in self._node.pending_writes else _HAS_ENDED
+        is_held = sid in self._node.pending_writes
+        barriers = Barriers((), is_held, can_see_rings=True, silent_storage=(), writing_disks=(), unsent_to=())
+        return (*_HAS_ENDED, *find_pending_writes(barriers))
 
     def require_current(self, members: Iterable[Member]) -> None:
         for member in members:

@@ -74,6 +74,10 @@ class Network:
         """Drop all packets from ``sources`` to ``at``."""
         self._filter(receiver, [f"ip saddr {self.address(source)} drop" for source in sources])
 
+    def drop_port(self, receiver: int, port: int) -> None:
+        """Drop all packets to a TCP port of ``receiver``."""
+        self._filter(receiver, [f"tcp dport {port} drop"])
+
     def lose_packets(self, percent: int) -> None:
         """Drop that share of the packets between the namespaces, at random."""
         for receiver in range(len(self.names)):

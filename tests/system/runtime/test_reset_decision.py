@@ -1,6 +1,5 @@
 """A node that gives up its services stays up only if they are declared safe to kill, and no finding vetoes that."""
 
-import errno
 import os
 import signal
 import socket
@@ -13,8 +12,7 @@ from unittest.mock import patch
 
 import pytest
 
-from hacore.drivers.services import ServiceError
-from hacore.drivers.services.effects import storage_flush
+from hacore.drivers.services.effects import pending_writes
 from hacore.linux import shared_storage
 from hacore.linux.clock import now_s
 from hacore.protocol.requests import CollectOutcomes, FindResetReasons, Job, Spawn
@@ -187,20 +185,8 @@ def test_stop_fails_while_a_file_server_does_not_answer(tmp_path: Path) -> None:
     node.start("proc:writer", config)
     node.start("proc:local", config)
     server.send_signal(signal.SIGSTOP)
-    with patch.object(storage_flush, "FLUSH_TIMEOUT_S", 0.3):
+    with patch.multiple(pending_writes, TIMEOUT_S=0.3, MIN_ANSWER_S=0.3):
         assert stop("proc:local", shared_storage=False) == "success"
         assert [stop("proc:writer", shared_storage=True) for _ in range(2)] == ["stuck", "stuck"]
     server.send_signal(signal.SIGCONT)
     assert stop("proc:writer", shared_storage=True) == "success"
-
-
-@needs_fuse
-@in_own_namespaces
-def test_timeout_of_a_soft_mount_is_no_answer(tmp_path: Path) -> None:
-    with patch.dict(os.environ, STATFS_ERRNO=str(errno.ESTALE)):
-        mount_file_server(tmp_path / "stale")
-    storage_flush.flush_shared_file_systems("proc:writer")
-    with patch.dict(os.environ, STATFS_ERRNO=str(errno.EIO)):
-        mount_file_server(tmp_path / "soft")
-    with pytest.raises(ServiceError, match="soft, which does not answer"):
-        storage_flush.flush_shared_file_systems("proc:writer")

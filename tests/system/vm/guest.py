@@ -16,6 +16,7 @@ import signal
 import struct
 import subprocess
 import sys
+import tempfile
 import time
 import traceback
 from collections.abc import Callable
@@ -35,12 +36,15 @@ MODULES = {
 """The kernel's modules for each watchdog, in the order in which they are loaded."""
 DISK_MODULES = ("virtio_pci", "virtio_blk", "crc32c_generic", "ext4")
 NETWORK_MODULES = ("virtio_net", "tcp_diag", "nfsv4")
+STORAGE_MODULES = ("dm_multipath", "dm_round_robin", "dm_delay", "loop", "nbd")
 DISK = "/dev/vda"
 SETTIMEOUT = 0xC0045706
 FINIT_MODULE = 313  # the system call's number on x86-64
 POWER_OFF = 0x4321FEDC
 BIND_RECURSIVELY = 0x5000  # MS_BIND | MS_REC
 DAY_S = 86400
+BLOCK_BYTES = 4096
+TIME_WAIT = "06"  # in /proc/net/tcp
 MULTIPLEXER_SOURCE = """
 import os, signal, sys
 from pathlib import Path
@@ -392,6 +396,44 @@ def await_writes() -> None:
     report("delivered")
 
 
+# ------------------------------------------------------------------------------------------ a node with shared disks
+
+
+def load_storage_modules() -> None:
+    for module in STORAGE_MODULES:
+        load_module(module)
+
+
+def run_shell(*words: str) -> None:
+    """The output goes to a file, because a process in the background would keep a pipe open."""
+    environment = os.environ | {"PATH": "/bin:/usr/bin:/sbin", "DM_DISABLE_UDEV": "1"}
+    with tempfile.TemporaryFile("w+") as output:
+        command = ["/bin/sh", "-ec", " ".join(words)]
+        shell = subprocess.run(command, env=environment, stdin=subprocess.DEVNULL, stdout=output, check=False)
+        output.seek(0)
+        report("failed" if shell.returncode else "output", " | ".join(output.read().splitlines()))
+
+
+def await_connections(port: str, state: str) -> None:
+    """See ``VirtualMachine.await_connections``."""
+
+    def is_reached() -> bool:
+        rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:])
+        queues = [int(row[4][:8], 16) for row in rows if row[2].endswith(f":{int(port):04X}") and row[3] != TIME_WAIT]
+        return max(queues, default=0) >= BLOCK_BYTES if state == "sending" else not queues
+
+    wait_until(is_reached)
+    time.sleep(2)  # for the server to store what it has received
+    report("output")
+
+
+def observe_storage(timeout_s: str) -> None:
+    from hacore.drivers.services.effects import pending_writes  # noqa: PLC0415 - as above
+
+    pending_writes.TIMEOUT_S = float(timeout_s)
+    report("output", " | ".join(observation.text for observation in pending_writes.observe_storage("proc:writer")))
+
+
 ACTIONS: dict[str, Callable[..., None]] = {
     "load-driver": load_driver,
     "log-passed-test": log_passed_test,
@@ -414,6 +456,10 @@ ACTIONS: dict[str, Callable[..., None]] = {
     "join-cluster": join_cluster,
     "await-disarming": await_disarming,
     "await-writes": await_writes,
+    "load-storage-modules": load_storage_modules,
+    "shell": run_shell,
+    "await-connections": await_connections,
+    "observe-storage": observe_storage,
 }
 
 if __name__ == "__main__":

@@ -15,12 +15,13 @@ import subprocess
 import sys
 import sysconfig
 import tempfile
+from collections.abc import Iterable, Sequence
 from importlib.util import find_spec
 from pathlib import Path
 
 from tests.support.needs import needs
 from tests.support.plugins import write_metadata
-from tests.system.vm.guest import DISK_MODULES, MODULES, NETWORK_MODULES
+from tests.system.vm.guest import DISK_MODULES, MODULES, NETWORK_MODULES, STORAGE_MODULES
 
 ROOT = Path(__file__).parents[3]
 CACHE = Path(os.environ.get("HACORE_VM_CACHE") or Path.home() / ".cache" / "hacore-vm")
@@ -38,7 +39,7 @@ EXCLUDED_NAMES = {
     "lib2to3",
     "__pycache__",
 }
-PROGRAMS = ("/bin/sh", "/bin/sleep", "/bin/ip", "/bin/sync", "/bin/stat")
+PROGRAMS = ("/bin/sh", "/bin/sleep", "/bin/ip", "/bin/sync", "/bin/stat", "/bin/nice", "/bin/choom")
 
 needs_qemu = needs("qemu-system-x86_64", "dpkg", "apt-get", "depmod", "strip", "qemu-img", "mkfs.ext4", *PROGRAMS)
 
@@ -60,8 +61,8 @@ def fetch_kernel() -> tuple[Path, Path]:
     return image, CACHE / "kernel"
 
 
-def write_initramfs(path: Path) -> None:
-    """Write the archive; only its base is cached."""
+def write_initramfs(path: Path, programs: Sequence[str] = ()) -> None:
+    """Write the archive, with further programs of this machine. Only its base is cached."""
     content = "-".join(Path(name).name for name in (*PACKAGES, *PROGRAMS))
     base = CACHE / f"base-{sys.implementation.cache_tag}-{content}.cpio"
     with tempfile.TemporaryDirectory() as scratch:
@@ -72,6 +73,7 @@ def write_initramfs(path: Path) -> None:
             base.with_suffix(".new").rename(base)
         fresh = Path(scratch) / "fresh"
         _add_hacore(fresh)
+        _add_programs(fresh, map(Path, programs))
         with path.open("wb") as file:
             file.write(base.read_bytes())
             file.write(make_archive(fresh))
@@ -93,13 +95,18 @@ def _make_base(tree: Path) -> None:
         else:
             shutil.copy(spec.origin, tree / "app")
     compile_tree(tree)
-    for file in (python, *map(Path, PROGRAMS), _thread_exit_library(), *tree.rglob("*.so")):
+    _add_programs(tree, (python, *map(Path, PROGRAMS), _thread_exit_library(), *tree.rglob("*.so")))
+    programs = [str(file) for file in tree.rglob("*") if file.is_file() and file.read_bytes()[:4] == b"\x7fELF"]
+    _run("strip", "--strip-unneeded", *programs)
+
+
+def _add_programs(tree: Path, files: Iterable[Path]) -> None:
+    """Add the files and their shared libraries."""
+    for file in files:
         for needed in (file, *_libraries(file)):
             if not needed.is_relative_to(tree) and not _path_in(tree, needed).exists():
                 _path_in(tree, needed).parent.mkdir(parents=True, exist_ok=True)
                 shutil.copy(needed, _path_in(tree, needed))  # a link's target is copied, too
-    programs = [str(file) for file in tree.rglob("*") if file.is_file() and file.read_bytes()[:4] == b"\x7fELF"]
-    _run("strip", "--strip-unneeded", *programs)
 
 
 def _add_hacore(tree: Path) -> None:
@@ -115,7 +122,7 @@ def _add_hacore(tree: Path) -> None:
     _run("depmod", "-b", str(system), release)
     modules = system / "lib" / "modules" / release
     needed = dict(line.split(":") for line in (modules / "modules.dep").read_text().splitlines())
-    wanted = {name for names in (*MODULES.values(), DISK_MODULES, NETWORK_MODULES) for name in names}
+    wanted = {name for names in (*MODULES.values(), DISK_MODULES, NETWORK_MODULES, STORAGE_MODULES) for name in names}
     for file in [file for file in needed if Path(file).stem.replace("-", "_") in wanted]:
         for name in (file, *needed[file].split()):
             copy = tree / "lib" / "modules" / release / name

@@ -1,7 +1,7 @@
-"""An isolated node with a kernel of its own: its writes must not arrive after its successor's. ``make test-vm``.
+"""A node with a kernel of its own loses a network: its writes must not arrive after its successor's. ``make test-vm``.
 
-Node alpha is a virtual machine with a hardware watchdog. Node beta, etcd and NFS-Ganesha run outside, in one network
-namespace. Beta writes to the exported directory directly, so the host needs no NFS client.
+Node alpha is a virtual machine with a hardware watchdog. Node beta, etcd and the storage servers run outside, in one
+network namespace. Beta writes to the exported files directly, so the host needs no clients for NFS and iSCSI.
 """
 
 from __future__ import annotations
@@ -23,16 +23,30 @@ from hacore.documents.schema import RESOURCES, STATUS, Status, lrm_key, lrm_of, 
 from hacore.linux.clock import now_s
 from hacore.protocol.requests import Committed
 from hacore.protocol.timing import PRESETS
+from tests.support.clusters.process_cluster import hacore_command
 from tests.support.etcd.member import EtcdMember
 from tests.support.etcd.network import Network, needs_namespaces
 from tests.support.etcd.releases import ETCD
 from tests.support.needs import needs
+from tests.system.vm import shared_disks
 from tests.system.vm.image import ROOT, fetch_kernel, needs_qemu, write_initramfs
+from tests.system.vm.shared_disks import (
+    CREATE_MAP,
+    FAIL_PATH,
+    MAP,
+    NO_PATH,
+    ONE_PATH,
+    REINSTATE_PATH,
+    SharedDisk,
+    format_reload,
+    format_write,
+    needs_storage_programs,
+)
 from tests.system.vm.virtual_machine import MAX_WAIT_S, new_disk, run_machine
 
 pytestmark = [
     *(pytest.mark.vm, pytest.mark.timeout(3600)),
-    *(needs_qemu, needs_namespaces, needs(ETCD, "ganesha.nfsd", "/dev/net/tun")),
+    *(needs_qemu, needs_namespaces, needs_storage_programs, needs(ETCD, "ganesha.nfsd", "/dev/net/tun")),
 ]
 
 ALPHA, BETA = 0, 1
@@ -46,6 +60,17 @@ EXPORT {{
     Export_Id = 1; Path = {export}; Pseudo = /files; Protocols = 4; SecType = sys; Access_Type = RW; Squash = None;
     FSAL {{ Name = VFS; }}
 }}
+"""
+VIRTIO_DISKS = "/sys/bus/virtio/drivers/virtio_blk"
+ISCSI_TARGET, ISCSI_PORT = "iqn.2026-01.org.example:shared", 3260
+ISCSI_SERVER = """
+mount -t tmpfs tmpfs /run
+tgtd --foreground &
+target="tgtadm --lld iscsi --tid 1"
+until $target --mode target --op new --targetname "$1" 2> /dev/null; do sleep 0.1; done
+$target --mode logicalunit --op new --lun 1 --backing-store "$2"
+$target --mode target --op bind --initiator-address ALL
+wait
 """
 WRITER = """
 import mmap, os, sys, time
@@ -61,7 +86,8 @@ while os.pwrite(fd, block, 0):
 class GuestCluster:
     """The two nodes and their servers. ``stack`` ends them."""
 
-    def __init__(self, directory: Path, initramfs: Path, stack: ExitStack) -> None:
+    def __init__(self, directory: Path, initramfs: Path, stack: ExitStack, *, has_shared_disk: bool) -> None:
+        self.disk = SharedDisk(directory / "shared")
         self.directory, self.export, self._stack = directory, directory / "export", stack
         self.network = stack.enter_context(closing(Network(2)))
         self.network.add_tap(ALPHA)
@@ -69,9 +95,11 @@ class GuestCluster:
         self._start_servers()
         self._start_beta()
         new_disk(directory / "disk")
-        prefix = self.network.command_prefix(ALPHA)
+        prefix, disks = self.network.command_prefix(ALPHA), [self.disk.path] if has_shared_disk else []
         self.alpha = stack.enter_context(
-            run_machine(fetch_kernel()[0], initramfs, directory / "disk", reboots=True, network=prefix)
+            run_machine(
+                fetch_kernel()[0], initramfs, directory / "disk", reboots=True, network=prefix, shared_disks=disks
+            )
         )
         self.alpha.wait_for("booted")
 
@@ -88,6 +116,7 @@ class GuestCluster:
         config = self.directory / "ganesha.conf"
         config.write_text(GANESHA_CONFIG.format(export=self.export, recovery=self.directory))
         self._run_outside("ganesha.nfsd", "-F", "-L", f"{config}.log", "-p", f"{config}.pid", "-f", str(config))
+        self._run_outside("sh", "-ec", ISCSI_SERVER, "sh", ISCSI_TARGET, str(self.disk.path))
 
     def _start_beta(self) -> None:
         config = f'node = "beta"\n[store]\nengine = "etcd"\nendpoints = ["{self._etcd_url}"]\n'
@@ -101,7 +130,7 @@ class GuestCluster:
     def start_alpha(self, *, nfs: bool) -> None:
         address = self.network.address(ALPHA)
         mounts = [f"mount-nfs {self.network.address(BETA)} {address} {self.export}"] if nfs else []
-        boot = "switch-root", "load-driver i6300esb", f"connect {address}"
+        boot = "switch-root", "load-driver i6300esb", f"connect {address}", "load-storage-modules"
         for action in (*boot, *mounts, f"join-cluster {self._etcd_url}"):
             self.alpha.send_line(action)
         self.alpha.wait_for("joining")
@@ -120,6 +149,20 @@ class GuestCluster:
         self.alpha.wait_for("disarmed", "booted")
         self.wait_until(lambda: self.is_running_on("beta"))
         return self.alpha.has_event("WATCHDOG")
+
+    def add_disk_writer(self, disk: str, **options: bool | str) -> None:
+        """Add a service that writes "a" to the shared disk on alpha, each second, and "b" on beta, once."""
+        on_alpha = f"while sleep 1; do echo {format_write('a')}; done | /usr/bin/qemu-io -f raw -t none {disk}"
+        on_beta = f"qemu-io -t unsafe --image-opts {self.disk.options} -c '{format_write('b')}'; exec sleep 100000"
+        self.add_service(f'if [ "$HACORE_NODE_NAME" = alpha ]; then {on_alpha}; else {on_beta}; fi', **options)
+        self.wait_until(lambda: self.disk.read_letter() == "a")
+
+    def run_hacore(self, *words: str) -> subprocess.CompletedProcess[str]:
+        command = hacore_command(self.directory, *words, "--wait", str(MAX_WAIT_S))
+        return subprocess.run(command, capture_output=True, text=True, check=False, cwd=ROOT)
+
+    def await_successor(self) -> None:
+        self.wait_until(lambda: self.disk.read_letter() == "b")
 
     def await_return(self) -> None:
         self.wait_until(lambda: self._read_status().nodes["alpha"] == "online")
@@ -144,14 +187,18 @@ class GuestCluster:
 @pytest.fixture(scope="module")
 def initramfs(tmp_path_factory: pytest.TempPathFactory) -> Path:
     path = tmp_path_factory.mktemp("image") / "initramfs"
-    write_initramfs(path)
+    write_initramfs(path, shared_disks.PROGRAMS)
     return path
 
 
 @pytest.fixture
-def cluster(tmp_path_factory: pytest.TempPathFactory, initramfs: Path) -> Iterator[GuestCluster]:
+def cluster(
+    tmp_path_factory: pytest.TempPathFactory, initramfs: Path, request: pytest.FixtureRequest
+) -> Iterator[GuestCluster]:
+    """Alpha has the shared disk as /dev/vdb only in the tests of multipath."""
+    has_shared_disk = "multipath" in request.fixturenames
     with ExitStack() as stack:
-        cluster = GuestCluster(tmp_path_factory.mktemp("cluster"), initramfs, stack)
+        cluster = GuestCluster(tmp_path_factory.mktemp("cluster"), initramfs, stack, has_shared_disk=has_shared_disk)
         yield cluster
         print(cluster.alpha.format_events())
 
@@ -198,3 +245,82 @@ def test_isolated_node_with_local_disks_is_not_reset(cluster: GuestCluster) -> N
     cluster.await_return()
     assert not cluster.alpha.has_event("WATCHDOG")
     assert any("services_killed" in event.detail for event in cluster.alpha.events)
+
+
+@pytest.fixture
+def multipath(cluster: GuestCluster) -> GuestCluster:
+    cluster.start_alpha(nfs=False)
+    cluster.alpha.run_shell(CREATE_MAP)
+    return cluster
+
+
+def cut_multipath(cluster: GuestCluster, script: str) -> None:
+    """Run the script on alpha, and wait for the writer's next write."""
+    cluster.alpha.run_shell(f"{script}; sleep 5")
+
+
+def repair_multipath(cluster: GuestCluster, script: str) -> None:
+    """Run the script on alpha, and wait until the map has delivered its queue."""
+    cluster.alpha.run_shell(f"{script}; dmsetup suspend --nolockfs shared; dmsetup resume shared")
+
+
+def test_move_waits_for_a_write_in_a_multipath_map(multipath: GuestCluster) -> None:
+    multipath.add_disk_writer(f"-i io_uring {MAP}")
+    cut_multipath(multipath, FAIL_PATH)
+    move = multipath.run_hacore("relocate", SID, "beta")
+    assert move.returncode != 0
+    assert f"pending writes to {MAP}" in move.stderr
+    assert multipath.disk.read_letter() == "a"
+    repair_multipath(multipath, REINSTATE_PATH)
+    multipath.wait_until(lambda: multipath.is_running_on("alpha"))
+    assert multipath.run_hacore("relocate", SID, "beta").returncode == 0
+    multipath.await_successor()
+    repair_multipath(multipath, REINSTATE_PATH)
+    assert multipath.disk.read_letter() == "b"
+
+
+def test_move_without_the_barrier_loses_data_on_multipath(multipath: GuestCluster) -> None:
+    multipath.add_disk_writer(f"-i io_uring {MAP}", shared_storage=False)
+    cut_multipath(multipath, FAIL_PATH)
+    assert multipath.run_hacore("relocate", SID, "beta").returncode == 0
+    multipath.await_successor()
+    repair_multipath(multipath, REINSTATE_PATH)
+    assert multipath.disk.read_letter() == "a"
+
+
+def fence_without_paths(cluster: GuestCluster) -> None:
+    """Remove the only path of the map from alpha, as a pulled cable does, and fence alpha until beta has written."""
+    cluster.add_disk_writer(f"-i io_uring {MAP}", if_isolated="kill")
+    cut_multipath(cluster, f"{format_reload(NO_PATH)}; echo virtio2 > {VIRTIO_DISKS}/unbind; [ ! -e /dev/vdb ]")
+    assert cluster.run_hacore("fencing", "off", "alpha", "--yes").returncode == 0
+    cluster.await_successor()
+
+
+def test_fenced_node_discards_the_queue_of_a_map_without_paths(multipath: GuestCluster) -> None:
+    fence_without_paths(multipath)
+    assert multipath.alpha.has_event("WATCHDOG")
+    multipath.alpha.run_shell("[ -e /dev/vdb ]; [ ! -e /dev/dm-0 ]")
+    assert multipath.disk.read_letter() == "b"
+
+
+def test_fenced_node_whose_watchdog_fails_loses_data_on_multipath(multipath: GuestCluster) -> None:
+    multipath.alpha.run_qmp("watchdog-set-action", {"action": "none"})
+    fence_without_paths(multipath)
+    repair_multipath(multipath, f"echo virtio2 > {VIRTIO_DISKS}/bind; {format_reload(ONE_PATH)}")
+    assert multipath.disk.read_letter() == "a"
+
+
+@pytest.mark.parametrize(("shared_storage", "stored"), [(True, "b"), (False, "a")], ids=["barrier", "control"])
+def test_move_discards_the_unsent_write_of_an_iscsi_client(
+    cluster: GuestCluster, *, shared_storage: bool, stored: str
+) -> None:
+    """QEMU's own initiator, as for a network disk of libvirt. Without the barrier, beta's data is lost."""
+    cluster.start_alpha(nfs=False)
+    cluster.add_disk_writer(f"iscsi://{cluster.network.address(BETA)}/{ISCSI_TARGET}/1", shared_storage=shared_storage)
+    cluster.network.drop_port(BETA, ISCSI_PORT)
+    cluster.alpha.await_connections(ISCSI_PORT, "sending")
+    assert cluster.run_hacore("relocate", SID, "beta").returncode == 0
+    cluster.await_successor()
+    cluster.network.heal()
+    cluster.alpha.await_connections(ISCSI_PORT, "closed")
+    assert cluster.disk.read_letter() == stored

@@ -19,7 +19,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import IO
+from typing import IO, Literal
 
 MAX_WAIT_S = 900.0
 """Longer than any step takes on a busy host. A machine boots in seconds of its own time."""
@@ -52,6 +52,16 @@ class VirtualMachine:
         """Send a line to the guest."""
         self._console.write(f"{line}\n")
         self._console.flush()
+
+    def run_shell(self, script: str) -> str:
+        """Run a line of shell commands in the guest, which must succeed, and return its output."""
+        self.send_line(f"shell {script}")
+        return self.wait_for("output").detail
+
+    def await_connections(self, port: int, state: Literal["sending", "closed"]) -> None:
+        """Wait until a connection of the guest to the port has a block to send, or until the server has closed all."""
+        self.send_line(f"await-connections {port} {state}")
+        self.wait_for("output")
 
     def save(self) -> None:
         """Save the machine's state, to be resumed from the same disk with ``saved``."""
@@ -127,12 +137,13 @@ def run_machine(
     reboots: bool = False,
     tco: bool = True,
     network: Sequence[str] = (),
+    shared_disks: Sequence[Path] = (),
 ) -> Iterator[VirtualMachine]:
     """Boot a machine, or resume a saved one. A power-off ends it and, unless it ``reboots``, a reset, too.
 
     It has the hardware of all drivers in guest.py. Without ``tco``, that of iTCO_wdt never resets the machine,
     which is QEMU's default up to version 7.2. ``network`` is a command prefix that enters a network namespace;
-    the machine is plugged into the device tap0 there.
+    the machine is plugged into the device tap0 there. ``shared_disks`` are raw files, and become /dev/vdb and so on.
     """
     monitor = disk.with_suffix(".qmp")
     command = [*network, "qemu-system-x86_64", "-M", "q35", "-accel", "tcg", "-m", "384", "-cpu", "qemu64,+rdrand"]
@@ -149,6 +160,8 @@ def run_machine(
     command += ["-append", "console=ttyS0 quiet panic=0 no_timer_check"]
     # The guest's time also jumps while it waits for the host's disk, so its flushes must not reach that disk.
     command += ["-drive", f"file={disk},format=qcow2,if=virtio,cache=unsafe"]
+    for file in shared_disks:
+        command += ["-drive", f"file={file},format=raw,if=virtio,file.locking=off"]
     command += ["-loadvm", SNAPSHOT_NAME] if from_snapshot else []
     with subprocess.Popen(
         command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace"

@@ -55,9 +55,9 @@ _OWN_VARIABLES |= {"INVOCATION_ID", "JOURNAL_STREAM", "SYSTEMD_EXEC_PID", "CREDE
 class HelperTimeoutError(ServiceError):
     """A helper has not exited in time."""
 
-    def __init__(self, text: str, session: int = 0) -> None:
+    def __init__(self, text: str, session: int = 0, output: str = "") -> None:
         super().__init__(text)
-        self.session = session
+        self.session, self.output = session, output
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,7 +114,8 @@ def run(
     try:
         if not _read_until_exit(pidfd, received, timeout_s):
             _terminate(child.pid, pidfd, received)
-            raise HelperTimeoutError(f"{sid}: '{' '.join(command)}' timed out after {timeout_s:g} s", child.pid)
+            text = f"{sid}: '{' '.join(command)}' timed out after {timeout_s:g} s"
+            raise HelperTimeoutError(text, child.pid, received[child.stdout].decode(errors="replace"))
         if kills_rest:
             with suppress(ProcessLookupError):
                 os.killpg(child.pid, signal.SIGKILL)
