@@ -1,8 +1,8 @@
 """The interface that every type of service implements, and the capabilities that some types add.
 
-A driver observes and acts, but concludes nothing: it returns :mod:`hacore.evidence.observations`, from which
-:mod:`hacore.evidence.verdicts` decides whether the service works, and whether it has ended. Each method may raise
-:class:`ServiceError`; that never counts as an end.
+A driver observes and acts. It returns :mod:`hacore.evidence.observations`, from which :mod:`hacore.evidence.verdicts`
+decides whether the service works, and whether it has ended. A driver may use the same verdicts to choose its next step.
+Each method may raise :class:`ServiceError`; that never counts as an end.
 """
 
 from __future__ import annotations

@@ -151,7 +151,10 @@ class JobOperations:
 
     def _assess(self, job: Job, config: Config, found: Observation) -> Observation:
         """Add the results of the health checks."""
-        judged = self._health.assess(job, self._open(config).member_ids, found, self._host.read_clock_s())
+        members = []
+        with suppress(ServiceError):  # a service whose configuration has become invalid must still be stopped
+            members = self._open(config).member_ids
+        judged = self._health.assess(job, members, found, self._host.read_clock_s())
         for part, health in self._health.report(self._sid).items():
             if health.state == UNHEALTHY and judged.state == "broken":
                 problem = ServiceError(f"{part or self._sid}: health check failed: {health.reason}")

@@ -12,6 +12,7 @@ from hacore.daemons.assignments import MAX_WORKERS
 from hacore.drivers.services import ServiceError, create_driver
 from hacore.drivers.services.execution import helper_process
 from hacore.drivers.services.execution.operation import OperationThread, raise_if_cancelled
+from hacore.evidence.verdicts import UNKNOWN, judge
 from hacore.operations.config import Member
 from hacore.operations.searches import CopySearch, shows_copy
 from hacore.protocol.requests import FindCopies, Job, Outcome, StopCopy
@@ -102,5 +103,7 @@ class CopyFinder(CopySearch):
         if not self.shares_machine:
             return False
         stranger = create_driver(member.sid, self.workers.home / NO_NODE, NO_NODE)
-        # The second glance covers an instance that has just ended.
-        return shows_copy(stranger, member) or not shows_copy(self.workers.get_driver(member.sid), member)
+        seen = judge(member.sid, stranger.glance(*member))
+        if seen.is_present or seen.works.answer is UNKNOWN:  # in doubt, it is the instance of another node
+            return True
+        return not shows_copy(self.workers.get_driver(member.sid), member)  # it may just have ended

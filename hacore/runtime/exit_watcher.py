@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import select
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 
 from hacore.linux.pidfd import open_pidfd
@@ -21,14 +21,14 @@ class ExitWatcher:
         self._notify, self._lock = notify, threading.Lock()
         self._poll: select.epoll | None = None
         self._pidfds: dict[str, list[int]] = {}
-        """By watched service; empty for a service without main processes."""
+        """By watched service."""
 
-    def watch(self, sid: str, pids: Iterable[int]) -> None:
+    def watch(self, sid: str, pids: Collection[int]) -> None:
         """Give one notice when any of the processes has exited. Does nothing if the service is watched already.
 
         Raises OSError, or RuntimeError if no thread can be started.
         """
-        if sid in self._pidfds:
+        if sid in self._pidfds or not pids:
             return
         with self._lock:
             pidfds = self._pidfds.setdefault(sid, [])

@@ -5,6 +5,12 @@ from __future__ import annotations
 import pytest
 
 from hacore.documents.schema import Resource
+from hacore.evidence import verdicts
+from hacore.evidence.observations import (
+    Leftover,
+    MainProcess,
+    Processes,
+)
 from hacore.protocol.requests import KillServices
 from hacore.protocol.timing import Timing
 from hacore.sim.checks.safety import ViolationError
@@ -46,6 +52,23 @@ def test_isolated_node_is_reset_unless_the_end_of_its_services_is_verified(timin
         cluster.on_row("n2/lrm", "lrm.lost.kill", lambda lrm: cluster.sim.pause(lrm, 60))
     cluster.sim.cut("n2")
     cluster.wait_until(timing.watchdog_s + timing.reset_s, lambda: not cluster.sim.nodes["n2"].powered)
+
+
+@pytest.mark.parametrize(("fault", "kind"), [("hidden", Leftover), ("stuck", MainProcess)])
+def test_service_runs_twice_if_the_verdict_takes_its_remains_for_an_end(
+    monkeypatch: pytest.MonkeyPatch, fault: str, kind: type
+) -> None:
+    def isolate() -> None:
+        cluster = OutageCluster()
+        getattr(cluster.sim.services, fault).add("ct:2")
+        cluster.sim.cut("n2")
+        cluster.sim.run(cluster.sim.timing.failover_with_master_s + 10)
+
+    isolate()
+    weigh = verdicts.weigh
+    monkeypatch.setattr(verdicts, "weigh", lambda it: weigh(Processes("") if isinstance(it, kind) else it))
+    with pytest.raises(ViolationError):
+        isolate()
 
 
 def isolate_a_writer(resource: Resource, *, is_detectable: bool) -> OutageCluster:

@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from hacore.drivers.services import Config, ServiceError, validate
+from hacore.drivers.services.effects.footprint import Footprint
 from hacore.drivers.services.execution import helper_process
 from hacore.drivers.services.execution.service_processes import ServiceProcesses
 from hacore.drivers.services.types import ocf
@@ -359,6 +360,7 @@ def test_process_of_another_user_does_not_pass_for_a_start(resource: ServiceCall
     """Not even with the environment of the service, which a service may disclose."""
     agent.write("[ $1 = monitor ] && exit 7; exit 0")
     resource.start(SID, agent.config)
+    Footprint(resource.home, SID, "").forget()  # it shows that the start has ended
     mark = ServiceProcesses(resource.home, SID).read_mark()
     words = ["sh", "-c", "echo; sleep 1000; true", str(agent.path), "start"]
     for user, passes in ((0, True), (NOBODY_UID, False)):

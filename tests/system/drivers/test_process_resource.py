@@ -295,7 +295,7 @@ def test_service_with_surviving_processes_is_not_reported_as_stopped(
         patch.setattr(service_processes, "KILL_WAIT_S", 0.1)
         patch.setattr(procfs, "send_signal", lambda *_: None)
         patch.setattr(ControlGroup, "kill", lambda _: None)
-        with pytest.raises(ServiceError, match=r"processes survived SIGKILL: \d+ \(sleep\)"):
+        with pytest.raises(ServiceError, match=r"its processes run: \d+ \(sleep\), despite SIGKILL"):
             resource.stop(SID, {}, 0)
         patch.setattr(process_search, "running_processes", dict)
         with pytest.raises(ServiceError, match="not visible to this user"):

@@ -1,5 +1,6 @@
 """Groups, through the workers of a real node. To the protocol, a group must behave like any other service."""
 
+import sys
 import threading
 from collections.abc import Iterator
 from itertools import product
@@ -33,6 +34,16 @@ stop) rm -f up-$name;;
 esac
 """
 """An action exits with the code in the file ACTION-NAME if that exists, and waits while hang-ACTION-NAME does."""
+FORKING_AGENT = """
+import os, pathlib, sys, time
+up = pathlib.Path(os.environ["OCF_ROOT"], "up-db")
+if sys.argv[1] == "start":
+    up.touch()
+    if os.fork() == 0:
+        os.setsid()
+        time.sleep(1000)
+sys.exit(7 if sys.argv[1] == "monitor" and not up.exists() else 0)
+"""
 
 
 def make_group(*names: str, **settings: Any) -> Config:
@@ -217,6 +228,23 @@ def test_member_with_a_bad_configuration_fails_the_start_and_leaves_nothing(node
         node.write(f"{action}-db", 6)
     assert (node.run("started").code, node.running()) == ("failed", set())
     assert node.run("started", make_group("ip", "disk", "fixed")).code == "success"
+
+
+def test_daemon_that_an_agent_has_forked_is_no_start_in_progress(node: Node) -> None:
+    agent = node.home / "resource.d/test/forks"
+    agent.write_text(f"#!{sys.executable}\n{FORKING_AGENT}")
+    agent.chmod(0o755)
+    config = make_group("db", agent="test:forks")
+    assert node.run("started", config).code == "success"
+    node.set_running()
+    assert node.run("watch", config).code == "down"
+
+
+def test_dead_group_is_stopped_although_its_configuration_is_gone(node: Node) -> None:
+    node.run("started")
+    node.set_running()
+    node.run("request_stop", {})
+    assert node.calls() == "stop db, stop disk, stop ip"
 
 
 def test_search_finds_a_single_member(node: Node) -> None:

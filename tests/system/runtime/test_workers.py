@@ -11,6 +11,7 @@ import pytest
 
 from hacore.daemons.assignments import MAX_WORKERS
 from hacore.drivers.services import split_config, started_configs
+from hacore.drivers.services.effects.footprint import Footprint
 from hacore.linux.process_search import find_process
 from hacore.operations import jobs
 from hacore.operations.config import with_timeouts_of
@@ -142,6 +143,17 @@ def test_broken_service_that_cannot_be_stopped_has_an_unknown_state(node: Worker
     agent.write_text(agent.read_text().replace("stop) echo 7 > monitor;;", "stop) exit 1;;"))
     assert node.run_job("watch", 1) == "unknown"
     assert node.agent_calls() == ["monitor", "stop"]
+    assert node.has_failed_cleanup
+
+
+def test_failed_service_is_stopped_although_the_search_for_its_remains_fails(
+    node: WorkerNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(_: object) -> None:
+        raise OSError("no answer")
+
+    monkeypatch.setattr(Footprint, "list_leftovers", fail)
+    assert (node.run_job("watch", 1), node.agent_calls()) == ("unknown", ["monitor", "stop"])
     assert node.has_failed_cleanup
 
 

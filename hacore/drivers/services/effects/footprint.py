@@ -67,6 +67,11 @@ class Footprint:
             record.appeared = list(evidence.find_suspects(self._observe_scene(record)).items())
             self._save(record)
 
+    @property
+    def has_start_ended(self) -> bool:
+        """Whether the block of :meth:`watch_start` has ended, and no stop has succeeded since."""
+        return self._record is not None and self._record.appeared is not None
+
     def exclude_period(self, began_s: float, ended_s: float) -> None:
         """Disregard the workloads of a period in which the start has only waited, unless an earlier run has remains."""
         if (record := self._record) and began_s <= record.began_s < ended_s:

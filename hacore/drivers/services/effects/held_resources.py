@@ -46,9 +46,6 @@ class HeldResourceCheck(Protocol):
     def find_holder(self, sid: str, parameters: Parameters) -> str:
         """Return how the resource is held, for operators; "" if it is not. Raises :class:`ServiceError`."""
 
-    def is_exact(self, parameters: Parameters) -> bool:
-        """Whether :meth:`find_holder` cannot miss the resource, so that it outranks an agent's "running"."""
-
     def release(self, sid: str, parameters: Parameters) -> None:
         """Release the resource by force, if that is possible without harm."""
 
@@ -70,10 +67,6 @@ class AddressCheck:
         """See :meth:`HeldResourceCheck.find_holder`."""
         found = [f"{address} is configured on {interface}" for interface, address in self._find(sid, parameters)]
         return " and ".join(found)
-
-    def is_exact(self, parameters: Parameters) -> bool:
-        """Whether the parameter is an address, and not a name that the agent resolves."""
-        return bool(self.get_name(parameters))
 
     def release(self, sid: str, parameters: Parameters) -> None:
         """Remove the address from all interfaces."""
@@ -118,10 +111,6 @@ class MountCheck:
             return _find_mounted_disk(directory)
         return _find_mount(source, directory)
 
-    def is_exact(self, parameters: Parameters) -> bool:
-        """Return False: the kernel may spell the source of a mount in another way than the parameter does."""
-        return False
-
     def release(self, sid: str, parameters: Parameters) -> None:
         """Do nothing: the agent has already killed and unmounted what can be, and the rest belongs to others."""
 
@@ -132,6 +121,8 @@ CHECKS: Mapping[str, HeldResourceCheck] = {
     "heartbeat:IPaddr2": AddressCheck("ip"),
     "heartbeat:IPv6addr": AddressCheck("ipv6addr"),
 }
+PINGING_AGENTS = {"heartbeat:IPv6addr"}
+"""The agents whose monitor also finds the address on other nodes, so that only the kernel shows whether it is here."""
 
 
 def has_link(sid: str, parameters: Parameters, interface: str) -> bool:

@@ -36,7 +36,6 @@ from hacore.linux.control_group import create_group, find_linked_group
 from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.linux.process_search import ProcessTable
 from hacore.linux.procfs import Process
-from hacore.operations.errors import ServiceError
 
 LAUNCH_BYTE = 0
 """The byte of a service's lock file that is locked while a launch is in progress."""
@@ -180,29 +179,26 @@ class ServiceProcesses:
         return remaining
 
     def terminate(self, timeout_s: float) -> bool:
-        """Send SIGTERM to all processes, and SIGKILL after the timeout; return when all are gone.
-
-        Returns whether SIGTERM was enough. Raises :class:`ServiceError` if some survive.
-        """
+        """Send SIGTERM to all processes, and return whether they have ended in time. :meth:`kill` must follow."""
         for process in self.find_remaining() or ():
             procfs.send_signal(process, signal.SIGTERM)
             procfs.send_signal(process, signal.SIGCONT)
         has_ended = self.wait_for_end(timeout_s) is None
         if not has_ended:
             self._kill_containers()
-        self._kill()
-        self.forget()
         return has_ended
 
-    def kill(self) -> None:
-        """Send SIGKILL to all processes at once; wait and raise like :meth:`terminate`."""
+    def kill(self) -> Processes:
+        """Send SIGKILL to all processes at once, and return those that have survived it."""
         members = self.find()  # first, because some are found only through their parents
         if {process.pid for process in members} <= self.group.pids():  # much faster than freezing them one by one
             self.group.kill()
             if members:
                 _wait_for_exit(members, now_s() + KILL_WAIT_S)
-        self._kill()
-        self.forget()
+        if (survivors := self._kill()) is None:
+            self.forget()
+            return Processes("")
+        return Processes(f"{describe(survivors)}, despite SIGKILL")
 
     def _kill_containers(self) -> None:
         """Kill the processes in other PID namespaces first. Podman would keep their names if it died with them."""
@@ -214,16 +210,15 @@ class ServiceProcesses:
                 procfs.send_signal(process, signal.SIGKILL)
             self.wait_for_end(CLEANUP_S)
 
-    def _kill(self) -> None:
+    def _kill(self) -> list[Process] | None:
         give_up_s = now_s() + KILL_WAIT_S
-        while (remaining := self.find_remaining()) is not None:
-            if now_s() >= give_up_s:
-                raise ServiceError(f"{self.sid}: processes survived SIGKILL: {describe(remaining)}")
+        while (remaining := self.find_remaining()) is not None and now_s() < give_up_s:
             self.group.kill()
             frozen = self._freeze(remaining)
             for process in frozen:
                 procfs.send_signal(process, signal.SIGKILL)
             _wait_for_exit(frozen, min(give_up_s, now_s() + 0.5))
+        return remaining
 
     def _freeze(self, members: list[Process]) -> list[Process]:
         """Send SIGSTOP to the members until no new ones appear, because one may fork between two scans."""

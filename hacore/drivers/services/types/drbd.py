@@ -108,7 +108,7 @@ class DrbdDriver(Inspectable, Lockable, Replicated):
         # A command cannot be killed while it waits in the kernel for the handler.
         if any(_is_running(rf"drbdsetup\S* primary {minor}\b") for minor in state["device minor"]):
             return [PendingStart()]
-        return self.glance(sid, config)  # a promotion may just have ended
+        return [_report_role(sid, _read_state(sid))]  # a promotion may just have ended
 
     def glance(self, sid: str, config: Config) -> Observations:
         return [_report_role(sid, _read_state(sid))]
@@ -177,7 +177,7 @@ class DrbdDriver(Inspectable, Lockable, Replicated):
 
         stop_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s)
         _retry(demote, stop_s if timeout_s is None else timeout_s)
-        return self.glance(sid, config)
+        return self.observe(sid, config)
 
     def kill(self, sid: str, config: Config) -> Observations:
         return self.stop(sid, config, None)

@@ -120,7 +120,7 @@ class LibvirtDriver(Inspectable, Lockable, Migratable):
 
     def glance(self, sid: str, config: Config) -> Observations:
         """Return QEMU's process, even if the guest is paused."""
-        return [Processes(", ".join(str(process.pid) for process in _find_processes(sid, config)))]
+        return [_observe_processes(sid, config)]
 
     def find_lock(self, sid: str, config: Config, released_by: Collection[str]) -> Busy | None:
         """Return a job of libvirt, such as a backup, or a pause that is no failure."""
@@ -244,7 +244,7 @@ class LibvirtDriver(Inspectable, Lockable, Migratable):
         with suppress(OSError, ServiceError):
             self._get_note_path(sid).unlink(missing_ok=True)
             Footprint(self.home, sid, "").forget()
-        return self.glance(sid, config)
+        return [_observe_processes(sid, config)]
 
     def abort_operation(self, sid: str, config: Config) -> None:
         _virsh(sid, "domjobabort", _get_name(sid, config))
@@ -327,6 +327,10 @@ def _advise_undefine(name: str) -> str:
 def _find_processes(sid: str, config: Config) -> list[procfs.Process]:
     with as_service_error(sid):
         return libvirt_guest.find_processes(_get_name(sid, config))
+
+
+def _observe_processes(sid: str, config: Config) -> Processes:
+    return Processes(", ".join(str(process.pid) for process in _find_processes(sid, config)))
 
 
 def _identify(sid: str, config: Config) -> str:

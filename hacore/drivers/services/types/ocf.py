@@ -172,16 +172,20 @@ class OcfDriver(Inspectable):
             return [Report("missing", f"cannot run {agent}: {os.strerror(errno.ENOENT)}"), processes.observe()]
         report = self._monitor(sid, config)
         if report.state == "running":
-            observations: Observations = [report, *_observe_exact_resource(sid, config), *_observe_link(sid, config)]
+            observations: Observations = [report, *_observe_pinged_address(sid, config), *_observe_link(sid, config)]
             if judge_end(observations).answer is NO:
                 return observations
-        remains = self._observe_remains(sid, config, LEFTOVER_S if report.state == "stopped" else 0.0)
-        return [report, *remains, *self._footprint(sid, config).list_leftovers()]
+        within_s = LEFTOVER_S if report.state == "stopped" else 0.0
+        try:
+            remains = self._observe_remains(sid, config, within_s)
+            return [report, *remains, *self._footprint(sid, config).list_leftovers()]
+        except (ServiceError, OSError) as problem:  # a failure that the agent has reported still counts
+            return [report, Unknown(str(problem).removeprefix(f"{sid}: "))]
 
     def glance(self, sid: str, config: Config) -> Observations:
         """Leave out the kernel's searches for remains, which scan all processes."""
         report = self._monitor(sid, config)
-        return [report, *_observe_exact_resource(sid, config)] if report.state == "running" else [report]
+        return [report, *_observe_pinged_address(sid, config)] if report.state == "running" else [report]
 
     def list_probed_names(self, sid: str, config: Config) -> list[str]:
         """Add the mount point: two services may mount one share there, and the agent cannot tell which of them has."""
@@ -233,6 +237,8 @@ class OcfDriver(Inspectable):
             failure = self._try_to_stop(sid, config, stop_s)
             if processes.wait_for_end(LEFTOVER_S) is not None:
                 processes.terminate(TERMINATE_S)
+                if (survivors := processes.kill()).found:
+                    return [survivors]
                 failure = self._try_to_stop(sid, config, stop_s)  # removes what the processes needed, such as mounts
             if failure:
                 raise failure
@@ -246,7 +252,8 @@ class OcfDriver(Inspectable):
 
     def kill(self, sid: str, config: Config) -> Observations:
         """Kill the service's processes, then run the agent's ``stop`` for addresses, mounts and the like."""
-        ServiceProcesses(self.home, sid).kill()
+        if (survivors := ServiceProcesses(self.home, sid).kill()).found:
+            return [survivors]
         return [*self.stop(sid, config, None), *self.observe(sid, config)]
 
     def _footprint(self, sid: str, config: Config) -> Footprint:
@@ -267,6 +274,9 @@ class OcfDriver(Inspectable):
 
     def _is_being_started(self, sid: str, config: Config) -> bool:
         with as_service_error(sid):
+            # An agent that forks leaves a daemon with the command line of its start. Those with a check never do.
+            if agent_id(sid, config) not in held_resources.CHECKS and self._footprint(sid, config).has_start_ended:
+                return False
             command = [str(_agent_path(sid, config)), "start"]
             starters = [
                 process
@@ -321,12 +331,12 @@ def _observe_resource(sid: str, config: Config) -> list[HeldResource]:
     if not (check := held_resources.CHECKS.get(agent_id(sid, config))):
         return []
     parameters = _parameters(sid, config)
-    return [HeldResource(check.find_holder(sid, parameters), check.is_exact(parameters))]
+    is_exact = agent_id(sid, config) in held_resources.PINGING_AGENTS and bool(check.get_name(parameters))
+    return [HeldResource(check.find_holder(sid, parameters), is_exact)]
 
 
-def _observe_exact_resource(sid: str, config: Config) -> list[HeldResource]:
-    check = held_resources.CHECKS.get(agent_id(sid, config))
-    return _observe_resource(sid, config) if check and check.is_exact(_parameters(sid, config)) else []
+def _observe_pinged_address(sid: str, config: Config) -> list[HeldResource]:
+    return _observe_resource(sid, config) if agent_id(sid, config) in held_resources.PINGING_AGENTS else []
 
 
 def _observe_engine(sid: str, config: Config) -> list[Unknown]:

@@ -42,6 +42,7 @@ from hacore.evidence.observations import (
     MainProcess,
     Observations,
     PendingStart,
+    Processes,
 )
 from hacore.linux import ofd_locks, procfs
 from hacore.linux.clock import now_s
@@ -128,7 +129,8 @@ class ProcessDriver(Inspectable):
         main = processes.read_main() or min(processes.find(), key=attrgetter("start_ticks", "pid"), default=None)
         if main and procfs.is_alive(main):
             return [MainProcess(is_alive=True, pid=main.pid)]
-        return [MainProcess(is_alive=False), processes.observe(), *self._footprint(sid, config).list_leftovers()]
+        remains: Observations = [processes.observe(), *self._footprint(sid, config).list_leftovers()]
+        return [MainProcess(is_alive=False), *remains] if main else remains
 
     def glance(self, sid: str, config: Config) -> Observations:
         """Only what hacore has left running here can be found. Without a mark, the scan of all processes is saved."""
@@ -170,17 +172,17 @@ class ProcessDriver(Inspectable):
             footprint, until_s = self._footprint(sid, config), now_s() + timeout_s
             footprint.begin_stop(processes.find_pids())
             was_orderly = processes.terminate(timeout_s)
-            _reap()
-            return [processes.observe(), *footprint.finish_stop(until_s, was_orderly=was_orderly)]
+            if (survivors := _kill(processes)).found:
+                return [survivors]
+            return [survivors, *footprint.finish_stop(until_s, was_orderly=was_orderly)]
 
     def kill(self, sid: str, config: Config) -> Observations:
         """See :meth:`ServiceDriver.kill`. Does not wait for other starters and stoppers."""
-        with as_service_error(sid):
-            processes = ServiceProcesses(self.home, sid)
-            processes.restore_mark()
-            processes.kill()
-            _reap()
-            return [processes.observe(), *self._footprint(sid, config).finish_stop(now_s(), was_orderly=False)]
+        processes = ServiceProcesses(self.home, sid)
+        processes.restore_mark()
+        if (survivors := _kill(processes)).found:
+            return [survivors]
+        return [survivors, *self._footprint(sid, config).finish_stop(now_s(), was_orderly=False)]
 
     def find_output(self, sid: str, config: Config) -> Path:
         """Return the file with its standard output and standard error."""
@@ -277,6 +279,12 @@ class ProcessDriver(Inspectable):
             setsigmask=(),
             setsigdef=defaults,
         )
+
+
+def _kill(processes: ServiceProcesses) -> Processes:
+    survivors = processes.kill()
+    _reap()
+    return survivors
 
 
 def _describe_start(settings: ProcConfig) -> tuple[str, str, dict[str, str]]:
