@@ -67,6 +67,7 @@ class PendingWrites:
     """Writes that may still reach shared storage, although their processes have ended."""
 
     text: str
+    """Where they wait; "" if the barriers have shown that there is none."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -121,7 +121,7 @@ def weigh(observation: Evidence) -> Weight:
             weight = Weight(YES, NO, "it still runs", is_presence=True)
         case MainProcess(text=text):
             weight = Weight(NO, None, text)
-        case Processes("") | HeldResource(""):
+        case Processes("") | HeldResource("") | PendingWrites(""):
             weight = Weight(None, YES)
         case Processes(found):
             weight = Weight(None, NO, f"its processes run: {found}", is_presence=True)

@@ -78,8 +78,11 @@ class ServiceHost(ABC):
         """Return the driver of a service that is no group. Raises :class:`ServiceError`."""
 
     @abstractmethod
-    def observe_storage(self, sid: str) -> Observations:
-        """Wait for the writes that a stopped service may have left; return those that may still be pending."""
+    def observe_storage(self, sid: str, *, is_urgent: bool = False) -> Observations:
+        """Wait for the writes that a stopped service may have left; return those that may still be pending.
+
+        With ``is_urgent``, data that can be discarded gets no time to be delivered.
+        """
 
     @abstractmethod
     def require_current(self, members: Iterable[Member]) -> None:

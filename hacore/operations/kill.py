@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 
 from hacore.evidence.observations import (
+    Observations,
     Unknown,
 )
+from hacore.evidence.verdicts import YES, judge_end
 from hacore.operations.config import Config, possible_configs, with_timeouts_of
 from hacore.operations.errors import NotInstalledError, ServiceError
 from hacore.operations.host import ServiceHost
-from hacore.operations.service import Service
+from hacore.operations.service import Service, require_end
 from hacore.protocol.requests import Job, Migrate, Start
 
 
@@ -58,3 +61,17 @@ def kill_instances(host: ServiceHost, sid: str, config: Config) -> None:
     for changed in possible_configs(config, recorded)[1:]:  # such as a new member of a group, which may run already
         with suppress(NotInstalledError):
             Service(host, sid, changed).kill()
+
+
+def is_kill_complete(host: ServiceHost, jobs: Sequence[Job], killed: Collection[str], operations: Observations) -> bool:
+    """Whether nothing of a node's services is left, after :func:`kill_service` has succeeded for those in ``killed``.
+
+    ``operations`` are the observations of the commands and requests of its workers, which could still start a service.
+    """
+    if writer := next((job.sid for job in jobs if job.shared_storage), None):
+        try:
+            require_end(writer, host.observe_storage(writer, is_urgent=True))
+        except ServiceError as problem:
+            host.report_problem(writer, problem)
+            return False
+    return all(job.sid in killed for job in jobs) and judge_end(operations).answer is YES

@@ -14,11 +14,16 @@ from functools import partial
 from hacore.drivers.services import Config, ServiceError
 from hacore.drivers.services.execution.operation import OperationThread
 from hacore.drivers.services.execution.orphans import Orphans, find_commands
+from hacore.evidence.observations import (
+    Observations,
+    PendingStart,
+    Processes,
+    Unknown,
+)
 from hacore.evidence.reset import find_reset_reasons, list_declarations
 from hacore.linux.clock import now_s
 from hacore.linux.shared_call import gather_threads
-from hacore.operations.kill import kill_instances, kill_service
-from hacore.operations.service import require_end
+from hacore.operations.kill import is_kill_complete, kill_instances, kill_service
 from hacore.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Start
 from hacore.runtime.containment import Examiner, ResetRecord
 from hacore.runtime.workers import Workers
@@ -80,7 +85,6 @@ class ServiceKiller:
         return self._verified is not None and self._verified >= {job.sid for job in jobs}
 
     def _kill_all(self, jobs: Sequence[Job], cancelled: Sequence[OperationThread]) -> None:
-        home, unfinished = self._workers.home, self._workers.unfinished
         configs = {job.sid: job.config for job in jobs}
         killed: set[str] = set()
 
@@ -92,21 +96,21 @@ class ServiceKiller:
             except Exception as problem:  # whatever it is, the service may run
                 self._workers.report_problem(sid, problem)
 
-        threads = [OperationThread(home, sid, partial(kill, sid)) for sid in configs]
+        threads = [OperationThread(self._workers.home, sid, partial(kill, sid)) for sid in configs]
         with gather_threads() as wait_for_others:
             for thread in threads:
                 thread.start()
         for thread in (*threads, *cancelled):
             thread.join()
-        if writer := next((job.sid for job in jobs if job.shared_storage), None):
-            try:
-                require_end(writer, self._workers.observe_storage(writer, is_urgent=True))
-            except ServiceError as problem:
-                self._workers.report_problem(writer, problem)
-                return
-        with suppress(OSError):
-            if killed == configs.keys() and not unfinished and not find_commands(home):
-                self._verified = killed
+        if is_kill_complete(self._workers, jobs, killed, self._observe_operations()):
+            self._verified = killed
+
+    def _observe_operations(self) -> Observations:
+        try:
+            commands = Processes(", ".join(str(command.pid) for command in find_commands(self._workers.home)))
+        except OSError as problem:
+            return [Unknown(str(problem))]
+        return [commands, *(PendingStart() for _ in self._workers.unfinished.copy())]
 
     def _kill_after_workers(self, sid: str, config: Config, workers: Sequence[OperationThread]) -> None:
         """Only a kill after the end of all workers counts, because a worker may still start the service."""

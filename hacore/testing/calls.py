@@ -42,7 +42,12 @@ class ServiceCalls:
         return Service(self._host, sid, config).observe(Context()).list_main_pids()
 
     def start(self, sid: str, config: Config) -> None:
-        Service(self._host, sid, config).start()
+        """Start all members, without waiting for the health checks that some bring along."""
+        service = Service(self._host, sid, config)
+        service.start()
+        for member in service.members:
+            if service.is_group and not self._host.started.is_member_started(member):
+                service.restart_members(member.sid)
 
     def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
         Service(self._host, sid, config).stop(timeout_s)

@@ -9,7 +9,10 @@ from hacore.drivers.services import registry
 from hacore.drivers.services.effects.pending_writes import observe_storage
 from hacore.drivers.services.execution.operation import pause
 from hacore.drivers.services.started_configs import StartedConfigs
-from hacore.evidence.observations import Observations, Report
+from hacore.evidence.observations import (
+    Observations,
+    PendingWrites,
+)
 from hacore.linux.clock import now_s
 from hacore.operations.config import Config, Member
 from hacore.operations.driver import ServiceDriver
@@ -37,7 +40,7 @@ class LocalHost(ServiceHost):
         return registry.find_driver(sid)(self.home, self.node, self.emit)
 
     def observe_storage(self, sid: str, *, is_urgent: bool = False) -> Observations:
-        return [Report("stopped"), *observe_storage(sid, is_urgent=is_urgent)]
+        return observe_storage(sid, is_urgent=is_urgent) or [PendingWrites("")]
 
     def require_current(self, members: Iterable[Member]) -> None:
         """Check nothing, because only the store shows which replica is current."""

@@ -12,10 +12,13 @@ from hacore.daemons.job_queue import is_shutdown_stop
 from hacore.daemons.worker import undetermined_outcome
 from hacore.documents.checks import parse_check
 from hacore.documents.service_facts import collect_facts
+from hacore.evidence.observations import (
+    Processes,
+)
 from hacore.evidence.reset import find_reset_reasons, list_declarations
 from hacore.operations.errors import ServiceError
 from hacore.operations.jobs import JobOperations
-from hacore.operations.kill import find_survivor, kill_service
+from hacore.operations.kill import find_survivor, is_kill_complete, kill_service
 from hacore.operations.searches import CopySearch, is_present
 from hacore.protocol.locks import Lock
 from hacore.protocol.requests import (
@@ -580,9 +583,10 @@ class RequestHandler:
                     kill_service(self._get_host(node), job.sid, job.config)
                     killed.add(job.sid)
             self.sim.log(lrm, f"KILLS {sorted(sids - node.running)}")
-            if killed != sids:
+            is_complete = is_kill_complete(self._get_host(node), request.jobs, killed, [Processes("")])
+            if not is_complete:
                 self.sim.disturb(node)
-            return killed == sids
+            return is_complete
 
         return self._finish_later(lrm, self.sim.rng.uniform(0.01, MAX_KILL_S), kill)
 

@@ -10,7 +10,15 @@ from pathlib import Path
 
 from hacore.documents.schema import RESOURCES, STALE_LOCKS
 from hacore.evidence import holders
-from hacore.evidence.observations import Leftover, MainProcess, Observations, Processes, Report, Unknown
+from hacore.evidence.observations import (
+    Leftover,
+    MainProcess,
+    Observations,
+    PendingWrites,
+    Processes,
+    Report,
+    Unknown,
+)
 from hacore.evidence.side_effects import SideEffect
 from hacore.evidence.storage import Barriers, find_pending_writes
 from hacore.operations.config import Config, Member
@@ -216,10 +224,10 @@ class SimulatedHost(ServiceHost):
     def get_driver(self, sid: str) -> ServiceDriver:
         return self._guests if sid.startswith("guest:") else self._driver
 
-    def observe_storage(self, sid: str) -> Observations:
-        is_held = sid in self._node.pending_writes
+    def observe_storage(self, sid: str, *, is_urgent: bool = False) -> Observations:
+        is_held = bool(self._node.pending_writes - self._sim.services.undetectable)
         barriers = Barriers((), is_held, can_see_rings=True, silent_storage=(), writing_disks=(), unsent_to=())
-        return (*_HAS_ENDED, *find_pending_writes(barriers))
+        return find_pending_writes(barriers) or [PendingWrites("")]
 
     def require_current(self, members: Iterable[Member]) -> None:
         for member in members:
