@@ -2,7 +2,7 @@
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
 unexport PYTHONDONTWRITEBYTECODE # otherwise each process that the tests start compiles hacore again
-.PHONY: help setup run check check-long mutants faults test lint types tests test-system test-long coverage test-deploy test-guides test-engines test-etcd test-vm deb benchmark diagrams pages docs recording screenshots format audit clean constraints
+.PHONY: help setup run check check-long mutants faults test lint types tests test-system test-long coverage test-deploy test-guides test-engines test-packages test-etcd test-vm deb benchmark diagrams pages docs recording screenshots format audit clean constraints
 
 BIN := .venv/bin
 PYTEST := $(BIN)/pytest --dist loadfile --no-loadscope-reorder
@@ -67,6 +67,9 @@ test-guides: setup ## Follow the guides for virtual addresses, PostgreSQL, NFS a
 
 test-engines: setup ## Test services of Docker, Podman and libvirt, with faults
 	@$(BIN)/pytest -n 2 -m slow tests/system/engines
+
+test-packages: setup ## Run Debian's server packages as units, with faults
+	@$(BIN)/pytest -m slow tests/system/packages
 
 test-etcd: setup ## Test with the system's etcd, 3.5, 3.6 and 3.7, and the upgrade between them; needs Go
 	@tools/build-etcd.sh

@@ -4,6 +4,7 @@
 #   tools/build-debian-root.sh debian12     an empty server, for `make test-deploy`; 500 MB
 #   tools/build-debian-root.sh debian13     the same with Debian 13
 #   tools/build-debian-root.sh engines      Debian 13 with Docker, Podman and libvirt, for `make test-engines`; 1 GB
+#   tools/build-debian-root.sh servers      Debian 12 with its server packages, for `make test-packages`; 1 GB
 #   tools/build-debian-root.sh drbd         Debian 12 with User-mode Linux, DRBD and PostgreSQL, for `make test-vm`; 700 MB
 #   tools/build-debian-root.sh pacemaker    Debian 13 with Pacemaker, corosync and sbd, for `make benchmark`; 300 MB
 set -eu
@@ -18,12 +19,16 @@ engines) packages="systemd systemd-sysv systemd-container dbus iproute2 procps p
 docker.io docker-cli docker-compose podman crun libvirt-daemon-system libvirt-clients libxml2-utils qemu-system-x86 ovmf
 openssh-server
 python3 python3-click python3-ifaddr python3-msgspec python3-transitions" ;;
+servers)
+    suite=bookworm
+    packages="systemd systemd-sysv dbus iproute2 procps python3 postgresql postfix mariadb-server nginx redis-server samba
+bind9 cups isc-dhcp-server tftpd-hpa nfs-kernel-server dovecot-imapd slapd openssh-server" ;;
 drbd)
     suite=bookworm
     packages="user-mode-linux systemd systemd-sysv dbus udev kmod iproute2 procps psmisc e2fsprogs busybox-static python3
 drbd-utils resource-agents postgresql" ;;
 pacemaker) packages="pacemaker pacemaker-cli-utils corosync sbd python3" ;;
-*) echo "usage: $0 debian12|debian13|engines|drbd|pacemaker" >&2 && exit 2 ;;
+*) echo "usage: $0 debian12|debian13|engines|servers|drbd|pacemaker" >&2 && exit 2 ;;
 esac
 root=${XDG_CACHE_HOME:-$HOME/.cache}/hacore/$1
 [ ! -e "$root" ] || exit 0

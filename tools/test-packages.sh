@@ -4,9 +4,10 @@
 # With Go, it also builds the current etcd, which the tests then prefer to Debian's. `make test-etcd` builds older ones.
 # For `make test-deploy`, also: tools/test-packages.sh deploy
 # For `make test-engines`, also: tools/test-packages.sh engines
+# For `make test-packages`, also: tools/test-packages.sh servers
 # For `make benchmark`, also: tools/test-packages.sh pacemaker
 set -eu
-case ${1:-} in deploy | engines | pacemaker)
+case ${1:-} in deploy | engines | servers | pacemaker)
     apt-get install -y --no-install-recommends mmdebstrap debian-archive-keyring
     for root in $(echo "$1" | sed 's/deploy/debian12 debian13/'); do "$(dirname "$0")/build-debian-root.sh" "$root"; done
     exit

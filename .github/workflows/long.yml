@@ -34,6 +34,7 @@ jobs:
           apt-get update -qq
           tools/test-packages.sh
           tools/test-packages.sh engines
+          tools/test-packages.sh servers
           tools/test-packages.sh pacemaker
           tools/build-etcd.sh
       - run: make ${{ matrix.target }}

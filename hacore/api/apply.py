@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import chain
@@ -153,7 +153,7 @@ def apply(
         old = Configuration.from_snapshot(snapshot)
         new = _merge(cluster.directory, snapshot, file, prune=prune, restart=restart)
         check_configuration(snapshot, file, new)
-        attempts.append((snapshot, old, new, list(machine.run(old, new))))
+        attempts.append((snapshot, old, new, list(machine.run(old, new, members_of(snapshot)))))
         stored = old.to_documents()
         return {key: value for key, value in new.to_documents().items() if value != stored[key]}
 
@@ -269,11 +269,11 @@ class _MachineChecks:
     def __init__(self, directory: Path) -> None:
         self._directory, self._metadata = directory, dict[str, AgentMetadata]()
 
-    def run(self, old: Configuration, new: Configuration) -> Iterator[StatusWarning]:
+    def run(self, old: Configuration, new: Configuration, nodes: Sequence[str]) -> Iterator[StatusWarning]:
         """Yield the warnings. Raises ClusterFileError and RefusedError."""
         check_disks(old.services, new.services)
         for sid in _list_added(old, new):
-            yield from check_new_service(self._directory, sid, new.services[sid])
+            yield from check_new_service(self._directory, sid, new.services, nodes)
             yield from warn_of_old_instance(self._directory, sid, new.services[sid])
         before, devices = list_devices(old.settings), list_devices(new.settings)
         for number, (node, device) in enumerate(devices):

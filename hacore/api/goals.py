@@ -95,8 +95,12 @@ def examination_progress(sid: str, snapshot: Snapshot) -> Progress:
     resource = resources_of(snapshot).get(sid)
     if not resource or resource.state != "started" or not containment_of(snapshot, resource.node):
         return Progress("", done=False)
-    if sid not in status_of(snapshot).services or sid in lrm_of(snapshot, resource.node).problems:
+    record, lrm = status_of(snapshot).services.get(sid), lrm_of(snapshot, resource.node)
+    if record is None or sid in lrm.problems:
         return Progress("", done=False)
+    has_unit = any(name.startswith("unit:") for name in (sid, *resource.member_ids()))
+    if has_unit and record.request_id not in lrm.results:  # only its start shows whether a unit has a process
+        return Progress("", done=None)
     return Progress("", done=sid not in forecast_reset(snapshot, resource.node).unchecked or None)
 
 

@@ -37,7 +37,7 @@ def find_log_commands(
         member: [_find_output(member, config, home, own_node) for home in homes or [directory]]
         for member, config in configs.items()
     }
-    matches = [output for output, *_ in outputs.values() if isinstance(output, str)]
+    matches = [word for output, *_ in outputs.values() if isinstance(output, str) for word in output.split()]
     commands = []
     if others := "|".join(re.escape(member) for member in outputs if not any(outputs[member])):
         advice = f"a local cluster has no journal; run `grep {sid} {directory}/nodes/*/console.log`"

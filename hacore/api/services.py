@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -22,6 +22,7 @@ from hacore.api.status import StatusWarning
 from hacore.api.status import WarningCode as Code
 from hacore.api.store_access import Connection, describe_service, read, update
 from hacore.config.machine import load_config, state_path
+from hacore.documents.checks import is_unmonitored
 from hacore.documents.containment_reports import containment_of
 from hacore.documents.presence_reports import describe_obstacle, reports_on_new_service
 from hacore.documents.redaction import mask_secrets
@@ -31,6 +32,7 @@ from hacore.documents.schema import (
     STATUS,
     Resource,
     commands_of,
+    lrm_of,
     members_of,
     resources_of,
     status_of,
@@ -113,7 +115,9 @@ def add(
     the same unit, address or disk as another.
     """
     resource = configure(check_sid(sid), Resource("" if node is None else check_node(node)), options)
-    risks = check_new_service(cluster.directory, sid, resource) if resource.state != "ignored" else ()
+    before, risks = read(cluster.store), tuple[StatusWarning, ...]()
+    if resource.state != "ignored":
+        risks = check_new_service(cluster.directory, sid, {**resources_of(before), sid: resource}, members_of(before))
 
     def insert(snapshot: Snapshot) -> dict[str, Resource]:
         configured = resources_of(snapshot)
@@ -141,25 +145,45 @@ def add(
     return Addition(cluster, goal, advice, warnings, node=node, requested_state=resource.state, isolation=isolation)
 
 
-def check_new_service(directory: Path, sid: str, resource: Resource) -> tuple[StatusWarning, ...]:
-    """Return the warnings of this machine, if it is a node. Raises RefusedError if it would refuse the service."""
+def check_new_service(
+    directory: Path, sid: str, configured: Mapping[str, Resource], nodes: Collection[str]
+) -> tuple[StatusWarning, ...]:
+    """Return the warnings of this machine, if it is a node. Raises RefusedError if it would refuse the service.
+
+    ``configured`` has the new service and all others.
+    """
     from hacore.drivers.services import NoSuchServiceError, ServiceError
     from hacore.runtime.prerequisites import find_missing
 
     if not (node := load_config(directory).node):
         return ()
-    home, risk = state_path(directory, node), ""
-    with suppress(ServiceError):  # the service may not be installed here, and each start checks again
+    home, resource, risk = state_path(directory, node), configured[sid], ""
+    _refuse_coupling(home, node, sid, configured)
+    try:
         service = open_service(sid, resource.config, home, node)
-        if refusal := service.check_starters().explain(sid):
+        if refusal := service.check_starters().explain(sid, nodes):
             raise RefusedError(refusal)
-        try:
-            risk = service.check_recovery()
-        except NoSuchServiceError as problem:
-            raise RefusedError(str(problem)) from None
+        risk = service.check_recovery()
+    except NoSuchServiceError as problem:
+        raise RefusedError(str(problem)) from None
+    except ServiceError:
+        pass  # the service may not be installed here, and each start checks again
     lack = find_missing(home, node, {sid: resource.config}).get(sid)
     texts = {Code.LOCAL_DATA: risk, Code.START_MAY_FAIL: lack and describe_doubtful_start(node, lack)}
     return tuple(StatusWarning(code, sid, text) for code, text in texts.items() if text)
+
+
+def _refuse_coupling(home: Path, node: str, sid: str, configured: Mapping[str, Resource]) -> None:
+    """Raise RefusedError if the start of the new service would start a part of another one, or the reverse."""
+    from hacore.drivers.services import ServiceError
+
+    others = {name: other for name, other in configured.items() if name != sid and other.state != "ignored"}
+    for name, other in others.items():
+        with suppress(ServiceError):
+            service = open_service(sid, configured[sid].config, home, node)
+            if coupling := service.find_coupling(open_service(name, other.config, home, node)):
+                advice = f"manage only one of them, or run `hacore remove {name}` and add both as one group"
+                raise RefusedError(f"{sid} could run twice, because {coupling}; {advice}")
 
 
 def _withdraw_if_running(cluster: Connection, sid: str) -> None:
@@ -199,6 +223,9 @@ def _warn_of_new_service(snapshot: Snapshot, sid: str, node: str) -> Iterator[St
         if obstacle := describe_obstacle(sid, record.node, reports_on_new_service(snapshot, status, sid)):
             yield StatusWarning(Code.MAY_RUN_ELSEWHERE, sid, obstacle)
         yield from _warn_of_unchecked_nodes(snapshot, sid)
+        if is_unmonitored(lrm_of(snapshot, record.node).health.get(record.request_id, {})):
+            text = f"{sid} is not monitored, because it has no process; run `hacore set {sid} --health-cmd COMMAND`"
+            yield StatusWarning(Code.NOT_MONITORED, sid, text)
     if shortage := find_shortages(snapshot).get(sid):
         yield StatusWarning(Code.NO_ROOM, sid, f"{sid} waits for room: {shortage}")
     if reason := forecast_reset(snapshot, node).vetoes.get(sid):

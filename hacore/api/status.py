@@ -75,6 +75,7 @@ class WarningCode(StrEnum):
     STOP_QUEUED = auto()
     WILL_NOT_STAY = auto()
     RECOVERED_INSTEAD = auto()
+    NOT_MONITORED = auto()
     START_MAY_FAIL = auto()
     COROSYNC_TIMING = auto()
     NEEDED_FOR_QUORUM = auto()
@@ -182,7 +183,8 @@ class ServiceStatus(Struct, frozen=True):
     A group has the worst health of its members."""
     health_reason: str | None
     unmonitored: str | None
-    """Why a failure would not be noticed now: ``ignored``, ``disarmed``, ``frozen``, ``error`` or ``monitor fails``."""
+    """Why a failure would not be noticed now: ``ignored``, ``disarmed``, ``frozen``, ``error``, ``monitor fails``,
+    or ``no process`` if the service or a member has neither a process nor a health check."""
     followed: bool
     """Whether a new service was moved to its node without hacore."""
     restart: Literal["needed", "requested"] | None

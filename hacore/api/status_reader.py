@@ -35,6 +35,7 @@ from hacore.api.store_redundancy import find_health_warnings, read_health
 from hacore.config.directory import timing_of
 from hacore.config.machine import load_config
 from hacore.config.store_backends import SqliteBackend
+from hacore.documents.checks import is_unmonitored
 from hacore.documents.presence_reports import describe_failed_check, reports_on_new_service
 from hacore.documents.rules import compile_rules, rules_of
 from hacore.documents.schema import (
@@ -271,7 +272,7 @@ def _build_services(snapshot: Snapshot, manager: Status, checks: CheckReports) -
             has_health_check=bool(resource and (resource.health or resource.member_health)),
             health=health.state if health else None,
             health_reason=(health and health.reason) or None,
-            unmonitored=_explain_unmonitored(manager, resource, record, outcome),
+            unmonitored=_explain_unmonitored(manager, resource, record, outcome, parts),
             followed=record.followed,
             restart=_pending_restart(resource, record, lrm.versions.get(sid, 0)),
             failed_nodes=record.failed_nodes,
@@ -313,7 +314,7 @@ def _build_member(
 
 
 def _explain_unmonitored(
-    manager: Status, resource: Resource | None, record: ServiceRecord, outcome: str | None
+    manager: Status, resource: Resource | None, record: ServiceRecord, outcome: str | None, parts: Mapping[str, Health]
 ) -> str | None:
     reasons = {
         "ignored": resource is not None and resource.state == "ignored",
@@ -321,6 +322,7 @@ def _explain_unmonitored(
         "frozen": record.state == "freeze",
         "error": record.state in {"error", UNREADABLE},
         "monitor fails": (record.state, outcome) == ("started", "unknown"),
+        "no process": record.state == "started" and is_unmonitored(parts),
     }
     return next((reason for reason, applies in reasons.items() if applies), None)
 

@@ -16,6 +16,8 @@ from hacore.protocol.requests import Health
 from hacore.protocol.timing import MAX_VALUE
 
 STARTING, HEALTHY, UNHEALTHY, UNKNOWN = "starting", "healthy", "unhealthy", "unknown"
+UNMONITORED = "unmonitored"
+"""The state of a part that runs with neither a process nor a check."""
 KINDS = ("command", "http", "tcp")
 START_INTERVAL_S = 1.0
 """The longest interval in the start period, so that what waits for the first success is not delayed."""
@@ -85,7 +87,12 @@ def validate_checks(sid: str, resource: Resource) -> None:
 
 def is_ready(health: Mapping[str, Health]) -> bool:
     """Whether all parts of a service run, and have passed their checks. A check that cannot be run delays nothing."""
-    return all(part.state in {HEALTHY, UNKNOWN} for part in health.values())
+    return all(part.state in {HEALTHY, UNKNOWN, UNMONITORED} for part in health.values())
+
+
+def is_unmonitored(health: Mapping[str, Health]) -> bool:
+    """Whether the failure of some part of a service would not be noticed."""
+    return any(part.state == UNMONITORED for part in health.values())
 
 
 class CheckResult(NamedTuple):

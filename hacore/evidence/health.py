@@ -22,6 +22,7 @@ from hacore.documents.checks import (
     STARTING,
     UNHEALTHY,
     UNKNOWN,
+    UNMONITORED,
     Check,
     CheckCounter,
     CheckResult,
@@ -76,8 +77,13 @@ class HealthTracker:
         self._found: dict[str, dict[str, Health]] = {}
         """By service and part: the states as of the last probe. Parts that run without a check are left out."""
 
-    def assess(self, job: Job, members: Sequence[str], found: Observation, now_s: float) -> Observation:
-        """Return what a driver has found as the checks judge it, and begin the checks of the parts that run."""
+    def assess(
+        self, job: Job, members: Sequence[str], found: Observation, now_s: float, processless: Collection[str] = ()
+    ) -> Observation:
+        """Return what a driver has found as the checks judge it, and begin the checks of the parts that run.
+
+        ``processless``: the parts whose failure only a check can notice.
+        """
         if found.state == "stopped" or found.busy:
             self.forget(job.sid)
             return found
@@ -88,6 +94,8 @@ class HealthTracker:
         states = {
             part: Health("waiting" if found.next_member else "stopped") for part in members if part not in running
         }
+        if WHOLE not in checked:
+            states |= {part: Health(UNMONITORED) for part in processless if part in running}
         invalid = Health(UNKNOWN, "its settings are invalid")
         states |= {part: Health(STARTING) if find_check(job, part) else invalid for part in checked}
         self._found[job.sid] = states

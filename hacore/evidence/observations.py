@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Literal, TypeAlias
+from typing import Literal, NamedTuple, TypeAlias
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,13 +71,105 @@ class PendingWrites:
 
 
 @dataclass(frozen=True, slots=True)
+class Unmonitored:
+    """The service is up without any process, so only a health check can notice its failure."""
+
+
+@dataclass(frozen=True, slots=True)
 class Unknown:
     """Stands for any observation that could not be made."""
 
     text: str
 
 
+# --------------------------------------------------------------------------------------------------- systemd units
+
+
+class UnitLinks(NamedTuple):
+    """The dependencies of a unit that show what belongs to it. systemd lists only loaded units as dependents."""
+
+    consists_of: tuple[str, ...] = ()
+    part_of: tuple[str, ...] = ()
+    bound_by: tuple[str, ...] = ()
+    triggered_by: tuple[str, ...] = ()
+    pulls_in: tuple[str, ...] = ()
+    """The units that it wants, requires, upholds or is bound to."""
+
+
+class TopProcess(NamedTuple):
+    """A process of a unit whose parent is outside the unit."""
+
+    pid: int
+    leads_session: bool
+
+
+class FailedCommand(NamedTuple):
+    """A command of a unit that has failed, and has no prefix that allows that."""
+
+    setting: str
+    """Such as ``ExecStop``."""
+    program: str
+    status: str
+    was_killed: bool
+
+
+@dataclass(frozen=True, slots=True)
+class UnitHistory:
+    """What a node has seen earlier, during the start of a unit that systemd identifies as ``invocation``."""
+
+    invocation: str = ""
+    main_pids: tuple[int, ...] = ()
+    reload_pid: int = 0
+    had_processes: bool = False
+    is_stopping: bool = False
+    """Whether hacore has begun to stop the unit while it worked."""
+    was_slow: bool = False
+    """Whether its daemon has kept its stop command waiting."""
+    stop_failure: str = ""
+    """Kept here because systemd may drop the status of commands when it reloads."""
+
+
+@dataclass(frozen=True, slots=True)
+class Unit:
+    """A unit as systemd and the kernel show it. ``state`` is its ``ActiveState``."""
+
+    name: str
+    state: str
+    sub_state: str = ""
+    result: str = "success"
+    has_job: bool = False
+    links: UnitLinks = UnitLinks()  # noqa: RUF009 - immutable
+    type: str = "simple"
+    remains_after_exit: bool = False
+    was_skipped: bool = False
+    """Whether a condition or a mask has prevented its start."""
+    has_just_restarted: bool = False
+    """Whether ``Restart=`` has started it recently."""
+    invocation: str = ""
+    reload_pid: int = 0
+    """The process of its last reload command; 0 if systemd shows none."""
+    pids: frozenset[int] = frozenset()
+    """The processes in its control group."""
+    main_pid: int = 0
+    """As systemd reports it. That process may have left the control group."""
+    is_main_alive: bool = False
+    top_processes: tuple[TopProcess, ...] = ()
+    """The candidates for a main process, if systemd reports none."""
+    state_age_s: float = 0.0
+    """For how long it has been in its ``sub_state``."""
+    has_stop_command: bool = False
+    failed_stop_commands: tuple[FailedCommand, ...] = ()
+    history: UnitHistory = UnitHistory()
+
+
+@dataclass(frozen=True, slots=True)
+class Units:
+    """A unit, followed by its parts. :mod:`hacore.evidence.units` turns them into the observations above."""
+
+    units: Sequence[Unit]
+
+
 Evidence: TypeAlias = (
-    Report | PendingStart | MainProcess | Processes | HeldResource | Leftover | PendingWrites | Unknown
+    Report | PendingStart | MainProcess | Processes | HeldResource | Leftover | PendingWrites | Unmonitored | Unknown
 )
-Observations: TypeAlias = Sequence[Evidence]
+Observations: TypeAlias = Sequence[Evidence | Units]

@@ -102,7 +102,6 @@ class Record(msgspec.Struct):
     engine: str = ""
     """The socket of the engine to which the service was connected."""
     is_stopping: bool = False
-    stop_failure: str = ""
     requests: set[str] = set()
     """The words with which its scripts ask for side effects. Recorded, because their disk may hang at the stop."""
 

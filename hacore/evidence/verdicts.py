@@ -28,8 +28,11 @@ from hacore.evidence.observations import (
     PendingWrites,
     Processes,
     Report,
+    Units,
     Unknown,
+    Unmonitored,
 )
+from hacore.evidence.units import interpret
 
 State: TypeAlias = Literal["running", "stopped", "broken", "unknown"]
 
@@ -127,6 +130,8 @@ def weigh(observation: Evidence) -> Weight:
             weight = Weight(None, NO, f"its processes run: {found}", is_presence=True)
         case HeldResource(text) | Leftover(text) | PendingWrites(text):
             weight = Weight(None, NO, text)
+        case Unmonitored():
+            weight = Weight(None, None)
         case Unknown(text):
             weight = Weight(UNKNOWN, UNKNOWN, text)
         case _:
@@ -136,10 +141,11 @@ def weigh(observation: Evidence) -> Weight:
 
 def judge(sid: str, observations: Observations, context: Context = Context()) -> Finding:  # noqa: B008 - immutable
     """Return both verdicts."""
-    weights = [weigh(_correct(it, observations, context) if isinstance(it, Report) else it) for it in observations]
+    evidence = [part for it in observations for part in (interpret(it) if isinstance(it, Units) else [it])]
+    weights = [weigh(_correct(it, evidence, context) if isinstance(it, Report) else it) for it in evidence]
     works = _combine(((it.works, it.text) for it in weights), Verdict(NO))
     ended = _combine(((it.ended, it.text) for it in weights), Verdict(UNKNOWN, "nothing shows whether it has ended"))
-    return Finding(sid, works, ended, any(weight.is_presence for weight in weights), observations)
+    return Finding(sid, works, ended, any(weight.is_presence for weight in weights), evidence)
 
 
 def judge_end(observations: Observations) -> Verdict:
@@ -195,6 +201,10 @@ class GroupFinding(NamedTuple):
     def state(self) -> State:
         """A group runs if all its members do, and is stopped if all have ended."""
         return "broken" if self.running and self.decisive.state == "stopped" else self.decisive.state
+
+    def list_processless(self) -> list[str]:
+        """Return the members that run without any process."""
+        return [member.sid for member in self.members if Unmonitored() in member.observations]
 
     def list_main_pids(self) -> list[int]:
         """Return the processes whose exit makes the next probe due at once."""

@@ -39,6 +39,8 @@ class Starters:
     """Each starter, and how to disable it: clauses for operators, without the service's id."""
     stop_commands: tuple[tuple[str, ...], ...] = ()
     """A command for each container or guest that has such a starter, and is running."""
+    commands: tuple[str, ...] = ()
+    """The shell commands with which an operator removes the starters from a node, if ``found`` does not name them."""
 
     @classmethod
     def join(cls, searches: Iterable[Starters]) -> Starters:
@@ -46,12 +48,17 @@ class Starters:
         results = list(searches)
         checked = dict.fromkeys(place for result in results for place in result.checked)
         found = dict.fromkeys(starter for result in results for starter in result.found)
-        commands = dict.fromkeys(command for result in results for command in result.stop_commands)
-        return cls(tuple(checked), tuple(found), tuple(commands))
+        stops = dict.fromkeys(command for result in results for command in result.stop_commands)
+        commands = dict.fromkeys(command for result in results for command in result.commands)
+        return cls(tuple(checked), tuple(found), tuple(stops), tuple(commands))
 
-    def explain(self, sid: str) -> str:
-        """Return why the service is refused; "" if no starter was found."""
-        return f"{sid}: only hacore may start it, but {'; '.join(self.found)}" if self.found else ""
+    def explain(self, sid: str, nodes: Collection[str] = ()) -> str:
+        """Return why the service is refused; "" if no starter was found. ``nodes``: all nodes, if they are known."""
+        if not self.found:
+            return ""
+        place = ", ".join(sorted(nodes)) or "every node"
+        advice = [f"on {place}, run `{' && '.join(self.commands)}`"] if self.commands else []
+        return f"{sid}: only hacore may start it, but {'; '.join((*self.found, *advice))}"
 
 
 class ServiceType(ABC):
@@ -156,6 +163,14 @@ class Adoptable(ServiceDriver):
         """Record that for a service that was found running."""
 
 
+class Coupled(ServiceDriver):
+    """The node's own configuration ties the service to other things that hacore can manage, as unit files do."""
+
+    @abstractmethod
+    def list_coupled_uses(self, sid: str, config: Config) -> set[str]:
+        """Return what starts or stops with the service, or makes it do so, named like exclusive uses."""
+
+
 class Lockable(ServiceDriver):
     """Operations outside hacore, such as backups, may lock the service. It is left alone meanwhile."""
 
@@ -245,7 +260,7 @@ class Inspectable(ServiceDriver):
         return ""
 
     def find_output(self, sid: str, config: Config) -> Path | str | None:
-        """Return the service's log file, or the systemd unit or FIELD=VALUE of its lines in the journal; else None."""
+        """Return the service's log file, or the systemd units or FIELD=VALUE of its journal lines; else None."""
         return None
 
     def find_control_group(self, sid: str, config: Config) -> Path | None:

@@ -45,6 +45,7 @@ class JobOperations:
         """Whether the last change by this worker was a stop that has verified the end of the service."""
         self.main_pids: list[int] = []
         """The main processes as of the last probe."""
+        self._processless: list[str] = []
 
     # ------------------------------------------------------------------------------------------------------- probe
 
@@ -127,6 +128,7 @@ class JobOperations:
     def _observe(self, config: Config, context: Context) -> GroupFinding:
         found = self._open(config).observe(context)
         self.main_pids = found.list_main_pids()
+        self._processless = [WHOLE if sid == self._sid else sid for sid in found.list_processless()]
         return found
 
     def _conclude(self, job: Job, config: Config, found: GroupFinding, *, was_started: bool) -> Observation:
@@ -154,7 +156,7 @@ class JobOperations:
         members = []
         with suppress(ServiceError):  # a service whose configuration has become invalid must still be stopped
             members = self._open(config).member_ids
-        judged = self._health.assess(job, members, found, self._host.read_clock_s())
+        judged = self._health.assess(job, members, found, self._host.read_clock_s(), self._processless)
         for part, health in self._health.report(self._sid).items():
             if health.state == UNHEALTHY and judged.state == "broken":
                 problem = ServiceError(f"{part or self._sid}: health check failed: {health.reason}")

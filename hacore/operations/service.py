@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import TypeVar, cast
 
 from hacore.evidence.observations import Observations, PendingStart, Report, Unknown
@@ -20,6 +21,7 @@ from hacore.operations.config import Config, Member, get_duration_s
 from hacore.operations.driver import (
     Adoptable,
     Containment,
+    Coupled,
     Inspectable,
     Lockable,
     Migratable,
@@ -286,11 +288,22 @@ class Service:
         searches = {member.sid: self._drivers[member.sid].check_starters(*member) for member in self.members}
         if not self.is_group:
             return searches[self.sid]
-        return Starters(
-            tuple(f"{place} for {member}" for member, search in searches.items() for place in search.checked),
-            tuple(f"{member}: {starter}" for member, search in searches.items() for starter in search.found),
-            Starters.join(searches.values()).stop_commands,
+        return replace(
+            Starters.join(searches.values()),
+            checked=tuple(f"{place} for {member}" for member, search in searches.items() for place in search.checked),
+            found=tuple(f"{member}: {starter}" for member, search in searches.items() for starter in search.found),
         )
+
+    def find_coupling(self, other: Service) -> str:
+        """Return something that one of the services manages, and that starts or stops with the other; else ""."""
+        for first, second in ((self, other), (other, self)):
+            coupled = {use for driver, member in first.select(Coupled) for use in driver.list_coupled_uses(*member)}
+            if shared := (coupled - first._list_uses()) & second._list_uses():
+                return f"{second.sid} manages {min(shared)}, which this node's configuration ties to {first.sid}"
+        return ""
+
+    def _list_uses(self) -> set[str]:
+        return {use for member in self.members for use in self._drivers[member.sid].list_exclusive_uses(*member)}
 
     def list_probed_names(self) -> set[str]:
         """See :meth:`ServiceDriver.list_probed_names`."""

@@ -49,6 +49,10 @@ class ServiceCalls:
             if service.is_group and not self._host.started.is_member_started(member):
                 service.restart_members(member.sid)
 
+    def adopt(self, sid: str, config: Config) -> None:
+        service = Service(self._host, sid, config)
+        service.adopt(service.observe(Context()))
+
     def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
         Service(self._host, sid, config).stop(timeout_s)
 

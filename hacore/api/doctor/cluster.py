@@ -238,7 +238,7 @@ def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
             yield warn(Code.SERVICE_LOCAL_DATA, risk, 'use shared storage; for Proxmox, see "Disks" in docs/proxmox.md')
         if search.found:
             refusals += search.found
-            yield fail(Code.SERVICE_OTHER_STARTER, search.explain(sid), "do that on every node")
+            yield fail(Code.SERVICE_OTHER_STARTER, search.explain(sid, members_of(snapshot)), "do that on every node")
         elif search.checked:
             yield ok("service", f"{sid}: no other starter in {', '.join(search.checked)}; nothing else was checked")
     for conflict in disk_conflicts.find_disk_conflicts(resources_of(snapshot), resources_of(snapshot)):

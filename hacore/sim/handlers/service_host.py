@@ -17,10 +17,14 @@ from hacore.evidence.observations import (
     PendingWrites,
     Processes,
     Report,
+    Unit,
+    UnitLinks,
+    Units,
     Unknown,
 )
 from hacore.evidence.side_effects import SideEffect
 from hacore.evidence.storage import Barriers, find_pending_writes
+from hacore.evidence.unit_starters import StartLinks, find_starters
 from hacore.operations.config import Config, Member
 from hacore.operations.driver import Containment, Lockable, Migratable, Registered, ServiceDriver, Starters
 from hacore.operations.errors import MoveFailedError, ServiceError, StartRefusedError
@@ -37,6 +41,14 @@ _NO_STARTERS = Starters((), ())
 _RUNS = (MainProcess(is_alive=True),)
 _HAS_ENDED = (Processes(""),)
 _NO_ANSWER = (Unknown("its manager does not answer"),)
+
+# A ``unit`` is an empty, disabled wrapper around an instance, like Debian's PostgreSQL.
+_WRAPPER = Unit("server.service", "active", type="oneshot", links=UnitLinks(pulls_in=("server@1.service",)))
+_INSTANCE = Unit("server@1.service", "active", pids=frozenset({1}), main_pid=1, is_main_alive=True)
+_START_LINKS = {_WRAPPER.name: StartLinks(), _INSTANCE.name: StartLinks(started_by=(_WRAPPER.name,))}
+_UNITS_RUN = (Units((_WRAPPER, _INSTANCE)),)
+_UNITS_HAVE_CRASHED = (Units((_WRAPPER, Unit(_INSTANCE.name, "failed"))),)
+_UNITS_HAVE_ENDED = (Units((Unit(_WRAPPER.name, "inactive"), Unit(_INSTANCE.name, "inactive"))),)
 
 
 def _find_service(sid: str, config: Config) -> str:
@@ -79,7 +91,10 @@ class SimulatedDriver(Lockable, Migratable):
         return Containment(_find_service(sid, config) not in detected, "it would survive a kill")
 
     def check_starters(self, sid: str, config: Config) -> Starters:
-        return _NO_STARTERS
+        if not sid.startswith("unit:"):
+            return _NO_STARTERS
+        advice = find_starters([*_START_LINKS], _START_LINKS)
+        return Starters((), advice.found, commands=advice.commands)
 
     def observe(self, sid: str, config: Config) -> Observations:
         service = _find_service(sid, config)
@@ -92,7 +107,12 @@ class SimulatedDriver(Lockable, Migratable):
         return self._observe_processes(service, sid)
 
     def _observe_processes(self, service: str, member: str) -> Observations:
-        return _RUNS if member in self._services.running_members(self.node, service) else _HAS_ENDED
+        is_running = member in self._services.running_members(self.node, service)
+        if not member.startswith("unit:"):
+            return _RUNS if is_running else _HAS_ENDED
+        if is_running:
+            return _UNITS_RUN
+        return _UNITS_HAVE_CRASHED if service in self._services.empty_wrappers[self.node] else _UNITS_HAVE_ENDED
 
     def start(self, sid: str, config: Config) -> None:
         service = _find_service(sid, config)

@@ -24,7 +24,7 @@ from hacore.operations.config import Config
 from hacore.protocol.requests import Busy
 from hacore.sim.state.store import MemoryStore
 
-MEMBERS = ("ocf:address", "ocf:disk", "proc:server")
+MEMBERS = ("ocf:address", "ocf:disk", "unit:server")
 """The members of each group, in start order."""
 
 
@@ -84,6 +84,8 @@ class Services:
     """By node: the start records of members, each with its group."""
     down_members: dict[tuple[str, str], set[str]] = field(default_factory=dict)
     """By node and running service: the members that do not run."""
+    empty_wrappers: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
+    """By node: the services whose ``unit`` is still active after the crash of its instance."""
     hung: set[tuple[str, str]] = field(default_factory=set)
     """Nodes, each with a service or member that runs there but does not answer, until it is stopped."""
     never_healthy: set[tuple[str, str]] = field(default_factory=set)
@@ -116,6 +118,11 @@ class Services:
 
     def crash(self, node: str, sid: str, member: str) -> None:
         """End one member without a stop."""
+        if member.startswith("unit:") and member in self.running_members(node, sid):
+            self.empty_wrappers[node].add(sid)
+        self._end(node, sid, member)
+
+    def _end(self, node: str, sid: str, member: str) -> None:
         self._set_running_members(node, sid, {*self.running_members(node, sid)} - {member})
 
     def start(self, node: str, sid: str, member: str) -> None:
@@ -128,7 +135,9 @@ class Services:
         """Stop a service or one of its members. A group that is stuck keeps the member that is the last to stop."""
         is_stuck = sid in self.stuck or self._is_in_use(sid) or failure_digit(sid, 3)
         if not (is_stuck and self.running_members(node, sid)[:1] == [member]):
-            self.crash(node, sid, member)
+            self._end(node, sid, member)
+            if member.startswith("unit:"):
+                self.empty_wrappers[node].discard(sid)
 
     def move(self, node: str, sid: str) -> bool:
         """Move a service away from the node. Returns whether it succeeded."""
@@ -143,6 +152,7 @@ class Services:
             self._set_running_members(node, sid, ())
         self.started[node].clear()
         self.started_members[node].clear()
+        self.empty_wrappers[node].clear()
         with suppress(TypeError, KeyError):  # the document may be invalid on purpose
             resources = self.store[RESOURCES].value
             self.abandoned |= {sid for sid in resources if self.is_locked(sid) and resources[sid]["node"] == node}

@@ -157,7 +157,7 @@ def test_later_members_wait_for_the_health_of_a_restarted_member_also_across_a_k
     states = [(member.state, member.health) for member in cluster.show(GROUP).members]
     assert states == [("running", None), ("running", "starting"), ("waiting", None)]
     cluster.sim.kill(cluster.get_daemon("n1", "lrm"))
-    cluster.assert_never(6, lambda: "proc:server" in cluster.sim.services.running_members("n1", GROUP))
+    cluster.assert_never(6, lambda: "unit:server" in cluster.sim.services.running_members("n1", GROUP))
     cluster.sim.services.never_healthy.clear()
     cluster.wait_until(10, lambda: cluster.operator.is_running(GROUP))
     assert cluster.list_events("member_failed", "service_exited", "service_crash_looping") == ["member_failed"]
@@ -179,7 +179,7 @@ def test_start_of_a_group_continues_when_a_wrong_check_is_removed() -> None:
     cluster.operator.configure(GROUP, Resource("n2", member_health={"disk": PATIENT_CHECK}))
     cluster.wait_for_health(GROUP, "starting")
     cluster.change(GROUP, member_health={})
-    cluster.wait_until(10, lambda: "proc:server" in cluster.sim.services.running_members("n2", GROUP))
+    cluster.wait_until(10, lambda: "unit:server" in cluster.sim.services.running_members("n2", GROUP))
     assert cluster.list_events("member_failed") == []
 
 

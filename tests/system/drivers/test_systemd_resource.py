@@ -21,6 +21,8 @@ from pathlib import Path
 from hacore.testing.calls import ServiceCalls
 ServiceCalls(Path("/run/hacore"), "node1").start("proc:web", {"command": ["sleep", "1000"]})
 """
+ONESHOT = "Type=oneshot\nRemainAfterExit=yes"
+INIT_SCRIPT = "Type=forking\nRemainAfterExit=yes\nGuessMainPID=no\nKillMode=process"
 LEAVE_BEHIND = "Type=forking\nKillMode=process\nExecStart=/bin/sh -c 'sleep 1000 & sleep 1000 &'"
 
 
@@ -50,6 +52,20 @@ def is_running(machine: SystemdMachine, sid: str = "unit:it") -> bool:
     answer = machine.call_resource("probe", sid, {})
     assert isinstance(answer, bool)
     return answer
+
+
+def wait_for_state(machine: SystemdMachine, unit: str, state: str) -> None:
+    machine.run("sh", "-c", f"until systemctl is-active {unit} | grep -qx {state}; do sleep 0.02; done")
+
+
+def write_wrapper(machine: SystemdMachine, instance: str) -> None:
+    """Write the empty it.service, which wants it@1.service, as Debian does for PostgreSQL."""
+    machine.write_unit("it@.service", instance, "[Unit]\nPartOf=it.service\nBefore=it.service")
+    machine.write_unit("it.service", f"{ONESHOT}\nExecStart=true", "[Unit]\nWants=it@1.service")
+
+
+def has_process(machine: SystemdMachine, command: str) -> bool:
+    return machine.run("pgrep", "-xf", command, check=False).returncode == 0
 
 
 # ------------------------------------------------------------------------------------------------ with a real systemd
@@ -99,7 +115,8 @@ def test_unit_may_be_named_and_an_instance_or_an_alias(machine: SystemdMachine) 
     for sid, config in (("unit:it@1", {}), ("unit:any", {"unit": "it@2.service"}), ("unit:it-alias@3.service", {})):
         machine.call_resource("start", sid, config)
         machine.run("systemctl", "stop", str(config.get("unit", sid[5:])))
-        assert machine.call_resource("probe", sid, config), "processes left behind are found in the slice of instances"
+        with pytest.raises(ServiceError, match="has processes"):  # they are found in the slice of instances
+            machine.call_resource("probe", sid, config)
         machine.call_resource("stop", sid, config, 5)
         assert not machine.call_resource("probe", sid, config)
 
@@ -109,12 +126,12 @@ def test_killed_unit_is_down_and_failed_start_is_explained(machine: SystemdMachi
     machine.write_unit("it.service", "ExecStart=/bin/sleep 1000")
     machine.call_resource("start", "unit:it", {})
     machine.run("systemctl", "kill", "--signal", "KILL", "it.service")
-    while is_running(machine):  # a kill takes a moment; limited by the test's timeout
-        time.sleep(0.02)
+    wait_for_state(machine, "it", "failed")
+    assert not is_running(machine)
     machine.write_unit("it.service", "ExecStart=/bin/false")
     for _ in range(6):  # systemd's own limit is five starts in ten seconds
         with pytest.raises(
-            ServiceError, match=r"^unit:it: it.service exited right after its start \(exit-code\); see journalctl"
+            ServiceError, match=r"^unit:it: it.service exited right after its start \(exit-code\); see `journalctl"
         ):
             machine.call_resource("start", "unit:it", {})
         assert not is_running(machine)
@@ -140,8 +157,12 @@ def test_starting_unit_counts_as_running(machine: SystemdMachine, service: str, 
 @pytest.mark.parametrize(
     ("service", "begin", "state"),
     [
-        ("ExecStart=/bin/false\nRestart=always\nRestartSec=1000", "start", "auto-restart"),
-        ("ExecStart=/bin/sleep 1000\nExecStop=/bin/sleep 1000", "start stop", "stop"),
+        (
+            "ExecStart=/bin/false\nRestart=always\nRestartSec=1000",
+            "start",
+            "has ended, and systemd is about to restart it",
+        ),
+        ("ExecStart=/bin/sleep 1000\nExecStop=/bin/sleep 1000", "start stop", "is stopping"),
     ],
 )
 def test_unit_that_systemd_stops_or_restarts_has_failed(
@@ -151,7 +172,7 @@ def test_unit_that_systemd_stops_or_restarts_has_failed(
     for verb in begin.split():
         machine.run("systemctl", verb, "--no-block", "it.service")
         time.sleep(0.1)
-    with pytest.raises(ServiceError, match=f"it.service has ended, and is {state}"):
+    with pytest.raises(ServiceError, match=f"it.service {state}"):
         is_running(machine)
     machine.call_resource("stop", "unit:it", {}, 0.2)
     assert not is_running(machine)
@@ -175,16 +196,14 @@ def test_unit_with_a_queued_start_counts_as_running(machine: SystemdMachine) -> 
 @needs_systemd
 @pytest.mark.parametrize("name", ["it.service", "memory.service"])
 @pytest.mark.parametrize("within", ["", "Slice=it-deep-er.slice\n", "Slice=-.slice\n"])
-def test_processes_left_by_systemd_count_as_running_and_are_killed(
-    machine: SystemdMachine, name: str, within: str
-) -> None:
+def test_processes_left_by_systemd_are_found_and_killed(machine: SystemdMachine, name: str, within: str) -> None:
     sid = f"unit:{name.removesuffix('.service')}"
     machine.write_unit(name, within + LEAVE_BEHIND)
     machine.call_resource("start", sid, {})
     machine.run("systemctl", "stop", name)
     shown = machine.run("systemctl", "show", "--property", "ActiveState,ControlGroup", name).stdout.split()
     assert "ActiveState=inactive" in shown
-    assert is_running(machine, sid)
+    assert machine.call_resource("probe_copy", sid, {})
     machine.call_resource("stop", sid, {}, 1000)
     assert not is_running(machine, sid)
     assert machine.run("pgrep", "-x", "sleep", check=False).stdout == ""
@@ -216,7 +235,7 @@ def test_restart_by_systemd_between_two_probes_is_a_failure(machine: SystemdMach
     machine.run("systemctl", "kill", "it.service")
     restarted = "systemctl show it | grep -qx NRestarts=1 && systemctl is-active it"
     machine.run("sh", "-c", f"until {restarted}; do sleep 0.1; done")
-    with pytest.raises(ServiceError, match="has ended, and systemd restarted it"):
+    with pytest.raises(ServiceError, match="has ended, and systemd has restarted it"):
         is_running(machine)
     machine.call_resource("stop", "unit:it", {}, 0.2)
     assert not is_running(machine)
@@ -248,19 +267,109 @@ def test_unit_that_systemd_starts_automatically_is_refused(machine: SystemdMachi
         assert not is_running(machine, sid)
         return str(error.value)
 
-    assert "it.service cannot be started: it is not-found" in refusal()
+    assert "it.service does not exist on this node" in refusal()
     machine.write_unit("it.service", "ExecStart=/bin/sleep 1000")
     machine.run("mkdir", f"{UNITS}/multi-user.target.wants")
     machine.run("ln", "-s", "../it.service", f"{UNITS}/multi-user.target.wants/")
-    machine.run("systemctl", "daemon-reload")
-    assert "systemd starts it.service automatically, with" in refusal()
+    machine.run("sh", "-c", "systemctl daemon-reload; systemctl start --job-mode=ignore-dependencies multi-user.target")
+    assert "systemd starts it.service with multi-user.target; remove the dependency of multi-user.target" in refusal()
     machine.run("rm", f"{UNITS}/multi-user.target.wants/it.service")
     machine.write_file(f"{UNITS}/it.timer", "[Timer]\nOnActiveSec=1000\n")
     machine.run("systemctl", "start", "it.timer")
-    assert "automatically, with it.timer; use systemctl disable or mask" in refusal()
+    assert "with it.timer; on every node, run `systemctl stop it.service it.timer`" in refusal()
     machine.run("systemctl", "stop", "it.timer")
     machine.run("sh", "-c", f"rm {UNITS}/it.*; ln -s /dev/null {UNITS}/it.service; systemctl daemon-reload")
-    assert "it.service cannot be started: it is masked" in refusal()
+    assert "it.service is masked; on every node, run `systemctl unmask it.service`" in refusal()
+
+
+@needs_systemd
+@pytest.mark.parametrize("action", [("stop", 0.3), ("kill",)])
+def test_stop_of_a_wrapper_ends_all_instances(machine: SystemdMachine, action: tuple[str]) -> None:
+    write_wrapper(machine, "ExecStart=env --ignore-signal=TERM sleep 100%i")
+    machine.run("systemctl", "start", "it@2")
+    assert machine.call_resource("probe_copy", "unit:it", {})
+    machine.call_resource("start", "unit:it", {})
+    assert machine.call_resource("find_output", "unit:it", {}) == "it.service it@1.service it@2.service"
+    machine.call_resource(action[0], "unit:it", {}, *action[1:])
+    assert not has_process(machine, "sleep 100.")
+
+
+@needs_systemd
+def test_wrapper_fails_with_its_instance(machine: SystemdMachine) -> None:
+    write_wrapper(machine, "ExecStart=sleep 1000\nExecStop=kill $MAINPID")
+    machine.call_resource("start", "unit:it", {})
+    (pid,) = machine.call_resource("list_main_pids", "unit:it", {})
+    machine.run("kill", "-KILL", str(pid))
+    wait_for_state(machine, "it@1", "failed")
+    with pytest.raises(ServiceError, match=r"it@1\.service has failed \(signal\), but it\.service is still active"):
+        is_running(machine)
+    machine.call_resource("stop", "unit:it", {}, None)
+    write_wrapper(machine, "Type=forking\nExecStart=false")
+    with pytest.raises(ServiceError, match=r"it@1\.service exited right after its start"):
+        machine.call_resource("start", "unit:it", {})
+
+
+@needs_systemd
+def test_init_script_fails_with_its_daemon_although_a_child_lives(machine: SystemdMachine) -> None:
+    daemon = "ExecStart=setsid --fork sh -c 'sleep 1001 & exec sleep 1000'"
+    machine.write_unit("it.service", f"{INIT_SCRIPT}\n{daemon}\nExecStop=pkill -xf 'sleep 1000'")
+    machine.call_resource("start", "unit:it", {})
+    (pid,) = machine.call_resource("list_main_pids", "unit:it", {})
+    machine.run("sh", "-c", f"kill -KILL {pid}; while [ -e /proc/{pid} ]; do sleep 0.02; done")
+    with pytest.raises(ServiceError, match=r"it\.service has lost its main process"):
+        is_running(machine)
+    machine.call_resource("stop", "unit:it", {}, None)
+    assert not has_process(machine, "sleep 1001")
+
+
+@needs_systemd
+def test_daemon_may_finish_after_its_init_script_has_returned(machine: SystemdMachine) -> None:
+    daemon = f"trap 'sleep 0.5; mkdir {UNITS}/it-saved; exit' TERM; while :; do sleep 0.1; done"
+    commands = f"ExecStart=setsid --fork sh {UNITS}/it.sh\nExecStop=pkill -oxf 'sh {UNITS}/it.sh'"
+    machine.write_file(f"{UNITS}/it.sh", daemon)
+    machine.write_unit("it.service", f"{INIT_SCRIPT}\n{commands}")
+    machine.call_resource("start", "unit:it", {})
+    machine.call_resource("stop", "unit:it", {}, None)
+    machine.run("rmdir", f"{UNITS}/it-saved")
+
+
+@needs_systemd
+@pytest.mark.slow
+def test_stop_succeeds_although_its_command_has_given_up_on_the_daemon(machine: SystemdMachine) -> None:
+    machine.write_unit(
+        "it.service", "Type=forking\nExecStart=setsid --fork sleep 1000\nExecStop=sh -c 'sleep 6; false'"
+    )
+    machine.call_resource("start", "unit:it", {})
+    machine.call_resource("stop", "unit:it", {}, None)
+    assert not is_running(machine)
+
+
+@needs_systemd
+def test_helper_and_socket_are_stopped_but_no_unit_that_is_only_wanted(machine: SystemdMachine) -> None:
+    machine.write_file(f"{UNITS}/it.socket", "[Socket]\nListenStream=/run/it.sock")
+    machine.write_unit("it-helper.service", "ExecStart=sleep 1001", "[Unit]\nBindsTo=it.service")
+    machine.write_unit("it-shared.service", "ExecStart=sleep 1002")
+    machine.write_unit("it-client.service", "ExecStart=sleep 1003", "[Unit]\nRequires=it.service")
+    machine.write_unit(
+        "it.service", "ExecStart=sleep 1000", "[Unit]\nWants=it.socket it-helper.service it-shared.service"
+    )
+    machine.run("systemctl", "start", "it-shared")
+    machine.call_resource("start", "unit:it", {})
+    machine.run("systemctl", "start", "it-client")
+    assert machine.call_resource("check_starters", "unit:it", {})["found"] == [
+        "systemd starts it.service with it-client.service"
+    ]
+    machine.call_resource("stop", "unit:it", {}, None)
+    states = machine.run("systemctl", "is-active", "it", "it.socket", "it-helper", "it-shared").stdout.split()
+    machine.run("systemctl", "stop", "it-shared")
+    assert states == ["inactive", "inactive", "inactive", "active"]
+
+
+@needs_systemd
+def test_skipped_start_is_explained(machine: SystemdMachine) -> None:
+    machine.write_unit("it.service", "ExecCondition=false\nExecStart=sleep 1000")
+    with pytest.raises(ServiceError, match="a condition or a dependency has prevented its start"):
+        machine.call_resource("start", "unit:it", {})
 
 
 @needs_systemd

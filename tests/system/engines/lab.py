@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, TypeVar
+from typing import Any, Generic, TypeVar
 
 import pytest
 
@@ -29,6 +29,7 @@ from tests.support.plugins import write_metadata
 from tests.support.systemd_machine import ROOT, needs_systemd
 
 T = TypeVar("T")
+M = TypeVar("M", bound="LabMachine")
 
 ENGINE_ROOT = BUILD_DIR.with_name("engines")
 BUILD = Path(os.environ.get("HACORE_TEST_BUILD", ROOT))
@@ -55,6 +56,17 @@ chmod +x bin/work
 for engine in docker podman; do tar -c . | $engine import -c 'ENV PATH=/bin' - {IMAGE}; done
 """
 
+_INSTALL_HACORE = """
+mkdir -p etc/hacore usr/lib/python3/dist-packages
+printf '#!/bin/sh\\nexec python3 -P -m hacore "$@"\\n' > usr/local/bin/hacore
+chmod +x usr/local/bin/hacore
+mkdir -p opt/hacore/bin && ln -sf /usr/local/bin/hacore opt/hacore/bin/ # for the unit of an older $checkout
+cp -ru srv/hacore/hacore "$metadata"/*.dist-info usr/lib/python3/dist-packages/
+cp srv/hacore/packaging/systemd/hacore.service usr/lib/systemd/system/
+mkdir -p srv/shared && mount --bind "$shared" srv/shared
+echo 'export HACORE_DIR=/etc/hacore' > etc/profile.d/hacore.sh
+"""
+
 _RESET_NETWORK = """
 nft flush ruleset
 ip -4 address flush dev eth0 secondary
@@ -63,17 +75,18 @@ for link in $(ls /sys/class/net | grep -vxE 'lo|eth0'); do ip link delete $link 
 """A machine's network namespace outlives its power, with all that was added to it."""
 
 
-class EngineMachine(Machine):
-    """A machine with the engines, the image, and the command ``hacore``. All below ``path`` share /srv/shared."""
+class LabMachine(Machine):
+    """A machine with the Debian in ``root``, and the command ``hacore``. All below ``path`` share /srv/shared."""
 
-    def __init__(self, name: str, path: Path, command_prefix: Sequence[str] = (), build: Path = BUILD) -> None:
-        prepare = Path(__file__).with_name("prepare.sh").read_text()
+    def __init__(
+        self, name: str, path: Path, command_prefix: Sequence[str], root: Path, prepare: str, *, build: Path = BUILD
+    ) -> None:
         write_metadata(path, "hacore", (build / "pyproject.toml").read_text())
         self.shared = path / "shared"
         self.shared.mkdir(parents=True, exist_ok=True)
-        variables = {"root": ENGINE_ROOT, "checkout": build, "metadata": path, "shared": self.shared}
+        variables = {"root": root, "checkout": build, "metadata": path, "shared": self.shared}
+        prepare = _INSTALL_HACORE + prepare
         super().__init__(name, path / name, command_prefix, DEBIAN_BOOT_SCRIPT, prepare=prepare, **variables)
-        self.run_ok(_IMPORT_IMAGE)
 
     def boot(self) -> None:
         if self._command_prefix:
@@ -86,6 +99,19 @@ class EngineMachine(Machine):
     def write_unit(self, name: str, *lines: str) -> None:
         """Write NAME.service; ``lines`` begin in the section [Service]."""
         self.write(f"/etc/systemd/system/{name}.service", "\n".join(("[Service]", *lines)))
+
+    def has(self, test: str) -> bool:
+        """Whether the machine is on, and the shell command succeeds there."""
+        return self.is_on() and self.run(test).returncode == 0
+
+
+class EngineMachine(LabMachine):
+    """A machine with the engines and the image."""
+
+    def __init__(self, name: str, path: Path, command_prefix: Sequence[str] = (), build: Path = BUILD) -> None:
+        prepare = Path(__file__).with_name("prepare.sh").read_text()
+        super().__init__(name, path, command_prefix, ENGINE_ROOT, prepare, build=build)
+        self.run_ok(_IMPORT_IMAGE)
 
     def write_project(self, name: str, restart: str = "no") -> None:
         """Write a Compose project into /srv/NAME, and the unit NAME.service that brings it up and down."""
@@ -107,10 +133,6 @@ class EngineMachine(Machine):
             "<devices>\n<emulator>/usr/bin/qemu-system-x86_64</emulator>\n</devices></domain>",
         )
         self.run_ok(f"virsh define /srv/{name}.xml")
-
-    def has(self, test: str) -> bool:
-        """Whether the machine is on, and the shell command succeeds there."""
-        return self.is_on() and self.run(test).returncode == 0
 
     def is_running(self, name: str) -> bool:
         """Whether the kernel has a process of this container or guest, whatever its engine reports."""
@@ -135,16 +157,16 @@ except ServiceError as problem:
 END_OF_FILE""").strip()
 
 
-class EngineCluster:
+class LabCluster(Generic[M]):
     """The nodes ``a`` and ``b``, with an etcd outside of them."""
 
-    def __init__(self, path: Path, cleanup: ExitStack) -> None:
+    def __init__(self, path: Path, cleanup: ExitStack, create_machine: Callable[[str, Path, Sequence[str]], M]) -> None:
         self.net = cleanup.enter_context(closing(Network(2)))
         etcd = EtcdMember(path, "etcd", f"http://{self.net.outside}:2379", f"http://{self.net.outside}:2380")
         etcd.start()
         cleanup.callback(etcd.kill)
         self.a, self.b = self.machines = [
-            cleanup.enter_context(closing(EngineMachine(name, path, self.net.command_prefix(number))))
+            cleanup.enter_context(closing(create_machine(name, path, self.net.command_prefix(number))))
             for number, name in enumerate("ab")
         ]
         with closing(EtcdStore((etcd.url,), MAX_WAIT_S)) as store:
@@ -164,7 +186,7 @@ class EngineCluster:
         """Add a service on ``a``."""
         self.a.run_ok(f"hacore add {sid} --node a --wait {MAX_WAIT_S} {options}")
 
-    def find_node(self, sid: str) -> EngineMachine | None:
+    def find_node(self, sid: str) -> M | None:
         """Return the machine on which the service is running, if both nodes are online."""
         status = json.loads(self.b.run_ok("hacore status --json || true"))
         if "nodes" not in status:  # the store has not answered, as right after a cable was plugged in
@@ -191,3 +213,10 @@ class EngineCluster:
         """Return the status and the latest logs, for the message of a failed test."""
         script = "hacore status || true; journalctl -u hacore -n 30 -o cat"
         return "\n".join(machine.run(script).stdout for machine in self.machines if machine.is_on())
+
+
+class EngineCluster(LabCluster[EngineMachine]):
+    """A cluster of machines with the engines."""
+
+    def __init__(self, path: Path, cleanup: ExitStack) -> None:
+        super().__init__(path, cleanup, EngineMachine)

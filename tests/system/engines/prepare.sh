@@ -1,13 +1,6 @@
-# Gives a machine of the lab the hacore in $checkout, and settings with which the engines work in namespaces.
+# Gives a machine of the lab settings with which the engines work in namespaces.
 ln -sf /dev/null etc/systemd/system/libvirt-guests.service
-mkdir -p etc/hacore etc/docker etc/containers/systemd
-printf '#!/bin/sh\nexec python3 -P -m hacore "$@"\n' > usr/local/bin/hacore
-chmod +x usr/local/bin/hacore
-mkdir -p opt/hacore/bin && ln -sf /usr/local/bin/hacore opt/hacore/bin/ # for the unit of an older $checkout
-cp -ru srv/hacore/hacore "$metadata"/*.dist-info usr/lib/python3/dist-packages/
-cp srv/hacore/packaging/systemd/hacore.service usr/lib/systemd/system/
-mkdir -p srv/shared && mount --bind "$shared" srv/shared
-echo 'export HACORE_DIR=/etc/hacore' > etc/profile.d/hacore.sh
+mkdir -p etc/docker etc/containers/systemd
 
 # Containers need neither a network, nor an overlay on this overlay, nor controllers of control groups.
 [ -e etc/docker/daemon.json ] || # a test may have changed it before a reboot

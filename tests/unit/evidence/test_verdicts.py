@@ -17,6 +17,7 @@ from hacore.evidence.observations import (
     Processes,
     Report,
     Unknown,
+    Unmonitored,
 )
 from hacore.evidence.verdicts import YES, Context, judge, judge_end, judge_group
 
@@ -27,7 +28,7 @@ RUNNING, STOPPED, FAILED, ERROR, SILENT, MISSING = REPORTS = (
 ALIVE, DEAD, CHILD, EMPTY = MainProcess(True), MainProcess(False), Processes("7 (sleep)"), Processes("")
 NO_ADDRESS, NO_MOUNT, UNKNOWN = HeldResource("", is_exact=True), HeldResource(""), Unknown("no answer")
 REMAINS = (ALIVE, CHILD, PendingStart(), HeldResource("mounted"), Leftover("a container"), PendingWrites("a disk"))
-EXAMPLES = (*REPORTS, *REMAINS, DEAD, EMPTY, NO_ADDRESS, NO_MOUNT, UNKNOWN)
+EXAMPLES = (*REPORTS, *REMAINS, DEAD, EMPTY, NO_ADDRESS, NO_MOUNT, UNKNOWN, Unmonitored())
 CONTEXTS = [Context(*values) for values in product((False, True), repeat=3)]
 STANDBY = Context(was_started=False, lacks_prerequisites=True)
 

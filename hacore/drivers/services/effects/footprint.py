@@ -121,20 +121,6 @@ class Footprint:
 
     # -------------------------------------------------------------------------------------------------------- stop
 
-    @property
-    def is_stopping(self) -> bool:
-        """Whether hacore has begun a stop that has not succeeded."""
-        return self._record is not None and self._record.is_stopping
-
-    @property
-    def stop_failure(self) -> str:
-        """The text that :meth:`record_stop_failure` has recorded since the last start."""
-        return self._record.stop_failure if self._record else ""
-
-    def record_stop_failure(self, failure: str) -> None:
-        """Keep the reason for which a stop has failed."""
-        self._save(msgspec.structs.replace(self._record or self._reconstruct(now_s()), stop_failure=failure))
-
     def begin_stop(self, pids: Collection[int], *managed: str) -> None:
         """Record what can be seen only while the service's processes exist."""
         started_s = side_effects.find_start_s(pids)

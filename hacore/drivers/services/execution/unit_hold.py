@@ -8,6 +8,7 @@ If hacore is dead, or no longer manages the unit, systemd stops the hold and the
 from __future__ import annotations
 
 import shlex
+from collections.abc import Collection
 
 from hacore.drivers.services.execution import systemctl
 from hacore.drivers.services.execution.helper_process import run
@@ -16,35 +17,41 @@ from hacore.operations.errors import ServiceError
 HACORE_UNIT = "hacore.service"
 
 
-def hold(sid: str, unit: str) -> None:
-    """Hold the unit, unless that would make a cycle, which systemd breaks at any unit. Raises ServiceError."""
-    if _is_held(sid, unit) or unit in _find_later_units(sid):
-        return
-    options = (f"--unit={_name_hold(unit)}", f"--description=Leaves the stop of {unit} to hacore", "--collect")
+def hold(sid: str, units: Collection[str]) -> None:
+    """Hold each unit, unless that would make a cycle, which systemd breaks at any unit. Raises ServiceError."""
+    held = _list_held(sid, units)
+    if free := [unit for unit in units if unit not in held]:
+        for unit in sorted({*free} - _find_later_units(sid)):
+            _create_hold(sid, unit)
+
+
+def _create_hold(sid: str, unit: str) -> None:
+    options = (f"--unit={name_hold(unit)}", f"--description=Leaves the stop of {unit} to hacore", "--collect")
     order = (f"--property=After={unit}", f"--property=Before={HACORE_UNIT}", "--remain-after-exit")
     result = run(sid, ("systemd-run", "--no-block", *options, *order, "true"), systemctl.CALL_TIMEOUT_S, {})
     if result.code != 0:
         raise ServiceError(f"{sid}: {unit} may be stopped out of order at a shutdown; systemd-run: {result.reason}")
 
 
-def release(sid: str, unit: str) -> None:
-    """End the hold, if there is one. Raises ServiceError."""
-    if _is_held(sid, unit):
-        stop_at_once(sid, _name_hold(unit))
+def release(sid: str, units: Collection[str]) -> None:
+    """End the holds of those units that have one. Raises ServiceError."""
+    stop_at_once(sid, [name_hold(unit) for unit in _list_held(sid, units)])
 
 
-def stop_at_once(sid: str, unit: str) -> None:
-    """Begin the unit's stop, even if it is queued behind other jobs. Raises ServiceError."""
-    systemctl.call(sid, "stop", "--no-block", "--job-mode=ignore-dependencies", unit)
+def stop_at_once(sid: str, units: Collection[str]) -> None:
+    """Begin the stops of the units, even if they are queued behind other jobs. Raises ServiceError."""
+    if units:
+        systemctl.call(sid, "stop", "--no-block", "--job-mode=ignore-dependencies", "--", *units)
 
 
-def _name_hold(unit: str) -> str:
+def name_hold(unit: str) -> str:
+    """Return the name of the hold of a service unit."""
     return f"hacore-hold-{unit.replace('@', ':')}"  # with @, it would be the instance of a template
 
 
-def _is_held(sid: str, unit: str) -> bool:
-    (properties,) = systemctl.show(sid, [_name_hold(unit)], ["LoadState"])
-    return properties["LoadState"] == "loaded"
+def _list_held(sid: str, units: Collection[str]) -> list[str]:
+    holds = systemctl.show(sid, [name_hold(unit) for unit in units], ["LoadState"])
+    return [unit for unit, properties in zip(units, holds, strict=True) if properties["LoadState"] == "loaded"]
 
 
 def _find_later_units(sid: str) -> set[str]:

@@ -4,54 +4,63 @@
 
 Both are optional: ``unit:nginx`` is ``nginx.service``.
 
-Theory of operation. A unit is down when systemd reports it as inactive or failed, no job for it is queued, and no
-process is left in its control group. A unit that systemd is stopping, is about to restart, or has just restarted
-(``Restart=``), has failed: hacore stops it and decides itself where it starts again. The group is looked up in /proc,
-because systemd forgets the group of an inactive unit, though processes that ``KillMode=process`` has spared may still
-run in it.
-
-A unit that is down has stopped only if its stop commands have succeeded, and its side effects have ended
+The service is the unit with its parts, such as the instances behind a wrapper. :mod:`hacore.evidence.units` decides
+which units these are, whether they work, and whether they have ended. A start requests only the named unit, which pulls
+in the others. A stop requests all of them, and also waits for their side effects
 (:mod:`hacore.drivers.services.effects.footprint`).
 
-Only hacore may start the unit. If systemd starts it too (because it is enabled, another unit wants it, or a socket or
-timer triggers it), it would come up when its node boots, even if the service runs on another node by then. So
-:meth:`SystemdDriver.start` refuses such a unit, and names what would start it.
+Only hacore may start these units. Otherwise they would come up when their node boots, even if the service runs on
+another node by then. :mod:`hacore.evidence.unit_starters` decides what else would start them.
 """
 
 from __future__ import annotations
 
 import re
-import shlex
 import signal
-import time
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import ClassVar
 
 from hacore.drivers.services.effects import starters
 from hacore.drivers.services.effects.footprint import Footprint
 from hacore.drivers.services.effects.side_effects import TICK_S
+from hacore.drivers.services.effects.unit_reader import (
+    ENABLED_LINKS,
+    START_COMMANDS,
+    UnitReader,
+    list_cgroup_paths,
+    list_pids,
+    read_age_s,
+    read_start_links,
+    split_names,
+)
 from hacore.drivers.services.execution import systemctl, unit_hold
 from hacore.drivers.services.execution.operation import pause
-from hacore.drivers.services.execution.systemctl import STARTER_PROPERTIES, UnitProperties
+from hacore.drivers.services.execution.systemctl import UnitProperties
 from hacore.drivers.services.settings import validate_durations, validate_keys
-from hacore.evidence.observations import (
-    MainProcess,
-    Observations,
-    PendingStart,
-    Report,
+from hacore.evidence.observations import Observations, Unit, Units
+from hacore.evidence.unit_starters import find_starters
+from hacore.evidence.units import (
+    STOPPED_STATES,
+    explain_failed_start,
+    explain_failed_stop,
+    is_abandoned,
+    is_changing,
+    is_down,
+    is_service,
+    outlives_processes,
+    record_stop_failure,
+    record_stop_progress,
+    record_stop_request,
+    update_history,
 )
-from hacore.linux import process_search, procfs
+from hacore.linux import procfs
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import ControlGroup, find_root
-from hacore.linux.procfs import Process
 from hacore.operations.config import Config, get_duration_s
-from hacore.operations.driver import (
-    Adoptable,
-    Containment,
-    Inspectable,
-    Starters,
-)
-from hacore.operations.errors import ServiceError, as_service_error
+from hacore.operations.driver import Adoptable, Containment, Coupled, Inspectable, Starters
+from hacore.operations.errors import NoSuchServiceError, ServiceError, as_service_error
 from hacore.protocol.requests import EmitEvent
 
 START_WAIT_S = 10.0
@@ -61,49 +70,15 @@ MIN_UPTIME_S = 0.3
 KILL_WAIT_S = 10.0
 """How long to wait for the unit to be down after SIGKILL: processes may be in an uninterruptible sleep."""
 POLL_INTERVAL_S = 0.1
-RECENT_RESTART_S = 60.0
-"""For how long a restart by systemd counts as a failure. Older ones do not, so that adding a unit leaves it running."""
 
 _UNIT = re.compile(r"[A-Za-z0-9:_.\\@-]{1,247}\.service\Z")
-_STOPPED_STATES = {"inactive", "failed"}
 _OTHER_UNIT = re.compile(r".*\.(mount|automount|swap|socket|timer|path|target|slice|scope|device)\Z")
-_FAILED_COMMAND = re.compile(r"path=(\S+) .* ignore_errors=no ;.* code=(exited|killed|dumped) ; status=([1-9]\S*) }")
-_START_COMMANDS = ("ExecCondition", "ExecStartPre", "ExecStart", "ExecStartPost")
-_STOP_COMMANDS = ("ExecStop", "ExecStopPost")
-_DEPENDENCIES = ("Requires", "Wants", "BindsTo", "Upholds")
 _MACHINE_TARGET = re.compile(
     r"(sysinit|basic|multi-user|network(-online|-pre)?|(local|remote)-fs|nss(-user)?-lookup|time-(sync|set))\.target"
 )
-_PROPERTIES = (
-    "Id",
-    "LoadState",
-    "ActiveState",
-    "SubState",
-    "Job",
-    "MainPID",
-    "Slice",
-    "Result",
-    "NRestarts",
-    "ExecMainStartTimestampMonotonic",
-    "UnitFileState",
-    "Type",
-    "RemainAfterExit",
-    "Delegate",
-    "SourcePath",
-    "User",
-    "WorkingDirectory",
-    "Environment",
-    "EnvironmentFiles",
-    "InactiveExitTimestampMonotonic",
-    "ActiveEnterTimestampMonotonic",
-    *_START_COMMANDS,
-    *_STOP_COMMANDS,
-    *_DEPENDENCIES,
-    *STARTER_PROPERTIES,
-)
 
 
-class SystemdDriver(Adoptable, Inspectable):
+class SystemdDriver(Adoptable, Coupled, Inspectable):
     """Manages the ``unit`` services of one node."""
 
     usage = (
@@ -133,155 +108,159 @@ class SystemdDriver(Adoptable, Inspectable):
         """Return False: :meth:`kill` cancels the job that systemd has queued."""
         return False
 
+    def observe(self, sid: str, config: Config) -> Observations:
+        """Return the unit and its parts, and once they are down, their side effects."""
+        reader = self._open(sid, config)
+        units = reader.remember(reader.read(), update_history)
+        return [Units(units), *(self._footprint(reader).list_leftovers() if all(map(is_down, units)) else ())]
+
     def check_containment(self, sid: str, config: Config) -> Containment:
         """See :meth:`ServiceDriver.check_containment`."""
         with as_service_error(sid):
-            properties = _read_properties(sid, unit_name(sid, config))
-            footprint = self._footprint(sid, properties)
-            if _outlives_processes(properties):
+            reader = self._open(sid, config)
+            units = reader.read()
+            if any(map(outlives_processes, _select_relevant(units))):
                 return Containment(False, "its unit is oneshot or has RemainAfterExit=yes: it outlives its processes")
-            if failure := _find_failed_stop(properties, footprint):
+            if failure := next(filter(None, map(explain_failed_stop, units)), ""):
                 return Containment(False, failure)
-            if pulled_in := _find_pulled_in(sid, properties):
+            if pulled_in := _find_pulled_in(sid, units):
                 return Containment(False, f"its unit pulls in {', '.join(pulled_in)}, which a kill would not end")
-            return footprint.check_containment(_list_pids(properties), properties["Id"])
+            return self._footprint(reader).check_containment(_join_pids(units), *reader.properties)
 
     def check_starters(self, sid: str, config: Config) -> Starters:
-        """Search systemd, the containers and guests that the unit's commands name, and those that it has started."""
-        with as_service_error(sid):
-            properties = _read_properties(sid, unit_name(sid, config))
-            _require_loaded(sid, properties)
-            named = starters.check_commands(*_describe_start(properties))
-            started = starters.check_workloads(self._footprint(sid, properties).list_own_workloads())
-        return Starters.join([_check_systemd_starters(properties), named, started])
+        """Search systemd, the containers and guests that the unit's commands name, and those that it has started.
 
-    def observe(self, sid: str, config: Config) -> Observations:
-        """Return systemd's report, and for a unit that is down, its side effects."""
-        unit = unit_name(sid, config)
-        properties = _read_properties(sid, unit)
-        if properties["ActiveState"] == "deactivating" or properties["SubState"].startswith("auto-restart"):
-            return [Report("failed", f"{unit} has ended, and is {properties['SubState']}")]
-        if _has_just_restarted(properties):
-            return [Report("failed", f"{unit} has ended, and systemd restarted it; see journalctl -u {unit}")]
-        if _has_pending_job(properties):
-            return [PendingStart()]
-        if not _is_down(properties):
-            return [MainProcess(is_alive=True, pid=int(properties["MainPID"] or 0))]
-        footprint = self._footprint(sid, properties)
-        if failure := _find_failed_stop(properties, footprint):
-            return [Report("failed", failure)]
-        return [Report("stopped"), *footprint.list_leftovers()]
+        Raises :class:`NoSuchServiceError` if the unit does not exist, or is masked.
+        """
+        with as_service_error(sid):
+            reader = self._open(sid, config)
+            units = reader.read()
+            _require_loaded(reader)
+            named = starters.check_commands(*_describe_start(reader.named))
+            started = starters.check_workloads(self._footprint(reader).list_own_workloads())
+            return Starters.join([_check_systemd_starters(reader, units), named, started])
+
+    def list_coupled_uses(self, sid: str, config: Config) -> set[str]:
+        """Return all names of the unit and its parts, the units of which they are part, and those that they pull in."""
+        with as_service_error(sid):
+            reader = self._open(sid, config)
+            units = reader.read()
+        names = {name for unit in units for name in split_names(reader.properties[unit.name], "Names", "PartOf")}
+        return names | {name for unit in units for name in unit.links.pulls_in}
 
     def find_control_group(self, sid: str, config: Config) -> Path | None:
-        root, paths = find_root(), _cgroup_paths(_read_properties(sid, unit_name(sid, config)))
+        """Return the first group that exists: for a wrapper, that of its instance."""
+        reader, root = self._open(sid, config), find_root()
+        with as_service_error(sid):
+            populated = [unit.name for unit in reader.read() if unit.pids]
+        paths = [path for name in populated for path in list_cgroup_paths(reader.properties[name])]
         return root and next(filter(Path.exists, (root / path.removeprefix("/") for path in paths)), None)
+
+    def find_output(self, sid: str, config: Config) -> str:
+        """Return the names of the unit and its parts, or only that of the unit if systemd does not answer."""
+        name = unit_name(sid, config)
+        with suppress(ServiceError, OSError):
+            return " ".join(unit.name for unit in self._open(sid, config).read())
+        return name
 
     def start(self, sid: str, config: Config) -> None:
         """Start the unit; returns once it has been up for MIN_UPTIME_S, or after START_WAIT_S."""
-        unit = unit_name(sid, config)
-        with as_service_error(sid):
-            properties = _read_properties(sid, unit)
-            if not _is_down(properties):
-                return
-            if properties["ActiveState"] == "failed" or _has_restarts(properties):
-                systemctl.call(sid, "reset-failed", unit)  # hacore counts failures, not systemd
-            self._start_unit(sid, properties)
-            properties = _read_properties(sid, unit)
-            if _is_down(properties):
-                raise ServiceError(
-                    f"{sid}: {unit} exited right after its start ({properties['Result']}); see journalctl -u {unit}"
-                )
-            self._hold(sid, properties)  # only now, because systemd forgets the order of a unit that is down
+        reader = self._open(sid, config)
+        units = reader.read()
+        if not is_down(units[0]):
+            return
+        if failed := [it.name for it in units if is_down(it) and _has_failures(reader.properties[it.name])]:
+            systemctl.call(sid, "reset-failed", "--", *failed)  # hacore counts failures, not systemd
+        self._start_unit(reader, units)
+        units = reader.remember(reader.read(), update_history)
+        if failure := explain_failed_start(units):
+            raise ServiceError(f"{sid}: {failure}")
+        self._hold(sid, units)  # only now, because systemd forgets the order of a unit that is down
+
+    def _start_unit(self, reader: UnitReader, units: Sequence[Unit]) -> None:
+        footprint, began_s = self._footprint(reader), now_s()
+        requests = starters.find_requests(*_describe_start(reader.named))
+        with footprint.watch_start(*reader.properties, hands_over=outlives_processes(units[0]), requests=requests):
+            systemctl.call(reader.sid, "start", "--no-block", "--", units[0].name)
+            while any(map(is_changing, units := reader.read())) and now_s() < began_s + START_WAIT_S:
+                if reader.named["Delegate"] != "yes":  # a Quadlet calls systemd, but keeps its container in the unit
+                    footprint.observe(_join_pids(units))
+                pause(POLL_INTERVAL_S)
+            waited_until_s = _find_end_of_wait_s(reader, units)
+            if not _find_pulled_in(reader.sid, units):  # at boot it waits for dockerd, which starts other containers
+                footprint.exclude_period(began_s, waited_until_s)
+            root, shown = find_root(), reader.properties.values()
+            footprint.settle(lambda: [pid for properties in shown for pid in list_pids(properties, root)], MIN_UPTIME_S)
 
     def adopt(self, sid: str, config: Config) -> None:
-        """Leave the unit's stop at a shutdown to hacore."""
-        self._hold(sid, _read_properties(sid, unit_name(sid, config)))
+        """Leave the stop of the units at a shutdown to hacore."""
+        with as_service_error(sid):
+            self._hold(sid, self._open(sid, config).read())
 
-    def _hold(self, sid: str, properties: UnitProperties) -> None:
+    def _hold(self, sid: str, units: Sequence[Unit]) -> None:
         try:
-            unit_hold.hold(sid, properties["Id"])
+            unit_hold.hold(sid, [unit.name for unit in units if is_service(unit.name) and not is_down(unit)])
         except ServiceError as problem:  # the unit runs as well without it
             self.emit(EmitEvent("operation_failed", {"sid": sid, "problem": str(problem)}))
 
-    def _start_unit(self, sid: str, properties: UnitProperties) -> None:
-        unit, footprint, began_s = properties["Id"], self._footprint(sid, properties), now_s()
-        requests = starters.find_requests(*_describe_start(properties))
-        with footprint.watch_start(unit, hands_over=_outlives_processes(properties), requests=requests):
-            systemctl.call(sid, "start", "--no-block", unit)
-            while _has_pending_job(properties := _read_properties(sid, unit)) and now_s() < began_s + START_WAIT_S:
-                if properties["Delegate"] != "yes":  # a Quadlet calls systemd, but keeps its container in the unit
-                    footprint.observe(_list_pids(properties))
-                pause(POLL_INTERVAL_S)
-            waited_until_s = _find_end_of_wait_s(properties)
-            if not _find_pulled_in(sid, properties):  # at boot it waits for dockerd, which starts other containers
-                footprint.exclude_period(began_s, waited_until_s)
-            footprint.settle(lambda: _list_pids(properties), MIN_UPTIME_S)
-
     def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
-        """Stop the unit with systemd, kill its remaining processes after the timeout, and await its side effects."""
-        unit = unit_name(sid, config)
+        """Stop the units with systemd, kill their remaining processes after the timeout, and await the side effects."""
         if timeout_s is None:
             timeout_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s)
-        with as_service_error(sid):
-            properties = _read_properties(sid, unit)
-            footprint = self._begin_stop(sid, properties)
-            if not _is_down(properties):
-                systemctl.call(sid, "stop", "--no-block", unit)
-            unit_hold.release(sid, properties["Id"])
-            kill_s, force_s = now_s() + timeout_s, now_s() + timeout_s / 2
-            while not _is_down(properties := _read_properties(sid, unit)):
-                if now_s() >= force_s and properties["ActiveState"] == "active":  # its job may wait for hacore's stop
-                    unit_hold.stop_at_once(sid, unit)
-                if now_s() >= kill_s + KILL_WAIT_S:
-                    pids = ", ".join(str(process.pid) for process in _remaining_processes(properties)) or "none"
-                    raise ServiceError(
-                        f"{sid}: {unit} is still {properties['ActiveState']} after SIGKILL; remaining processes: {pids}"
-                    )
-                # Once the unit has stopped, systemd no longer kills processes that survived it.
-                if now_s() >= kill_s or properties["ActiveState"] in _STOPPED_STATES:
-                    _kill_remaining(properties)
-                pause(POLL_INTERVAL_S)
-            return _finish_stop(properties, footprint, kill_s)
+        reader = self._open(sid, config)
+        units, footprint = self._begin_stop(reader)
+        _request_stop(sid, [unit for unit in units if unit.state not in STOPPED_STATES or unit.has_job])
+        unit_hold.release(sid, [*filter(is_service, reader.properties)])
+        kill_s, force_s = now_s() + timeout_s, now_s() + timeout_s / 2
+        while not all(map(is_down, units := reader.read_with_shared())) and now_s() < kill_s + KILL_WAIT_S:
+            reader.remember(units, record_stop_progress)
+            _request_stop(sid, filter(_lacks_stop_request, units))
+            if now_s() >= force_s:  # a job may wait for hacore's own stop
+                unit_hold.stop_at_once(sid, [unit.name for unit in units if unit.state == "active"])
+            for unit in units:
+                if now_s() >= kill_s or is_abandoned(unit):
+                    _kill_group(reader.properties[unit.name], unit)
+            pause(POLL_INTERVAL_S)
+        return _finish_stop(reader, units, footprint, kill_s)
 
     def kill(self, sid: str, config: Config) -> Observations:
-        """Stop the unit, and kill its processes as soon as systemd has sent them SIGTERM.
+        """Stop the units, and kill the processes of each as soon as systemd has sent them SIGTERM.
 
         Not earlier, because systemd may then skip ``ExecStop=``. Stop commands must finish: they may end something
         outside the control group, such as an address.
         """
-        unit, give_up_s = unit_name(sid, config), now_s() + self.stop_timeout_s
-        with as_service_error(sid):
-            properties = _read_properties(sid, unit)
-            remaining = _remaining_processes(properties)
-            footprint = self._begin_stop(sid, properties)
-            if properties["LoadState"] == "loaded" or not _is_down(properties):  # also cancels a queued start
-                systemctl.call(sid, "stop", "--no-block", unit)
-            while not _is_down(properties := _read_properties(sid, unit)):
-                if properties["ActiveState"] == "active":  # its job waits, as for its hold
-                    unit_hold.stop_at_once(sid, unit)
-                if now_s() >= give_up_s:
-                    raise ServiceError(f"{sid}: {unit} is still {properties['SubState']}; see journalctl -u {unit}")
-                if properties["SubState"].endswith("-sigterm") or properties["ActiveState"] in _STOPPED_STATES:
-                    for process in remaining:  # found before that state was read, so none is a later stop command
-                        procfs.send_signal(process, signal.SIGKILL)
-                pause(POLL_INTERVAL_S / 10)
-                remaining = _remaining_processes(properties)
-            return _finish_stop(properties, footprint, now_s())
+        reader, give_up_s = self._open(sid, config), now_s() + self.stop_timeout_s
+        units, footprint = self._begin_stop(reader)
+        earlier = _read_processes(units)
+        # Also for units that are down, because an interrupted start may just be reaching systemd.
+        _request_stop(
+            sid, [it for it in units if reader.properties[it.name]["LoadState"] == "loaded" or not is_down(it)]
+        )
+        while not all(map(is_down, units := reader.read_with_shared())) and now_s() < give_up_s:
+            unit_hold.stop_at_once(sid, [it.name for it in units if it.state == "active" or _lacks_stop_request(it)])
+            for unit in filter(_has_ended_stop_command, units):
+                for process in earlier.get(unit.name, ()):  # found before that state, so none is a later stop command
+                    procfs.send_signal(process, signal.SIGKILL)
+            earlier = _read_processes(units)
+            pause(POLL_INTERVAL_S / 10)
+        return _finish_stop(reader, units, footprint, now_s())
 
-    def find_output(self, sid: str, config: Config) -> str:
-        """Return the unit's name."""
-        return unit_name(sid, config)
+    def _open(self, sid: str, config: Config) -> UnitReader:
+        return UnitReader(self.home, sid, unit_name(sid, config))
 
-    def _footprint(self, sid: str, properties: UnitProperties) -> Footprint:
-        return Footprint(self.home, sid, _join_start_commands(properties))
+    def _footprint(self, reader: UnitReader) -> Footprint:
+        return Footprint(self.home, reader.sid, "\n".join(map(_join_start_commands, reader.properties.values())))
 
-    def _begin_stop(self, sid: str, properties: UnitProperties) -> Footprint:
-        footprint = self._footprint(sid, properties)
-        if properties["ActiveState"] in {"active", "reloading"}:
-            began_s, ended_s = _read_time_s(properties, "InactiveExit"), _read_time_s(properties, "ActiveEnter")
-            footprint.include_period(began_s, ended_s + TICK_S)
-            footprint.begin_stop(_list_pids(properties), properties["Id"])
-        return footprint
+    def _begin_stop(self, reader: UnitReader) -> tuple[list[Unit], Footprint]:
+        """Record what can be seen only while the units run."""
+        units = reader.remember(reader.read_with_shared(), record_stop_request)
+        footprint = self._footprint(reader)
+        if running := [unit for unit in units if is_service(unit.name) and unit.state in {"active", "reloading"}]:
+            for properties in (reader.properties[unit.name] for unit in running):
+                began_s, ended_s = _read_time_s(properties, "InactiveExit"), _read_time_s(properties, "ActiveEnter")
+                footprint.include_period(began_s, ended_s + TICK_S)
+            footprint.begin_stop(_join_pids(units), *reader.properties)
+        return units, footprint
 
 
 def unit_name(sid: str, config: Config) -> str:
@@ -292,33 +271,54 @@ def unit_name(sid: str, config: Config) -> str:
     return unit
 
 
-def _read_properties(sid: str, unit: str) -> UnitProperties:
-    (properties,) = systemctl.show(sid, [unit], _PROPERTIES)
-    if not properties["Id"] or not properties["ActiveState"]:
-        raise ServiceError(f"{sid}: systemctl does not report whether {unit} is active")
-    return properties
+def _require_loaded(reader: UnitReader) -> None:
+    subject, state = f"{reader.sid}: {reader.name}", reader.named["LoadState"]
+    if state == "not-found":
+        raise NoSuchServiceError(
+            f"{subject} does not exist on this node; install it, or find its name with `systemctl list-unit-files`"
+        )
+    if state == "masked":
+        raise NoSuchServiceError(f"{subject} is masked; on every node, run `systemctl unmask {reader.name}`")
+    if state != "loaded":
+        raise NoSuchServiceError(f"{subject} cannot be loaded ({state}); see `systemctl status {reader.name}`")
 
 
-def _find_end_of_wait_s(properties: UnitProperties) -> float:
-    """Return when systemd began to run the unit's commands; now if the unit still waits for its dependencies."""
-    if properties["ActiveState"] == "inactive" and _has_pending_job(properties):
-        return now_s() - POLL_INTERVAL_S
-    return _read_time_s(properties, "InactiveExit")
+def _check_systemd_starters(reader: UnitReader, units: Sequence[Unit]) -> Starters:
+    parts = [unit.name for unit in units]
+    advice = find_starters(parts, read_start_links(reader.sid, parts))
+    found = advice.found
+    if found and (ENABLED_LINKS / reader.name).is_symlink() and reader.name != parts[0]:
+        real_id = f"unit:{parts[0].removesuffix('.service')}"
+        found += (f"`systemctl disable` removes the alias {reader.name}, so use {real_id}",)
+    return Starters(("systemd's dependencies and triggers",), found, commands=advice.commands)
+
+
+def _select_relevant(units: Sequence[Unit]) -> list[Unit]:
+    """Return the named unit, and the parts that are not down."""
+    return [units[0], *(unit for unit in units[1:] if not is_down(unit))]
+
+
+def _has_failures(properties: UnitProperties) -> bool:
+    return properties["ActiveState"] == "failed" or properties["NRestarts"] not in {"", "0"}
+
+
+def _find_end_of_wait_s(reader: UnitReader, units: Sequence[Unit]) -> float:
+    """Return when systemd began to run the commands of the units; now if they still wait for their dependencies."""
+    services = [unit for unit in _select_relevant(units) if is_service(unit.name)]
+    begun = [unit for unit in services if unit.state != "inactive" or not unit.has_job]
+    times_s = (_read_time_s(reader.properties[unit.name], "InactiveExit") for unit in begun)
+    return min(times_s, default=now_s() - POLL_INTERVAL_S)
 
 
 def _read_time_s(properties: UnitProperties, event: str) -> float:
     """Return the time of the unit's event, converted from systemd's clock."""
-    return now_s() - time.monotonic() + int(properties[f"{event}TimestampMonotonic"] or 0) / 1e6
+    return now_s() - read_age_s(properties, event)
 
 
-def _outlives_processes(properties: UnitProperties) -> bool:
-    return properties["Type"] == "oneshot" or properties["RemainAfterExit"] == "yes"
-
-
-def _find_pulled_in(sid: str, properties: UnitProperties) -> list[str]:
-    """Return the units that this one starts, and that the machine would not run without it."""
-    names = sorted({name for kind in _DEPENDENCIES for name in shlex.split(properties[kind])})
-    names = [name for name in names if not name.endswith((".slice", ".socket")) and not _MACHINE_TARGET.match(name)]
+def _find_pulled_in(sid: str, units: Sequence[Unit]) -> list[str]:
+    """Return the other units that these start, and that the machine would not run without them."""
+    others = {name for unit in _select_relevant(units) for name in unit.links.pulls_in} - {unit.name for unit in units}
+    names = [it for it in sorted(others) if not it.endswith((".slice", ".socket")) and not _MACHINE_TARGET.match(it)]
     return [
         unit["Id"]
         for unit in systemctl.show(sid, names, ("Id", "FragmentPath", "UnitFileState", "WantedBy", "RequiredBy"))
@@ -328,102 +328,51 @@ def _find_pulled_in(sid: str, properties: UnitProperties) -> list[str]:
     ]
 
 
-def _find_failed_stop(properties: UnitProperties, footprint: Footprint) -> str:
-    """Return which stop command has failed, and what to do; "" if none has, or if the operator has reset the unit.
-
-    ``Result`` is of no use, because a killed main process sets it, too. For a unit that consists of processes, the
-    kernel decides in two cases: after a crash, when commands such as ``kill $MAINPID`` must fail, and after a timeout.
-    """
-    if properties["ActiveState"] != "failed":
-        return ""
-    for name in _STOP_COMMANDS:
-        for program, code, status in _FAILED_COMMAND.findall(properties[name]):
-            if _outlives_processes(properties) or (footprint.is_stopping and code != "killed"):
-                return (
-                    f"{name}={program} has failed with status {status}; end what it should have ended, then run "
-                    f"`systemctl reset-failed {properties['Id']}`"
-                )
-    return footprint.stop_failure
+def _request_stop(sid: str, units: Iterable[Unit]) -> None:
+    """Queue the stops: first those of sockets and paths, which would start a service unit again."""
+    if names := sorted((unit.name for unit in units), key=is_service):
+        systemctl.call(sid, "stop", "--no-block", "--", *names)
 
 
-def _finish_stop(properties: UnitProperties, footprint: Footprint, until_s: float) -> Observations:
-    """Return the observations after the stop of a unit that is down."""
-    if failure := _find_failed_stop(properties, footprint):
-        footprint.record_stop_failure(failure)  # systemd may drop the status of commands when it reloads
-        return [Report("failed", failure)]
-    was_orderly = now_s() < until_s and properties["Result"] != "timeout"
-    return [Report("stopped"), *footprint.finish_stop(until_s, was_orderly=was_orderly)]
+def _lacks_stop_request(unit: Unit) -> bool:
+    """Whether something has started the unit again during the stop."""
+    return unit.state not in {*STOPPED_STATES, "deactivating"} and not unit.has_job
 
 
-def _list_pids(properties: UnitProperties) -> list[int]:
-    return [process.pid for process in _remaining_processes(properties)]
+def _has_ended_stop_command(unit: Unit) -> bool:
+    return unit.sub_state.endswith("-sigterm") or unit.state in STOPPED_STATES
 
 
-def _has_pending_job(properties: UnitProperties) -> bool:
-    """Whether systemd is changing the unit's state, or has a job queued to do so."""
-    return properties["Job"] not in {"", "0"} or properties["ActiveState"] in {
-        "activating",
-        "deactivating",
-        "reloading",
-    }
+def _finish_stop(reader: UnitReader, units: Sequence[Unit], footprint: Footprint, until_s: float) -> Observations:
+    """Return the final observations. The side effects are awaited only if nothing else is left."""
+    units = reader.remember(units, record_stop_failure)
+    if not all(map(is_down, units)) or any(map(explain_failed_stop, units)):
+        return [Units(units)]
+    was_orderly = now_s() < until_s and not any(it.result == "timeout" or it.history.was_slow for it in units)
+    return [Units(units), *footprint.finish_stop(until_s, was_orderly=was_orderly)]
 
 
-def _has_restarts(properties: UnitProperties) -> bool:
-    return properties["NRestarts"] not in {"", "0"}
+def _join_pids(units: Iterable[Unit]) -> set[int]:
+    return {pid for unit in units for pid in unit.pids}
 
 
-def _has_just_restarted(properties: UnitProperties) -> bool:
-    """Whether the unit runs because of a recent ``Restart=``. Probes miss ``auto-restart``: it usually lasts 0.1 s."""
-    started_us = properties["ExecMainStartTimestampMonotonic"]
-    if properties["ActiveState"] in _STOPPED_STATES or not _has_restarts(properties) or not started_us.isdecimal():
-        return False
-    return time.monotonic() - int(started_us) / 1e6 < RECENT_RESTART_S  # systemd's clock
+def _read_processes(units: Iterable[Unit]) -> dict[str, list[procfs.Process]]:
+    return {unit.name: [*filter(None, map(procfs.read_process, unit.pids))] for unit in units}
 
 
-def _is_down(properties: UnitProperties) -> bool:
-    return (
-        properties["ActiveState"] in _STOPPED_STATES
-        and not _has_pending_job(properties)
-        and not _remaining_processes(properties)
-    )
-
-
-def _remaining_processes(properties: UnitProperties) -> list[Process]:
-    """Return the processes in the unit's control group, even those that systemd no longer tracks."""
-    processes = process_search.running_processes()
-    return [
-        processes[pid]
-        for group in _cgroup_paths(properties)
-        for pid in process_search.in_cgroup(processes.values(), group)
-    ]
-
-
-def _kill_remaining(properties: UnitProperties) -> None:
-    """Kill the unit's control group, and one by one what is left if there are no cgroups v2."""
+def _kill_group(properties: UnitProperties, unit: Unit) -> None:
+    """Kill the unit's control group; without cgroups v2, its processes one by one."""
     if root := find_root():
-        for path in _cgroup_paths(properties):
+        for path in list_cgroup_paths(properties):
             ControlGroup(root / path.removeprefix("/")).kill()
-    for process in _remaining_processes(properties):
-        procfs.send_signal(process, signal.SIGKILL)
-
-
-def _cgroup_paths(properties: UnitProperties) -> tuple[str, str]:
-    """Return the possible paths of the unit's control group: systemd prefixes names that the kernel uses
-    (memory.service) with _."""
-    slice_name = properties["Slice"] or "system.slice"
-    parts = [] if slice_name == "-.slice" else slice_name.removesuffix(".slice").split("-")
-    slices = "".join(f"/{'-'.join(parts[: depth + 1])}.slice" for depth in range(len(parts)))
-    return f"{slices}/{properties['Id']}", f"{slices}/_{properties['Id']}"
-
-
-def _require_loaded(sid: str, properties: UnitProperties) -> None:
-    if (state := properties["LoadState"]) != "loaded":
-        raise ServiceError(f"{sid}: {properties['Id']} cannot be started: it is {state or 'unknown to systemd'}")
+    else:
+        for process in _read_processes([unit])[unit.name]:
+            procfs.send_signal(process, signal.SIGKILL)
 
 
 def _join_start_commands(properties: UnitProperties) -> str:
     """Return a line per command. systemd shows arguments without their quotes."""
-    commands = "\n".join(properties[name] for name in _START_COMMANDS)
+    commands = "\n".join(properties[name] for name in START_COMMANDS)
     return "\n".join(re.findall(r"argv\[\]=(.*) ; ignore_errors=", commands))
 
 
@@ -441,14 +390,3 @@ def _read_variables(properties: UnitProperties) -> dict[str, str]:
     for path in re.findall(r"(.*) \(ignore_errors=", properties["EnvironmentFiles"]):
         lines += starters.read_head(Path(path)).splitlines()
     return {match[1]: match[2].strip("\"'") for line in lines if (match := re.match(r"(\w+)=(.*)", line.strip()))}
-
-
-def _check_systemd_starters(properties: UnitProperties) -> Starters:
-    units = " ".join(properties[name] for name in STARTER_PROPERTIES if properties[name])
-    advice = "use systemctl disable or mask"
-    # Quadlet regenerates the links of its units at each reload, so `systemctl disable` has no effect on them.
-    if "[Install]" in starters.read_head(Path(properties["SourcePath"])).splitlines():
-        advice = f"remove [Install] from {properties['SourcePath']}, and run systemctl daemon-reload"
-    starter = f"systemd starts {properties['Id']} automatically, with {units or 'the machine'}; {advice}"
-    is_automatic = units or properties["UnitFileState"] in {"enabled", "enabled-runtime"}
-    return Starters(("systemd's dependencies and triggers",), (starter,) if is_automatic else ())

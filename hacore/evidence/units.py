@@ -1,0 +1,256 @@
+"""What the states of systemd's units show about a ``unit`` service.
+
+The service is the named unit with its *parts*:
+
+- the units that are ``PartOf=`` it, such as the instances behind an empty wrapper;
+- its helpers, which it pulls in and which are bound to it. A unit that only requires it, or that it only wants, may
+  serve others;
+- the sockets and paths that activate it;
+- and the parts of these parts.
+
+It has ended when all of them are down. It works while the named unit and the service units among the parts that it
+pulls in are active, and have their main processes. ``ActiveState`` alone does not show that: a unit with
+``RemainAfterExit=yes`` stays active without a process, and one without ``MainPID`` while any child lives. So each node
+keeps a :class:`UnitHistory` of the main processes that it has seen.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import replace
+
+from hacore.evidence.observations import (
+    Evidence,
+    Leftover,
+    MainProcess,
+    PendingStart,
+    Report,
+    TopProcess,
+    Unit,
+    UnitHistory,
+    UnitLinks,
+    Units,
+    Unmonitored,
+)
+
+STOPPED_STATES = frozenset({"inactive", "failed"})
+CHANGING_STATES = frozenset({"activating", "deactivating", "reloading"})
+SLOW_STOP_S = 3.0
+"""A stop command that has waited this long for its daemon may give up with an error, as those of init scripts do."""
+
+# ----------------------------------------------------------------------------------------------------------- parts
+
+
+def list_parts(name: str, links: Mapping[str, UnitLinks]) -> list[str]:
+    """Return the unit and its parts, as far as ``links`` reaches. The result is complete if ``links`` has them all."""
+    return follow(name, lambda part: _list_direct_parts(links[part]) if part in links else ())
+
+
+def list_own_parts(name: str, links: Mapping[str, UnitLinks]) -> list[str]:
+    """Like :func:`list_parts`, without those that are also part of another service unit.
+
+    systemd stops such a unit with either of the two, so a stop waits for it. But it may run for the other one.
+    """
+    parts = set(list_parts(name, links))
+
+    def is_own(part: str) -> bool:
+        return all(owner in parts for owner in links[part].part_of if is_service(owner))
+
+    return follow(name, lambda part: filter(is_own, _list_direct_parts(links[part])))
+
+
+def _list_direct_parts(links: UnitLinks) -> list[str]:
+    helpers = [name for name in links.bound_by if name in links.pulls_in]
+    triggers = [name for name in links.triggered_by if name.endswith((".socket", ".path"))]
+    return [*links.consists_of, *helpers, *triggers]
+
+
+def follow(first: str, list_next: Callable[[str], Iterable[str]]) -> list[str]:
+    """Return ``first`` and all names that can be reached from it, the nearest first."""
+    found = [first]
+    for name in found:
+        found += sorted({*list_next(name)}.difference(found))
+    return found
+
+
+def is_service(name: str) -> bool:
+    return name.endswith(".service")
+
+
+# -------------------------------------------------------------------------------------------------- main processes
+
+
+def update_history(unit: Unit) -> UnitHistory:
+    """Return the unit's history, with the main processes that it has now."""
+    history = get_history(unit)
+    if unit.state != "active" or unit.has_job:
+        return history
+    main_pids = history.main_pids
+    if unit.main_pid:
+        main_pids = (unit.main_pid,)
+    elif not main_pids or unit.reload_pid not in {0, history.reload_pid}:  # a reload may replace the daemon
+        main_pids = _guess_main_pids([it for it in unit.top_processes if it.pid not in main_pids]) or main_pids
+    had_processes = history.had_processes or bool(unit.pids)
+    return UnitHistory(unit.invocation, main_pids, unit.reload_pid, had_processes)
+
+
+def get_history(unit: Unit) -> UnitHistory:
+    """Return what applies to the current start. A forking unit that has had a daemon must have one each time."""
+    if unit.invocation in {"", unit.history.invocation}:
+        return unit.history
+    return UnitHistory(unit.invocation, had_processes=unit.history.had_processes and unit.type == "forking")
+
+
+def _guess_main_pids(candidates: Sequence[TopProcess]) -> tuple[int, ...]:
+    """Return the only candidate, or those that lead a session as daemons do. The others may be background jobs."""
+    return tuple(it.pid for it in candidates if it.leads_session or len(candidates) == 1)
+
+
+def _is_alive(unit: Unit, pid: int) -> bool:
+    return unit.is_main_alive if pid == unit.main_pid else pid in unit.pids
+
+
+def _has_main_process(unit: Unit) -> bool:
+    return any(_is_alive(unit, pid) for pid in get_history(unit).main_pids)
+
+
+def has_lost_main_process(unit: Unit) -> bool:
+    """Whether a main process has ended, or all processes of a unit without a known one."""
+    history = update_history(unit)
+    if history.main_pids:
+        return not all(_is_alive(unit, pid) for pid in history.main_pids)
+    return history.had_processes and not unit.pids
+
+
+# ----------------------------------------------------------------------------------------------------------- stops
+
+
+def is_down(unit: Unit) -> bool:
+    """Whether the unit is stopped, has no job, and has no processes. ``KillMode=process`` may leave some."""
+    return unit.state in STOPPED_STATES and not unit.has_job and not unit.pids
+
+
+def is_changing(unit: Unit) -> bool:
+    """Whether systemd is changing the unit's state, or has a job queued to do so."""
+    return unit.has_job or unit.state in CHANGING_STATES
+
+
+def record_stop_request(unit: Unit) -> UnitHistory:
+    """Return the history of a unit whose stop begins now."""
+    history = update_history(unit)
+    has_worked = unit.state in {"active", "reloading"} and not has_lost_main_process(unit)
+    return replace(history, is_stopping=history.is_stopping or has_worked)
+
+
+def record_stop_progress(unit: Unit) -> UnitHistory:
+    """Return the history of a unit that is being stopped."""
+    history = get_history(unit)
+    is_waiting = unit.type == "forking" and unit.sub_state == "stop" and unit.state_age_s >= SLOW_STOP_S
+    return replace(history, was_slow=True) if is_waiting and _has_main_process(unit) else history
+
+
+def record_stop_failure(unit: Unit) -> UnitHistory:
+    """Return the history of a unit whose stop has ended."""
+    return replace(get_history(unit), stop_failure=explain_failed_stop(unit))
+
+
+def is_abandoned(unit: Unit) -> bool:
+    """Whether nothing will end the unit's remaining processes.
+
+    The stop command of an init script may return as soon as it has sent SIGTERM, so its daemon gets time to exit.
+    """
+    is_exiting = unit.has_stop_command and get_history(unit).is_stopping and _has_main_process(unit)
+    return unit.state in STOPPED_STATES and not is_exiting
+
+
+def outlives_processes(unit: Unit) -> bool:
+    """Whether the unit can be active without a process."""
+    return unit.type == "oneshot" or unit.remains_after_exit
+
+
+def explain_failed_stop(unit: Unit) -> str:
+    """Return which stop command has failed, and what to do; "" if none has, or if the operator has reset the unit.
+
+    For a unit that consists of processes, the kernel decides in two cases: after a crash, when commands such as
+    ``kill $MAINPID`` must fail, and after a timeout, whether that of hacore, of systemd or of the command.
+    """
+    if unit.state != "failed":
+        return ""
+    history = get_history(unit)
+    is_only_evidence = outlives_processes(unit) and not history.had_processes
+    for command in unit.failed_stop_commands:
+        has_timed_out = command.was_killed or (history.was_slow and command.setting == "ExecStop")
+        if is_only_evidence or (history.is_stopping and not has_timed_out):
+            failure = f"{command.setting}={command.program} has failed with status {command.status}"
+            return f"{failure}; end what it should have ended, then run `systemctl reset-failed {unit.name}`"
+    return history.stop_failure
+
+
+# -------------------------------------------------------------------------------------------------------- verdicts
+
+
+def interpret(observation: Units) -> list[Evidence]:
+    """Return what the units show, in the terms that all types of services have."""
+    units = observation.units
+    needed = _list_needed(units)
+    found: list[Evidence] = [Leftover(text) for text in map(explain_failed_stop, units) if text]
+    found += [MainProcess(is_alive=False, text=text) for text in map(_explain_failure, needed) if text]
+    if not (remaining := [unit for unit in units if not is_down(unit)]):
+        return [*found, Report("stopped")]
+    found.append(Report("running", "; ".join(map(_describe, remaining))))
+    if any(map(is_changing, needed)):
+        return [*found, PendingStart()]
+    if not any(unit.pids or unit.main_pid for unit in needed):
+        return [*found, Unmonitored()]
+    main_pids = [pid for unit in needed for pid in update_history(unit).main_pids if _is_alive(unit, pid)]
+    return [*found, *(MainProcess(is_alive=True, pid=pid) for pid in main_pids)]
+
+
+def explain_failed_start(units: Sequence[Unit]) -> str:
+    """Return why the units do not work right after their start; "" if they do, or are still starting."""
+    for unit in _list_needed(units):
+        if not (failure := _explain_failure(unit)):
+            continue
+        if unit.state == "failed":
+            failure = f"{unit.name} exited right after its start ({unit.result})"
+        elif unit.state == "inactive":  # systemd unloads such a unit, and with it the reason
+            failure = f"{unit.name} has exited without an error, or a condition or a dependency has prevented its start"
+        return f"{failure}; see `journalctl -u {unit.name}`"
+    return ""
+
+
+def _list_needed(units: Sequence[Unit]) -> list[Unit]:
+    """Return the named unit, and the service units that its start should have left running."""
+    by_name = {unit.name: unit for unit in units}
+    names = follow(units[0].name, lambda name: by_name.keys() & by_name[name].links.pulls_in)
+    parts = [by_name[name] for name in names[1:] if is_service(name)]
+    return [units[0], *(part for part in parts if not _may_be_inactive(part))]
+
+
+def _may_be_inactive(part: Unit) -> bool:
+    return part.state == "inactive" and not part.has_job and (part.was_skipped or part.type == "oneshot")
+
+
+def _explain_failure(unit: Unit) -> str:
+    """Return why a unit that should be running does not work; "" if it does, or is about to."""
+    is_settled = not unit.has_job
+    failures = {
+        "has ended, and systemd is about to restart it": unit.sub_state.startswith("auto-restart"),
+        "is stopping": unit.state == "deactivating",
+        "has ended, and systemd has restarted it": unit.has_just_restarted and unit.state not in STOPPED_STATES,
+        f"has failed ({unit.result})": is_settled and unit.state == "failed",
+        "is not active": is_settled and unit.state == "inactive",
+        "has lost its main process": is_settled and unit.state == "active" and has_lost_main_process(unit),
+    }
+    return next((f"{unit.name} {text}" for text, applies in failures.items() if applies), "")
+
+
+def _describe(unit: Unit) -> str:
+    if unit.pids:
+        return f"{unit.name} has processes: {_join_pids(unit.pids)}"
+    return f"{unit.name} has a job" if unit.state in STOPPED_STATES else f"{unit.name} is still {unit.state}"
+
+
+def _join_pids(pids: Collection[int], limit: int = 5) -> str:
+    first = ", ".join(map(str, sorted(pids)[:limit]))
+    return f"{first} and {len(pids) - limit} more" if len(pids) > limit else first

@@ -1,0 +1,78 @@
+"""Machines with Debian's server packages as they are installed, and an observer of their daemons."""
+
+from __future__ import annotations
+
+import sys
+import threading
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from importlib.util import find_spec
+from pathlib import Path
+
+import pytest
+
+from hacore.linux import procfs
+from hacore.linux.control_group import ControlGroup
+from tests.support.etcd.member import needs_etcd
+from tests.support.etcd.network import needs_namespaces
+from tests.support.etcd.releases import BUILD_DIR
+from tests.support.needs import needs, needs_fuse, require
+from tests.support.systemd_machine import needs_systemd
+from tests.system.engines.lab import LabMachine
+
+SERVER_ROOT = BUILD_DIR.with_name("servers")
+SERVER_MARKS = [
+    *(pytest.mark.slow, pytest.mark.timeout(1200)),
+    *(needs_etcd, needs_namespaces, needs_fuse, needs_systemd, needs("/sys/class/watchdog")),
+    require("the root file system with the servers", is_met=SERVER_ROOT.exists()),
+    require("Python 3.11, whose libraries Debian 12 can load", is_met=sys.version_info[:2] == (3, 11)),
+]
+LIBRARIES = ("click", "ifaddr", "msgspec", "six", "tomli_w", "transitions")
+SAMPLE_INTERVAL_S = 0.05
+
+
+def _locate_library(name: str) -> str:
+    spec = find_spec(name)
+    assert spec
+    return str(next(iter(spec.submodule_search_locations or ()), spec.origin))
+
+
+class ServerMachine(LabMachine):
+    """A machine on which all servers are enabled, and run."""
+
+    def __init__(self, name: str, path: Path, command_prefix: Sequence[str]) -> None:
+        libraries = " ".join(map(_locate_library, LIBRARIES))
+        prepare = f"libraries='{libraries}'\n" + Path(__file__).with_name("prepare.sh").read_text()
+        super().__init__(name, path, command_prefix, SERVER_ROOT, prepare)
+
+    def list_programs(self) -> set[str]:
+        """Return the names of all processes, as seen from outside the machine."""
+        pids = ControlGroup(self._systemd.cgroup).pids()
+        return {(procfs.read_file(f"/proc/{pid}/comm") or b"").decode().strip() for pid in pids}
+
+    def list_running(self, programs: Mapping[str, Collection[str]]) -> set[str]:
+        """Return the services of which any program has a process."""
+        found = self.list_programs()
+        return {sid for sid, names in programs.items() if not found.isdisjoint(names)}
+
+
+@contextmanager
+def forbid_double_runs(machines: Sequence[ServerMachine], programs: Mapping[str, Collection[str]]) -> Iterator[None]:
+    """Fail if a service has processes on both machines at any time during the block."""
+    has_ended, twice = threading.Event(), set[str]()
+
+    def sample() -> None:
+        while not has_ended.wait(SAMPLE_INTERVAL_S):
+            # The first machine is read again, because a service may move between two readings.
+            first, second, again = (machine.list_running(programs) for machine in (*machines, machines[0]))
+            twice.update(first & second & again)
+
+    observer = threading.Thread(target=sample)
+    observer.start()
+    try:
+        yield
+        assert observer.is_alive()
+    finally:
+        has_ended.set()
+        observer.join()
+        assert not twice, f"{sorted(twice)} ran twice"

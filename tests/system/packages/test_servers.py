@@ -1,0 +1,140 @@
+"""Debian's server packages as ``unit`` services, prepared only with the advice that ``hacore add`` prints."""
+
+import json
+import re
+from collections.abc import Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.system.engines.lab import MAX_WAIT_S, LabCluster
+from tests.system.packages.servers import SERVER_MARKS, ServerMachine, forbid_double_runs
+
+pytestmark = SERVER_MARKS
+
+Cluster = LabCluster[ServerMachine]
+Programs = Mapping[str, tuple[str, ...]]
+"""By service: the name of its daemon, and those of the daemon's children."""
+
+POSTFIX = ("master", "pickup", "qmgr")
+SERVERS: Programs = {
+    "unit:postgresql": ("postgres",),
+    "unit:postfix": POSTFIX,
+    "unit:mariadb": ("mariadbd",),
+    "unit:nginx": ("nginx",),
+    "unit:redis": ("redis-server",),
+    "unit:smbd": ("smbd", "smbd-notifyd", "cleanupd"),
+    "unit:nmbd": ("nmbd",),
+    "unit:bind9": ("named",),
+    "unit:cups": ("cupsd",),
+    "unit:isc-dhcp-server": ("dhcpd",),
+    "unit:tftpd-hpa": ("in.tftpd",),
+    "unit:dovecot": ("dovecot", "anvil"),
+    "unit:slapd": ("slapd",),
+    "unit:ssh": ("sshd",),
+}
+INSTANCES: Programs = {"unit:postgresql@15-main": ("postgres",), "unit:postfix@-": POSTFIX}
+
+SLOW_STOP = """
+pid=$(pgrep --oldest --exact {daemon})
+group=/sys/fs/cgroup$(sed -n 's/^0:://p' /proc/$pid/cgroup)/frozen
+mkdir $group
+echo $pid > $group/cgroup.procs
+echo 1 > $group/cgroup.freeze
+hacore relocate {sid} a > /dev/null &
+until systemctl list-jobs | grep -q " {unit}.service " || ! systemctl --quiet is-active {unit}; do sleep 0.5; done
+sleep 4
+echo 0 > $group/cgroup.freeze || true
+wait
+"""
+"""Moves a service whose daemon is frozen for the first seconds of its stop. systemd would undo SIGSTOP."""
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[Cluster]:
+    with ExitStack() as cleanup:
+        yield LabCluster(tmp_path, cleanup, ServerMachine)
+
+
+def add_as_advised(cluster: Cluster, sid: str, options: str = "") -> str:
+    """Add a service on b, after doing once what its refusal says; return the id with which it was added."""
+    add = f"hacore add {{}} --node b --wait {MAX_WAIT_S} {options}"
+    refusal = cluster.b.run(add.format(sid)).stderr
+    advice = re.search(r"on ([a-z, ]+), run `([^`]+)`", refusal)
+    assert advice, refusal
+    for machine in cluster.machines:
+        if machine.name in re.split(", | and ", advice[1]):
+            machine.run_ok(advice[2])
+    if renamed := re.search(r"so use (unit:[\w@-]+)", refusal):
+        sid = renamed[1]
+    cluster.b.run_ok(add.format(sid))
+    return sid
+
+
+def read_services(cluster: Cluster) -> dict[str, Any]:
+    return dict(json.loads(cluster.b.run_ok("hacore status --json || true")).get("services", {}))
+
+
+def wait_until_running(cluster: Cluster, programs: Programs, machine: ServerMachine, exits: int) -> None:
+    """Wait until hacore and the kernel show all services on the machine, each with this number of noticed crashes."""
+
+    def has_all() -> bool:
+        shown = read_services(cluster)
+        states = {sid: (it["node"], it["running"], it["exits"], it["unmonitored"]) for sid, it in shown.items()}
+        is_reported = all(states.get(sid) == (machine.name, True, exits, None) for sid in programs)
+        return is_reported and {names[0] for names in programs.values()} <= machine.list_programs()
+
+    cluster.wait_for(f"all services on {machine.name}, with {exits} exits", has_all)
+
+
+def move_slowly(cluster: Cluster, programs: Programs) -> None:
+    scripts = [SLOW_STOP.format(sid=sid, unit=sid[5:], daemon=names[0]) for sid, names in programs.items()]
+    with ThreadPoolExecutor(len(scripts)) as threads:
+        list(threads.map(cluster.b.run_ok, scripts))
+
+
+@pytest.mark.parametrize("servers", [SERVERS, INSTANCES], ids=["servers", "instances"])
+def test_crash_is_noticed_and_no_server_runs_twice(cluster: Cluster, servers: Programs) -> None:
+    a, b = cluster.machines
+    programs = {add_as_advised(cluster, sid): names for sid, names in servers.items()}
+    with forbid_double_runs(cluster.machines, programs):
+        wait_until_running(cluster, programs, b, exits=0)
+
+        for daemon, *_ in programs.values():
+            b.run_ok(f"pkill --signal KILL --oldest --exact {daemon}")
+        wait_until_running(cluster, programs, b, exits=1)
+
+        move_slowly(cluster, programs)
+        wait_until_running(cluster, programs, a, exits=1)
+
+        cluster.net.unplug(0)
+        wait_until_running(cluster, programs, b, exits=1)
+        assert not a.is_on()
+
+        a.boot()  # still isolated, so hacore cannot hide a starter that the advice has missed
+        assert not a.list_running(programs)
+
+
+def test_units_around_a_service(cluster: Cluster) -> None:
+    a, b = cluster.machines
+    add_as_advised(cluster, "unit:postgresql")
+    wait_until_running(cluster, {"unit:postgresql": ("postgres",)}, b, exits=0)
+
+    assert "unit:postgresql manages" in b.run("hacore add unit:postgresql@15-main").stderr
+    assert "systemctl list-unit-files" in b.run("hacore add unit:nosuch").stderr
+
+    a.run_ok("pg_ctlcluster 15 main start")
+    cluster.wait_for("the report of the second copy", lambda: b.has("hacore status | grep 'second copy'"))
+    cluster.wait_for("the end of the second copy", lambda: "postgres" not in a.list_programs())
+
+    add_as_advised(cluster, "unit:nfs-server", "--state stopped")  # the kernel's server cannot run in a namespace
+
+    for machine in cluster.machines:
+        machine.write_unit("rules", "Type=oneshot", "RemainAfterExit=yes", "ExecStart=true")
+    assert "not monitored" in b.run_ok("hacore add unit:rules --node b 2>&1")
+    cluster.wait_for("the status", lambda: b.has("hacore status | grep 'unit:rules .*running.*not monitored'"))
+    b.run_ok("hacore set unit:rules --health-cmd true")
+    cluster.wait_for("the health check", lambda: b.has("hacore status | grep 'unit:rules .* healthy'"))

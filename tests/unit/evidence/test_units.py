@@ -1,0 +1,183 @@
+"""Which units belong to a ``unit`` service, whether they work, and whether they have ended."""
+
+from dataclasses import replace
+
+import pytest
+
+from hacore.evidence.observations import (
+    FailedCommand,
+    MainProcess,
+    PendingStart,
+    TopProcess,
+    Unit,
+    UnitLinks,
+    Units,
+    Unmonitored,
+)
+from hacore.evidence.units import (
+    is_abandoned,
+    list_own_parts,
+    list_parts,
+    record_stop_failure,
+    record_stop_progress,
+    record_stop_request,
+    update_history,
+)
+from hacore.evidence.verdicts import Finding, judge
+
+LINKS = {
+    "db.service": UnitLinks(
+        consists_of=("db@1.service", "shared.service"),
+        bound_by=("client.service", "helper.service"),
+        triggered_by=("db.socket", "db.timer"),
+        pulls_in=("dbus.service", "helper.service"),
+    ),
+    "db@1.service": UnitLinks(part_of=("db.service", "all.target"), triggered_by=("db@1.path",)),
+    "shared.service": UnitLinks(part_of=("db.service", "other.service")),
+    **dict.fromkeys(("helper.service", "db.socket", "db@1.path"), UnitLinks()),
+}
+WRAPPER = Unit("db.service", "active", type="oneshot", links=UnitLinks(pulls_in=("db@1.service",)))
+INSTANCE = Unit("db@1.service", "active", pids=frozenset({7, 8}), main_pid=7, is_main_alive=True)
+INACTIVE = Unit("db@1.service", "inactive")
+SCRIPT = Unit("it.service", "active", type="forking", remains_after_exit=True, invocation="1", has_stop_command=True)
+FAILED_STOP = FailedCommand("ExecStop", "/bin/stop", "1", was_killed=False)
+
+
+def find(*units: Unit) -> Finding:
+    return judge("unit:it", [Units(units)])
+
+
+def with_processes(unit: Unit, *, leaders: tuple[int, ...] = (), others: tuple[int, ...] = ()) -> Unit:
+    """Return the unit at its next probe, when it has only these processes, all without a parent in the unit."""
+    top = tuple(TopProcess(pid, pid in leaders) for pid in (*leaders, *others))
+    return replace(unit, history=update_history(unit), pids=frozenset({*leaders, *others}), top_processes=top)
+
+
+def after_failed_stop(unit: Unit, command: FailedCommand = FAILED_STOP) -> Unit:
+    history = record_stop_request(unit)
+    return replace(unit, state="failed", pids=frozenset(), history=history, failed_stop_commands=(command,))
+
+
+def test_parts_exclude_clients_timers_and_units_that_are_only_wanted() -> None:
+    own = ["db.service", "db.socket", "db@1.service", "helper.service", "db@1.path"]
+    assert list_own_parts("db.service", LINKS) == own
+    assert {*list_parts("db.service", LINKS)} == {*own, "shared.service"}
+
+
+@pytest.mark.parametrize(
+    ("instance", "state"),
+    [
+        (INSTANCE, "running"),
+        (replace(INSTANCE, is_main_alive=False), "broken"),
+        (replace(INSTANCE, has_just_restarted=True), "broken"),
+        (replace(INSTANCE, state="deactivating"), "broken"),
+        (replace(INACTIVE, state="activating", sub_state="auto-restart"), "broken"),
+        (replace(INACTIVE, state="failed"), "broken"),
+        (INACTIVE, "broken"),
+        (replace(INACTIVE, has_job=True), "running"),
+        (replace(INACTIVE, was_skipped=True), "running"),
+        (replace(INACTIVE, type="oneshot"), "running"),
+    ],
+)
+def test_wrapper_works_only_with_its_instance(instance: Unit, state: str) -> None:
+    assert find(WRAPPER, instance).state == state
+
+
+def test_part_that_the_unit_does_not_start_may_fail() -> None:
+    assert find(WRAPPER, INSTANCE, Unit("db@2.service", "failed")).state == "running"
+
+
+@pytest.mark.parametrize(
+    "part",
+    [
+        INSTANCE,
+        replace(INSTANCE, state="deactivating"),
+        replace(INACTIVE, has_job=True),
+        replace(INACTIVE, pids=frozenset({8})),
+        replace(INACTIVE, state="a-new-state"),
+        Unit("db.socket", "active"),
+    ],
+)
+def test_service_has_not_ended_before_all_its_parts(part: Unit) -> None:
+    wrapper = replace(WRAPPER, state="inactive")
+    assert find(wrapper, INACTIVE).state == "stopped"
+    assert (find(wrapper, part).state, find(wrapper, part).is_present) == ("broken", True)
+
+
+def test_main_processes_and_pending_starts_are_passed_on() -> None:
+    assert MainProcess(is_alive=True, pid=7) in find(WRAPPER, INSTANCE).observations
+    assert PendingStart() in find(WRAPPER, replace(INACTIVE, state="activating")).observations
+
+
+def test_only_a_unit_that_never_had_a_process_is_not_monitored() -> None:
+    assert (find(SCRIPT).state, Unmonitored() in find(SCRIPT).observations) == ("running", True)
+    assert Unmonitored() not in find(WRAPPER, INSTANCE).observations
+    assert find(with_processes(with_processes(SCRIPT, others=(7, 8)))).state == "broken"
+
+
+@pytest.mark.parametrize("daemon", [with_processes(SCRIPT, leaders=(7,)), with_processes(SCRIPT, others=(7,))])
+def test_children_do_not_replace_their_daemon(daemon: Unit) -> None:
+    assert MainProcess(is_alive=True, pid=7) in find(daemon).observations
+    orphans = with_processes(daemon, leaders=(8,))
+    assert find(orphans).explain() == "unit:it: it.service has lost its main process, but it.service has processes: 8"
+    assert find(with_processes(orphans, leaders=(8,))).state == "broken"
+
+
+def test_each_daemon_is_needed_but_no_background_job() -> None:
+    unit = with_processes(SCRIPT, leaders=(7, 8), others=(9,))
+    assert find(with_processes(unit, leaders=(7, 8))).state == "running"
+    assert find(with_processes(unit, leaders=(7,), others=(9,))).state == "broken"
+
+
+def test_reload_may_replace_the_daemon() -> None:
+    reloaded = replace(with_processes(with_processes(SCRIPT, leaders=(7,)), leaders=(7, 20)), reload_pid=19)
+    assert find(with_processes(reloaded, leaders=(20,))).state == "running"
+    assert find(with_processes(reloaded, leaders=(7,))).state == "broken"
+
+
+@pytest.mark.parametrize(("kind", "state"), [("forking", "broken"), ("oneshot", "running")])
+def test_script_that_had_a_daemon_must_have_one_after_its_next_start(kind: str, state: str) -> None:
+    crashed = with_processes(with_processes(replace(SCRIPT, type=kind), leaders=(7,)))
+    assert find(replace(crashed, invocation="2")).state == state
+
+
+def test_failed_stop_command_counts_unless_the_daemon_had_crashed_or_was_killed() -> None:
+    daemon, killed = with_processes(SCRIPT, leaders=(7,)), FAILED_STOP._replace(was_killed=True)
+    assert find(after_failed_stop(daemon)).state == "broken"
+    assert find(after_failed_stop(with_processes(daemon))).state == "stopped"
+    assert find(after_failed_stop(daemon, killed)).state == "stopped"
+    assert find(after_failed_stop(SCRIPT, killed)).state == "broken"
+
+
+@pytest.mark.parametrize(
+    ("kind", "waited_s", "setting", "state"),
+    [
+        ("forking", 5, "ExecStop", "stopped"),
+        ("forking", 1, "ExecStop", "broken"),
+        ("forking", 5, "ExecStopPost", "broken"),
+        ("oneshot", 5, "ExecStop", "broken"),
+    ],
+)
+def test_stop_command_may_give_up_on_a_slow_daemon(kind: str, waited_s: float, setting: str, state: str) -> None:
+    unit = with_processes(replace(SCRIPT, type=kind), leaders=(7,))
+    unit = replace(
+        unit, state="deactivating", sub_state="stop", state_age_s=waited_s, history=record_stop_request(unit)
+    )
+    unit = replace(unit, history=record_stop_progress(unit))
+    assert find(after_failed_stop(unit, FAILED_STOP._replace(setting=setting))).state == state
+
+
+def test_failed_stop_lasts_until_the_unit_is_reset() -> None:
+    failed = after_failed_stop(SCRIPT)
+    reloaded = replace(failed, history=record_stop_failure(failed), failed_stop_commands=())
+    assert "systemctl reset-failed it.service" in find(reloaded).explain()
+    assert not find(reloaded).is_present
+    assert find(replace(reloaded, state="inactive")).state == "stopped"
+
+
+def test_daemon_that_was_told_to_stop_may_finish() -> None:
+    daemon = with_processes(SCRIPT, leaders=(7,))
+    exiting = replace(daemon, state="inactive", history=record_stop_request(daemon))
+    assert not is_abandoned(exiting)
+    assert is_abandoned(replace(exiting, pids=frozenset({8})))
+    assert is_abandoned(replace(exiting, has_stop_command=False))
