@@ -64,7 +64,8 @@ fails now and then. If NODE still works, move its services away instead: `hacore
 
 The fence devices of NODE switch it off, and it stays off until you power it on. Without devices, or if they fail, its
 watchdog resets it, and it rejoins. That holds even if its services are declared safe to kill, unless NODE cannot read
-the store: it then acts as any isolated node.
+the store: it then acts as any isolated node. A node whose services are all stopped is not reset, because its
+watchdog is closed.
 
 \b
 Example:
