@@ -59,10 +59,13 @@ NOT_NEEDED_FOR_SAFETY = {
 """Patterns of modules below ``hacore``, by the reason."""
 
 
+def find_node_modules(graph: grimp.ImportGraph) -> set[str]:
+    """Return the modules that nodes import, also inside functions."""
+    return _add_imports(graph, (module for package in NODE_PACKAGES for module in graph.find_descendants(package)))
+
+
 def find_unsimulated(graph: grimp.ImportGraph) -> set[str]:
-    """Return the modules that nodes import, also inside functions, and that the simulator does not."""
-    programs = {module for package in NODE_PACKAGES for module in graph.find_descendants(package)}
-    return _add_imports(graph, programs) - _add_imports(graph, [SIMULATOR])
+    return find_node_modules(graph) - _add_imports(graph, [SIMULATOR])
 
 
 def _add_imports(graph: grimp.ImportGraph, modules: Iterable[str]) -> set[str]:

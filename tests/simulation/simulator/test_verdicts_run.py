@@ -1,0 +1,66 @@
+"""The simulator calls the verdicts and operations of nodes. tools/trusted_base.py shows only that it imports them."""
+
+import inspect
+import sys
+from collections.abc import Iterator
+from importlib import import_module
+from types import CodeType
+
+from hacore.documents.schema import Resource
+from hacore.operations.jobs import JobOperations
+from hacore.operations.searches import CopySearch
+from hacore.sim.faults.fault_actions import QUICK_CHECK
+from hacore.sim.state.services import MEMBERS
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.tracing import untraced
+from tools.trusted_base import VERDICT_PACKAGES, build_graph, find_node_modules
+
+NOT_CALLED = {
+    "side_effects.split_words": "the simulated command is split once, on import",
+    "verdicts.judge_end": "it is a driver's shorthand for judge, which is called",
+}
+"""The public functions that the simulator does not call, each with the reason."""
+
+
+def list_functions() -> Iterator[tuple[str, CodeType]]:
+    """Yield the public functions of the modules with verdicts that nodes use, and the methods of their operations."""
+    modules = [import_module(name) for name in find_node_modules(build_graph()) if name.startswith(VERDICT_PACKAGES)]
+    for owner in (*modules, JobOperations, CopySearch):
+        for name, function in inspect.getmembers(owner, inspect.isfunction):
+            is_own = inspect.isclass(owner) or function.__module__ == owner.__name__
+            if is_own and not name.startswith("_"):
+                yield (
+                    f"{function.__module__.rpartition('.')[2]}.{function.__qualname__}",
+                    inspect.unwrap(function).__code__,
+                )
+
+
+def run_each_operation() -> None:
+    cluster = SimulatedCluster("group:1", "vm:2", "guest:3")
+    sim, operator, services = cluster.sim, cluster.operator, cluster.sim.services
+
+    def settle() -> None:
+        sim.run(sim.timing.search_s + sim.timing.monitor_s)
+
+    operator.configure("ct:4", Resource("n1", health=QUICK_CHECK))
+    services.crash("n1", "group:1", MEMBERS[-1])
+    sim.nodes["n1"].copies.add("guest:3")
+    operator.give_command("migrate vm:2 n3")
+    settle()
+    services.hidden.add("ct:4")
+    operator.give_command("relocate group:1 n2")
+    operator.change_service("vm:2", "lock", "backup")
+    services.on_shared_storage.add("guest:3")
+    sim.cut("n3")
+    settle()
+
+
+@untraced
+def test_simulator_calls_each_verdict_and_operation() -> None:
+    called: set[CodeType] = set()
+    sys.setprofile(lambda frame, *_: called.add(frame.f_code))
+    try:
+        run_each_operation()
+    finally:
+        sys.setprofile(None)
+    assert {name for name, code in list_functions() if code not in called} == NOT_CALLED.keys()
