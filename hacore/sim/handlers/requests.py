@@ -650,6 +650,15 @@ class RequestHandler:
             return False, stop()
         return self._finish_later(process, self._draw_duration_s(request.sid, 0.01, 1.5), stop)
 
+    def _move_away(self, worker: Process, request: Migrate) -> bool:
+        """Only the tables of Proxmox VE HA, to which each service is one guest, move a group as a whole."""
+        operations = self._get_operations(worker)
+        if not request.sid.startswith("group:"):
+            return operations.migrate(request)
+        if has_moved := self.sim.services.move(worker.node.name, request.sid):
+            operations.stop(Stop(request.sid, request.config, None))  # removes its records
+        return has_moved
+
     def _migrate(self, process: Process, request: Migrate) -> tuple[bool, Any]:
         target = self.sim.nodes[request.target]
         boot = target.boot_number
@@ -662,7 +671,7 @@ class RequestHandler:
             )
             if not reachable or not (may_be_down or request.sid in process.node.running):
                 return False
-            if not self._get_operations(process).migrate(request):
+            if not self._move_away(process, request):
                 return False
             self.sim.log(process, f"MOVES {request.sid} to {target.name}")
             if request.live or (survives_migration(request.sid) and not (self.sim.stops_cold_moves or is_data_only)):
