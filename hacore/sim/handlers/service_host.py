@@ -6,6 +6,7 @@ Only the machine is simulated. The order of the steps, the start records and all
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
+from dataclasses import replace
 from pathlib import Path
 
 from hacore.documents.schema import RESOURCES, STALE_LOCKS
@@ -24,7 +25,8 @@ from hacore.evidence.observations import (
 )
 from hacore.evidence.side_effects import SideEffect
 from hacore.evidence.storage import Barriers, find_pending_writes
-from hacore.evidence.unit_starters import StartLinks, find_starters
+from hacore.evidence.unit_starters import StartLinks, find_starters, list_relevant
+from hacore.evidence.units import list_own_parts
 from hacore.operations.config import Config, Member
 from hacore.operations.driver import Containment, Lockable, Migratable, Registered, ServiceDriver, Starters
 from hacore.operations.errors import MoveFailedError, ServiceError, StartRefusedError
@@ -42,13 +44,21 @@ _RUNS = (MainProcess(is_alive=True),)
 _HAS_ENDED = (Processes(""),)
 _NO_ANSWER = (Unknown("its manager does not answer"),)
 
-# A ``unit`` is an empty, disabled wrapper around an instance, like Debian's PostgreSQL.
-_WRAPPER = Unit("server.service", "active", type="oneshot", links=UnitLinks(pulls_in=("server@1.service",)))
-_INSTANCE = Unit("server@1.service", "active", pids=frozenset({1}), main_pid=1, is_main_alive=True)
-_START_LINKS = {_WRAPPER.name: StartLinks(), _INSTANCE.name: StartLinks(started_by=(_WRAPPER.name,))}
-_UNITS_RUN = (Units((_WRAPPER, _INSTANCE)),)
-_UNITS_HAVE_CRASHED = (Units((_WRAPPER, Unit(_INSTANCE.name, "failed"))),)
-_UNITS_HAVE_ENDED = (Units((Unit(_WRAPPER.name, "inactive"), Unit(_INSTANCE.name, "inactive"))),)
+# A ``unit`` is an empty, disabled wrapper around an instance, like Debian's PostgreSQL. The instance has a socket.
+_WRAPPER, _INSTANCE, _SOCKET = "server.service", "server@1.service", "server@1.socket"
+_LINKS = {
+    _WRAPPER: UnitLinks(consists_of=(_INSTANCE,), pulls_in=(_INSTANCE,)),
+    _INSTANCE: UnitLinks(part_of=(_WRAPPER,), triggered_by=(_SOCKET,)),
+    _SOCKET: UnitLinks(),
+}
+_START_LINKS = {_WRAPPER: StartLinks(), _INSTANCE: StartLinks(started_by=(_WRAPPER, _SOCKET)), _SOCKET: StartLinks()}
+_ENDED_UNITS = {name: Unit(name, "inactive", links=links) for name, links in _LINKS.items()}
+_RUNNING_UNITS = {
+    _WRAPPER: replace(_ENDED_UNITS[_WRAPPER], state="active", type="oneshot"),
+    _INSTANCE: replace(_ENDED_UNITS[_INSTANCE], state="active", pids=frozenset({1}), main_pid=1, is_main_alive=True),
+    _SOCKET: replace(_ENDED_UNITS[_SOCKET], state="active"),
+}
+_CRASHED_UNITS = {**_RUNNING_UNITS, _INSTANCE: replace(_ENDED_UNITS[_INSTANCE], state="failed")}
 
 
 def _find_service(sid: str, config: Config) -> str:
@@ -93,7 +103,8 @@ class SimulatedDriver(Lockable, Migratable):
     def check_starters(self, sid: str, config: Config) -> Starters:
         if not sid.startswith("unit:"):
             return _NO_STARTERS
-        advice = find_starters([*_START_LINKS], _START_LINKS)
+        parts = list_own_parts(_WRAPPER, _LINKS)
+        advice = find_starters(parts, {name: _START_LINKS[name] for name in list_relevant(parts, _START_LINKS)})
         return Starters((), advice.found, commands=advice.commands)
 
     def observe(self, sid: str, config: Config) -> Observations:
@@ -110,9 +121,9 @@ class SimulatedDriver(Lockable, Migratable):
         is_running = member in self._services.running_members(self.node, service)
         if not member.startswith("unit:"):
             return _RUNS if is_running else _HAS_ENDED
-        if is_running:
-            return _UNITS_RUN
-        return _UNITS_HAVE_CRASHED if service in self._services.empty_wrappers[self.node] else _UNITS_HAVE_ENDED
+        has_crashed = service in self._services.empty_wrappers[self.node]
+        units = _RUNNING_UNITS if is_running else _CRASHED_UNITS if has_crashed else _ENDED_UNITS
+        return (Units([units[name] for name in list_own_parts(_WRAPPER, _LINKS)]),)
 
     def start(self, sid: str, config: Config) -> None:
         service = _find_service(sid, config)

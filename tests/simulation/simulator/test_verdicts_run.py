@@ -1,5 +1,6 @@
 """The simulator calls the verdicts and operations of nodes. tools/trusted_base.py shows only that it imports them."""
 
+import fnmatch
 import inspect
 import sys
 from collections.abc import Iterator
@@ -18,21 +19,28 @@ from tools.trusted_base import VERDICT_PACKAGES, build_graph, find_node_modules
 NOT_CALLED = {
     "side_effects.split_words": "the simulated command is split once, on import",
     "verdicts.judge_end": "it is a driver's shorthand for judge, which is called",
+    "units.*stop*": "it follows the phases of systemd's stop, and a simulated stop has none",
+    "units.is_abandoned": "the same",
+    "units.explain_failed_start": "it words the error of a start; the probe after the start decides",
 }
-"""The public functions that the simulator does not call, each with the reason."""
+"""Patterns of the public functions that the simulator need not call, each with the reason."""
 
 
 def list_functions() -> Iterator[tuple[str, CodeType]]:
     """Yield the public functions of the modules with verdicts that nodes use, and the methods of their operations."""
     modules = [import_module(name) for name in find_node_modules(build_graph()) if name.startswith(VERDICT_PACKAGES)]
-    for owner in (*modules, JobOperations, CopySearch):
-        for name, function in inspect.getmembers(owner, inspect.isfunction):
-            is_own = inspect.isclass(owner) or function.__module__ == owner.__name__
-            if is_own and not name.startswith("_"):
-                yield (
-                    f"{function.__module__.rpartition('.')[2]}.{function.__qualname__}",
-                    inspect.unwrap(function).__code__,
-                )
+    functions = [
+        function
+        for module in modules
+        for _, function in inspect.getmembers(module, inspect.isfunction)
+        if function.__module__ == module.__name__
+    ]
+    for operations in (JobOperations, CopySearch):
+        functions += [method for _, method in inspect.getmembers(operations, inspect.isfunction)]
+    for function in functions:
+        if not function.__name__.startswith("_"):
+            name = f"{function.__module__.rpartition('.')[2]}.{function.__qualname__}"
+            yield name, inspect.unwrap(function).__code__
 
 
 def run_each_operation() -> None:
@@ -63,4 +71,7 @@ def test_simulator_calls_each_verdict_and_operation() -> None:
         run_each_operation()
     finally:
         sys.setprofile(None)
-    assert {name for name, code in list_functions() if code not in called} == NOT_CALLED.keys()
+    uncalled = {name for name, code in list_functions() if code not in called}
+    excepted = [fnmatch.filter(uncalled, pattern) for pattern in NOT_CALLED]
+    assert uncalled.difference(*excepted) == set()
+    assert all(excepted), "an exception is no longer needed"
