@@ -12,8 +12,7 @@ A node's devices are grouped in *levels*. The devices of a level are used togeth
 supplies: all are switched off first, then the status of each is queried. The levels are tried in order until every
 device of one level reports off; each level gets an equal share of the remaining time.
 
-A device that was off before the power-off may belong to a spare machine, or its agent may have failed. Such a device
-counts only if it is a BMC that has recently reported on.
+:mod:`hacore.evidence.power` decides whether the answers show that the node is off.
 """
 
 from __future__ import annotations
@@ -41,6 +40,7 @@ from hacore.drivers.fencing.agent_rules import (
     parse_metadata,
 )
 from hacore.errors import HacoreError
+from hacore.evidence.power import Device, explain_doubtful_switch, explain_remaining_power
 from hacore.linux.clock import now_s
 from hacore.linux.secret_file import SecretFileError, read_secret
 
@@ -107,16 +107,13 @@ def power_off(levels: Sequence[Sequence[FenceDevice]], until_s: float, recently_
 
 def _switch_off(devices: Sequence[FenceDevice], until_s: float, recently_on: Sequence[FenceDevice]) -> None:
     found = _run_on_all(lambda device: _find_outlets(device, until_s), devices)
-    # With several plugs, "on" does not show which of them was on.
-    may_be_off = [
-        outlets[0]
+    described = [
+        (Device(device["agent"], is_bmc(device), device in recently_on, len(outlets)), outlets)
         for device, outlets in zip(devices, found, strict=True)
-        if is_bmc(device) and device in recently_on and len(outlets) == 1
     ]
-    _run_on_all(lambda outlets: _cut_power(outlets, until_s, may_be_off), found)
-    states = _run_on_all(lambda outlets: _read_state(outlets, until_s), found)
-    if set(states) != {"off"}:
-        raise PowerError(f"switched off, but the status is {', '.join(states)}")
+    _run_on_all(lambda pair: _cut_power(*pair, until_s), described)
+    if doubt := explain_remaining_power(_run_on_all(lambda outlets: _read_state(outlets, until_s), found)):
+        raise PowerError(doubt)
 
 
 def _run_on_all(action: Callable[[T], U], items: Sequence[T]) -> list[U]:
@@ -216,11 +213,12 @@ def _find_outlets(device: FenceDevice, until_s: float) -> list[_Outlet]:
     return [_Outlet(agent, {**parameters, plug_name: plug}) for plug in plugs if plug.strip()]
 
 
-def _cut_power(outlets: Sequence[_Outlet], until_s: float, may_be_off: Sequence[_Outlet]) -> None:
-    """Switch a device's outlets off. Raises :class:`PowerError` if one was off before, and is not in ``may_be_off``."""
+def _cut_power(device: Device, outlets: Sequence[_Outlet], until_s: float) -> None:
+    """Switch a device's outlets off. Raises :class:`PowerError` at the first answer that does not count."""
     for outlet in outlets:
-        if ALREADY_OFF in _run_action(outlet, "off", until_s).lower() and outlet not in may_be_off:
-            raise PowerError(f"{outlet.agent} had nothing to switch off; it may control another machine")
+        was_off = ALREADY_OFF in _run_action(outlet, "off", until_s).lower()
+        if doubt := explain_doubtful_switch(device, was_off=was_off):
+            raise PowerError(doubt)
 
 
 def _read_state(outlets: Sequence[_Outlet], until_s: float) -> str:

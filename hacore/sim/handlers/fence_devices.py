@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any
 
+from hacore.evidence.power import Device, explain_doubtful_switch, explain_remaining_power
 from hacore.protocol.requests import JSON, CollectPowerOutcomes, PowerOff, PowerOutcome
 from hacore.sim.simulator_core import SimulatorCore
 from hacore.sim.state.processes import Node, Process
@@ -14,6 +15,7 @@ DEVICE_BEHAVIOURS = ("works", "works", "fails", "hangs", "late")
 MAX_SWITCH_S, MAX_STATUS_S, MAX_LATE_S = 1.5, 0.5, 30.0
 """How long a device may take to power off a node, and how long a late device may. ``MAX_STATUS_S`` limits the time
 until it then reads the power state, and the time until its answer arrives."""
+_DEVICE = Device("fence_sim", is_bmc=True, was_recently_on=True, outlets=1)
 
 
 def fencing_setting(nodes: Iterable[str]) -> JSON:
@@ -39,9 +41,10 @@ class FenceDevices:
         elif behaviour == "hangs":
             self._report(process, request, "no answer in time", request.until_s - self.sim.read_clock(process.node))
         else:
+            doubt = explain_doubtful_switch(_DEVICE, was_off=not node.powered)
             switch_s = rng.uniform(0, MAX_LATE_S if behaviour == "late" else MAX_SWITCH_S)
             self.sim.schedule(switch_s, lambda: self._switch_off(node))
-            self.sim.schedule(switch_s + rng.uniform(0, MAX_STATUS_S), lambda: self._verify(process, request))
+            self.sim.schedule(switch_s + rng.uniform(0, MAX_STATUS_S), lambda: self._verify(process, request, doubt))
         return False, None
 
     def collect_outcomes(self, process: Process, _: CollectPowerOutcomes) -> tuple[bool, Any]:
@@ -53,9 +56,9 @@ class FenceDevices:
             self.sim.power_off(node.name, "fencing device")
             self.sim.power_on_later(node.name)
 
-    def _verify(self, process: Process, request: PowerOff) -> None:
+    def _verify(self, process: Process, request: PowerOff, doubt: str) -> None:
         """Read the power state, and report it after a delay."""
-        reason = "the power is on" if self.sim.nodes[request.target].powered else ""
+        reason = doubt or explain_remaining_power(["on" if self.sim.nodes[request.target].powered else "off"])
         self._report(process, request, reason, self.sim.rng.uniform(0, MAX_STATUS_S))
 
     def _report(self, process: Process, request: PowerOff, reason: str, delay_s: float) -> None:

@@ -168,7 +168,7 @@ def test_false_power_off_answer_is_detected(monkeypatch: pytest.MonkeyPatch) -> 
 
     def keep_on(_: Node) -> None: ...
 
-    def report_off(process: Process, request: PowerOff) -> None:
+    def report_off(process: Process, request: PowerOff, _: str) -> None:
         power._report(process, request, "", 0.0)
 
     monkeypatch.setattr(power, "_switch_off", keep_on)

@@ -7,10 +7,11 @@ from collections.abc import Iterator
 from importlib import import_module
 from types import CodeType
 
-from hacore.documents.schema import Resource
+from hacore.documents.schema import SETTINGS, Resource
 from hacore.operations.jobs import JobOperations
 from hacore.operations.searches import CopySearch
 from hacore.sim.faults.fault_actions import QUICK_CHECK
+from hacore.sim.handlers.fence_devices import fencing_setting
 from hacore.sim.state.services import MEMBERS
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import untraced
@@ -60,6 +61,10 @@ def run_each_operation() -> None:
     operator.change_service("vm:2", "lock", "backup")
     services.on_shared_storage.add("guest:3")
     sim.cut("n3")
+    settle()
+    sim.write(SETTINGS, {"fencing": fencing_setting(sim.nodes)})
+    sim.handler.fence_devices.behaviours = ["works"]
+    sim.cut("n2")
     settle()
 
 
