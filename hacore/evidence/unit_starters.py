@@ -11,7 +11,7 @@ import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from hacore.evidence.units import follow
+from hacore.evidence.units import follow, is_trigger
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,8 +96,8 @@ class _Search:
     def can_mask(self, name: str) -> bool:
         """Whether hacore can still start the service if the unit is masked."""
         links = self._links[name]
-        is_trigger = name.endswith((".socket", ".path")) and not {*links.required_by} & {*self._parts}
-        return not links.install_source and (name not in self._parts or is_trigger)
+        is_optional = is_trigger(name) and not {*links.required_by} & {*self._parts}
+        return not links.install_source and (name not in self._parts or is_optional)
 
     def explain_edit(self, name: str) -> str:
         """Return the change of a file that detaches the unit from its fixed starters; "" if a mask does."""

@@ -61,7 +61,7 @@ def list_own_parts(name: str, links: Mapping[str, UnitLinks]) -> list[str]:
 
 def _list_direct_parts(links: UnitLinks) -> list[str]:
     helpers = [name for name in links.bound_by if name in links.pulls_in]
-    triggers = [name for name in links.triggered_by if name.endswith((".socket", ".path"))]
+    triggers = filter(is_trigger, links.triggered_by)
     return [*links.consists_of, *helpers, *triggers]
 
 
@@ -75,6 +75,10 @@ def follow(first: str, list_next: Callable[[str], Iterable[str]]) -> list[str]:
 
 def is_service(name: str) -> bool:
     return name.endswith(".service")
+
+
+def is_trigger(name: str) -> bool:
+    return name.endswith((".socket", ".path"))
 
 
 # -------------------------------------------------------------------------------------------------- main processes
@@ -133,6 +137,16 @@ def is_down(unit: Unit) -> bool:
 def is_changing(unit: Unit) -> bool:
     """Whether systemd is changing the unit's state, or has a job queued to do so."""
     return unit.has_job or unit.state in CHANGING_STATES
+
+
+def lacks_stop_request(unit: Unit) -> bool:
+    """Whether the unit is up, and nothing is about to stop it; for example because it was started during the stop."""
+    return unit.state not in {*STOPPED_STATES, "deactivating"} and not unit.has_job
+
+
+def has_ended_stop_command(unit: Unit) -> bool:
+    """Whether the stop is past ``ExecStop=``, so that a kill of the unit's processes no longer skips that command."""
+    return unit.sub_state.endswith("-sigterm") or unit.state in STOPPED_STATES
 
 
 def record_stop_request(unit: Unit) -> UnitHistory:

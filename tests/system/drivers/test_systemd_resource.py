@@ -295,6 +295,17 @@ def test_stop_of_a_wrapper_ends_all_instances(machine: SystemdMachine, action: t
 
 
 @needs_systemd
+def test_parts_stop_in_the_order_of_systemd(machine: SystemdMachine) -> None:
+    write_wrapper(machine, f"ExecStart=sleep 1000\nExecStop=rmdir {UNITS}/it-stopped")
+    stop = f"ExecStop=sh -c 'sleep 0.3; mkdir {UNITS}/it-stopped'"
+    machine.write_unit("it.service", f"{ONESHOT}\nExecStart=true\n{stop}", "[Unit]\nWants=it@1.service")
+    machine.call_resource("start", "unit:it", {})
+    machine.run("systemd-run", "--property=PartOf=it.service", "sleep", "1001")
+    machine.call_resource("stop", "unit:it", {}, None)
+    assert not has_process(machine, "sleep 100.")
+
+
+@needs_systemd
 def test_wrapper_fails_with_its_instance(machine: SystemdMachine) -> None:
     write_wrapper(machine, "ExecStart=sleep 1000\nExecStop=kill $MAINPID")
     machine.call_resource("start", "unit:it", {})

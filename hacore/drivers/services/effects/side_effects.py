@@ -28,7 +28,7 @@ _LOGIN = re.compile(r"session\.slice|dbus(-broker)?\.service|(session-\d+|(podma
 _USER_MANAGER = re.compile(r"user@\d+\.service")
 _SHARED_HELPER = b"aardvark-dns\n"
 """Podman's name server starts with the first container of a network, and serves all of them."""
-_DISKLESS = re.compile(r"ramfs|nsfs|autofs|proc|binfmt_misc|tracefs|rpc_pipefs|cgroup2?|fuse(\..*)?")
+_DISKLESS = re.compile(r"ramfs|nsfs|autofs|proc|binfmt_misc|tracefs|rpc_pipefs|nfsd|cgroup2?|fuse(\..*)?")
 """File systems that the kernel connects to no storage of their own."""
 _PASSIVE_SERVER = re.compile(r"/dev/log|(/var)?/run/(systemd/(journal|userdb|resolve)|nscd/).*|/var/lib/sss/pipes/.*")
 """The sockets of daemons that only log, or look up names."""

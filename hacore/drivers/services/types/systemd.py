@@ -6,7 +6,7 @@ Both are optional: ``unit:nginx`` is ``nginx.service``.
 
 The service is the unit with its parts, such as the instances behind a wrapper. :mod:`hacore.evidence.units` decides
 which units these are, whether they work, and whether they have ended. A start requests only the named unit, which pulls
-in the others. A stop requests all of them, and also waits for their side effects
+in the others. A stop ends all of them, and also waits for their side effects
 (:mod:`hacore.drivers.services.effects.footprint`).
 
 Only hacore may start these units. Otherwise they would come up when their node boots, even if the service runs on
@@ -45,10 +45,13 @@ from hacore.evidence.units import (
     STOPPED_STATES,
     explain_failed_start,
     explain_failed_stop,
+    has_ended_stop_command,
     is_abandoned,
     is_changing,
     is_down,
     is_service,
+    is_trigger,
+    lacks_stop_request,
     outlives_processes,
     record_stop_failure,
     record_stop_progress,
@@ -209,12 +212,13 @@ class SystemdDriver(Adoptable, Coupled, Inspectable):
             timeout_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s)
         reader = self._open(sid, config)
         units, footprint = self._begin_stop(reader)
-        _request_stop(sid, [unit for unit in units if unit.state not in STOPPED_STATES or unit.has_job])
+        _request_stop(reader, units)
         unit_hold.release(sid, [*filter(is_service, reader.properties)])
         kill_s, force_s = now_s() + timeout_s, now_s() + timeout_s / 2
         while not all(map(is_down, units := reader.read_with_shared())) and now_s() < kill_s + KILL_WAIT_S:
             reader.remember(units, record_stop_progress)
-            _request_stop(sid, filter(_lacks_stop_request, units))
+            if unstopped := [unit.name for unit in units if lacks_stop_request(unit)]:
+                systemctl.call(sid, "stop", "--no-block", "--", *unstopped)
             if now_s() >= force_s:  # a job may wait for hacore's own stop
                 unit_hold.stop_at_once(sid, [unit.name for unit in units if unit.state == "active"])
             for unit in units:
@@ -232,13 +236,10 @@ class SystemdDriver(Adoptable, Coupled, Inspectable):
         reader, give_up_s = self._open(sid, config), now_s() + self.stop_timeout_s
         units, footprint = self._begin_stop(reader)
         earlier = _read_processes(units)
-        # Also for units that are down, because an interrupted start may just be reaching systemd.
-        _request_stop(
-            sid, [it for it in units if reader.properties[it.name]["LoadState"] == "loaded" or not is_down(it)]
-        )
+        _request_stop(reader, units)
         while not all(map(is_down, units := reader.read_with_shared())) and now_s() < give_up_s:
-            unit_hold.stop_at_once(sid, [it.name for it in units if it.state == "active" or _lacks_stop_request(it)])
-            for unit in filter(_has_ended_stop_command, units):
+            unit_hold.stop_at_once(sid, [it.name for it in units if it.state == "active" or lacks_stop_request(it)])
+            for unit in filter(has_ended_stop_command, units):
                 for process in earlier.get(unit.name, ()):  # found before that state, so none is a later stop command
                     procfs.send_signal(process, signal.SIGKILL)
             earlier = _read_processes(units)
@@ -328,19 +329,16 @@ def _find_pulled_in(sid: str, units: Sequence[Unit]) -> list[str]:
     ]
 
 
-def _request_stop(sid: str, units: Iterable[Unit]) -> None:
-    """Queue the stops: first those of sockets and paths, which would start a service unit again."""
-    if names := sorted((unit.name for unit in units), key=is_service):
-        systemctl.call(sid, "stop", "--no-block", "--", *names)
+def _request_stop(reader: UnitReader, units: Sequence[Unit]) -> None:
+    """Queue the stops of the sockets and paths, and that of the named unit, which systemd extends to the other parts.
 
-
-def _lacks_stop_request(unit: Unit) -> bool:
-    """Whether something has started the unit again during the stop."""
-    return unit.state not in {*STOPPED_STATES, "deactivating"} and not unit.has_job
-
-
-def _has_ended_stop_command(unit: Unit) -> bool:
-    return unit.sub_state.endswith("-sigterm") or unit.state in STOPPED_STATES
+    A unit that is down is included, because an interrupted start may just be reaching systemd.
+    """
+    names = [unit.name for unit in units if is_trigger(unit.name) and not is_down(unit)]
+    if reader.named["LoadState"] == "loaded" or units[0].state not in STOPPED_STATES:
+        names.append(units[0].name)
+    if names:
+        systemctl.call(reader.sid, "stop", "--no-block", "--", *names)
 
 
 def _finish_stop(reader: UnitReader, units: Sequence[Unit], footprint: Footprint, until_s: float) -> Observations:
