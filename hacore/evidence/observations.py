@@ -90,7 +90,8 @@ class UnitLinks(NamedTuple):
 
     consists_of: tuple[str, ...] = ()
     part_of: tuple[str, ...] = ()
-    bound_by: tuple[str, ...] = ()
+    required_by: tuple[str, ...] = ()
+    """The units that require it or are bound to it."""
     triggered_by: tuple[str, ...] = ()
     pulls_in: tuple[str, ...] = ()
     """The units that it wants, requires, upholds or is bound to."""

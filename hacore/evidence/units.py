@@ -3,8 +3,8 @@
 The service is the named unit with its *parts*:
 
 - the units that are ``PartOf=`` it, such as the instances behind an empty wrapper;
-- its helpers, which it pulls in and which are bound to it. A unit that only requires it, or that it only wants, may
-  serve others;
+- its helpers: service units that it pulls in, and that require it or are bound to it. With a dependency in only one
+  direction, a unit is a client, or may serve others;
 - the sockets and paths that activate it;
 - and the parts of these parts.
 
@@ -60,7 +60,7 @@ def list_own_parts(name: str, links: Mapping[str, UnitLinks]) -> list[str]:
 
 
 def _list_direct_parts(links: UnitLinks) -> list[str]:
-    helpers = [name for name in links.bound_by if name in links.pulls_in]
+    helpers = [name for name in links.required_by if name in links.pulls_in and is_service(name)]
     triggers = filter(is_trigger, links.triggered_by)
     return [*links.consists_of, *helpers, *triggers]
 
@@ -208,10 +208,12 @@ def interpret(observation: Units) -> list[Evidence]:
     units = observation.units
     needed = _list_needed(units)
     found: list[Evidence] = [Leftover(text) for text in map(explain_failed_stop, units) if text]
-    found += [MainProcess(is_alive=False, text=text) for text in map(_explain_failure, needed) if text]
+    failures = [text for text in map(_explain_failure, needed) if text]
+    found += [MainProcess(is_alive=False, text=text) for text in failures]
     if not (remaining := [unit for unit in units if not is_down(unit)]):
         return [*found, Report("stopped")]
-    found.append(Report("running", "; ".join(map(_describe, remaining))))
+    is_crash = failures and units[0].state in {"active", "activating"}  # what remains matters only after a stop
+    found.append(Report("running", "" if is_crash else "; ".join(map(_describe, remaining))))
     if any(map(is_changing, needed)):
         return [*found, PendingStart()]
     if not any(unit.pids or unit.main_pid for unit in needed):

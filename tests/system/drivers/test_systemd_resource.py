@@ -312,7 +312,7 @@ def test_wrapper_fails_with_its_instance(machine: SystemdMachine) -> None:
     (pid,) = machine.call_resource("list_main_pids", "unit:it", {})
     machine.run("kill", "-KILL", str(pid))
     wait_for_state(machine, "it@1", "failed")
-    with pytest.raises(ServiceError, match=r"it@1\.service has failed \(signal\), but it\.service is still active"):
+    with pytest.raises(ServiceError, match=r"it@1\.service has failed \(signal\)$"):
         is_running(machine)
     machine.call_resource("stop", "unit:it", {}, None)
     write_wrapper(machine, "Type=forking\nExecStart=false")
@@ -356,9 +356,12 @@ def test_stop_succeeds_although_its_command_has_given_up_on_the_daemon(machine: 
 
 
 @needs_systemd
-def test_helper_and_socket_are_stopped_but_no_unit_that_is_only_wanted(machine: SystemdMachine) -> None:
+@pytest.mark.parametrize("dependency", ["BindsTo", pytest.param("Requires", marks=pytest.mark.slow)])
+def test_helper_and_socket_are_stopped_but_no_unit_that_is_only_wanted(
+    machine: SystemdMachine, dependency: str
+) -> None:
     machine.write_file(f"{UNITS}/it.socket", "[Socket]\nListenStream=/run/it.sock")
-    machine.write_unit("it-helper.service", "ExecStart=sleep 1001", "[Unit]\nBindsTo=it.service")
+    machine.write_unit("it-helper.service", "ExecStart=sleep 1001", f"[Unit]\n{dependency}=it.service")
     machine.write_unit("it-shared.service", "ExecStart=sleep 1002")
     machine.write_unit("it-client.service", "ExecStart=sleep 1003", "[Unit]\nRequires=it.service")
     machine.write_unit(

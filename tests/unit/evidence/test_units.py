@@ -28,9 +28,9 @@ from hacore.evidence.verdicts import Finding, judge
 LINKS = {
     "db.service": UnitLinks(
         consists_of=("db@1.service", "shared.service"),
-        bound_by=("client.service", "helper.service"),
+        required_by=("client.service", "helper.service", "network.target"),
         triggered_by=("db.socket", "db.timer"),
-        pulls_in=("dbus.service", "helper.service"),
+        pulls_in=("dbus.service", "helper.service", "network.target"),
     ),
     "db@1.service": UnitLinks(part_of=("db.service", "all.target"), triggered_by=("db@1.path",)),
     "shared.service": UnitLinks(part_of=("db.service", "other.service")),
@@ -119,7 +119,7 @@ def test_only_a_unit_that_never_had_a_process_is_not_monitored() -> None:
 def test_children_do_not_replace_their_daemon(daemon: Unit) -> None:
     assert MainProcess(is_alive=True, pid=7) in find(daemon).observations
     orphans = with_processes(daemon, leaders=(8,))
-    assert find(orphans).explain() == "unit:it: it.service has lost its main process, but it.service has processes: 8"
+    assert find(orphans).explain() == "unit:it: it.service has lost its main process"
     assert find(with_processes(orphans, leaders=(8,))).state == "broken"
 
 

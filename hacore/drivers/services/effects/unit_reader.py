@@ -42,7 +42,7 @@ _PROPERTIES = (
     *("ConditionResult", "ConditionTimestampMonotonic", "ExecMainStartTimestampMonotonic"),
     *("InactiveExitTimestampMonotonic", "ActiveEnterTimestampMonotonic", "StateChangeTimestampMonotonic"),
     *("User", "WorkingDirectory", "Environment", "EnvironmentFiles"),
-    *("ConsistsOf", "PartOf", "BoundBy", "TriggeredBy"),
+    *("ConsistsOf", "PartOf", "RequiredBy", "BoundBy", "TriggeredBy"),
     *START_COMMANDS,
     *_STOP_COMMANDS,
     *_DEPENDENCIES,
@@ -167,7 +167,7 @@ def _parse_links(properties: UnitProperties) -> UnitLinks:
     return UnitLinks(
         consists_of=split_names(properties, "ConsistsOf"),
         part_of=split_names(properties, "PartOf"),
-        bound_by=split_names(properties, "BoundBy"),
+        required_by=split_names(properties, "RequiredBy", "BoundBy"),
         triggered_by=split_names(properties, "TriggeredBy"),
         pulls_in=split_names(properties, *_DEPENDENCIES),
     )
