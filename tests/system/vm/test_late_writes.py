@@ -298,6 +298,7 @@ def fence_without_paths(cluster: GuestCluster) -> None:
 
 def test_fenced_node_discards_the_queue_of_a_map_without_paths(multipath: GuestCluster) -> None:
     fence_without_paths(multipath)
+    multipath.alpha.wait_for("booted")
     assert multipath.alpha.has_event("WATCHDOG")
     multipath.alpha.run_shell("[ -e /dev/vdb ]; [ ! -e /dev/dm-0 ]")
     assert multipath.disk.read_letter() == "b"
