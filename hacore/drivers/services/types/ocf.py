@@ -178,7 +178,10 @@ class OcfDriver(Inspectable):
         within_s = LEFTOVER_S if report.state == "stopped" else 0.0
         try:
             remains = self._observe_remains(sid, config, within_s)
-            return [report, *remains, *self._footprint(sid, config).list_leftovers()]
+            # While its engine is down, a container is no leftover: it may run well.
+            if judge_end(remains).answer is YES:
+                remains += self._footprint(sid, config).list_leftovers()
+            return [report, *remains]
         except (ServiceError, OSError) as problem:  # a failure that the agent has reported still counts
             return [report, Unknown(str(problem).removeprefix(f"{sid}: "))]
 
