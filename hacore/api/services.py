@@ -198,8 +198,8 @@ def _withdraw_if_running(cluster: Connection, sid: str) -> None:
     update(cluster.store, RESOURCES, withdraw, depends_on=(STATUS,))
     if running:
         raise RefusedError(
-            f"{sid} already runs on {', '.join(running)}, so it was not added; stop it there, or add it with "
-            f"--node {running[0]} if no other service manages it"
+            f"{sid} already runs on {', '.join(running)}, so it was not added; stop it there, with all its "
+            f"processes, or add it with --node {running[0]} if no other service manages it"
         )
 
 

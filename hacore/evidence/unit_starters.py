@@ -23,6 +23,8 @@ class StartLinks:
     required_by: tuple[str, ...] = ()
     enabled_for: tuple[str, ...] = ()
     """The units whose links to it `systemctl disable` removes, whether they are loaded or not."""
+    consists_of: tuple[str, ...] = ()
+    """The units that stop with it."""
     is_active: bool = False
     is_boot_target: bool = False
     is_managed: bool = False
@@ -65,7 +67,8 @@ def find_starters(parts: Sequence[str], links: Mapping[str, StartLinks]) -> Star
     }
     commands = tuple(shlex.join(("systemctl", verb, *names)) for verb, names in steps.items() if names)
     edits = [search.explain_edit(name) for name in chain if search.list_fixed_starters(name)]
-    return StarterAdvice((*found, *filter(None, edits)), commands)
+    losses = [search.explain_other_parts(name) for name in chain if name not in parts]
+    return StarterAdvice((*found, *filter(None, (*edits, *losses))), commands)
 
 
 class _Search:
@@ -106,6 +109,12 @@ class _Search:
         source, starters = self._links[name].install_source, ", ".join(self.list_fixed_starters(name))
         edit = f"[Install] from {source}" if source else f"the dependency of {starters} on {name}"
         return f"remove {edit} on every node, and run `systemctl daemon-reload`"
+
+    def explain_other_parts(self, starter: str) -> str:
+        """Return which other units the advice takes down with a starter, such as a wrapper; "" if none."""
+        if others := ", ".join(self._without_parts(self._links[starter].consists_of)):
+            return f"without {starter}, systemd no longer runs {others} either, so start that in another way"
+        return ""
 
     def _list_real_starters(self, name: str) -> list[str]:
         """Return the other units that start it, except through the links of `systemctl enable`."""

@@ -93,7 +93,8 @@ def update_history(unit: Unit) -> UnitHistory:
     if unit.main_pid:
         main_pids = (unit.main_pid,)
     elif not main_pids or unit.reload_pid not in {0, history.reload_pid}:  # a reload may replace the daemon
-        main_pids = _guess_main_pids([it for it in unit.top_processes if it.pid not in main_pids]) or main_pids
+        candidates = [it for it in unit.top_processes if it.leads_session or not _has_main_process(unit)]
+        main_pids = _guess_main_pids([it for it in candidates if it.pid not in main_pids]) or main_pids
     had_processes = history.had_processes or bool(unit.pids)
     return UnitHistory(unit.invocation, main_pids, unit.reload_pid, had_processes)
 
@@ -240,7 +241,12 @@ def _list_needed(units: Sequence[Unit]) -> list[Unit]:
     by_name = {unit.name: unit for unit in units}
     names = follow(units[0].name, lambda name: by_name.keys() & by_name[name].links.pulls_in)
     parts = [by_name[name] for name in names[1:] if is_service(name)]
-    return [units[0], *(part for part in parts if not _may_be_inactive(part))]
+    return [units[0], *(part for part in parts if not _may_be_inactive(part) and not _is_finished_script(part))]
+
+
+def _is_finished_script(part: Unit) -> bool:
+    """Whether systemd has seen its command succeed, and keeps it active as it does for a oneshot unit."""
+    return part.type in {"simple", "exec"} and part.sub_state == "exited" and not part.pids
 
 
 def _may_be_inactive(part: Unit) -> bool:

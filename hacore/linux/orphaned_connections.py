@@ -8,7 +8,7 @@ returns. See man 7 sock_diag.
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from ipaddress import ip_address
 
 from hacore.linux import netlink, procfs
@@ -19,16 +19,19 @@ _CLOSING_STATES = {4, 9, 11}  # FIN_WAIT1, LAST_ACK, CLOSING
 _LISTEN = 10
 
 
-def find_orphaned_connections() -> set[Connection]:
+def list_server_ports() -> set[int]:
+    """Return the ports that listen in this network namespace. Raises OSError."""
+    return {it.connection.source_port for it in _list_sockets({_LISTEN})}
+
+
+def find_orphaned_connections(former_ports: Collection[int] = ()) -> set[Connection]:
     """Return those of this network namespace that have data for other machines. Raises OSError.
 
-    A connection to a port that still listens is left out: it has the answer of a server that runs, and is no write.
+    A connection to a port that listens, or to one of ``former_ports``, is left out: it has the answer of a server, and
+    is no write.
     """
-    try:
-        sockets = list(netlink.list_tcp_sockets({_LISTEN, *_CLOSING_STATES}))
-    except OSError:  # the kernel lacks tcp_diag; its tables take a hundred times as long
-        sockets = list(_read_tables())
-    listening = {it.connection.source_port for it in sockets if it.state == _LISTEN}
+    sockets = _list_sockets({_LISTEN, *_CLOSING_STATES})
+    listening = {*former_ports, *(it.connection.source_port for it in sockets if it.state == _LISTEN)}
     closing = (it for it in sockets if it.state in _CLOSING_STATES and it.unsent_bytes > 1)  # the FIN counts, too
     writers = [it for it in closing if it.connection.source_port not in listening and _is_remote(it.connection)]
     open_sockets = list_sockets(procfs.pids()) if any(it.inode for it in writers) else set()
@@ -38,6 +41,13 @@ def find_orphaned_connections() -> set[Connection]:
 def describe_peer(connection: Connection) -> str:
     """Return the address and port of its other end."""
     return f"{ip_address(connection.target)} port {connection.target_port}"
+
+
+def _list_sockets(states: set[int]) -> list[TcpSocket]:
+    try:
+        return list(netlink.list_tcp_sockets(states))
+    except OSError:  # the kernel lacks tcp_diag; its tables take a hundred times as long
+        return [it for it in _read_tables() if it.state in states]
 
 
 def _read_tables() -> Iterator[TcpSocket]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from contextlib import AbstractContextManager, nullcontext
 
 from hacore.evidence.observations import Observations
@@ -78,9 +78,10 @@ class ServiceHost(ABC):
         """Return the driver of a service that is no group. Raises :class:`ServiceError`."""
 
     @abstractmethod
-    def observe_storage(self, sid: str, *, is_urgent: bool = False) -> Observations:
+    def observe_storage(self, sid: str, server_ports: Collection[int] = (), *, is_urgent: bool = False) -> Observations:
         """Wait for the writes that a stopped service may have left; return those that may still be pending.
 
+        ``server_ports`` is the result of :meth:`list_server_ports` before the stop.
         With ``is_urgent``, data that can be discarded gets no time to be delivered.
         """
 
@@ -103,6 +104,10 @@ class ServiceHost(ABC):
     @abstractmethod
     def report_problem(self, sid: str, problem: Exception) -> None:
         """Show operators an error that is part of an answer."""
+
+    def list_server_ports(self) -> Collection[int]:
+        """Return the ports that listen. Unsent data on their connections is an answer to a client, and no write."""
+        return ()
 
     def take_turn(self, job: Job) -> AbstractContextManager[object]:
         """Return a context that limits how many probes run at the same time."""

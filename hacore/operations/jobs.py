@@ -217,7 +217,7 @@ class JobOperations:
         """See :class:`Stop`."""
 
         def stop() -> None:
-            config = with_timeouts_of(request.config, self._read_record())
+            config, ports = with_timeouts_of(request.config, self._read_record()), self._host.list_server_ports()
             with self._explain_outdated(config):
                 service = self._open(config)
                 service.add_running_members(request.config)
@@ -226,7 +226,7 @@ class JobOperations:
             if request.config not in ({}, config) and self._is_found(request.config):
                 self._open(request.config).stop(request.timeout_s)
             if self._job.shared_storage:
-                require_end(self._sid, self._host.observe_storage(self._sid))
+                require_end(self._sid, self._host.observe_storage(self._sid, ports))
             self._host.started.remove(self._sid)
             self._health.forget(self._sid)
 

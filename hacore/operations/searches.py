@@ -83,7 +83,7 @@ class CopySearch:
 
     def stop_copies(self, job: Job, own: Sequence[Job]) -> None:
         """Stop the members that run here, in reverse order. Raises :class:`ServiceError` unless all have ended."""
-        service = Service(self.host, job.sid, job.config)
+        service, ports = Service(self.host, job.sid, job.config), self.host.list_server_ports()
         for member in reversed(self.list_copies(job, own)):
             self.stop_revived(member)
             service.stop_alone(member, None)
@@ -91,7 +91,7 @@ class CopySearch:
             if self._is_copy(job, member, own):
                 raise ServiceError(f"{member.sid}: it still runs after its stop")
         if job.shared_storage:
-            require_end(job.sid, self.host.observe_storage(job.sid))
+            require_end(job.sid, self.host.observe_storage(job.sid, ports))
 
     def _is_copy(self, job: Job, member: Member, own: Sequence[Job]) -> bool:
         found = self._found[job.sid]

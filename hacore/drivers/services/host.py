@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
+from contextlib import suppress
 from pathlib import Path
 
 from hacore.drivers.services import registry
@@ -14,6 +15,7 @@ from hacore.evidence.observations import (
     PendingWrites,
 )
 from hacore.linux.clock import now_s
+from hacore.linux.orphaned_connections import list_server_ports
 from hacore.operations.config import Config, Member
 from hacore.operations.driver import ServiceDriver
 from hacore.operations.host import ServiceHost
@@ -39,8 +41,13 @@ class LocalHost(ServiceHost):
     def get_driver(self, sid: str) -> ServiceDriver:
         return registry.find_driver(sid)(self.home, self.node, self.emit)
 
-    def observe_storage(self, sid: str, *, is_urgent: bool = False) -> Observations:
-        return observe_storage(sid, is_urgent=is_urgent) or [PendingWrites("")]
+    def list_server_ports(self) -> Collection[int]:
+        with suppress(OSError):  # the answers of servers then count as writes
+            return list_server_ports()
+        return ()
+
+    def observe_storage(self, sid: str, server_ports: Collection[int] = (), *, is_urgent: bool = False) -> Observations:
+        return observe_storage(sid, server_ports, is_urgent=is_urgent) or [PendingWrites("")]
 
     def require_current(self, members: Iterable[Member]) -> None:
         """Check nothing, because only the store shows which replica is current."""

@@ -255,7 +255,7 @@ class SimulatedHost(ServiceHost):
     def get_driver(self, sid: str) -> ServiceDriver:
         return self._guests if sid.startswith("guest:") else self._driver
 
-    def observe_storage(self, sid: str, *, is_urgent: bool = False) -> Observations:
+    def observe_storage(self, sid: str, server_ports: Collection[int] = (), *, is_urgent: bool = False) -> Observations:
         is_held = bool(self._node.pending_writes - self._sim.services.undetectable)
         barriers = Barriers((), is_held, can_see_rings=True, silent_storage=(), writing_disks=(), unsent_to=())
         return find_pending_writes(barriers) or [PendingWrites("")]

@@ -322,6 +322,12 @@ def test_agent_without_a_kernel_check_is_not_contained(tmp_path: Path, agent: st
     assert not ServiceCalls(tmp_path, "node1").check_containment("ocf:it", {"agent": agent}).is_contained
 
 
+@pytest.mark.parametrize(("sid", "reason"), [("unit:vpn@", "is a template"), ("unit:hacore", "runs on every node")])
+def test_unit_that_can_never_be_a_service_is_refused(sid: str, reason: str) -> None:
+    with pytest.raises(ServiceError, match=reason):
+        validate(sid, {})
+
+
 @pytest.mark.parametrize("sid", ["unit:srv-disk.mount", "unit:backup.timer", "unit:shop.target"])
 def test_other_kinds_of_units_are_refused(sid: str) -> None:
     with pytest.raises(ServiceError, match="must be the name of a systemd service, not a"):

@@ -13,8 +13,16 @@ from unittest.mock import patch
 import pytest
 
 from hacore.drivers.services.effects import pending_writes
+from hacore.drivers.services.host import LocalHost
+from hacore.drivers.services.types.process import ProcessDriver
+from hacore.evidence.health import HealthTracker
+from hacore.evidence.observations import (
+    Processes,
+)
 from hacore.linux import netlink
 from hacore.linux.orphaned_connections import find_orphaned_connections
+from hacore.operations.jobs import JobOperations
+from hacore.protocol.requests import Job, Stop
 from tests.support.file_server import mount_file_server
 from tests.support.needs import needs, needs_fuse
 from tests.support.other_user import NOBODY_UID
@@ -82,6 +90,23 @@ def test_connections_of_running_programs_are_left_alone() -> None:
         server.send(b"answer")
     assert not find_orphaned_connections()
     listener.close()
+    assert [orphan.source_port for orphan in find_orphaned_connections()] == [PORT]
+
+
+@needs("nft")
+@in_own_namespaces
+def test_last_answer_of_a_stopped_server_is_left_alone(tmp_path: Path) -> None:
+    listener, _client, server = connect_and_cut()
+    server.send(b"answer")
+    operations = JobOperations(LocalHost(tmp_path, "node1"), HealthTracker(print), set(), Job("", "proc:it", "", {}))
+
+    def stop(*_: object) -> list[Processes]:
+        listener.close()
+        server.close()
+        return [Processes("")]
+
+    with patch.object(ProcessDriver, "stop", stop):  # this process is the server
+        assert operations.stop(Stop("proc:it", {}, None))
     assert [orphan.source_port for orphan in find_orphaned_connections()] == [PORT]
 
 

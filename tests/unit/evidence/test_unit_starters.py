@@ -69,3 +69,9 @@ def test_link_that_no_command_removes_needs_an_edit(source: str, edit: str) -> N
     advice = advise({"it.service": unit}, {"graphical.target": StartLinks(is_boot_target=True)})
     assert advice.found[-1] == f"remove {edit} on every node, and run `systemctl daemon-reload`"
     assert advice.commands == ("systemctl stop it.service",)
+
+
+def test_advice_names_the_other_instances_of_a_wrapper() -> None:
+    wrapper = StartLinks(started_by=BOOT, enabled_for=BOOT, consists_of=("it.service", "management.service"))
+    advice = advise({"it.service": WANTED}, {"other.service": wrapper})
+    assert "without other.service, systemd no longer runs management.service" in advice.found[-1]

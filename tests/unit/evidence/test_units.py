@@ -10,6 +10,7 @@ from hacore.evidence.observations import (
     PendingStart,
     TopProcess,
     Unit,
+    UnitHistory,
     UnitLinks,
     Units,
     Unmonitored,
@@ -181,3 +182,16 @@ def test_daemon_that_was_told_to_stop_may_finish() -> None:
     assert not is_abandoned(exiting)
     assert is_abandoned(replace(exiting, pids=frozenset({8})))
     assert is_abandoned(replace(exiting, has_stop_command=False))
+
+
+def test_background_job_does_not_replace_a_daemon_that_has_outlived_its_reload() -> None:
+    reloaded = replace(with_processes(with_processes(SCRIPT, leaders=(7,)), leaders=(7,), others=(9,)), reload_pid=19)
+    assert find(with_processes(reloaded, leaders=(7,))).state == "running"
+    assert find(with_processes(reloaded, others=(9,))).state == "broken"
+
+
+@pytest.mark.parametrize(("sub_state", "state"), [("exited", "running"), ("running", "broken")])
+def test_helper_whose_script_has_succeeded_has_not_lost_its_main_process(sub_state: str, state: str) -> None:
+    named = replace(INSTANCE, links=UnitLinks(pulls_in=("helper.service",)))
+    helper = Unit("helper.service", "active", sub_state, remains_after_exit=True, history=UnitHistory(main_pids=(9,)))
+    assert find(named, helper).state == state

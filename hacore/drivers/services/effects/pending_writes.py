@@ -8,7 +8,7 @@ from __future__ import annotations
 import errno
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 
 from hacore.drivers.services.execution.helper_process import HelperTimeoutError, run
@@ -41,18 +41,21 @@ _ANSWERS = tuple(
 """The errors of a server that answers, and of a FUSE daemon that has ended. With others, a soft mount has given up."""
 
 
-def observe_storage(sid: str, *, is_urgent: bool = False) -> list[PendingWrites | Unknown]:
+def observe_storage(
+    sid: str, server_ports: Collection[int] = (), *, is_urgent: bool = False
+) -> list[PendingWrites | Unknown]:
     """Return the writes that are still pending on this node after up to TIMEOUT_S. Call it after the service's end.
 
-    With ``is_urgent``, closed connections get no time to deliver their data.
+    ``server_ports`` have listened before the stop. With ``is_urgent``, closed connections get no time to deliver
+    their data.
     """
     try:
-        return [*find_pending_writes(_pass_barriers(sid, is_urgent=is_urgent))]
+        return [*find_pending_writes(_pass_barriers(sid, server_ports, is_urgent=is_urgent))]
     except (OSError, ServiceError) as problem:
         return [Unknown(f"its pending writes cannot be examined: {problem}; stop it again, {RESET_ADVICE}")]
 
 
-def _pass_barriers(sid: str, *, is_urgent: bool) -> Barriers:
+def _pass_barriers(sid: str, server_ports: Collection[int], *, is_urgent: bool) -> Barriers:
     """The order follows a write: a ring holds files and sockets open, and a disk may write to either of them."""
     until_s = now_s() + TIMEOUT_S
     mounts = procfs.read_mounts("self")
@@ -60,7 +63,8 @@ def _pass_barriers(sid: str, *, is_urgent: bool) -> Barriers:
     have_rings_ended = wait_until(lambda: not io_uring.is_any_ring_ending(), TIMEOUT_S, POLL_INTERVAL_S)
     silent = [*_flush_disks(sid, disks, until_s), *_flush_file_systems(sid, mounts, until_s)]
     writing = _await_writes(disks, 0 if can_see_rings else until_s - now_s())
-    unsent_to = _end_connections(0, 0) if is_urgent else _end_connections(DRAIN_S, until_s - now_s())
+    drain_s, timeout_s = (0.0, 0.0) if is_urgent else (DRAIN_S, until_s - now_s())
+    unsent_to = _end_connections(server_ports, drain_s, timeout_s)
     return Barriers(
         [disk.describe() for disk in disks], not have_rings_ended, can_see_rings, silent, writing, unsent_to
     )
@@ -109,12 +113,12 @@ def _await_writes(disks: Sequence[RawDisk], timeout_s: float) -> list[str]:
     return [disk.describe() for disk in writing]
 
 
-def _end_connections(drain_s: float, timeout_s: float) -> list[str]:
+def _end_connections(server_ports: Collection[int], drain_s: float, timeout_s: float) -> list[str]:
     """Abort the connections that are closed by now, unless they deliver their data within ``drain_s``.
 
     Return the peers of those that cannot be aborted, and have not delivered their data after ``timeout_s`` either.
     """
-    orphans = find_orphaned_connections()
+    orphans = find_orphaned_connections(server_ports)
 
     def is_drained() -> bool:
         if orphans:

@@ -47,7 +47,7 @@ _PROPERTIES = (
     *_STOP_COMMANDS,
     *_DEPENDENCIES,
 )
-_START_PROPERTIES = ("Id", "Names", "ActiveState", "SourcePath", "Before", *STARTER_PROPERTIES)
+_START_PROPERTIES = ("Id", "Names", "ActiveState", "SourcePath", "Before", "ConsistsOf", *STARTER_PROPERTIES)
 
 _last_parts: dict[str, list[str]] = {}
 """By unit: its parts at the last reading. They are requested together with the unit, which saves calls."""
@@ -227,6 +227,7 @@ def _parse_start_links(properties: UnitProperties) -> StartLinks:
         started_by=split_names(properties, *STARTER_PROPERTIES),
         required_by=split_names(properties, "RequiredBy", "BoundBy"),
         enabled_for=tuple(sorted(enabled_for)),
+        consists_of=split_names(properties, "ConsistsOf"),
         is_active=properties["ActiveState"] not in STOPPED_STATES,
         is_boot_target="default.target" in aliases,
         is_managed=unit_hold.name_hold(name) in split_names(properties, "Before"),

@@ -99,7 +99,10 @@ class SystemdDriver(Adoptable, Coupled, Inspectable):
         if other := _OTHER_UNIT.match(str(config.get("unit", sid))):
             advice = "use an ocf service with heartbeat:Filesystem" if "mount" in other[1] else "add a .service unit"
             raise ServiceError(f"{sid}: 'unit' must be the name of a systemd service, not a .{other[1]}; {advice}")
-        unit_name(sid, config)
+        if (name := unit_name(sid, config)).endswith("@.service"):
+            raise ServiceError(f"{sid}: {name} is a template; add one of its instances, with a name after the @")
+        if name == unit_hold.HACORE_UNIT:
+            raise ServiceError(f"{sid}: hacore runs on every node, and cannot be one of its own services")
 
     @staticmethod
     def list_exclusive_uses(sid: str, config: Config) -> list[str]:
