@@ -57,12 +57,7 @@ from hacore.documents.schema import (
     settings_of,
     status_of,
 )
-from hacore.documents.service_problems import (
-    describe_failed_move,
-    describe_problem,
-    find_problem,
-    summarize_health,
-)
+from hacore.documents.service_problems import describe_failed_move, describe_problem, find_problem, summarize_health
 from hacore.documents.validation import DocumentFilter
 from hacore.drivers.stores import Store
 from hacore.drivers.stores.etcd_health import EtcdHealth

@@ -5,10 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 
-from hacore.evidence.observations import (
-    Observations,
-    Unknown,
-)
+from hacore.evidence.observations import Observations, Unknown
 from hacore.evidence.verdicts import YES, judge_end
 from hacore.operations.config import Config, possible_configs, with_timeouts_of
 from hacore.operations.errors import NotInstalledError, ServiceError

@@ -12,10 +12,7 @@ from msgspec.structs import replace
 from hacore.daemons import replicas
 from hacore.daemons.assignments import NodeDuties
 from hacore.documents.replicas import ReplicaReport, reports_key
-from hacore.drivers.services import (
-    NotInstalledError,
-    StartRefusedError,
-)
+from hacore.drivers.services import NotInstalledError, StartRefusedError
 from hacore.drivers.services.execution.operation import pause
 from hacore.drivers.services.host import open_service
 from hacore.drivers.services.registry import list_replicas
@@ -24,9 +21,7 @@ from hacore.errors import RefusedError
 from hacore.linux.background_task import BackgroundTask
 from hacore.linux.clock import now_s
 from hacore.operations.config import Member
-from hacore.operations.driver import (
-    Replicated,
-)
+from hacore.operations.driver import Replicated
 from hacore.protocol.requests import EmitEvent
 from hacore.runtime.replicas import run_on_store
 from hacore.runtime.report_writer import ReportWriter

@@ -14,12 +14,7 @@ from functools import partial
 from hacore.drivers.services import Config, ServiceError
 from hacore.drivers.services.execution.operation import OperationThread
 from hacore.drivers.services.execution.orphans import Orphans, find_commands
-from hacore.evidence.observations import (
-    Observations,
-    PendingStart,
-    Processes,
-    Unknown,
-)
+from hacore.evidence.observations import Observations, PendingStart, Processes, Unknown
 from hacore.evidence.reset import find_reset_reasons, list_declarations
 from hacore.linux.clock import now_s
 from hacore.linux.shared_call import gather_threads

@@ -4,9 +4,7 @@ import sys
 
 from hacore.drivers.services import Config, Containment, ServiceDriver, ServiceError, Starters
 from hacore.drivers.services.types.process import ProcessDriver
-from hacore.evidence.observations import (
-    Observations,
-)
+from hacore.evidence.observations import Observations
 
 
 class SiteDriver(ServiceDriver):

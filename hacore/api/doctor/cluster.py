@@ -8,16 +8,8 @@ from pathlib import Path
 from hacore.api import disk_conflicts
 from hacore.api.doctor.findings import Finding, fail, ok, warn
 from hacore.api.doctor.findings import FindingCode as Code
-from hacore.api.doctor.machine import (
-    check_clock_rate,
-    check_free_space,
-)
-from hacore.api.doctor.stores import (
-    check_corosync,
-    check_document_sizes,
-    check_endpoints,
-    check_pmxcfs_group,
-)
+from hacore.api.doctor.machine import check_clock_rate, check_free_space
+from hacore.api.doctor.stores import check_corosync, check_document_sizes, check_endpoints, check_pmxcfs_group
 from hacore.api.documents import repair_command
 from hacore.api.fencing import query_fence_devices
 from hacore.api.local_control import LocalClusterError, read_power

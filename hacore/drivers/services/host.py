@@ -10,10 +10,7 @@ from hacore.drivers.services import registry
 from hacore.drivers.services.effects.pending_writes import observe_storage
 from hacore.drivers.services.execution.operation import pause
 from hacore.drivers.services.started_configs import StartedConfigs
-from hacore.evidence.observations import (
-    Observations,
-    PendingWrites,
-)
+from hacore.evidence.observations import Observations, PendingWrites
 from hacore.linux.clock import now_s
 from hacore.linux.orphaned_connections import list_server_ports
 from hacore.operations.config import Config, Member

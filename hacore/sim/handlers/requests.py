@@ -12,9 +12,7 @@ from hacore.daemons.job_queue import is_shutdown_stop
 from hacore.daemons.worker import undetermined_outcome
 from hacore.documents.checks import parse_check
 from hacore.documents.service_facts import collect_facts
-from hacore.evidence.observations import (
-    Processes,
-)
+from hacore.evidence.observations import Processes
 from hacore.evidence.reset import find_reset_reasons, list_declarations
 from hacore.operations.errors import ServiceError
 from hacore.operations.jobs import JobOperations
@@ -83,15 +81,7 @@ from hacore.sim.handlers.peer_network import PeerNetwork
 from hacore.sim.handlers.replicas import Replicas
 from hacore.sim.handlers.service_host import CopyDriver, SimulatedHost
 from hacore.sim.simulator_core import SimulatorCore
-from hacore.sim.state.processes import (
-    NO_LEADER,
-    NO_SPACE,
-    STORE_TIMEOUT,
-    Call,
-    MuxConnection,
-    Node,
-    Process,
-)
+from hacore.sim.state.processes import NO_LEADER, NO_SPACE, STORE_TIMEOUT, Call, MuxConnection, Node, Process
 from hacore.trace.format import ROUTINE_ROWS
 
 LOSS_PROBABILITY = 0.5

@@ -18,11 +18,7 @@ from hacore.sim.operators import Operator
 from hacore.sim.simulator import Simulator
 from hacore.sim.state.processes import Process
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster, delay_renewal_answer, pause_former_master
-from tests.simulation.daemons.weakened_variants import (
-    BlindFencingCrm,
-    DeadlineFromKeepaliveLrm,
-    TokenlessCrm,
-)
+from tests.simulation.daemons.weakened_variants import BlindFencingCrm, DeadlineFromKeepaliveLrm, TokenlessCrm
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests

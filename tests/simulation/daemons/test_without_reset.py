@@ -6,11 +6,7 @@ import pytest
 
 from hacore.documents.schema import Resource
 from hacore.evidence import verdicts
-from hacore.evidence.observations import (
-    Leftover,
-    MainProcess,
-    Processes,
-)
+from hacore.evidence.observations import Leftover, MainProcess, Processes
 from hacore.protocol.requests import KillServices
 from hacore.protocol.timing import Timing
 from hacore.sim.checks.safety import ViolationError

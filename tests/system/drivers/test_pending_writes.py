@@ -16,9 +16,7 @@ from hacore.drivers.services.effects import pending_writes
 from hacore.drivers.services.host import LocalHost
 from hacore.drivers.services.types.process import ProcessDriver
 from hacore.evidence.health import HealthTracker
-from hacore.evidence.observations import (
-    Processes,
-)
+from hacore.evidence.observations import Processes
 from hacore.linux import netlink
 from hacore.linux.orphaned_connections import find_orphaned_connections
 from hacore.operations.jobs import JobOperations

@@ -17,9 +17,7 @@ from hacore.drivers.services.execution import systemctl
 from hacore.drivers.services.execution.operation import pause
 from hacore.drivers.services.execution.service_processes import service_file
 from hacore.evidence import side_effects as evidence
-from hacore.evidence.observations import (
-    Leftover,
-)
+from hacore.evidence.observations import Leftover
 from hacore.evidence.side_effects import Record, Scene, SideEffect, StopBeginning, Survey, Suspicion, Words, split_words
 from hacore.linux import procfs
 from hacore.linux.clock import boot_id, now_s

@@ -27,9 +27,7 @@ from secrets import token_hex
 from urllib.parse import quote
 
 from hacore.drivers.services.execution.operation import pause
-from hacore.evidence.observations import (
-    Processes,
-)
+from hacore.evidence.observations import Processes
 from hacore.linux import ofd_locks, process_search, procfs
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.control_group import create_group, find_linked_group

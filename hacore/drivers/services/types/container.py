@@ -32,13 +32,7 @@ from hacore.drivers.services.effects.container_volumes import Layout, describe_l
 from hacore.drivers.services.execution import systemctl
 from hacore.drivers.services.execution.operation import pause, wait_until
 from hacore.drivers.services.settings import parse_environment, read_text, validate_durations, validate_keys
-from hacore.evidence.observations import (
-    Leftover,
-    MainProcess,
-    Observations,
-    Processes,
-    Report,
-)
+from hacore.evidence.observations import Leftover, MainProcess, Observations, Processes, Report
 from hacore.evidence.verdicts import judge
 from hacore.linux import procfs
 from hacore.linux.background_task import BackgroundTask
@@ -46,13 +40,7 @@ from hacore.linux.clock import now_s
 from hacore.linux.control_group import ControlGroup
 from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.operations.config import Config, get_duration_s
-from hacore.operations.driver import (
-    Containment,
-    Inspectable,
-    Lockable,
-    SelfChecking,
-    Starters,
-)
+from hacore.operations.driver import Containment, Inspectable, Lockable, SelfChecking, Starters
 from hacore.operations.errors import ServiceError, StartRefusedError, as_service_error
 from hacore.protocol.requests import JSON, Busy
 

@@ -31,13 +31,7 @@ from hacore.drivers.services.execution.helper_process import run
 from hacore.drivers.services.execution.operation import wait_until
 from hacore.drivers.services.execution.service_processes import service_file
 from hacore.drivers.services.settings import validate_durations, validate_keys
-from hacore.evidence.observations import (
-    MainProcess,
-    Observations,
-    Processes,
-    Report,
-    Unknown,
-)
+from hacore.evidence.observations import MainProcess, Observations, Processes, Report, Unknown
 from hacore.evidence.verdicts import judge
 from hacore.linux import procfs
 from hacore.linux.clock import boot_id
@@ -45,13 +39,7 @@ from hacore.linux.control_group import find_group
 from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.linux.shared_storage import is_local
 from hacore.operations.config import Config, get_duration_s
-from hacore.operations.driver import (
-    Containment,
-    Inspectable,
-    Lockable,
-    Migratable,
-    Starters,
-)
+from hacore.operations.driver import Containment, Inspectable, Lockable, Migratable, Starters
 from hacore.operations.errors import MoveFailedError, NoSuchServiceError, ServiceError, as_service_error
 from hacore.protocol.requests import Busy
 

@@ -37,24 +37,13 @@ from hacore.drivers.services.effects.footprint import Footprint
 from hacore.drivers.services.execution.helper_process import HelperTimeoutError, ProcessResult, run
 from hacore.drivers.services.execution.service_processes import ServiceProcesses
 from hacore.drivers.services.settings import read_text, validate_durations, validate_keys
-from hacore.evidence.observations import (
-    Evidence,
-    HeldResource,
-    Observations,
-    PendingStart,
-    Report,
-    Unknown,
-)
+from hacore.evidence.observations import Evidence, HeldResource, Observations, PendingStart, Report, Unknown
 from hacore.evidence.verdicts import NO, YES, judge_end
 from hacore.linux import process_search
 from hacore.linux.clock import now_s
 from hacore.linux.secret_file import is_secret_file
 from hacore.operations.config import Config, get_duration_s
-from hacore.operations.driver import (
-    Containment,
-    Inspectable,
-    Starters,
-)
+from hacore.operations.driver import Containment, Inspectable, Starters
 from hacore.operations.errors import NotInstalledError, ServiceError, StartRefusedError, as_service_error
 
 DEFAULT_OCF_ROOT = "/usr/lib/ocf"

@@ -38,22 +38,13 @@ from hacore.drivers.services.execution.helper_process import clean_environment
 from hacore.drivers.services.execution.operation import raise_if_cancelled, wait_until
 from hacore.drivers.services.execution.service_processes import KILL_WAIT_S, LAUNCH_BYTE, ServiceProcesses, service_file
 from hacore.drivers.services.settings import ProcConfig, read_text
-from hacore.evidence.observations import (
-    MainProcess,
-    Observations,
-    PendingStart,
-    Processes,
-)
+from hacore.evidence.observations import MainProcess, Observations, PendingStart, Processes
 from hacore.linux import ofd_locks, procfs
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory, open_lock_file
 from hacore.linux.shared_call import share_calls
 from hacore.operations.config import Config, get_duration_s
-from hacore.operations.driver import (
-    Containment,
-    Inspectable,
-    Starters,
-)
+from hacore.operations.driver import Containment, Inspectable, Starters
 from hacore.operations.errors import ServiceError, as_service_error
 
 START_STOP_BYTE = 1

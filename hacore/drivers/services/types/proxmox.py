@@ -44,26 +44,13 @@ from hacore.drivers.services.execution.proxmox_tasks import (
 )
 from hacore.drivers.services.settings import validate_durations, validate_keys
 from hacore.evidence import holders
-from hacore.evidence.observations import (
-    MainProcess,
-    Observations,
-    PendingStart,
-    Processes,
-    Report,
-)
+from hacore.evidence.observations import MainProcess, Observations, PendingStart, Processes, Report
 from hacore.evidence.verdicts import YES, judge_end
 from hacore.linux import process_search
 from hacore.linux.control_group import find_root
 from hacore.linux.procfs import Process, send_signal
 from hacore.operations.config import Config, get_duration_s
-from hacore.operations.driver import (
-    Containment,
-    Inspectable,
-    Lockable,
-    Migratable,
-    Registered,
-    Starters,
-)
+from hacore.operations.driver import Containment, Inspectable, Lockable, Migratable, Registered, Starters
 from hacore.operations.errors import MoveFailedError, NoSuchServiceError, ServiceError, as_service_error
 from hacore.operations.service import require_end
 from hacore.protocol.requests import Busy
