@@ -256,7 +256,8 @@ class SimulatedHost(ServiceHost):
         return self._guests if sid.startswith("guest:") else self._driver
 
     def observe_storage(self, sid: str, server_ports: Collection[int] = (), *, is_urgent: bool = False) -> Observations:
-        is_held = bool(self._node.pending_writes - self._sim.services.undetectable)
+        # The barriers after a kill miss each write, as real ones may. So only the choice of a reset protects the data.
+        is_held = sid in self._node.pending_writes and not is_urgent
         barriers = Barriers((), is_held, can_see_rings=True, silent_storage=(), writing_disks=(), unsent_to=())
         return find_pending_writes(barriers) or [PendingWrites("")]
 

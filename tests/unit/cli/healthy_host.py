@@ -13,12 +13,14 @@ from hacore.api.watchdog import WatchdogStatus
 from hacore.cli import main
 from hacore.config.machine import CONFIG_NAME
 from hacore.documents.schema import RESOURCES, SETTINGS
+from hacore.drivers.services.effects import unit_reader
 from tests.support.fence_agent import write_fence_agent
 from tests.unit.cli.fake_cluster import FakeCluster
 
 SYSTEMCTL = """#!/bin/sh
 case "$*" in *StatusText*) cat {state}/hacore; exit;; esac
-printf 'Id=web.service\\nLoadState=loaded\\nActiveState=inactive\\nUnitFileState=%s\\n' "$(cat {state}/web)"
+case "$*" in *LoadState*) echo LoadState=loaded;; esac
+printf 'Id=web.service\\nActiveState=inactive\\n'
 """
 FENCE_AGENT = 'echo "Status: $(cat {state}/power)"; test "$(cat {state}/power)" = ON'
 
@@ -29,7 +31,7 @@ class HealthyHost:
     def __init__(self, cluster: FakeCluster, path: Path, patch: pytest.MonkeyPatch) -> None:
         self.cluster, self.path, self.patch = cluster, path, patch
         self.directory = cluster.directory
-        self.program_outputs: dict[str, str] = {"hacore": "UnitFileState=enabled", "web": "disabled", "power": "ON"}
+        self.program_outputs: dict[str, str] = {"hacore": "UnitFileState=enabled", "power": "ON"}
         tested = "reset after 10.1 s on 2026-12-18"
         self.watchdog = WatchdogStatus([], {}, ["i6300esb"], "auto", "/dev/watchdog0", tested, "the first", None, "")
         self.write(f'node = "node1"\nstate = "{path / "state"}"\n')
@@ -41,6 +43,7 @@ class HealthyHost:
         patch.setenv("PATH", f"{path}:/usr/bin:/bin")
         patch.setattr(machine, "CLOCKSOURCE_FILE", path / "clock")
         patch.setattr(machine, "SYSTEMD_DIR", path)
+        patch.setattr(unit_reader, "ENABLED_LINKS", path)
         patch.setattr(machine, "CHRONY_FILES", (path / "chrony.conf",))
         patch.setattr(machine, "NEEDRESTART_DIR", path / "needrestart")
         patch.setattr(machine, "read_watchdog_status", lambda _: self.watchdog)
@@ -55,6 +58,10 @@ class HealthyHost:
         for name, text in self.program_outputs.items():
             (self.path / name).write_text(text + "\n")
         return CliRunner().invoke(main, ["-C", str(self.directory), "doctor", *words])
+
+    def enable_service(self) -> None:
+        (self.path / "multi-user.target.wants").mkdir()
+        (self.path / "multi-user.target.wants/web.service").symlink_to("../web.service")
 
     def change_watchdog(self, **changes: Any) -> None:
         self.watchdog = replace(self.watchdog, **changes)

@@ -60,7 +60,7 @@ ERROR_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
     "no watchdog": ("watchdog_unusable", lambda host: host.change_watchdog(problem="there is no watchdog")),
     "emulated watchdog": ("watchdog_emulated", lambda host: host.change_watchdog(uses=None)),
     "coarse clock": ("clock_coarse", lambda host: (host.path / "clock").write_text("jiffies\n")),
-    "service enabled in systemd": ("service_other_starter", lambda host: host.program_outputs.update(web="enabled")),
+    "service enabled in systemd": ("service_other_starter", lambda host: host.enable_service()),
     "group without members": (
         "service_unchecked",
         lambda host: host.cluster.put("resources", {"group:a": {"node": "node1"}}),
