@@ -98,6 +98,14 @@ class ServiceDriver(ServiceType):
     stop_timeout_s: ClassVar[float]
     """How long a service may take to stop before it is killed, if neither request nor configuration sets a timeout."""
 
+    def __init_subclass__(cls) -> None:
+        """Refuse a method of a capability that the class lacks. hacore would skip it, such as the check of replicas."""
+        capabilities = [it for it in ServiceDriver.__subclasses__() if it.__module__ == __name__ and it is not cls]
+        for capability in capabilities:
+            methods = {*vars(capability)} & {*vars(cls)} & capability.__abstractmethods__
+            if methods and capability not in cls.__mro__:
+                raise TypeError(f"{cls.__name__} defines {min(methods)}, so it must derive from {capability.__name__}")
+
     def __init__(self, home: Path, node: str, emit: Callable[[EmitEvent], None] = lambda _: None) -> None:
         """Manage the services of ``node``, whose files are below the resolved path ``home``. ``emit`` logs events."""
         self.home, self.node, self.emit = home, node, emit

@@ -17,8 +17,11 @@ import json
 from pathlib import Path
 from hacore.documents.replicas import ReplicaReport
 from hacore.drivers.services.types.process import ProcessDriver
+from hacore.evidence.verdicts import judge
+from hacore.operations.driver import Replicated
 
-class Plugin(ProcessDriver):
+class Plugin(ProcessDriver, Replicated):
+    repeat_claim = lambda *_: None
     validate = staticmethod(lambda sid, config: None)
     list_replicas = staticmethod(lambda sid, config: [sid])
 
@@ -29,7 +32,8 @@ class Plugin(ProcessDriver):
 
     def read_replica(self, sid, config):
         if (device := Path(__file__).parent / self.node).exists():
-            return ReplicaReport(sid, ("node1", "node2"), self.probe(sid, config), *json.loads(device.read_text()))
+            is_primary = judge(sid, self.observe(sid, config)).is_present
+            return ReplicaReport(sid, ("node1", "node2"), is_primary, *json.loads(device.read_text()))
 """
 SID, NAME = "group:db", "mirror:r0"
 MEMBER = {"command": "exec sleep 1000"}

@@ -146,6 +146,7 @@ def test_plug_in_is_listed_in_the_help_and_can_be_a_member(install: Install, clu
         (["import lost"], r"cannot load type 'disk' \(ModuleNotFoundError.*lost.*\); fix or reinstall p0"),
         (["raise SystemExit"], "cannot load type 'disk'"),
         (["Plugin = int"], "not a subclass of ServiceType"),
+        ([f"{DISK}    list_replicas = list"], "defines list_replicas, so it must derive from Replicated"),
         ([DISK, DISK], "type 'disk' is defined by both p0 and p1; uninstall one"),
         *(
             ([INCOMPLETE.format(name)], f"does not define {name}'")
