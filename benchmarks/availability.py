@@ -32,16 +32,16 @@ from hacore.config.directory import timing_of
 from hacore.config.store_backends import EtcdBackend
 from hacore.documents.rules import CheckOfNode, NodeCheck
 from hacore.documents.schema import RULES, Settings, dump
+from hacore.lab.pve.daemons import SIMULATOR_OPTIONS
+from hacore.lab.pve.tables import pve_timing
+from hacore.lab.sim.faults.fault_injection import assign_round_robin
+from hacore.lab.sim.operators import Operator
+from hacore.lab.sim.simulator import Simulator
+from hacore.lab.sim.skip_idle import advance
+from hacore.lab.sim.state.processes import Node
+from hacore.lab.sim.state.services import list_members, name_part
 from hacore.protocol import properties
 from hacore.protocol.timing import PRESETS, Timing
-from hacore.pve.daemons import SIMULATOR_OPTIONS
-from hacore.pve.tables import pve_timing
-from hacore.sim.faults.fault_injection import assign_round_robin
-from hacore.sim.operators import Operator
-from hacore.sim.simulator import Simulator
-from hacore.sim.skip_idle import advance
-from hacore.sim.state.processes import Node
-from hacore.sim.state.services import list_members, name_part
 
 NODES, SERVICES = 3, 6
 BOOT_S = 120.0

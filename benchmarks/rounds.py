@@ -37,14 +37,14 @@ from hacore.documents.schema import (
     lrm_key,
 )
 from hacore.drivers.services import describe_service
+from hacore.lab.pve.lockstep.simulator import LockstepSimulator
+from hacore.lab.sim.scenarios.reader import read_scenario
+from hacore.lab.sim.state.events import first_difference
 from hacore.manager.decision_cache import DecisionCache
 from hacore.manager.dry_run import simulate_round
 from hacore.manager.round_state import NodeObservations
 from hacore.protocol.locks import Lock, agent_lock_key
 from hacore.protocol.requests import Document, Snapshot
-from hacore.pve.lockstep.simulator import LockstepSimulator
-from hacore.sim.scenarios.reader import read_scenario
-from hacore.sim.state.events import first_difference
 
 SIZES = ((3, 1000), (20, 5000), (50, 20000))
 """Pairs of the number of nodes and the number of services."""

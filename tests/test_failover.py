@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.local.demo import TIMING
+from hacore.lab.local.demo import TIMING
 from tests.support.clusters.process_cluster import ProcessCluster
 
 

@@ -17,30 +17,23 @@ import grimp
 
 NODE_PACKAGES = ("hacore.runtime", "hacore.drivers.services")
 """All their modules run on nodes, including those that are loaded by name or run as scripts."""
-SIMULATOR = "hacore.sim.faults.fault_injection"
+SIMULATOR = "hacore.lab.sim.faults.fault_injection"
 VERDICT_PACKAGES = ("hacore.evidence.", "hacore.operations.")
 
 NOT_NEEDED_FOR_SAFETY = {
     "they record and report, and no decision reads their output": (
-        "history.*",
+        "explain.*",
         "trace.*",
         "documents.redaction",
         "documents.service_problems",
         "linux.background_writer",
-        "runtime.history",
-        "runtime.incidents",
-        "runtime.log",
-        "runtime.notify",
-        "runtime.prerequisites",
-        "runtime.service_logs",
-        "runtime.store_health",
+        "reports.*",
     ),
     "they affect only when and where a service should run, and the tables are safe for each choice": (
         "drivers.checks",
         "linux.load",
         "runtime.exit_watcher",
         "runtime.health_checks",
-        "runtime.load_reporter",
         "runtime.node_checks",
         "runtime.round_alignment",
     ),
@@ -98,7 +91,7 @@ def main() -> None:
     print(f'"Never twice" depends on {lines.total():,} lines that the simulator does not run:')
     print("  " + ", ".join(f"{part} {count:,}" for part, count in lines.most_common()))
     if verdicts := sorted(module for module in unsimulated if module.startswith(VERDICT_PACKAGES)):
-        sys.exit(f"{', '.join(verdicts)}: used by nodes, but not by the simulator; call its verdicts in hacore/sim")
+        sys.exit(f"{', '.join(verdicts)}: used by nodes, but not by the simulator; call its verdicts in hacore/lab/sim")
 
 
 if __name__ == "__main__":

@@ -12,7 +12,7 @@ from typing import TypeAlias
 from xml.etree import ElementTree
 from xml.sax.saxutils import quoteattr
 
-from hacore.local import overlap_detector
+from hacore.lab.local import overlap_detector
 from tests.support.clusters.namespace_cluster import NamespaceCluster, NamespaceMachines
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT
 

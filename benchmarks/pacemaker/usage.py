@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from hacore.local import overlap_detector
+from hacore.lab.local import overlap_detector
 
 CPUCLOCK_SCHED = 2  # include/linux/posix-timers_types.h
 

@@ -9,12 +9,12 @@ from datetime import UTC, datetime
 
 from hacore.drivers.stores import HISTORY, Store
 from hacore.errors import ArgumentError
-from hacore.history.decisions import FiredRows
-from hacore.history.entries import MOVING_STATES, Entry
-from hacore.history.storage import ClusterHistory, read_history
+from hacore.explain.history.decisions import FiredRows
+from hacore.explain.history.entries import MOVING_STATES, Entry
+from hacore.explain.history.storage import ClusterHistory, read_history
+from hacore.explain.wording import explain_row, join_names, lower_first
 from hacore.protocol.tables import TABLES
-from hacore.runtime.log import EVENTS, format_event
-from hacore.trace.explain.wording import explain_row, join_names, lower_first
+from hacore.reports.log import EVENTS, format_event
 
 SENTENCES = {
     "node_started": "hacore started on {node}, with the boot id {boot}",

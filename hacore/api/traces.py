@@ -26,12 +26,12 @@ from hacore.config.machine import ConfigError, load_config
 from hacore.documents.validation import DocumentFilter
 from hacore.drivers.stores import Store
 from hacore.errors import NotFoundError, StoreError
-from hacore.history.storage import ClusterHistory, read_history
+from hacore.explain.decisions import LOOKBACK_S, Answer, NotInTraceError, explain_fencing, explain_move
+from hacore.explain.history.storage import ClusterHistory, read_history
+from hacore.explain.last_outage import explain_outage
+from hacore.explain.pending import explain_pending
+from hacore.explain.trace_history import History
 from hacore.protocol.requests import Snapshot
-from hacore.trace.explain.decisions import LOOKBACK_S, Answer, NotInTraceError, explain_fencing, explain_move
-from hacore.trace.explain.last_outage import explain_outage
-from hacore.trace.explain.pending import explain_pending
-from hacore.trace.history import History
 from hacore.trace.incident_files import find_copies
 from hacore.trace.merge import merge_traces
 from hacore.trace.reader import TraceError, read_traces

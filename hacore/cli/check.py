@@ -126,7 +126,7 @@ def check(
     if junit:
         junit.write_text(formats.as_junit(done))
     if html:
-        from hacore.sim.coverage import seed_runs, simulated_coverage
+        from hacore.lab.sim.coverage import seed_runs, simulated_coverage
 
         simulated = None if path or before else simulated_coverage(seed_runs(range(3))).rows
         html.write_text(as_html(done, about, tables(), simulated), encoding="utf8")

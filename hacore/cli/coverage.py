@@ -20,9 +20,9 @@ def coverage(*, write: bool) -> None:
     The runs are seeds of `hacore sim faults`, small clusters with selected kinds of faults, one `hacore local demo`,
     and in a checkout some scenarios of the tests. This takes about two minutes.
     """
-    from hacore.local.demo import TIMING, Demo
-    from hacore.sim.coverage_page import coverage_page, measure_simulated
-    from hacore.trace.coverage import Coverage
+    from hacore.lab.local.demo import TIMING, Demo
+    from hacore.lab.sim.coverage_page import coverage_page, measure_simulated
+    from hacore.lab.trace_check.coverage import Coverage
     from hacore.trace.reader import read_traces
     from model_check.checks.reachability import UNREACHABLE_ROWS, model_rows
 

@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from hacore.cli.options import timing_option
-from hacore.local.narration import narrate
+from hacore.lab.local.narration import narrate
 
 HELP = """Show failover on this machine, with three nodes and four services.
 
@@ -37,7 +37,7 @@ Exit codes: 0 all services were recovered, none ran twice, and none was disturbe
 @click.option("--json", "as_json", is_flag=True, help="Print the timeline and the verdict as JSON lines.")
 @timing_option
 def demo(keep: Path | None, timing: dict[str, Any], verbose: bool, as_json: bool) -> None:
-    from hacore.local.demo import run_demo
+    from hacore.lab.local.demo import run_demo
 
     def print_event(event: dict[str, Any]) -> None:
         if text := json.dumps(event) if as_json else _format_event(event, verbose):

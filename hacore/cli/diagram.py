@@ -45,7 +45,7 @@ UP_TO_DATE = "all files are up to date"
 @json_option
 def diagram(check: bool, output: Path, as_json: bool) -> None:
     with needs_extra("diagrams"):
-        from hacore.diagrams.render import generate, stale_files
+        from hacore.lab.diagrams.render import generate, stale_files
     if check:
         stale = stale_files(TABLES.values(), output)
         verdict = f"{output} is out of date; run `hacore protocol diagram`" if stale else UP_TO_DATE

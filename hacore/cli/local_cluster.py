@@ -52,7 +52,7 @@ local.add_command(demo)
 @click.option("--json", "as_json", is_flag=True, help="Print events as JSON lines.")
 @click.pass_obj
 def up(directory: Path, nodes: int, boot_s: float, timing: dict[str, Any], as_json: bool) -> None:
-    from hacore.local.cluster import run_local_cluster
+    from hacore.lab.local.cluster import run_local_cluster
 
     def print_event(event: dict[str, Any]) -> None:
         fields = " ".join(f"{key}={value}" for key, value in event.items() if key not in {"t", "event"})

@@ -93,7 +93,7 @@ def _prove(rows: tuple[str, ...], workers: int, timeout_s: float, *, quiet: bool
 
 
 def _explain(name: str, as_json: bool) -> int:
-    from hacore.pve.tables import SUBSTITUTIONS_BY_NAME
+    from hacore.lab.pve.tables import SUBSTITUTIONS_BY_NAME
     from model_check.models.weakened_protocols import IMPOSSIBLE_RUNS, WEAKENED_PROTOCOLS
     from model_check.proof.timing_conditions import as_json as explanation_to_json
     from model_check.proof.timing_conditions import explain, render

@@ -14,8 +14,8 @@ from hacore.cli.output import print_json
 from hacore.cli.sim_faults import EXIT_NOT_CONVERGED, EXIT_UNSAFE, faults
 
 if TYPE_CHECKING:
-    from hacore.sim.scenarios.format import Scenario
-    from hacore.sim.state.events import EventLog
+    from hacore.lab.sim.scenarios.format import Scenario
+    from hacore.lab.sim.state.events import EventLog
 
 
 @click.group(short_help="Simulate clusters: scenarios and random faults.")
@@ -96,9 +96,9 @@ sim.add_command(faults)
 def run(
     file: Path, *, profile: str, seed: int, check: bool, out: Path | None, trace: Path | None, as_json: bool
 ) -> None:
-    from hacore.sim.scenarios.format import ScenarioError
-    from hacore.sim.scenarios.reader import read_scenario
-    from hacore.sim.state.events import format_event
+    from hacore.lab.sim.scenarios.format import ScenarioError
+    from hacore.lab.sim.scenarios.reader import read_scenario
+    from hacore.lab.sim.state.events import format_event
 
     try:
         scenario = read_scenario(file)
@@ -128,9 +128,9 @@ def _print_result(result: RunResult) -> None:
 
 
 def _run_hacore(scenario: Scenario, result: RunResult, trace: Path | None) -> EventLog:
-    from hacore.sim.checks.safety import ConvergenceError, ViolationError
-    from hacore.sim.scenarios.runner import ScenarioRun
-    from hacore.sim.trace_writer import write_traces
+    from hacore.lab.sim.checks.safety import ConvergenceError, ViolationError
+    from hacore.lab.sim.scenarios.runner import ScenarioRun
+    from hacore.lab.sim.trace_writer import write_traces
 
     scenario_run = ScenarioRun(scenario, result.seed)
     try:
@@ -145,8 +145,8 @@ def _run_hacore(scenario: Scenario, result: RunResult, trace: Path | None) -> Ev
 
 
 def _run_pve(scenario: Scenario, result: RunResult, check: bool) -> EventLog:
-    from hacore.pve.lockstep.simulator import LockstepSimulator
-    from hacore.sim.state.events import first_difference
+    from hacore.lab.pve.lockstep.simulator import LockstepSimulator
+    from hacore.lab.sim.state.events import first_difference
 
     simulator = LockstepSimulator(scenario)
     events = simulator.run()

@@ -79,7 +79,7 @@ def faults(
     as_json: bool,
     **options: Any,
 ) -> None:
-    from hacore.sim.faults.campaign import Campaign
+    from hacore.lab.sim.faults.campaign import Campaign
     from model_check.checks.table_loader import load_tables
 
     if tables and options["profile"] != "hacore":
@@ -125,6 +125,6 @@ def faults(
 
 
 def _load_profile(name: str) -> Mapping[str, Any]:
-    from hacore.pve.daemons import SIMULATOR_OPTIONS
+    from hacore.lab.pve.daemons import SIMULATOR_OPTIONS
 
     return SIMULATOR_OPTIONS if name == "pve" else {}

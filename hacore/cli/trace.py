@@ -13,7 +13,7 @@ from hacore.cli.output import print_json
 from hacore.cli.sim_faults import EXIT_UNSAFE
 
 if TYPE_CHECKING:
-    from hacore.trace.check.runner import Report
+    from hacore.lab.trace_check.runner import Report
 
 
 @click.group(short_help="Verify recorded traces against the protocol.")
@@ -48,7 +48,7 @@ Exit codes: 0 no problems; 12 a line does not follow the tables, or a safety pro
 @json_option
 @click.pass_context
 def check(ctx: click.Context, /, files: tuple[Path, ...], *, tla: bool, as_json: bool) -> None:
-    from hacore.trace.check.runner import check as check_traces
+    from hacore.lab.trace_check.runner import check as check_traces
     from hacore.trace.reader import TraceError
     from model_check.tla.tlc import TlcError, TlcMissingError
     from model_check.tla.trace_validation import validate_traces

@@ -16,7 +16,7 @@ from hacore.cli.output import print_answer
 
 if TYPE_CHECKING:
     from hacore.api.traces import Explainer
-    from hacore.trace.explain.decisions import Answer
+    from hacore.explain.decisions import Answer
 
 WIDTH = 110
 INDENT = 13 * " "
@@ -99,7 +99,7 @@ def waiting(sid: str, places: tuple[Path, ...], as_json: bool) -> None:
 
 
 def _format_answer(answer: Answer) -> Iterator[str]:
-    from hacore.trace.explain.failure_detection import ASSUMPTIONS
+    from hacore.explain.failure_detection import ASSUMPTIONS
 
     yield click.style(fill(answer.short, WIDTH), bold=True)
     if answer.date:

@@ -8,7 +8,7 @@ start.
     DIR/nodes/NODE/services/          locks and output of the services
 
 The additional files of a local cluster (emulated hardware, log, control socket) are described in
-hacore.local.cluster.
+hacore.lab.local.cluster.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ def create(directory: Path, nodes: Sequence[str], timing: Mapping[str, Any], sto
 
     Raises TimingError, InvalidNameError, ConfigError or StoreError.
     """
-    from hacore.history.changes import record_change  # noqa: PLC0415 - the multiplexer would lock it in memory
+    from hacore.explain.history.changes import record_change  # noqa: PLC0415 - the multiplexer would lock it in memory
 
     backend = load_config(directory).store
     settings = Settings(timing={**backend.timing, **timing})

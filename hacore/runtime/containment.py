@@ -22,7 +22,7 @@ from hacore.linux.shared_call import gather_threads
 from hacore.linux.shared_storage import StorageHistory
 from hacore.operations.kill import find_survivor
 from hacore.protocol.requests import Job
-from hacore.runtime.report_writer import ReportWriter
+from hacore.reports.report_writer import ReportWriter
 
 MIN_INTERVAL_S, MAX_INTERVAL_S = 2.0, 300.0
 """A service is examined less and less often after its start, because most services delegate their work early."""

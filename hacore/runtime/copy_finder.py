@@ -16,8 +16,9 @@ from hacore.evidence.verdicts import UNKNOWN, judge
 from hacore.operations.config import Member
 from hacore.operations.searches import CopySearch, shows_copy
 from hacore.protocol.requests import FindCopies, Job, Outcome, StopCopy
+from hacore.reports.report_writer import make_problem
 from hacore.runtime.request_loop import drain
-from hacore.runtime.workers import Workers, make_problem
+from hacore.runtime.workers import Workers
 
 CANCEL_POLL_S = 0.1
 ENGINE_TIMEOUT_S = 120.0

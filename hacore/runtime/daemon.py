@@ -26,7 +26,7 @@ from hacore.drivers.services import describe_service
 from hacore.drivers.services.registry import SERVICE_TYPES
 from hacore.drivers.stores import StoreError
 from hacore.drivers.watchdogs.client import WatchdogClient
-from hacore.history.observer import DaemonObserver
+from hacore.explain.history.observer import DaemonObserver
 from hacore.linux.background_writer import BackgroundWriter
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.linux.file_access import make_private_directory
@@ -64,26 +64,26 @@ from hacore.protocol.requests import (
     Unavailable,
     WallClock,
 )
+from hacore.reports.history import HistoryWriter
+from hacore.reports.incidents import IncidentKeeper
+from hacore.reports.load_reporter import LoadReporter
+from hacore.reports.log import WARNING, Log
+from hacore.reports.notify import Notifier
+from hacore.reports.prerequisites import PrerequisiteReporter
+from hacore.reports.store_health import StoreHealth
 from hacore.runtime.containment import ContainmentReporter
 from hacore.runtime.copy_finder import CopyFinder
 from hacore.runtime.fencing import FencingWorkers
-from hacore.runtime.history import HistoryWriter
-from hacore.runtime.incidents import IncidentKeeper
-from hacore.runtime.load_reporter import LoadReporter
-from hacore.runtime.log import WARNING, Log
 from hacore.runtime.node import INSTANCE_VARIABLE, REQUEST_VARIABLE, SIGNALS
 from hacore.runtime.node_checks import CheckRunner
 from hacore.runtime.node_timing import TimingWatch, read_timing
-from hacore.runtime.notify import Notifier
 from hacore.runtime.peers import LeaseClient, LeaseServer
-from hacore.runtime.prerequisites import PrerequisiteReporter
 from hacore.runtime.presence_probe import ServiceFinder
 from hacore.runtime.registration import NodeStore, identify_machine
 from hacore.runtime.replica_keeper import ReplicaKeeper
 from hacore.runtime.request_loop import Handlers, run_requests
 from hacore.runtime.round_alignment import time_to_turn_s
 from hacore.runtime.service_killer import ServiceKiller
-from hacore.runtime.store_health import StoreHealth
 from hacore.runtime.workers import Workers
 from hacore.trace.recorder import Trace
 

@@ -37,7 +37,7 @@ from hacore.linux.process_tree import become_subreaper, reap
 from hacore.linux.realtime import raise_priority, set_realtime_priority
 from hacore.linux.sd_notify import SystemdNotifier
 from hacore.linux.self_exec import own_command
-from hacore.runtime.service_logs import cap_logs
+from hacore.reports.service_logs import cap_logs
 from hacore.runtime.standby_mux import SpareProcess
 
 DAEMONS = ("watchdog", "crm", "lrm")

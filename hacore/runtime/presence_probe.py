@@ -12,8 +12,9 @@ from contextlib import suppress
 
 from hacore.operations.searches import is_present
 from hacore.protocol.requests import FindServices, Job, Outcome
+from hacore.reports.report_writer import make_problem
 from hacore.runtime.request_loop import drain
-from hacore.runtime.workers import Workers, make_problem
+from hacore.runtime.workers import Workers
 
 
 class ServiceFinder:

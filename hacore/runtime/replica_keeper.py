@@ -23,10 +23,9 @@ from hacore.linux.clock import now_s
 from hacore.operations.config import Member
 from hacore.operations.driver import Replicated
 from hacore.protocol.requests import EmitEvent
+from hacore.reports.report_writer import ReportWriter, make_problem
 from hacore.runtime.replicas import run_on_store
-from hacore.runtime.report_writer import ReportWriter
 from hacore.runtime.request_loop import Handlers
-from hacore.runtime.workers import make_problem
 
 PERCENT_STEP = 10
 """The progress of a resynchronisation is published in these steps."""

@@ -41,7 +41,7 @@ from hacore.protocol.requests import (
     ShortenTimeout,
 )
 from hacore.protocol.timing import Timing
-from hacore.runtime.log import ERROR, INFO, WARNING, Log
+from hacore.reports.log import ERROR, INFO, WARNING, Log
 from hacore.runtime.node_timing import read_timing
 from hacore.runtime.request_loop import Handlers, run_requests
 from hacore.runtime.standby_mux import wait_until_needed

@@ -18,7 +18,6 @@ from hacore.drivers.services import ServiceError, describe_service
 from hacore.drivers.services.execution.operation import OperationThread, raise_if_cancelled
 from hacore.drivers.services.host import LocalHost
 from hacore.evidence.health import HealthTracker, find_detection_s
-from hacore.linux.clock import time_of_day_s
 from hacore.operations.config import Member
 from hacore.operations.jobs import JobOperations
 from hacore.protocol.requests import (
@@ -40,13 +39,11 @@ from hacore.protocol.requests import (
     Start,
     Stop,
 )
+from hacore.reports.report_writer import make_problem
 from hacore.runtime.exit_watcher import ExitWatcher
 from hacore.runtime.health_checks import HealthChecks
 from hacore.runtime.request_loop import Handlers, drain, run_requests
 from hacore.trace.recorder import Trace
-
-MAX_REASON_LENGTH = 300
-"""How many characters of a problem are published."""
 
 
 class Workers(LocalHost):
@@ -196,13 +193,3 @@ class Workers(LocalHost):
     def emit(self, event: EmitEvent) -> None:
         self.trace.write_request(event, None)
         self._emit(event)
-
-
-def make_problem(error: Exception) -> Problem:
-    """Return an error that has just occurred, as it is published."""
-    return Problem(_shorten(str(error) if isinstance(error, ServiceError) else repr(error)), time_of_day_s())
-
-
-def _shorten(text: str) -> str:
-    """Return a text that fits into a line and that every store accepts, although it may quote a service's output."""
-    return "".join(character if character.isprintable() else " " for character in text[:MAX_REASON_LENGTH])

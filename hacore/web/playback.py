@@ -14,11 +14,11 @@ from hacore.api.events.explanations import load_fencing
 from hacore.api.events.index import Event, TraceSummary
 from hacore.api.events.machines import StatusTracker, machine_after
 from hacore.errors import InvalidInputError
+from hacore.explain.trace_history import History, StateChange
+from hacore.explain.wording import Evidence, explain_row
 from hacore.protocol.table import Machine
 from hacore.protocol.tables import TABLES
 from hacore.shared_data import find_shared
-from hacore.trace.explain.wording import Evidence, explain_row
-from hacore.trace.history import History, StateChange
 from hacore.trace.merge import TimedLine
 from hacore.trace.reader import NODE_DOWN_EVENTS
 from model_check.report.diagrams import Diagrams

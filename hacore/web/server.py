@@ -36,8 +36,8 @@ from hacore.api.timing import TimingReport
 from hacore.api.traces import find_traces
 from hacore.config.machine import ConfigError, load_config
 from hacore.errors import HacoreError, NotFoundError, StoreError
-from hacore.history.storage import ClusterHistory
-from hacore.trace.explain.failure_detection import ASSUMPTIONS
+from hacore.explain.failure_detection import ASSUMPTIONS
+from hacore.explain.history.storage import ClusterHistory
 from hacore.trace.reader import TraceError
 from hacore.web.access import Access
 from hacore.web.cache import Cached

@@ -6,10 +6,10 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
+from hacore.lab.pve import names
 from hacore.protocol import lrm
 from hacore.protocol.service import NEW_REQUEST_ID
 from hacore.protocol.table import Action, Fact, Table
-from hacore.pve import names
 from model_check.language.model import TRUE, Context, Expr, every, some
 from model_check.models import build_cluster_model
 from model_check.models.lrm import INACTIVE_STATES, LrmSemantics, involves_node

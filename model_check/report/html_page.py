@@ -55,7 +55,7 @@ def as_html(
 def _draw(tables: Mapping[str, Table]) -> dict[str, str]:
     """Draw the tables, which may differ from hacore's own. Returns nothing if Graphviz is not installed."""
     try:
-        from hacore.diagrams import dot, render  # noqa: PLC0415 - another extra
+        from hacore.lab.diagrams import dot, render  # noqa: PLC0415 - another extra
 
         sources = {name: source for table in tables.values() for name, source in dot.dot_sources(table).items()}
         return {name: render.render_svg(source) for name, source in sources.items()}

@@ -12,8 +12,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from hacore.lab.trace_check.refinement import find_services, to_spec_trace
 from hacore.protocol.tables import TABLES
-from hacore.trace.check.refinement import find_services, to_spec_trace
 from hacore.trace.merge import merge_traces
 from hacore.trace.reader import read_traces
 from model_check.tla.spec import run_spec

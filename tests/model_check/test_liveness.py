@@ -7,10 +7,10 @@ from dataclasses import replace
 
 import pytest
 
+from hacore.lab.pve.substitution import RowReplacements
 from hacore.protocol import lrm, service
 from hacore.protocol.table import ALWAYS, Table
 from hacore.protocol.tables import TABLES
-from hacore.pve.substitution import RowReplacements
 from model_check.checks.liveness import (
     MISSING_ASSUMPTIONS,
     SLOW_MISSING_ASSUMPTIONS,

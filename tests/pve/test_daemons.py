@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
+from hacore.lab.pve.daemons import SIMULATOR_OPTIONS, RestartableTracker
+from hacore.lab.sim.faults.fault_injection import FaultRun, assign_round_robin
+from hacore.lab.sim.faults.shrink import find_failure
 from hacore.protocol.requests import Document, Snapshot
-from hacore.pve.daemons import SIMULATOR_OPTIONS, RestartableTracker
-from hacore.sim.faults.fault_injection import FaultRun, assign_round_robin
-from hacore.sim.faults.shrink import find_failure
 
 PAGE = Path(__file__).parents[2] / "docs" / "simulation.md"
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from hacore.lab.pve.tables import SUBSTITUTIONS_BY_NAME
 from hacore.protocol import service
 from hacore.protocol.table import ALWAYS, Row, State, Table
 from hacore.protocol.tables import TABLES
-from hacore.pve.tables import SUBSTITUTIONS_BY_NAME
 from model_check.checks import pve_deviations as checks
 from model_check.checks.liveness import find_stalled_run
 from model_check.checks.pve_deviations import check_deviation

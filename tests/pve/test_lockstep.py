@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from hacore.daemons import assignments
+from hacore.lab.pve.lockstep import simulator as module
+from hacore.lab.pve.lockstep.simulator import LockstepSimulator
+from hacore.lab.sim.scenarios.format import ScenarioError
 from hacore.protocol.requests import Job
-from hacore.pve.lockstep import simulator as module
-from hacore.pve.lockstep.simulator import LockstepSimulator
-from hacore.sim.scenarios.format import ScenarioError
 from tests.simulation.simulator.make_scenario import make_scenario
 
 

@@ -6,10 +6,10 @@ from unittest.mock import patch
 import pytest
 from hypothesis import HealthCheck, given, settings
 
-from hacore.pve.lockstep.hardware import DaemonSlot
-from hacore.pve.lockstep.simulator import LockstepSimulator
-from hacore.sim.scenarios.format import NodeAtStart, Scenario, ServiceAtStart
-from hacore.sim.state.services import Services
+from hacore.lab.pve.lockstep.hardware import DaemonSlot
+from hacore.lab.pve.lockstep.simulator import LockstepSimulator
+from hacore.lab.sim.scenarios.format import NodeAtStart, Scenario, ServiceAtStart
+from hacore.lab.sim.state.services import Services
 from tests.simulation.simulator.scenarios import NODES, SIDS, random_scenarios
 
 

@@ -7,10 +7,10 @@ from dataclasses import replace
 
 import pytest
 
+from hacore.lab.pve.substitution import Substitution, apply_substitutions, replace_facts
+from hacore.lab.pve.tables import PVE_TABLES, SUBSTITUTIONS, SUBSTITUTIONS_BY_NAME
 from hacore.protocol.table import Row, Table, TableError
 from hacore.protocol.tables import TABLES
-from hacore.pve.substitution import Substitution, apply_substitutions, replace_facts
-from hacore.pve.tables import PVE_TABLES, SUBSTITUTIONS, SUBSTITUTIONS_BY_NAME
 
 
 def ordered_rows(table: Table) -> list[Row]:

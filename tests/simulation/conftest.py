@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
+from hacore.lab.sim.checks.safety import SafetyChecker
+from hacore.lab.sim.simulator import Simulator
+from hacore.lab.sim.simulator_core import SimulatorCore
+from hacore.lab.sim.trace_writer import record_in_memory
+from hacore.lab.trace_check.runner import check_merged
 from hacore.protocol.properties import PropertyDeclaration
 from hacore.protocol.tables import TABLES
-from hacore.sim.checks.safety import SafetyChecker
-from hacore.sim.simulator import Simulator
-from hacore.sim.simulator_core import SimulatorCore
-from hacore.sim.trace_writer import record_in_memory
-from hacore.trace.check.runner import check_merged
 from hacore.trace.merge import merge_traces
 from hacore.trace.reader import Traces
 

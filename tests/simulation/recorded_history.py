@@ -9,14 +9,14 @@ from typing import Any
 
 from hacore.documents.schema import dump
 from hacore.drivers.stores.sqlite import SqliteStore
-from hacore.history.entries import MAX_BYTES, Entry
-from hacore.history.observer import DaemonObserver
-from hacore.history.storage import append
+from hacore.explain.history.entries import MAX_BYTES, Entry
+from hacore.explain.history.observer import DaemonObserver
+from hacore.explain.history.storage import append
+from hacore.lab.sim.simulator import Simulator
+from hacore.lab.sim.state.processes import Node, Process
+from hacore.lab.sim.trace_writer import write_traces
 from hacore.manager.registration import Machine, machine_key
 from hacore.protocol.requests import Request
-from hacore.sim.simulator import Simulator
-from hacore.sim.state.processes import Node, Process
-from hacore.sim.trace_writer import write_traces
 
 
 class _Recorder:

@@ -21,7 +21,7 @@ from benchmarks.availability import (
     read_results,
     start_healthy_cluster,
 )
-from hacore.sim.skip_idle import advance
+from hacore.lab.sim.skip_idle import advance
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests

@@ -16,9 +16,9 @@ import pytest
 from click.testing import CliRunner
 
 from hacore.cli import main
-from hacore.diagrams import dot, markdown, render
-from hacore.diagrams.stories import STORIES, Story
 from hacore.errors import HacoreError
+from hacore.lab.diagrams import dot, markdown, render
+from hacore.lab.diagrams.stories import STORIES, Story
 from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
 from hacore.protocol.tables import TABLES
 
@@ -215,7 +215,7 @@ def test_assumptions_are_on_the_page() -> None:
 
 def test_text_does_not_depend_on_the_order_of_sets() -> None:
     script = """
-from hacore.diagrams.render import expected_files
+from hacore.lab.diagrams.render import expected_files
 from hacore.protocol.tables import TABLES
 print(expected_files(TABLES.values()))
 """
@@ -358,7 +358,7 @@ def test_command_names_what_to_install(tmp_path: Path, monkeypatch: pytest.Monke
     assert "pip install hacore[diagrams]" in result.output
     monkeypatch.setitem(sys.modules, "graphviz", None)
     for name in ("dot", "markdown", "render"):
-        monkeypatch.delitem(sys.modules, f"hacore.diagrams.{name}")
+        monkeypatch.delitem(sys.modules, f"hacore.lab.diagrams.{name}")
     result = CliRunner().invoke(diagram_module.diagram, where)
     assert (result.exit_code, result.output) == (
         1,

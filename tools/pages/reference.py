@@ -18,13 +18,13 @@ from hacore.cli import main
 from hacore.cli.output import field_docs
 from hacore.config.machine import CONFIG_NAME, Config, PeerSettings, WatchdogDevice
 from hacore.config.store_backends import STORE_ENGINES
-from hacore.diagrams.dot import group_states
-from hacore.diagrams.markdown import markdown_table
 from hacore.documents.schema import ALLOWED_VALUES, Settings
 from hacore.drivers.watchdogs.drivers import DRIVERS
+from hacore.lab.diagrams.dot import group_states
+from hacore.lab.diagrams.markdown import markdown_table
 from hacore.protocol.tables import TABLES
 from hacore.protocol.timing import DERIVABLE_NAMES, Timing
-from hacore.runtime.log import ERROR, EVENTS, INFO, NOTICE, STATE_SEVERITY, WARNING
+from hacore.reports.log import ERROR, EVENTS, INFO, NOTICE, STATE_SEVERITY, WARNING
 
 NOTICE_TEXT = "<!-- Generated from the program by `make docs`; do not edit. -->"
 SEVERITY_NAMES = {ERROR: "error", WARNING: "warning", NOTICE: "notice", INFO: "info"}

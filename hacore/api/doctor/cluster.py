@@ -34,7 +34,7 @@ from hacore.manager.change_rules import explain_admissions
 from hacore.manager.registration import Registration, advise_refused_machine
 from hacore.protocol.requests import Snapshot, Unavailable
 from hacore.protocol.timing import Timing, TimingError
-from hacore.runtime.prerequisites import find_missing
+from hacore.reports.prerequisites import find_missing
 from hacore.runtime.registration import identify_machine
 
 WRITE_PROBES = 5

@@ -18,13 +18,13 @@ from hacore.api.events.recorded import (
     explain_waiting,
 )
 from hacore.api.monitor import Monitor
-from hacore.history.entries import Entry
-from hacore.history.observer import OUTAGE_EVENTS
-from hacore.trace.explain.decisions import LOOKBACK_S, Answer, NotInTraceError, explain_all_fencings, explain_all_moves
-from hacore.trace.explain.last_outage import explain_outage
-from hacore.trace.explain.pending import explain_pending
-from hacore.trace.explain.wording import describe_decisions
-from hacore.trace.history import History
+from hacore.explain.decisions import LOOKBACK_S, Answer, NotInTraceError, explain_all_fencings, explain_all_moves
+from hacore.explain.history.entries import Entry
+from hacore.explain.history.observer import OUTAGE_EVENTS
+from hacore.explain.last_outage import explain_outage
+from hacore.explain.pending import explain_pending
+from hacore.explain.trace_history import History
+from hacore.explain.wording import describe_decisions
 from hacore.trace.reader import TraceError
 
 

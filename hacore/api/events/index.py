@@ -17,15 +17,15 @@ from typing import Any
 
 from hacore.api.events.machines import list_copy_machines, machine_after
 from hacore.api.history import describe_entry
-from hacore.history.entries import FENCING_STATES, Entry
-from hacore.history.storage import ClusterHistory
+from hacore.explain.decisions import NotInTraceError
+from hacore.explain.history.entries import FENCING_STATES, Entry
+from hacore.explain.history.storage import ClusterHistory
+from hacore.explain.trace_history import History
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.protocol.table import Machine
 from hacore.protocol.timing import Timing
-from hacore.runtime import log
-from hacore.trace.explain.decisions import NotInTraceError
+from hacore.reports import log
 from hacore.trace.format import recorded_timing
-from hacore.trace.history import History
 from hacore.trace.merge import merge_traces
 from hacore.trace.reader import (
     HARDWARE_EVENTS_FILE,

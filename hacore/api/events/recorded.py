@@ -26,17 +26,17 @@ from hacore.api.history import (
 from hacore.documents.schema import RESOURCES, STATUS, members_of, resources_of, status_of
 from hacore.documents.validation import DocumentFilter
 from hacore.errors import NotFoundError
-from hacore.history.entries import FAILOVERS, FENCING_STATES, MOVES, NODES, SERVICES, Entry
-from hacore.history.observer import OUTAGE_EVENTS
-from hacore.history.storage import ClusterHistory
+from hacore.explain.decisions import LOOKBACK_S, Answer, explain_fencing_at
+from hacore.explain.failure_detection import describe_reboot
+from hacore.explain.history.entries import FAILOVERS, FENCING_STATES, MOVES, NODES, SERVICES, Entry
+from hacore.explain.history.observer import OUTAGE_EVENTS
+from hacore.explain.history.storage import ClusterHistory
+from hacore.explain.pending import explain_pending
+from hacore.explain.trace_history import History
+from hacore.explain.wording import Evidence, describe_rows, join_names
 from hacore.linux.clock import time_of_day_s
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.protocol.requests import Snapshot
-from hacore.trace.explain.decisions import LOOKBACK_S, Answer, explain_fencing_at
-from hacore.trace.explain.failure_detection import describe_reboot
-from hacore.trace.explain.pending import explain_pending
-from hacore.trace.explain.wording import Evidence, describe_rows, join_names
-from hacore.trace.history import History
 
 EMIT_DELAY_S = 0.5
 """How far an event may be from the line of the action that the event reports."""

@@ -8,9 +8,9 @@ from __future__ import annotations
 from typing import Any
 
 from hacore.documents.schema import MEMBERS
+from hacore.lab.sim.state.processes import Node, Process
 from hacore.protocol.locks import agent_lock_key, expiry_key
 from hacore.protocol.requests import AskPeers, Request, Transact
-from hacore.sim.state.processes import Node, Process
 from tests.simulation.daemons.rare_interleavings import CheckedCluster
 from tests.simulation.daemons.simulated_cluster import SIDS
 

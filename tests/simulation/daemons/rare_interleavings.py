@@ -11,13 +11,13 @@ from typing import Any
 from unittest.mock import patch
 
 from hacore.documents.schema import SETTINGS, Resource
+from hacore.lab.sim.checks.invariants import InvariantChecker
+from hacore.lab.sim.handlers.service_host import SimulatedDriver
+from hacore.lab.sim.state.processes import Deferral, Process
+from hacore.lab.sim.state.services import MEMBERS
 from hacore.protocol.locks import agent_lock_key
 from hacore.protocol.requests import Transact
 from hacore.protocol.timing import Timing
-from hacore.sim.checks.invariants import InvariantChecker
-from hacore.sim.handlers.service_host import SimulatedDriver
-from hacore.sim.state.processes import Deferral, Process
-from hacore.sim.state.services import MEMBERS
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 
 

@@ -6,13 +6,13 @@ from collections.abc import Callable
 from typing import Any
 
 from hacore.documents.schema import Resource
+from hacore.lab.sim.checks.safety import SafetyChecker
+from hacore.lab.sim.operators import Operator
+from hacore.lab.sim.simulator import Simulator
+from hacore.lab.sim.state.processes import Process
 from hacore.protocol import properties
 from hacore.protocol.properties import PropertyDeclaration
 from hacore.protocol.requests import Request, RowFired
-from hacore.sim.checks.safety import SafetyChecker
-from hacore.sim.operators import Operator
-from hacore.sim.simulator import Simulator
-from hacore.sim.state.processes import Process
 
 SIDS = ("ct:1", "ct:2", "ct:3")
 ALL_PROPERTIES = frozenset(value for value in vars(properties).values() if isinstance(value, PropertyDeclaration))

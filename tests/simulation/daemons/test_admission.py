@@ -6,8 +6,8 @@ from random import Random
 import pytest
 
 from hacore.documents.schema import ADMITTED, RESOURCES, Resource
+from hacore.lab.sim.checks.safety import ViolationError
 from hacore.manager import admission
-from hacore.sim.checks.safety import ViolationError
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

@@ -6,14 +6,14 @@ import pytest
 
 from hacore.documents.schema import SETTINGS, lrm_key, member_key
 from hacore.evidence import side_effects
+from hacore.lab.sim.checks.safety import ViolationError
+from hacore.lab.sim.faults.fault_injection import FaultRun
+from hacore.lab.sim.state.services import MEMBERS
 from hacore.protocol.locks import agent_lock_key
 from hacore.protocol.table import Table
 from hacore.protocol.tables import TABLES
 from hacore.protocol.timing import Timing
 from hacore.protocol.worker import BROKEN, RUNNING, WORKER
-from hacore.sim.checks.safety import ViolationError
-from hacore.sim.faults.fault_injection import FaultRun
-from hacore.sim.state.services import MEMBERS
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

@@ -9,10 +9,10 @@ import pytest
 from hacore.api.status import ClusterStatus, LocalPower, WarningCode
 from hacore.api.status_reader import build_status
 from hacore.documents.schema import SETTINGS
+from hacore.lab.sim.faults.fault_injection import FaultRun
+from hacore.lab.sim.operators import ClusterControls
+from hacore.lab.sim.state.processes import Process
 from hacore.protocol.requests import AbortOperation, Migrate, Probe, RemoveLock, Request, Start, Stop
-from hacore.sim.faults.fault_injection import FaultRun
-from hacore.sim.operators import ClusterControls
-from hacore.sim.state.processes import Process
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

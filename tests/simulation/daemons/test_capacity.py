@@ -5,13 +5,13 @@ from pathlib import Path
 import pytest
 
 from hacore.documents.schema import STATIC_STATS, Capacity, Resource, StaticStats, dump
+from hacore.explain.pending import explain_pending
+from hacore.explain.trace_history import History
+from hacore.lab.sim.scenarios.runner import ScenarioRun
+from hacore.lab.sim.trace_writer import record_in_memory
+from hacore.lab.trace_check.runner import check_merged
 from hacore.manager.shortages import find_shortages
 from hacore.protocol.requests import Snapshot
-from hacore.sim.scenarios.runner import ScenarioRun
-from hacore.sim.trace_writer import record_in_memory
-from hacore.trace.check.runner import check_merged
-from hacore.trace.explain.pending import explain_pending
-from hacore.trace.history import History
 from hacore.trace.merge import merge_traces
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.simulator.make_scenario import make_scenario

@@ -8,15 +8,15 @@ from msgspec.structs import replace
 from hacore.api.status import LocalPower, ServiceStatus
 from hacore.api.status_reader import build_status
 from hacore.documents.schema import RULES, Resource, lrm_key
+from hacore.explain.pending import explain_pending
+from hacore.explain.trace_history import History
+from hacore.lab.sim.faults.fault_actions import QUICK_CHECK
+from hacore.lab.sim.faults.fault_injection import FaultRun
+from hacore.lab.sim.state.services import MEMBERS
+from hacore.lab.sim.trace_writer import record_in_memory
+from hacore.lab.trace_check.runner import check_merged
 from hacore.protocol.requests import Snapshot
 from hacore.protocol.timing import Timing
-from hacore.sim.faults.fault_actions import QUICK_CHECK
-from hacore.sim.faults.fault_injection import FaultRun
-from hacore.sim.state.services import MEMBERS
-from hacore.sim.trace_writer import record_in_memory
-from hacore.trace.check.runner import check_merged
-from hacore.trace.explain.pending import explain_pending
-from hacore.trace.history import History
 from hacore.trace.merge import merge_traces
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests

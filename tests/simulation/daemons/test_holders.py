@@ -4,10 +4,10 @@ import pytest
 
 from hacore.documents.schema import SETTINGS
 from hacore.evidence import holders
+from hacore.lab.sim.checks.safety import ViolationError
+from hacore.lab.sim.faults.fault_injection import FaultRun
+from hacore.lab.sim.handlers.fence_devices import fencing_setting
 from hacore.protocol.timing import Timing
-from hacore.sim.checks.safety import ViolationError
-from hacore.sim.faults.fault_injection import FaultRun
-from hacore.sim.handlers.fence_devices import fencing_setting
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

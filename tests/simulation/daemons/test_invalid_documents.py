@@ -16,11 +16,11 @@ from hacore.daemons.crm import Crm
 from hacore.daemons.lrm import Lrm
 from hacore.documents.schema import DYNAMIC_STATS, MEMBERS, RESOURCES, RULES, SETTINGS, STATIC_STATS, STATUS, UPDATE
 from hacore.documents.validation import find_invalid_parts, type_of
+from hacore.lab.sim.checks.safety import SafetyChecker
+from hacore.lab.sim.simulator import Simulator
+from hacore.lab.sim.state.processes import Process
 from hacore.protocol.locks import agent_lock_key
 from hacore.protocol.requests import JSON, Clock, Document, EmitEvent, Request, Snapshot
-from hacore.sim.checks.safety import SafetyChecker
-from hacore.sim.simulator import Simulator
-from hacore.sim.state.processes import Process
 from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES, SIDS, SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

@@ -12,10 +12,10 @@ from hacore.api.status import ClusterStatus, LocalPower
 from hacore.api.status_reader import build_status
 from hacore.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, ResourceAffinity, Rule
 from hacore.documents.schema import RULES, Resource, checks_key, dump
+from hacore.lab.sim.faults.fault_injection import FaultRun
+from hacore.lab.sim.state.processes import Process
 from hacore.manager.registration import machine_key
 from hacore.protocol.requests import Request, Start, Stop
-from hacore.sim.faults.fault_injection import FaultRun
-from hacore.sim.state.processes import Process
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

@@ -9,11 +9,11 @@ import pytest
 
 from hacore.daemons.crm import Crm
 from hacore.documents.schema import SETTINGS
+from hacore.lab.sim.checks.safety import ViolationError
+from hacore.lab.sim.handlers.fence_devices import MAX_STATUS_S, MAX_SWITCH_S, fencing_setting
+from hacore.lab.sim.state.processes import Node, Process
 from hacore.protocol import crm
 from hacore.protocol.requests import PowerOff, Request, RowFired
-from hacore.sim.checks.safety import ViolationError
-from hacore.sim.handlers.fence_devices import MAX_STATUS_S, MAX_SWITCH_S, fencing_setting
-from hacore.sim.state.processes import Node, Process
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
 from tests.simulation.daemons.weakened_variants import without_given
 from tests.simulation.tracing import traced_in_long_tests

@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from hacore.daemons.crm import Crm
+from hacore.lab.sim.faults.fault_injection import FaultInjector, FaultRun
+from hacore.lab.sim.faults.shrink import describe_faults, find_failure, shrink
+from hacore.lab.sim.simulator import Simulator
 from hacore.protocol.requests import RequestGenerator, Snapshot
 from hacore.protocol.table import Fact
-from hacore.sim.faults.fault_injection import FaultInjector, FaultRun
-from hacore.sim.faults.shrink import describe_faults, find_failure, shrink
-from hacore.sim.simulator import Simulator
 from tests.simulation.daemons.simulated_cluster import SIDS
 from tests.simulation.daemons.weakened_variants import MAX_SEEDS, VARIANTS, WeakenedVariant
 from tests.simulation.tracing import untraced

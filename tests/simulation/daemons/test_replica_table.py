@@ -8,12 +8,12 @@ import pytest
 from hacore.daemons.replicas import START_TRIES
 from hacore.documents.replicas import record_key
 from hacore.documents.schema import Resource
+from hacore.lab.sim.checks.safety import ViolationError
+from hacore.lab.sim.faults.fault_actions import MIRROR_NAME, MIRRORED_SID
+from hacore.lab.sim.faults.fault_injection import FaultRun
+from hacore.lab.sim.state.processes import Process
 from hacore.protocol.properties import NO_OUTDATED_PROMOTION, NO_SPLIT_BRAIN
 from hacore.protocol.requests import Read, Request, RowFired
-from hacore.sim.checks.safety import ViolationError
-from hacore.sim.faults.fault_actions import MIRROR_NAME, MIRRORED_SID
-from hacore.sim.faults.fault_injection import FaultRun
-from hacore.sim.state.processes import Process
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.daemons.weakened_variants import VARIANTS
 from tests.simulation.tracing import traced_in_long_tests

@@ -12,8 +12,8 @@ from hacore.api.status import WarningCode
 from hacore.api.status_reader import build_status
 from hacore.documents.rules import NodeAffinity, ResourceAffinity, Rule, StartOrder
 from hacore.documents.schema import RULES, Resource, dump
+from hacore.lab.sim.state.processes import Process
 from hacore.protocol.requests import Migrate, Request, Start, Stop
-from hacore.sim.state.processes import Process
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

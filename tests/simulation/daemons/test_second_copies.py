@@ -6,15 +6,15 @@ from typing import Any
 import pytest
 
 from hacore.documents.schema import copies_key
+from hacore.lab.sim.checks.safety import ViolationError
+from hacore.lab.sim.faults.fault_injection import FaultRun
+from hacore.lab.sim.state.processes import Process
+from hacore.lab.sim.trace_writer import record_in_memory
+from hacore.lab.trace_check.conformance import check_steps
+from hacore.lab.trace_check.runner import check_merged
 from hacore.protocol.copy import COPY, REPORT_COPY, STOP_COPY
 from hacore.protocol.requests import FindCopies, Request, RowsDecided
 from hacore.protocol.tables import TABLES
-from hacore.sim.checks.safety import ViolationError
-from hacore.sim.faults.fault_injection import FaultRun
-from hacore.sim.state.processes import Process
-from hacore.sim.trace_writer import record_in_memory
-from hacore.trace.check.conformance import check_steps
-from hacore.trace.check.runner import check_merged
 from hacore.trace.merge import merge_traces
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests

@@ -8,11 +8,11 @@ import pytest
 
 from hacore.documents.rules import StartOrder
 from hacore.documents.schema import RULES, SETTINGS, SHUTDOWN_POLICIES, Resource, dump, lrm_key
+from hacore.lab.sim.checks.invariants import InvariantChecker
+from hacore.lab.sim.state.processes import Node, Process
 from hacore.protocol.locks import Lock, agent_lock_key
 from hacore.protocol.requests import EmitEvent, Request, Start, Stop
 from hacore.protocol.timing import Timing
-from hacore.sim.checks.invariants import InvariantChecker
-from hacore.sim.state.processes import Node, Process
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

@@ -11,12 +11,12 @@ from msgspec.structs import replace
 
 from hacore.daemons.crm import Crm
 from hacore.documents.schema import lrm_key
+from hacore.lab.sim.checks.safety import ViolationError
+from hacore.lab.sim.faults.fault_injection import FaultInjector, FaultRun
+from hacore.lab.sim.operators import Operator
+from hacore.lab.sim.simulator import Simulator
+from hacore.lab.sim.state.processes import Process
 from hacore.protocol.requests import Request, RowFired, Start
-from hacore.sim.checks.safety import ViolationError
-from hacore.sim.faults.fault_injection import FaultInjector, FaultRun
-from hacore.sim.operators import Operator
-from hacore.sim.simulator import Simulator
-from hacore.sim.state.processes import Process
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster, delay_renewal_answer, pause_former_master
 from tests.simulation.daemons.weakened_variants import BlindFencingCrm, DeadlineFromKeepaliveLrm, TokenlessCrm
 from tests.simulation.tracing import traced_in_long_tests

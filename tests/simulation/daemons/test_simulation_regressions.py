@@ -7,11 +7,11 @@ from functools import partial
 import pytest
 
 from hacore.documents.schema import Resource
+from hacore.lab.sim.faults.fault_injection import FaultRun, assign_round_robin
+from hacore.lab.sim.operators import Operator
+from hacore.lab.sim.simulator import Simulator
+from hacore.lab.sim.state.processes import Deferral, Process
 from hacore.protocol.requests import Transact
-from hacore.sim.faults.fault_injection import FaultRun, assign_round_robin
-from hacore.sim.operators import Operator
-from hacore.sim.simulator import Simulator
-from hacore.sim.state.processes import Deferral, Process
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

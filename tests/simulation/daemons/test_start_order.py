@@ -8,8 +8,8 @@ import pytest
 
 from hacore.documents.rules import StartOrder
 from hacore.documents.schema import RULES, dump
+from hacore.lab.sim.state.processes import Process
 from hacore.protocol.requests import Request, Start
-from hacore.sim.state.processes import Process
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

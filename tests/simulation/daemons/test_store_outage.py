@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from hacore.lab.sim.checks.safety import ViolationError
 from hacore.protocol.locks import heartbeat_key
 from hacore.protocol.timing import Timing
-from hacore.sim.checks.safety import ViolationError
 from tests.simulation.daemons.outage_scenarios import OutageCluster, fence_through_a_report, isolate_from_the_store
 from tests.simulation.daemons.simulated_cluster import SIDS
 from tests.simulation.daemons.weakened_variants import MISSING_PRECAUTIONS, MissingPrecaution

@@ -7,10 +7,10 @@ import pytest
 from hacore.documents.schema import Resource
 from hacore.evidence import verdicts
 from hacore.evidence.observations import Leftover, MainProcess, Processes
+from hacore.lab.sim.checks.safety import ViolationError
+from hacore.lab.sim.faults.fault_injection import FaultRun
 from hacore.protocol.requests import KillServices
 from hacore.protocol.timing import Timing
-from hacore.sim.checks.safety import ViolationError
-from hacore.sim.faults.fault_injection import FaultRun
 from tests.simulation.daemons.outage_scenarios import OutageCluster
 from tests.simulation.daemons.simulated_cluster import SIDS
 from tests.simulation.daemons.weakened_variants import mutate_tables

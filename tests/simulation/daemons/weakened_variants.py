@@ -13,6 +13,8 @@ from hacore.daemons.leases import LeaseExtension
 from hacore.daemons.lrm import Lrm
 from hacore.daemons.watchdog_mux import WatchdogMux
 from hacore.documents.schema import LrmStatus
+from hacore.lab.sim.checks.safety import ConvergenceError, ViolationError
+from hacore.lab.sim.faults.fault_injection import FaultRun
 from hacore.manager.round_state import NodeObservations
 from hacore.protocol import crm, lrm, replica, service, watchdog
 from hacore.protocol.locks import Lock, agent_lock_key
@@ -21,8 +23,6 @@ from hacore.protocol.shared_names import RESTART_REQUESTED
 from hacore.protocol.table import ALWAYS, Fact, Row, Table
 from hacore.protocol.tables import TABLES
 from hacore.protocol.timing import Timing
-from hacore.sim.checks.safety import ConvergenceError, ViolationError
-from hacore.sim.faults.fault_injection import FaultRun
 from model_check.mutants.operators import builtin_mutants
 from tests.simulation.daemons import outage_scenarios
 

@@ -14,16 +14,16 @@ from hacore.daemons.assignments import NodeDuties
 from hacore.daemons.base import Evaluators
 from hacore.daemons.crm import Crm
 from hacore.daemons.lrm import Lrm
+from hacore.lab.pve.daemons import PveLrm
+from hacore.lab.pve.names import STOP_UNTRIED
+from hacore.lab.pve.substitution import RowReplacements, apply_substitutions
+from hacore.lab.pve.tables import SUBSTITUTIONS_BY_NAME
 from hacore.protocol import lrm, service
 from hacore.protocol.locks import ChangeTracker, Lock
 from hacore.protocol.requests import Snapshot
 from hacore.protocol.shared_names import GRANTED, RESTART_REQUESTED
 from hacore.protocol.table import ALWAYS, Row, State, Table
 from hacore.protocol.tables import TABLES
-from hacore.pve.daemons import PveLrm
-from hacore.pve.names import STOP_UNTRIED
-from hacore.pve.substitution import RowReplacements, apply_substitutions
-from hacore.pve.tables import SUBSTITUTIONS_BY_NAME
 from tests.simulation.daemons.weakened_variants import (
     DeadlineFromKeepaliveLrm,
     UnarmedLrm,

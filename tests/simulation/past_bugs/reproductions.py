@@ -11,10 +11,10 @@ from typing import Any
 
 from hacore.daemons.crm import Crm
 from hacore.documents.schema import SETTINGS, Resource
+from hacore.lab.sim.checks.safety import ConvergenceError
+from hacore.lab.sim.state.processes import Process
 from hacore.protocol.requests import Request, RowFired
 from hacore.protocol.timing import Timing
-from hacore.sim.checks.safety import ConvergenceError
-from hacore.sim.state.processes import Process
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster, delay_renewal_answer, pause_former_master
 
 SHORT_TIMING = Timing(round_s=0.5, call_timeout_s=0.1, hardware_s=0.6, margin_s=0.1)

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from hacore.lab.sim.checks.safety import ConvergenceError, ViolationError
 from hacore.protocol.timing import Timing, TimingError
-from hacore.sim.checks.safety import ConvergenceError, ViolationError
 from tests.simulation.past_bugs.bugs import BUGS, PastBug
 from tests.simulation.tracing import traced_in_long_tests
 

@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 from hypothesis import strategies as st
 
+from hacore.lab.sim.scenarios.format import NodeAtStart, Scenario, ServiceAtStart
+from hacore.lab.sim.scenarios.runner import ScenarioRun
+from hacore.lab.sim.trace_writer import record_in_memory
+from hacore.lab.trace_check.runner import check_merged
 from hacore.protocol.tables import TABLES
 from hacore.protocol.timing import Timing
-from hacore.sim.scenarios.format import NodeAtStart, Scenario, ServiceAtStart
-from hacore.sim.scenarios.runner import ScenarioRun
-from hacore.sim.trace_writer import record_in_memory
-from hacore.trace.check.runner import check_merged
 from hacore.trace.merge import merge_traces
 
 DIRECTORY = Path(__file__).parents[2] / "scenarios"

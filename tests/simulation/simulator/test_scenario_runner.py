@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 
 from hacore.daemons import assignments
+from hacore.lab.sim.checks.safety import ConvergenceError, ViolationError
+from hacore.lab.sim.scenarios import runner as scenario_runner
+from hacore.lab.sim.scenarios.reader import read_scenario
+from hacore.lab.sim.scenarios.runner import ScenarioRun
 from hacore.protocol.table import Table
 from hacore.protocol.tables import TABLES
-from hacore.sim.checks.safety import ConvergenceError, ViolationError
-from hacore.sim.scenarios import runner as scenario_runner
-from hacore.sim.scenarios.reader import read_scenario
-from hacore.sim.scenarios.runner import ScenarioRun
 from tests.simulation.daemons.weakened_variants import RECOVER_WITHOUT_FENCE
 from tests.simulation.simulator.make_scenario import make_scenario
 from tests.simulation.simulator.scenarios import DIRECTORY, LONG_ROUNDS

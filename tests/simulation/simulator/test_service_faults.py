@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from hacore.daemons.worker import undetermined_outcome
+from hacore.lab.sim.checks.safety import SafetyChecker
+from hacore.lab.sim.handlers.requests import PROBE_GIVE_UP_S
+from hacore.lab.sim.state.processes import Process
 from hacore.protocol.requests import Job, Outcome
-from hacore.sim.checks.safety import SafetyChecker
-from hacore.sim.handlers.requests import PROBE_GIVE_UP_S
-from hacore.sim.state.processes import Process
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 
 

@@ -8,11 +8,11 @@ from importlib import import_module
 from types import CodeType
 
 from hacore.documents.schema import SETTINGS, Resource
+from hacore.lab.sim.faults.fault_actions import QUICK_CHECK
+from hacore.lab.sim.handlers.fence_devices import fencing_setting
+from hacore.lab.sim.state.services import MEMBERS
 from hacore.operations.jobs import JobOperations
 from hacore.operations.searches import CopySearch
-from hacore.sim.faults.fault_actions import QUICK_CHECK
-from hacore.sim.handlers.fence_devices import fencing_setting
-from hacore.sim.state.services import MEMBERS
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import untraced
 from tools.trusted_base import VERDICT_PACKAGES, build_graph, find_node_modules

@@ -15,13 +15,13 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from hacore.cli import main
-from hacore.sim.faults.fault_injection import FaultRun, assign_round_robin
-from hacore.sim.scenarios.runner import ScenarioRun
-from hacore.sim.simulator import Simulator
-from hacore.sim.trace_writer import record_in_memory, write_traces
-from hacore.trace.check.conformance import check_steps
-from hacore.trace.check.runner import check, check_merged
-from hacore.trace.check.safety import SafetyChecker
+from hacore.lab.sim.faults.fault_injection import FaultRun, assign_round_robin
+from hacore.lab.sim.scenarios.runner import ScenarioRun
+from hacore.lab.sim.simulator import Simulator
+from hacore.lab.sim.trace_writer import record_in_memory, write_traces
+from hacore.lab.trace_check.conformance import check_steps
+from hacore.lab.trace_check.runner import check, check_merged
+from hacore.lab.trace_check.safety import SafetyChecker
 from hacore.trace.merge import merge_traces
 from hacore.trace.reader import Traces, read_traces
 from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES

@@ -15,15 +15,15 @@ from click.testing import CliRunner, Result
 from hacore.cli import main
 from hacore.documents.rules import parse_rules
 from hacore.documents.schema import RESOURCES, RULES, Resource, dump
+from hacore.explain.decisions import Answer, NotInTraceError, explain_fencing, explain_move
+from hacore.explain.last_outage import explain_outage
+from hacore.explain.pending import explain_pending
+from hacore.explain.trace_history import History
+from hacore.lab.sim.operators import Operator
+from hacore.lab.sim.simulator import Simulator
+from hacore.lab.sim.trace_writer import write_traces
 from hacore.protocol.locks import agent_lock_key
 from hacore.protocol.properties import FENCE_BEFORE_RECOVER, SERVICES_GUARDED, SINGLE_OWNER
-from hacore.sim.operators import Operator
-from hacore.sim.simulator import Simulator
-from hacore.sim.trace_writer import write_traces
-from hacore.trace.explain.decisions import Answer, NotInTraceError, explain_fencing, explain_move
-from hacore.trace.explain.last_outage import explain_outage
-from hacore.trace.explain.pending import explain_pending
-from hacore.trace.history import History
 from hacore.trace.merge import merge_traces
 from hacore.trace.reader import Traces, read_traces
 from tests.simulation.tracing import traced_in_long_tests

@@ -18,11 +18,11 @@ from hacore.api.traces import Explainer
 from hacore.cli import main
 from hacore.documents.schema import STATUS, Resource
 from hacore.errors import NotFoundError
-from hacore.history.entries import DAY_S, FAILOVERS, MAX_BYTES
-from hacore.history.storage import ClusterHistory, append, read_history
-from hacore.sim.operators import Operator
-from hacore.sim.simulator import Simulator
-from hacore.trace.explain.decisions import Answer
+from hacore.explain.decisions import Answer
+from hacore.explain.history.entries import DAY_S, FAILOVERS, MAX_BYTES
+from hacore.explain.history.storage import ClusterHistory, append, read_history
+from hacore.lab.sim.operators import Operator
+from hacore.lab.sim.simulator import Simulator
 from hacore.trace.incident_files import copy_traces
 from tests.simulation.recorded_history import record_history
 from tests.simulation.trace.test_explain import SERVICES, Action, give_command, lose_store

@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
+from hacore.explain.decisions import NotInTraceError, explain_fencing, explain_move
+from hacore.explain.last_outage import explain_outage
+from hacore.explain.pending import explain_pending
+from hacore.explain.trace_history import History
+from hacore.lab.sim.simulator import Simulator
 from hacore.protocol.locks import MANAGER_LOCK_KEY
-from hacore.sim.simulator import Simulator
-from hacore.trace.explain.decisions import NotInTraceError, explain_fencing, explain_move
-from hacore.trace.explain.last_outage import explain_outage
-from hacore.trace.explain.pending import explain_pending
-from hacore.trace.history import History
 from hacore.trace.merge import merge_traces
 from hacore.trace.reader import read_traces
 from tests.simulation.trace.test_explain import SERVICES, simulate

@@ -9,12 +9,12 @@ from click.testing import CliRunner
 
 from hacore.cli import main
 from hacore.documents.schema import Resource
-from hacore.sim.faults.fault_injection import FaultRun, assign_round_robin
-from hacore.sim.operators import Operator
-from hacore.sim.simulator import Simulator
-from hacore.sim.trace_writer import write_traces
-from hacore.trace.check.refinement import SpecTrace, find_services, to_spec_trace
-from hacore.trace.check.runner import check
+from hacore.lab.sim.faults.fault_injection import FaultRun, assign_round_robin
+from hacore.lab.sim.operators import Operator
+from hacore.lab.sim.simulator import Simulator
+from hacore.lab.sim.trace_writer import write_traces
+from hacore.lab.trace_check.refinement import SpecTrace, find_services, to_spec_trace
+from hacore.lab.trace_check.runner import check
 from hacore.trace.merge import merge_traces
 from hacore.trace.reader import Traces, read_traces
 from model_check.tla import tlc

@@ -20,15 +20,15 @@ from hacore.config.directory import create
 from hacore.config.machine import open_store
 from hacore.documents.schema import RESOURCES, Resource, Status, lrm_of, resources_of, status_of
 from hacore.drivers.stores import Store
+from hacore.lab.local import overlap_detector
+from hacore.lab.local.demo import SERVICES
+from hacore.lab.local.emulated_host import NODE_VARIABLE
+from hacore.lab.local.timeline import Timeline
+from hacore.lab.trace_check.runner import check
 from hacore.linux.process_tree import descendants
-from hacore.local import overlap_detector
-from hacore.local.demo import SERVICES
-from hacore.local.emulated_host import NODE_VARIABLE
-from hacore.local.timeline import Timeline
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.protocol.requests import Committed, Snapshot
 from hacore.runtime.standby_mux import is_daemon
-from hacore.trace.check.runner import check
 
 ROOT = Path(__file__).parents[3]
 MAX_WAIT_S = 90.0

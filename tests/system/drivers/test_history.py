@@ -10,12 +10,12 @@ import pytest
 
 from hacore.drivers.stores import Store
 from hacore.drivers.stores.etcd import EtcdStore
-from hacore.history.entries import MAX_BYTES, SERVICES, Entry
-from hacore.history.observer import DaemonObserver
-from hacore.history.storage import append, read_history
+from hacore.explain.history.entries import MAX_BYTES, SERVICES, Entry
+from hacore.explain.history.observer import DaemonObserver
+from hacore.explain.history.storage import append, read_history
 from hacore.protocol.requests import EmitEvent
-from hacore.runtime import history
-from hacore.runtime.history import HistoryWriter
+from hacore.reports import history
+from hacore.reports.history import HistoryWriter
 from tests.support.etcd.member import needs_etcd, one_member, wait_for_answer
 from tests.support.store_locations import MAX_WAIT_S, StoreLocation, becomes_true, committed_revision, read_snapshot
 

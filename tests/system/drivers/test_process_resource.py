@@ -14,8 +14,8 @@ from hacore.drivers.services.execution import service_processes
 from hacore.drivers.services.types.process import ProcessDriver
 from hacore.linux import process_search, procfs
 from hacore.linux.control_group import ControlGroup
-from hacore.runtime import service_logs
-from hacore.runtime.service_logs import cap_logs
+from hacore.reports import service_logs
+from hacore.reports.service_logs import cap_logs
 from hacore.testing.calls import ServiceCalls
 from tests.support.needs import needs
 from tests.support.read_only_directory import make_read_only

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from hacore.config.directory import store_path
+from hacore.lab.local.demo import TIMING
 from hacore.linux.process_lock import lock_holder_pid
-from hacore.local.demo import TIMING
 from tests.support.clusters.process_cluster import (
     MAX_WAIT_S,
     ROOT,

@@ -11,11 +11,11 @@ import pytest
 from click.testing import CliRunner
 
 from hacore.cli import main
-from hacore.local import demo, overlap_detector
-from hacore.local.demo import NODES, SERVICES, Demo, FaultResult
-from hacore.local.narration import narrate
-from hacore.trace.explain.decisions import explain_fencing, explain_move
-from hacore.trace.history import History
+from hacore.explain.decisions import explain_fencing, explain_move
+from hacore.explain.trace_history import History
+from hacore.lab.local import demo, overlap_detector
+from hacore.lab.local.demo import NODES, SERVICES, Demo, FaultResult
+from hacore.lab.local.narration import narrate
 from hacore.trace.merge import merge_traces
 from hacore.trace.reader import read_traces
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT, Event, kill_processes

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from hacore.documents.schema import SETTINGS, settings_of
+from hacore.lab.local.demo import TIMING
 from hacore.linux.clock import now_s
-from hacore.local.demo import TIMING
 from hacore.protocol.requests import CollectPowerOutcomes, Document, PowerOff, Snapshot
 from hacore.protocol.timing import Timing
 from hacore.runtime import fencing

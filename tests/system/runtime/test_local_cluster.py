@@ -20,7 +20,7 @@ ROOT = Path(__file__).parents[3]
 CLUSTER_SOURCE = """
 import sys
 from pathlib import Path
-from hacore.local.cluster import LocalCluster
+from hacore.lab.local.cluster import LocalCluster
 from hacore.api.local_control import LocalClusterError
 
 directory, init, *nodes = sys.argv[1:]

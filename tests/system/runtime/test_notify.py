@@ -8,8 +8,8 @@ import pytest
 
 from hacore.config.machine import CONFIG_NAME
 from hacore.protocol.requests import EmitEvent
-from hacore.runtime import notify
-from hacore.runtime.notify import Notifier
+from hacore.reports import notify
+from hacore.reports.notify import Notifier
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster
 
 

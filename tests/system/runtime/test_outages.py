@@ -12,8 +12,8 @@ import pytest
 
 from hacore.config.directory import read_settings, store_path, timing_of
 from hacore.config.machine import CONFIG_NAME
+from hacore.lab.local.demo import TIMING
 from hacore.linux.procfs import children
-from hacore.local.demo import TIMING
 from hacore.protocol.requests import Committed
 from hacore.runtime.standby_mux import is_waiting_spare
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster

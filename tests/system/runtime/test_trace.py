@@ -11,14 +11,14 @@ from pathlib import Path
 
 import pytest
 
+from hacore.lab.local.timeline import Timeline
+from hacore.lab.trace_check.runner import check
 from hacore.linux.process_tree import descendants
-from hacore.local.timeline import Timeline
 from hacore.protocol.requests import EmitEvent, PowerOff
 from hacore.protocol.table import Table
 from hacore.protocol.tables import TABLES
 from hacore.protocol.timing import Timing
 from hacore.trace import recorder
-from hacore.trace.check.runner import check
 from hacore.trace.reader import read_traces
 from hacore.trace.recorder import Trace
 from tests.support.clusters.process_cluster import Event, ProcessCluster

@@ -7,9 +7,9 @@ import pytest
 from hacore.api.events.explanations import explain_event, explain_present
 from hacore.api.events.index import Event, TraceIndex, TraceSummary, list_recorded_events
 from hacore.api.store_access import connect_store
-from hacore.history.storage import read_history
-from hacore.trace.explain.decisions import explain_fencing
-from hacore.trace.history import History
+from hacore.explain.decisions import explain_fencing
+from hacore.explain.history.storage import read_history
+from hacore.explain.trace_history import History
 from hacore.trace.merge import merge_traces
 from hacore.trace.reader import read_traces
 from hacore.web.playback import play_failover

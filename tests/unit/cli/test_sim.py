@@ -10,11 +10,11 @@ import pytest
 from click.testing import CliRunner, Result
 
 from hacore.cli import main, sim_faults
+from hacore.lab.sim.faults import targeted_faults
+from hacore.lab.sim.faults.fault_injection import FaultInjector
+from hacore.lab.sim.scenarios import runner as scenario_runner
 from hacore.protocol.properties import SINGLE_OWNER
 from hacore.protocol.tables import TABLES
-from hacore.sim.faults import targeted_faults
-from hacore.sim.faults.fault_injection import FaultInjector
-from hacore.sim.scenarios import runner as scenario_runner
 from tests.simulation.daemons.weakened_variants import RECOVER_WITHOUT_FENCE
 from tests.simulation.simulator.make_scenario import write_scenario
 

@@ -2,8 +2,8 @@
 
 import pytest
 
+from hacore.explain.wording import NEGATIONS, explain_row
 from hacore.protocol.tables import TABLES
-from hacore.trace.explain.wording import NEGATIONS, explain_row
 
 ROWS = {row.id: row for table in TABLES.values() for row in table.rows}
 

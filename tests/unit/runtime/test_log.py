@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from hacore.runtime.log import ERROR, INFO, NOTICE, WARNING, format_event, severity
+from hacore.reports.log import ERROR, INFO, NOTICE, WARNING, format_event, severity
 from tests.support.clusters.process_cluster import ROOT
 
 LOG_EVENT_SOURCE = """
 from hacore.protocol.requests import EmitEvent
 from hacore.linux.background_writer import BackgroundWriter
-from hacore.runtime.log import Log
+from hacore.reports.log import Log
 background = BackgroundWriter()
 Log("crm", background).log_event(EmitEvent("node_state", {"node": "beta", "from": "unknown", "to": "fence"}))
 background.finish(20)

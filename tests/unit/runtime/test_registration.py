@@ -11,12 +11,12 @@ from hacore.config.directory import create
 from hacore.config.machine import open_store
 from hacore.documents.schema import dump
 from hacore.drivers.stores import Store
+from hacore.lab.trace_check.runner import check
 from hacore.linux.hardware_ids import read_firmware_id, read_mac_addresses
 from hacore.manager.registration import Machine, MachineRefusedError, Registration
 from hacore.protocol.requests import Committed, Conflict, Read, Snapshot, Transact, Unavailable
 from hacore.protocol.timing import Timing
 from hacore.runtime.registration import NodeStore, identify_machine, try_to_register
-from hacore.trace.check.runner import check
 from hacore.trace.recorder import Trace
 
 ORIGINAL = Machine("first boot", "alpha", "uuid", ["a", "b"], "/etc/hacore")

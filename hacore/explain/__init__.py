@@ -1,0 +1,1 @@
+"""Sentences about the cluster's state: what is wrong now, what has happened, and why."""

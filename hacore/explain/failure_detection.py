@@ -1,0 +1,346 @@
+"""Find failures of a node in a trace: which assumption of a healthy node failed, and when.
+
+On a healthy node, each daemon runs a round at least every ``heartbeat_s``, the store and the multiplexer answer within
+``call_timeout_s``, and processes end only on request. A call to a slow store may take ``max_call_s``. A gap between two
+lines of one process that is longer than this by more than ``call_timeout_s`` is a pause.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass
+from itertools import pairwise
+
+from hacore.documents.validation import DocumentFilter
+from hacore.explain.clock_drift import find_clock_drift
+from hacore.explain.trace_history import History
+from hacore.explain.wording import join_names
+from hacore.protocol.locks import UNKNOWN_OWNER, Lock, agent_lock_key
+from hacore.protocol.requests import Document, Snapshot
+from hacore.protocol.tables import TABLES
+from hacore.protocol.timing import Timing
+from hacore.trace.merge import TimedLine
+from hacore.trace.reader import Line
+
+DAEMON_LABELS = {"lrm": "LRM", "crm": "CRM", "watchdog": "multiplexer"}
+SIMULTANEOUS_S = 1.5
+"""Processes that stop responding within this time have the same cause."""
+SLOW_CALL_FRACTION = 0.5
+"""A call that takes more than this part of its timeout counts as slow."""
+
+
+ASSUMPTIONS = {
+    "quorum": "the store, which answered no node: it had no quorum",
+    "store": "the connection to the store",
+    "latency": "the store's latency",
+    "slow": "the store's latency, although it answered in time",
+    "pause": "a process that was paused",
+    "killed": "a process that was killed or crashed",
+    "silent": "a process that stopped responding",
+    "multiplexer": "the watchdog multiplexer",
+    "document": "an invalid document in the store",
+    "clock": "a clock",
+    "power": "the node's power",
+    "machine": "the whole machine",
+    "shutdown": "nothing: the node was shut down",
+    "operator": "nothing that hacore noticed: an operator requested the fencing",
+}
+"""What may fail on a node: by kind, the text that follows "What failed first:"."""
+HARMLESS_KINDS = frozenset({"slow"})
+
+
+@dataclass(frozen=True, slots=True)
+class FailedAssumption:
+    """An assumption that failed: its kind, when it began to fail, a description, and the lines that show it."""
+
+    kind: str
+    """A key of :data:`ASSUMPTIONS`."""
+    at: float
+    text: str
+    lines: tuple[str, ...]
+
+
+def find_failed_assumptions(history: History, node: str, begin: float, end: float) -> list[FailedAssumption]:
+    """Return all failures on a node between two times, in order. Clocks are not checked: see :func:`check_clock`."""
+    pairs = {
+        daemon: [(one, other) for one, other in pairwise(moments) if other.at > begin and one.at < end]
+        for daemon in ("lrm", "crm")
+        if (moments := [moment for moment in history.by_daemon.get((node, daemon), []) if moment.line.worker is None])
+    }
+    found = [*_silences(history, node, begin, end), *_power_losses(history, node, begin, end), *_refusals(node, pairs)]
+    found += [
+        *_pauses(history, node, pairs),
+        *_failed_calls(history, node, [moment for each in pairs.values() for moment in each]),
+    ]
+    return sorted(found, key=lambda failure: failure.at)
+
+
+def find_invalid_documents(history: History, node: str, begin: float, end: float) -> list[FailedAssumption]:
+    """Return the invalid documents that the node's LRM read between two times, and cannot work without."""
+    documents, lock_key, found = DocumentFilter(), agent_lock_key(node), dict[str, FailedAssumption]()
+    for moment in history.by_daemon.get((node, "lrm"), []):
+        line = moment.line
+        if line.read_revision < 0 or not begin <= moment.at <= end:
+            continue
+        read = {key: Document(**document) for key, document in line.answer("Snapshot")["documents"].items()}
+        snapshot = documents.apply(Snapshot(read, line.read_revision))
+        reasons = {part.key: part.reason for part in documents.invalid_parts if part.blocks}
+        if Lock.from_document(snapshot[lock_key]).owner == UNKNOWN_OWNER:
+            reasons[lock_key] = "it names no owner"
+        for key, reason in reasons.items():
+            text = f"the document {key} was invalid ({reason})"
+            found.setdefault(key, FailedAssumption("document", moment.at, text, (line.place,)))
+    return list(found.values())
+
+
+def check_clock(history: History, node: str, begin: float, end: float) -> Iterator[FailedAssumption]:
+    """Yield a failure if the node's clock ran too fast or too slow."""
+    if found := find_clock_drift(history, node, begin, end):
+        yield FailedAssumption("clock", found.at, found.text, found.lines)
+
+
+# ----------------------------------------------------------------------------------------------- the store's answers
+
+
+@dataclass(frozen=True, slots=True)
+class _Call:
+    """A call to the store that was answered late or not at all."""
+
+    begin: TimedLine
+    end: TimedLine
+    error: str
+    """Why there was no answer; "" if it was late."""
+
+    @property
+    def took_s(self) -> float:
+        return self.end.at - self.begin.at
+
+    @property
+    def request(self) -> str:
+        return self.end.line.request
+
+
+def _failed_calls(history: History, node: str, pairs: list[tuple[TimedLine, TimedLine]]) -> Iterator[FailedAssumption]:
+    """Yield one failure for each series of failed or slow calls to the store.
+
+    A read that succeeds does not end a series of failed writes, because a store may answer reads but refuse writes.
+    """
+    run: list[_Call] = []
+    for one, other in sorted(pairs, key=lambda pair: pair[1].at):
+        if other.line.request in {"Read", "Transact"}:
+            timing = _timing_at(history, other)
+            timeout_s, longest_s = timing.call_timeout_s, timing.max_call_s + timing.call_timeout_s
+            refused = other.line.answer("Unavailable")
+            call = _Call(one, other, "" if refused is None else refused["reason"] or "for no reason")
+            if call.error or SLOW_CALL_FRACTION * timeout_s < call.took_s <= longest_s:
+                run.append(call)
+            elif call.took_s <= timeout_s and call.request in {earlier.request for earlier in run}:
+                yield _describe_calls(history, node, run)
+                run = []
+    if run:
+        yield _describe_calls(history, node, run)
+
+
+def _describe_calls(history: History, node: str, run: list[_Call]) -> FailedAssumption:
+    failed, answered = [call for call in run if call.error], [call for call in run if not call.error]
+    begin, end = run[0].begin.at, run[-1].end.at
+    lines = tuple(dict.fromkeys(call.end.line.place for call in (run[0], run[-1])))
+    slowest_s = max((call.took_s for call in answered), default=0.0)
+    if not failed:
+        text = f"the store answered {node} late: after up to {slowest_s:.2f} s"
+        return FailedAssumption("slow", begin, text, lines)
+    asks = {call.request for call in failed}
+    noun = "write" if asks == {"Transact"} else "call"
+    calls = f"{len(failed)} {noun}{'s' * (len(failed) > 1)} failed within {end - begin:.2f} s ({failed[0].error})"
+    if answered:
+        text = f"the store answered {node} late or not at all: {calls}, others after up to {slowest_s:.2f} s"
+        return FailedAssumption("latency", begin, text, lines)
+    answered_nodes, failed_nodes = _compare_other_nodes(
+        history, node, asks, (begin, failed[0].end.at if len(failed) > 1 else begin, end)
+    )
+    if answered_nodes or not failed_nodes:
+        meanwhile = f", while it answered {join_names(answered_nodes)}" if answered_nodes else ""
+        return FailedAssumption("store", begin, f"the store did not answer {node}: {calls}{meanwhile}", lines)
+    return FailedAssumption(
+        "quorum", begin, f"the store answered no node: on {node}, {calls}, as on {join_names(failed_nodes)}", lines
+    )
+
+
+def _compare_other_nodes(
+    history: History, node: str, asks: Collection[str], times: tuple[float, float, float]
+) -> tuple[list[str], list[str]]:
+    """Return the other nodes that got answers to such calls after the first failure, and those that got none."""
+    answered_nodes, failed_nodes = set[str](), set[str]()
+    begin, failed, end = times
+    for other, daemon in history.by_daemon:
+        if other != node and daemon in {"lrm", "crm"}:
+            for moment in history.between(other, daemon, begin, end):
+                if begin < moment.at and moment.line.request in asks:
+                    if moment.line.answer("Unavailable") is not None:
+                        failed_nodes.add(other)
+                    elif moment.at > failed:
+                        answered_nodes.add(other)
+    return sorted(answered_nodes), sorted(failed_nodes - answered_nodes)
+
+
+def _timing_at(history: History, moment: TimedLine) -> Timing:
+    """Return the timing of the line's process, or that of another one if the process's first line is missing."""
+    runs = (history.run_by_line[moment.line.place], *history.traces.process_runs)
+    return next((run.timing for run in runs if run.timing), Timing())
+
+
+# -------------------------------------------------------------------------------------------- pauses and refusals
+
+
+def _refusals(node: str, pairs: dict[str, list[tuple[TimedLine, TimedLine]]]) -> Iterator[FailedAssumption]:
+    """Yield one failure for each series of requests that the multiplexer refused the LRM."""
+    run: list[TimedLine] = []
+    asked = [other for _, other in pairs.get("lrm", []) if other.line.request in {"OpenWatchdog", "KeepAlive"}]
+    for moment, following in pairwise([*asked, None]):
+        assert moment is not None
+        if moment.line.answer("Refused") is not None:
+            run.append(moment)
+        if run and (following is None or following.line.answer("Refused") is None):
+            reason, often = run[0].line.answer("Refused")["reason"], f", {len(run)} times" if len(run) > 1 else ""
+            lines = tuple(dict.fromkeys(moment.line.place for moment in (run[0], run[-1])))
+            yield FailedAssumption(
+                "multiplexer", run[0].at, f"the multiplexer refused the LRM of {node} ({reason}){often}", lines
+            )
+            run = []
+
+
+def _pauses(
+    history: History, node: str, pairs: dict[str, list[tuple[TimedLine, TimedLine]]]
+) -> Iterator[FailedAssumption]:
+    """Yield the pauses of the LRM and the CRM; one failure if both were paused at the same time."""
+    gaps = {daemon: [pair for pair in found if _is_gap(history, *pair)] for daemon, found in pairs.items()}
+    for one, other in gaps.get("lrm", []):
+        simultaneous = [pair for pair in gaps.get("crm", []) if abs(pair[1].at - other.at) < SIMULTANEOUS_S]
+        subject = f"everything on {node}" if simultaneous else f"the LRM of {node}"
+        yield _make_pause(subject, [(one, other), *simultaneous])
+        gaps["crm"] = [pair for pair in gaps.get("crm", []) if pair not in simultaneous]
+    for pair in gaps.get("crm", []):
+        yield _make_pause(f"the CRM of {node}", [pair])
+
+
+def _make_pause(subject: str, pairs: list[tuple[TimedLine, TimedLine]]) -> FailedAssumption:
+    one, other = pairs[0]
+    lines = tuple(moment.line.place for pair in pairs for moment in pair)
+    return FailedAssumption(
+        "pause", one.at, f"{subject} was paused: it did nothing for {other.at - one.at:.2f} s", lines
+    )
+
+
+def _is_gap(history: History, one: TimedLine, other: TimedLine) -> bool:
+    if history.run_by_line[other.line.place] is not history.run_by_line[one.line.place]:
+        return False
+    if other.line.request in {"FindResetReasons", "KillServices", "EndOrphans"}:  # they wait for other processes
+        return False
+    timing = _timing_at(history, other)
+    waits_s = {"PendingSignals": timing.heartbeat_s, "Read": timing.max_call_s, "Transact": timing.max_call_s}
+    max_wait_s = waits_s.get(other.line.request, timing.call_timeout_s) if other.line.request else 0.0
+    return other.at - one.at - max_wait_s > timing.call_timeout_s
+
+
+# ---------------------------------------------------------------------------------------------------------- silence
+
+
+def _silences(history: History, node: str, begin: float, end: float) -> Iterator[FailedAssumption]:
+    """Yield the processes that were killed or stopped responding; one failure for those that did so simultaneously."""
+    silent = sorted(_silent_processes(history, node, begin, end), key=lambda entry: entry[0].at)
+    if _has_machine_ended(history, node, silent):
+        lasts = [last for last, _ in silent]
+        places = tuple(moment.line.place for pair in silent for moment in pair if moment)
+        yield FailedAssumption("machine", max(last.at for last in lasts), describe_reboot(node), places)
+        return
+    while silent:
+        group = [entry for entry in silent if entry[0].at - silent[0][0].at < SIMULTANEOUS_S]
+        silent = silent[len(group) :]
+        restarts = [next_ for _, next_ in group if next_ is not None and next_.at < end]
+        lasts = [last for last, _ in group]
+        places = tuple(moment.line.place for moment in (*lasts, *restarts))
+        yield FailedAssumption(
+            "killed" if restarts else "silent", lasts[0].at, _describe_silence(node, lasts, restarts), places
+        )
+
+
+def _has_machine_ended(history: History, node: str, silent: list[tuple[TimedLine, TimedLine | None]]) -> bool:
+    """Return whether LRM and CRM ended together with their boot, and no emulated hardware shows more."""
+    ended = [last for last, following in silent if following and following.line.boot != last.line.boot]
+    if not {"lrm", "crm"} <= {last.line.daemon for last in ended} or history.node_ends(node):
+        return False
+    first = ended[0]
+    moments = (moment for daemon in DAEMON_LABELS for moment in history.by_daemon.get((node, daemon), []))
+    last_at = max(moment.at for moment in moments if moment.line.boot == first.line.boot)
+    return last_at - silent[0][0].at < _timing_at(history, first).heartbeat_s + SIMULTANEOUS_S
+
+
+def describe_reboot(node: str) -> str:
+    return f"the whole machine went down (power loss, crash or reset): {node} came back with a new boot id"
+
+
+def _describe_silence(node: str, lasts: list[TimedLine], restarts: list[TimedLine]) -> str:
+    names = f"{join_names([f'the {DAEMON_LABELS[last.line.daemon]}' for last in lasts])} of {node}"
+    if restarts:
+        verb = "was" if len(lasts) == 1 else "were"
+        return f"{names} {verb} killed or crashed, and restarted {restarts[0].at - lasts[0].at:.2f} s later"
+    if len(lasts) == len(DAEMON_LABELS):
+        return describe_silent_node(node)
+    return f"{names} stopped responding (frozen or killed)"
+
+
+def describe_silent_node(node: str) -> str:
+    return f"all daemons of {node} stopped responding at once: the machine hung, or they were frozen or killed"
+
+
+def _silent_processes(
+    history: History, node: str, begin: float, end: float
+) -> Iterator[tuple[TimedLine, TimedLine | None]]:
+    """Yield the last line of each process that did not exit cleanly, and the first line of its successor, if any."""
+    for daemon in DAEMON_LABELS:
+        moments = history.by_daemon.get((node, daemon), [])
+        for one, other in pairwise([*moments, None]):
+            if one is not None and begin <= one.at < end and _has_stopped_responding(history, one, other, end):
+                yield one, other
+
+
+def _has_stopped_responding(history: History, one: TimedLine, other: TimedLine | None, end: float) -> bool:
+    run = history.run_by_line[one.line.place]
+    if (other is not None and history.run_by_line[other.line.place] is run) or has_exited_cleanly(history, one.line):
+        return False
+    if other is not None and other.at < end:
+        return True
+    if one.line.daemon == "watchdog":  # without requests it writes no lines
+        others = [history.by_daemon.get((one.line.node, daemon), []) for daemon in ("lrm", "crm")]
+        if any(one.at + SIMULTANEOUS_S < moment.at < end for moments in others for moment in moments):
+            return False
+    return end - one.at > silence_limit_s(history, one)
+
+
+def silence_limit_s(history: History, moment: TimedLine) -> float:
+    """Return how long a healthy process may write no line."""
+    timing = _timing_at(history, moment)
+    return 2 * timing.heartbeat_s + timing.call_timeout_s + timing.max_call_s
+
+
+def has_exited_cleanly(history: History, line: Line) -> bool:
+    """Return whether the process exited in a final state, or, as a multiplexer, without clients."""
+    lines = [other for other in history.run_by_line[line.place].lines if other.row.startswith(f"{line.daemon}.")]
+    if not lines:
+        return line.daemon == "watchdog"
+    state = TABLES[line.daemon].states_by_name.get(lines[-1].fields["to"])
+    return bool(state and (state.final or (line.daemon == "watchdog" and state.name == "closed")))
+
+
+def _power_losses(history: History, node: str, begin: float, end: float) -> Iterator[FailedAssumption]:
+    for moment in history.node_ends(node):
+        event = moment.line.fields["event"]
+        if begin <= moment.at <= end and event != "watchdog_reset":
+            by_daemon = [history.by_daemon.get((node, daemon), []) for daemon in ("lrm", "crm")]
+            lasts = [last for moments in by_daemon if (last := history.last_before(moments, moment.at))]
+            if lasts and all(has_exited_cleanly(history, last.line) for last in lasts):
+                yield FailedAssumption("shutdown", moment.at, f"{node} was shut down cleanly", (moment.line.place,))
+            else:
+                alternative = ", or its init process died" if event == "node_died" else " or was switched off"
+                text = f"{node} lost its power{alternative} ({event})"
+                yield FailedAssumption("power", moment.at, text, (moment.line.place,))

@@ -1,0 +1,193 @@
+"""Derive entries from a master's transaction: what has changed, by which rows, and why."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from hacore.documents.rules import NodeCheck, StartOrder, describe_rule, rules_of
+from hacore.documents.schema import STATUS, Command, commands_of, lrm_of
+from hacore.documents.service_problems import find_last_reason
+from hacore.documents.validation import DocumentFilter, valid_value
+from hacore.explain.history.entries import MOVING_STATES, Entry, TimeOfDay, shorten
+from hacore.manager.node_checks import read_checks
+from hacore.manager.registration import machine_of
+from hacore.protocol.locks import heartbeat_key
+from hacore.protocol.requests import JSON, RowDecision, Snapshot
+from hacore.protocol.table import Row
+from hacore.protocol.tables import TABLES
+
+MAX_SERVICES = 100
+"""How many services with the same decision share an entry."""
+
+FiredRows = Sequence[tuple[Row, frozenset[str]]]
+"""Rows, each with the recorded facts that held."""
+
+
+class SubjectChange(NamedTuple):
+    """What one transaction of a master has changed in a service, a node or the disarm request."""
+
+    table: str
+    subject: str
+    rows: FiredRows
+    before: Mapping[str, Any]
+    after: Mapping[str, Any]
+    """A service's record, or {"state": ...} of a node."""
+
+
+def list_changes(decisions: Iterable[RowDecision], before: JSON, after: JSON) -> Iterator[SubjectChange]:
+    """Yield the changes between two valid values of the manager status, with the rows that led to them."""
+    rows: dict[tuple[str, str], list[tuple[Row, frozenset[str]]]] = {}
+    for decision in decisions:
+        table = decision.row.partition(".")[0]
+        if row := TABLES[table].by_id.get(decision.row):
+            rows.setdefault((table, decision.subject), []).append((row, frozenset(decision.facts)))
+    for (table, subject), fired in rows.items():
+        old, new = (_get_state(status or {}, table, subject) for status in (before, after))
+        yield SubjectChange(table, subject, tuple(fired), old, new)
+
+
+def _get_state(status: Mapping[str, Any], table: str, subject: str) -> Mapping[str, Any]:
+    if table == "service":
+        record: Mapping[str, Any] = status.get("services", {}).get(subject, {})
+        return record
+    if table == "node":
+        return {"state": status.get("nodes", {}).get(subject, "unknown")}
+    return status.get("disarm") or {"state": "armed"}
+
+
+class Decision(NamedTuple):
+    """A transaction of a master: the documents that it had read, the rows that fired, and the new status."""
+
+    seen: Snapshot
+    rows: Sequence[RowDecision]
+    status: JSON
+
+    def describe(self, base: Entry, fencing_causes: dict[str, str]) -> Iterator[Entry]:
+        """Yield the entries, with the time, host and revision of ``base``.
+
+        ``fencing_causes`` is kept between calls, because a node may be marked after its services.
+        """
+        snapshot = DocumentFilter().apply(self.seen)
+        before, after = snapshot[STATUS].value or {}, valid_value(STATUS, self.status)
+        if (previous := before.get("master", "")) != base.host:
+            yield replace(base, event="master_changed", node=base.host, about={"previous": shorten(previous)})
+        changes = list(filter(_is_visible, list_changes(self.rows, before, after)))
+        services = [change for change in changes if change.table == "service"]
+        for change in services:
+            if cause := _explain_fencing(change, snapshot):
+                fencing_causes[_get_source(change)] = cause
+        for change in changes:
+            if change.table == "node":
+                yield _describe_node(base, change, snapshot, fencing_causes)
+        yield from _describe_services(base, services, snapshot)
+
+
+def _describe_node(base: Entry, change: SubjectChange, snapshot: Snapshot, fencing_causes: dict[str, str]) -> Entry:
+    node, about, since_s = change.subject, _describe_states(change), 0.0
+    if change.after["state"] == "fence":
+        machine = machine_of(snapshot, node)
+        absence = "was shut down" if lrm_of(snapshot, node).mode == "shutdown" else "stopped responding"
+        about["cause"] = shorten(fencing_causes.get(node, f"after it {absence}"))
+        about["boot"] = shorten(machine.instance.partition("/")[0]) if machine else ""
+        with suppress(msgspec.ValidationError, LookupError, TypeError):
+            since_s = msgspec.convert(snapshot[heartbeat_key(node)].value["at_s"], TimeOfDay)
+    if "fence" in _list_states(change):
+        fencing_causes.pop(node, None)
+    return replace(base, event="node_state", node=node, about=about, rows=_dump_rows(change), since_s=since_s)
+
+
+def _describe_services(base: Entry, changes: Iterable[SubjectChange], snapshot: Snapshot) -> Iterator[Entry]:
+    """Yield one entry for all services with the same change and the same reasons."""
+    groups: dict[bytes, tuple[Entry, list[str]]] = {}
+    for change in changes:
+        node, about = _get_source(change), _describe_states(change)
+        if change.after["node"] != node:
+            about["moved_to"] = change.after["node"]
+        if cause := _explain_move(change, snapshot):
+            about["cause"] = shorten(cause)
+        entry = replace(base, event="service_state", node=node, about=about, rows=_dump_rows(change))
+        groups.setdefault(msgspec.json.encode(entry), (entry, []))[1].append(change.subject)
+    for entry, sids in groups.values():
+        yield from (replace(entry, services=sids[at : at + MAX_SERVICES]) for at in range(0, len(sids), MAX_SERVICES))
+
+
+def _get_source(change: SubjectChange) -> str:
+    return str((change.before or change.after)["node"])
+
+
+def _list_states(change: SubjectChange) -> list[str]:
+    """Return the states through which the rows have led, as operators see them."""
+    names = TABLES[change.table].public_names
+    return [names[change.rows[0][0].state], *(names[row.target] for row, _ in _list_visible_rows(change))]
+
+
+def _list_visible_rows(change: SubjectChange) -> FiredRows:
+    names = TABLES[change.table].public_names
+    return [(row, facts) for row, facts in change.rows if names[row.state] != names[row.target]]
+
+
+def _is_visible(change: SubjectChange) -> bool:
+    has_moved = change.before.get("node") != change.after.get("node") and bool(change.before)
+    return bool(change.after) and (has_moved or bool(_list_visible_rows(change)))
+
+
+def _describe_states(change: SubjectChange) -> dict[str, str]:
+    states = _list_states(change)
+    return {"from": states[0], "to": states[-1]} | ({"via": " ".join(states[1:-1])} if states[1:-1] else {})
+
+
+def _dump_rows(change: SubjectChange) -> list[tuple[str, list[str]]]:
+    rows = [(row, facts) for row, facts in change.rows if row.state != row.target] or change.rows
+    return [(row.id, sorted(facts)) for row, facts in rows]
+
+
+def _explain_fencing(change: SubjectChange, snapshot: Snapshot) -> str:
+    """Return why a service has begun to wait for a fencing; "" if it has not, or if its node has stopped responding."""
+    facts = next((facts for row, facts in _list_visible_rows(change) if row.target == "fence"), None)
+    if facts is None:
+        return ""
+    if "FENCE_IF_STUCK" in facts:
+        return f"because {change.subject} could not be stopped there (--fence-if-stuck)"
+    is_requested = any(command.text == f"fence {_get_source(change)}" for command in commands_of(snapshot).queue)
+    return "because an operator requested it" if is_requested else ""
+
+
+def _explain_move(change: SubjectChange, snapshot: Snapshot) -> str:
+    """Return why the master begins to move a service; "" if it does not, or if only the rows show why."""
+    row, facts = change.rows[-1]
+    if not (target := change.after.get("target")) or row.target not in MOVING_STATES - {"fence"}:
+        return ""
+    sid, source = change.subject, change.after["node"]
+    if not facts.isdisjoint({"MIGRATE_REQUESTED", "RELOCATE_REQUESTED"}):
+        return _explain_command(sid, target, commands_of(snapshot).queue)
+    if "START_FAILED" in facts:
+        reason = find_last_reason(snapshot, sid, source).removeprefix(f"{sid}: ")
+        return f"its start failed on {source}" + (f": {reason}" if reason else "")
+    if "IN_MAINTENANCE" in facts:
+        return f"{source} was in maintenance"
+    return "; ".join(list_placement_reasons(sid, change.before, target, snapshot))
+
+
+def _explain_command(sid: str, target: str, queue: Sequence[Command]) -> str:
+    moved = [words[1] for command in queue if command.is_move and (words := command.text.split())[2:] == [target]]
+    if not moved:
+        return "the master evened out the load"
+    return "an operator requested it" if sid in moved else f"an operator moved {moved[-1]}, with which it must stay"
+
+
+def list_placement_reasons(sid: str, record: Mapping[str, Any], target: str, snapshot: Snapshot) -> list[str]:
+    """Return why placement may prefer ``target`` for a service: a check, the end of a maintenance, or its rules."""
+    if failed := read_checks(snapshot).find_failed(sid, record["node"]):
+        return [report.describe(name, record["node"]) for name, report in failed.items()]
+    if record.get("maintenance_node") == target:
+        return [f"the maintenance of {target} ended, and {sid} returns"]
+    return [
+        f"rule {name}: {describe_rule(rule)}"
+        for name, rule in rules_of(snapshot).items()
+        if sid in rule.resources and not rule.disable and not isinstance(rule, StartOrder | NodeCheck)
+    ]

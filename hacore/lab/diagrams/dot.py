@@ -1,0 +1,277 @@
+"""State diagrams of the tables, as source text for Graphviz.
+
+A small table is one diagram. A large one is an overview of the states that operators see, and one diagram for each of
+them, with its phases and the rows that leave it; states of other diagrams are grey stubs. Colour shows where a row
+takes effect, a dashed line ends the round, and the number before a row is its place in the order in which the rows of
+a state are tried. The same table always gives the same text.
+"""
+
+from __future__ import annotations
+
+import textwrap
+from collections.abc import Container, Iterable, Mapping, Sequence
+from graphlib import CycleError, TopologicalSorter
+from html import escape
+from itertools import pairwise
+from typing import TypeAlias
+
+import graphviz
+
+from hacore.lab.diagrams.stories import Story
+from hacore.protocol.table import ALWAYS, Row, Scope, State, Table
+
+GENERATED_NOTICE = "Generated from hacore/protocol by `hacore protocol diagram`. Change the table, not this file."
+"""In every file that is generated here."""
+
+Edges: TypeAlias = dict[tuple[str, str], list[Row]]
+
+MAX_ROWS_PER_DIAGRAM = 24
+"""A table with more rows than this is drawn in several pictures."""
+
+DECISION = "decision"
+COLOURS = {
+    DECISION: "#444444",
+    Scope.LOCAL: "#8a5a00",
+    Scope.STORE: "#0058a3",
+    Scope.DEVICE: "#b3261e",
+    Scope.SERVICE: "#00714f",
+}
+"""By where a row takes effect; apart also for the colour-blind. The last of several on one edge colours its line."""
+
+LEGEND = {
+    DECISION: "decides only",
+    Scope.LOCAL: "own memory",
+    Scope.STORE: "effect on the store",
+    Scope.DEVICE: "effect on a device",
+    Scope.SERVICE: "effect on a service",
+}
+NOTES = (
+    "Rows are tried in the order of their numbers: the first whose guard holds fires.",
+    "'!': its effect. Dashed, or 'ends': ends the round. Double border: final state.",
+    "Grey: part of another diagram.",
+)
+OVERVIEW_NOTES = (
+    "An edge names its rows.",
+    "Each state has its own diagram. Dashed: all rows end the round. Double border: final.",
+)
+STORY_NOTES = ("A box is a row that fires, with its guard and its effect ('!'). Edges name the states.",)
+GREY, LIGHT, PALE = "#777777", "#cccccc", "#f5f5f2"
+FONT = "Courier"
+"""The layout's font. All fixed-width fonts are about equally wide, so text fits whichever of them displays it."""
+LABEL_WIDTH, NODE_WIDTH, STORY_WIDTH = 30, 30, 28
+"""Characters per line, in the labels of edges, states and steps. Three steps side by side fit into 880 pixels."""
+
+
+def dot_sources(table: Table) -> dict[str, str]:
+    """The dot text of each picture of a table by the picture's name."""
+    if len(table.rows) <= MAX_ROWS_PER_DIAGRAM:
+        return {table.name: _state_diagram(table, table.name, table.states)}
+    details = {
+        f"{table.name}.{shown}": _state_diagram(table, f"{table.name}.{shown}", states)
+        for shown, states in group_states(table).items()
+        if any(table.by_state[state.name] for state in states)
+    }
+    return {table.name: _overview_diagram(table, set(details)), **details}
+
+
+def story_source(story: Story, tables: Mapping[str, Table]) -> str:
+    """The dot text of a story. Between two of its steps, an actor's edge has the state that operators see."""
+    graph = _new_graph(story.title, STORY_NOTES, {})
+    graph.attr(rankdir="TB", ranksep="0.1", nodesep="0.2")
+    last_steps: dict[str, int] = {}
+    for number, (actor, row_id, sentence) in enumerate(story.steps, 1):
+        table = tables[row_id.partition(".")[0]]
+        row, before = table.by_id[row_id], last_steps.get(actor, 0)
+        if not before:
+            graph.node(f"{actor} 0", f"<<b>{escape(actor)}</b>>", shape="plaintext", group=actor)
+        text = [escape(line) for line in textwrap.wrap(f"{number}. {sentence}", STORY_WIDTH)]
+        name = f'<font point-size="10" color="{COLOURS[effect_kind(row)]}">{row.id}</font>'
+        label = _format_paragraphs([text, [name, *_describe_row(row, STORY_WIDTH)]])
+        graph.node(f"{actor} {number}", f"<{label}>", fillcolor=PALE, color=GREY, group=actor)
+        state = f" {table.public_names[row.state]}"
+        graph.edge(f"{actor} {before}", f"{actor} {number}", state, minlen=str(number - before), color=GREY)
+        last_steps[actor] = number
+    with graph.subgraph() as headings:
+        headings.attr(rank="same")
+        for left, right in pairwise(last_steps):
+            headings.edge(f"{left} 0", f"{right} 0", style="invis")
+    return str(graph.source)
+
+
+def group_states(table: Table) -> dict[str, tuple[State, ...]]:
+    """The states by what an operator sees of them: each state that has phases, with its phases."""
+    shown = dict.fromkeys(state.public_name for state in table.states)
+    return {name: tuple(state for state in table.states if state.public_name == name) for name in shown}
+
+
+def effect_kind(row: Row) -> str:
+    """Where a row takes effect; a row that does nothing decides only."""
+    if row.effect:
+        return row.effect.scope
+    return Scope.LOCAL if row.do else DECISION
+
+
+def short_id(table: Table, row: Row) -> str:
+    """A row's id without the table's name."""
+    return row.id.removeprefix(f"{table.name}.")
+
+
+# -------------------------------------------------------------------------------------------------- whole pictures
+
+
+def _state_diagram(table: Table, name: str, states: Sequence[State]) -> str:
+    """States with all rows that leave them. Each edge out of the picture has a stub of its own, to keep it short."""
+    inside = {state.name for state in states}
+    edges = _group_edges(row for row in table.rows if row.state in inside)
+    graph = _new_graph(name, NOTES, edges)
+    if table.initial in inside:
+        _add_start(graph, table.initial)
+    for shown, members in group_states(table).items():
+        here = [state for state in members if state.name in inside]
+        with graph.subgraph(name=f"cluster_{shown}" if len(here) > 1 else None) as part:
+            if len(here) > 1:
+                part.attr(label=shown, style="rounded,filled", fillcolor=PALE, color=LIGHT, fontsize="12", margin="14")
+            for state in here:
+                loop = edges.get((state.name, state.name), [])
+                _add_node(
+                    part, state, _describe_entries(table, state, inside), _format_rows(table, loop) if loop else ""
+                )
+    for (source, target), rows in edges.items():
+        end = target if target in inside else f"{source} to {target}"
+        if end != target:
+            graph.node(end, target, color=GREY, fontcolor=GREY, style="rounded", fontsize="10")
+        _add_edge(graph, source, end, rows, _format_rows(table, rows))
+    return str(graph.source)
+
+
+def _overview_diagram(table: Table, details: Container[str]) -> str:
+    """The states that operators see, and the rows that lead from one to another."""
+    seen = {state.name: state.public_name for state in table.states}
+    edges = _group_edges((row for row in table.rows if seen[row.state] != seen[row.target]), seen)
+    graph = _new_graph(f"{table.name}: what operators see", OVERVIEW_NOTES, edges)
+    _add_start(graph, seen[table.initial])
+    for shown, members in group_states(table).items():
+        link = f"{table.name}.{shown}"
+        phases = f"{len(members)} phases" if len(members) > 1 else ""
+        _add_node(graph, table.states_by_name[shown], phases, "", **({"URL": f"{link}.svg"} if link in details else {}))
+    for (source, target), rows in edges.items():
+        names = dict.fromkeys(row.id.rpartition(".")[2] for row in rows)
+        _add_edge(graph, source, target, rows, _format_paragraphs([names]))
+    return str(graph.source)
+
+
+def _group_edges(rows: Iterable[Row], shown_names: Mapping[str, str] | None = None) -> Edges:
+    """The rows by the two states that they connect, each state by the name under which it is ``seen``."""
+    edges: Edges = {}
+    for row in rows:
+        ends = (row.state, row.target) if shown_names is None else (shown_names[row.state], shown_names[row.target])
+        edges.setdefault(ends, []).append(row)
+    return edges
+
+
+def _has_cycle(edges: Edges) -> bool:
+    """Whether some state can be left and entered again."""
+    sorter: TopologicalSorter[str] = TopologicalSorter()
+    for source, target in edges:
+        if source != target:
+            sorter.add(target, source)
+    try:
+        sorter.prepare()
+    except CycleError:
+        return True
+    return False
+
+
+def _describe_entries(table: Table, state: State, inside: Container[str]) -> str:
+    """How a state is entered from other pictures."""
+    ids = [short_id(table, row) for row in table.rows if row.target == state.name and row.state not in inside]
+    return f"entered by {', '.join(ids)}" if ids else ""
+
+
+# ------------------------------------------------------------------------------------------------------ the pieces
+
+
+def _new_graph(title: str, notes: Iterable[str], edges: Edges) -> graphviz.Digraph:
+    """An empty picture. Cycles are read from top to bottom; without them, from left to right takes less room."""
+    graph = graphviz.Digraph(title, comment=GENERATED_NOTICE)
+    kinds = {effect_kind(row) for rows in edges.values() for row in rows}
+    direction = {"rankdir": "TB", "nodesep": "0.2"} if _has_cycle(edges) else {"rankdir": "LR", "nodesep": "0.3"}
+    graph.attr(**direction, ranksep="0.5", bgcolor="white")
+    graph.attr(label=_heading(title, notes, kinds), labelloc="t", labeljust="l", fontname=FONT, fontsize="11")
+    graph.attr("node", shape="box", style="rounded,filled", fillcolor="white", fontname=FONT, fontsize="11")
+    graph.attr("edge", fontname=FONT, fontsize="10", arrowsize="0.7")
+    return graph
+
+
+def _heading(title: str, notes: Iterable[str], kinds: Container[str]) -> str:
+    """What the picture shows, and what its colours and signs mean."""
+    colours = (f'<font color="{COLOURS[each]}"><b>{text}</b></font>' for each, text in LEGEND.items() if each in kinds)
+    grey = (f'<font point-size="9" color="{GREY}">{escape(note)}</font>' for note in notes)
+    lines = (f'<font point-size="14"><b>{escape(title)}</b></font>', "   ".join(colours), *grey)
+    return f"<{_format_lines(filter(None, lines), 'left')}>"
+
+
+def _add_start(graph: graphviz.Digraph, initial: str) -> None:
+    graph.node("start", shape="point", width="0.12", color="black", fillcolor="black")
+    graph.edge("start", initial)
+
+
+def _add_node(graph: graphviz.Digraph, state: State, note: str, loop: str = "", **more: str) -> None:
+    """A state's box. It contains the labels of rows that lead back to it: beside a loop, edges would cross them."""
+    notes = [escape(line) for line in textwrap.wrap(state.sentence, NODE_WIDTH)]
+    notes += [f"<i>{escape(line)}</i>" for line in textwrap.wrap(note, NODE_WIDTH)]
+    grey = [f'<font point-size="9" color="{GREY}">{line}</font>' for line in notes]
+    label = _format_lines([f"<b>{state.name}</b>", *grey])
+    if loop:
+        rows = f"<tr><td>{label}</td></tr><hr/><tr><td>{loop}</td></tr>"
+        label = f'<table border="0" cellspacing="0" cellpadding="2">{rows}</table>'
+    peripheries = "2" if state.final else "1"
+    graph.node(state.name, f"<{label}>", peripheries=peripheries, **more)
+
+
+def _add_edge(graph: graphviz.Digraph, source: str, target: str, rows: Sequence[Row], label: str) -> None:
+    """One edge for all rows between two states; a loop is light, because most loops only wait."""
+    strongest = max((effect_kind(row) for row in rows), key=list(COLOURS).index)
+    graph.edge(
+        source,
+        target,
+        "" if source == target else f"<{label}>",
+        color=COLOURS[strongest] + ("60" if source == target else ""),
+        style="dashed" if all(row.ends_round for row in rows) else "solid",
+        tooltip="\n".join(f"{row.id}: {row.guard}" for row in rows),
+    )
+
+
+def _format_lines(lines: Iterable[str], align: str = "center") -> str:
+    """Lines one below the other, each in its own cell: Graphviz sets lines within a cell too close."""
+    cells = (f'<tr><td align="{align}">{line}</td></tr>' for line in lines)
+    return f'<table border="0" cellspacing="0" cellpadding="0">{"".join(cells)}</table>'
+
+
+def _format_paragraphs(paragraphs: Iterable[Iterable[str]]) -> str:
+    """Paragraphs of lines, with some space between them."""
+    cells = (f'<tr><td align="left">{_format_lines(lines, "left")}</td></tr>' for lines in paragraphs)
+    return f'<table border="0" cellspacing="4" cellpadding="0">{"".join(cells)}</table>'
+
+
+def _format_rows(table: Table, rows: Sequence[Row]) -> str:
+    """The rows that share an edge: the place and id of each, its guard, its effect."""
+    mixed = any(row.ends_round for row in rows) and not all(row.ends_round for row in rows)
+    return _format_paragraphs(_row_lines(table, row, mixed and row.ends_round) for row in rows)
+
+
+def _row_lines(table: Table, row: Row, ends_round: bool) -> list[str]:
+    colour = COLOURS[effect_kind(row)]
+    place = table.by_state[row.state].index(row) + 1
+    sign = f'  <font point-size="9" color="{GREY}">ends</font>' if ends_round else ""
+    lines = [f'<font color="{colour}"><b>{place}  {short_id(table, row)}</b></font>{sign}']
+    if row.guard is ALWAYS and place > 1:
+        lines.append('<font point-size="9"><i>otherwise</i></font>')
+    return lines + _describe_row(row, LABEL_WIDTH)
+
+
+def _describe_row(row: Row, width: int) -> list[str]:
+    """The lines with a row's guard and its effect."""
+    guard = [] if row.guard is ALWAYS else textwrap.wrap(str(row.guard), width, break_long_words=False)
+    effect = [f'<font point-size="9" color="{COLOURS[effect_kind(row)]}">! {row.effect}</font>'] if row.effect else []
+    return [*(f'<font point-size="9">{escape(line)}</font>' for line in guard), *effect]

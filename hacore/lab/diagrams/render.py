@@ -1,0 +1,125 @@
+"""Writes the files in ``diagrams/`` from the tables, and checks that they are fresh.
+
+The check compares text: dot source and Markdown. An SVG depends on the version of Graphviz, so instead of its content
+the check compares the hash of the dot source from which it was drawn.
+"""
+
+from __future__ import annotations
+
+import re
+import shutil
+import sysconfig
+from collections.abc import Iterable, Iterator
+from hashlib import sha256
+from html import unescape
+from pathlib import Path
+
+import graphviz
+
+from hacore.errors import HacoreError
+from hacore.lab.diagrams import dot, markdown
+from hacore.lab.diagrams.stories import STORIES
+from hacore.protocol.table import Table
+
+GENERATED_SUFFIXES = {".dot", ".svg", ".md"}
+
+FONTS = "ui-monospace, Menlo, Consolas, 'DejaVu Sans Mono', 'Liberation Mono', monospace"
+CHARACTER_WIDTH = 0.6
+"""Width of a character in units of the font size: in Courier, and within a few percent in all fixed-width fonts."""
+
+
+def generate(tables: Iterable[Table], directory: Path) -> list[Path]:
+    """Bring a directory up to date: write what is missing or stale, remove what is left over. Returns what changed."""
+    directory.mkdir(parents=True, exist_ok=True)
+    wanted = expected_files(tables)
+    changed = []
+    for path, fault in _find_differences(wanted, directory):
+        changed.append(path)
+        if fault == "left over":
+            path.unlink()
+        elif path.suffix == ".svg":
+            path.write_text(render_svg(wanted[f"{path.stem}.dot"]))
+        else:
+            path.write_text(wanted[path.name])
+    return changed
+
+
+def stale_files(tables: Iterable[Table], directory: Path) -> list[str]:
+    """What ``generate`` would change, one line a file."""
+    return [f"{path.name}: {fault}" for path, fault in _find_differences(expected_files(tables), directory)]
+
+
+def expected_files(tables: Iterable[Table]) -> dict[str, str]:
+    """Every generated file but the SVGs, by name."""
+    tables = tuple(tables)
+    pages = {f"{table.name}.md": markdown.table_page(table) for table in tables}
+    sources = {f"{name}.dot": text for table in tables for name, text in dot.dot_sources(table).items()}
+    by_name, rows = {table.name: table for table in tables}, {row.id for table in tables for row in table.rows}
+    stories = [story for story in STORIES if all(step.row in rows for step in story.steps)]
+    sources |= {f"story.{story.name}.dot": dot.story_source(story, by_name) for story in stories}
+    return {"README.md": markdown.index_page(tables, stories), **pages, **sources}
+
+
+def render_svg(source: str) -> str:
+    """Draw dot source. The SVG contains the hash of the source, but not the name and version of Graphviz."""
+    drawn = _draw(source)
+    return f"<!-- {_stamp(source)} -->\n{_fix_text_widths(drawn[drawn.index('<svg') :])}"
+
+
+def find_renderer() -> str:
+    """Graphviz's own ``dot``, or else ``graphviz-pure``, which pip puts beside the Python that runs this."""
+    here = sysconfig.get_path("scripts")
+    found = shutil.which("dot") or shutil.which("graphviz-pure") or shutil.which("graphviz-pure", path=here)
+    if not found:
+        raise HacoreError("found neither Graphviz's dot nor graphviz-pure: pip install hacore[diagrams]")
+    return found
+
+
+def _draw(source: str) -> str:
+    """Run Graphviz. The package graphviz has no parameter for the program, only the variable DOT_BINARY."""
+    command = graphviz.backend.dot_command
+    before, command.DOT_BINARY = command.DOT_BINARY, Path(find_renderer())
+    try:
+        return str(graphviz.Source(source).pipe(format="svg", encoding="utf-8", quiet=True))
+    finally:
+        command.DOT_BINARY = before
+
+
+def _fix_text_widths(svg: str) -> str:
+    """Make text as wide as the layout assumes, whatever font displays it.
+
+    Browsers stretch each text to its ``textLength``. Other renderers ignore it, but have a fixed-width font.
+    """
+
+    def set_length(match: re.Match[str]) -> str:
+        attributes, size, text = match.groups()
+        length = len(unescape(text)) * float(size) * CHARACTER_WIDTH
+        return f'<text {attributes} textLength="{length:.2f}" lengthAdjust="spacingAndGlyphs">{text}</text>'
+
+    svg = re.sub(r' font-family="[^"]*"', "", svg).replace("<svg", f'<svg font-family="{FONTS}"', 1)
+    return re.sub(r'<text ([^>]*font-size="([\d.]+)"[^>]*)>([^<]*)</text>', set_length, svg)
+
+
+def _stamp(source: str) -> str:
+    return f"{dot.GENERATED_NOTICE} sha256 of the dot source: {sha256(source.encode()).hexdigest()}"
+
+
+def _find_differences(wanted: dict[str, str], directory: Path) -> Iterator[tuple[Path, str]]:
+    """Each file to write or to remove, and why."""
+    pictures = {f"{Path(name).stem}.svg": text for name, text in wanted.items() if name.endswith(".dot")}
+    for name, text in sorted((wanted | pictures).items()):
+        path = directory / name
+        if not path.exists():
+            yield path, "missing"
+        elif _stamp(text) not in _read(path) if name in pictures else _read(path) != text:
+            yield path, "stale"
+    ours = (
+        path
+        for path in sorted(directory.glob("*.*"))
+        if path.suffix in GENERATED_SUFFIXES and dot.GENERATED_NOTICE in _read(path)
+    )
+    yield from ((path, "left over") for path in ours if path.name not in wanted | pictures)
+
+
+def _read(path: Path) -> str:
+    return path.read_text(errors="replace")

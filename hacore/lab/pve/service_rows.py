@@ -1,0 +1,304 @@
+"""Differences of the master in Proxmox VE HA for services, and in the evidence that a node was fenced."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from hacore.lab.pve import names
+from hacore.lab.pve.substitution import Substitution, without_store_checks
+from hacore.protocol import crm, node, service, worker
+from hacore.protocol.table import ALWAYS, Action, Guard, Row, State
+
+SERVICE = service.SERVICE
+_STATES_WITH_ENTRY_PHASE = ("started", "request_stop", "stopped")
+_COMMANDABLE_STATES = ("started", "stopped")
+_THAW_GUARD = service.LRM_ACTIVE & ~service.DISARMING
+_FREEZABLE_STATES = ("request_start", "request_start_balance", "started", "request_stop", "stopped")
+
+
+def _row(state: str, name: str, guard: Guard, target: str, *do: Action) -> Row:
+    return Row(f"service.{state}.{name}", state, guard, target, do=do)
+
+
+def _enter_by_phase(row: Row) -> Row:
+    """Enter a state that can be frozen through a phase which checks whether the service must be frozen at once."""
+    enters = row.target in _STATES_WITH_ENTRY_PHASE and not row.state.endswith(".entered")
+    return replace(row, target=f"{row.target}.entered") if enters else row
+
+
+def _entry_phase_rows(state: str) -> tuple[Row, ...]:
+    return (
+        _row(f"{state}.entered", "freeze", service.LRM_RESTARTING, "freeze", service.ACKNOWLEDGE),
+        _row(f"{state}.entered", "stay", ALWAYS, state),
+    )
+
+
+def _drop_command_on_change(row: Row) -> Row:
+    """The pending command is part of the record: a change of state drops it."""
+    changes = row.state.partition(".")[0] != row.target.partition(".")[0]
+    return replace(row, do=(*row.do, names.DROP_COMMAND)) if changes and service.TAKE_COMMAND not in row.do else row
+
+
+def _limit_relocations(row: Row) -> Row:
+    """A service whose start has failed moves on only as often as max_relocate allows."""
+    moves_on = row.id.startswith("service.started.start_elsewhere")
+    return replace(row, guard=row.guard & ~names.RELOCATIONS_EXHAUSTED) if moves_on else row
+
+
+def _move_command_rows(state: str) -> dict[str, Row]:
+    return {
+        f"service.{state}.migrate": SERVICE.copy_row(f"service.{state}.migrate", guard=service.MIGRATE_REQUESTED),
+        f"service.{state}.relocate": SERVICE.copy_row(f"service.{state}.relocate", guard=service.RELOCATE_REQUESTED),
+    }
+
+
+SERVICE_SUBSTITUTIONS = (
+    Substitution(
+        "new assumed stopped",
+        "A new service is assumed not to run, and is started or stopped at once.",
+        {
+            "service.new.balance": (),
+            "service.new.start": _row("new", "start", service.WANT_STARTED, "request_start"),
+            "service.new.stop": _row("new", "stop", ALWAYS, "request_stop", names.WITHOUT_EVENT),
+            "service.new.found_elsewhere": (),
+            "service.new.wait": (),
+            "service.new.node_off": (),
+            **{row.id: () for row in service.SERVICE.rows if service.ASSIGN_HOLDER in row.do},
+        },
+        states={"service": (State("new", "Just configured.", "request_start"),)},
+    ),
+    Substitution(
+        "immediate freeze",
+        "While an LRM restarts, a service is frozen at the end of its step, after any other change of that step.",
+        {
+            "service.started.freeze": (*_entry_phase_rows("started"), *_entry_phase_rows("request_stop")),
+            "service.stopped.freeze": _entry_phase_rows("stopped"),
+        },
+        states={
+            "service": tuple(
+                State(f"{state}.entered", "Is its LRM restarting?", state) for state in _STATES_WITH_ENTRY_PHASE
+            ),
+        },
+        transforms={"service": _enter_by_phase},
+    ),
+    Substitution(
+        "ignore mode without freeze",
+        "While a disarm is deferred, only moves and recoveries in progress continue. A disarm in mode ignore freezes "
+        "no services.",
+        first_rows=tuple(
+            row
+            for state in (*_FREEZABLE_STATES, "freeze", "error")
+            for row in (
+                _row(
+                    state,
+                    "deferred",
+                    names.DEFERRED,
+                    state,
+                    *((names.KEEP_COMMAND,) if state in _COMMANDABLE_STATES else ()),
+                ),
+                _row(state, "ignored", names.IGNORING, state),
+            )
+        ),
+    ),
+    Substitution(
+        "freeze without generation",
+        "A freeze for a disarm takes precedence over all other steps, and does not carry the generation of an LRM's "
+        "request. No freeze is ever renewed.",
+        {
+            **{f"service.{state}.disarm": () for state in _FREEZABLE_STATES if state != "request_stop"},
+            "service.request_stop.freeze": (),
+            "service.freeze.acknowledge": (),
+        },
+        first_rows=tuple(
+            _row(state, "disarm", service.DISARMING, "freeze", names.WITHOUT_EVENT) for state in _FREEZABLE_STATES
+        ),
+    ),
+    Substitution(
+        "thaw on lost node",
+        "A service is thawed on the mode of its LRM alone, even if its node is lost.",
+        {
+            "service.freeze.thaw": SERVICE.copy_row("service.freeze.thaw", guard=_THAW_GUARD & service.WANT_STARTED),
+            "service.freeze.thaw_stop": SERVICE.copy_row("service.freeze.thaw_stop", guard=_THAW_GUARD),
+        },
+    ),
+    Substitution(
+        "stopped for ever by a reboot",
+        "Services that are stopped for a reboot wait for their node, even if it never returns.",
+        {"service.freeze.not_returned": ()},
+    ),
+    Substitution(
+        "move without fencing",
+        "If a node in maintenance is lost, its started services move away without fencing, if another node is "
+        "available.",
+        {
+            "service.fence.wait": (
+                SERVICE.by_id["service.fence.wait"],
+                _row("fence.onward", "stop", ~service.WANT_STARTED, "request_stop"),
+                _row(
+                    "fence.onward",
+                    "move_live",
+                    service.BETTER_NODE_FOUND & service.LIVE_MIGRATABLE,
+                    "migrate",
+                    service.SET_TARGET,
+                ),
+                _row("fence.onward", "move", service.BETTER_NODE_FOUND, "relocate", service.SET_TARGET),
+                _row("fence.onward", "stay", ALWAYS, "fence"),
+            ),
+            "service.started.lost": (
+                _row(
+                    "started",
+                    "lost_maintained",
+                    service.NODE_LOST & service.IN_MAINTENANCE,
+                    "fence.onward",
+                    service.RECORD_HOME_NODE,
+                ),
+                SERVICE.by_id["service.started.lost"],
+            ),
+        },
+        states={"service": (State("fence.onward", "Its node was lost during maintenance.", "fence"),)},
+    ),
+    Substitution(
+        "fencing evidence in memory",
+        "Only the master that fenced a node, and only in that round, has the evidence for it. The node's lock is left "
+        "to expire.",
+        {
+            **without_store_checks(crm.CRM, {"crm.master.take_agent_lock": (crm.MARK_WRITTEN,)}),
+            **{
+                f"node.{state}.fence": node.NODE.copy_row(f"node.{state}.fence", guard=node.SERVICES_IN_FENCE)
+                for state in ("unknown", "online", "maintenance", "gone")
+            },
+            "node.fence.done": node.NODE.copy_row("node.fence.done", do=()),
+            "service.fence.fenced": SERVICE.copy_row("service.fence.fenced", guard=names.JUST_FENCED),
+        },
+    ),
+    Substitution(
+        "migration target ignored",
+        "If the source of a live move is lost, the service is recovered on any node, though it may run on its target.",
+        {
+            "service.migrate.lost": SERVICE.copy_row("service.migrate.lost", do=()),
+            "service.fence.moved_live": (),
+        },
+    ),
+    Substitution(
+        "migrated assumed guarded",
+        "After a live move the service counts as started on its target, even if the LRM there does not guard it.",
+        {
+            "service.migrate.done": service.start_or_stop_rows(
+                "migrate", "done", service.SUCCEEDED, service.ASSIGN_TARGET_NODE
+            )
+        },
+    ),
+    Substitution(
+        "error assumed stopped",
+        "A disabled service in error counts as stopped, although it was not stopped.",
+        {
+            "service.request_stop.stuck": (),
+            "service.error.disabled": _row(
+                "error", "disabled", service.WANT_DISABLED, "stopped", service.CLEAR_FAILURES
+            ),
+            "service.error.changed": (),
+        },
+    ),
+    Substitution(
+        "failed starts given up",
+        "A service that has failed to start on max_relocate other nodes ends in error. Retries have no pause.",
+        {
+            "service.started.retry": (
+                _row(
+                    "started",
+                    "give_up",
+                    service.START_FAILED & names.RELOCATIONS_EXHAUSTED,
+                    "error",
+                    service.RECORD_FAILURE,
+                ),
+                SERVICE.copy_row("service.started.retry", do=(service.RECORD_FAILURE, service.NEW_REQUEST_ID)),
+            ),
+            "service.stopped.start": SERVICE.copy_row("service.stopped.start", do=()),
+            "service.started.pause_move": (),
+        },
+        transforms={"service": _limit_relocations},
+    ),
+    Substitution(
+        "error kept on lost node",
+        "A service in error is left alone, even if its node is lost. A service that cannot be monitored is in error.",
+        {
+            "service.error.lost": (),
+            "service.started.error": SERVICE.copy_row(
+                "service.started.error", guard=service.ANSWERED & ~service.SUCCEEDED
+            ),
+        },
+    ),
+    Substitution(
+        "repeated start requests",
+        "A started service gets a new request id after each answer, so that it is started again if it is down. Workers "
+        "do not monitor running services.",
+        {
+            "service.started.record_start": SERVICE.copy_row(
+                "service.started.record_start",
+                guard=service.SUCCEEDED & ~service.BETTER_NODE_FOUND,
+                do=(service.RECORD_RUNNING, names.RENEW_REQUEST_ID),
+            ),
+            "service.started.found_down": (),
+            "worker.begin.found_down": worker.WORKER.copy_row(
+                "worker.begin.found_down", guard=worker.WANT_MONITORED, target="success"
+            ),
+            "worker.begin.crash_looping": (),
+            "worker.begin.restart": (),
+            "worker.stopping.restart": (),
+        },
+    ),
+    Substitution(
+        "any type migrated",
+        "A migrate command always starts a live move, whatever the service's type. So does a failed start.",
+        {
+            **_move_command_rows("started"),
+            **_move_command_rows("stopped"),
+            "service.started.start_elsewhere": (
+                _row(
+                    "started",
+                    "start_elsewhere_live",
+                    service.START_FAILED & service.BETTER_NODE_FOUND & service.LIVE_MIGRATABLE,
+                    "migrate",
+                    service.RECORD_FAILURE,
+                    service.SET_TARGET,
+                ),
+                SERVICE.by_id["service.started.start_elsewhere"],
+            ),
+        },
+    ),
+    Substitution(
+        "commands kept in record",
+        "A pending command is part of the record: it waits while the node is offline, and a change of state drops it.",
+        {"service.started.node_offline": SERVICE.copy_row("service.started.node_offline", do=(names.KEEP_COMMAND,))},
+        transforms={"service": _drop_command_on_change},
+    ),
+    Substitution(
+        "placement reported",
+        "The node selected for a start is reported, and in every round the lack of a node for a service.",
+        {
+            "service.request_start.balance": SERVICE.copy_row(
+                "service.request_start.balance", do=(service.SET_TARGET, names.EMIT_CHOSEN_NODE)
+            ),
+            "service.request_start.start": (
+                _row("request_start", "selected", service.REBALANCE, "started", names.EMIT_CHOSEN_NODE),
+                SERVICE.by_id["service.request_start.start"],
+            ),
+            "service.recovery.disabled": SERVICE.copy_row(
+                "service.recovery.disabled", do=(service.REPORT_BLOCKED, service.CLEAR_FAILURES)
+            ),
+            "service.recovery.blocked": _row("recovery", "blocked", ALWAYS, "recovery", service.REPORT_BLOCKED),
+            "service.recovery.wait": (),
+        },
+    ),
+    Substitution(
+        "highest priority only",
+        "Only the online nodes of the highest priority are considered for a service, even if none of them can take it. "
+        "A command may move it to any node, even against a strict rule.",
+        facts={
+            service.BETTER_NODE_FOUND: names.BETTER_PREFERRED_NODE_FOUND,
+            service.NODE_FOUND: names.PREFERRED_NODE_FOUND,
+            service.MIGRATE_REQUESTED: names.MIGRATE_ANYWHERE_REQUESTED,
+            service.RELOCATE_REQUESTED: names.RELOCATE_ANYWHERE_REQUESTED,
+        },
+    ),
+)

@@ -1,0 +1,197 @@
+"""Check the safety properties of :mod:`hacore.protocol.properties` after every simulated event that could break one.
+
+Details that the names do not express:
+
+- ServicesGuarded: a service arrives at a node by a live move; its record names source and target.
+- FenceBeforeRecover: checked when a node's lock is taken as evidence that the node is fenced.
+- OneMaster: a write of the manager status takes effect only for the owner of the manager lock with its present token,
+  and a token belongs to one process.
+- AckOnce: retries, probes of running services and the protection of stopped ones are excepted.
+- FrozenUntouched, ErrorUntouched: checked for LRMs that have read the present status.
+- NoNeedlessReset: in the last ``RESET_GRACE_S`` the LRM or the multiplexer was paused, or a service or a command could
+  not be killed. A killed LRM or multiplexer justifies a reset only if it is not restarted, or together with a second
+  kill or a failed call to the store; or if the multiplexer has opened the hardware and not yet saved its client.
+  Faults of the network, the store or a CRM never do by themselves, unless a service needs a reset instead of a kill.
+- NoLateWrite: checked when the service starts on another node.
+
+:mod:`hacore.lab.sim.checks.invariants` also checks invariants, which fail earlier.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from hacore.daemons.job_queue import UPKEEP_PREFIX, is_retried
+from hacore.documents.schema import STATUS
+from hacore.errors import HacoreError
+from hacore.lab.sim.simulator_core import SimulatorCore
+from hacore.lab.sim.state.mirror import Mirror, Replica
+from hacore.lab.sim.state.processes import Node, Process
+from hacore.protocol import properties
+from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock
+from hacore.protocol.properties import UNTOUCHED_STATES, PropertyDeclaration
+from hacore.protocol.requests import JSON, Job, Outcome
+
+RESET_GRACE_S = 30.0
+"""A reset may be the result of a fault that ended up to this time before."""
+
+
+def describe_running(sids: Sequence[str]) -> str:
+    """Return a clause such as "vm:1 and vm:2 run"."""
+    return f"{' and '.join(sids)} {'runs' if len(sids) == 1 else 'run'}"
+
+
+class ViolationError(AssertionError, HacoreError):
+    """A safety property is violated; ``name`` is the property's."""
+
+    def __init__(self, broken: PropertyDeclaration, text: str) -> None:
+        super().__init__(f"{broken.name}: {text}")
+        self.name = broken.name
+
+
+class ConvergenceError(AssertionError, HacoreError):
+    """After the last fault, the cluster did not converge; ``name`` is the violated liveness property's."""
+
+    name = properties.CONVERGES.name
+
+
+class SafetyChecker:
+    """Raises :class:`ViolationError` from the method for the event that broke a property."""
+
+    def __init__(self, sim: SimulatorCore) -> None:
+        self.sim = sim
+        self.disabled_properties: frozenset[PropertyDeclaration] = frozenset()
+        """Properties that are not checked."""
+        self._masters: dict[int, int] = {}
+        self._outcomes: dict[tuple[int, str], str] = {}
+
+    def fail(self, broken: PropertyDeclaration, text: str) -> None:
+        if broken not in self.disabled_properties:
+            self.sim.log("", f"VIOLATION {broken.name}: {text}")
+            raise ViolationError(broken, f"{text} (at {self.sim.now:.3f} s, seed {self.sim.seed})")
+
+    def read_records(self) -> Mapping[str, Any]:
+        status = self.sim.store[STATUS].value or {}
+        services: Mapping[str, Any] = status.get("services", {})
+        return services
+
+    def _may_run_unguarded(self, node: Node, sid: str) -> bool:
+        record = self.read_records().get(sid)
+        if record is None:
+            return True
+        arrives = record["state"] in {"migrate", "fence"} and record.get("target") == node.name
+        frozen = record["state"] == "freeze" and record["node"] == node.name
+        return bool(arrives or frozen or record["state"] == "new")
+
+    def find_guarded_services(self, node: Node) -> list[str]:
+        """The services that run there and need a watchdog: they are neither frozen, new, arriving nor unmanaged."""
+        return [sid for sid in sorted(node.running) if not self._may_run_unguarded(node, sid)]
+
+    def on_service_running(self, node: Node, sid: str) -> None:
+        others = [other for other in self.sim.nodes.values() if other is not node]
+        if owners := [other.name for other in others if sid in other.running or sid in other.survivors]:
+            self.fail(properties.SINGLE_OWNER, f"{sid} runs on {node.name} and on {', '.join(owners)}")
+        if writers := [other.name for other in others if sid in other.pending_writes]:
+            self.fail(properties.NO_LATE_WRITE, f"{sid} runs on {node.name}, and a write is pending on {writers[0]}")
+        for other in self.sim.nodes.values():
+            for user in sorted(other.running - {sid}):
+                if other.instances.get(user, user) == node.instances.get(sid, sid):
+                    self.fail(
+                        properties.SINGLE_OWNER, f"{sid} on {node.name} uses the device of {user} on {other.name}"
+                    )
+        self.check_guarded()
+
+    def on_service_action(self, node: Node, sid: str, action: str) -> None:
+        if not node.armed:
+            self.fail(properties.ACTIONS_GUARDED, f"{sid}: {action} on {node.name}, which is not guarded")
+
+    def on_copy_stop(self, node: Node, sid: str) -> None:
+        if any(worker.machine.job.sid == sid for worker in node.workers):
+            self.fail(properties.STOP_EXCLUDES_WORKERS, f"{sid} has a worker on {node.name} while its copy is stopped")
+        if sid in node.running:
+            self.fail(properties.ONLY_COPIES_STOPPED, f"{sid} is stopped on {node.name}, but is no copy")
+
+    def on_promotion(self, mirror: Mirror, replica: Replica) -> None:
+        if replica.version < mirror.confirmed:
+            text = f"{replica.node.name} promotes {mirror.name} with {replica.version} of {mirror.confirmed} writes"
+            self.fail(properties.NO_OUTDATED_PROMOTION, text)
+
+    def on_mirror_changed(self, mirror: Mirror) -> None:
+        if all(replica.version < mirror.confirmed for replica in mirror.replicas.values()):
+            self.fail(properties.NO_SPLIT_BRAIN, f"no replica of {mirror.name} has all {mirror.confirmed} writes")
+
+    def on_deadline_accepted(self, node: Node, deadline_s: float) -> None:
+        """The node's multiplexer has accepted this deadline, on the node's clock."""
+
+    def on_lease_agreed(self, crm: Process, node: Node) -> None:
+        """The CRM has sent its agreement to extend the node's lease."""
+
+    def on_watchdog_closed(self, node: Node) -> None:
+        """The node's watchdog is closed."""
+        self.check_guarded()
+
+    def check_guarded(self) -> None:
+        for node in self.sim.nodes.values():
+            if node.running and not node.armed:
+                for sid in sorted(node.running):
+                    if not self._may_run_unguarded(node, sid):
+                        state = self.read_records()[sid]["state"]
+                        self.fail(
+                            properties.SERVICES_GUARDED, f"{sid} ({state}) runs on {node.name}, which is not guarded"
+                        )
+
+    def on_commit(self, process: Process | None, writes: Mapping[str, JSON], lock: JSON, token: Lock | None) -> None:
+        for key, value in writes.items():
+            if key.startswith("lock/agent/") and value["owner"] == FENCING_OWNER:
+                node = self.sim.nodes.get(key.removeprefix("lock/agent/"))  # None if it has left the cluster
+                if node and (left := self.find_guarded_services(node)):
+                    self.fail(
+                        properties.FENCE_BEFORE_RECOVER,
+                        f"{node.name} is considered fenced, but {describe_running(left)} there",
+                    )
+        if STATUS in writes:
+            if process is not None and token is not None:
+                self._check_one_master(process, lock or {}, token)
+            self.check_guarded()
+        if process is not None and process.kind == "crm" and MANAGER_LOCK_KEY in writes:
+            written = writes[MANAGER_LOCK_KEY]
+            if self._masters.setdefault(written["token"], process.number) != process.number and written["owner"]:
+                self.fail(properties.ONE_MASTER, f"token {written['token']} is taken by two processes")
+
+    def _check_one_master(self, process: Process, lock: Mapping[str, Any], token: Lock) -> None:
+        if lock.get("owner") != process.node.name or lock.get("token") != token.token:
+            self.fail(properties.ONE_MASTER, f"{process} writes as master with token {token.token}, the lock is {lock}")
+
+    def on_worker_spawned(self, lrm: Process, job: Job) -> None:
+        self._check_untouched(lrm, job)
+        protecting = job.state in {"watch", "stopped"} or job.request_id.startswith(("shutdown ", UPKEEP_PREFIX))
+        if not protecting and not is_retried(job.state, self._outcomes.get((lrm.number, job.request_id), "retry")):
+            self.fail(properties.ACK_ONCE, f"{lrm} executes request {job.request_id} of {job.sid} again ({job.state})")
+
+    def _check_untouched(self, lrm: Process, job: Job) -> None:
+        """An LRM that has read the present status must not begin a job for a service that is frozen or in error."""
+        record = self.read_records().get(job.sid)
+        if record is None or self.sim.store[STATUS].revision > lrm.machine.read_revision:
+            return
+        if record["state"] in UNTOUCHED_STATES and job.state != "error" and not job.request_id.startswith("shutdown "):
+            self.fail(UNTOUCHED_STATES[record["state"]], f"{lrm} begins {job.state} with {job.sid}")
+
+    def on_outcome(self, lrm: Process, outcome: Outcome) -> None:
+        self.sim.log(lrm, f"outcome of {outcome.sid}, request {outcome.request_id}: {outcome.code}")
+        self._outcomes[lrm.number, outcome.request_id] = outcome.code
+
+    def on_workers_ended(self, lrm: Process) -> None:
+        """The LRM has discarded the outcomes that it had not published, so it may execute their requests again."""
+        self._outcomes = {key: code for key, code in self._outcomes.items() if key[0] != lrm.number}
+
+    def on_reset(self, node: Node) -> None:
+        if not node.reset_reasons and not self._is_reset_justified(node):
+            self.fail(properties.NO_NEEDLESS_RESET, f"{node.name} is reset without a fault that requires a reset")
+
+    def _is_reset_justified(self, node: Node) -> bool:
+        since_s = self.sim.now - RESET_GRACE_S
+        kills = sum(killed_s >= since_s for killed_s in node.kills_s)
+        faults = kills + (node.failed_call_s >= since_s)
+        is_not_restarted = kills > 0 and bool(node.shutdown_kind or node.disabled_daemons - {"crm"})
+        return node.disturbed_s >= since_s or is_not_restarted or faults > (0 if self.sim.resets_on_any_fault else 1)

@@ -1,0 +1,201 @@
+"""A page that shows which parts of the tables occur in simulated runs, a real run, and the models."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import chain
+from pathlib import Path
+
+from hacore.lab.sim.coverage import seed_runs, simulated_coverage
+from hacore.lab.sim.faults.fault_injection import FaultRun, assign_round_robin
+from hacore.lab.sim.scenarios.reader import read_scenario
+from hacore.lab.sim.scenarios.runner import ScenarioRun
+from hacore.lab.trace_check.coverage import Coverage, possible_pairs, possible_values
+from hacore.protocol.tables import TABLES
+from hacore.trace.format import ROUTINE_ROWS
+
+FAULT_SEEDS = range(16)
+"""Seeds of `hacore sim faults`, with one minute of faults each."""
+FAULT_COMBINATIONS = (
+    "failing crash power request",
+    "failing stuck request policy migrate",
+    "stuck request migrate relocate",
+    "disarm migrate cut",
+    "maintenance cut power",
+    "maintenance shutdown",
+    "kill pause update",
+    "configure request",
+    "request stuck",
+    "request update",
+    "maintenance refusal",
+    "policy configure disarm request",
+    "maintenance pause power",
+    "shutdown cut relocate",
+    "crash disarm pause",
+    "pause stop power",
+    "crash stop configure",
+    "outage stop power",
+    "relocate lost_answers maintenance",
+    "shutdown power",
+    "copy stuck power relocate",
+)
+"""Kinds of faults that together reach rows which are otherwise rare."""
+COMBINATION_SEEDS = range(6)
+"""Seeds for each combination, with two nodes and two services."""
+SCENARIOS = (
+    "rebalance-on-start-interrupted",
+    "rebalance-on-start-fails",
+    "idle-master",
+    "node-leaves-cluster",
+    "recovery-without-target-node",
+    "record-names-removed-node",
+)
+"""Scenarios of tests/scenarios, run with hacore's own protocol."""
+SCENARIO_DIR = Path(__file__).parents[3] / "tests/scenarios"
+"""It exists only in a checkout."""
+
+ONE_CLIENT_REASON = "In hacore, a multiplexer has only one client, the LRM."
+SHORT_STATE_REASON = (
+    "Another node is chosen for a start within a moment, and something else would have to happen just then."
+)
+NO_RESTARTS_REASON = "The simulated operators do not restart single services. A test lets them do so among faults."
+NO_HOLDER_REASON = "In these runs, only hacore moves guests. Tests migrate simulated and real ones by hand."
+UNSEEN_REASONS = {
+    "watchdog.armed.admit": ONE_CLIENT_REASON,
+    "watchdog.armed.remove_client": ONE_CLIENT_REASON,
+    "watchdog.armed.end_long_timeout": "These runs have no pause_s, so the watchdog has no long timeout.",
+    "service.request_start.disarm": SHORT_STATE_REASON,
+    "service.request_start_balance": SHORT_STATE_REASON,
+    "worker.begin.ignore": SHORT_STATE_REASON,
+    "worker.begin.restart": NO_RESTARTS_REASON,
+    "worker.stopping.restart": NO_RESTARTS_REASON,
+    **{f"service.{state}.follow": NO_HOLDER_REASON for state in ("started", "request_stop", "stopped", "relocate")},
+    "replica.": "The table runs beside the daemons, and is not traced. Tests run it in simulations and on real stores.",
+    "service.new.node_off": NO_HOLDER_REASON,
+}
+"""Why rows do not occur in runs, by the prefix of their ids."""
+CHANCE_REASON = "Two things would have to happen at the same moment, which did not occur in these runs."
+REPORTING_REASON = "The row only changes what is reported to operators, which the models leave out."
+
+
+# ----------------------------------------------------------------------------------------------------------- sources
+
+
+def focused_runs() -> Iterator[FaultRun]:
+    """Yield runs of small clusters in which a few kinds of faults coincide often."""
+
+    for kinds in FAULT_COMBINATIONS:
+        yield from (
+            FaultRun(number, assign_round_robin(2, 2), 60.0, fault_kinds=kinds.split(), nodes=2)
+            for number in COMBINATION_SEEDS
+        )
+
+
+def measure_simulated() -> Coverage:
+    """Run the simulations, which takes about two minutes."""
+    scenarios = (ScenarioRun(read_scenario(path)) for path in _find_scenarios())
+    return simulated_coverage(chain(seed_runs(FAULT_SEEDS), focused_runs(), scenarios))
+
+
+def _find_scenarios() -> list[Path]:
+    return [path for name in SCENARIOS if (path := SCENARIO_DIR / f"{name}.json").exists()]
+
+
+# ---------------------------------------------------------------------------------------------------------- the page
+
+
+def coverage_page(simulated: Coverage, real: Coverage, models: set[str], unreachable: Mapping[str, str]) -> str:
+    """Return the page as Markdown. ``models`` are the rows that fire in a model; ``unreachable`` explains others."""
+    return "\n".join(_page_lines(simulated, real, models, unreachable)) + "\n"
+
+
+def _page_lines(simulated: Coverage, real: Coverage, models: set[str], unreachable: Mapping[str, str]) -> Iterator[str]:
+    scenarios = [path.stem for path in _find_scenarios()]
+    names, kinds = (", ".join(f"`{name}`" for name in them) for them in (scenarios, FAULT_COMBINATIONS))
+    yield "<!-- Written by `hacore protocol coverage --write`. Not edited by hand. -->\n"
+    yield "# Coverage of the tables\n"
+    seeds = f"seeds {FAULT_SEEDS[0]} to {FAULT_SEEDS[-1]}"
+    yield f"- Simulated: {seeds} of `hacore sim faults`, with one minute of faults each."
+    seeds = f"seeds {COMBINATION_SEEDS[0]} to {COMBINATION_SEEDS[-1]}"
+    yield f"- Simulated: two nodes and two services, {seeds} for each of these combinations of faults: {kinds}."
+    if scenarios:
+        yield f"- Simulated: the scenarios {names} of `tests/scenarios`."
+    yield "- Real: one `hacore local demo`."
+    yield "- Models: `hacore protocol check` fails if a marked row fires in none of its configurations."
+    yield ""
+    yield "A value is a fact that was evaluated as true or as false. A pair is a row and the next row of the same state"
+    yield "machine: a process, a worker, a record, a node, or the disarm request. The states allow many pairs that are"
+    yield "impossible for other reasons. A master does not record rows that change no document, so no run shows them.\n"
+    yield from _summary(simulated, real, models)
+    yield from _unseen_sections(simulated, real, models, unreachable)
+    yield "\n## All rows\n"
+    for table in TABLES.values():
+        yield f"\n### {table.name}\n\n| row | simulated | real | models |\n|---|---|---|---|"
+        for row in table.rows:
+            marks = (row.id in simulated.rows, row.id in real.rows, row.id in models)
+            yield f"| {row.id} | {' | '.join('yes' if mark else '-' for mark in marks)} |"
+
+
+def _summary(simulated: Coverage, real: Coverage, models: set[str]) -> Iterator[str]:
+
+    yield "| table | rows | simulated | real | models | values | simulated | real | pairs | simulated | real |"
+    yield "|---|---|---|---|---|---|---|---|---|---|---|"
+    for table in TABLES.values():
+        rows, values = {row.id for row in table.rows}, set(possible_values(table))
+        seen = [len(rows & fired.keys()) for fired in (simulated.rows, real.rows)]
+        held = [len(values & source.values.keys()) for source in (simulated, real)]
+        pairs = [sum(one in rows for one, _ in source.pairs) for source in (simulated, real)]
+        numbers = [len(rows), *seen, len(rows & models), len(values), *held, possible_pairs(table), *pairs]
+        yield f"| {table.name} | {' | '.join(map(str, numbers))} |"
+
+
+def _unseen_sections(
+    simulated: Coverage, real: Coverage, models: set[str], unreachable: Mapping[str, str]
+) -> Iterator[str]:
+
+    rows = [row for table in TABLES.values() for row in table.rows]
+    unseen = [row for row in rows if row.id not in simulated.rows and row.id not in real.rows]
+    untraced = {row.id for row in unseen if is_untraced(row.id)}
+    yield "\n## Rows that occur only in the models\n"
+    yield _group_by_reason(
+        {row.id: _unseen_reason(row.id) for row in unseen if row.id in models and row.id not in untraced}
+    )
+    yield "\n## Rows that occur nowhere\n"
+    yield "The reasons explain why no configuration of the model has these rows. They apply to runs as well.\n"
+    yield _group_by_reason(
+        {
+            row.id: unreachable.get(row.id, REPORTING_REASON)
+            for row in unseen
+            if row.id not in models and row.id not in untraced
+        }
+    )
+    yield "\n## Values of facts that occur in no run\n"
+    values = [value for table in TABLES.values() for value in possible_values(table)]
+    missing = (value for value in values if value not in simulated.values and value not in real.values)
+    yield _bullet_list(f"`{table}: {'' if held else '~'}{fact}`" for table, fact, held in missing)
+
+
+def _unseen_reason(row_id: str) -> str:
+    return next((reason for begin, reason in UNSEEN_REASONS.items() if row_id.startswith(begin)), CHANCE_REASON)
+
+
+def is_untraced(row_id: str) -> bool:
+    """Return whether traces omit the row: it changes no document, or fires in every round of an idle multiplexer."""
+
+    name = row_id.partition(".")[0]
+    row = TABLES[name].by_id[row_id]
+    return row_id in ROUTINE_ROWS or (
+        name in {"service", "node", "disarm", "copy"} and row.state == row.target and not row.do
+    )
+
+
+def _group_by_reason(rows: dict[str, str]) -> str:
+    """Format rows as a list, grouped by the reason why they do not occur."""
+    reasons = dict.fromkeys(rows.values())
+    return _bullet_list(
+        f"{reason} {', '.join(f'`{row}`' for row in rows if rows[row] == reason)}" for reason in reasons
+    )
+
+
+def _bullet_list(items: Iterable[str]) -> str:
+    return "\n".join(f"- {item}" for item in items) or "None."

@@ -1,0 +1,152 @@
+"""The state of a simulated cluster, and the interface through which its parts control the simulator.
+
+Request handlers, fencing devices and checkers depend on this module, and the simulator depends on them.
+"""
+
+from __future__ import annotations
+
+import random
+from abc import ABC, abstractmethod
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Protocol
+
+from hacore.lab.sim.state.event_queue import EventQueue
+from hacore.lab.sim.state.events import EventLog
+from hacore.lab.sim.state.load_stats import LoadStats
+from hacore.lab.sim.state.mirror import Mirror, Replica
+from hacore.lab.sim.state.processes import BOOT_S, Deferral, Node, Process
+from hacore.lab.sim.state.services import Services
+from hacore.lab.sim.state.store import MemoryStore
+from hacore.protocol.locks import Lock
+from hacore.protocol.requests import JSON, Committed, Conflict, Job, Outcome, Transact
+from hacore.protocol.timing import Timing
+
+MAX_LOG_LINES = 600
+
+
+class ClusterObserver(Protocol):
+    """Is called after each event that could break a property."""
+
+    def on_copy_stop(self, node: Node, sid: str) -> None: ...
+
+    def on_service_running(self, node: Node, sid: str) -> None: ...
+
+    def on_service_action(self, node: Node, sid: str, action: str) -> None: ...
+
+    def on_promotion(self, mirror: Mirror, replica: Replica) -> None: ...
+
+    def on_mirror_changed(self, mirror: Mirror) -> None: ...
+
+    def on_deadline_accepted(self, node: Node, deadline_s: float) -> None: ...
+
+    def on_lease_agreed(self, crm: Process, node: Node) -> None: ...
+
+    def on_watchdog_closed(self, node: Node) -> None: ...
+
+    def on_commit(
+        self, process: Process | None, writes: Mapping[str, JSON], lock: JSON, token: Lock | None
+    ) -> None: ...
+
+    def on_worker_spawned(self, lrm: Process, job: Job) -> None: ...
+
+    def on_outcome(self, lrm: Process, outcome: Outcome) -> None: ...
+
+    def on_workers_ended(self, lrm: Process) -> None: ...
+
+    def on_reset(self, node: Node) -> None: ...
+
+
+class SimulatorCore(EventQueue, ABC):
+    """Nodes, store, services and logs; and, as abstract methods, the control of nodes and processes."""
+
+    checker: ClusterObserver
+    stops_cold_moves: bool
+    finds_locks: bool
+    resets_on_any_fault: bool
+
+    def __init__(self, seed: int, nodes: Iterable[str], timing: Timing) -> None:
+        super().__init__()
+        self.seed, self.rng, self.timing = seed, random.Random(seed), timing
+        self.store = MemoryStore()
+        self.nodes = {name: Node(name) for name in nodes}
+        self.services = Services({name: node.running for name, node in self.nodes.items()}, self.store)
+        self.stats, self.events = LoadStats(), EventLog()
+        self.log_lines: deque[tuple[float, object, object]] = deque(maxlen=MAX_LOG_LINES)
+        """The latest lines, which are printed when a run fails."""
+        self.defer_write: Callable[[Process, Transact], Deferral | None] = lambda _, __: None
+        """Returns None, or a function that delays the transaction. The answer to a delayed transaction is lost."""
+        self.boot_s = BOOT_S
+        """The duration of a boot after a reset or a reboot."""
+        self.latency_s = 0.004
+        self.store_delay_s = 0.0
+        """How much longer each call takes, because the store's disks are slow."""
+        self.adapts_timeouts = False
+        """Whether the timeout of calls grows while the store is slow, as with etcd."""
+        self.slow_call_probability = 0.0
+        """The probability that a call takes up to 0.8 of its time-out."""
+        self.late_write_probability = 0.3
+        """The probability that a transaction of a disconnected node happens after all, later."""
+        self.needs_majority = False
+        """Whether the store answers a node only while more than half of the nodes have power and network."""
+
+    def read_clock(self, node: Node) -> float:
+        return node.clock_offset_s + node.clock_rate * self.now
+
+    def log(self, actor: object, message: object) -> None:
+        self.log_lines.append((self.now, actor, message))
+
+    def log_event(self, actor: str, kind: str, fields: Mapping[str, Any]) -> None:
+        """Add an event to the log of the run."""
+        self.events.add(round(self.now, 3), actor, kind, fields)
+
+    def format_log(self, lines: int = 120) -> str:
+        return "\n".join(f"{at:9.4f} {actor!s:12} {message}" for at, actor, message in list(self.log_lines)[-lines:])
+
+    def disturb(self, node: Node, duration_s: float = 0.0) -> None:
+        """Record a fault that justifies a reset of the node by itself."""
+        node.disturbed_s = max(node.disturbed_s, self.now + duration_s)
+
+    def can_reach_store(self, node: Node) -> bool:
+        """Whether messages pass between the node and the store."""
+        if node.cut_off or node.store_fails:
+            return False
+        return not self.needs_majority or 2 * sum(
+            peer.powered and not peer.cut_off for peer in self.nodes.values()
+        ) > len(self.nodes)
+
+    @abstractmethod
+    def boot(self, name: str) -> None:
+        """Start a node and its daemons, if it is off."""
+
+    @abstractmethod
+    def power_off(self, name: str, reason: str) -> None:
+        """End everything on the node at once."""
+
+    @abstractmethod
+    def power_on_later(self, name: str) -> None:
+        """Power on the node after a random time, if the run has an operator."""
+
+    @abstractmethod
+    def spawn(self, lrm: Process, job: Job) -> None:
+        """Start a worker of an LRM."""
+
+    @abstractmethod
+    def proceed(self, process: Process, step: Callable[[], None]) -> None:
+        """Take a process's next step, at once or when the process is resumed."""
+
+    @abstractmethod
+    def answer(self, process: Process, answer: Any) -> None:
+        """Answer the request for which a process waits."""
+
+    @abstractmethod
+    def finish(self, process: Process, result: Any) -> None:
+        """Process the result of a worker, or of a daemon's round."""
+
+    @abstractmethod
+    def wake(self, process: Process) -> None:
+        """End a process's sleep, after a moment."""
+
+    @abstractmethod
+    def commit(self, process: Process | None, request: Transact, token: Any = None) -> Committed | Conflict:
+        """Let a transaction happen now. ``process`` None: an operator's."""

@@ -1,0 +1,162 @@
+"""The simulator's data: nodes, processes, connections, calls."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from math import inf
+from typing import Any, TypeAlias
+
+from hacore.evidence.health import HealthTracker
+from hacore.lab.sim.state.containers import ContainerEngine
+from hacore.operations.jobs import JobOperations
+from hacore.protocol.requests import Message, Outcome, PowerOutcome, Request, RequestGenerator, Sleep, Unavailable
+
+BOOT_S = 2.0
+"""The duration of a boot, unless a run sets another one. It is short, to save simulated time."""
+STORE_TIMEOUT = Unavailable("no answer in time")
+NO_LEADER = Unavailable("the store has no leader")
+NO_SPACE = Unavailable("the store has reached its quota")
+Deferral: TypeAlias = Callable[[Callable[[], None]], None]
+"""Takes an action, and runs it later."""
+
+
+@dataclass(eq=False)
+class Process:
+    """A daemon, a worker, or a run of the replica table. The threads of an LRM are paused and killed with it."""
+
+    number: int
+    kind: str
+    node: Node
+    machine: Any
+    parent: Process | None = None
+    generator: RequestGenerator[Any] | None = None
+    request: Request[Any] | None = None
+    """The request whose answer the process awaits."""
+    alive: bool = True
+    paused: bool = False
+    next_step: Callable[[], None] | None = None
+    """The next step, taken when the process is resumed."""
+    sleep: Sleep | None = None
+    signals: set[str] = field(default_factory=set)
+    outcomes: list[Outcome] = field(default_factory=list)
+    """Outcomes of an LRM's workers that it has not yet collected."""
+    health: HealthTracker = field(default_factory=lambda: HealthTracker(lambda _: None))
+    """The health checks of an LRM."""
+    power_outcomes: list[PowerOutcome] = field(default_factory=list)
+    """Outcomes of a CRM's power-offs that it has not yet collected."""
+    check_results: dict[str, tuple[str, str]] = field(default_factory=dict)
+    """Results of an LRM's node checks that it has not yet collected."""
+    lease_messages: dict[str, tuple[Process, int]] = field(default_factory=dict)
+    """By node: sender and number of its last request or agreement, if the daemon has not yet collected it."""
+    requesters: dict[str, Process] = field(default_factory=dict)
+    """By node: the LRM whose request a CRM has collected last."""
+    collected_s: float = 0.0
+    """When the CRM collected these requests, without skipped time."""
+    silent: set[str] = field(default_factory=set)
+    """Of an LRM: see :class:`JobOperations`."""
+    operations: JobOperations | None = None
+    """Of a worker, from its first request about its service."""
+    connection: MuxConnection | None = None
+    messages: deque[Message] = field(default_factory=deque)
+    receive_number: int = 0
+    """The number of the pending ``Receive`` of a multiplexer; 0 if there is none."""
+
+    def __post_init__(self) -> None:
+        self.root = self.parent or self
+
+    @property
+    def actor(self) -> str:
+        """The process's name in events. A worker has the name of its LRM."""
+        return f"{self.node.name}/{self.root.kind}"
+
+    def __str__(self) -> str:
+        return f"{self.node.name}/{self.kind}#{self.number}"
+
+
+@dataclass(eq=False)
+class MuxConnection:
+    """An LRM's connection to a multiplexer, which behaves like :mod:`hacore.drivers.watchdogs.client`."""
+
+    number: int
+    mux: Process
+    owner: Process
+    pending_calls: deque[tuple[Call, Message]] = field(default_factory=deque)
+    """Calls without an answer."""
+
+
+@dataclass(eq=False)
+class Call:
+    """A call to the store or the multiplexer. ``answer`` is the error for a time-out until the real answer arrives."""
+
+    process: Process
+    answer: Any
+    on_timeout: Callable[[], None] = lambda: None
+    arrived: bool = False
+    finished: bool = False
+    record_duration: Callable[[bool], None] = lambda _: None
+    """Called when the caller continues, with whether the answer has arrived."""
+
+
+@dataclass(eq=False)
+class Node:
+    name: str
+    powered: bool = False
+    cut_off: bool = False
+    """The node has no network."""
+    unreachable_peers: set[str] = field(default_factory=set)
+    """The nodes that this node's messages do not reach."""
+    pending_writes: set[str] = field(default_factory=set)
+    """Killed services whose writes the kernel has yet to deliver."""
+    survivors: set[str] = field(default_factory=set)
+    """Killed services that still run, where no probe finds them."""
+    reset_reasons: tuple[str, ...] = ()
+    operations: set[int] = field(default_factory=set)
+    """The numbers of the workers whose start, stop or move is in progress, even if their LRM was killed."""
+    loses_answers: bool = False
+    """The node's requests reach the store, but the answers are lost."""
+    store_refuses: bool = False
+    """The store answers the node's calls with an error."""
+    store_is_full: bool = False
+    """The store answers the node's reads, and refuses its writes."""
+    store_fails: bool = False
+    """The node's calls to the store time out, although it has a network."""
+    disabled_daemons: set[str] = field(default_factory=set)
+    """Kinds of daemons that an operator has stopped. The init system does not restart them in this boot."""
+    is_defective: bool = False
+    """The node does not boot any more."""
+    boot_number: int = 0
+    clock_rate: float = 1.0
+    clock_offset_s: float = 0.0
+    armed: bool = False
+    """The hardware watchdog is running."""
+    opened_by: Process | None = None
+    saved_deadlines: dict[int, float] = field(default_factory=dict)
+    """What a killed multiplexer leaves to the next one."""
+    fed_s: float = 0.0
+    """When the hardware watchdog was last fed, in simulated time."""
+    running: set[str] = field(default_factory=set)
+    copies: set[str] = field(default_factory=set)
+    """Services that something else has started here. The safety properties are about ``running``, hacore's starts."""
+    autostart: set[str] = field(default_factory=set)
+    """Services of which the next boot starts a copy."""
+    instances: dict[str, str] = field(default_factory=dict)
+    """By service: the instance with which it was last started here."""
+    daemons: dict[str, Process] = field(default_factory=dict)
+    workers: list[Process] = field(default_factory=list)
+    replica_runs: list[Process] = field(default_factory=list)
+    shutdown_kind: str = ""
+    disturbed_s: float = -inf
+    """The end of the last fault that justifies a reset, in simulated time."""
+    failed_call_s: float = -inf
+    """When a call to the store last timed out or was refused."""
+    kills_s: list[float] = field(default_factory=list)
+    """When the LRM or the multiplexer was killed."""
+
+    def __post_init__(self) -> None:
+        self.engine = ContainerEngine(self.running)
+
+    def can_reach(self, peer: Node) -> bool:
+        """Whether this node's messages reach that one."""
+        return peer is self or not (self.cut_off or peer.cut_off or peer.name in self.unreachable_peers)

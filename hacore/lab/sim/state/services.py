@@ -1,0 +1,188 @@
+"""Simulated services: which node runs what, and services that fail on purpose.
+
+The digits in the id of a service of type ``fa`` determine how it fails. After the first digit, which has no meaning:
+
+1. how many starts fail
+2. how many moves fail
+3. whether it cannot be stopped
+4. unused
+5. the number of the only node on which starts and moves fail (0: all nodes)
+
+A service of type ``group`` has the members :data:`MEMBERS`. It runs on a node while any member does, so a group with a
+single owner has no member on a second node.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Collection
+from contextlib import suppress
+from dataclasses import dataclass, field
+
+from hacore.documents.schema import RESOURCES, member_key
+from hacore.lab.sim.state.store import MemoryStore
+from hacore.operations.config import Config
+from hacore.protocol.requests import Busy
+
+MEMBERS = ("ocf:address", "ocf:disk", "unit:server")
+"""The members of each group, in start order."""
+
+
+def list_members(sid: str) -> tuple[str, ...]:
+    """Return the members of a group, or else the service itself."""
+    return MEMBERS if sid.startswith("group:") else (sid,)
+
+
+def name_part(sid: str, member: str) -> str:
+    """Return a name for a member that is unique among all groups; for any other service, its id."""
+    return sid if member == sid else member_key(sid, member)
+
+
+def failure_digit(sid: str, position: int) -> int:
+    """Return the digit at this position of a failing service's id; 0 for any other service."""
+    kind, _, name = sid.partition(":")
+    return int(name[position]) if kind == "fa" and position < len(name) and name[position].isdecimal() else 0
+
+
+@dataclass
+class Services:
+    """The running services, and the effects of starting, stopping and moving them."""
+
+    running: dict[str, set[str]]
+    """The services that run, by node."""
+    store: MemoryStore
+    """Contains the operators' locks. A locked service cannot be started, stopped or moved."""
+    abandoned: set[str] = field(default_factory=set)
+    """Locked services whose operation has ended. They can be stopped."""
+    with_local_data: set[str] = field(default_factory=set)
+    """Services whose data must be moved with them."""
+    pinned: set[str] = field(default_factory=set)
+    """Services whose data cannot be moved."""
+    owners: dict[str, str] = field(default_factory=dict)
+    """By service of type ``guest``: the node with which it is registered."""
+    failing: set[str] = field(default_factory=set)
+    """Services whose starts currently fail."""
+    stuck: set[str] = field(default_factory=set)
+    """Services that currently cannot be stopped or moved."""
+    hanging: set[str] = field(default_factory=set)
+    """Services that currently take long to start, stop or move."""
+    unresponsive: set[str] = field(default_factory=set)
+    """Services whose manager currently hangs, so that probes get no answer."""
+    on_shared_storage: set[str] = field(default_factory=set)
+    """Services whose kill leaves a write pending."""
+    uncontained: set[str] = field(default_factory=set)
+    """Services that survive a kill unnoticed."""
+    undetectable: set[str] = field(default_factory=set)
+    """Services of which an examination misses that they use shared storage, or are not contained."""
+    hidden: set[str] = field(default_factory=set)
+    """Services that currently seem not to run and cannot be stopped, as while their container engine is unreachable."""
+    check_outcomes: dict[tuple[str, str], str] = field(default_factory=dict)
+    """By node and node check: ``failed``, ``unknown``, ``hangs``, or the default, ``passed``."""
+    started: defaultdict[str, dict[str, Config]] = field(default_factory=lambda: defaultdict(dict))
+    """By node: the start records of its services."""
+    started_members: defaultdict[str, set[tuple[str, str]]] = field(default_factory=lambda: defaultdict(set))
+    """By node: the start records of members, each with its group."""
+    down_members: dict[tuple[str, str], set[str]] = field(default_factory=dict)
+    """By node and running service: the members that do not run."""
+    empty_wrappers: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
+    """By node: the services whose ``unit`` is still active after the crash of its instance."""
+    hung: set[tuple[str, str]] = field(default_factory=set)
+    """Nodes, each with a service or member that runs there but does not answer, until it is stopped."""
+    never_healthy: set[tuple[str, str]] = field(default_factory=set)
+    """The same, but also after a restart."""
+    failed_tries: Counter[tuple[str, str]] = field(default_factory=Counter)
+    """The number of failed attempts in a row, by service and action."""
+
+    def is_running(self, node: str, sid: str) -> bool:
+        return sid in self.running[node]
+
+    def running_members(self, node: str, sid: str) -> list[str]:
+        """Return the members that run on the node, in start order."""
+        down = self.down_members.get((node, sid), ())
+        return [member for member in list_members(sid) if member not in down] if self.is_running(node, sid) else []
+
+    def answers(self, node: str, sid: str, member: str = "") -> bool:
+        """Whether a health check of the service, or of one member, passes."""
+        running, silent = self.running_members(node, sid), self.hung | self.never_healthy
+        parts = [member] if member else list_members(sid)
+        return all(part in running and (node, name_part(sid, part)) not in silent for part in parts)
+
+    def _set_running_members(self, node: str, sid: str, members: Collection[str]) -> None:
+        self.hung -= {(node, name_part(sid, part)) for part in list_members(sid) if part not in members}
+        if members:
+            self.running[node].add(sid)
+            self.down_members[node, sid] = {*list_members(sid)}.difference(members)
+        else:
+            self.running[node].discard(sid)
+            self.down_members.pop((node, sid), None)
+
+    def crash(self, node: str, sid: str, member: str) -> None:
+        """End one member without a stop."""
+        if member.startswith("unit:") and member in self.running_members(node, sid):
+            self.empty_wrappers[node].add(sid)
+        self._end(node, sid, member)
+
+    def _end(self, node: str, sid: str, member: str) -> None:
+        self._set_running_members(node, sid, {*self.running_members(node, sid)} - {member})
+
+    def start(self, node: str, sid: str, member: str) -> None:
+        """Start a service or one of its members. The start of a group that fails does so at its last member."""
+        is_last = member == list_members(sid)[-1]
+        if not (is_last and (sid in self.failing or self.is_locked(sid) or self._should_fail(node, sid, "start", 1))):
+            self._set_running_members(node, sid, {*self.running_members(node, sid), member})
+
+    def stop(self, node: str, sid: str, member: str) -> None:
+        """Stop a service or one of its members. A group that is stuck keeps the member that is the last to stop."""
+        is_stuck = sid in self.stuck or self._is_in_use(sid) or failure_digit(sid, 3)
+        if not (is_stuck and self.running_members(node, sid)[:1] == [member]):
+            self._end(node, sid, member)
+            if member.startswith("unit:"):
+                self.empty_wrappers[node].discard(sid)
+
+    def move(self, node: str, sid: str) -> bool:
+        """Move a service away from the node. Returns whether it succeeded."""
+        if sid in self.stuck | self.hidden or self.is_locked(sid) or self._should_fail(node, sid, "move", 2):
+            return False
+        self._set_running_members(node, sid, ())
+        return True
+
+    def end_all(self, node: str) -> None:
+        """End the services of a node that loses its power, and forget their starts."""
+        for sid in self.running[node].copy():
+            self._set_running_members(node, sid, ())
+        self.started[node].clear()
+        self.started_members[node].clear()
+        self.empty_wrappers[node].clear()
+        with suppress(TypeError, KeyError):  # the document may be invalid on purpose
+            resources = self.store[RESOURCES].value
+            self.abandoned |= {sid for sid in resources if self.is_locked(sid) and resources[sid]["node"] == node}
+
+    def is_hidden(self, node: str, sid: str) -> bool:
+        """Only a recorded service is hidden: hacore assumes that a probe finds a service that it has not started."""
+        return sid in self.hidden and sid in self.started[node]
+
+    def is_locked(self, sid: str) -> bool:
+        return self.find_lock(sid) is not None
+
+    def find_lock(self, sid: str) -> Busy | None:
+        with suppress(TypeError, KeyError):
+            if lock := self.store[RESOURCES].value[sid]["lock"]:
+                return Busy(lock, is_in_progress=sid not in self.abandoned)
+        return None
+
+    def _is_in_use(self, sid: str) -> bool:
+        return self.is_locked(sid) and sid not in self.abandoned
+
+    def _should_fail(self, node: str, sid: str, action: str, position: int) -> bool:
+        only = failure_digit(sid, 5)
+        self.failed_tries[sid, action] += 1
+        fails = self.failed_tries[sid, action] <= failure_digit(sid, position) and only in {0, _node_number(node)}
+        if not fails:
+            self.failed_tries[sid, action] = 0
+        return fails
+
+
+def _node_number(node: str) -> int:
+    """Return the number in a node's name, or -1."""
+    digits = node.lstrip("abcdefghijklmnopqrstuvwxyz-")
+    return int(digits) if digits.isdecimal() else -1

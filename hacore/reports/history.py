@@ -1,0 +1,105 @@
+"""Write a daemon's entries to the cluster's history, in a thread with its own connection to the store.
+
+The daemon never waits for the history, and does not fail for it. Entries wait in memory while the store is unavailable,
+so they are lost if the process ends meanwhile.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from hacore.drivers.stores import Store
+from hacore.errors import StoreUnavailableError
+from hacore.explain.history.entries import MAX_BYTES, Entry
+from hacore.explain.history.observer import DaemonObserver
+from hacore.explain.history.storage import append
+from hacore.linux.background_writer import MAX_QUEUED
+from hacore.linux.clock import now_s, time_of_day_s
+from hacore.protocol.requests import Request
+
+MAX_PENDING = 1000
+"""How many entries wait for the store, per document. Further ones replace the oldest."""
+BURST_WRITES, WRITE_INTERVAL_S = 60, 60.0
+"""After a burst of writes, a document is written once per interval, so that a crash loop does not wear out disks."""
+RETRY_S = 2.0
+"""The pause after a call without an answer. An unused connection is closed after the same time."""
+FLUSH_TIMEOUT_S = 1.0
+"""How long a daemon's exit waits for pending entries."""
+
+
+class HistoryWriter:
+    """Records what ``observer`` derives. ``warn`` gets each problem that a retry will not fix."""
+
+    def __init__(self, observer: DaemonObserver, open_store: Callable[[], Store], warn: Callable[[str], None]) -> None:
+        self._observer, self._open_store, self._warn = observer, open_store, warn
+        self._observed = deque[Iterable[Entry]](maxlen=MAX_QUEUED)
+        self._pending = {key: deque[Entry](maxlen=MAX_PENDING) for key in MAX_BYTES}
+        """Only the thread uses these."""
+        self._rested_s = dict.fromkeys(MAX_BYTES, 0.0)
+        """By document: from when on a whole burst is allowed again."""
+        self._store: Store | None = None
+        self._wake, self._is_finishing, self._last_problem = threading.Event(), False, ""
+        self._thread = threading.Thread(target=self._run, name="history", daemon=True)
+        self._thread.start()
+
+    def observe(self, request: Request[Any], answer: object) -> None:
+        """Queue the entries for a request. Never waits, and raises nothing."""
+        try:
+            if entries := self._observer.observe(request, answer, time_of_day_s()):
+                self._observed.append(entries)
+                self._wake.set()
+        except Exception as problem:
+            self._report(problem)
+
+    def finish(self) -> None:
+        """Write the pending entries, unless that takes too long."""
+        self._is_finishing = True
+        self._wake.set()
+        self._thread.join(FLUSH_TIMEOUT_S)
+
+    def _run(self) -> None:
+        is_last_turn = False
+        while not is_last_turn:
+            is_woken = self._wake.wait(
+                RETRY_S if self._store or self._observed or any(self._pending.values()) else None
+            )
+            self._wake.clear()
+            is_last_turn = self._is_finishing
+            try:
+                if not (self._write_due_documents() or is_woken) or is_last_turn:
+                    self._disconnect()
+            except StoreUnavailableError:  # the daemon reports outages
+                time.sleep(0.0 if is_last_turn else RETRY_S)
+                self._wake.set()
+            except Exception as problem:
+                self._report(problem)
+                self._disconnect()
+                time.sleep(0.0 if is_last_turn else WRITE_INTERVAL_S)
+
+    def _write_due_documents(self) -> bool:
+        """Return whether a document was written. Raises StoreError."""
+        while self._observed:
+            for entry in self._observed.popleft():
+                self._pending[entry.document].append(entry)
+        has_written = False
+        for key, pending in self._pending.items():
+            if pending and (self._is_finishing or self._rested_s[key] < now_s() + BURST_WRITES * WRITE_INTERVAL_S):
+                self._store = self._store or self._open_store()
+                append(self._store, key, pending)
+                pending.clear()
+                self._rested_s[key], has_written = max(self._rested_s[key], now_s()) + WRITE_INTERVAL_S, True
+        return has_written
+
+    def _disconnect(self) -> None:
+        store, self._store = self._store, None
+        if store:
+            store.close()
+
+    def _report(self, problem: Exception) -> None:
+        if (text := repr(problem)) != self._last_problem:
+            self._last_problem = text
+            self._warn(f"cannot record the history: {text}; the daemon continues")

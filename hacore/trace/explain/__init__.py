@@ -1,1 +1,0 @@
-"""Explain recorded traces in sentences."""
