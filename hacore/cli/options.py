@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import socket
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -11,6 +13,16 @@ from typing import Any
 import click
 
 from hacore.protocol.timing import PRESETS
+
+
+@contextmanager
+def needs_extra(extra: str) -> Iterator[None]:
+    """Turn a failed import into the advice to install ``hacore[extra]``. Also works as a decorator."""
+    try:
+        yield
+    except ModuleNotFoundError as missing:
+        raise click.ClickException(f"{missing.name} is not installed: pip install hacore[{extra}]") from None
+
 
 no_cache_option = click.option("--no-cache", is_flag=True, help="Neither use nor store the results of earlier runs.")
 json_option = click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")

@@ -1,4 +1,4 @@
-"""Formats the output of commands: aligned text, JSON, and a progress bar."""
+"""What commands print: aligned text, JSON, and a progress bar."""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ from hacore.protocol.tables import TABLES, declared_names
 from model_check.proof.lint import FindingKind, LintFinding, lint, reachable_states, redundant_facts, shadowed_rows
 from tests.model_check.truth_tables import MAX_FACTS, analyse_table, fact_columns, satisfying_cases
 
-command = importlib.import_module("hacore.cli.lint")
+command = importlib.import_module("hacore.cli.protocol_commands")
 """The module: the package may hold its command under the same name."""
 
 FACTS = A, B, C, D = tuple(Fact(name, FactSource.LOCAL, f"{name} is the case.") for name in "ABCD")

@@ -328,7 +328,7 @@ def test_without_a_renderer_the_error_says_what_to_install(tmp_path: Path, monke
 
 # ----------------------------------------------------------------------------------------------------- the command
 
-diagram_module = importlib.import_module("hacore.cli.diagram")
+diagram_module = importlib.import_module("hacore.cli.protocol_commands")
 """The module: the package may hold its command under the same name."""
 
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from hacore.cli import main, sim_faults
+from hacore.cli import main, sim_commands
 from hacore.lab.sim.faults import targeted_faults
 from hacore.lab.sim.faults.fault_injection import FaultInjector
 from hacore.lab.sim.scenarios import runner as scenario_runner
@@ -242,4 +242,4 @@ def test_targeted_faults_find_a_changed_row(tmp_path: Path, monkeypatch: pytest.
 
 
 def test_most_severe_failure_determines_the_exit_code() -> None:
-    assert list(sim_faults.EXIT_CODES.values()) == [14, 12, 13]
+    assert list(sim_commands.EXIT_CODES.values()) == [14, 12, 13]

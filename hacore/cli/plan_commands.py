@@ -14,8 +14,8 @@ from hacore.api.planner import Planner
 from hacore.api.redundancy import Redundancy, check_redundancy
 from hacore.api.service_config import RequestedState
 from hacore.api.store_access import read_unchecked
+from hacore.cli.api_calls import open_cluster
 from hacore.cli.completion import node_argument, service_argument
-from hacore.cli.operations import open_cluster
 from hacore.cli.options import cluster_file_argument, json_option
 from hacore.cli.output import format_columns, print_answer, print_json, progress_bar
 from hacore.documents.redaction import hide_document
@@ -57,7 +57,7 @@ STARTED_FROM = {"new", "request_start", "stopped", "recovery"}
 
 
 @click.group("plan", help=HELP, short_help="Preview the effect of a change or failure (dry run).")
-def group() -> None:
+def plan() -> None:
     pass
 
 
@@ -84,7 +84,7 @@ def _prints_plan(preview: Callable[..., Plan]) -> Callable[..., None]:
     return command
 
 
-@group.command(short_help="Preview the failure of a node.")
+@plan.command(short_help="Preview the failure of a node.")
 @node_argument
 @_prints_plan
 def node_down(planner: Planner, node: str) -> Plan:
@@ -92,7 +92,7 @@ def node_down(planner: Planner, node: str) -> Plan:
     return planner.node_down(node)
 
 
-@group.command(short_help="Preview the maintenance of a node.")
+@plan.command(short_help="Preview the maintenance of a node.")
 @node_argument
 @_prints_plan
 def node_maintenance(planner: Planner, node: str) -> Plan:
@@ -100,7 +100,7 @@ def node_maintenance(planner: Planner, node: str) -> Plan:
     return planner.maintenance(node)
 
 
-@group.command(short_help="Preview the migration of a service.")
+@plan.command(short_help="Preview the migration of a service.")
 @service_argument
 @node_argument
 @_prints_plan
@@ -109,7 +109,7 @@ def migrate(planner: Planner, sid: str, node: str) -> Plan:
     return planner.migrate(sid, node)
 
 
-@group.command(short_help="Preview the relocation of a service.")
+@plan.command(short_help="Preview the relocation of a service.")
 @service_argument
 @node_argument
 @_prints_plan
@@ -118,7 +118,7 @@ def relocate(planner: Planner, sid: str, node: str) -> Plan:
     return planner.relocate(sid, node)
 
 
-@group.command(short_help="Preview a new requested state of a service.")
+@plan.command(short_help="Preview a new requested state of a service.")
 @service_argument
 @click.argument("state", type=click.Choice(REQUESTED_STATES))
 @_prints_plan
@@ -127,7 +127,7 @@ def service(planner: Planner, sid: str, state: RequestedState) -> Plan:
     return planner.state(sid, state)
 
 
-@group.command(short_help="Preview a new service.")
+@plan.command(short_help="Preview a new service.")
 @service_argument
 @node_argument
 @_prints_plan
@@ -136,7 +136,7 @@ def add(planner: Planner, sid: str, node: str) -> Plan:
     return planner.add(sid, node)
 
 
-@group.command(short_help="Preview new placement rules.")
+@plan.command(short_help="Preview new placement rules.")
 @click.argument("rules", type=click.File(), metavar="FILE")
 @_prints_plan
 def rule(planner: Planner, rules: IO[str]) -> Plan:
@@ -144,7 +144,7 @@ def rule(planner: Planner, rules: IO[str]) -> Plan:
     return planner.rules(parse_rules(_parse_json(rules), rules.name))
 
 
-@group.command(short_help="Check that the services in a file survive failures of nodes; needs no cluster.")
+@plan.command(short_help="Check that the services in a file survive failures of nodes; needs no cluster.")
 @cluster_file_argument
 @click.option(
     "--nodes", "count", type=click.IntRange(1), default=1, show_default=True, help="How many nodes fail at once."
@@ -178,7 +178,7 @@ def _format_redundancy(result: Redundancy, count: int) -> Iterator[str]:
         yield f"assumed: the store runs on {', '.join(result.store_members)}; otherwise set store_members in the file"
 
 
-@group.command(short_help="Print the cluster's documents, for --status.")
+@plan.command(short_help="Print the cluster's documents, for --status.")
 def documents() -> None:
     """Print the cluster's documents as JSON, for --status. Values that may be secret are hidden."""
     seen = read_unchecked(open_cluster().store)

@@ -1,27 +1,30 @@
-"""``hacore status``: master, nodes, services and warnings."""
+"""The commands that show the present state: ``status``, ``doctor``, ``metrics`` and ``web``."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping
-from contextlib import suppress
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import closing, suppress
+from dataclasses import asdict
+from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from pathlib import Path
 
 import click
 from msgspec import to_builtins
 
 from hacore.api.cluster import Cluster
+from hacore.api.doctor.findings import Finding
 from hacore.api.peers import OUTAGE_WARNING, PeerStatus, ask_peers
 from hacore.api.status import ClusterStatus, MemberStatus, NodeStatus, ReplicaStatus, ServiceStatus
 from hacore.api.status_warnings import format_age
-from hacore.cli.options import json_option
+from hacore.cli.options import json_option, needs_extra, open_listener, places_option
 from hacore.cli.output import format_columns, print_json
 from hacore.documents.schema import RESOURCES, UNREADABLE, Refusal
 from hacore.drivers.stores import StoreError
 from hacore.linux.clock import time_of_day_s
 from hacore.protocol.locks import FENCING_OWNER
 
-HELP = """Show the state of the cluster: a consistent snapshot of its store.
+STATUS_HELP = """Show the state of the cluster: a consistent snapshot of its store.
 
 \b
   store      the revision of the last transaction
@@ -58,7 +61,7 @@ REFRESH_INTERVAL_S = 1.0
 PENDING_RESTARTS = {None: "", "needed": "changes wait for a restart", "requested": "restart requested"}
 
 
-@click.command(help=HELP, short_help="Show master, nodes, services and warnings.")
+@click.command(help=STATUS_HELP, short_help="Show master, nodes, services and warnings.")
 @click.option("--watch", is_flag=True, help="Refresh every second, until Ctrl-C.")
 @json_option
 @click.pass_obj
@@ -207,3 +210,154 @@ def _service_line(sid: str, service: ServiceStatus, was: str, *, is_read: bool) 
         f"unexpected exits: {service.exits}" if service.exits else "",
         PENDING_RESTARTS[service.restart],
     )
+
+
+DOCTOR_HELP = """Check whether this machine is ready to be a node, and how to fix it if not.
+
+Checks the configuration and its permissions, the store, its encryption and its write latency, etcd's quota and
+compaction, the timing, corosync's timeouts, the watchdog, the clock, free disk space, the control groups of services,
+the systemd unit, services that would also be started by something else, the fence devices, and whether the other nodes
+answer. Nothing is started, stopped or changed, except for a temporary document that measures the store's latency.
+
+Also reports whether the node is reset if it is isolated, and because of which services.
+
+Run this as root on every node, before its first start and after every change.
+
+For a cluster of `hacore local up`, it checks the nodes, the master, the store, its documents and the timing.
+
+\b
+Exit codes: 0 no check failed (there may be warnings); 1 at least one failed; 2 usage error.
+"""
+
+
+def print_warnings(findings: Iterable[Finding]) -> None:
+    """Print each finding that is a warning or a failure as a warning."""
+    for finding in findings:
+        if finding.level != "ok":
+            click.echo(f"warning: {finding.text}; {finding.fix}", err=True)
+
+
+@click.command(help=DOCTOR_HELP, short_help="Check whether this machine is ready to be a node.")
+@json_option
+@click.pass_context
+def doctor(ctx: click.Context, as_json: bool) -> None:
+    from hacore.api.doctor.checks import run_checks
+
+    findings = list(run_checks(ctx.obj))
+    if as_json:
+        print_json([asdict(finding) for finding in findings])
+    else:
+        rows = [(finding.level, finding.subject, finding.text) for finding in findings]
+        for finding, line in zip(findings, format_columns(rows), strict=True):
+            click.echo(line + (f"\n      -> {finding.fix}" if finding.fix else ""))
+    ctx.exit(1 if any(finding.level == "fail" for finding in findings) else 0)
+
+
+METRICS_HELP = """Print metrics of the cluster and of this machine for Prometheus. Needs `pip install hacore[metrics]`.
+
+--listen serves them at http://ADDRESS:PORT/metrics, at most a few seconds old. Every client can read them, and they
+name all nodes and services. Without ADDRESS, only this machine can connect.
+
+If the store does not answer, hacore_store_up is 0 and the metrics of the cluster are missing. If no master renews its
+lock, hacore_master is 0 for every node, and the states of nodes and services are missing, because only a master keeps
+them up to date: alert on max(hacore_master) == 0.
+
+A node is dead if its heartbeat does not change: changes(hacore_heartbeat_revision[5m]) == 0. A lock's token grows
+whenever the lock is taken: increase(hacore_lock_token[1h]) counts takeovers, restarts included.
+"""
+
+
+@click.command(help=METRICS_HELP, short_help="Print or serve metrics for Prometheus.")
+@click.option("--listen", metavar="[ADDRESS:]PORT", help="Serve metrics until Ctrl-C; 0.0.0.0:PORT: on all addresses.")
+@click.pass_obj
+def metrics(directory: Path, listen: str | None) -> None:
+    import asyncio
+
+    with needs_extra("metrics"):
+        from prometheus_client import generate_latest
+
+    from hacore.api.metrics import ClusterCollector
+    from hacore.api.monitor import Monitor
+    from hacore.web.metrics_server import MetricsServer
+
+    with closing(Monitor(directory)) as monitor:
+        collector = ClusterCollector(monitor, _report)
+        if listen is None:
+            click.echo(generate_latest(collector), nl=False)
+            return
+        with open_listener(listen) as listener:
+            host, port, *_ = listener.getsockname()
+            click.echo(f"serving metrics on {host} port {port}", err=True)
+            asyncio.run(MetricsServer(collector, _report).run(listener))
+
+
+def _report(problem: str) -> None:
+    click.echo(f"hacore: {problem}", err=True)
+
+
+WEB_HELP = """Serve a read-only status page, until Ctrl-C. Needs `pip install hacore[web]`.
+
+The page shows nodes and services, recent events with their explanations, the state machines, failovers and
+counterexamples step by step, and the timing. Events and explanations come from the traces on this machine.
+
+By default only this machine can connect. Any other address needs --cert and --password-file, or --proxy. See
+docs/web.md.
+
+\b
+Examples:
+  hacore web                                    http://127.0.0.1:9652/
+  hacore web --listen 10.0.0.1:9652 --cert web.crt --key web.key --password-file web-password
+  hacore web --listen 10.0.0.1:9652 --proxy 10.0.0.9 --host ha.example.org
+  hacore web --trace traces                     with the traces of all nodes, copied to this machine
+  hacore protocol check --quick --tables mine.json --json > check.json; hacore web --check check.json
+"""
+
+FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
+
+
+@click.command(help=WEB_HELP, short_help="Serve a live status page.")
+@click.option("--listen", default="127.0.0.1:9652", show_default=True, metavar="[ADDRESS:]PORT", help="Where to serve.")
+@click.option("--cert", type=FILE, help="Use TLS, with this certificate chain (PEM).")
+@click.option("--key", type=FILE, help="The private key, unless --cert contains it.")
+@click.option("--password-file", type=FILE, help="Ask for the password in FILE; any user name is accepted.")
+@click.option(
+    "--proxy",
+    "proxies",
+    multiple=True,
+    type=ip_network,
+    metavar="ADDRESS",
+    help="Answer only this proxy, which provides TLS and authentication; may be repeated.",
+)
+@click.option("--host", "hosts", multiple=True, metavar="NAME", help="Also accept this host name; may be repeated.")
+@places_option
+@click.option("--check", type=FILE, help="Play the counterexamples in this output of `hacore protocol check --json`.")
+@click.pass_obj
+def web(
+    directory: Path,
+    *,
+    listen: str,
+    cert: Path | None,
+    key: Path | None,
+    password_file: Path | None,
+    proxies: tuple[IPv4Network | IPv6Network, ...],
+    hosts: tuple[str, ...],
+    places: tuple[Path, ...],
+    check: Path | None,
+) -> None:
+    from hacore.api.monitor import Monitor
+    from hacore.web.access import Access, read_password
+    from hacore.web.playback import read_counterexamples
+
+    with needs_extra("web"):
+        from hacore.web.server import PageData, create_server
+    if key and not cert:
+        raise click.UsageError("--key needs --cert")
+    access = Access(read_password(password_file) if password_file else "", bool(cert), proxies, hosts)
+    data = PageData(Monitor(directory), places, read_counterexamples(check) if check else [])
+    server = create_server(data, access, cert, key)
+    with open_listener(listen) as listener, suppress(KeyboardInterrupt):
+        host, port, *_ = listener.getsockname()
+        if not ip_address(host).is_loopback and not access.can_leave_loopback:
+            raise click.UsageError(f"other machines can reach {listen}; add --cert and --password-file, or --proxy")
+        click.echo(f"serving {'https' if cert else 'http'}://{f'[{host}]' if ':' in host else host}:{port}/")
+        server.run([listener])

@@ -1,19 +1,136 @@
-"""The commands that manage services: ``hacore add``, ``set``, ``remove``, ``config``, ``migrate``, ``relocate``,
-``start``, ``restart`` and ``stop``."""
+"""The commands that add, change, move and remove services, and show their configuration and output."""
 
 from __future__ import annotations
 
+import os
+import signal
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import click
+import msgspec
 from msgspec import to_builtins
 
 from hacore.api.services import CHECK_TIMEOUT_S, REMOVE_MARGIN_S, Change
+from hacore.cli.api_calls import open_cluster, report, wait_option
+from hacore.cli.check_options import check_options
 from hacore.cli.completion import complete_node, complete_service, node_argument, service_argument
-from hacore.cli.operations import open_cluster, report, wait_option
 from hacore.cli.options import json_option, restart_option
 from hacore.cli.output import format_columns, format_value, print_json
-from hacore.cli.service_options import given, service_options
+from hacore.documents.schema import REQUESTED_STATES, SERVICE_ISOLATION_POLICIES
+
+
+def _parse_settings(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> dict[str, Any] | None:
+    """Split each ``KEY=VALUE``. The value is parsed as JSON if possible, else kept as text; "" becomes None."""
+    settings: dict[str, Any] = {}
+    for text in texts:
+        key, equals, value = text.partition("=")
+        if not equals or "" in key.split("."):
+            raise click.BadParameter(f"'{text}' is not KEY=VALUE, such as agent=heartbeat:IPaddr2")
+        settings.pop(key, None)  # settings are applied in order
+        settings[key] = _parse_value(value) if value else None
+    return settings or None
+
+
+def _parse_value(value: str) -> Any:
+    try:
+        return msgspec.json.decode(value)
+    except (msgspec.DecodeError, UnicodeEncodeError, RecursionError):
+        return value
+
+
+_OPTIONS = (
+    click.option("--command", metavar="TEXT", help="Shell command to run (proc services only)."),
+    click.option(
+        "--members",
+        metavar="SERVICE,...",
+        callback=lambda _, __, text: text and [member.strip() for member in text.split(",")],
+        help="All members, in start order (groups only).",
+    ),
+    click.option(
+        "--set",
+        "settings",
+        multiple=True,
+        metavar="KEY=VALUE",
+        callback=_parse_settings,
+        help="Type-specific setting; may be repeated. KEY= restores the default.",
+    ),
+    click.option(
+        "--secret",
+        "secrets",
+        multiple=True,
+        metavar="KEY=FILE",
+        callback=lambda _, __, texts: dict(text.partition("=")[::2] for text in texts) or None,
+        help="Variable or parameter that each node reads from FILE.",
+    ),
+    click.option("--state", type=click.Choice(REQUESTED_STATES), help="The requested state."),
+    click.option(
+        "--max-restart",
+        type=click.IntRange(0),
+        metavar="N",
+        help="Further attempts to start it on a node before the next node is tried (default: 1).",
+    ),
+    click.option("--failback/--no-failback", default=None, help="Move back when a preferred node is available again."),
+    click.option(
+        "--fence-if-stuck/--no-fence-if-stuck",
+        default=None,
+        help="Fence the node if the service cannot be stopped there (default: no).",
+    ),
+    click.option(
+        "--if-isolated",
+        type=click.Choice(SERVICE_ISOLATION_POLICIES),
+        help="kill declares that its isolated node may kill it and stay up, instead of being reset; a wrong "
+        "declaration can lose data (default: the cluster's setting if_isolated).",
+    ),
+    click.option(
+        "--shared-storage/--no-shared-storage",
+        default=None,
+        help="Whether it may write to storage that other nodes reach. If not, such storage neither delays its stop "
+        "nor vetoes --if-isolated kill (default: yes).",
+    ),
+    click.option("--memory", metavar="SIZE", help="Memory that a node must have free for it, such as 48G; 0 for none."),
+    click.option(
+        "--cpus", type=click.FloatRange(0), metavar="N", help="Processors that it uses at most, to rank nodes."
+    ),
+    click.option(
+        "--priority", type=int, metavar="N", help="If not all services fit, higher ones come first (default: 0)."
+    ),
+    click.option("--rebalance/--no-rebalance", default=None, help="Allow moves that even out the load (default: yes)."),
+    click.option("--comment", metavar="TEXT", help="A note, shown by `hacore config`."),
+    click.option(
+        "--stop-timeout",
+        "stop_timeout_s",
+        type=click.FloatRange(0),
+        metavar="SECONDS",
+        help="Time to stop before the service is killed.",
+    ),
+    check_options("health", "health-"),
+    click.option("--no-healthcheck", is_flag=True, help="Remove the health check."),
+    click.option("--health-member", metavar="NAME", help="Apply the health options to this member (groups only)."),
+)
+
+
+def service_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the options that configure a service. Options that are not given are None."""
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
+
+
+def given(options: dict[str, Any]) -> dict[str, Any]:
+    """Return the options that were given, as keyword arguments for the API."""
+    health, member = options.pop("health"), options.pop("health_member")
+    if options.pop("no_healthcheck"):
+        if health:
+            raise click.UsageError("--no-healthcheck excludes the options that set a health check")
+        health = {}
+    if member and health is None:
+        raise click.UsageError("--health-member requires another health option, such as --health-tcp")
+    options |= {"member_health": {member.rpartition(":")[2]: health}} if member else {"health": health}
+    return {name: value for name, value in options.items() if value is not None}
+
 
 STATES_HELP = """
 \b
@@ -293,3 +410,41 @@ def stop(sid: str, timeout_s: int | None, wait_s: float | None) -> None:
       hacore stop proc:web --timeout 120 --wait 130
     """
     report(open_cluster().stop(sid, kill_after_s=timeout_s), wait_s)
+
+
+HELP = """Show the last output of a service on this machine; in a local cluster, on all nodes.
+
+\b
+  proc           its standard output and standard error
+  unit           its journal
+  container      the output of its containers, from the journal
+  libvirt        the log of its QEMU
+  group          the output of all its members; name a member to see only its output
+  other types    hacore's journal entries about it, which include the errors of its agent
+
+Logs stay on the node that wrote them. If the service is on another node, the command names that node.
+
+\b
+Examples:
+  hacore logs proc:web -n 100
+  hacore logs unit:nginx -f
+"""
+
+
+@click.command(help=HELP, short_help="Show the output of a service.")
+@service_argument
+@click.option("-f", "--follow", is_flag=True, help="Print new lines as they are written, until Ctrl-C.")
+@click.option("-n", "--lines", default=20, show_default=True, type=click.IntRange(0), help="Number of lines per log.")
+@click.pass_obj
+def logs(directory: Path, sid: str, follow: bool, lines: int) -> None:
+    from hacore.api.logs import find_log_commands
+
+    *others, last = find_log_commands(
+        directory, sid, lines=lines, follow=follow, warn=lambda text: click.echo(f"warning: {text}", err=True)
+    )
+    for command in others:
+        process = subprocess.Popen(["setpriv", "--pdeathsig=TERM", *command])  # ends with the last command
+        if not follow:
+            process.wait()
+    signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # Python ignores it, which the program would inherit
+    os.execvp(last[0], last)  # replaces this process

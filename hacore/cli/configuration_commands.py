@@ -1,0 +1,362 @@
+"""The commands for the configuration as a whole: the cluster file, the rules, and the documents in the store."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping
+from dataclasses import asdict, replace
+from pathlib import Path
+from typing import IO, Any
+
+import click
+
+from hacore.api.apply import Applied
+from hacore.api.cluster_file import make_schema
+from hacore.api.rules import check_rules_file
+from hacore.cli.api_calls import open_cluster, report, wait_option
+from hacore.cli.check_options import check_options
+from hacore.cli.completion import complete_node, complete_service
+from hacore.cli.options import cluster_file_argument, json_option, restart_option
+from hacore.cli.output import format_columns, print_answer, print_json
+from hacore.cli.plan_commands import describe_moves, dump_plan, format_plan
+from hacore.documents.redaction import MASK, is_secret, mask_document
+from hacore.documents.rules import (
+    CheckOfNode,
+    NodeAffinity,
+    NodeAvoidance,
+    NodeCheck,
+    ResourceAffinity,
+    Rule,
+    StartOrder,
+    describe_rule,
+)
+from hacore.documents.schema import RULES, dump
+from hacore.drivers.stores.encoding import parse_json
+
+EXPORT_HELP = """Print the services, rules, fence devices and settings as a TOML file for `hacore apply`.
+
+The file does not state where services run, so it stays the same after a failover. Passwords and environment variables
+are masked, and `hacore apply` refuses a masked value. Secrets that are kept in files on the nodes need no mask.
+
+\b
+Examples:
+  hacore export > cluster.toml
+  hacore export --schema > cluster.schema.json
+"""
+
+APPLY_HELP = """Make the services, rules, fence devices and settings agree with FILE, in one transaction.
+
+Lists the differences, and the services that are moved, started, stopped or restarted. If FILE has a mistake, or a
+change is refused, nothing is written. `hacore export` prints a file to begin with.
+
+An entry in FILE replaces that entry as a whole. The node of a service counts only when the service is added. --prune
+removes no service that may be running: set its state to disabled first.
+
+\b
+Examples:
+  hacore apply cluster.toml --dry-run
+  hacore apply cluster.toml --prune --restart now --wait 120
+
+\b
+Exit codes: 0 applied, or nothing to change (--json has the key changed); 1 nothing was written, unless the message
+  states otherwise; 2 usage error.
+"""
+
+
+@click.command(help=EXPORT_HELP, short_help="Print the configuration as a file.")
+@click.option("--secrets", is_flag=True, help="Show environment variables and passwords, too.")
+@click.option("--schema", is_flag=True, help="Print the JSON Schema of the file instead; needs no cluster.")
+def export(secrets: bool, schema: bool) -> None:
+    if schema:
+        print_json(make_schema())
+        return
+    exported = open_cluster().export(secrets=secrets)
+    click.echo(exported.text, nl=False)
+    for warning in exported.warnings:
+        click.echo(f"warning: {warning}", err=True)
+
+
+@click.command(help=APPLY_HELP, short_help="Make the configuration agree with a file.")
+@cluster_file_argument
+@click.option("--dry-run", is_flag=True, help="Change nothing; only list what would change.")
+@click.option("--prune", is_flag=True, help="Remove what FILE does not name; such settings get their defaults.")
+@restart_option
+@wait_option
+@json_option
+def apply(*, path: Path, dry_run: bool, prune: bool, restart: str, wait_s: float | None, as_json: bool) -> None:
+    applied = open_cluster().apply(path, prune=prune, restart=restart == "now", dry_run=dry_run)
+    answer = {
+        "changed": applied.is_changed,
+        **dump({"differences": applied.differences, "restarts": applied.restarts, "warnings": applied.warnings}),
+        "plan": dump_plan(applied.plan),
+    }
+    print_answer(answer, _format_result(applied, dry_run), as_json)
+    report(applied, None if dry_run else wait_s)
+
+
+def _format_result(applied: Applied, dry_run: bool) -> Iterator[str]:
+    for difference in applied.differences:
+        yield f"{difference.action} {difference.section} {difference.name}"
+        for key, values in difference.values.items():
+            old, new = ("default" if value is None else json.dumps(value) for value in values)
+            text = {"add": new, "change": f"{old} -> {new}", "remove": old}[difference.action]
+            yield f"    {key}: {text}" if key else f"    {text}"
+    restarts = (("service", sid, "is restarted") for sid in applied.restarts)
+    without_resets = replace(applied.plan, resets={})  # no node has examined a new service yet
+    if effects := format_columns([*restarts, *format_plan(without_resets)]):
+        yield from ("", *effects, "")
+    if count := len(applied.differences) or len(applied.restarts):
+        yield f"{count} change{'s' * (count > 1)}" + ("; nothing was written" if dry_run else " applied")
+    else:
+        yield "no changes"
+
+
+ADD_HELP = """Add the rule ID for one or more services.
+
+\b
+  --on NODE=PRIORITY   run on the node with the highest priority that can take the service (repeat --on for each
+                       node); without --strict, on any other node if none of them can
+  --avoid NODE         run on this node only if no other one can take the service; with --strict never
+  --together           run all of them on the same node
+  --apart              run each of them on a different node
+  --after SERVICE      start them when SERVICE runs, on whichever node (may be repeated); after --timeout they start
+                       anyway, with --strict never. Running services are not restarted, and stops are not ordered
+  --check-cmd TEXT     run them only on nodes where this check passes (or --check-http, --check-tcp); every node
+                       runs it, as root. If it fails everywhere, nothing is stopped
+
+Running services are moved at once if the rule requires it; the command lists them. With --dry-run it only shows what
+would happen. The services may be added later. Rules that contradict each other are ignored, with a message; see `hacore
+rules check`.
+
+\b
+Examples:
+  hacore rules add near proc:web proc:db --together
+  hacore rules add spread proc:web1 proc:web2 --apart
+  hacore rules add spread proc:web1 proc:web2 --apart --dry-run
+  hacore rules add big proc:db --on node1=2 --on node2=1 --strict
+  hacore rules add spare proc:batch --avoid node1
+  hacore rules add boot vm:101 --after vm:100 --timeout 120
+  hacore rules add gateway ocf:vip --check-cmd 'ping -c 1 -W 2 192.0.2.1'
+"""
+
+
+@click.group(invoke_without_command=True, short_help="Show or change rules for placement and start order.")
+@json_option
+@click.pass_context
+def rules(ctx: click.Context, as_json: bool) -> None:
+    """Show the rules; `hacore rules add --help` explains them."""
+    if ctx.invoked_subcommand is None:
+        report = open_cluster().rules()
+        rows = [(id_, report.status_of(id_), _describe(rule), rule.comment) for id_, rule in report.rules.items()]
+        print_answer(mask_document(RULES, dump(report.rules)), format_columns(sorted(rows)) or ["no rules"], as_json)
+
+
+def _describe(rule: Rule) -> str:
+    text = describe_rule(rule)
+    return f"{' '.join(rule.resources)} where {MASK} passes" if is_secret("", text) else text
+
+
+def _parse_nodes(_: click.Context, __: click.Parameter, values: tuple[str, ...]) -> dict[str, int]:
+    nodes: dict[str, int] = {}
+    for text in values:
+        node, _equals, priority = text.partition("=")
+        if ":" in node or (priority and not priority.isdecimal()):
+            raise click.BadParameter(f"'{text}': write NODE or NODE=PRIORITY, such as node1=2")
+        nodes[node] = int(priority or 0)
+    return nodes
+
+
+@rules.command("add", help=ADD_HELP, short_help="Add a rule.")
+@click.argument("id_", metavar="ID")
+@click.argument("sids", metavar="SERVICE...", nargs=-1, required=True, shell_complete=complete_service)
+@click.option(
+    "--on",
+    "nodes",
+    multiple=True,
+    metavar="NODE[=PRIORITY]",
+    callback=_parse_nodes,
+    shell_complete=complete_node,
+    help="Run the services on this node.",
+)
+@click.option("--avoid", multiple=True, metavar="NODE", shell_complete=complete_node, help="Prefer other nodes.")
+@click.option(
+    "--strict", is_flag=True, help="With --on or --avoid: make no exception. With --after: wait without a time limit."
+)
+@click.option(
+    "--after",
+    multiple=True,
+    metavar="SERVICE",
+    shell_complete=complete_service,
+    help="Start the services when this one runs.",
+)
+@click.option(
+    "--timeout",
+    "timeout_s",
+    type=click.FloatRange(0),
+    metavar="SECONDS",
+    help="With --after: the longest wait (default: 300).",
+)
+@click.option("--together", "affinity", flag_value="positive", help="Run all services on the same node.")
+@click.option("--apart", "affinity", flag_value="negative", help="Run each service on a different node.")
+@check_options("check", "check-", CheckOfNode)
+@click.option("--disable", is_flag=True, help="Add the rule without applying it.")
+@click.option("--dry-run", is_flag=True, help="Only show which services would be moved.")
+@click.option("--comment", default="", metavar="TEXT", help="A note, shown by `hacore rules`.")
+def add(id_: str, sids: tuple[str, ...], dry_run: bool, **options: Any) -> None:
+    if ":" in id_ and id_ not in sids:
+        raise click.UsageError(f"the rule's ID comes before the services: `hacore rules add ID {id_} {' '.join(sids)}`")
+    rule = _make_rule(list(sids), **options)
+    expected = open_cluster().add_rule(id_, rule, dry_run=dry_run)
+    click.echo(f"{'would add' if dry_run else 'added'} {id_}: {describe_rule(rule)}")
+    for line in describe_moves(expected):
+        click.echo(line)
+    for line in _format_infeasible(expected.infeasible):
+        click.echo(f"not followed: {line}")
+
+
+def _make_rule(sids: list[str], *, strict: bool, timeout_s: float | None, **options: Any) -> Rule:
+    kinds = [options.pop(name) for name in ("nodes", "avoid", "affinity", "after", "check")]
+    nodes, avoid, affinity, after, check = kinds
+    if sum(map(bool, kinds)) != 1:
+        raise click.UsageError("give one of --on NODE, --avoid NODE, --together, --apart, --after SERVICE and a check")
+    if strict and (affinity or check):
+        raise click.UsageError("--strict requires --on, --avoid or --after")
+    if timeout_s is not None:
+        if strict or not after:
+            raise click.UsageError("--timeout requires --after, and excludes --strict")
+        options["timeout_s"] = timeout_s
+    if check:
+        return NodeCheck(sids, CheckOfNode(**check), **options)
+    if after:
+        return StartOrder(sids, list(after), strict=strict, **options)
+    if avoid:
+        return NodeAvoidance(sids, list(avoid), strict, **options)
+    return ResourceAffinity(sids, affinity, **options) if affinity else NodeAffinity(sids, nodes, strict, **options)
+
+
+@rules.command(short_help="Remove a rule.")
+@click.argument("id_", metavar="ID")
+def remove(id_: str) -> None:
+    """Remove the rule ID."""
+    open_cluster().remove_rule(id_)
+    click.echo(f"removed {id_}")
+
+
+@rules.command(short_help="Show contradictory or impossible rules.")
+@click.option(
+    "--file",
+    "source",
+    type=click.File(),
+    metavar="FILE",
+    help="Check rules and nodes in a JSON file instead of the cluster's.",
+)
+@json_option
+@click.pass_context
+def check(ctx: click.Context, source: IO[str] | None, as_json: bool) -> None:
+    """Show which rules cannot be followed, and why. The master ignores them and follows the others.
+
+    FILE (- for standard input) contains {"nodes": [...], "rules": ...}, with the rules by id, or as a list with ids.
+    Other keys are ignored, so a scenario file works, too.
+
+    \b
+    Exit codes: 0 all rules can be followed; 1 some cannot; 2 usage error.
+    """
+    report = check_rules_file(source) if source else open_cluster().rules()
+    lines = _format_infeasible(report.infeasible) or [f"all {len(report.rules)} rules can be followed"]
+    print_answer({"rules": len(report.rules), "infeasible": report.infeasible}, lines, as_json)
+    ctx.exit(1 if report.infeasible else 0)
+
+
+def _format_infeasible(infeasible: Mapping[str, list[str]]) -> list[str]:
+    return format_columns((id_, reason) for id_, reasons in sorted(infeasible.items()) for reason in reasons)
+
+
+HELP = """Show the documents in the store as they are, and repair invalid parts.
+
+hacore leaves out what it cannot use in a document: an unreadable setting has its default, and a service with an
+unreadable configuration is left alone. `hacore status` lists such parts, with the command that repairs each.
+
+KEY is the document, such as resources. Each PATH is a name or an index in it, from the outside to the inside.
+
+\b
+Examples:
+  hacore document show
+  hacore document show resources proc:web
+  hacore document set resources proc:web max_restart 3
+  hacore document delete settings scheduler
+"""
+
+_path_argument = click.argument("path", nargs=-1)
+
+
+@click.group(help=HELP, short_help="Show documents as they are, and repair invalid parts.")
+def document() -> None:
+    pass
+
+
+@document.command(short_help="Show a document, or a part of it.")
+@click.argument("key", required=False)
+@_path_argument
+@click.option("--secrets", is_flag=True, help="Show environment variables and passwords, too.")
+def show(key: str | None, path: tuple[str, ...], secrets: bool) -> None:
+    """Show the document KEY, or its part at PATH, as JSON. Without KEY, list all documents."""
+    documents = open_cluster().documents()
+    if key is None:
+        click.echo("\n".join(documents.list_keys()))
+    else:
+        print_json(documents.read(key, path, secrets=secrets))
+
+
+@document.command("set", short_help="Replace a part of a document.")
+@click.argument("key")
+@_path_argument
+@click.argument("value")
+def set_part(key: str, path: tuple[str, ...], value: str) -> None:
+    """Replace the part of the document KEY at PATH by VALUE: JSON, or text.
+
+    Refused if the document has other invalid parts afterwards than before. Also refused if two services would manage
+    the same thing, or if a service or node may not be removed or moved now.
+    """
+    try:
+        parsed = parse_json(value)
+    except (ValueError, RecursionError):
+        parsed = value
+    open_cluster().documents().replace(key, path, parsed)
+    click.echo(f"{' '.join((key, *path))}: replaced")
+
+
+@document.command(short_help="Delete a part of a document.")
+@click.argument("key")
+@_path_argument
+def delete(key: str, path: tuple[str, ...]) -> None:
+    """Delete the part of the document KEY at PATH, or the whole document. A deleted setting has its default.
+
+    The documents resources, members and manager/status can only be replaced, because hacore would forget all services
+    or nodes without them.
+
+    If the record of a service is deleted from manager/status, the service is managed like a new one, on its configured
+    node. Make sure that it runs on no other node.
+    """
+    open_cluster().documents().delete(key, path)
+    click.echo(f"{' '.join((key, *path))}: deleted")
+
+
+@document.command("repair-store", short_help="Repair a store on pmxcfs that has no head, or several.")
+@click.option("--off", multiple=True, metavar="NODE", help="Confirm that this node is switched off; may be repeated.")
+@json_option
+@click.pass_obj
+def repair_store(directory: Path, off: tuple[str, ...], as_json: bool) -> None:
+    """Repair a store on pmxcfs whose files another program has changed, such as the restore of a backup.
+
+    Run this on one node, and leave hacore running. The damaged files are saved on this node, and the newest intact
+    revision is kept. Then the store pauses for 10 s, in which running daemons restore any newer state that they have
+    confirmed. A store that is not damaged is left alone.
+    """
+    from hacore.api import store_repair
+
+    repairs = store_repair.repair_store(directory, off)
+    lines = [f"{it.path}: kept revision {it.revision}; the damaged files are in {it.copy}" for it in repairs]
+    if as_json:
+        print_json([asdict(repair) for repair in repairs])
+    else:
+        click.echo("\n".join([*lines, "in 10 s, run `hacore status`"]) if lines else "the store is not damaged")
