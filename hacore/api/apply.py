@@ -40,7 +40,7 @@ from hacore.api.settings import check_timing, merge_settings
 from hacore.api.status import StatusWarning, WarningCode
 from hacore.api.status_reader import get_node_state
 from hacore.api.store_access import Connection, describe_service, read_unchecked, update_all
-from hacore.documents.presence_reports import describe_obstacle, reports_on_new_service
+from hacore.documents.node_reports import describe_obstacle, reports_on_new_service, sizes_of
 from hacore.documents.redaction import find_masks, mask_secrets
 from hacore.documents.rules import Rule, find_cycles, list_named_nodes, list_named_services, rules_of
 from hacore.documents.schema import (
@@ -58,13 +58,10 @@ from hacore.documents.schema import (
     started_version,
     status_of,
 )
-from hacore.documents.sizes import sizes_of
 from hacore.documents.validation import find_invalid_parts, leave_out_invalid
 from hacore.drivers.fencing.agent_rules import AgentMetadata
 from hacore.errors import InvalidInputError, NotFoundError, RefusedError
-from hacore.manager.change_rules import check_change, is_search_needed
-from hacore.manager.dry_run import Plan, plan, with_documents
-from hacore.manager.first_nodes import assign_first_nodes
+from hacore.manager.dry_run import Plan, assign_first_nodes, check_change, is_search_needed, plan, with_documents
 from hacore.protocol.requests import JSON, Snapshot
 
 READ_KEYS = (RESOURCES, RULES, SETTINGS, MEMBERS, STATUS)

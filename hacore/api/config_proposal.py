@@ -16,7 +16,7 @@ from hacore.api.goals import Progress
 from hacore.api.operation import follow
 from hacore.api.store_access import Connection, describe_service, read, update
 from hacore.documents.schema import PROPOSAL_PREFIX, RESOURCES, Resource, resources_of
-from hacore.manager.change_rules import collect_proposal_reports, is_search_needed
+from hacore.manager.dry_run import collect_proposal_reports, is_search_needed
 from hacore.protocol.requests import Snapshot
 
 REPORT_TIMEOUT_S = 30.0

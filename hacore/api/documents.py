@@ -7,15 +7,14 @@ import shlex
 
 from hacore.api.arguments import check_arguments
 from hacore.api.store_access import describe_service, read_unchecked
+from hacore.documents.node_reports import advise_acceptance, record_key
 from hacore.documents.redaction import mask_document, refuse_masks
-from hacore.documents.replicas import advise_acceptance, record_key
 from hacore.documents.schema import MEMBERS, RESOURCES, STATUS
 from hacore.documents.validation import DocumentFilter, InvalidPart, find_invalid_parts, type_of
 from hacore.drivers.stores import Store
 from hacore.errors import InvalidInputError, NotFoundError, RefusedError, StoreUnavailableError
 from hacore.explain.history.changes import commit_change
-from hacore.manager.change_rules import check_change
-from hacore.manager.dry_run import with_documents
+from hacore.manager.dry_run import check_change, with_documents
 from hacore.protocol.requests import JSON, Committed, Document, Snapshot, Unavailable
 
 REMOVED = object()

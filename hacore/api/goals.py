@@ -10,8 +10,14 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple, TypeAlias
 
 from hacore.daemons.assignments import IDLE_STATES
-from hacore.documents.containment_reports import containment_of
-from hacore.documents.presence_reports import describe_obstacle, reports_on_new_service
+from hacore.documents.node_reports import (
+    containment_of,
+    describe_obstacle,
+    explain_health,
+    find_last_reason,
+    find_lock,
+    reports_on_new_service,
+)
 from hacore.documents.schema import (
     UNREADABLE,
     ServiceRecord,
@@ -22,12 +28,9 @@ from hacore.documents.schema import (
     started_version,
     status_of,
 )
-from hacore.documents.service_problems import explain_health, find_last_reason, find_lock
 from hacore.evidence.reset_forecast import forecast_reset
-from hacore.manager.dry_run import describe_delayed_starts
-from hacore.manager.shortages import find_shortages
-from hacore.manager.timing_change import TimingChange
-from hacore.manager.update_checks import HEALTHY_NODE_STATES
+from hacore.manager.dry_run import describe_delayed_starts, find_shortages
+from hacore.manager.node_lifecycle import HEALTHY_NODE_STATES, TimingChange
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock, heartbeat_key
 from hacore.protocol.requests import Snapshot
 

@@ -18,8 +18,8 @@ from hacore.config.store_backends import PmxcfsBackend
 from hacore.documents.schema import MEMBERS, RESOURCES, STATUS, Settings, members_of
 from hacore.errors import InvalidInputError, RefusedError
 from hacore.explain.history.changes import record_command
-from hacore.manager.change_rules import check_node_can_leave
-from hacore.manager.registration import Machine, Registration
+from hacore.manager.dry_run import check_node_can_leave
+from hacore.manager.node_lifecycle import MachineBoot, Registration
 from hacore.protocol.locks import agent_lock_key
 from hacore.protocol.names import check_node
 from hacore.protocol.requests import Snapshot
@@ -97,7 +97,7 @@ def check_member(cluster: Connection, node: str) -> None:
     require_member(read(cluster.store), node)
 
 
-def replace_member(cluster: Connection, node: str) -> Machine:
+def replace_member(cluster: Connection, node: str) -> MachineBoot:
     """Make this machine the node, and confirm that the machine that was the node is powered off. Needs root.
 
     Waits to see whether the old machine writes heartbeats, and raises RefusedError if it does. If that machine is

@@ -25,8 +25,7 @@ from hacore.documents.schema import (
     parse_memory,
     resources_of,
 )
-from hacore.manager.dry_run import plan, settle, with_documents
-from hacore.manager.shortages import find_shortages
+from hacore.manager.dry_run import find_shortages, plan, settle, with_documents
 from hacore.protocol.requests import Document, Snapshot
 
 NO_NODE, NO_QUORUM = "no remaining node is allowed", "the store has no majority"

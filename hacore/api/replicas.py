@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from hacore.api.lookup import require_member
 from hacore.api.status import ReplicaStatus
 from hacore.api.store_access import Connection, update
-from hacore.documents.replicas import ReplicaRecord, ReplicaReport, read_current, record_key, reports_of
+from hacore.documents.node_reports import ReplicaRecord, ReplicaReport, read_current, record_key, reports_of
 from hacore.documents.schema import NOT_RUNNING_STATES, STATUS, members_of, status_of
 from hacore.errors import NotFoundError, RefusedError
 from hacore.explain.history.changes import record_command

@@ -18,9 +18,8 @@ from hacore.api.store_access import Connection, read
 from hacore.documents.rules import compile_rules, rules_of
 from hacore.documents.schema import Resource, members_of, status_of
 from hacore.errors import ArgumentError, RefusedError
-from hacore.manager.dry_run import Plan
+from hacore.manager.dry_run import Plan, explain_shortage
 from hacore.manager.node_checks import describe_held_starts, read_checks
-from hacore.manager.shortages import explain_shortage
 from hacore.protocol.requests import Snapshot
 
 

@@ -23,8 +23,12 @@ from hacore.api.status import WarningCode as Code
 from hacore.api.store_access import Connection, describe_service, read, update
 from hacore.config.machine import load_config, state_path
 from hacore.documents.checks import is_unmonitored
-from hacore.documents.containment_reports import containment_of
-from hacore.documents.presence_reports import describe_obstacle, reports_on_new_service
+from hacore.documents.node_reports import (
+    containment_of,
+    describe_doubtful_start,
+    describe_obstacle,
+    reports_on_new_service,
+)
 from hacore.documents.redaction import mask_secrets
 from hacore.documents.schema import (
     MEMBERS,
@@ -37,20 +41,19 @@ from hacore.documents.schema import (
     resources_of,
     status_of,
 )
-from hacore.documents.service_problems import describe_doubtful_start
 from hacore.drivers.services.host import open_service
 from hacore.errors import RefusedError
 from hacore.evidence.reset_forecast import ResetForecast, describe_reset, forecast_reset
-from hacore.manager.change_rules import (
+from hacore.manager.commands import is_shutdown_requested
+from hacore.manager.dry_run import (
     UNSTABLE_STATES,
+    assign_first_nodes,
     check_absent_elsewhere,
     check_resources,
     check_stable,
+    find_shortages,
     is_search_needed,
 )
-from hacore.manager.cluster_shutdown import is_shutdown_requested
-from hacore.manager.first_nodes import assign_first_nodes
-from hacore.manager.shortages import find_shortages
 from hacore.protocol.names import check_node, check_sid
 from hacore.protocol.requests import Snapshot
 

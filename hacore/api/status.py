@@ -7,7 +7,7 @@ from typing import Any, Literal
 
 from msgspec import Struct, to_builtins
 
-from hacore.documents.replicas import ReplicaReport
+from hacore.documents.node_reports import ReplicaReport
 from hacore.documents.schema import Command, Disarm, Refusal
 from hacore.protocol.requests import Busy
 

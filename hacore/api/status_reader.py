@@ -36,7 +36,14 @@ from hacore.config.directory import timing_of
 from hacore.config.machine import load_config
 from hacore.config.store_backends import SqliteBackend
 from hacore.documents.checks import is_unmonitored
-from hacore.documents.presence_reports import describe_failed_check, reports_on_new_service
+from hacore.documents.node_reports import (
+    describe_failed_check,
+    describe_failed_move,
+    describe_problem,
+    find_problem,
+    reports_on_new_service,
+    summarize_health,
+)
 from hacore.documents.rules import compile_rules, rules_of
 from hacore.documents.schema import (
     NOT_RUNNING_STATES,
@@ -57,18 +64,14 @@ from hacore.documents.schema import (
     settings_of,
     status_of,
 )
-from hacore.documents.service_problems import describe_failed_move, describe_problem, find_problem, summarize_health
 from hacore.documents.validation import DocumentFilter
 from hacore.drivers.stores import Store
 from hacore.drivers.stores.etcd_health import EtcdHealth
 from hacore.linux.clock import now_s, time_of_day_s
-from hacore.manager.change_rules import explain_admissions
-from hacore.manager.dry_run import find_delayed_returns
+from hacore.manager.dry_run import explain_admissions, find_delayed_returns, find_shortages, read_memory
 from hacore.manager.node_checks import NO_REPORT, CheckReports, describe_held_starts, read_checks
-from hacore.manager.registration import find_refused_machines
-from hacore.manager.shortages import find_shortages, read_memory
+from hacore.manager.node_lifecycle import TimingChange, find_refused_machines
 from hacore.manager.start_order import describe_waits
-from hacore.manager.timing_change import TimingChange
 from hacore.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock, agent_lock_key, heartbeat_key
 from hacore.protocol.requests import Health, Snapshot
 from hacore.protocol.timing import Timing, TimingError

@@ -9,11 +9,10 @@ from hacore.api.peers import PeerStatus
 from hacore.api.status import ClusterStatus, NodeStatus, ReplicaStatus, SecondCopy, ServiceStatus, StatusWarning
 from hacore.api.status import WarningCode as Code
 from hacore.documents.checks import UNHEALTHY, UNKNOWN
-from hacore.documents.presence_reports import describe_obstacle
+from hacore.documents.node_reports import describe_busy, describe_health, describe_obstacle
 from hacore.documents.schema import UNREADABLE, format_memory
-from hacore.documents.service_problems import describe_busy, describe_health
 from hacore.linux.clock import time_of_day_s
-from hacore.manager.registration import advise_refused_machine
+from hacore.manager.node_lifecycle import advise_refused_machine
 from hacore.protocol.requests import Health
 
 COPY_WARNING_S = 86400.0

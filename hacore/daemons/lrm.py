@@ -40,7 +40,7 @@ from hacore.documents.schema import (
     status_of,
 )
 from hacore.manager.node_checks import check_reports_of
-from hacore.manager.registration import machine_key
+from hacore.manager.node_lifecycle import machine_key
 from hacore.manager.start_order import find_ordered_starts, start_orders_of
 from hacore.protocol import lrm as protocol
 from hacore.protocol.locks import Lock, agent_lock_key, heartbeat_key

@@ -13,7 +13,13 @@ from math import inf
 from typing import ClassVar
 
 from hacore.daemons.base import Evaluators, StateMachine, performs, store_checks
-from hacore.documents.replicas import ReplicaReport, describe_obstacle, explain_foreign_use, read_current, record_key
+from hacore.documents.node_reports import (
+    ReplicaReport,
+    describe_outdated_replica,
+    explain_foreign_use,
+    read_current,
+    record_key,
+)
 from hacore.documents.schema import STATUS
 from hacore.errors import RefusedError
 from hacore.protocol import replica as protocol
@@ -68,7 +74,7 @@ class ReplicaRun(StateMachine):
 
     def explain(self) -> str:
         """Return why a start or a claim has not reached ``done``."""
-        obstacle = describe_obstacle(self.name, self.current, self.node)
+        obstacle = describe_outdated_replica(self.name, self.current, self.node)
         return self.problem or obstacle or explain_foreign_use(self.seen, self.name, self.node)
 
     def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:

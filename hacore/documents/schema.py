@@ -5,20 +5,20 @@ rules           operators
 settings        operators
 stats/static    operators or provisioning tools: the sizes of nodes and services
 stats/dynamic   monitoring tools: the measured usage of nodes and services
-stats/nodes/*   each node's LRM: see hacore.documents.sizes
+stats/nodes/*   each node's LRM: see hacore.documents.node_reports
 members         operators
 commands        operators append commands, the master removes them
 update          `hacore update`, while it updates a node
 manager/*       the master
 lrm/<node>      that node's LRM
 presence/<node> that node's LRM, while services are new or about to be changed
-containment/*   each node's LRM: see hacore.documents.containment_reports
+containment/*   each node's LRM: see hacore.documents.node_reports
 copies/<node>   that node's LRM, when it finds or stops a second copy
 checks/<node>   that node's LRM: see hacore.manager.node_checks
-replica/*       see hacore.documents.replicas
+replica/*       see hacore.documents.node_reports
 lock/*          see hacore.protocol.locks
-machine/*       see hacore.manager.registration, also for refused/*
-timing/*        each node's main process: see hacore.manager.timing_change
+machine/*       see hacore.manager.node_lifecycle, also for refused/*
+timing/*        each node's main process: see hacore.manager.node_lifecycle
 peers/*         the CRMs: the key for their messages, and where each listens
 expiry/*        each node's CRM, for its own node
 heartbeat/*     each node's daemons, for their own node
@@ -263,9 +263,9 @@ class Status(msgspec.Struct, omit_defaults=True):
     held_back: dict[str, str] = {}
     """By service: why the master has not admitted the service, or its change."""
     shutdown: bool = False
-    """Whether all services are stopped for a shutdown: see hacore.manager.cluster_shutdown."""
+    """Whether all services are stopped for a shutdown: see hacore.manager.commands."""
     replicas: dict[str, list[str]] = {}
-    """By service: the names of its replicated data, for readers without drivers. See hacore.documents.replicas."""
+    """By service: the names of its replicated data, for readers without drivers. See hacore.documents.node_reports."""
 
     def online_nodes(self) -> list[str]:
         """The nodes on which services may be placed."""

@@ -23,8 +23,16 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from hacore.documents.containment_reports import ContainmentReport, containment_key
-from hacore.documents.replicas import ReplicaRecord, ReplicaReport, record_key, reports_key
+from hacore.documents.node_reports import (
+    ContainmentReport,
+    LoadReport,
+    ReplicaRecord,
+    ReplicaReport,
+    containment_key,
+    load_key,
+    record_key,
+    reports_key,
+)
 from hacore.documents.rules import Rule
 from hacore.documents.schema import (
     ADMITTED,
@@ -58,7 +66,6 @@ from hacore.documents.schema import (
     prerequisites_key,
     presence_key,
 )
-from hacore.documents.sizes import LoadReport, load_key
 from hacore.protocol.disarm import DISARM
 from hacore.protocol.locks import expiry_key
 from hacore.protocol.node import NODE

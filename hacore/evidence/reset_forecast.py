@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from hacore.documents.containment_reports import containment_of
+from hacore.documents.node_reports import containment_of
 from hacore.documents.schema import NOT_RUNNING_STATES, resources_of, settings_of, status_of
 from hacore.evidence.observations import Unknown
 from hacore.evidence.reset import Declaration, abbreviate, find_reset_reasons

@@ -9,9 +9,8 @@ from itertools import groupby
 from math import inf
 from typing import Any
 
-from hacore.documents.presence_reports import describe_obstacle, reports_on_new_service
+from hacore.documents.node_reports import describe_obstacle, explain_health, find_lock, reports_on_new_service
 from hacore.documents.schema import RESOURCES, RULES, STATUS, DocumentError, lrm_key, lrm_of, status_of
-from hacore.documents.service_problems import explain_health, find_lock
 from hacore.documents.validation import DocumentFilter
 from hacore.explain.decisions import (
     JUST_BEFORE_S,

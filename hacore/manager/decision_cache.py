@@ -13,6 +13,7 @@ from typing import NamedTuple, TypeAlias
 
 import msgspec
 
+from hacore.documents.node_reports import load_key, sizes_of, usages_of
 from hacore.documents.rules import NO_RULES, CompiledRules, compile_rules, rules_of
 from hacore.documents.schema import (
     DYNAMIC_STATS,
@@ -39,10 +40,8 @@ from hacore.documents.schema import (
     status_of,
 )
 from hacore.documents.service_facts import Describer, collect_facts, get_facts_basis
-from hacore.documents.sizes import load_key, sizes_of, usages_of
 from hacore.manager.node_checks import read_checks
-from hacore.manager.placement.load import Load
-from hacore.manager.placement.room import NO_BUDGET, Budget, make_budget
+from hacore.manager.placement.capacity import NO_BUDGET, Budget, Load, make_budget
 from hacore.manager.placement.selection import Placement
 from hacore.protocol.requests import ServiceFacts, Snapshot
 

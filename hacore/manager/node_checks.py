@@ -19,7 +19,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-from hacore.documents.replicas import advise_acceptance, describe_obstacle, read_current
+from hacore.documents.node_reports import advise_acceptance, describe_outdated_replica, read_current
 from hacore.documents.rules import NO_RULES, CompiledRules, compile_rules, rules_of
 from hacore.documents.schema import (
     CheckReport,
@@ -34,7 +34,7 @@ from hacore.documents.schema import (
     status_of,
     status_summary_of,
 )
-from hacore.manager.registration import machine_key
+from hacore.manager.node_lifecycle import machine_key
 from hacore.protocol.requests import JSON, Snapshot
 
 NO_REPORT = CheckReport("pending")
@@ -74,7 +74,7 @@ class CheckReports:
 
     def explain_outdated(self, sid: str, node: str) -> str:
         """Return which data of the service has no current replica on the node; "" if there is none."""
-        texts = (describe_obstacle(name, current, node) for name, current in self.replicas.get(sid, {}).items())
+        texts = (describe_outdated_replica(name, current, node) for name, current in self.replicas.get(sid, {}).items())
         return "; ".join(filter(None, texts))
 
     def explain_replica_wait(self, sid: str, status: Status) -> str:
@@ -82,7 +82,7 @@ class CheckReports:
         is_due = sid in status.services and status.services[sid].state == "recovery"
         for name, current in self.replicas.get(sid, {}).items() if is_due else ():
             if current == []:
-                return f"{sid} cannot start: {describe_obstacle(name, current, '')}"
+                return f"{sid} cannot start: {describe_outdated_replica(name, current, '')}"
             if current and {*current}.isdisjoint(status.online_nodes()):
                 wait = (
                     f"{sid} starts when {' or '.join(current)} is online, because no other node has a current replica"

@@ -25,11 +25,11 @@ from hacore.documents.schema import (
     status_summary_of,
 )
 from hacore.documents.validation import keep_unread_parts
-from hacore.manager import commands, disarm, nodes, services
+from hacore.manager import commands, disarm_steps, nodes, services
 from hacore.manager.admission import admit
-from hacore.manager.cluster_shutdown import find_due_stops
+from hacore.manager.commands import find_due_stops
 from hacore.manager.decision_cache import DecisionCache
-from hacore.manager.placement.rebalance import rebalance
+from hacore.manager.placement.selection import rebalance
 from hacore.manager.round_state import Event, NodeObservations, RoundState
 from hacore.protocol.compiled_table import CompiledTable
 from hacore.protocol.locks import Lock, agent_lock_key
@@ -37,7 +37,7 @@ from hacore.protocol.requests import JSON, UNKNOWN_USE, RowDecision, ServiceFact
 from hacore.protocol.table import Table
 from hacore.protocol.tables import TABLES
 
-_BINDINGS = {"service": services, "node": nodes, "disarm": disarm}
+_BINDINGS = {"service": services, "node": nodes, "disarm": disarm_steps}
 """By table: the module with its facts and actions."""
 
 
@@ -131,7 +131,7 @@ def run_round(round_state: RoundState) -> Decision:
     _update_records(round_state)
     _note_replicas(round_state)
     commands.drain(round_state)
-    disarm.step(round_state)
+    disarm_steps.step(round_state)
     round_state.note_moves()
     if round_state.status.disarm is None and not observations.repeated:
         _rebalance(round_state)

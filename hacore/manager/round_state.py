@@ -8,6 +8,7 @@ from typing import Any, Self
 
 from msgspec.structs import replace
 
+from hacore.documents.node_reports import has_outdated_report
 from hacore.documents.rules import CompiledRules
 from hacore.documents.schema import (
     ADMITTED,
@@ -31,9 +32,8 @@ from hacore.documents.schema import (
     settings_of,
     working_copy,
 )
-from hacore.documents.sizes import has_outdated_report
 from hacore.manager.decision_cache import DecisionCache, NodeCondition, SkippedStep, VersionFunction
-from hacore.manager.placement.room import Budget
+from hacore.manager.placement.capacity import Budget
 from hacore.manager.placement.selection import Placement
 from hacore.protocol.compiled_table import CompiledTable, Match
 from hacore.protocol.locks import FENCING_OWNER, Lock, agent_lock_key

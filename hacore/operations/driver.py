@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import ClassVar
 
-from hacore.documents.replicas import ReplicaReport
+from hacore.documents.node_reports import ReplicaReport
 from hacore.evidence.observations import Observations
 from hacore.operations.config import Config, Member
 from hacore.operations.errors import ServiceError

@@ -1,4 +1,4 @@
-"""Measure this node and its services for placement: see :mod:`hacore.documents.sizes`."""
+"""Measure this node and its services for placement: see :mod:`hacore.documents.node_reports`."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 from hacore.daemons.assignments import NodeDuties
+from hacore.documents.node_reports import LoadReport, is_active, load_key
 from hacore.documents.schema import Capacity, Usage, dump
-from hacore.documents.sizes import LoadReport, is_active, load_key
 from hacore.drivers.services.host import open_service
 from hacore.drivers.stores import Store
 from hacore.linux.background_task import BackgroundTask

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hacore.daemons.assignments import NodeDuties
-from hacore.documents.containment_reports import ContainmentReport, ServiceFinding, containment_key
+from hacore.documents.node_reports import ContainmentReport, ServiceFinding, containment_key
 from hacore.documents.schema import dump
 from hacore.drivers.services.host import LocalHost
 from hacore.drivers.stores import Store

@@ -17,8 +17,8 @@ from hacore.config.machine import ConfigError, open_store, state_path
 from hacore.drivers.stores import StoreError
 from hacore.linux.clock import now_s
 from hacore.linux.process_lock import ProcessLock
-from hacore.manager.cluster_shutdown import end_shutdown
-from hacore.manager.registration import Registration
+from hacore.manager.commands import end_shutdown
+from hacore.manager.node_lifecycle import Registration
 from hacore.protocol.requests import Committed
 from hacore.protocol.timing import TimingError
 from hacore.runtime.node import DAEMONS, INSTANCE_VARIABLE, RESTART_INTERVAL_S, TIMING_VARIABLE, NodeSupervisor

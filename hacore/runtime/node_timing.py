@@ -22,7 +22,7 @@ from hacore.documents.validation import DocumentFilter
 from hacore.drivers.stores import StoreError
 from hacore.linux.clock import now_s
 from hacore.linux.self_exec import own_command
-from hacore.manager.timing_change import TimingChange, timing_key
+from hacore.manager.node_lifecycle import TimingChange, timing_key
 from hacore.protocol.requests import Snapshot, Unavailable
 from hacore.protocol.timing import Timing, TimingError
 from hacore.runtime.node import TIMING_VARIABLE

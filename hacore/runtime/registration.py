@@ -1,6 +1,6 @@
 """Identify this machine, register it as a node, and bind the node's transactions to that registration.
 
-The rules are in :mod:`hacore.manager.registration`.
+The rules are in :mod:`hacore.manager.node_lifecycle`.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from hacore.config.store_backends import SqliteBackend
 from hacore.drivers.stores import Store, StoreError
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.linux.hardware_ids import read_firmware_id, read_mac_addresses
-from hacore.manager.registration import Machine, MachineRefusedError, Registration, machine_key, machine_of
+from hacore.manager.node_lifecycle import MachineBoot, MachineRefusedError, Registration, machine_key, machine_of
 from hacore.protocol.requests import JSON, Committed, Conflict, Snapshot, Transact, Unavailable
 
 SYSFS = Path("/sys")
 
 
-def identify_machine(directory: Path, node: str) -> Machine:
+def identify_machine(directory: Path, node: str) -> MachineBoot:
     """Return this machine as it would run the node. Raises ConfigError or PermissionError."""
     # Containers share the boot id. They differ in their network, or in the file that excludes a second `hacore node`.
     places = (Path("/proc/self/ns/net"), state_path(directory, node) / "node.lock")
@@ -31,8 +31,8 @@ def identify_machine(directory: Path, node: str) -> Machine:
     hostname, resolved = socket.gethostname(), directory.resolve()
     if isinstance(load_config(directory).store, SqliteBackend):  # one machine, whose nodes may move with their store
         relative = os.path.relpath(resolved, store_path(directory).resolve().parent)
-        return Machine(instance, hostname, "local", [], relative)
-    return Machine(instance, hostname, read_firmware_id(SYSFS), read_mac_addresses(SYSFS), str(resolved))
+        return MachineBoot(instance, hostname, "local", [], relative)
+    return MachineBoot(instance, hostname, read_firmware_id(SYSFS), read_mac_addresses(SYSFS), str(resolved))
 
 
 def try_to_register(directory: Path, registration: Registration) -> bool:

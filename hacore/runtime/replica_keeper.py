@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from hacore.daemons import replicas
 from hacore.daemons.assignments import NodeDuties
-from hacore.documents.replicas import ReplicaReport, reports_key
+from hacore.documents.node_reports import ReplicaReport, reports_key
 from hacore.drivers.services import NotInstalledError, StartRefusedError
 from hacore.drivers.services.execution.operation import pause
 from hacore.drivers.services.host import open_service

@@ -15,7 +15,7 @@ from hacore.explain.history.storage import append
 from hacore.lab.sim.simulator import Simulator
 from hacore.lab.sim.state.processes import Node, Process
 from hacore.lab.sim.trace_writer import write_traces
-from hacore.manager.registration import Machine, machine_key
+from hacore.manager.node_lifecycle import MachineBoot, machine_key
 from hacore.protocol.requests import Request
 
 
@@ -28,7 +28,7 @@ class _Recorder:
         node, boot = process.node.name, ""
         if process.kind == "crm":
             boot = f"boot{process.node.boot_number}"
-            self.sim.store.transact({}, {machine_key(node): dump(Machine(f"{boot}/1", node, node, [], ""))})
+            self.sim.store.transact({}, {machine_key(node): dump(MachineBoot(f"{boot}/1", node, node, [], ""))})
         self._observers[node, process.kind] = DaemonObserver(node, boot)
 
     def on_answer(self, process: Process, request: Request[Any], answer: Any) -> None:

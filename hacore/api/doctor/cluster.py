@@ -20,7 +20,7 @@ from hacore.api.store_access import Connection, connect_store, describe_service,
 from hacore.config.directory import timing_of
 from hacore.config.machine import load_config, state_path
 from hacore.config.store_backends import EtcdBackend
-from hacore.documents.containment_reports import containment_of
+from hacore.documents.node_reports import containment_of
 from hacore.documents.rules import compile_rules, rules_of
 from hacore.documents.schema import Settings, members_of, prerequisites_of, resources_of, settings_of
 from hacore.documents.validation import DocumentFilter
@@ -30,8 +30,8 @@ from hacore.drivers.services.host import open_service
 from hacore.drivers.stores import Store, StoreError
 from hacore.evidence.reset_forecast import describe_reset, forecast_reset
 from hacore.linux.clock import now_s
-from hacore.manager.change_rules import explain_admissions
-from hacore.manager.registration import Registration, advise_refused_machine
+from hacore.manager.dry_run import explain_admissions
+from hacore.manager.node_lifecycle import Registration, advise_refused_machine
 from hacore.protocol.requests import Snapshot, Unavailable
 from hacore.protocol.timing import Timing, TimingError
 from hacore.reports.prerequisites import find_missing

@@ -20,7 +20,7 @@ from hacore.drivers.services.execution.operation import wait_until
 from hacore.drivers.stores.etcd_admin import EtcdAdmin
 from hacore.drivers.stores.tls_files import TlsFiles
 from hacore.errors import OperationFailedError, RefusedError, StoreError
-from hacore.manager.update_checks import HEALTHY_NODE_STATES
+from hacore.manager.node_lifecycle import HEALTHY_NODE_STATES
 
 Report: TypeAlias = Callable[[str], object]
 

@@ -9,13 +9,13 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from hacore.documents.node_reports import find_last_reason
 from hacore.documents.rules import NodeCheck, StartOrder, describe_rule, rules_of
 from hacore.documents.schema import STATUS, Command, commands_of, lrm_of
-from hacore.documents.service_problems import find_last_reason
 from hacore.documents.validation import DocumentFilter, valid_value
 from hacore.explain.history.entries import MOVING_STATES, Entry, TimeOfDay, shorten
 from hacore.manager.node_checks import read_checks
-from hacore.manager.registration import machine_of
+from hacore.manager.node_lifecycle import machine_of
 from hacore.protocol.locks import heartbeat_key
 from hacore.protocol.requests import JSON, RowDecision, Snapshot
 from hacore.protocol.table import Row

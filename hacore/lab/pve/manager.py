@@ -10,8 +10,8 @@ from hacore.documents.schema import STALE_LOCKS, UNREADABLE, Command, ServiceRec
 from hacore.lab.pve import names
 from hacore.lab.pve.placement import choose_pve_node
 from hacore.lab.pve.tables import PVE_TABLES
-from hacore.manager import disarm, nodes, services
-from hacore.manager.placement.room import NO_BUDGET, Budget
+from hacore.manager import disarm_steps, nodes, services
+from hacore.manager.placement.capacity import NO_BUDGET, Budget
 from hacore.manager.round import NO_DECISION, Decision, run_round
 from hacore.manager.round_state import Event, RoundState
 from hacore.manager.services import ServiceStep
@@ -131,12 +131,12 @@ _SERVICE_ACTIONS: dict[Action, Callable[[ServiceStep], None]] = services.ACTIONS
     names.EMIT_CHOSEN_NODE: _emit_chosen_node,
 }
 _NODE_FACTS = nodes.FACTS | {names.NODES_ALREADY_STEPPED: lambda case: case.round_state.observations.repeated}
-_DISARM_FACTS = disarm.FACTS | {
+_DISARM_FACTS = disarm_steps.FACTS | {
     names.ALL_IN_MODE_DISARM: lambda state: all(state.lrm(node).mode == "disarm" for node in state.online()),
     names.NODES_ALREADY_STEPPED: lambda state: state.observations.repeated,
 }
 _COMPILED_TABLES: dict[str, CompiledTable[Any]] = {
     "service": CompiledTable(PVE_TABLES["service"], _SERVICE_FACTS, _SERVICE_ACTIONS),
     "node": CompiledTable(PVE_TABLES["node"], _NODE_FACTS, nodes.ACTIONS),
-    "disarm": CompiledTable(PVE_TABLES["disarm"], _DISARM_FACTS, disarm.ACTIONS),
+    "disarm": CompiledTable(PVE_TABLES["disarm"], _DISARM_FACTS, disarm_steps.ACTIONS),
 }

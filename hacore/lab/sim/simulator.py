@@ -37,7 +37,7 @@ from hacore.lab.sim.handlers.replicas import Replicas
 from hacore.lab.sim.handlers.requests import RequestHandler
 from hacore.lab.sim.simulator_core import SimulatorCore
 from hacore.lab.sim.state.processes import Node, Process
-from hacore.manager.cluster_shutdown import end_shutdown
+from hacore.manager.commands import end_shutdown
 from hacore.protocol.locks import MANAGER_LOCK_KEY
 from hacore.protocol.requests import (
     EXIT_NOTICE,

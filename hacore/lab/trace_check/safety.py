@@ -25,7 +25,7 @@ from typing import Any
 from hacore.daemons.job_queue import UPKEEP_PREFIX, is_retried
 from hacore.documents.schema import PROPOSAL_PREFIX, RESOURCES, STATUS, lrm_key
 from hacore.documents.validation import valid_value
-from hacore.manager.registration import machine_key
+from hacore.manager.node_lifecycle import machine_key
 from hacore.protocol import properties
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, agent_lock_key
 from hacore.protocol.properties import UNTOUCHED_STATES

@@ -1,7 +1,7 @@
-"""Choose a node for a service.
+"""Choose a node for a service, and a move for rebalancing.
 
 A service that may stay on its node moves only to a better one; any other service needs a node. Candidates are the
-online nodes that the rules allow, that have room (:mod:`hacore.manager.placement.room`), and that no service occupies
+online nodes that the rules allow, that have room (:class:`Room`), and that no service occupies
 from which this one must be kept apart. They are narrowed down in this order, and a step that would leave no candidate
 is skipped, so a preference never costs a failover:
 
@@ -22,20 +22,25 @@ Only nodes that pass the service's checks, and have a current replica of its dat
 node that fails a check until there is evidence that the others are better: see :mod:`hacore.manager.node_checks`.
 
 If two services on one node must be kept apart, only one of them leaves: see :meth:`Placement.must_leave`.
+
+Automatic rebalancing: find the move that best evens out the load of the nodes.
+
+Services move in bundles: a service with its companions, if all of them are started on one node. The move is commanded
+for the first member; the others follow because they are companions.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Container, Iterator, Mapping, Sequence
 from functools import reduce
+from math import sqrt, trunc
 from typing import Literal, NamedTuple, TypeAlias
 
 from hacore.documents.rules import CompiledRules
-from hacore.documents.schema import UNREADABLE, NodeFailure, ServiceRecord
+from hacore.documents.schema import UNREADABLE, NodeFailure, ServiceRecord, Settings
 from hacore.manager.node_checks import NO_CHECKS, CheckReports, failure_of_check
-from hacore.manager.placement.load import Load
-from hacore.manager.placement.room import NO_BUDGET, Budget, Room
+from hacore.manager.placement.capacity import NO_BUDGET, Budget, Load, Loads, Room, topsis_scores
 
 Strategy: TypeAlias = Literal["stay", "next", "best"]
 
@@ -315,3 +320,145 @@ def most_frequent(counts: Mapping[str, int], nodes: Collection[str]) -> str:
     """Return the node with the highest count, of equals the first by name; "" if none of the nodes has a count."""
     counted = [node for node in nodes if counts.get(node)]
     return min(counted, key=lambda node: (-counts[node], node), default="")
+
+
+_ROUNDING_FACTOR = 1e15
+"""Imbalances are compared to 15 decimal places; differences beyond that are rounding errors."""
+
+Bundles: TypeAlias = Iterator[tuple[str, Sequence[str], str]]
+"""Each bundle: its first member, all members, and their node."""
+
+
+class RebalanceMove(NamedTuple):
+    """A move to command, and the imbalance before and after it."""
+
+    sid: str
+    target: str
+    before: float
+    after: float
+
+
+class Move(NamedTuple):
+    """The move of a bundle, named by its first member. ``source`` and ``target`` are indices of nodes."""
+
+    sid: str
+    source: int
+    target: int
+    source_decrease: tuple[int, int]
+    """How much the processor load and the memory load of the source decrease."""
+    target_increase: tuple[int, int]
+    """How much those of the target increase."""
+
+
+def rebalance(
+    settings: Settings,
+    records: Mapping[str, ServiceRecord],
+    placement: Placement,
+    imbalanced_rounds: int,
+    *,
+    move_pending: bool,
+    pinned: Container[str] = (),
+) -> tuple[int, RebalanceMove | None]:
+    """Check the balance in one round.
+
+    Returns for how many rounds an imbalance has now lasted without a move, and the move to command, if any.
+    ``imbalanced_rounds`` is the number returned by the previous round, 0 at first. ``move_pending``: a command to move
+    a service is pending. ``pinned``: the services that must not be moved.
+    """
+    if not settings.rebalance or placement.load.scheduler == "basic":
+        return 0, None
+    if move_pending or any(record.state in {"migrate", "relocate"} for record in records.values()):
+        return imbalanced_rounds, None
+    before = imbalance(_node_loads(*placement.load.loads_to_balance()))
+    if before < settings.rebalance_threshold or not before:
+        return 0, None
+    if imbalanced_rounds + 1 < settings.rebalance_hold_rounds:
+        return imbalanced_rounds + 1, None
+    return 0, _find_worthwhile_move(settings, _bundles(records, placement, pinned), placement, before)
+
+
+def _find_worthwhile_move(
+    settings: Settings, bundles: Bundles, placement: Placement, before: float
+) -> RebalanceMove | None:
+    """The best move, if it reduces the imbalance by at least the margin."""
+    cpu, mem = placement.load.loads_to_balance()
+    moves = list(_possible_moves(bundles, placement, cpu, mem))
+    if not moves:
+        return None
+    loads = _node_loads(cpu, mem)
+    move = (
+        _choose_most_even(moves, loads)
+        if settings.rebalance_method == "bruteforce"
+        else _choose_by_topsis(moves, cpu, mem)
+    )
+    after = imbalance_after(move, loads)
+    if (before - after) / before < settings.rebalance_margin:
+        return None
+    return RebalanceMove(move.sid, placement.load.nodes[move.target], before, after)
+
+
+def _node_loads(cpu: Loads, mem: Loads) -> Loads:
+    """The load of each node: the sum of processor and memory load. Only the proportions between nodes matter."""
+    return Loads(map(int.__add__, cpu.loads, mem.loads))
+
+
+def imbalance(loads: Loads) -> float:
+    """The standard deviation of the loads divided by their mean; 0 if there is no load."""
+    return _relative_deviation(len(loads.loads), loads.total, loads.squares)
+
+
+def imbalance_after(move: Move, loads: Loads) -> float:
+    """The imbalance after a move, without digits that are rounding errors."""
+    source, target = loads.loads[move.source], loads.loads[move.target]
+    decrease, increase = sum(move.source_decrease), sum(move.target_increase)
+    squares = loads.squares - decrease * (2 * source - decrease) + increase * (2 * target + increase)
+    deviation = _relative_deviation(len(loads.loads), loads.total - decrease + increase, squares)
+    return trunc(_ROUNDING_FACTOR * deviation) / _ROUNDING_FACTOR
+
+
+def _relative_deviation(count: int, total: int, squares: int) -> float:
+    return sqrt((count * squares - total * total) / (total * total)) if total else 0.0
+
+
+def _possible_moves(bundles: Bundles, placement: Placement, cpu: Loads, mem: Loads) -> Iterator[Move]:
+    """All moves of a bundle to a preferred node with room, and without services that it must be kept apart from."""
+    indices = {node: index for index, node in enumerate(placement.load.nodes)}
+    for sid, bundle, source in bundles:
+        preferred = placement.keep_preferred(sid, placement.allowed_nodes(sid) | {source})
+        preferred = placement.room.keep_fitting(sid, preferred)
+        shares = placement.load.shares(placement.load.demand(bundle))
+        source_index = indices[source]
+        cpu_share, mem_share = shares[source_index]
+        # The node's load cannot decrease by more than was measured on it.
+        decrease = min(cpu_share, cpu.loads[source_index]), min(mem_share, mem.loads[source_index])
+        for target in sorted(preferred - placement.excluded_nodes(sid) - placement.avoided_nodes(sid) - {source}):
+            yield Move(sid, source_index, indices[target], decrease, shares[indices[target]])
+
+
+def _bundles(records: Mapping[str, ServiceRecord], placement: Placement, pinned: Container[str]) -> Bundles:
+    for leader in sorted({placement.rules.group(sid) for sid, record in records.items() if record.state == "started"}):
+        bundle = [sid for sid in placement.rules.companions(leader) if sid in records]
+        source = records[bundle[0]].node
+        places = {(records[sid].state, records[sid].node) for sid in bundle}
+        if source in placement.online and places == {("started", source)} and not any(sid in pinned for sid in bundle):
+            yield bundle[0], bundle, source
+
+
+def _choose_most_even(moves: Sequence[Move], loads: Loads) -> Move:
+    """The move that results in the smallest imbalance."""
+    return min((imbalance_after(move, loads), move) for move in moves)[1]
+
+
+def _choose_by_topsis(moves: Sequence[Move], cpu: Loads, mem: Loads) -> Move:
+    """The move after which the nodes' loads have the best TOPSIS score."""
+    scores = topsis_scores(
+        [
+            cpu.criteria_after_move(move.source, move.source_decrease[0], move.target, move.target_increase[0])
+            for move in moves
+        ],
+        [
+            mem.criteria_after_move(move.source, move.source_decrease[1], move.target, move.target_increase[1])
+            for move in moves
+        ],
+    )
+    return min(zip((-score for score in scores), moves, strict=True))[1]

@@ -10,7 +10,7 @@ from hacore.explain.trace_history import History
 from hacore.lab.sim.scenarios.runner import ScenarioRun
 from hacore.lab.sim.trace_writer import record_in_memory
 from hacore.lab.trace_check.runner import check_merged
-from hacore.manager.shortages import find_shortages
+from hacore.manager.dry_run import find_shortages
 from hacore.protocol.requests import Snapshot
 from hacore.trace.merge import merge_traces
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster

@@ -6,7 +6,7 @@ import pytest
 
 from hacore.lab.sim.checks.safety import ViolationError
 from hacore.lab.sim.faults.fault_injection import FaultRun
-from hacore.manager.registration import find_refused_machines, machine_of
+from hacore.manager.node_lifecycle import find_refused_machines, machine_of
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

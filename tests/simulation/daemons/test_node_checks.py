@@ -14,7 +14,7 @@ from hacore.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, Resourc
 from hacore.documents.schema import RULES, Resource, checks_key, dump
 from hacore.lab.sim.faults.fault_injection import FaultRun
 from hacore.lab.sim.state.processes import Process
-from hacore.manager.registration import machine_key
+from hacore.manager.node_lifecycle import machine_key
 from hacore.protocol.requests import Request, Start, Stop
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from hacore.daemons.replicas import START_TRIES
-from hacore.documents.replicas import record_key
+from hacore.documents.node_reports import record_key
 from hacore.documents.schema import Resource
 from hacore.lab.sim.checks.safety import ViolationError
 from hacore.lab.sim.faults.fault_actions import MIRROR_NAME, MIRRORED_SID

@@ -2,7 +2,7 @@
 
 import pytest
 
-from hacore.documents.replicas import record_key
+from hacore.documents.node_reports import record_key
 from hacore.documents.schema import RULES, Resource
 from hacore.protocol.requests import JSON
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from hacore.api.store_access import update
+from hacore.documents.node_reports import LoadReport, load_key, load_reports_of
 from hacore.documents.schema import RESOURCES, Resource
-from hacore.documents.sizes import LoadReport, load_key, load_reports_of
 from hacore.linux.control_group import find_root
 from hacore.linux.load import read_machine, read_size
 from tests.support.clusters.process_cluster import PATIENT_TIMING, ProcessCluster

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from hacore.api.store_access import update
-from hacore.documents.replicas import read_current, reports_of
+from hacore.documents.node_reports import read_current, reports_of
 from hacore.documents.schema import RESOURCES, Resource
 from tests.support.clusters.process_cluster import PATIENT_TIMING, ProcessCluster
 from tests.support.plugins import write_metadata
@@ -15,7 +15,7 @@ from tests.support.plugins import write_metadata
 PLUGIN = """
 import json
 from pathlib import Path
-from hacore.documents.replicas import ReplicaReport
+from hacore.documents.node_reports import ReplicaReport
 from hacore.drivers.services.types.process import ProcessDriver
 from hacore.evidence.verdicts import judge
 from hacore.operations.driver import Replicated

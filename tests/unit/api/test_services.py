@@ -13,7 +13,7 @@ from hacore import Cluster
 from hacore.api.goals import Progress
 from hacore.api.operation import Operation
 from hacore.api.services import Removal
-from hacore.documents.containment_reports import containment_key
+from hacore.documents.node_reports import containment_key
 from hacore.documents.schema import COMMANDS, RULES, lrm_key, prerequisites_key, presence_key
 from hacore.drivers.services.started_configs import StartedConfigs
 from hacore.errors import (

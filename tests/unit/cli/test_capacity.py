@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from hacore.api.goals import evacuation_progress
+from hacore.documents.node_reports import load_key
 from hacore.documents.schema import RULES
-from hacore.documents.sizes import load_key
 from tests.unit.cli.fake_cluster import NODES, RESOURCES, FakeCluster, resource
 
 SHORTAGE = "it needs 48G of memory, but only 16G is free on node2"

@@ -2,7 +2,7 @@
 
 import pytest
 
-from hacore.documents.replicas import record_key, reports_key
+from hacore.documents.node_reports import record_key, reports_key
 from hacore.protocol.requests import JSON
 from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster
 

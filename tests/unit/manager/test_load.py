@@ -9,10 +9,8 @@ from hypothesis import strategies as st
 
 from hacore.documents.rules import NO_RULES
 from hacore.documents.schema import Capacity, DynamicStats, ServiceRecord, StaticStats, Usage
-from hacore.manager.placement import topsis
-from hacore.manager.placement.load import Load
+from hacore.manager.placement.capacity import FULL_LOAD, Load, Loads, topsis_scores
 from hacore.manager.placement.selection import Placement, choose_node
-from hacore.manager.placement.topsis import FULL_LOAD, Loads
 from tests.unit.manager.placement_case import GIB, NODES, PlacementCase, record, running_record
 
 GB = 10**9
@@ -116,8 +114,8 @@ def test_criteria_after_a_change_equal_those_of_changed_loads(loads: list[int], 
 
 
 def test_equal_placements_score_zero() -> None:
-    assert topsis.scores([(1.5, 1.5)] * 2, [(1.0, 1.0)] * 2) == [0.0, 0.0]
-    assert topsis.scores([], []) == []
+    assert topsis_scores([(1.5, 1.5)] * 2, [(1.0, 1.0)] * 2) == [0.0, 0.0]
+    assert topsis_scores([], []) == []
 
 
 # ------------------------------------------------------------------------------------------- what counts for a load

@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 
 from hacore.documents.rules import NodeAffinity, ResourceAffinity, Rule
 from hacore.documents.schema import Capacity, DynamicStats, ServiceRecord, Settings, StaticStats, Usage
-from hacore.manager.placement.rebalance import RebalanceMove, imbalance, rebalance
-from hacore.manager.placement.topsis import Loads
+from hacore.manager.placement.capacity import Loads
+from hacore.manager.placement.selection import RebalanceMove, imbalance, rebalance
 from tests.unit.manager.placement_case import GIB, PlacementCase, record, running_record
 
 REBALANCE_NOW = Settings(scheduler="static", rebalance=True, rebalance_hold_rounds=0)

@@ -8,22 +8,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hacore.documents.rules import NodeAffinity, ResourceAffinity
-from hacore.documents.schema import (
-    RESOURCES,
-    Capacity,
-    Disarm,
-    Resource,
-    ServiceRecord,
-    dump,
-    parse_memory,
-    status_of,
-)
+from hacore.documents.schema import RESOURCES, Capacity, Disarm, Resource, ServiceRecord, dump, parse_memory, status_of
 from hacore.drivers.services import describe_service
 from hacore.errors import InvalidInputError
 from hacore.manager.decision_cache import DecisionCache
-from hacore.manager.dry_run import plan, with_documents
-from hacore.manager.first_nodes import assign_first_nodes
-from hacore.manager.shortages import find_shortages
+from hacore.manager.dry_run import assign_first_nodes, find_shortages, plan, with_documents
 from tests.unit.manager.cluster_state import MASTER_NODE, NODES, ClusterState, apply_decision, decide, only_event
 
 GIB = 1 << 30

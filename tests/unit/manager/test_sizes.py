@@ -5,8 +5,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from hacore.documents.node_reports import LoadReport, load_key, sizes_of
 from hacore.documents.schema import Capacity, Resource, ServiceRecord, Usage, dump
-from hacore.documents.sizes import LoadReport, load_key, sizes_of
 from hacore.documents.validation import leave_out_invalid
 from hacore.manager.dry_run import with_documents
 from hacore.protocol.requests import Snapshot

@@ -17,7 +17,7 @@ from hacore.documents.schema import (
     Update,
     dump,
 )
-from hacore.manager.timing_change import TimingChange, can_coexist, timing_key
+from hacore.manager.node_lifecycle import TimingChange, can_coexist, timing_key
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.protocol.requests import Document, Snapshot
 from hacore.protocol.timing import Timing

@@ -13,13 +13,13 @@ from hacore.documents.schema import dump
 from hacore.drivers.stores import Store
 from hacore.lab.trace_check.runner import check
 from hacore.linux.hardware_ids import read_firmware_id, read_mac_addresses
-from hacore.manager.registration import Machine, MachineRefusedError, Registration
+from hacore.manager.node_lifecycle import MachineBoot, MachineRefusedError, Registration
 from hacore.protocol.requests import Committed, Conflict, Read, Snapshot, Transact, Unavailable
 from hacore.protocol.timing import Timing
 from hacore.runtime.registration import NodeStore, identify_machine, try_to_register
 from hacore.trace.recorder import Trace
 
-ORIGINAL = Machine("first boot", "alpha", "uuid", ["a", "b"], "/etc/hacore")
+ORIGINAL = MachineBoot("first boot", "alpha", "uuid", ["a", "b"], "/etc/hacore")
 REBOOTED = replace(ORIGINAL, instance="second boot")
 CLONE = replace(REBOOTED, firmware_id="another uuid")
 HEARTBEAT = {"heartbeat/alpha": {"by": "crm"}}
@@ -81,7 +81,7 @@ def test_store_rejects_the_writes_of_a_replaced_machine(store: Store) -> None:
 
 
 @pytest.mark.parametrize("writer", [ORIGINAL, CLONE])
-def test_trace_check_finds_the_write_of_a_clone(store: Store, tmp_path: Path, writer: Machine) -> None:
+def test_trace_check_finds_the_write_of_a_clone(store: Store, tmp_path: Path, writer: MachineBoot) -> None:
     store.transact({}, {"machine/alpha": dump(ORIGINAL)})
     with closing(Trace(tmp_path / "trace/crm.jsonl", "alpha", "crm")) as trace:
         trace.write_start(Timing(), writer.instance)

@@ -9,7 +9,7 @@ import pytest
 
 from hacore.daemons import replicas
 from hacore.daemons.replicas import InspectReplica, ReplicaRun
-from hacore.documents.replicas import ReplicaReport, record_key
+from hacore.documents.node_reports import ReplicaReport, record_key
 from hacore.documents.schema import STATUS
 from hacore.errors import RefusedError, StoreError
 from hacore.protocol.replica import FOR_CLAIM, FOR_START

@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TypeAlias
 
-from hacore.documents.replicas import Link, ReplicaReport
+from hacore.documents.node_reports import Link, ReplicaReport
 from hacore.drivers.services.execution.helper_process import run
 from hacore.drivers.services.execution.operation import pause
 from hacore.drivers.services.settings import validate_durations, validate_keys

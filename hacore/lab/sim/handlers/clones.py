@@ -11,7 +11,7 @@ from collections.abc import Callable
 from hacore.lab.sim.checks.safety import ViolationError
 from hacore.lab.sim.simulator_core import SimulatorCore
 from hacore.lab.sim.state.processes import Node
-from hacore.manager.registration import Machine, MachineRefusedError, Registration
+from hacore.manager.node_lifecycle import MachineBoot, MachineRefusedError, Registration
 from hacore.protocol.properties import ONE_LOCK_OWNER
 from hacore.protocol.requests import Committed
 
@@ -45,7 +45,7 @@ class Clones:
         else:
             start_daemons()
 
-    def _register(self, name: str, host: Node, machine: Machine, on_success: Callable[[], None]) -> None:
+    def _register(self, name: str, host: Node, machine: MachineBoot, on_success: Callable[[], None]) -> None:
         boot = host.boot_number
 
         def attempt(registration: Registration) -> None:
@@ -70,5 +70,5 @@ class Clones:
         return request is not None and isinstance(self.sim.commit(None, request), Committed)
 
 
-def _identify(host: Node, firmware_id: str) -> Machine:
-    return Machine(f"{host.name}/{host.boot_number}", host.name, firmware_id, [], "/etc/hacore")
+def _identify(host: Node, firmware_id: str) -> MachineBoot:
+    return MachineBoot(f"{host.name}/{host.boot_number}", host.name, firmware_id, [], "/etc/hacore")

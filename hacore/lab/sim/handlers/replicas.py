@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any, TypeAlias
 
 from hacore.daemons import replicas
-from hacore.documents.replicas import ReplicaReport, read_current, record_key
+from hacore.documents.node_reports import ReplicaReport, read_current, record_key
 from hacore.errors import RefusedError
 from hacore.lab.sim.handlers.drivers import describe_service
 from hacore.lab.sim.simulator_core import SimulatorCore

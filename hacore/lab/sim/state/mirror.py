@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from hacore.documents.replicas import Link, ReplicaReport
+from hacore.documents.node_reports import Link, ReplicaReport
 from hacore.lab.sim.state.processes import Node, Process
 
 

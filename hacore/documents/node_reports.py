@@ -1,0 +1,388 @@
+"""What the nodes report about themselves and their services, and how to read it.
+
+    containment/NODE       the findings for the forecast of resets. No decision depends on them
+    presence/NODE          whether a new service of another node runs there: it starts only if it runs nowhere else
+    stats/nodes/NODE       the sizes and the usage of the node and its services. Figures that an operator wrote win
+    replica/node/NODE      the node's view of its replicas, for operators
+    replica/record/NAME    the nodes whose replica is current: see :mod:`hacore.protocol.replica`
+    lrm/NODE               among other things, why a service does not run or cannot be monitored
+
+Replicated data is something that a service uses exclusively, with a replica on each of two nodes. Its record is named
+after the data, so it survives when the service is removed or regrouped.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Annotated, Literal, NamedTuple, TypeAlias
+
+import msgspec
+
+from hacore.documents.checks import HEALTHY, STARTING, UNHEALTHY, UNKNOWN
+from hacore.documents.schema import (
+    NOT_RUNNING_STATES,
+    STATUS,
+    Capacity,
+    DynamicStats,
+    LrmStatus,
+    Resource,
+    ServiceRecord,
+    StaticStats,
+    Status,
+    Usage,
+    dynamic_stats_of,
+    lrm_of,
+    members_of,
+    parse,
+    parse_memory,
+    presence_of,
+    reason_entry,
+    settings_of,
+    static_stats_of,
+)
+from hacore.protocol.requests import Busy, Health, Snapshot
+from hacore.protocol.timing import Timing, start_pause_s
+
+
+class ServiceFinding(msgspec.Struct, frozen=True):
+    """The result of examining one service on its node."""
+
+    survivor: str
+    """Why a part of it may survive a kill unnoticed; "" if it is contained."""
+    was_running: bool
+
+
+class ContainmentReport(msgspec.Struct, frozen=True):
+    """The findings of one node."""
+
+    storage: list[str]
+    """The storage that it has had since it booted, and that is not known to be local."""
+    services: dict[str, ServiceFinding]
+
+
+def containment_key(node: str) -> str:
+    """The key of a node's :class:`ContainmentReport`."""
+    return f"containment/{node}"
+
+
+def containment_of(snapshot: Snapshot, node: str) -> ContainmentReport | None:
+    """Return the node's report; None if it has published none. Raises DocumentError."""
+    return parse(snapshot[containment_key(node)], ContainmentReport, containment_key(node), None)
+
+
+def reports_on_new_service(snapshot: Snapshot, status: Status, sid: str) -> dict[str, str]:
+    """Return for each other node in operation whether the service runs there, "" if it has not reported yet.
+
+    Empty if no report is needed, because the service is not new or has arrived by a live move. Raises DocumentError.
+    """
+    record = status.services.get(sid)
+    if record is None or record.state != "new" or record.arrived:
+        return {}
+    unfenced = (node for node, state in status.nodes.items() if state == "fence" and node != record.node)
+    return dict.fromkeys(unfenced, "") | collect_reports(snapshot, status, record.request_id, record.node)
+
+
+def collect_reports(snapshot: Snapshot, status: Status, request_id: str, home: str) -> dict[str, str]:
+    """Return the answer to a request of each node in operation but ``home``; "" if the node has not reported yet."""
+    others = (node for node, state in status.nodes.items() if state in {"online", "maintenance"} and node != home)
+    return {node: presence_of(snapshot, node).get(request_id, "") for node in sorted(others)}
+
+
+def describe_failed_check(snapshot: Snapshot, status: Status, sid: str, record: ServiceRecord) -> str:
+    """Return why a node cannot check whether the new service runs there; "" if no node reports a reason."""
+    reasons = collect_reports(snapshot, status, reason_entry(record.request_id), record.node)
+    return next((f"the check of {sid} fails on {node}: {reason}" for node, reason in reasons.items() if reason), "")
+
+
+def describe_obstacle(sid: str, node: str, reports: Mapping[str, str]) -> str:
+    """Return why the new service is not started on its node, and what to do; "" if no report prevents it."""
+    found = {
+        answer: ", ".join(reporter for reporter in reports if reports[reporter] == answer)
+        for answer in reports.values()
+    }
+    if "running" in found:
+        where = found["running"]
+        return (
+            f"{sid} already runs on {where}, so it is not started on {node}; stop it on {where}, or run "
+            f"`hacore remove {sid}` and add it with --node {where.partition(',')[0]}"
+        )
+    if "unknown" in found:
+        where = found["unknown"]
+        return (
+            f"{sid} is not started on {node}, because it may run on {where}, where the check failed; see the log of "
+            f"hacore there"
+        )
+    if "" in found:
+        return f"{sid} is not started on {node} before {found['']} has reported whether it runs there"
+    return ""
+
+
+SIGNIFICANT_SHARE = 0.05
+"""By which share of the node's size a usage must change until it is reported again."""
+
+
+class LoadReport(msgspec.Struct, omit_defaults=True):
+    """What a node has measured."""
+
+    size: Capacity
+    service_sizes: dict[str, Capacity] = {}
+    """Only of services whose drivers can read a size."""
+    usage: Usage | None = None
+    """Only with the scheduler ``dynamic``."""
+    service_usages: dict[str, Usage] = {}
+    """Of exactly those services that were active on the node while it measured."""
+
+    def __post_init__(self) -> None:
+        if not (self.size.maxcpu and self.size.maxmem):
+            raise ValueError("a node must have processors and memory")
+
+    def differs_from(self, old: LoadReport) -> bool:
+        """Whether the difference is worth a write to the store."""
+        usages, before = ({"": report.usage, **report.service_usages} for report in (self, old))
+        if (self.size, self.service_sizes, usages.keys()) != (old.size, old.service_sizes, before.keys()):
+            return True
+        return any(self._has_changed(before[name], usage) for name, usage in usages.items())
+
+    def _has_changed(self, old: Usage | None, new: Usage | None) -> bool:
+        if old is None or new is None:
+            return old is not new
+        shares = abs(new.cpu - old.cpu) / self.size.maxcpu, abs(new.mem - old.mem) / self.size.maxmem
+        return max(shares) >= SIGNIFICANT_SHARE
+
+
+def load_key(node: str) -> str:
+    """The key of a node's :class:`LoadReport`."""
+    return f"stats/nodes/{node}"
+
+
+def load_reports_of(snapshot: Snapshot) -> dict[str, LoadReport]:
+    """Return the reports of the members, the newest last. Raises DocumentError."""
+    nodes = sorted(members_of(snapshot), key=lambda node: snapshot[load_key(node)].revision)
+    return {node: report for node in nodes if (report := parse(snapshot[load_key(node)], LoadReport, node, None))}
+
+
+def sizes_of(snapshot: Snapshot, resources: Mapping[str, Resource]) -> StaticStats:
+    """Return the sizes: a service's options, else ``stats/static``, else the reports. Raises DocumentError."""
+    reports, written = load_reports_of(snapshot), static_stats_of(snapshot)
+    services = {}
+    if settings_of(snapshot).scheduler != "basic":  # otherwise an update would limit clusters that overcommit
+        for node, report in reports.items():
+            for sid, size in report.service_sizes.items():
+                if sid in resources and (sid not in services or resources[sid].node == node):
+                    services[sid] = size
+    services |= written.services
+    for sid, resource in resources.items():
+        if resource.memory or resource.cpus:
+            size = services.get(sid) or Capacity()
+            memory = parse_memory(resource.memory) if resource.memory else size.maxmem
+            services[sid] = Capacity(resource.cpus or size.maxcpu, memory)
+    return StaticStats({node: report.size for node, report in reports.items()} | written.nodes, services)
+
+
+def usages_of(snapshot: Snapshot) -> DynamicStats:
+    """Return the usage: ``stats/dynamic``, else the reports. Raises DocumentError."""
+    reports, written = load_reports_of(snapshot), dynamic_stats_of(snapshot)
+    nodes = {node: report.usage for node, report in reports.items() if report.usage}
+    services = {sid: usage for report in reports.values() for sid, usage in report.service_usages.items()}
+    return DynamicStats(nodes | written.nodes, services | written.services)
+
+
+def is_active(record: ServiceRecord) -> bool:
+    """Whether the usage of the record's node includes that of the service."""
+    return record.running or record.state in {"migrate", "relocate", "request_stop"}
+
+
+def has_outdated_report(snapshot: Snapshot, records: Mapping[str, ServiceRecord], nodes: list[str]) -> bool:
+    """Whether one of the nodes was measured with other services than it has, or is about to have after a move."""
+    reports, written = load_reports_of(snapshot), dynamic_stats_of(snapshot).nodes
+    expected = {node: set[str]() for node in nodes if node in reports and node not in written}
+    for sid, record in records.items():
+        is_arriving = record.state in {"new", "started"} and record.released_by and not record.failed_cycles
+        if record.node in expected and (is_active(record) or is_arriving):
+            expected[record.node].add(sid)
+    return any(sids != reports[node].service_usages.keys() for node, sids in expected.items())
+
+
+Link: TypeAlias = Literal["connected", "resyncing", "disconnected", "standalone", "split_brain", "down"]
+
+
+class ReplicaRecord(msgspec.Struct):
+    """The nodes that have all confirmed writes. Any other is outdated, so a misspelt name cannot defeat the record."""
+
+    current: Annotated[list[str], msgspec.Meta(min_length=1)]
+
+
+class ReplicaReport(msgspec.Struct, frozen=True):
+    """One node's view of replicated data, read from its device."""
+
+    name: str
+    """One of the service's exclusive uses, such as ``drbd:r0``. It must not be secret."""
+    nodes: tuple[str, ...]
+    """The nodes that have a replica, from the device's configuration."""
+    is_primary: bool
+    link: Link
+    is_current: bool
+    """Whether the device regards this node's disk as up to date."""
+    is_peer_current: bool
+    """Whether the peer is connected, and its disk is up to date."""
+    is_suspended: bool = False
+    """Whether reads and writes wait."""
+    synced_percent: int | None = None
+    """The progress of a resynchronisation."""
+    risk: str = ""
+    """How the device's configuration can lose data, and how to fix that."""
+
+
+def record_key(name: str) -> str:
+    return f"replica/record/{name}"
+
+
+def reports_key(node: str) -> str:
+    return f"replica/node/{node}"
+
+
+def reports_of(snapshot: Snapshot, node: str) -> dict[str, ReplicaReport | str]:
+    """The node's report by name, or why it cannot inspect the device. Raises DocumentError."""
+    return parse(snapshot[reports_key(node)], dict[str, ReplicaReport | str], reports_key(node), {})
+
+
+def read_current(snapshot: Snapshot, name: str) -> list[str] | None:
+    """Return the nodes with a current replica: none if the record is damaged; None, meaning all, without a record."""
+    document = snapshot[record_key(name)]
+    with suppress(msgspec.ValidationError):
+        return sorted(msgspec.convert(document.value, ReplicaRecord).current) if document.revision else None
+    return []
+
+
+def describe_outdated_replica(name: str, current: list[str] | None, node: str) -> str:
+    """Return why the node must not use the data; "" if it may."""
+    if current is None or node in current:
+        return ""
+    if not current:
+        return f"the record of {name} is damaged; run `{advise_acceptance(name)}` for the node with the newest data"
+    return f"{node} has no current replica of {name}, which is on {' and '.join(current)}"
+
+
+def advise_acceptance(name: str) -> str:
+    return f"hacore replica accept-loss {name} NODE"
+
+
+def explain_foreign_use(snapshot: Snapshot, name: str, node: str) -> str:
+    """Return why another node needs the data; "" if none does.
+
+    An invalid status must not suspend a healthy service. Nor must a new service, which may run on any node.
+    """
+    with suppress(msgspec.ValidationError):
+        status = msgspec.convert(snapshot[STATUS].value, Status)
+        for sid, record in () if status.disarm else status.services.items():
+            is_foreign = record.state not in {*NOT_RUNNING_STATES, "new"} and record.node != node
+            if name in status.replicas.get(sid, ()) and (is_foreign or record.state in {"fence", "recovery"}):
+                return f"{sid} uses {name}, and is in state {record.state} on {record.node}; see `hacore status`"
+    return ""
+
+
+class ServiceProblem(NamedTuple):
+    """The last failed operation on a service that should run."""
+
+    node: str
+    reason: str
+    next_attempt_at_s: float | None
+    """The time of day of the next start; None if the service was running and cannot be monitored."""
+    is_cleanup: bool = False
+    """Whether the service is broken and could not be stopped."""
+    has_start_failed: bool = True
+    """False if the service has failed while it ran, and no start has failed since."""
+
+
+def find_problem(
+    lrms: Mapping[str, LrmStatus], record: ServiceRecord, sid: str, timing: Timing
+) -> ServiceProblem | None:
+    """Return the last problem of a service that should run, None if there is none. ``lrms`` is by node."""
+    if record.state != "started" and not (record.state == "relocate" and record.node in record.failed_nodes):
+        return None
+    problems = {node: lrm.problems[sid] for node, lrm in lrms.items() if sid in lrm.problems}
+    if record.node in problems and lrms[record.node].results.get(record.request_id) == "unknown":
+        return ServiceProblem(record.node, problems[record.node].reason, None, problems[record.node].is_cleanup)
+    has_failed = record.failed_nodes or record.failed_cycles or record.node in problems
+    if record.running or not (problems and has_failed):
+        return None
+    node = max(problems, key=lambda name: problems[name].at_s)
+    tries = problems[node].tries if node == record.node else 0
+    pause_s = start_pause_s(timing, record.failed_cycles + tries)
+    has_start_failed = bool(tries or record.failed_nodes or record.failed_cycles)
+    return ServiceProblem(node, problems[node].reason, problems[node].at_s + pause_s, has_start_failed=has_start_failed)
+
+
+def find_last_reason(snapshot: Snapshot, sid: str, node: str) -> str:
+    """Return why the last operation on the service failed on this node; "" if none did. Raises DocumentError."""
+    problem = lrm_of(snapshot, node).problems.get(sid)
+    return problem.reason if problem else ""
+
+
+def explain_health(snapshot: Snapshot, record: ServiceRecord) -> str:
+    """Return what :func:`describe_health` does, for a text that has named the service. Raises DocumentError."""
+    parts = lrm_of(snapshot, record.node).health.get(record.request_id, {})
+    return describe_health("it", record.node, summarize_health(parts))
+
+
+def summarize_health(parts: Mapping[str, Health]) -> Health | None:
+    """Return the worst result of the checks, with its member in the reason; None if no check has begun."""
+    for state in (UNHEALTHY, STARTING, UNKNOWN, HEALTHY):
+        for part, health in parts.items():
+            if health.state == state:
+                return Health(state, f"{part}: {health.reason}" if part and health.reason else health.reason)
+    return None
+
+
+def describe_health(sid: str, node: str, health: Health | None) -> str:
+    """Return what is wrong with the health of a service, or what it waits for; "" if nothing."""
+    texts = {
+        UNHEALTHY: f"{sid} is unhealthy on {node}, so it is restarted",
+        STARTING: f"{sid} has been started on {node}, but has not passed its health check yet",
+        UNKNOWN: f"{sid} has a health check that cannot be run on {node}, so a hang would not be noticed",
+    }
+    return ": ".join(filter(None, (texts[health.state], health.reason))) if health and health.state in texts else ""
+
+
+def describe_failed_move(sid: str, record: ServiceRecord) -> str:
+    """Return why the last move has failed, and what hacore does about it."""
+    reason = record.move_problem or f"see `hacore why moved {sid}`, and `hacore doctor` on {record.failed_target}"
+    return f"{sid} could not be moved to {record.failed_target}, so the move is retried after a pause: {reason}"
+
+
+def describe_doubtful_start(node: str, lack: str) -> str:
+    """Return a warning of a missing prerequisite. It is not certain, because the service's group may provide that."""
+    return f"the start on {node} may fail: {lack}"
+
+
+def describe_busy(sid: str, node: str, busy: Busy) -> str:
+    """Return what the requests for a locked service wait for."""
+    if busy.is_in_progress:
+        return f"{sid} is left alone on {node} until its {busy.operation} has ended"
+    return f"{sid} is left alone on {node}, because it has the lock '{busy.operation}'; {busy.advice or 'unlock it'}"
+
+
+def find_lock(snapshot: Snapshot, sid: str, node: str) -> str:
+    """Return what :func:`describe_busy` does; "" if the service is not locked. Raises DocumentError."""
+    busy = lrm_of(snapshot, node).busy.get(sid)
+    return describe_busy(sid, node, busy) if busy else ""
+
+
+def describe_problem(sid: str, problem: ServiceProblem, record: ServiceRecord, now_s: float) -> str:
+    """Return what is wrong with the service, and what hacore does about it."""
+    if problem.is_cleanup:
+        return (
+            f"{sid} has failed on {problem.node} and cannot be stopped, so the stop is retried: {problem.reason}; "
+            f"to recover it elsewhere, run `hacore fencing off {problem.node}`"
+        )
+    if problem.next_attempt_at_s is None:
+        return f"{sid} cannot be monitored on {problem.node}, so it is left running and checked again: {problem.reason}"
+    if not problem.has_start_failed:
+        return f"{sid} has failed on {problem.node}, so it is started again: {problem.reason.removeprefix(f'{sid}: ')}"
+    where = "any node" if record.failed_cycles else " and ".join(record.failed_nodes or [problem.node])
+    wait_s = problem.next_attempt_at_s - now_s
+    when = f"in {wait_s:.0f} s" if wait_s >= 1 else "now"
+    return (
+        f"{sid} could not be started on {where}; next attempt {when}; last failure on {problem.node}: {problem.reason}"
+    )
