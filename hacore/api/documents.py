@@ -13,7 +13,7 @@ from hacore.documents.schema import MEMBERS, RESOURCES, STATUS
 from hacore.documents.validation import DocumentFilter, InvalidPart, find_invalid_parts, type_of
 from hacore.drivers.stores import Store
 from hacore.errors import InvalidInputError, NotFoundError, RefusedError, StoreUnavailableError
-from hacore.explain.history.changes import commit_change
+from hacore.explain.operator_changes import commit_change
 from hacore.manager.dry_run import check_change, with_documents
 from hacore.protocol.requests import JSON, Committed, Document, Snapshot, Unavailable
 

@@ -9,9 +9,8 @@ from datetime import UTC, datetime
 
 from hacore.drivers.stores import HISTORY, Store
 from hacore.errors import ArgumentError
-from hacore.explain.history.decisions import FiredRows
-from hacore.explain.history.entries import MOVING_STATES, Entry
-from hacore.explain.history.storage import ClusterHistory, read_history
+from hacore.explain.cluster_history import MOVING_STATES, ClusterHistory, Entry, read_history
+from hacore.explain.observer import FiredRows
 from hacore.explain.wording import explain_row, join_names, lower_first
 from hacore.protocol.tables import TABLES
 from hacore.reports.log import EVENTS, format_event

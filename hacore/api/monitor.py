@@ -25,7 +25,7 @@ from hacore.drivers.stores.etcd import EtcdStore
 from hacore.drivers.stores.etcd_health import EtcdHealth
 from hacore.drivers.stores.etcd_space import SpaceReport
 from hacore.drivers.stores.relay import RelayedStore, serve_client
-from hacore.explain.history.storage import ClusterHistory, read_history
+from hacore.explain.cluster_history import ClusterHistory, read_history
 from hacore.protocol.requests import Snapshot
 from hacore.protocol.timing import TimingError
 

@@ -10,7 +10,7 @@ from hacore.api.store_access import Connection, update
 from hacore.documents.node_reports import ReplicaRecord, ReplicaReport, read_current, record_key, reports_of
 from hacore.documents.schema import NOT_RUNNING_STATES, STATUS, members_of, status_of
 from hacore.errors import NotFoundError, RefusedError
-from hacore.explain.history.changes import record_command
+from hacore.explain.operator_changes import record_command
 from hacore.protocol.requests import Snapshot
 
 

@@ -26,15 +26,13 @@ from hacore.config.machine import ConfigError, load_config
 from hacore.documents.validation import DocumentFilter
 from hacore.drivers.stores import Store
 from hacore.errors import NotFoundError, StoreError
-from hacore.explain.decisions import LOOKBACK_S, Answer, NotInTraceError, explain_fencing, explain_move
-from hacore.explain.history.storage import ClusterHistory, read_history
-from hacore.explain.last_outage import explain_outage
+from hacore.explain.cluster_history import ClusterHistory, read_history
 from hacore.explain.pending import explain_pending
-from hacore.explain.trace_history import History
+from hacore.explain.timeline import Timeline
+from hacore.explain.why import LOOKBACK_S, Answer, NotInTraceError, explain_fencing, explain_move, explain_outage
 from hacore.protocol.requests import Snapshot
 from hacore.trace.incident_files import find_copies
-from hacore.trace.merge import merge_traces
-from hacore.trace.reader import TraceError, read_traces
+from hacore.trace.reader import TraceError, merge_traces, read_traces
 
 A = TypeVar("A")
 
@@ -89,7 +87,7 @@ class Explainer:
         self,
         subject: str,
         from_store: Callable[[ClusterHistory, Snapshot, str], RecordedAnswer],
-        from_traces: Callable[[History, str], Answer],
+        from_traces: Callable[[Timeline, str], Answer],
     ) -> Answer:
         recorded = self._ask_store(
             lambda store: from_store(read_history(store), DocumentFilter().apply(read_unchecked(store)), subject)
@@ -119,7 +117,7 @@ class Explainer:
             return problem
 
     def _answer_from_traces(
-        self, subject: str, from_traces: Callable[[History, str], Answer], problem: Exception | None
+        self, subject: str, from_traces: Callable[[Timeline, str], Answer], problem: Exception | None
     ) -> Answer:
         """Answer from the traces alone. ``problem`` is why the store has no answer."""
         try:
@@ -132,7 +130,7 @@ class Explainer:
                 raise problem from None
             raise type(failure)(f"{failure}; the history cannot be read either: {problem}") from None
 
-    def _read_traces_around(self, recorded: RecordedAnswer) -> History | None:
+    def _read_traces_around(self, recorded: RecordedAnswer) -> Timeline | None:
         """Return the current traces; if they were rotated since the event, the copies that were kept after it."""
         at_s = (recorded.mark.since_s if recorded.mark else 0.0) or recorded.answer.at
         traces = self._read_optional_traces()
@@ -142,7 +140,7 @@ class Explainer:
                 return self._read_traces(copy for place in places for copy in find_copies(place, at_s))
         return traces
 
-    def _read_optional_traces(self) -> History | None:
+    def _read_optional_traces(self) -> Timeline | None:
         """Return None if this machine has no traces that this user can read."""
         if self._places:
             return self._read_traces(self._places)
@@ -151,15 +149,15 @@ class Explainer:
         return None
 
     @staticmethod
-    def _read_traces(places: Iterable[Path]) -> History:
+    def _read_traces(places: Iterable[Path]) -> Timeline:
         try:
             traces = read_traces(places)
         except OSError as problem:
             raise TraceError(f"{problem.filename}: {problem.strerror}") from None
-        return History.of(traces, merge_traces(traces))
+        return Timeline.of(traces, merge_traces(traces))
 
 
-def _name_missing_evidence(answer: Answer, traces: History, problem: Exception | None) -> Answer:
+def _name_missing_evidence(answer: Answer, traces: Timeline, problem: Exception | None) -> Answer:
     """Return an answer from traces alone with what it lacks. ``problem`` is why the store has no answer."""
     reason = "which lacks this event" if isinstance(problem, NotFoundError) else f"which cannot be read ({problem})"
     history = [f"the history in the store, {reason}"] if problem else []

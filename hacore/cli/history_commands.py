@@ -20,7 +20,7 @@ from hacore.linux.clock import time_of_day_s
 
 if TYPE_CHECKING:
     from hacore.api.traces import Explainer
-    from hacore.explain.decisions import Answer
+    from hacore.explain.why import Answer
 
 WIDTH = 110
 INDENT = 13 * " "
@@ -103,7 +103,7 @@ def waiting(sid: str, places: tuple[Path, ...], as_json: bool) -> None:
 
 
 def _format_answer(answer: Answer) -> Iterator[str]:
-    from hacore.explain.failure_detection import ASSUMPTIONS
+    from hacore.explain.failures import ASSUMPTIONS
 
     yield click.style(fill(answer.short, WIDTH), bold=True)
     if answer.date:

@@ -60,7 +60,7 @@ def create(directory: Path, nodes: Sequence[str], timing: Mapping[str, Any], sto
 
     Raises TimingError, InvalidNameError, ConfigError or StoreError.
     """
-    from hacore.explain.history.changes import record_change  # noqa: PLC0415 - the multiplexer would lock it in memory
+    from hacore.explain.operator_changes import record_change  # noqa: PLC0415 - the multiplexer would lock it in memory
 
     backend = load_config(directory).store
     settings = Settings(timing={**backend.timing, **timing})

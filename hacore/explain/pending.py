@@ -12,7 +12,10 @@ from typing import Any
 from hacore.documents.node_reports import describe_obstacle, explain_health, find_lock, reports_on_new_service
 from hacore.documents.schema import RESOURCES, RULES, STATUS, DocumentError, lrm_key, lrm_of, status_of
 from hacore.documents.validation import DocumentFilter
-from hacore.explain.decisions import (
+from hacore.explain.failures import find_failed_assumptions, has_exited_cleanly, silence_limit_s
+from hacore.explain.timeline import Timeline
+from hacore.explain.trace_evidence import describe_event, find_kill, is_agreement, lease_answers, outage_events
+from hacore.explain.why import (
     JUST_BEFORE_S,
     LOOKBACK_S,
     Answer,
@@ -22,9 +25,6 @@ from hacore.explain.decisions import (
     member_events,
     refuse_group_member,
 )
-from hacore.explain.failure_detection import find_failed_assumptions, has_exited_cleanly, silence_limit_s
-from hacore.explain.outages import describe_event, find_kill, is_agreement, lease_answers, outage_events
-from hacore.explain.trace_history import History
 from hacore.explain.wording import Evidence, describe_decisions, evidence, explain_row, join_names, lower_first
 from hacore.manager.dry_run import describe_delayed_starts
 from hacore.manager.node_checks import describe_held_starts
@@ -32,7 +32,7 @@ from hacore.manager.round_state import NodeObservations, RoundState
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 from hacore.protocol.requests import Document, Snapshot
 from hacore.protocol.tables import TABLES
-from hacore.trace.merge import TimedLine
+from hacore.trace.reader import TimedLine
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +45,7 @@ class PendingService:
     reasons: tuple[Evidence, ...] = ()
 
 
-def explain_pending(history: History, sid: str = "") -> Answer:
+def explain_pending(history: Timeline, sid: str = "") -> Answer:
     """Explain what one service, or the cluster, waits for at the end of the trace. Raises NotInTraceError."""
     if invalid := list(_explain_invalid_documents(history)):
         return _make_answer(history, f"{sid or 'the cluster'} waits", [evidence.text for evidence in invalid], invalid)
@@ -85,7 +85,7 @@ def explain_pending(history: History, sid: str = "") -> Answer:
     )
 
 
-def _make_answer(history: History, short: str, why: Iterable[str], then: Iterable[Evidence]) -> Answer:
+def _make_answer(history: Timeline, short: str, why: Iterable[str], then: Iterable[Evidence]) -> Answer:
     text = f"{short}: {'; '.join(why)}." if why else f"{short}."
     return Answer(text, history.end, None, tuple(sorted(dict.fromkeys(then), key=lambda evidence: evidence.at)))
 
@@ -99,7 +99,7 @@ def _group_services(pending: Iterable[PendingService]) -> Iterator[str]:
 # --------------------------------------------------------------------------------------------------- the whole cluster
 
 
-def _explain_invalid_documents(history: History) -> Iterator[Evidence]:
+def _explain_invalid_documents(history: Timeline) -> Iterator[Evidence]:
     """Yield the invalid documents without which nothing is decided."""
     documents = DocumentFilter()
     documents.apply(_latest_documents(history))
@@ -109,7 +109,7 @@ def _explain_invalid_documents(history: History) -> Iterator[Evidence]:
             yield evidence(history.documents[part.key][1], text)
 
 
-def _explain_absence(history: History, node: str) -> Evidence | None:
+def _explain_absence(history: Timeline, node: str) -> Evidence | None:
     """Return why a node is absent: it is off, or its LRM ended or stopped responding. None if it is present."""
     moments = history.by_daemon.get((node, "lrm"), [])
     if not moments:
@@ -136,7 +136,7 @@ def _explain_absence(history: History, node: str) -> Evidence | None:
     return None
 
 
-def _store_outages(history: History, nodes: Iterable[str]) -> Iterator[Evidence]:
+def _store_outages(history: Timeline, nodes: Iterable[str]) -> Iterator[Evidence]:
     """Yield the nodes that the store does not answer at present; only one if it answers none of them."""
     for node in sorted(nodes):
         moments = [moment for daemon in ("lrm", "crm") for moment in history.by_daemon.get((node, daemon), [])]
@@ -149,7 +149,7 @@ def _store_outages(history: History, nodes: Iterable[str]) -> Iterator[Evidence]
                 return
 
 
-def _explain_lease(history: History, node: str, away: Collection[str]) -> Iterator[Evidence]:
+def _explain_lease(history: Timeline, node: str, away: Collection[str]) -> Iterator[Evidence]:
     """Yield what became of a lease that the node does not renew, and what keeps a master from taking its lock."""
     key, status = agent_lock_key(node), history.document(STATUS)
     lock = Lock.from_document(_latest_documents(history)[key])
@@ -185,7 +185,7 @@ def _explain_lease(history: History, node: str, away: Collection[str]) -> Iterat
         )
 
 
-def _last_change(history: History, key: str) -> float:
+def _last_change(history: Timeline, key: str) -> float:
     """Return when the document's last confirmed write happened; without the writer's trace, when it was first read."""
     value, _ = history.documents[key]
     if (commits := history.commits(key)) and (
@@ -198,7 +198,7 @@ def _last_change(history: History, key: str) -> float:
     )
 
 
-def _explain_no_master(history: History, away: Collection[str]) -> Iterator[Evidence]:
+def _explain_no_master(history: Timeline, away: Collection[str]) -> Iterator[Evidence]:
     """Yield why there is no working master, and what the CRMs do instead."""
     owner = Lock.from_document(_latest_documents(history)[MANAGER_LOCK_KEY]).owner
     written = max(history.commits(MANAGER_LOCK_KEY), key=lambda moment: moment.at, default=None)
@@ -226,7 +226,7 @@ def _explain_no_master(history: History, away: Collection[str]) -> Iterator[Evid
         yield from (_describe_daemon(moment) for moment in crms)
 
 
-def _explain_disarm(history: History) -> Iterator[Evidence]:
+def _explain_disarm(history: Timeline) -> Iterator[Evidence]:
     disarm = history.document(STATUS).get("disarm")
     if disarm:
         state = TABLES["disarm"].states_by_name[disarm["state"]]
@@ -235,12 +235,12 @@ def _explain_disarm(history: History) -> Iterator[Evidence]:
         yield evidence(written[-1], text) if written else Evidence(history.end, text)
 
 
-def _explain_shutdown(history: History) -> Iterator[Evidence]:
+def _explain_shutdown(history: Timeline) -> Iterator[Evidence]:
     if history.document(STATUS).get("shutdown"):
         yield Evidence(history.end, "the cluster is shut down until the next boot, or until `hacore shutdown --cancel`")
 
 
-def _last_row(history: History, node: str, daemon: str) -> TimedLine | None:
+def _last_row(history: Timeline, node: str, daemon: str) -> TimedLine | None:
     """Return the last row of a daemon that explains its state."""
     rows = TABLES[daemon].by_id
     moments = [moment for moment in history.by_daemon.get((node, daemon), []) if moment.line.row in rows]
@@ -262,7 +262,7 @@ def _describe_daemon(moment: TimedLine) -> Evidence:
 # -------------------------------------------------------------------------------------------------------- one service
 
 
-def _find_pending(history: History, sid: str, away: Collection[str]) -> PendingService | None:
+def _find_pending(history: Timeline, sid: str, away: Collection[str]) -> PendingService | None:
     """Return what is not as requested with a service, with the texts of its table; None if nothing."""
     record: Mapping[str, Any] | None = history.document(STATUS).get("services", {}).get(sid)
     resource = history.document(RESOURCES).get(sid, {})
@@ -302,7 +302,7 @@ def _explain_monitoring(snapshot: Snapshot, sid: str) -> str:
     return held_restart or explain_health(snapshot, record)
 
 
-def _describe_pending(history: History, sid: str, record: Mapping[str, Any], requested: str) -> PendingService:
+def _describe_pending(history: Timeline, sid: str, record: Mapping[str, Any], requested: str) -> PendingService:
     state, node = TABLES["service"].states_by_name[record["state"]], record["node"]
     found = _last_probe(history, sid, node)
     is_running = found is not None and found.line.observed_state == "running"
@@ -323,12 +323,12 @@ def _describe_pending(history: History, sid: str, record: Mapping[str, Any], req
     return PendingService(sid, node, text, tuple(why))
 
 
-def _has_succeeded(history: History, record: Mapping[str, Any]) -> bool:
+def _has_succeeded(history: Timeline, record: Mapping[str, Any]) -> bool:
     return bool(history.document(lrm_key(record["node"])).get("results", {}).get(record["request_id"]) == "success")
 
 
 def _find_pending_after_start(
-    history: History, sid: str, probe: TimedLine, away: Collection[str]
+    history: Timeline, sid: str, probe: TimedLine, away: Collection[str]
 ) -> PendingService | None:
     """Return what is pending for a service whose last check, ``probe``, found it running; None if nothing."""
     node = probe.line.node
@@ -341,21 +341,21 @@ def _find_pending_after_start(
     return _find_pending_move(history, sid, node)
 
 
-def _find_pending_unseen(history: History, sid: str, node: str) -> PendingService | None:
+def _find_pending_unseen(history: Timeline, sid: str, node: str) -> PendingService | None:
     """Return what is pending for a service that runs by its record, on a node without a trace; None if nothing."""
     if history.document(STATUS).get("nodes", {}).get(node) not in {"online", "maintenance"}:
         return PendingService(sid, node, "its node has stopped responding, and it is not recovered yet")
     return _find_pending_move(history, sid, node)
 
 
-def _find_pending_move(history: History, sid: str, node: str) -> PendingService | None:
+def _find_pending_move(history: Timeline, sid: str, node: str) -> PendingService | None:
     if node in history.document(STATUS).get("maintenance", ()):
         reasons = tuple(_explain_no_place(history, sid))
         return PendingService(sid, node, "must move, because its node is in maintenance", reasons)
     return None
 
 
-def _describe_settled(history: History, sid: str) -> str:
+def _describe_settled(history: Timeline, sid: str) -> str:
     record = history.document(STATUS).get("services", {}).get(sid)
     if record is None:
         return "it is ignored, as requested"
@@ -369,7 +369,7 @@ def _describe_settled(history: History, sid: str) -> str:
     )
 
 
-def _last_probe(history: History, sid: str, node: str) -> TimedLine | None:
+def _last_probe(history: Timeline, sid: str, node: str) -> TimedLine | None:
     """Return the last check whether the service runs on the node."""
     moments = history.by_daemon.get((node, "lrm"), [])
     return next(
@@ -378,7 +378,7 @@ def _last_probe(history: History, sid: str, node: str) -> TimedLine | None:
     )
 
 
-def _explain_delay(history: History, sid: str, record: Mapping[str, Any]) -> Iterator[Evidence]:
+def _explain_delay(history: Timeline, sid: str, record: Mapping[str, Any]) -> Iterator[Evidence]:
     """Yield why a service is late: no node for it, a busy worker, a failed action, or an LRM that cannot act."""
     node = record["node"]
     if record["state"] in {"recovery", "request_start"}:
@@ -410,7 +410,7 @@ def _explain_delay(history: History, sid: str, record: Mapping[str, Any]) -> Ite
         yield _describe_daemon(last)
 
 
-def _explain_presence(history: History, sid: str, home: str) -> Iterator[Evidence]:
+def _explain_presence(history: Timeline, sid: str, home: str) -> Iterator[Evidence]:
     """Yield where a new service runs already, or may run, and the problems of nodes that could not check that."""
     snapshot = _latest_documents(history)
     reports = reports_on_new_service(snapshot, status_of(snapshot), sid)
@@ -420,11 +420,11 @@ def _explain_presence(history: History, sid: str, home: str) -> Iterator[Evidenc
         yield from last_service_failure(history, sid, node, history.end)
 
 
-def _latest_documents(history: History) -> Snapshot:
+def _latest_documents(history: Timeline) -> Snapshot:
     return Snapshot({key: Document(value, 1) for key, (value, _) in history.documents.items()}, 1)
 
 
-def _explain_no_place(history: History, sid: str) -> Iterator[Evidence]:
+def _explain_no_place(history: Timeline, sid: str) -> Iterator[Evidence]:
     """Yield for each node why the service cannot run there."""
     _, status = history.documents[STATUS]
     _, rules = history.documents.get(RULES, (None, status))

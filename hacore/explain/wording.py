@@ -9,10 +9,10 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from hacore.explain.history.decisions import FiredRows
-from hacore.explain.trace_history import StateChange
+from hacore.explain.observer import FiredRows
+from hacore.explain.timeline import StateChange
 from hacore.protocol.table import And, Fact, Guard, Not, Or, Row
-from hacore.trace.merge import TimedLine
+from hacore.trace.reader import TimedLine
 
 NEGATIONS = {
     "CHANGE_HELD_BACK": "no change of the service is held back",

@@ -14,9 +14,8 @@ from typing import Any
 
 from hacore.drivers.stores import Store
 from hacore.errors import StoreUnavailableError
-from hacore.explain.history.entries import MAX_BYTES, Entry
-from hacore.explain.history.observer import DaemonObserver
-from hacore.explain.history.storage import append
+from hacore.explain.cluster_history import MAX_BYTES, Entry, append
+from hacore.explain.observer import DaemonObserver
 from hacore.linux.background_writer import MAX_QUEUED
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.protocol.requests import Request

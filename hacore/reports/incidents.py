@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from hacore.documents.schema import STATUS, DocumentError, status_summary_of
-from hacore.explain.history.observer import OUTAGE_EVENTS
+from hacore.explain.observer import OUTAGE_EVENTS
 from hacore.linux.background_task import BackgroundTask
 from hacore.linux.clock import time_of_day_s
 from hacore.protocol.requests import EmitEvent, Request, Snapshot

@@ -26,7 +26,7 @@ from hacore.drivers.services import describe_service
 from hacore.drivers.services.registry import SERVICE_TYPES
 from hacore.drivers.stores import StoreError
 from hacore.drivers.watchdogs.client import WatchdogClient
-from hacore.explain.history.observer import DaemonObserver
+from hacore.explain.observer import DaemonObserver
 from hacore.linux.background_writer import BackgroundWriter
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.linux.file_access import make_private_directory

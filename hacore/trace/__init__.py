@@ -1,1 +1,1 @@
-"""Traces: their format, how files are read and merged, and what is checked and explained with them."""
+"""Traces: their format, and how they are written, kept, read and merged."""

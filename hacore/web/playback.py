@@ -11,16 +11,14 @@ from pathlib import Path
 import msgspec
 
 from hacore.api.events.explanations import load_fencing
-from hacore.api.events.index import Event, TraceSummary
-from hacore.api.events.machines import StatusTracker, machine_after
+from hacore.api.events.index import RecentEvent, StatusTracker, TraceSummary, machine_after
 from hacore.errors import InvalidInputError
-from hacore.explain.trace_history import History, StateChange
+from hacore.explain.timeline import StateChange, Timeline
 from hacore.explain.wording import Evidence, explain_row
 from hacore.protocol.table import Machine
 from hacore.protocol.tables import TABLES
 from hacore.shared_data import find_shared
-from hacore.trace.merge import TimedLine
-from hacore.trace.reader import NODE_DOWN_EVENTS
+from hacore.trace.reader import NODE_DOWN_EVENTS, TimedLine
 from model_check.report.diagrams import Diagrams
 from model_check.report.outcome import Violation
 from model_check.report.playback import Frame, Playback, play_violations
@@ -37,7 +35,7 @@ def load_diagrams() -> Diagrams:
 # ------------------------------------------------------------------------------------------------------ failovers
 
 
-def play_failover(summary: TraceSummary, event: Event) -> Playback:
+def play_failover(summary: TraceSummary, event: RecentEvent) -> Playback:
     """Return the failover in which the event marks a node for fencing, until the node's services have recovered."""
     node, (history, at, answer) = event.subject_node, load_fencing(summary, event)
     evidence = answer.then if answer else ()
@@ -59,7 +57,7 @@ class _FailoverRecorder:
         """The services that waited for the node to be fenced."""
         self._frames: list[Frame] = []
 
-    def record(self, history: History, evidence: Sequence[Evidence], marked_at: float) -> list[Frame]:
+    def record(self, history: Timeline, evidence: Sequence[Evidence], marked_at: float) -> list[Frame]:
         decisions: dict[str, list[StateChange]] = {}
         for change in history.changes:
             decisions.setdefault(change.moment.line.place, []).append(change)

@@ -27,7 +27,7 @@ from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 
 from hacore.api.events.explanations import Explanation, explain_event, explain_present, explain_stored_present
-from hacore.api.events.index import Event, TraceIndex, TraceSummary, list_recorded_events
+from hacore.api.events.index import RecentEvent, TraceIndex, TraceSummary, list_recorded_events
 from hacore.api.history import format_time
 from hacore.api.monitor import Monitor
 from hacore.api.peers import OUTAGE_WARNING, ask_peers
@@ -36,8 +36,8 @@ from hacore.api.timing import TimingReport
 from hacore.api.traces import find_traces
 from hacore.config.machine import ConfigError, load_config
 from hacore.errors import HacoreError, NotFoundError, StoreError
-from hacore.explain.failure_detection import ASSUMPTIONS
-from hacore.explain.history.storage import ClusterHistory
+from hacore.explain.cluster_history import ClusterHistory
+from hacore.explain.failures import ASSUMPTIONS
 from hacore.trace.reader import TraceError
 from hacore.web.access import Access
 from hacore.web.cache import Cached
@@ -67,7 +67,7 @@ class PageData:
         self._status = Cached(lambda: {"node": node, **_read_status(monitor)}, CACHE_S)
         self._traces = Cached(TraceIndex(places or [find_traces(monitor.directory)]).refresh, CACHE_S)
         self._history = Cached(partial(self._read_history, Monitor(monitor.directory)), CACHE_S)
-        self._recorded: tuple[ClusterHistory, list[Event]] = ClusterHistory(), []
+        self._recorded: tuple[ClusterHistory, list[RecentEvent]] = ClusterHistory(), []
         self._examples, self._explainer = examples, ThreadPoolExecutor(1)
         self._explainer_monitor = None if places else Monitor(monitor.directory)
 

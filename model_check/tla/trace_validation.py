@@ -14,8 +14,7 @@ from pathlib import Path
 
 from hacore.lab.trace_check.refinement import find_services, to_spec_trace
 from hacore.protocol.tables import TABLES
-from hacore.trace.merge import merge_traces
-from hacore.trace.reader import read_traces
+from hacore.trace.reader import merge_traces, read_traces
 from model_check.tla.spec import run_spec
 
 STEPS_MODULE = "TraceSteps"

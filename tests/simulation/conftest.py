@@ -14,8 +14,7 @@ from hacore.lab.sim.trace_writer import record_in_memory
 from hacore.lab.trace_check.runner import check_merged
 from hacore.protocol.properties import PropertyDeclaration
 from hacore.protocol.tables import TABLES
-from hacore.trace.merge import merge_traces
-from hacore.trace.reader import Traces
+from hacore.trace.reader import Traces, merge_traces
 
 HACORE_TABLES = dict(TABLES)
 FOREIGN_PROTOCOL_OPTIONS = frozenset({"tables", "crm", "lrm", "mux", "worker"})

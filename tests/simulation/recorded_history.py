@@ -9,9 +9,8 @@ from typing import Any
 
 from hacore.documents.schema import dump
 from hacore.drivers.stores.sqlite import SqliteStore
-from hacore.explain.history.entries import MAX_BYTES, Entry
-from hacore.explain.history.observer import DaemonObserver
-from hacore.explain.history.storage import append
+from hacore.explain.cluster_history import MAX_BYTES, Entry, append
+from hacore.explain.observer import DaemonObserver
 from hacore.lab.sim.simulator import Simulator
 from hacore.lab.sim.state.processes import Node, Process
 from hacore.lab.sim.trace_writer import write_traces

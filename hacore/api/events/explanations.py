@@ -8,7 +8,7 @@ from dataclasses import replace
 from math import inf
 from typing import NamedTuple
 
-from hacore.api.events.index import Event, TraceSummary
+from hacore.api.events.index import RecentEvent, TraceSummary
 from hacore.api.events.recorded import (
     add_present_traces,
     add_traces,
@@ -18,12 +18,18 @@ from hacore.api.events.recorded import (
     explain_waiting,
 )
 from hacore.api.monitor import Monitor
-from hacore.explain.decisions import LOOKBACK_S, Answer, NotInTraceError, explain_all_fencings, explain_all_moves
-from hacore.explain.history.entries import Entry
-from hacore.explain.history.observer import OUTAGE_EVENTS
-from hacore.explain.last_outage import explain_outage
+from hacore.explain.cluster_history import Entry
+from hacore.explain.observer import OUTAGE_EVENTS
 from hacore.explain.pending import explain_pending
-from hacore.explain.trace_history import History
+from hacore.explain.timeline import Timeline
+from hacore.explain.why import (
+    LOOKBACK_S,
+    Answer,
+    NotInTraceError,
+    explain_all_fencings,
+    explain_all_moves,
+    explain_outage,
+)
 from hacore.explain.wording import describe_decisions
 from hacore.trace.reader import TraceError
 
@@ -38,13 +44,13 @@ class Explanation(NamedTuple):
 class Fencing(NamedTuple):
     """The history around the event that marks a node for fencing."""
 
-    history: History
+    history: Timeline
     marked_at: float
     answer: Answer | None
     """Why the node was fenced; None without the master's traces."""
 
 
-def _load_around(summary: TraceSummary, event: Event, *, with_sequel: bool = True) -> tuple[History, float]:
+def _load_around(summary: TraceSummary, event: RecentEvent, *, with_sequel: bool = True) -> tuple[Timeline, float]:
     """Return the history around an event, and the event's time in it. Raises TraceError or NotInTraceError."""
     at_s, span_s = summary.event_date_s(event), LOOKBACK_S + summary.timing.failover_with_master_s
     history = summary.load_history(at_s - span_s, at_s + span_s if with_sequel else at_s)
@@ -56,7 +62,7 @@ def _load_around(summary: TraceSummary, event: Event, *, with_sequel: bool = Tru
     raise NotInTraceError("the traces no longer contain this event")
 
 
-def explain_event(summary: TraceSummary, event: Event) -> Explanation:
+def explain_event(summary: TraceSummary, event: RecentEvent) -> Explanation:
     """Explain the outage, move or fencing that an event is part of; otherwise, what was pending at its time.
 
     Raises TraceError or NotInTraceError.
@@ -81,7 +87,7 @@ def explain_event(summary: TraceSummary, event: Event) -> Explanation:
     return Explanation(f"why waiting {sid}", replace(answer, short=f"At that moment, {answer.short}", then=then))
 
 
-def _explain_entry(summary: TraceSummary, event: Event, entry: Entry) -> Explanation:
+def _explain_entry(summary: TraceSummary, event: RecentEvent, entry: Entry) -> Explanation:
     """Explain the move, fencing or outage that an entry of the history is part of; otherwise, describe the entry."""
     recorded = explain_recorded(summary.history, entry)
     if recorded is None:
@@ -110,18 +116,18 @@ def explain_stored_present(summary: TraceSummary, monitor: Monitor, sid: str) ->
     return Explanation(f"why waiting {sid}", add_present_traces(answer, traces, sid, unchecked))
 
 
-def _load_end(summary: TraceSummary) -> History:
+def _load_end(summary: TraceSummary) -> Timeline:
     return summary.load_history(summary.end_s - LOOKBACK_S - summary.timing.failover_with_master_s, inf)
 
 
-def load_fencing(summary: TraceSummary, event: Event) -> Fencing:
+def load_fencing(summary: TraceSummary, event: RecentEvent) -> Fencing:
     """Return the fencing that begins with the event. Raises TraceError or NotInTraceError."""
     history, at = _load_around(summary, event)
     answers = explain_all_fencings(history, event.subject_node)
     return Fencing(history, at, next((answer for answer in answers if covers(answer, at)), None))
 
 
-def _find_explanations(history: History, event: Event) -> Iterator[Explanation]:
+def _find_explanations(history: Timeline, event: RecentEvent) -> Iterator[Explanation]:
     """Yield questions about the subject of an event with their answers, the most specific first."""
     sid, node = event.about.get("sid"), event.subject_node
     if event.name in OUTAGE_EVENTS:

@@ -15,27 +15,73 @@ from io import BufferedIOBase
 from pathlib import Path
 from typing import Any
 
-from hacore.api.events.machines import list_copy_machines, machine_after
 from hacore.api.history import describe_entry
-from hacore.explain.decisions import NotInTraceError
-from hacore.explain.history.entries import FENCING_STATES, Entry
-from hacore.explain.history.storage import ClusterHistory
-from hacore.explain.trace_history import History
+from hacore.documents.schema import STATUS
+from hacore.documents.validation import valid_value
+from hacore.explain.cluster_history import FENCING_STATES, ClusterHistory, Entry
+from hacore.explain.timeline import Timeline
+from hacore.explain.why import NotInTraceError
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
+from hacore.protocol.copy import COPY
 from hacore.protocol.table import Machine
+from hacore.protocol.tables import TABLES
 from hacore.protocol.timing import Timing
 from hacore.reports import log
 from hacore.trace.format import recorded_timing
-from hacore.trace.merge import merge_traces
 from hacore.trace.reader import (
     HARDWARE_EVENTS_FILE,
     decode_line,
     decode_lines,
     find_files,
     line_problem,
+    merge_traces,
     open_file,
     read_traces,
 )
+
+
+def machine_after(line: Mapping[str, Any]) -> Machine | None:
+    """Return the daemon or worker of a trace line, in its state without the phase; None if the line shows no state."""
+    table, node = TABLES["worker" if "worker" in line else line["daemon"]], line["node"]
+    state = table.states_by_name.get(table.initial if "begin" in line and not line.get("again") else line.get("to", ""))
+    name = f"{line['worker']} on {node}" if "worker" in line else node
+    return Machine(table.name, name, state.public_name, node) if state else None
+
+
+def list_copy_machines(line: Mapping[str, Any]) -> Iterator[Machine]:
+    """Yield the searches for second copies that a trace line shows. Only services that were found have their own."""
+    node = line["node"]
+    if line["daemon"] == "lrm" and "begin" in line:
+        yield Machine(COPY.name, node, COPY.initial, node)
+    for decision in line.get("decided", ()):
+        if row := COPY.by_id.get(decision["row"]):
+            yield Machine(COPY.name, f"{decision['subject']} on {node}", row.target, node)
+
+
+class StatusTracker:
+    """Follows the master's status document through the reads of daemons, which every node has in its traces."""
+
+    def __init__(self) -> None:
+        self.revision = 0
+        self.status: Mapping[str, Any] = {}
+
+    def observe(self, line: Mapping[str, Any]) -> list[tuple[Machine | None, Machine]]:
+        """Return the nodes and services that a trace line shows to have changed: before, if known, and after."""
+        snapshot = line["answer"].get("Snapshot") if line.get("request") == "Read" else None
+        document = snapshot["documents"].get(STATUS) if snapshot else None
+        if not document or document["revision"] <= self.revision:
+            return []
+        before = {machine.key: machine for machine in self._machines()}
+        self.revision, self.status = document["revision"], valid_value(STATUS, document["value"]) or {}
+        return [
+            (before.get(machine.key), machine) for machine in self._machines() if before.get(machine.key) != machine
+        ]
+
+    def _machines(self) -> Iterator[Machine]:
+        yield from (Machine("node", node, state, node) for node, state in self.status.get("nodes", {}).items())
+        for sid, record in self.status.get("services", {}).items():
+            yield Machine("service", sid, record["state"], record["node"])
+
 
 MAX_EVENTS = 500
 SEVERITY_NAMES = {log.ERROR: "error", log.WARNING: "warning", log.NOTICE: "notice", log.INFO: "info"}
@@ -50,7 +96,7 @@ HARDWARE_EVENTS = {
 
 
 @dataclass(frozen=True, slots=True)
-class Event:
+class RecentEvent:
     """An event, with the node, daemon and time of its trace line; or an entry of the history, whose time is of day."""
 
     name: str
@@ -64,7 +110,7 @@ class Event:
     """The entry as a sentence."""
 
     @classmethod
-    def of(cls, history: ClusterHistory, entry: Entry) -> Event:
+    def of(cls, history: ClusterHistory, entry: Entry) -> RecentEvent:
         subject = {"sid": entry.services[0]} if entry.services else {}
         about = {**entry.about, **subject, **({"node": entry.node} if entry.node else {})}
         return cls(entry.event, about, entry.host, "history", "", entry.at_s, entry, describe_entry(history, entry))
@@ -92,17 +138,17 @@ class Event:
         return SEVERITY_NAMES[log.ERROR if self.daemon == "hardware" else log.severity(self.name, self.about)]
 
 
-def list_recorded_events(history: ClusterHistory) -> list[Event]:
+def list_recorded_events(history: ClusterHistory) -> list[RecentEvent]:
     """Return the latest entries of the history as events, and those of all failovers."""
     older = [entry for entry in history.entries[:-MAX_EVENTS] if not FENCING_STATES.isdisjoint(entry.states)]
-    return [Event.of(history, entry) for entry in (*older, *history.entries[-MAX_EVENTS:])]
+    return [RecentEvent.of(history, entry) for entry in (*older, *history.entries[-MAX_EVENTS:])]
 
 
 class _FileIndex:
     """The extract of one trace file, as far as the file has been read."""
 
     def __init__(self) -> None:
-        self.events = deque[Event](maxlen=MAX_EVENTS)
+        self.events = deque[RecentEvent](maxlen=MAX_EVENTS)
         self.machines: dict[tuple[str, str], Machine] = {}
         self.boot_times_s: dict[str, float] = {}
         self.node = self.daemon = self.boot = ""
@@ -126,7 +172,9 @@ class _FileIndex:
             self.events.clear()
         elif line.get("event") in HARDWARE_EVENTS:
             node = line["node"]
-            self.events.append(Event(line["event"], {"node": node}, node, "hardware", line.get("boot", ""), line["t"]))
+            self.events.append(
+                RecentEvent(line["event"], {"node": node}, node, "hardware", line.get("boot", ""), line["t"])
+            )
 
     def _add_line(self, line: dict[str, Any]) -> None:
         self.node, self.daemon, self.last_t = line["node"], line["daemon"], line["t"]
@@ -138,7 +186,9 @@ class _FileIndex:
         if machine := machine_after(line):
             self.machines[machine.key] = machine
         elif "event" in line:
-            self.events.append(Event(line["event"], line["about"], self.node, self.daemon, self.boot, self.last_t))
+            self.events.append(
+                RecentEvent(line["event"], line["about"], self.node, self.daemon, self.boot, self.last_t)
+            )
         elif line.get("request") == "WallClock":
             self.boot_times_s[self.boot] = line["answer"] - line["t"]
 
@@ -153,7 +203,7 @@ class TraceSummary:
     boot_times_s: Mapping[str, float]
     """The time of day at which each boot began."""
     timing: Timing
-    events: Sequence[Event] = ()
+    events: Sequence[RecentEvent] = ()
     """The newest first."""
     machines: Sequence[tuple[Machine, float]] = ()
     """Daemons and workers, each with the time of day of its process's last line."""
@@ -168,10 +218,10 @@ class TraceSummary:
         """Return the time of day of a trace line. Lines of a local cluster's hardware name no boot."""
         return t + self.boot_times_s.get(boot or self.boots.get(node, ""), 0.0)
 
-    def event_date_s(self, event: Event) -> float:
+    def event_date_s(self, event: RecentEvent) -> float:
         return event.t if event.entry else self.date_s(event.node, event.boot, event.t)
 
-    def with_history(self, history: ClusterHistory, recorded: Sequence[Event]) -> TraceSummary:
+    def with_history(self, history: ClusterHistory, recorded: Sequence[RecentEvent]) -> TraceSummary:
         """Return the summary with the history, whose events, ``recorded``, replace the same events of the traces."""
         known = {
             (event.node, event.name, subject, round(event.t) + shift)
@@ -188,7 +238,7 @@ class TraceSummary:
         ]
         return replace(self, history=history, events=sorted([*recorded, *others], key=self.event_date_s)[::-1])
 
-    def find_event(self, event_id: str) -> Event:
+    def find_event(self, event_id: str) -> RecentEvent:
         """Return the event with this id. Raises NotInTraceError."""
         for event in self.events:
             if event.id == event_id:
@@ -199,7 +249,7 @@ class TraceSummary:
         """Return whether a process whose last line has this time of day still writes its trace."""
         return seen_s > time_of_day_s() - 2 * self.timing.offline_s
 
-    def load_history(self, begin_s: float, end_s: float) -> History:
+    def load_history(self, begin_s: float, end_s: float) -> Timeline:
         """Load the lines between two times of day. Raises TraceError if there are none."""
 
         def decode_span(content: bytes) -> Iterator[tuple[int, dict[str, Any]]]:
@@ -216,7 +266,7 @@ class TraceSummary:
                     yield number, line
 
         traces = read_traces(self.places, decode_span)
-        return History.of(traces, merge_traces(traces))
+        return Timeline.of(traces, merge_traces(traces))
 
 
 class TraceIndex:

@@ -26,13 +26,12 @@ from hacore.api.history import (
 from hacore.documents.schema import RESOURCES, STATUS, members_of, resources_of, status_of
 from hacore.documents.validation import DocumentFilter
 from hacore.errors import NotFoundError
-from hacore.explain.decisions import LOOKBACK_S, Answer, explain_fencing_at
-from hacore.explain.failure_detection import describe_reboot
-from hacore.explain.history.entries import FAILOVERS, FENCING_STATES, MOVES, NODES, SERVICES, Entry
-from hacore.explain.history.observer import OUTAGE_EVENTS
-from hacore.explain.history.storage import ClusterHistory
+from hacore.explain.cluster_history import FAILOVERS, FENCING_STATES, MOVES, NODES, SERVICES, ClusterHistory, Entry
+from hacore.explain.failures import describe_reboot
+from hacore.explain.observer import OUTAGE_EVENTS
 from hacore.explain.pending import explain_pending
-from hacore.explain.trace_history import History
+from hacore.explain.timeline import Timeline
+from hacore.explain.why import LOOKBACK_S, Answer, explain_fencing_at
 from hacore.explain.wording import Evidence, describe_rows, join_names
 from hacore.linux.clock import time_of_day_s
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
@@ -273,7 +272,7 @@ def explain_waiting(history: ClusterHistory, unchecked: Snapshot, sid: str, *, h
     documents, now_s = DocumentFilter().apply(unchecked), time_of_day_s()
     if sid and documents[RESOURCES].value == unchecked[RESOURCES].value:
         _require_service(documents, sid)
-    answer = explain_pending(History.of_snapshot(unchecked, now_s), sid)
+    answer = explain_pending(Timeline.of_snapshot(unchecked, now_s), sid)
     short, owner = answer.short, Lock.from_document(unchecked[MANAGER_LOCK_KEY]).owner
     if not has_master and (owner or (documents[STATUS].value or {}).get("services")) and "no master" not in short:
         absence = f"{owner} is master, but does not renew its lock" if owner else "there is no master"
@@ -313,7 +312,7 @@ def covers(answer: Answer, at: float) -> bool:
     return min(times) - EMIT_DELAY_S <= at <= max(times) + EMIT_DELAY_S
 
 
-def add_traces(recorded: RecordedAnswer, traces: History | None, candidates: Iterable[Answer]) -> Answer:
+def add_traces(recorded: RecordedAnswer, traces: Timeline | None, candidates: Iterable[Answer]) -> Answer:
     """Add what traces show of the same event, or name the trace that is missing. ``candidates`` are their answers."""
     answer, node, mark = recorded.answer, recorded.witness, recorded.mark
     missing = f"the trace of {node}, which shows what failed there; run this command on {node}, or add it with --trace"
@@ -339,7 +338,7 @@ def _add_missing(answer: Answer, text: str) -> Answer:
     return replace(answer, missing=(*answer.missing, text))
 
 
-def add_present_traces(answer: Answer, traces: History | None, sid: str, unchecked: Snapshot) -> Answer:
+def add_present_traces(answer: Answer, traces: Timeline | None, sid: str, unchecked: Snapshot) -> Answer:
     """Add to :func:`explain_waiting` what the end of the traces shows, and name the traces that are missing."""
     if traces:
         with suppress(NotFoundError):

@@ -17,7 +17,7 @@ from hacore.protocol.requests import JSON, Committed, Conflict, Snapshot, Unavai
 HIDDEN = "~"
 """Begins the keys of hidden documents. They are read only on request, so they are in no daemon's snapshot or trace."""
 HISTORY = f"{HIDDEN}history/"
-"""Begins the keys of the cluster's history: see :mod:`hacore.explain.history`."""
+"""Begins the keys of the cluster's history: see :mod:`hacore.explain.cluster_history`."""
 
 
 def is_selected(key: str, prefixes: tuple[str, ...]) -> bool:

@@ -24,8 +24,7 @@ from hacore.protocol.shared_names import HEARTBEAT
 from hacore.protocol.table import FactSource, Row, Table
 from hacore.protocol.tables import TABLES
 from hacore.trace.format import decode_answer
-from hacore.trace.problem import Problem
-from hacore.trace.reader import Line, ProcessRun
+from hacore.trace.reader import Line, ProcessRun, TraceProblem
 
 MASTER_DOCUMENTS = frozenset({STATUS, ADMITTED, RESOURCES, COMMANDS})
 """The documents that a master writes, except the locks that it releases."""
@@ -142,7 +141,7 @@ class TableChecker:
         self.may_spawn_more = False
         """Whether the last line has spawned a check or a start. The same row may then spawn further ones."""
 
-    def check_line(self, line: Line) -> Iterator[Problem]:
+    def check_line(self, line: Line) -> Iterator[TraceProblem]:
         """Check the next line of this state machine."""
         is_in_batch = self.may_spawn_more
         if line.fields.keys().isdisjoint({"event", "begin"}):  # drivers emit events, and files are rotated, at any time
@@ -165,15 +164,15 @@ class TableChecker:
         is_stop = line.request == "Spawn" and is_shutdown_stop(line.fields["job"]["request_id"])
         return is_stop and self.last_row_line.row == "lrm.wait.stop" and not self.has_read
 
-    def _check_row(self, line: Line) -> Iterator[Problem]:
+    def _check_row(self, line: Line) -> Iterator[TraceProblem]:
         yield from self._check_missing_effect(line)
         self.has_heartbeat |= line.row in SILENT_ROWS
         recorded, row = line.fields, self.table.by_id.get(line.row)
         if row is None:
-            yield Problem.at(TABLE_CONFORMANCE, f"there is no row {line.row} in the table {self.table.name}", line)
+            yield TraceProblem.at(TABLE_CONFORMANCE, f"there is no row {line.row} in the table {self.table.name}", line)
             return
         if self.state and row.state != self.state:
-            yield Problem.at(
+            yield TraceProblem.at(
                 TABLE_CONFORMANCE,
                 f"{row.id} leaves {row.state}, but the machine is in {self.state}",
                 line,
@@ -181,13 +180,13 @@ class TableChecker:
             )
         yield from self._check_guard(row, line)
         if recorded["from"] != row.state or recorded["to"] != row.target:
-            yield Problem.at(
+            yield TraceProblem.at(
                 TABLE_CONFORMANCE,
                 f"{row.id} leads from {row.state} to {row.target}, not from {recorded['from']} to {recorded['to']}",
                 line,
             )
         if not self.has_read and any(fact.source is FactSource.READ for fact in self.table.facts_of(row.state)):
-            yield Problem.at(
+            yield TraceProblem.at(
                 TABLE_CONFORMANCE,
                 f"{row.id} depends on what was read, but nothing was read since the last row",
                 line,
@@ -201,47 +200,49 @@ class TableChecker:
             False,
         )
 
-    def _check_missing_effect(self, line: Line) -> Iterator[Problem]:
+    def _check_missing_effect(self, line: Line) -> Iterator[TraceProblem]:
         due, self.pending_row = self.pending_row, None
         if due and due.ends_round:
             has_heartbeat, self.has_heartbeat = self.has_heartbeat, False
             if has_heartbeat and due.effect is HEARTBEAT:
                 return
         if due and due.effect and due.effect.name not in SKIPPABLE_ACTIONS and due.id not in SKIPPABLE_ROWS:
-            yield Problem.at(
+            yield TraceProblem.at(
                 TABLE_CONFORMANCE, f"{due.id} has no effect: {due.effect} should follow", line, self.last_row_line
             )
 
-    def _check_guard(self, row: Row, line: Line) -> Iterator[Problem]:
+    def _check_guard(self, row: Row, line: Line) -> Iterator[TraceProblem]:
         facts = set(line.fields["facts"])
         unused = facts - {fact.name for fact in self.table.facts_of(row.state)}
         if unused:
-            yield Problem.at(TABLE_CONFORMANCE, f"no guard in {row.state} uses {_format_facts(unused)}", line)
+            yield TraceProblem.at(TABLE_CONFORMANCE, f"no guard in {row.state} uses {_format_facts(unused)}", line)
         first = self.table.find_row(row.state, lambda fact: fact.name in facts)
         if first is not row:
-            yield Problem.at(
+            yield TraceProblem.at(
                 TABLE_CONFORMANCE,
                 f"given {_format_facts(facts)}, {first.id} fires, not {row.id}",
                 line,
             )
 
-    def _check_effect(self, line: Line) -> Iterator[Problem]:
+    def _check_effect(self, line: Line) -> Iterator[TraceProblem]:
         due, self.pending_row = self.pending_row, None
         action = due.effect if due else None
         if action is None or REQUEST_OF_ACTION.get(action.name) != line.request:
-            yield Problem.at(TABLE_CONFORMANCE, f"{line.request} is not the effect of a row", line, self.last_row_line)
+            yield TraceProblem.at(
+                TABLE_CONFORMANCE, f"{line.request} is not the effect of a row", line, self.last_row_line
+            )
         elif action.name in ALLOWED_WRITES:
             if heartbeat_key(line.node) in line.fields["writes"]:
                 self.has_heartbeat = action is not HEARTBEAT and line.commit_revision > 0
             if not ALLOWED_WRITES[action.name](line.node, line.fields["writes"]):
-                yield Problem.at(
+                yield TraceProblem.at(
                     TABLE_CONFORMANCE,
                     f"{action} must not write {', '.join(line.fields['writes']) or 'nothing'} like this",
                     line,
                     self.last_row_line,
                 )
         elif action.name in ANSWER_OF_ACTION and ANSWER_OF_ACTION[action.name] not in line.fields["reply"]:
-            yield Problem.at(
+            yield TraceProblem.at(
                 TABLE_CONFORMANCE,
                 f"{action} does not answer {', '.join(line.fields['reply'])}",
                 line,
@@ -249,7 +250,7 @@ class TableChecker:
             )
 
 
-def check_steps(process_run: ProcessRun) -> Iterator[Problem]:
+def check_steps(process_run: ProcessRun) -> Iterator[TraceProblem]:
     """Yield the lines of a process run that do not follow the tables."""
     daemon = TableChecker(TABLES[process_run.daemon], process_run.lines[0], process_run.has_start)
     decisions, copies = DecisionChecker(process_run.has_start), CopyChecker(process_run.has_start)
@@ -285,7 +286,7 @@ class DecisionChecker:
         self.status_read: Any = None
         self.decision_line: Line | None = None
 
-    def check_line(self, line: Line) -> Iterator[Problem]:
+    def check_line(self, line: Line) -> Iterator[TraceProblem]:
         seen = line.answer("Snapshot") if line.request == "Read" and line.daemon == "crm" else None
         if seen is not None:
             self.status_read, self.is_read_lost = seen["documents"].get(STATUS, {}).get("value"), False
@@ -297,33 +298,33 @@ class DecisionChecker:
             yield from self._check_written(_machine_states(line.fields["writes"][STATUS]), line)
             self.decision_line = None
 
-    def _check_decision(self, decision: Mapping[str, Any], line: Line) -> Iterator[Problem]:
+    def _check_decision(self, decision: Mapping[str, Any], line: Line) -> Iterator[TraceProblem]:
         name, subject = str(decision["row"]).partition(".")[0], str(decision["subject"])
         row = TABLES[name].by_id.get(decision["row"]) if name in {"service", "node", "disarm"} else None
         if row is None:
-            yield Problem.at(TABLE_CONFORMANCE, f"{decision['row']} is not a row of a master's decisions", line)
+            yield TraceProblem.at(TABLE_CONFORMANCE, f"{decision['row']} is not a row of a master's decisions", line)
             return
         state = self.states.get((name, subject), row.state if self.is_read_lost else TABLES[name].initial)
         if row.state != state:
             text = f"{row.id} leaves {row.state}, but {subject or name} is {state}"
-            yield Problem.at(TABLE_CONFORMANCE, text, line)
+            yield TraceProblem.at(TABLE_CONFORMANCE, text, line)
         facts = set(decision["facts"])
         first = TABLES[name].find_row(row.state, lambda fact: fact.name in facts)
         if first is not row:
-            yield Problem.at(
+            yield TraceProblem.at(
                 TABLE_CONFORMANCE,
                 f"{subject}: given {_format_facts(facts)}, {first.id} fires, not {row.id}",
                 line,
             )
         self.states[name, subject] = row.target
 
-    def _check_written(self, written: Mapping[tuple[str, str], str], line: Line) -> Iterator[Problem]:
+    def _check_written(self, written: Mapping[tuple[str, str], str], line: Line) -> Iterator[TraceProblem]:
         assert self.decision_line is not None
         for (name, subject), state in written.items():
             decided = self.states.get((name, subject), TABLES[name].initial)
             if state != decided:
                 text = f"{subject or name} is written as {state}, but was decided to be {decided}"
-                yield Problem.at(TABLE_CONFORMANCE, text, line, self.decision_line)
+                yield TraceProblem.at(TABLE_CONFORMANCE, text, line, self.decision_line)
 
 
 class CopyChecker:
@@ -336,7 +337,7 @@ class CopyChecker:
         self.statuses: dict[str, Any] = {}
         """By service: the last manager status, if it was read after the service was found."""
 
-    def check_line(self, line: Line) -> Iterator[Problem]:
+    def check_line(self, line: Line) -> Iterator[TraceProblem]:
         if line.request == "RowsDecided":
             for decision in line.fields["decided"]:
                 yield from self._check_decision(decision["subject"], decision["row"], decision["facts"], line)
@@ -345,30 +346,30 @@ class CopyChecker:
         elif line.request == "StopCopy":
             yield from self._check_stop(line.fields["job"]["sid"], line)
         elif line.request == "Spawn" and self._is_stopping(sid := line.fields["job"]["sid"]):
-            yield Problem.at(STOP_EXCLUDES_WORKERS, f"{sid} gets a worker while its copy is being stopped", line)
+            yield TraceProblem.at(STOP_EXCLUDES_WORKERS, f"{sid} gets a worker while its copy is being stopped", line)
 
     def _is_stopping(self, sid: str) -> bool:
         return sid in self.last_rows and self.last_rows[sid].effect is STOP_COPY
 
-    def _check_decision(self, sid: str, row_id: str, facts: list[str], line: Line) -> Iterator[Problem]:
+    def _check_decision(self, sid: str, row_id: str, facts: list[str], line: Line) -> Iterator[TraceProblem]:
         first_state = COPY.initial if self.from_start or row_id not in COPY.by_id else COPY.by_id[row_id].state
         state = self.last_rows[sid].target if sid in self.last_rows else first_state
         row = self.last_rows[sid] = COPY.find_row(state, lambda fact: fact.name in facts)
         if row.id != row_id:
             text = f"{sid}: given {_format_facts(facts)}, {row.id} fires, not {row_id}"
-            yield Problem.at(TABLE_CONFORMANCE, text, line)
+            yield TraceProblem.at(TABLE_CONFORMANCE, text, line)
         if state == COPY.initial:
             self.statuses[sid] = None
 
-    def _check_stop(self, sid: str, line: Line) -> Iterator[Problem]:
+    def _check_stop(self, sid: str, line: Line) -> Iterator[TraceProblem]:
         if not self.from_start and sid not in self.statuses:
             return  # it was found before the trace begins
         if not self._is_stopping(sid):
-            yield Problem.at(TABLE_CONFORMANCE, "StopCopy is not the effect of a row", line)
+            yield TraceProblem.at(TABLE_CONFORMANCE, "StopCopy is not the effect of a row", line)
         status = valid_value(STATUS, self.statuses.pop(sid, None))
         record = status.get("services", {}).get(sid, {"state": "new"})
         if status.get("disarm") or record["state"] == "new" or line.node in {record["node"], record.get("target")}:
-            yield Problem.at(ONLY_COPIES_STOPPED, f"{sid} is stopped, but was not read to belong elsewhere", line)
+            yield TraceProblem.at(ONLY_COPIES_STOPPED, f"{sid} is stopped, but was not read to belong elsewhere", line)
 
 
 def _format_facts(facts: Iterable[str]) -> str:

@@ -19,19 +19,18 @@ from hacore.protocol.properties import RESET_BEFORE_TAKEOVER
 from hacore.protocol.requests import Document
 from hacore.protocol.timing import Timing
 from hacore.trace.format import ROUNDING_S
-from hacore.trace.problem import Problem
-from hacore.trace.reader import Line, ProcessRun
+from hacore.trace.reader import Line, ProcessRun, TraceProblem
 
 LOCK_PREFIX = agent_lock_key("")
 
 
-def check_leases(run: ProcessRun) -> Iterator[Problem]:
+def check_leases(run: ProcessRun) -> Iterator[TraceProblem]:
     """Yield the deadlines that an LRM set too late, and the locks that a CRM treated as expired too early."""
     if run.timing and run.daemon in {"lrm", "crm"}:
         checker = (_DeadlineChecker if run.daemon == "lrm" else _ExpiryChecker)(run.timing, run.has_start)
         for line in run.lines:
             if line.request and line.worker is None and (text := checker.find_violation(line)):
-                yield Problem.at(RESET_BEFORE_TAKEOVER, text, line)
+                yield TraceProblem.at(RESET_BEFORE_TAKEOVER, text, line)
 
 
 class _DeadlineChecker:

@@ -18,8 +18,7 @@ from hacore.documents.schema import STATUS
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, agent_lock_key
 from hacore.protocol.lrm import CLOSE_WATCHDOG, LRM
 from hacore.protocol.tables import TABLES
-from hacore.trace.merge import MergedTrace
-from hacore.trace.reader import NODE_DOWN_EVENTS, Line, Traces
+from hacore.trace.reader import NODE_DOWN_EVENTS, Line, MergedTrace, Traces
 
 SPEC_STATES = {"new", "started", "request_stop", "stopped", "freeze", "fence", "recovery"}
 """The states of a service record that are mapped to the specification; request_start is mapped to stopped."""

@@ -22,8 +22,7 @@ from hacore.daemons.worker import Worker
 from hacore.protocol.properties import REPLAY
 from hacore.protocol.requests import EXIT_NOTICE, Job, Outcome, Request
 from hacore.trace.format import as_recorded, decode_answer, request_fields
-from hacore.trace.problem import Problem
-from hacore.trace.reader import Line, ProcessRun
+from hacore.trace.reader import Line, ProcessRun, TraceProblem
 
 _HOST_EVENTS = ("operation_failed", "member_start", "member_stop")
 """Beginnings of the events that drivers emit, not daemons."""
@@ -35,7 +34,7 @@ MAX_SHOWN_CHARS = 300
 """Longer requests are shortened in messages."""
 
 
-def replay(process_run: ProcessRun) -> Iterator[Problem]:
+def replay(process_run: ProcessRun) -> Iterator[TraceProblem]:
     """Yield the first line at which the recorded daemon differs from the replayed one, and the same for each worker."""
     if process_run.has_start and process_run.timing and process_run.daemon in DAEMON_CLASSES:
         yield from _Replay(process_run).run()
@@ -64,7 +63,7 @@ class _Replay:
                 job = msgspec.convert(line.fields["job"], Job)
                 self.jobs[job.sid, job.request_id].append(job)
 
-    def run(self) -> Iterator[Problem]:
+    def run(self) -> Iterator[TraceProblem]:
         assert self.process_run.timing is not None
         daemon = _ReplayedProcess(
             _run_rounds(
@@ -97,7 +96,7 @@ class _Replay:
             is_later |= other is line
         return False
 
-    def _check_worker(self, line: Line, worker: tuple[str, str]) -> Iterator[Problem]:
+    def _check_worker(self, line: Line, worker: tuple[str, str]) -> Iterator[TraceProblem]:
         if worker in self.ignored:
             return
         if worker not in self.workers:
@@ -105,7 +104,7 @@ class _Replay:
                 self.ignored.add(worker)
                 if self._follows_unfinished_spawn(line):
                     return
-                yield Problem.at(
+                yield TraceProblem.at(
                     REPLAY, f"a worker for {worker[0]}, request {worker[1]}, that the LRM did not start", line
                 )
                 return
@@ -121,7 +120,7 @@ class _Replay:
             self.outcomes[one.result] += 1
             del self.workers[worker]
 
-    def _check_outcomes(self, line: Line) -> Iterator[Problem]:
+    def _check_outcomes(self, line: Line) -> Iterator[TraceProblem]:
         for outcome in decode_answer("CollectOutcomes", line.fields["answer"]):
             if self.outcomes[outcome]:
                 self.outcomes[outcome] -= 1
@@ -130,7 +129,7 @@ class _Replay:
             elif self.jobs[outcome.sid, outcome.request_id] and outcome.code == "unknown":
                 self.jobs[outcome.sid, outcome.request_id].popleft()  # the same, before its first request was answered
             elif (outcome.sid, outcome.request_id) not in self.ignored and outcome.code != EXIT_NOTICE:
-                yield Problem.at(
+                yield TraceProblem.at(
                     REPLAY,
                     f"no worker had the outcome {outcome.code} for {outcome.sid}, request {outcome.request_id}",
                     line,
@@ -145,14 +144,14 @@ class _ReplayedProcess:
         self.result: Any = None
         self.next_request = next(requests, None)
 
-    def check_line(self, line: Line) -> Problem | None:
+    def check_line(self, line: Line) -> TraceProblem | None:
         """Compare the line with the next request, and continue with the recorded answer."""
         if self.next_request is None:
-            return Problem.at(REPLAY, "a line after the end of the replayed process", line)
+            return TraceProblem.at(REPLAY, "a line after the end of the replayed process", line)
         expected = as_recorded(request_fields(self.next_request))
         recorded = {key: value for key, value in line.fields.items() if key not in ENVELOPE_KEYS}
         if expected != recorded:
-            return Problem.at(
+            return TraceProblem.at(
                 REPLAY, f"a replay would {_describe_line(expected)}, not {_describe_line(recorded)}", line
             )
         try:
@@ -161,7 +160,7 @@ class _ReplayedProcess:
         except StopIteration as end:
             self.next_request, self.result = None, end.value
         except (msgspec.ValidationError, TypeError, ValueError, AttributeError, KeyError) as problem:
-            return Problem.at(REPLAY, f"an invalid answer: {problem}", line)
+            return TraceProblem.at(REPLAY, f"an invalid answer: {problem}", line)
         return None
 
 

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path
 
-from hacore.explain.decisions import needless_resets
-from hacore.explain.trace_history import History
+from hacore.explain.timeline import Timeline
+from hacore.explain.why import needless_resets
 from hacore.lab.trace_check.conformance import check_steps
 from hacore.lab.trace_check.leases import check_leases
 from hacore.lab.trace_check.replay import replay
@@ -16,16 +16,14 @@ from hacore.lab.trace_check.safety import SafetyChecker
 from hacore.lab.trace_check.watchdog_conformance import check_watchdog_mux
 from hacore.protocol.properties import WELL_FORMED
 from hacore.trace.format import own_tables_digest
-from hacore.trace.merge import MergedTrace, merge_traces
-from hacore.trace.problem import Problem
-from hacore.trace.reader import TraceError, Traces, read_traces
+from hacore.trace.reader import MergedTrace, TraceError, TraceProblem, Traces, merge_traces, read_traces
 
 
 @dataclass(frozen=True, slots=True)
 class Report:
     """The result of a check."""
 
-    problems: tuple[Problem, ...]
+    problems: tuple[TraceProblem, ...]
     nodes: int
     process_runs: int
     lines: int
@@ -65,9 +63,9 @@ def require_same_tables(traces: Traces) -> None:
             )
 
 
-def _find_problems(traces: Traces, order: MergedTrace) -> Iterator[Problem]:
+def _find_problems(traces: Traces, order: MergedTrace) -> Iterator[TraceProblem]:
     for place, why in traces.malformed:
-        yield Problem(WELL_FORMED.name, "", 0.0, why, (place,))
+        yield TraceProblem(WELL_FORMED.name, "", 0.0, why, (place,))
     yield from chain.from_iterable(
         chain(check_steps(run), replay(run), check_watchdog_mux(run), check_leases(run)) for run in traces.process_runs
     )
@@ -75,4 +73,4 @@ def _find_problems(traces: Traces, order: MergedTrace) -> Iterator[Problem]:
     if not order.problems:  # otherwise the order of the lines is not known
         yield from SafetyChecker(traces, order).find_violations()
         if traces.hardware:  # only that log shows resets
-            yield from needless_resets(History.of(traces, order))
+            yield from needless_resets(Timeline.of(traces, order))

@@ -6,7 +6,7 @@ Details that the sentences of the properties leave open:
   while that lock is held and the service no longer runs on the node.
 - OneLockOwner: only the machine that is registered for a node commits transactions as that node.
 - AckOnce: retries, the upkeep of running services and the protection of stopped ones are exempt.
-- NoNeedlessReset is checked by :mod:`hacore.explain.decisions`, ResetBeforeTakeover by
+- NoNeedlessReset is checked by :mod:`hacore.explain.why`, ResetBeforeTakeover by
   :mod:`hacore.lab.trace_check.leases`.
 
 Whether a service runs on a node follows from what its workers found or did, until a verified kill or until the node
@@ -30,9 +30,7 @@ from hacore.protocol import properties
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, agent_lock_key
 from hacore.protocol.properties import UNTOUCHED_STATES
 from hacore.protocol.requests import NO_ANSWER
-from hacore.trace.merge import MergedTrace, TimedLine
-from hacore.trace.problem import Problem
-from hacore.trace.reader import NODE_DOWN_EVENTS, Line, ProcessRun, Traces
+from hacore.trace.reader import NODE_DOWN_EVENTS, Line, MergedTrace, ProcessRun, TimedLine, TraceProblem, Traces
 
 UNGUARDED_STATES = frozenset({"freeze", "new"})
 """States in which a service may run without a watchdog."""
@@ -83,7 +81,7 @@ class SafetyChecker:
         self.process_starts = {line.place: _Process(run) for run in traces.process_runs for line in run.lines[:1]}
         self.current: dict[tuple[str, str], _Process] = {}
 
-    def find_violations(self) -> Iterator[Problem]:
+    def find_violations(self) -> Iterator[TraceProblem]:
         for moment in self.merged.moments:
             line = moment.line
             if line.daemon == "hardware":
@@ -104,7 +102,7 @@ class SafetyChecker:
 
     # ------------------------------------------------------------------------------------------------- the store
 
-    def _check_read(self, process: _Process, line: Line) -> Iterator[Problem]:
+    def _check_read(self, process: _Process, line: Line) -> Iterator[TraceProblem]:
         seen = line.answer("Snapshot")
         if seen is None:
             return
@@ -117,16 +115,16 @@ class SafetyChecker:
                 self._record_untraced_stops(key)
             elif revision < before[0] <= seen["revision"]:
                 text = f"'{key}' is shown as of revision {revision}, though {before[0]} had been written"
-                yield Problem.at(properties.STORE_CONSISTENCY, text, line, before[2])
+                yield TraceProblem.at(properties.STORE_CONSISTENCY, text, line, before[2])
             elif revision == before[0] and value != before[1]:
-                yield Problem.at(
+                yield TraceProblem.at(
                     properties.STORE_CONSISTENCY,
                     f"'{key}' has two values at revision {revision}",
                     line,
                     before[2],
                 )
 
-    def _check_transaction(self, process: _Process, line: Line) -> Iterator[Problem]:
+    def _check_transaction(self, process: _Process, line: Line) -> Iterator[TraceProblem]:
         if not line.commit_revision:
             return
         writes, checks = line.fields["writes"], line.fields["checks"]
@@ -134,13 +132,15 @@ class SafetyChecker:
             known = self.documents.get(key)
             if known and known[0] > revision:
                 text = f"committed on condition that '{key}' has revision {revision}, but it had {known[0]}"
-                yield Problem.at(properties.STORE_CONSISTENCY, text, line, known[2])
+                yield TraceProblem.at(properties.STORE_CONSISTENCY, text, line, known[2])
         yield from self._check_machine(process, line)
         if MANAGER_LOCK_KEY in writes:
             yield from self._check_token(process, MANAGER_LOCK_KEY, line)
         lrm_status = writes.get(f"lrm/{line.node}", {})
         if lrm_status.get("mode") == "active" and process.deadline is None and process.process_run.has_start:
-            yield Problem.at(properties.ACTIVE_ONLY_ARMED, "mode active is published, but no watchdog is armed", line)
+            yield TraceProblem.at(
+                properties.ACTIVE_ONLY_ARMED, "mode active is published, but no watchdog is armed", line
+            )
         own = agent_lock_key(line.node)
         if line.daemon == "lrm" and own in writes:
             yield from self._check_token(process, own, line)
@@ -153,14 +153,14 @@ class SafetyChecker:
         for key, value in writes.items():
             self.documents[key] = line.commit_revision, value, line
 
-    def _check_machine(self, process: _Process, line: Line) -> Iterator[Problem]:
+    def _check_machine(self, process: _Process, line: Line) -> Iterator[TraceProblem]:
         own = process.process_run.lines[0].fields.get("begin", {}).get("instance")
         _, registered, shown = self.documents.get(machine_key(line.node)) or (0, None, line)
         if own and isinstance(registered, dict) and registered.get("instance", own) != own:
             text = f"the machine {own} writes as {line.node}, which belongs to {registered['instance']}"
-            yield Problem.at(properties.ONE_LOCK_OWNER, text, line, shown)
+            yield TraceProblem.at(properties.ONE_LOCK_OWNER, text, line, shown)
 
-    def _check_token(self, process: _Process, key: str, line: Line) -> Iterator[Problem]:
+    def _check_token(self, process: _Process, key: str, line: Line) -> Iterator[TraceProblem]:
         """Check that a lock gets a new token when it is taken, and keeps it when it is renewed or released."""
         lock, broken = (
             line.fields["writes"][key],
@@ -170,25 +170,25 @@ class SafetyChecker:
         owner = self.token_owners.setdefault((key, lock["token"]), process)
         if not process.is_same(owner) and (lock["owner"] or before["token"] != lock["token"]):
             text = f"the token {lock['token']} of '{key}' belongs to another process"
-            yield Problem.at(broken, text, line, owner.process_run.lines[0])
+            yield TraceProblem.at(broken, text, line, owner.process_run.lines[0])
         if lock["token"] < before["token"]:
-            yield Problem.at(broken, f"the token of '{key}' decreases from {before['token']}", line)
+            yield TraceProblem.at(broken, f"the token of '{key}' decreases from {before['token']}", line)
         elif lock["token"] == before["token"] and before["owner"] not in {lock["owner"], line.node}:
-            yield Problem.at(
+            yield TraceProblem.at(
                 broken, f"'{key}' is written with the token of {before['owner'] or 'a released lock'}", line
             )
 
-    def _check_master(self, process: _Process, line: Line) -> Iterator[Problem]:
+    def _check_master(self, process: _Process, line: Line) -> Iterator[TraceProblem]:
         revision, lock, shown = self.documents.get(MANAGER_LOCK_KEY) or (0, None, line)
         lock = lock or {"owner": "", "token": 0}
         if line.daemon != "crm" or MANAGER_LOCK_KEY not in line.fields["checks"]:
-            yield Problem.at(properties.ONE_MASTER, "the manager status is written without the manager lock", line)
+            yield TraceProblem.at(properties.ONE_MASTER, "the manager status is written without the manager lock", line)
         elif lock["owner"] != line.node or not process.is_same(
             self.token_owners.get((MANAGER_LOCK_KEY, lock["token"]))
         ):
             owner = f"owned by {lock['owner']}" if lock["owner"] else "free"
             text = f"{line.node} writes as master, but the manager lock is {owner} (revision {revision})"
-            yield Problem.at(properties.ONE_MASTER, text, line, shown)
+            yield TraceProblem.at(properties.ONE_MASTER, text, line, shown)
 
     # ------------------------------------------------------------------------------------------- fencing, recovery
 
@@ -197,13 +197,13 @@ class SafetyChecker:
         status: Mapping[str, Any] = valid_value(STATUS, known[1] if known else None)
         return status
 
-    def _check_fencing(self, line: Line) -> Iterator[Problem]:
+    def _check_fencing(self, line: Line) -> Iterator[TraceProblem]:
         for key, lock in line.fields["writes"].items():
             if key.startswith(agent_lock_key("")) and lock["owner"] == FENCING_OWNER:
                 node = key.removeprefix(agent_lock_key(""))
                 if self._status().get("nodes", {}).get(node) != "fence" or STATUS not in line.fields["checks"]:
                     text = f"the lock of {node} is taken for fencing, but {node} is not marked"
-                    yield Problem.at(properties.FENCE_BEFORE_RECOVER, text, line)
+                    yield TraceProblem.at(properties.FENCE_BEFORE_RECOVER, text, line)
                 if node not in self.hardware_logged:
                     self._clear_node(node)
 
@@ -214,7 +214,7 @@ class SafetyChecker:
         results = valid_value(key, known[1] if known else None).get("results", {})
         return bool(record["state"] == "freeze" and results.get(record["request_id"]) == "success")
 
-    def _check_recovery(self, line: Line) -> Iterator[Problem]:
+    def _check_recovery(self, line: Line) -> Iterator[TraceProblem]:
         before = self._status().get("services", {})
         for sid, record in valid_value(STATUS, line.fields["writes"][STATUS]).get("services", {}).items():
             was = before.get(sid)
@@ -225,13 +225,13 @@ class SafetyChecker:
             lock = (self.documents.get(key) or (0, None, line))[1] or {"owner": ""}
             is_fenced = lock["owner"] == FENCING_OWNER and key in line.fields["checks"]
             if not is_fenced and not self._was_stopped_for_reboot(was):
-                yield Problem.at(
+                yield TraceProblem.at(
                     properties.FENCE_BEFORE_RECOVER, f"{sid} is recovered from {node}, which is not fenced", line
                 )
             still = self.running_on.get(sid, {}).get(was["node"])
             if still and not self._may_have_ended(still, line):
                 text = f"{sid} is recovered from {was['node']}, but runs there still"
-                yield Problem.at(properties.FENCE_BEFORE_RECOVER, text, line, still.line)
+                yield TraceProblem.at(properties.FENCE_BEFORE_RECOVER, text, line, still.line)
 
     # --------------------------------------------------------------------------------------------------- services
 
@@ -286,7 +286,7 @@ class SafetyChecker:
             elif outcome["code"] == "absent":
                 nodes.pop(moment.line.node, None)
 
-    def _check_worker(self, moment: TimedLine, sid: str) -> Iterator[Problem]:
+    def _check_worker(self, moment: TimedLine, sid: str) -> Iterator[TraceProblem]:
         line, nodes = moment.line, self.running_on.setdefault(sid, {})
         if line.row == "worker.begin.move":
             nodes.pop(line.node, None)  # it may run here or on the target until the next probe
@@ -299,14 +299,14 @@ class SafetyChecker:
             for node, since in nodes.items():
                 if node != line.node and not self._may_have_ended(since, line):
                     text = f"{sid} runs on {line.node} and on {node}"
-                    yield Problem.at(properties.SINGLE_OWNER, text, line, since.line)
+                    yield TraceProblem.at(properties.SINGLE_OWNER, text, line, since.line)
             nodes[line.node] = moment
         elif line.observed_state == "broken" and not nodes:  # otherwise a live move may have left only its record
             nodes[line.node] = moment
         elif line.observed_state == "stopped" or (line.request in {"Stop", "Migrate"} and line.fields["answer"]):
             nodes.pop(line.node, None)
 
-    def _check_spawn(self, process: _Process, line: Line) -> Iterator[Problem]:
+    def _check_spawn(self, process: _Process, line: Line) -> Iterator[TraceProblem]:
         job = line.fields["job"]
         record, stopping = (
             process.get_value(STATUS).get("services", {}).get(job["sid"], {}),
@@ -314,28 +314,28 @@ class SafetyChecker:
         )
         broken = UNTOUCHED_STATES.get(record.get("state", ""))
         if broken and not stopping and job["state"] != "error":
-            yield Problem.at(
+            yield TraceProblem.at(
                 broken, f"a worker for {job['state']} is started for {job['sid']}, which is in {record['state']}", line
             )
         if process.deadline is None and process.process_run.has_start and not stopping:
-            yield Problem.at(
+            yield TraceProblem.at(
                 properties.ACTIVE_ONLY_ARMED, f"a worker is started for {job['sid']}, but no watchdog is armed", line
             )
         results = process.get_value(lrm_key(line.node)).get("results", {})
         outcome = process.outcomes.get(job["request_id"]) or results.get(job["request_id"], "retry")
         if not is_retried(job["state"], outcome) and not stopping and job["state"] not in {"watch", "stopped"}:
             text = f"request {job['request_id']} of {job['sid']} is executed again, although its outcome was {outcome}"
-            yield Problem.at(properties.ACK_ONCE, text, line)
+            yield TraceProblem.at(properties.ACK_ONCE, text, line)
         process.workers[job["sid"], job["request_id"]] = line
 
-    def _record_outcomes(self, process: _Process, line: Line) -> Iterator[Problem]:
+    def _record_outcomes(self, process: _Process, line: Line) -> Iterator[TraceProblem]:
         for outcome in line.fields["answer"]:
             process.workers.pop((outcome["sid"], outcome["request_id"]), None)
             if not outcome["request_id"].startswith(UPKEEP_PREFIX):
                 process.outcomes[outcome["request_id"]] = outcome["code"]
         yield from ()
 
-    def _record_kill(self, process: _Process, line: Line) -> Iterator[Problem]:
+    def _record_kill(self, process: _Process, line: Line) -> Iterator[TraceProblem]:
         """Outcomes that were not published are discarded, so their requests may be executed again."""
         process.outcomes.clear()
         process.failed_kill = None if line.is_verified_kill else line
@@ -345,34 +345,34 @@ class SafetyChecker:
                 self.running_on.get(job["sid"], {}).pop(line.node, None)
         yield from ()
 
-    def _record_orphans(self, process: _Process, line: Line) -> Iterator[Problem]:
+    def _record_orphans(self, process: _Process, line: Line) -> Iterator[TraceProblem]:
         process.has_ended_orphans = line.fields["answer"] is True
         yield from ()
 
     # ------------------------------------------------------------------------------------------------ the watchdog
 
-    def _record_deadline(self, process: _Process, line: Line) -> Iterator[Problem]:
+    def _record_deadline(self, process: _Process, line: Line) -> Iterator[TraceProblem]:
         if line.answer("Accepted") is not None:
             process.deadline = line.fields["deadline_s"], line
         yield from ()
 
-    def _check_resume(self, process: _Process, line: Line) -> Iterator[Problem]:
+    def _check_resume(self, process: _Process, line: Line) -> Iterator[TraceProblem]:
         if (accepted := line.answer("Accepted")) is not None:
             process.deadline = accepted["deadline_s"], line
             if not process.get_value(STATUS):
                 process.documents = {**process.documents, STATUS: {"value": self._status()}}
             if not process.has_ended_orphans and process.process_run.has_start:
                 text = "the watchdog is taken over while commands of a killed LRM may still run"
-                yield Problem.at(properties.SAFE_WATCHDOG_CLOSE, text, line)
+                yield TraceProblem.at(properties.SAFE_WATCHDOG_CLOSE, text, line)
 
-    def _check_close(self, process: _Process, line: Line) -> Iterator[Problem]:
+    def _check_close(self, process: _Process, line: Line) -> Iterator[TraceProblem]:
         if process.failed_kill:
             text = "the watchdog is closed after a kill that was not verified"
-            yield Problem.at(properties.SAFE_WATCHDOG_CLOSE, text, line, process.failed_kill)
+            yield TraceProblem.at(properties.SAFE_WATCHDOG_CLOSE, text, line, process.failed_kill)
         if line.answer("Accepted") is not None or line.answer("Refused") == {"reason": NO_ANSWER.reason}:
             process.deadline = None
         for (sid, _), since in process.workers.items():
-            yield Problem.at(
+            yield TraceProblem.at(
                 properties.SAFE_WATCHDOG_CLOSE,
                 f"the watchdog is closed while a worker is busy with {sid}",
                 line,
@@ -383,16 +383,16 @@ class SafetyChecker:
             state = records.get(sid, {"state": "new"})["state"]
             if line.node in nodes and state not in UNGUARDED_STATES:
                 text = f"the watchdog is closed while {sid} runs, which is in {state}"
-                yield Problem.at(properties.SAFE_WATCHDOG_CLOSE, text, line, nodes[line.node].line)
+                yield TraceProblem.at(properties.SAFE_WATCHDOG_CLOSE, text, line, nodes[line.node].line)
 
-    def _check_deadline(self, process: _Process, line: Line) -> Iterator[Problem]:
+    def _check_deadline(self, process: _Process, line: Line) -> Iterator[TraceProblem]:
         if process.deadline is None or process.process_run.timing is None:
             return
         deadline, deadline_line = process.deadline
         if line.t > deadline + process.process_run.timing.reset_s:
             process.deadline = None
             text = f"still runs {line.t - deadline:.2f} s after its watchdog's deadline"
-            yield Problem.at(properties.RESET_IN_TIME, text, line, deadline_line)
+            yield TraceProblem.at(properties.RESET_IN_TIME, text, line, deadline_line)
 
 
 _CHECKS = {

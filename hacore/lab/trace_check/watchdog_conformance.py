@@ -14,8 +14,7 @@ from hacore.protocol.properties import CLIENT_CONFORMANCE
 from hacore.protocol.table import Row
 from hacore.protocol.tables import TABLES
 from hacore.trace.format import ROUNDING_S
-from hacore.trace.problem import Problem
-from hacore.trace.reader import Line, ProcessRun
+from hacore.trace.reader import Line, ProcessRun, TraceProblem
 
 CLIENT_FACTS = frozenset(
     {
@@ -60,19 +59,21 @@ class ClientTracker:
             facts |= {"MESSAGE_WAITING"} if self.message["verb"] != "gone" else set()
         return facts
 
-    def check_line(self, line: Line) -> Iterator[Problem]:
+    def check_line(self, line: Line) -> Iterator[TraceProblem]:
         message = line.answer("Message") if line.request == "Receive" else None
         if message is not None:
             if self.message and "MESSAGE_WAITING" in self.facts():
-                yield Problem.at(
+                yield TraceProblem.at(
                     CLIENT_CONFORMANCE, "a new message, but the previous one was not processed", line, *self._evidence()
                 )
             if self.reported_state != self.state:
-                yield Problem.at(CLIENT_CONFORMANCE, f"a new message, but state {self.state} was not reported", line)
+                yield TraceProblem.at(
+                    CLIENT_CONFORMANCE, f"a new message, but state {self.state} was not reported", line
+                )
             self.message, self.message_line, self.reported_state = message, line, self.state
         elif line.fields.get("event") == "watchdog_state":
             if line.fields["about"] != {"from": self.reported_state, "to": self.state}:
-                yield Problem.at(CLIENT_CONFORMANCE, "a change of state is reported that no row has made", line)
+                yield TraceProblem.at(CLIENT_CONFORMANCE, "a change of state is reported that no row has made", line)
             self.reported_state = self.state
         elif line.fields.get("event") == "watchdog_resumed":
             self.admitted |= dict.fromkeys(line.fields["about"]["clients"])
@@ -81,13 +82,13 @@ class ClientTracker:
         elif line.request == "Reply" and self.message_line:
             yield from self._check_reply(line, self.message_line.answer("Message"))
 
-    def _check_reply(self, line: Line, message: dict[str, Any]) -> Iterator[Problem]:
+    def _check_reply(self, line: Line, message: dict[str, Any]) -> Iterator[TraceProblem]:
         accepted, deadline_s = line.fields["reply"].get("Accepted"), self.admitted.get(message["client"])
         if message["verb"] == "resume" and accepted and deadline_s not in {None, accepted["deadline_s"]}:
             text = f"a client resumes with the deadline {accepted['deadline_s']:.3f} instead of {deadline_s:.3f}"
-            yield Problem.at(CLIENT_CONFORMANCE, text, line, *self._evidence())
+            yield TraceProblem.at(CLIENT_CONFORMANCE, text, line, *self._evidence())
         if line.fields["client"] != message["client"]:
-            yield Problem.at(
+            yield TraceProblem.at(
                 CLIENT_CONFORMANCE,
                 f"a reply to client {line.fields['client']}, which did not send the last message",
                 line,
@@ -97,12 +98,12 @@ class ClientTracker:
     def _evidence(self) -> list[Line]:
         return [self.message_line] if self.message_line else []
 
-    def _check_row(self, line: Line) -> Iterator[Problem]:
+    def _check_row(self, line: Line) -> Iterator[TraceProblem]:
         table = TABLES["watchdog"]
         row, recorded = table.by_id[line.row], set(line.fields["facts"])
         used = {fact.name for fact in table.facts_of(row.state)}
         for fact in sorted(used & CLIENT_FACTS & (recorded ^ self.facts())):
-            yield Problem.at(
+            yield TraceProblem.at(
                 CLIENT_CONFORMANCE, f"{fact} {'did not hold' if fact in recorded else 'held'}", line, *self._evidence()
             )
         if "DEADLINE_AHEAD" in used and self.message and self.message_line:
@@ -110,13 +111,13 @@ class ClientTracker:
             if (deadline > line.t + ROUNDING_S and not ahead) or (
                 deadline < self.message_line.t - ROUNDING_S and ahead
             ):
-                yield Problem.at(
+                yield TraceProblem.at(
                     CLIENT_CONFORMANCE,
                     f"the deadline {deadline:.3f} {'had passed' if ahead else 'had not passed'}",
                     line,
                 )
         elif "DEADLINE_AHEAD" in recorded:
-            yield Problem.at(CLIENT_CONFORMANCE, "no message has a deadline", line)
+            yield TraceProblem.at(CLIENT_CONFORMANCE, "no message has a deadline", line)
         self._record_actions(row)
 
     def _record_actions(self, row: Row) -> None:
@@ -141,7 +142,7 @@ def _public_state(state: str) -> str:
     return TABLES["watchdog"].states_by_name[state].public_name
 
 
-def check_watchdog_mux(process_run: ProcessRun) -> Iterator[Problem]:
+def check_watchdog_mux(process_run: ProcessRun) -> Iterator[TraceProblem]:
     """Yield what does not follow from the clients' requests in a multiplexer's process run."""
     clients = ClientTracker()
     if process_run.daemon == "watchdog" and process_run.has_start:

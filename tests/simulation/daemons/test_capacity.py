@@ -6,13 +6,13 @@ import pytest
 
 from hacore.documents.schema import STATIC_STATS, Capacity, Resource, StaticStats, dump
 from hacore.explain.pending import explain_pending
-from hacore.explain.trace_history import History
+from hacore.explain.timeline import Timeline
 from hacore.lab.sim.scenarios.runner import ScenarioRun
 from hacore.lab.sim.trace_writer import record_in_memory
 from hacore.lab.trace_check.runner import check_merged
 from hacore.manager.dry_run import find_shortages
 from hacore.protocol.requests import Snapshot
-from hacore.trace.merge import merge_traces
+from hacore.trace.reader import merge_traces
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.simulator.make_scenario import make_scenario
 from tests.simulation.tracing import untraced
@@ -73,7 +73,7 @@ def test_failover_waits_until_the_node_returns_and_the_traces_explain_why() -> N
     cluster.assert_never(3, lambda: bool(cluster.operator.find_nodes("vm:1")))
     assert cluster.traces
     merged = merge_traces(cluster.traces)
-    assert SHORTAGE in explain_pending(History.of(cluster.traces, merged), "vm:1").short
+    assert SHORTAGE in explain_pending(Timeline.of(cluster.traces, merged), "vm:1").short
     assert check_merged(cluster.traces, merged).problems == ()
     cluster.sim.boot("n1")
     cluster.wait_until(60, lambda: cluster.operator.find_nodes("vm:1") == ["n1"])

@@ -9,7 +9,7 @@ from hacore.api.status import LocalPower, ServiceStatus
 from hacore.api.status_reader import build_status
 from hacore.documents.schema import RULES, Resource, lrm_key
 from hacore.explain.pending import explain_pending
-from hacore.explain.trace_history import History
+from hacore.explain.timeline import Timeline
 from hacore.lab.sim.faults.fault_actions import QUICK_CHECK
 from hacore.lab.sim.faults.fault_injection import FaultRun
 from hacore.lab.sim.state.services import MEMBERS
@@ -17,7 +17,7 @@ from hacore.lab.sim.trace_writer import record_in_memory
 from hacore.lab.trace_check.runner import check_merged
 from hacore.protocol.requests import Snapshot
 from hacore.protocol.timing import Timing
-from hacore.trace.merge import merge_traces
+from hacore.trace.reader import merge_traces
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -132,7 +132,7 @@ def test_start_order_waits_for_health_and_a_stop_does_not() -> None:
     cluster.operator.configure("ct:3", Resource("n3"))
     cluster.assert_never(15, lambda: bool(cluster.operator.find_nodes("ct:3")))
     assert (cluster.show("ct:2").health, cluster.show("ct:2").running) == ("starting", False)
-    answer = explain_pending(History.of_snapshot(cluster.snapshot, 0), "ct:2")
+    answer = explain_pending(Timeline.of_snapshot(cluster.snapshot, 0), "ct:2")
     assert "has not passed its health check yet: timed out" in answer.short
     cluster.operator.request("ct:2", "stopped")
     cluster.wait_until(5, lambda: cluster.operator.service_state("ct:2") == "stopped")

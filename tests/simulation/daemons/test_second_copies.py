@@ -15,7 +15,7 @@ from hacore.lab.trace_check.runner import check_merged
 from hacore.protocol.copy import COPY, REPORT_COPY, STOP_COPY
 from hacore.protocol.requests import FindCopies, Request, RowsDecided
 from hacore.protocol.tables import TABLES
-from hacore.trace.merge import merge_traces
+from hacore.trace.reader import merge_traces
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

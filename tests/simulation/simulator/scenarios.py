@@ -13,7 +13,7 @@ from hacore.lab.sim.trace_writer import record_in_memory
 from hacore.lab.trace_check.runner import check_merged
 from hacore.protocol.tables import TABLES
 from hacore.protocol.timing import Timing
-from hacore.trace.merge import merge_traces
+from hacore.trace.reader import merge_traces
 
 DIRECTORY = Path(__file__).parents[2] / "scenarios"
 PATHS = sorted(DIRECTORY.glob("*.json"))

@@ -22,8 +22,7 @@ from hacore.lab.sim.trace_writer import record_in_memory, write_traces
 from hacore.lab.trace_check.conformance import check_steps
 from hacore.lab.trace_check.runner import check, check_merged
 from hacore.lab.trace_check.safety import SafetyChecker
-from hacore.trace.merge import merge_traces
-from hacore.trace.reader import Traces, read_traces
+from hacore.trace.reader import Traces, merge_traces, read_traces
 from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES
 from tests.simulation.daemons.weakened_variants import VARIANTS, BlindFencingCrm, WeakenedVariant, order_seeds
 from tests.simulation.simulator.make_scenario import make_scenario

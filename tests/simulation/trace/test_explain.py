@@ -15,17 +15,15 @@ from click.testing import CliRunner, Result
 from hacore.cli import main
 from hacore.documents.rules import parse_rules
 from hacore.documents.schema import RESOURCES, RULES, Resource, dump
-from hacore.explain.decisions import Answer, NotInTraceError, explain_fencing, explain_move
-from hacore.explain.last_outage import explain_outage
 from hacore.explain.pending import explain_pending
-from hacore.explain.trace_history import History
+from hacore.explain.timeline import Timeline
+from hacore.explain.why import Answer, NotInTraceError, explain_fencing, explain_move, explain_outage
 from hacore.lab.sim.operators import Operator
 from hacore.lab.sim.simulator import Simulator
 from hacore.lab.sim.trace_writer import write_traces
 from hacore.protocol.locks import agent_lock_key
 from hacore.protocol.properties import FENCE_BEFORE_RECOVER, SERVICES_GUARDED, SINGLE_OWNER
-from hacore.trace.merge import merge_traces
-from hacore.trace.reader import Traces, read_traces
+from hacore.trace.reader import Traces, merge_traces, read_traces
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests
@@ -33,7 +31,7 @@ SERVICES = {"vm:1": "n1", "vm:2": "n2", "ct:3": "n3"}
 Action = Callable[[Simulator], None]
 
 
-def simulate(directory: Path, action: Action, seconds: float = 25.0) -> History:
+def simulate(directory: Path, action: Action, seconds: float = 25.0) -> Timeline:
     """Return the history of a cluster that is healthy for 8 s, and runs on for ``seconds`` after an action."""
     sim = Simulator(1)
     with write_traces(sim, directory):
@@ -42,7 +40,7 @@ def simulate(directory: Path, action: Action, seconds: float = 25.0) -> History:
         action(sim)
         sim.run(seconds)
     traces = read_traces([directory])
-    return History.of(traces, merge_traces(traces))
+    return Timeline.of(traces, merge_traces(traces))
 
 
 def give_command(text: str) -> Action:

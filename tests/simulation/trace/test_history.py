@@ -18,9 +18,8 @@ from hacore.api.traces import Explainer
 from hacore.cli import main
 from hacore.documents.schema import STATUS, Resource
 from hacore.errors import NotFoundError
-from hacore.explain.decisions import Answer
-from hacore.explain.history.entries import DAY_S, FAILOVERS, MAX_BYTES
-from hacore.explain.history.storage import ClusterHistory, append, read_history
+from hacore.explain.cluster_history import DAY_S, FAILOVERS, MAX_BYTES, ClusterHistory, append, read_history
+from hacore.explain.why import Answer
 from hacore.lab.sim.operators import Operator
 from hacore.lab.sim.simulator import Simulator
 from hacore.trace.incident_files import copy_traces

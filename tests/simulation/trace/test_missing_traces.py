@@ -6,14 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from hacore.explain.decisions import NotInTraceError, explain_fencing, explain_move
-from hacore.explain.last_outage import explain_outage
 from hacore.explain.pending import explain_pending
-from hacore.explain.trace_history import History
+from hacore.explain.timeline import Timeline
+from hacore.explain.why import NotInTraceError, explain_fencing, explain_move, explain_outage
 from hacore.lab.sim.simulator import Simulator
 from hacore.protocol.locks import MANAGER_LOCK_KEY
-from hacore.trace.merge import merge_traces
-from hacore.trace.reader import read_traces
+from hacore.trace.reader import merge_traces, read_traces
 from tests.simulation.trace.test_explain import SERVICES, simulate
 from tests.simulation.tracing import untraced
 
@@ -21,12 +19,12 @@ pytestmark = untraced
 SID_BY_NODE = {node: sid for sid, node in SERVICES.items()}
 
 
-def read_node(directory: Path, node: str) -> History:
+def read_node(directory: Path, node: str) -> Timeline:
     traces = read_traces(list(directory.glob(f"*/{node}")))
-    return History.of(traces, merge_traces(traces))
+    return Timeline.of(traces, merge_traces(traces))
 
 
-def get_master(history: History) -> str:
+def get_master(history: Timeline) -> str:
     return str(history.document(MANAGER_LOCK_KEY)["owner"])
 
 

@@ -15,8 +15,7 @@ from hacore.lab.sim.simulator import Simulator
 from hacore.lab.sim.trace_writer import write_traces
 from hacore.lab.trace_check.refinement import SpecTrace, find_services, to_spec_trace
 from hacore.lab.trace_check.runner import check
-from hacore.trace.merge import merge_traces
-from hacore.trace.reader import Traces, read_traces
+from hacore.trace.reader import Traces, merge_traces, read_traces
 from model_check.tla import tlc
 from model_check.tla.trace_validation import count_matched_events
 from tests.simulation.trace.forgeries import load, write

@@ -7,7 +7,7 @@ import pytest
 from hacore.lab.diagrams.stories import STORIES, Story
 from hacore.lab.sim.scenarios.runner import ScenarioRun
 from hacore.lab.sim.trace_writer import record_in_memory
-from hacore.trace.merge import merge_traces
+from hacore.trace.reader import merge_traces
 from tests.simulation.simulator.make_scenario import make_scenario
 from tests.simulation.tracing import untraced
 

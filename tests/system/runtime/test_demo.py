@@ -11,13 +11,12 @@ import pytest
 from click.testing import CliRunner
 
 from hacore.cli import main
-from hacore.explain.decisions import explain_fencing, explain_move
-from hacore.explain.trace_history import History
+from hacore.explain.timeline import Timeline
+from hacore.explain.why import explain_fencing, explain_move
 from hacore.lab.local import demo, overlap_detector
 from hacore.lab.local.demo import NODES, SERVICES, Demo, FaultResult
 from hacore.lab.local.narration import narrate
-from hacore.trace.merge import merge_traces
-from hacore.trace.reader import read_traces
+from hacore.trace.reader import merge_traces, read_traces
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT, Event, kill_processes
 
 ACTORS = {
@@ -84,7 +83,7 @@ def node_of(events: list[Event], number: int) -> str:
 def check_explanations(directory: Path, events: list[Event]) -> None:
     """Check the explanations of the fencings, derived from the traces."""
     traces = read_traces([directory])
-    history = History.of(traces, merge_traces(traces))
+    history = Timeline.of(traces, merge_traces(traces))
     killed, frozen = explain_fencing(history, node_of(events, 1)), explain_fencing(history, node_of(events, 2))
     assert killed.first is not None
     assert "all daemons of" in killed.first.text or killed.first.kind == "killed", killed  # if init was quick

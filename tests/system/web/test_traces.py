@@ -5,13 +5,12 @@ from pathlib import Path
 import pytest
 
 from hacore.api.events.explanations import explain_event, explain_present
-from hacore.api.events.index import Event, TraceIndex, TraceSummary, list_recorded_events
+from hacore.api.events.index import RecentEvent, TraceIndex, TraceSummary, list_recorded_events
 from hacore.api.store_access import connect_store
-from hacore.explain.decisions import explain_fencing
-from hacore.explain.history.storage import read_history
-from hacore.explain.trace_history import History
-from hacore.trace.merge import merge_traces
-from hacore.trace.reader import read_traces
+from hacore.explain.cluster_history import read_history
+from hacore.explain.timeline import Timeline
+from hacore.explain.why import explain_fencing
+from hacore.trace.reader import merge_traces, read_traces
 from hacore.web.playback import play_failover
 
 
@@ -22,7 +21,7 @@ def summarise(traces: Path, place: Path) -> TraceSummary:
     return TraceIndex([place]).refresh().with_history(history, list_recorded_events(history))
 
 
-def find_marks(summary: TraceSummary) -> list[Event]:
+def find_marks(summary: TraceSummary) -> list[RecentEvent]:
     return [event for event in reversed(summary.events) if event.name == "node_state" and event.about["to"] == "fence"]
 
 
@@ -51,7 +50,7 @@ def test_other_events_are_explained_by_what_was_pending(traces: Path) -> None:
 
 def test_part_of_the_traces_gives_the_same_evidence(traces: Path) -> None:
     whole = read_traces([traces])
-    histories = History.of(whole, merge_traces(whole)), TraceIndex([traces]).refresh().load_history(30.0, 100.0)
+    histories = Timeline.of(whole, merge_traces(whole)), TraceIndex([traces]).refresh().load_history(30.0, 100.0)
     assert len(histories[1].moments) < len(histories[0].moments)
     expected, found = ({step.lines[0] for step in explain_fencing(history, "n2").then} for history in histories)
     assert found == expected

@@ -6,20 +6,20 @@ from collections import deque
 from collections.abc import Iterator, Mapping
 from itertools import takewhile
 
-from hacore.explain.history.observer import KILL_EVENTS, OUTAGE_EVENTS
-from hacore.explain.trace_history import History
+from hacore.explain.observer import KILL_EVENTS, OUTAGE_EVENTS
+from hacore.explain.timeline import Timeline
 from hacore.explain.wording import Evidence, evidence, join_names
-from hacore.trace.merge import TimedLine
+from hacore.trace.reader import TimedLine
 
 CLOCK_ERROR_S = 0.1
 """By how much an answer may seem to precede its request, because the two are timed on different nodes."""
 
 
-def lrm_lines(history: History, node: str, begin: float, end: float) -> list[TimedLine]:
+def lrm_lines(history: Timeline, node: str, begin: float, end: float) -> list[TimedLine]:
     return history.between(node, "lrm", begin, end)
 
 
-def outage_events(history: History, node: str, begin: float, end: float) -> dict[str, TimedLine]:
+def outage_events(history: Timeline, node: str, begin: float, end: float) -> dict[str, TimedLine]:
     """Return the first event of each kind in :data:`OUTAGE_EVENTS` between two times, in order."""
     found: dict[str, TimedLine] = {}
     for moment in lrm_lines(history, node, begin, end):
@@ -33,7 +33,7 @@ def find_kill(events: Mapping[str, TimedLine]) -> TimedLine | None:
     return next((events[name] for name in KILL_EVENTS if name in events), None)
 
 
-def describe_event(history: History, moment: TimedLine) -> Evidence:
+def describe_event(history: Timeline, moment: TimedLine) -> Evidence:
     """Describe one of :data:`OUTAGE_EVENTS`; a kill with its reasons."""
     node, event, about = moment.line.node, moment.line.fields["event"], moment.line.fields["about"]
     if event == "lrm_resumed":
@@ -57,7 +57,7 @@ def describe_event(history: History, moment: TimedLine) -> Evidence:
     return Evidence(moment.at, text, (moment.line.place, *(place for reason in reasons for place in reason.lines)))
 
 
-def _kill_reasons(history: History, kill: TimedLine) -> list[Evidence]:
+def _kill_reasons(history: Timeline, kill: TimedLine) -> list[Evidence]:
     node, about = kill.line.node, kill.line.fields["about"]
     if about["marked"]:
         return [Evidence(kill.at, f"the master had marked {node} for fencing")]
@@ -71,7 +71,7 @@ def _kill_reasons(history: History, kill: TimedLine) -> list[Evidence]:
     return [_explain_missing_peer(history, peer, min(asked) - CLOCK_ERROR_S, kill) for peer in about["missing_peers"]]
 
 
-def _explain_missing_peer(history: History, peer: str, asked_at: float, kill: TimedLine) -> Evidence:
+def _explain_missing_peer(history: Timeline, peer: str, asked_at: float, kill: TimedLine) -> Evidence:
     node = kill.line.node
     if (peer, "crm") not in history.by_daemon:
         return Evidence(kill.at, f"{peer} did not agree to extend the lease, and its trace is not here")
@@ -87,7 +87,7 @@ def _explain_missing_peer(history: History, peer: str, asked_at: float, kill: Ti
     return evidence(answer, f"{peer} refused to extend the lease after isolation_s, because it reached the store")
 
 
-def lease_answers(history: History, peer: str, node: str) -> Iterator[TimedLine]:
+def lease_answers(history: Timeline, peer: str, node: str) -> Iterator[TimedLine]:
     """Yield the rows by which the CRM of ``peer`` agreed or refused to extend the lease of ``node``."""
     requesters: deque[str] = deque()
     for moment in history.by_daemon.get((peer, "crm"), []):
@@ -101,7 +101,7 @@ def is_agreement(answer: TimedLine) -> bool:
     return answer.line.row.endswith(".extend_lease")
 
 
-def has_closed_watchdog(history: History, kill: TimedLine | None) -> bool:
+def has_closed_watchdog(history: Timeline, kill: TimedLine | None) -> bool:
     """Return whether there is a kill, and the LRM closed its watchdog in time after it."""
     if kill is None:
         return False
@@ -110,7 +110,7 @@ def has_closed_watchdog(history: History, kill: TimedLine | None) -> bool:
     return close is not None and close.answer("Accepted") is not None
 
 
-def explain_reset(history: History, node: str, begin: float, end: float) -> str:
+def explain_reset(history: Timeline, node: str, begin: float, end: float) -> str:
     """Return why the LRM did not prevent the reset at ``end``; "" if it made no attempt since ``begin``."""
     events, moments = outage_events(history, node, begin, end), lrm_lines(history, node, begin, end)
     rows = {moment.line.row for moment in moments}

@@ -10,7 +10,8 @@ from math import inf
 from hacore.documents.schema import STATUS
 from hacore.documents.validation import DocumentFilter
 from hacore.errors import NotFoundError
-from hacore.explain.failure_detection import (
+from hacore.explain.cluster_history import MOVING_STATES
+from hacore.explain.failures import (
     HARMLESS_KINDS,
     FailedAssumption,
     check_clock,
@@ -18,17 +19,22 @@ from hacore.explain.failure_detection import (
     find_failed_assumptions,
     find_invalid_documents,
 )
-from hacore.explain.history.decisions import list_placement_reasons
-from hacore.explain.history.entries import MOVING_STATES
-from hacore.explain.outages import describe_event, explain_reset, find_kill, has_closed_watchdog, outage_events
-from hacore.explain.trace_history import History, StateChange
+from hacore.explain.observer import KILL_EVENTS, OUTAGE_EVENTS, RENEWED_ROWS, list_placement_reasons
+from hacore.explain.timeline import StateChange, Timeline
+from hacore.explain.trace_evidence import (
+    describe_event,
+    explain_reset,
+    find_kill,
+    has_closed_watchdog,
+    lrm_lines,
+    outage_events,
+)
 from hacore.explain.wording import Evidence, describe_decisions, evidence, explain_row, join_names
 from hacore.protocol.locks import agent_lock_key, heartbeat_key
 from hacore.protocol.properties import NO_NEEDLESS_RESET
 from hacore.protocol.requests import Document, Snapshot
 from hacore.protocol.tables import TABLES
-from hacore.trace.merge import TimedLine
-from hacore.trace.problem import Problem
+from hacore.trace.reader import TimedLine, TraceProblem
 
 LOOKBACK_S = 60.0
 """Earlier events are not considered as causes."""
@@ -93,7 +99,7 @@ class FencingEvent:
         return self.node_end is not None and self.node_end.line.fields["event"] == "watchdog_reset"
 
 
-def fencing_events(history: History, node: str) -> list[FencingEvent]:
+def fencing_events(history: Timeline, node: str) -> list[FencingEvent]:
     """Return each time that a master marked the node for fencing, or that its watchdog reset it, in order."""
     marks = _fence_marks(history, node)
     resets = [moment for moment in history.node_ends(node) if moment.line.fields["event"] == "watchdog_reset"]
@@ -103,11 +109,11 @@ def fencing_events(history: History, node: str) -> list[FencingEvent]:
     return sorted(found, key=lambda fence: fence.at)
 
 
-def _fence_marks(history: History, node: str) -> list[StateChange]:
+def _fence_marks(history: Timeline, node: str) -> list[StateChange]:
     return [step for step in history.node_changes(node) if step.after["state"] == "fence" != step.before["state"]]
 
 
-def _fencing_event(history: History, node: str, at: float, mark: StateChange | None) -> FencingEvent:
+def _fencing_event(history: Timeline, node: str, at: float, mark: StateChange | None) -> FencingEvent:
     taken = (
         min(
             (moment for moment in history.fencing_commits(node) if moment.at >= at),
@@ -130,22 +136,24 @@ def _fencing_event(history: History, node: str, at: float, mark: StateChange | N
     return FencingEvent(history.last_before(kept, first), ended, mark, taken)
 
 
-def needless_resets(history: History) -> Iterator[Problem]:
+def needless_resets(history: Timeline) -> Iterator[TraceProblem]:
     """Check NoNeedlessReset: yield resets of nodes on which nothing had failed, and which no master had marked."""
     for node in history.nodes:
         for fence in fencing_events(history, node):
             reset = fence.node_end if fence.is_reset else None
             if reset and not _has_been_marked(history, node, reset.at) and root_cause(history, node, fence) is None:
-                yield Problem.at(NO_NEEDLESS_RESET, f"{node} was reset, although nothing on it had failed", reset.line)
+                yield TraceProblem.at(
+                    NO_NEEDLESS_RESET, f"{node} was reset, although nothing on it had failed", reset.line
+                )
 
 
-def _has_been_marked(history: History, node: str, at: float) -> bool:
+def _has_been_marked(history: Timeline, node: str, at: float) -> bool:
     """Return whether a master had marked the node since it booted."""
     boot = max((moment.at for moment in history.node_ends(node) if moment.at < at), default=-inf)
     return any(boot < mark.moment.at < at for mark in _fence_marks(history, node))
 
 
-def explain_fencing(history: History, node: str) -> Answer:
+def explain_fencing(history: Timeline, node: str) -> Answer:
     """Explain the last fencing of a node. Raises NotInTraceError."""
     found = fencing_events(history, node)
     if node not in (*history.nodes, *history.missing_nodes) and not history.node_changes(node):
@@ -157,26 +165,26 @@ def explain_fencing(history: History, node: str) -> Answer:
     return _explain_fencing(history, node, found[-1], count)
 
 
-def _deny(history: History, denial: str, event: str, advice: str) -> NotInTraceError:
+def _deny(history: Timeline, denial: str, event: str, advice: str) -> NotInTraceError:
     """Return the error for an event that the traces lack. Only the traces of all nodes show that it did not happen."""
     if missing := history.missing_nodes:
         return NotInTraceError(f"the traces show no {event}, but those of {join_names(missing)} are missing")
     return NotInTraceError(f"{denial} during the trace{advice}")
 
 
-def explain_fencing_at(history: History, node: str, marked_at: float) -> Answer:
+def explain_fencing_at(history: Timeline, node: str, marked_at: float) -> Answer:
     """Explain from a node's own trace what failed before a mark of which the traces have no line."""
     return _explain_fencing(
         history, node, replace(_fencing_event(history, node, marked_at, None), known_at=marked_at), ""
     )
 
 
-def explain_all_fencings(history: History, node: str) -> Iterator[Answer]:
+def explain_all_fencings(history: Timeline, node: str) -> Iterator[Answer]:
     """Explain each fencing of a node, the last one first."""
     return (_explain_fencing(history, node, fence, "") for fence in reversed(fencing_events(history, node)))
 
 
-def _explain_fencing(history: History, node: str, fence: FencingEvent, count: str) -> Answer:
+def _explain_fencing(history: Timeline, node: str, fence: FencingEvent, count: str) -> Answer:
     first = _find_cause(history, node, fence)
     unknown = "the trace does not show why" if node in history.nodes else "its trace, which could show why, is missing"
     because = f", because {first.text}" if first else f", and {unknown}"
@@ -193,7 +201,7 @@ def _explain_fencing(history: History, node: str, fence: FencingEvent, count: st
     )
 
 
-def _describe_end(history: History, node: str, fence: FencingEvent, because: str) -> str:
+def _describe_end(history: Timeline, node: str, fence: FencingEvent, because: str) -> str:
     """Describe how the node's services ended. ``because``: the clause that names the cause."""
     if fence.is_reset:
         obstacle = explain_reset(history, node, *fence.span)
@@ -204,7 +212,7 @@ def _describe_end(history: History, node: str, fence: FencingEvent, because: str
     return f"{how}{because}" + (f"; {describe_event(history, kill).text}" if kill else "")
 
 
-def _find_stuck_services(history: History, node: str, fence: FencingEvent) -> list[str]:
+def _find_stuck_services(history: Timeline, node: str, fence: FencingEvent) -> list[str]:
     """Return the services whose failed stop made the master mark the node."""
     return [
         change.subject
@@ -214,13 +222,13 @@ def _find_stuck_services(history: History, node: str, fence: FencingEvent) -> li
     ]
 
 
-def root_cause(history: History, node: str, fence: FencingEvent) -> FailedAssumption | None:
+def root_cause(history: Timeline, node: str, fence: FencingEvent) -> FailedAssumption | None:
     """Return what failed first on the node before it was fenced; None if nothing did."""
     found = _failures_before(history, node, fence)
     return next(iter([failure for failure in found if failure.kind not in HARMLESS_KINDS] or found), None)
 
 
-def _find_cause(history: History, node: str, fence: FencingEvent) -> FailedAssumption | None:
+def _find_cause(history: Timeline, node: str, fence: FencingEvent) -> FailedAssumption | None:
     """Return the root cause, or else what explains a fencing but justifies no reset: an invalid document, or a
     shutdown during which the machine still ran."""
     shutdowns = (
@@ -233,7 +241,7 @@ def _find_cause(history: History, node: str, fence: FencingEvent) -> FailedAssum
     )
 
 
-def _failures_before(history: History, node: str, fence: FencingEvent) -> list[FailedAssumption]:
+def _failures_before(history: Timeline, node: str, fence: FencingEvent) -> list[FailedAssumption]:
     """Return what failed on the node since it was last healthy: since its last lock renewal, heartbeat or keepalive."""
     beat = history.last_before(history.commits(heartbeat_key(node), node), fence.at)
     fed = _last_feed(history, node, fence)
@@ -254,7 +262,7 @@ def _failures_before(history: History, node: str, fence: FencingEvent) -> list[F
     return sorted([*found, *starved, *clocks], key=lambda failure: failure.at)
 
 
-def _fencing_commands(history: History, node: str, begin: float, end: float) -> Iterator[FailedAssumption]:
+def _fencing_commands(history: Timeline, node: str, begin: float, end: float) -> Iterator[FailedAssumption]:
     """Yield the commands of operators to fence the node, which the masters have reported."""
     for master in history.nodes:
         for moment in history.between(master, "crm", begin, end):
@@ -264,7 +272,7 @@ def _fencing_commands(history: History, node: str, begin: float, end: float) -> 
                 yield FailedAssumption("operator", moment.at, text, (moment.line.place,))
 
 
-def _unfed_watchdog(history: History, node: str, fence: FencingEvent) -> Iterator[FailedAssumption]:
+def _unfed_watchdog(history: Timeline, node: str, fence: FencingEvent) -> Iterator[FailedAssumption]:
     """Detect a watchdog that fired before the LRM's deadline: the multiplexer had stopped feeding it.
 
     If the LRM and the CRM were silent as well, the whole node had stopped responding.
@@ -287,7 +295,7 @@ def _unfed_watchdog(history: History, node: str, fence: FencingEvent) -> Iterato
         yield FailedAssumption("multiplexer", last.at if last else fence.at, text, lines)
 
 
-def _describe_course(history: History, node: str, fence: FencingEvent) -> Iterator[Evidence]:
+def _describe_course(history: Timeline, node: str, fence: FencingEvent) -> Iterator[Evidence]:
     if fence.last_renewal:
         yield evidence(fence.last_renewal, f"the LRM of {node} renewed its lock for the last time")
     until = last_deadline(history, node, fence)
@@ -325,7 +333,7 @@ def _is_related(step: StateChange, fence: FencingEvent) -> bool:
     return begin <= step.moment.at <= end and step.before.get("state") != step.after.get("state")
 
 
-def _last_feed(history: History, node: str, fence: FencingEvent) -> TimedLine | None:
+def _last_feed(history: Timeline, node: str, fence: FencingEvent) -> TimedLine | None:
     """Return when the LRM last gave the multiplexer a new deadline."""
     accepted = (
         moment
@@ -335,13 +343,13 @@ def _last_feed(history: History, node: str, fence: FencingEvent) -> TimedLine | 
     return history.last_before(accepted, fence.node_end.at if fence.node_end else fence.at)
 
 
-def last_deadline(history: History, node: str, fence: FencingEvent) -> TimedLine | None:
+def last_deadline(history: Timeline, node: str, fence: FencingEvent) -> TimedLine | None:
     """Return the last deadline that the LRM gave the multiplexer, with the line that shows it."""
     fed = _last_feed(history, node, fence)
     return TimedLine(fed.at + fed.line.fields["deadline_s"] - fed.line.t, fed.line) if fed else None
 
 
-def _lost_lock_rows(history: History, node: str, fence: FencingEvent) -> Iterator[Evidence]:
+def _lost_lock_rows(history: Timeline, node: str, fence: FencingEvent) -> Iterator[Evidence]:
     """Yield the rows by which the node's LRM lost its lock."""
     begin = fence.last_renewal.at if fence.last_renewal else fence.at - LOOKBACK_S
     for moment in history.by_daemon.get((node, "lrm"), []):
@@ -363,7 +371,7 @@ def _public_state(state: str) -> str:
 # ----------------------------------------------------------------------------------------------------------- moved
 
 
-def explain_move(history: History, sid: str) -> Answer:
+def explain_move(history: Timeline, sid: str) -> Answer:
     """Explain the last move of a service to another node. Raises NotInTraceError."""
     steps = history.service_changes(sid)
     moves = _find_moves(steps)
@@ -376,7 +384,7 @@ def explain_move(history: History, sid: str) -> Answer:
     return _explain_move(history, steps, moves[-1], count)
 
 
-def explain_all_moves(history: History, sid: str) -> Iterator[Answer]:
+def explain_all_moves(history: Timeline, sid: str) -> Iterator[Answer]:
     """Explain each move of a service, the last one first."""
     steps = history.service_changes(sid)
     return (_explain_move(history, steps, move, "") for move in reversed(_find_moves(steps)))
@@ -388,7 +396,7 @@ def _find_moves(steps: list[StateChange]) -> list[int]:
     return [number for number, (before, after) in enumerate(nodes) if before and after and before != after]
 
 
-def _explain_move(history: History, steps: list[StateChange], last: int, count: str) -> Answer:
+def _explain_move(history: Timeline, steps: list[StateChange], last: int, count: str) -> Answer:
     sid, start = steps[last].subject, last
     while start and steps[start].before.get("state") in MOVING_STATES:
         start -= 1
@@ -417,7 +425,7 @@ def _explain_move(history: History, steps: list[StateChange], last: int, count: 
     return Answer(short, chain[-1].moment.at, first, tuple(sorted(then, key=lambda evidence: evidence.at)))
 
 
-def _describe_downtime(history: History, move: StateChange, failure: FailedAssumption, started_at: float) -> str:
+def _describe_downtime(history: Timeline, move: StateChange, failure: FailedAssumption, started_at: float) -> str:
     """Describe how long a recovery took. Only a power loss ends a service at the moment of the failure."""
     took_s, timing = started_at - failure.at, history.run_by_line[move.moment.line.place].timing
     if failure.kind != "power" or timing is None:
@@ -426,7 +434,7 @@ def _describe_downtime(history: History, move: StateChange, failure: FailedAssum
     return f" It was down for {took_s:.1f} s; a failover takes up to {limit_s:.1f} s plus the start (`hacore timing`)."
 
 
-def _move_reasons(history: History, begin: StateChange, facts: Collection[str], target: str) -> Iterator[Evidence]:
+def _move_reasons(history: Timeline, begin: StateChange, facts: Collection[str], target: str) -> Iterator[Evidence]:
     """Yield the reasons for a move that the row itself does not show.
 
     These are a failed start, the end of a maintenance, and the service's rules as the master had read them.
@@ -444,7 +452,7 @@ def _move_reasons(history: History, begin: StateChange, facts: Collection[str], 
         yield from (evidence(read, text) for text in list_placement_reasons(sid, begin.before, target, seen))
 
 
-def last_service_failure(history: History, sid: str, node: str, before: float) -> Iterator[Evidence]:
+def last_service_failure(history: Timeline, sid: str, node: str, before: float) -> Iterator[Evidence]:
     """Yield the last failed action on a service on a node, with the error message reported just before."""
     found = [
         moment
@@ -461,7 +469,7 @@ def last_service_failure(history: History, sid: str, node: str, before: float) -
         yield evidence(moment, ": ".join([text, *(problem.removeprefix(f"{sid}: ") for problem in problems[-1:])]))
 
 
-def member_events(history: History, sid: str, since: float, until: float) -> Iterator[Evidence]:
+def member_events(history: Timeline, sid: str, since: float, until: float) -> Iterator[Evidence]:
     """Yield the starts, stops and failures of a group's members in this time."""
     for moment in history.moments:
         event, about = moment.line.fields.get("event", ""), moment.line.fields.get("about", {})
@@ -469,14 +477,14 @@ def member_events(history: History, sid: str, since: float, until: float) -> Ite
             yield evidence(moment, f"{event.replace('_', ' ')}: {about['member']} on {moment.line.node}")
 
 
-def last_member_failure(history: History, sid: str) -> Iterator[Evidence]:
+def last_member_failure(history: Timeline, sid: str) -> Iterator[Evidence]:
     """Yield the last failure of a member of this group, and the stops and starts since."""
     failures = (moment for moment in history.moments if moment.line.fields.get("event") == "member_failed")
     if last := history.last_before((moment for moment in failures if moment.line.fields["about"]["sid"] == sid), inf):
         yield from member_events(history, sid, last.at, history.end)
 
 
-def refuse_group_member(history: History, sid: str) -> None:
+def refuse_group_member(history: Timeline, sid: str) -> None:
     """Raise NotInTraceError if an event names ``sid`` as the member of a group; traces hide the configuration."""
     for moment in reversed(history.moments):
         about = moment.line.fields.get("about", {})
@@ -484,10 +492,62 @@ def refuse_group_member(history: History, sid: str) -> None:
             raise NotInTraceError(f"{sid} is a member of {about['sid']}; name the group instead")
 
 
-def _first_start(history: History, sid: str, node: str, after: float) -> Iterator[Evidence]:
+def _first_start(history: Timeline, sid: str, node: str, after: float) -> Iterator[Evidence]:
     """Yield when the service was first found running on its new node."""
     for moment in history.by_daemon.get((node, "lrm"), []):
         line = moment.line
         if moment.at >= after and line.worker and line.worker[0] == sid and line.observed_state == "running":
             yield evidence(moment, f"{sid} runs on {node}")
             return
+
+
+def explain_outage(history: Timeline, node: str) -> Answer:
+    """Explain the last extension of the node's lease, kill of its services, or resumed LRM. Raises NotInTraceError."""
+    if node in history.missing_nodes:
+        raise NotInTraceError(f"the trace of {node} is missing; run this command there, or add that trace with --trace")
+    if node not in history.nodes:
+        raise NotInTraceError(f"the trace has no node {node}, only {', '.join(history.nodes)}")
+    moments = lrm_lines(history, node, -inf, inf)
+    last = history.last_before((moment for moment in moments if moment.line.fields.get("event") in OUTAGE_EVENTS), inf)
+    if last is None:
+        raise NotInTraceError(
+            f"the LRM of {node} had no lease extended, killed no services and did not resume during the trace; "
+            f"for a reset, run `hacore why fenced {node}`"
+        )
+    renewals = [moment for moment in moments if moment.line.row in RENEWED_ROWS]
+    before = history.last_before(renewals, last.at)
+    begin = (before or moments[0]).at
+    ends = [*renewals, *history.node_ends(node), *(moment for moment in moments if moment.line.boot != last.line.boot)]
+    ends += [
+        moment
+        for moment in moments
+        if moment.line.request == "CloseWatchdog" and moment.line.answer("Accepted") is not None
+    ]
+    end = min((moment for moment in ends if moment.at >= last.at), key=lambda moment: moment.at, default=None)
+    failures = find_failed_assumptions(history, node, begin - JUST_BEFORE_S, last.at)
+    invalid = find_invalid_documents(history, node, begin - JUST_BEFORE_S, last.at)
+    failures = sorted([*failures, *invalid], key=lambda failure: failure.at)
+    first = next((failure for failure in failures if failure.kind not in HARMLESS_KINDS), None)
+    events = [describe_event(history, moment) for moment in outage_events(history, node, begin, last.at).values()]
+    result = _describe_result(last, end, (end.at if end else history.end) - begin)
+    then = [
+        *([evidence(before, f"the LRM of {node} renewed its lock")] if before else []),
+        *(Evidence(failure.at, failure.text, failure.lines) for failure in failures),
+        *events,
+        *([evidence(end, result)] if end else []),
+    ]
+    short = (
+        f"{result}: {'; '.join(evidence.text for evidence in dict.fromkeys((first, *invalid, *events)) if evidence)}."
+    )
+    return Answer(short, last.at, first, tuple(sorted(then, key=lambda evidence: evidence.at)))
+
+
+def _describe_result(last: TimedLine, end: TimedLine | None, duration_s: float) -> str:
+    node, has_killed = last.line.node, last.line.fields["event"] in KILL_EVENTS
+    if end is None:
+        return f"{node} has not renewed its lock for {duration_s:.1f} s"
+    if end.line.daemon == "hardware" or end.line.boot != last.line.boot:
+        return f"{node} was reset" if end.line.fields.get("event") == "watchdog_reset" else f"{node} went down"
+    if has_killed or end.line.row not in RENEWED_ROWS:
+        return f"{node} stayed up without a reset"
+    return f"{node} kept its services, and renewed its lock again after {duration_s:.1f} s"

@@ -11,12 +11,11 @@ from typing import Any
 
 from hacore.documents.schema import MEMBERS, STATUS
 from hacore.documents.validation import valid_value
-from hacore.explain.history.decisions import FiredRows, list_changes
+from hacore.explain.observer import FiredRows, list_changes
 from hacore.protocol.locks import FENCING_OWNER, agent_lock_key
 from hacore.protocol.requests import RowDecision, Snapshot
 from hacore.trace.format import as_recorded
-from hacore.trace.merge import MergedTrace, TimedLine
-from hacore.trace.reader import NODE_DOWN_EVENTS, Line, ProcessRun, Traces
+from hacore.trace.reader import NODE_DOWN_EVENTS, Line, MergedTrace, ProcessRun, TimedLine, Traces
 
 LAST_LINES_S = 1.5
 """How much of its end a trace may lack, and still show what failed."""
@@ -39,7 +38,7 @@ class StateChange:
 
 
 @dataclass
-class History:
+class Timeline:
     """The lines of a merged trace, indexed by daemon, by document and by change."""
 
     traces: Traces
@@ -56,7 +55,7 @@ class History:
     _positions_by_time: dict[tuple[str, str], list[int]] = field(default_factory=dict)
 
     @classmethod
-    def of(cls, traces: Traces, merged: MergedTrace) -> History:
+    def of(cls, traces: Traces, merged: MergedTrace) -> Timeline:
         history = cls(traces, merged.moments)
         history.run_by_line = {line.place: run for run in traces.process_runs for line in run.lines}
         decisions: dict[str, Line] = {}
@@ -77,7 +76,7 @@ class History:
         return history
 
     @classmethod
-    def of_snapshot(cls, snapshot: Snapshot, at: float) -> History:
+    def of_snapshot(cls, snapshot: Snapshot, at: float) -> Timeline:
         """Return the history of no trace, but of one read of the store, whose line has no place."""
         fields = {"t": at, "node": "", "request": "Read", "answer": {"Snapshot": as_recorded(snapshot)}}
         return cls.of(Traces(), MergedTrace((TimedLine(at, Line.of("", "", fields, "")),), {}, ()))

@@ -7,20 +7,107 @@ lines of one process that is longer than this by more than ``call_timeout_s`` is
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from itertools import pairwise
 
 from hacore.documents.validation import DocumentFilter
-from hacore.explain.clock_drift import find_clock_drift
-from hacore.explain.trace_history import History
-from hacore.explain.wording import join_names
+from hacore.explain.timeline import Timeline
+from hacore.explain.wording import Evidence, join_names
 from hacore.protocol.locks import UNKNOWN_OWNER, Lock, agent_lock_key
 from hacore.protocol.requests import Document, Snapshot
 from hacore.protocol.tables import TABLES
 from hacore.protocol.timing import Timing
-from hacore.trace.merge import TimedLine
-from hacore.trace.reader import Line
+from hacore.trace.reader import Line, RevisionKey, TimedLine, revision_key
+
+MIN_EVIDENCE_S = 0.01
+"""Smaller differences may come from rounding."""
+
+
+@dataclass(frozen=True, slots=True)
+class ClockBound:
+    """An operation of the store for a node, and the times on that node's clock between which it took place."""
+
+    key: RevisionKey
+    begin_s: float
+    end_s: float
+    at: float
+    place: str
+
+
+@dataclass(frozen=True, slots=True)
+class ClockDrift:
+    """The time that two clocks measured between the same two operations: the longer and the shorter one."""
+
+    first: ClockBound
+    last: ClockBound
+    longer_s: float
+    shorter_s: float
+
+
+def find_clock_drift(history: Timeline, node: str, begin: float, end: float) -> Evidence | None:
+    """Return how far the node's clock drifted from the others between two times; None if it did not.
+
+    Take two operations of the store, and two others that enclose them. A node's clock cannot measure much more time
+    between the inner two than another node's clock measures between the outer two. If it does, one of the two clocks is
+    wrong: the one that disagrees with most others.
+    """
+    own, drift = list(_clock_bounds(history, node, begin, end)), _allowed_drift(history)
+    bounds_of_others = {
+        other: list(_clock_bounds(history, other, begin, end)) for other in history.nodes if other != node
+    }
+    for fast in (True, False):
+        found = {
+            other: found_drift
+            for other, bounds in bounds_of_others.items()
+            if (found_drift := _largest_drift(own, bounds, drift) if fast else _largest_drift(bounds, own, drift))
+        }
+        if 2 * len(found) > len([bounds for bounds in bounds_of_others.values() if bounds]):
+            earliest = min(found.values(), key=lambda each: each.first.at)
+            ours, theirs = (earliest.longer_s, earliest.shorter_s) if fast else (earliest.shorter_s, earliest.longer_s)
+            than = "at most" if fast else "at least"
+            measured = (
+                f"it measured {ours:.2f} s, but {than} {theirs:.2f} s passed on the clock of {join_names(list(found))}"
+            )
+            text = f"the clock of {node} ran too {'fast' if fast else 'slow'}: {measured}"
+            return Evidence(earliest.first.at, text, (earliest.first.place, earliest.last.place))
+    return None
+
+
+def _allowed_drift(history: Timeline) -> float:
+    return max((run.timing.drift for run in history.traces.process_runs if run.timing), default=0.0)
+
+
+def _clock_bounds(history: Timeline, node: str, begin: float, end: float) -> Iterator[ClockBound]:
+    """Yield the bounds of the node's last boot between two times, in the store's order."""
+    found = []
+    for daemon in ("lrm", "crm"):
+        moments = history.between(node, daemon, begin, end)
+        for one, other in pairwise(moment for moment in moments if moment.line.worker is None):
+            key = revision_key(other.line)
+            if key and one.line.boot == other.line.boot:
+                found.append((ClockBound(key, one.line.t, other.line.t, other.at, other.line.place), other.line.boot))
+    found.sort(key=lambda entry: entry[0].key)
+    yield from (bound for bound, boot in found if boot == found[-1][1])
+
+
+def _largest_drift(ones: list[ClockBound], others: list[ClockBound], drift: float) -> ClockDrift | None:
+    """Return where the first clock exceeds what the second one allows by the most; None if it nowhere does.
+
+    The order of two reads that show the same revision is not known.
+    """
+    keys = [bound.key for bound in others]
+    ones = [bound for bound in ones if keys and keys[0] < bound.key < keys[-1]]
+    found: list[tuple[float, ClockDrift]] = []
+    for first in ones:
+        since, until = others[bisect_left(keys, first.key) - 1], others[bisect_right(keys, ones[-1].key)]
+        longer_s, shorter_s = ones[-1].begin_s - first.end_s, until.end_s - since.begin_s
+        excess_s = longer_s * (1 - drift) - shorter_s * (1 + drift)
+        found.append((excess_s, ClockDrift(first, ones[-1], longer_s, shorter_s)))
+    excess_s, largest = max(found, key=lambda entry: entry[0], default=(0.0, None))
+    return largest if excess_s > MIN_EVIDENCE_S else None
+
 
 DAEMON_LABELS = {"lrm": "LRM", "crm": "CRM", "watchdog": "multiplexer"}
 SIMULTANEOUS_S = 1.5
@@ -60,7 +147,7 @@ class FailedAssumption:
     lines: tuple[str, ...]
 
 
-def find_failed_assumptions(history: History, node: str, begin: float, end: float) -> list[FailedAssumption]:
+def find_failed_assumptions(history: Timeline, node: str, begin: float, end: float) -> list[FailedAssumption]:
     """Return all failures on a node between two times, in order. Clocks are not checked: see :func:`check_clock`."""
     pairs = {
         daemon: [(one, other) for one, other in pairwise(moments) if other.at > begin and one.at < end]
@@ -75,7 +162,7 @@ def find_failed_assumptions(history: History, node: str, begin: float, end: floa
     return sorted(found, key=lambda failure: failure.at)
 
 
-def find_invalid_documents(history: History, node: str, begin: float, end: float) -> list[FailedAssumption]:
+def find_invalid_documents(history: Timeline, node: str, begin: float, end: float) -> list[FailedAssumption]:
     """Return the invalid documents that the node's LRM read between two times, and cannot work without."""
     documents, lock_key, found = DocumentFilter(), agent_lock_key(node), dict[str, FailedAssumption]()
     for moment in history.by_daemon.get((node, "lrm"), []):
@@ -93,7 +180,7 @@ def find_invalid_documents(history: History, node: str, begin: float, end: float
     return list(found.values())
 
 
-def check_clock(history: History, node: str, begin: float, end: float) -> Iterator[FailedAssumption]:
+def check_clock(history: Timeline, node: str, begin: float, end: float) -> Iterator[FailedAssumption]:
     """Yield a failure if the node's clock ran too fast or too slow."""
     if found := find_clock_drift(history, node, begin, end):
         yield FailedAssumption("clock", found.at, found.text, found.lines)
@@ -120,7 +207,7 @@ class _Call:
         return self.end.line.request
 
 
-def _failed_calls(history: History, node: str, pairs: list[tuple[TimedLine, TimedLine]]) -> Iterator[FailedAssumption]:
+def _failed_calls(history: Timeline, node: str, pairs: list[tuple[TimedLine, TimedLine]]) -> Iterator[FailedAssumption]:
     """Yield one failure for each series of failed or slow calls to the store.
 
     A read that succeeds does not end a series of failed writes, because a store may answer reads but refuse writes.
@@ -141,7 +228,7 @@ def _failed_calls(history: History, node: str, pairs: list[tuple[TimedLine, Time
         yield _describe_calls(history, node, run)
 
 
-def _describe_calls(history: History, node: str, run: list[_Call]) -> FailedAssumption:
+def _describe_calls(history: Timeline, node: str, run: list[_Call]) -> FailedAssumption:
     failed, answered = [call for call in run if call.error], [call for call in run if not call.error]
     begin, end = run[0].begin.at, run[-1].end.at
     lines = tuple(dict.fromkeys(call.end.line.place for call in (run[0], run[-1])))
@@ -167,7 +254,7 @@ def _describe_calls(history: History, node: str, run: list[_Call]) -> FailedAssu
 
 
 def _compare_other_nodes(
-    history: History, node: str, asks: Collection[str], times: tuple[float, float, float]
+    history: Timeline, node: str, asks: Collection[str], times: tuple[float, float, float]
 ) -> tuple[list[str], list[str]]:
     """Return the other nodes that got answers to such calls after the first failure, and those that got none."""
     answered_nodes, failed_nodes = set[str](), set[str]()
@@ -183,7 +270,7 @@ def _compare_other_nodes(
     return sorted(answered_nodes), sorted(failed_nodes - answered_nodes)
 
 
-def _timing_at(history: History, moment: TimedLine) -> Timing:
+def _timing_at(history: Timeline, moment: TimedLine) -> Timing:
     """Return the timing of the line's process, or that of another one if the process's first line is missing."""
     runs = (history.run_by_line[moment.line.place], *history.traces.process_runs)
     return next((run.timing for run in runs if run.timing), Timing())
@@ -210,7 +297,7 @@ def _refusals(node: str, pairs: dict[str, list[tuple[TimedLine, TimedLine]]]) ->
 
 
 def _pauses(
-    history: History, node: str, pairs: dict[str, list[tuple[TimedLine, TimedLine]]]
+    history: Timeline, node: str, pairs: dict[str, list[tuple[TimedLine, TimedLine]]]
 ) -> Iterator[FailedAssumption]:
     """Yield the pauses of the LRM and the CRM; one failure if both were paused at the same time."""
     gaps = {daemon: [pair for pair in found if _is_gap(history, *pair)] for daemon, found in pairs.items()}
@@ -231,7 +318,7 @@ def _make_pause(subject: str, pairs: list[tuple[TimedLine, TimedLine]]) -> Faile
     )
 
 
-def _is_gap(history: History, one: TimedLine, other: TimedLine) -> bool:
+def _is_gap(history: Timeline, one: TimedLine, other: TimedLine) -> bool:
     if history.run_by_line[other.line.place] is not history.run_by_line[one.line.place]:
         return False
     if other.line.request in {"FindResetReasons", "KillServices", "EndOrphans"}:  # they wait for other processes
@@ -245,7 +332,7 @@ def _is_gap(history: History, one: TimedLine, other: TimedLine) -> bool:
 # ---------------------------------------------------------------------------------------------------------- silence
 
 
-def _silences(history: History, node: str, begin: float, end: float) -> Iterator[FailedAssumption]:
+def _silences(history: Timeline, node: str, begin: float, end: float) -> Iterator[FailedAssumption]:
     """Yield the processes that were killed or stopped responding; one failure for those that did so simultaneously."""
     silent = sorted(_silent_processes(history, node, begin, end), key=lambda entry: entry[0].at)
     if _has_machine_ended(history, node, silent):
@@ -264,7 +351,7 @@ def _silences(history: History, node: str, begin: float, end: float) -> Iterator
         )
 
 
-def _has_machine_ended(history: History, node: str, silent: list[tuple[TimedLine, TimedLine | None]]) -> bool:
+def _has_machine_ended(history: Timeline, node: str, silent: list[tuple[TimedLine, TimedLine | None]]) -> bool:
     """Return whether LRM and CRM ended together with their boot, and no emulated hardware shows more."""
     ended = [last for last, following in silent if following and following.line.boot != last.line.boot]
     if not {"lrm", "crm"} <= {last.line.daemon for last in ended} or history.node_ends(node):
@@ -294,7 +381,7 @@ def describe_silent_node(node: str) -> str:
 
 
 def _silent_processes(
-    history: History, node: str, begin: float, end: float
+    history: Timeline, node: str, begin: float, end: float
 ) -> Iterator[tuple[TimedLine, TimedLine | None]]:
     """Yield the last line of each process that did not exit cleanly, and the first line of its successor, if any."""
     for daemon in DAEMON_LABELS:
@@ -304,7 +391,7 @@ def _silent_processes(
                 yield one, other
 
 
-def _has_stopped_responding(history: History, one: TimedLine, other: TimedLine | None, end: float) -> bool:
+def _has_stopped_responding(history: Timeline, one: TimedLine, other: TimedLine | None, end: float) -> bool:
     run = history.run_by_line[one.line.place]
     if (other is not None and history.run_by_line[other.line.place] is run) or has_exited_cleanly(history, one.line):
         return False
@@ -317,13 +404,13 @@ def _has_stopped_responding(history: History, one: TimedLine, other: TimedLine |
     return end - one.at > silence_limit_s(history, one)
 
 
-def silence_limit_s(history: History, moment: TimedLine) -> float:
+def silence_limit_s(history: Timeline, moment: TimedLine) -> float:
     """Return how long a healthy process may write no line."""
     timing = _timing_at(history, moment)
     return 2 * timing.heartbeat_s + timing.call_timeout_s + timing.max_call_s
 
 
-def has_exited_cleanly(history: History, line: Line) -> bool:
+def has_exited_cleanly(history: Timeline, line: Line) -> bool:
     """Return whether the process exited in a final state, or, as a multiplexer, without clients."""
     lines = [other for other in history.run_by_line[line.place].lines if other.row.startswith(f"{line.daemon}.")]
     if not lines:
@@ -332,7 +419,7 @@ def has_exited_cleanly(history: History, line: Line) -> bool:
     return bool(state and (state.final or (line.daemon == "watchdog" and state.name == "closed")))
 
 
-def _power_losses(history: History, node: str, begin: float, end: float) -> Iterator[FailedAssumption]:
+def _power_losses(history: Timeline, node: str, begin: float, end: float) -> Iterator[FailedAssumption]:
     for moment in history.node_ends(node):
         event = moment.line.fields["event"]
         if begin <= moment.at <= end and event != "watchdog_reset":

@@ -28,8 +28,7 @@ from hacore.documents.schema import (
 )
 from hacore.documents.validation import valid_value
 from hacore.drivers.stores import Store, StoreError
-from hacore.explain.history.entries import CHANGES, Entry, shorten
-from hacore.explain.history.storage import append
+from hacore.explain.cluster_history import CHANGES, Entry, append, shorten
 from hacore.linux.clock import time_of_day_s
 from hacore.protocol.requests import JSON, Committed, Conflict, Snapshot, Unavailable
 

@@ -1,1 +1,0 @@
-"""The cluster's history: a bounded record of decisions and changes in the store, which every node can read."""
