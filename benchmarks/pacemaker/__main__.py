@@ -1,7 +1,7 @@
 """Compare this build with an older one and Pacemaker: tolerance of faults, failover, restart, and idle cost.
 
 All systems get the same three machines in namespaces, with an emulated watchdog and a service that detects a double
-run. docs/comparison.md describes the set-up and the rows. Pacemaker is installed into ~/.cache/hacore on first use.
+run. docs/comparison.md describes the set-up. Pacemaker is installed into ~/.cache/hacore on first use.
 
 Exit code: 0 if no target is missed, 1 if one is or a trial of this build fails, 3 if a service ran twice, which ends
 the run. Run it as root from the repository, with TMPDIR on a disk: ``python -m benchmarks.pacemaker --old 86c897d``.
