@@ -23,7 +23,7 @@ from model_check.report.outcome import Verdict
 
 ROOT = Path(__file__).parents[1]
 HACORE = ".venv/bin/hacore protocol"
-TABLE_FILE = "hacore/protocol/lrm.py"
+TABLE_FILE = "hacore/protocol/tables/lrm_table.py"
 GUARD = "RESTART_REQUESTED & RELEASABLE & ~WORKER_RUNNING"
 """The guard of the row ``lrm.active.exit_frozen``."""
 UNSAFE_GUARD = "RESTART_REQUESTED & ~WORKER_RUNNING"

@@ -20,7 +20,7 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from hacore.protocol.tables import TABLES
+from hacore.protocol.catalog import TABLES
 from model_check.checks.safety import build_checked_model
 from model_check.explore import explore
 from model_check.language.ground import GroundModel

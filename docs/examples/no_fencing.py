@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from hacore.protocol.service import NODE_LOST, SERVICE
+from hacore.protocol.tables.service_table import NODE_LOST, SERVICE
 
 NO_FENCING = replace(
     SERVICE,

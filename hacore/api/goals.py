@@ -28,7 +28,7 @@ from hacore.documents.schema import (
     started_version,
     status_of,
 )
-from hacore.evidence.reset_forecast import forecast_reset
+from hacore.evidence.reset import forecast_reset
 from hacore.manager.dry_run import describe_delayed_starts, find_shortages
 from hacore.manager.node_lifecycle import HEALTHY_NODE_STATES, TimingChange
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock, heartbeat_key

@@ -12,7 +12,7 @@ from hacore.errors import ArgumentError
 from hacore.explain.cluster_history import MOVING_STATES, ClusterHistory, Entry, read_history
 from hacore.explain.observer import FiredRows
 from hacore.explain.wording import explain_row, join_names, lower_first
-from hacore.protocol.tables import TABLES
+from hacore.protocol.catalog import TABLES
 from hacore.reports.log import EVENTS, format_event
 
 SENTENCES = {

@@ -1,4 +1,4 @@
-"""The state of replicated data, and an operator's acceptance of a loss: see :mod:`hacore.protocol.replica`."""
+"""The state of replicated data, and an operator's acceptance of a loss: see the replica table."""
 
 from __future__ import annotations
 

@@ -14,8 +14,7 @@ from hacore.drivers.services import list_members
 from hacore.drivers.services.registry import find_type
 from hacore.drivers.stores import StoreError
 from hacore.errors import HacoreError
-from hacore.operations.config import Config
-from hacore.operations.driver import Inspectable
+from hacore.operations.driver import Config, Inspectable
 from hacore.protocol.names import check_sid
 
 

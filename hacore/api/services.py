@@ -43,7 +43,7 @@ from hacore.documents.schema import (
 )
 from hacore.drivers.services.host import open_service
 from hacore.errors import RefusedError
-from hacore.evidence.reset_forecast import ResetForecast, describe_reset, forecast_reset
+from hacore.evidence.reset import ResetForecast, describe_reset, forecast_reset
 from hacore.manager.commands import is_shutdown_requested
 from hacore.manager.dry_run import (
     UNSTABLE_STATES,

@@ -20,9 +20,8 @@ import click
 
 from hacore.cli.options import json_option, needs_extra, no_cache_option, tables_option
 from hacore.cli.output import format_columns, print_above_bar, print_answer, print_json, progress_bar
-from hacore.protocol.export import export
+from hacore.protocol.catalog import TABLES, declared_names, export
 from hacore.protocol.table import Row, Table
-from hacore.protocol.tables import TABLES, declared_names
 from model_check.report.symbol_lookup import find_places
 
 if TYPE_CHECKING:

@@ -15,8 +15,7 @@ from hacore.documents.schema import SECRET_KEY
 from hacore.drivers.plugins import Plugins
 from hacore.drivers.stores import Store, StoreError
 from hacore.linux.file_access import make_private_directory
-from hacore.protocol.call_timeout import CallTimeout
-from hacore.protocol.timing import PRESETS
+from hacore.protocol.timing import PRESETS, CallTimeout
 
 if TYPE_CHECKING:
     from hacore.drivers.stores.etcd_admin import EtcdUser

@@ -2,23 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 from functools import partial
 from math import inf
 from typing import ClassVar
 
 from hacore.daemons.base import Daemon, Evaluators, performs, store_checks
-from hacore.daemons.failure_timer import FailureTimer
 from hacore.daemons.shutdown import Departure
-from hacore.documents.schema import STATUS, dump, members_of, settings_of, status_summary_of
+from hacore.documents.schema import STATUS, NodeFailure, dump, members_of, settings_of, status_summary_of
 from hacore.documents.service_facts import get_facts_basis
 from hacore.documents.validation import keep_unread_parts
 from hacore.manager.decision_cache import DecisionCache
 from hacore.manager.node_checks import read_checks
 from hacore.manager.round import NO_DECISION, Decision, can_be_master, decide, has_pending_work
 from hacore.manager.round_state import Event, NodeObservations
-from hacore.protocol import crm as protocol
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.locks import (
     DEPARTED,
     FENCING_OWNER,
@@ -52,8 +51,50 @@ from hacore.protocol.requests import (
     ask,
 )
 from hacore.protocol.table import Action, Fact, Row, Table
-from hacore.protocol.tables import TABLES
+from hacore.protocol.tables import crm_table as protocol
 from hacore.protocol.timing import Timing, start_pause_s
+
+
+class FailureTimer:
+    """Measures for how long nodes have been online since their last failures, so that services do not return too early.
+
+    A CRM keeps the timers for its whole process run. A timer restarts while its node is not online.
+    """
+
+    def __init__(self) -> None:
+        self._timers: dict[NodeFailure, tuple[int, float]] = {}
+        """How often the failure has occurred, and since when the node has been online after the last time."""
+
+    def observe(
+        self,
+        failures: Mapping[str, Mapping[str, int]],
+        online: Collection[str],
+        now_s: float,
+        lasting: Collection[NodeFailure] = (),
+    ) -> None:
+        """Record the failures of the manager status, which nodes are online now, and which failures still last."""
+        timers = {}
+        for node, counts in failures.items():
+            for sid, count in counts.items():
+                failure = NodeFailure(node, sid)
+                known_count, since_s = self._timers.get(failure, (0, now_s))
+                is_over = known_count == count and node in online and failure not in lasting
+                timers[failure] = count, since_s if is_over else now_s
+        self._timers = timers
+
+    def find_elapsed(self, wait_s: Callable[[int], float], now_s: float) -> frozenset[NodeFailure]:
+        """The failures since which the node has been online for ``wait_s`` of the number of failures."""
+        return frozenset(
+            failure for failure, (count, since_s) in self._timers.items() if now_s - since_s >= wait_s(count)
+        )
+
+    def find_running(
+        self, wait_s: Callable[[int], float], online: Collection[str], now_s: float
+    ) -> frozenset[NodeFailure]:
+        """The failures of online nodes for which ``wait_s`` has not elapsed yet."""
+        elapsed = self.find_elapsed(wait_s, now_s)
+        return frozenset(failure for failure in self._timers if failure.node in online and failure not in elapsed)
+
 
 ABSENCE_TIMEOUT_S = 3600.0
 """A node that has left the cluster is forgotten when its heartbeat has not changed for this long."""

@@ -1,21 +1,83 @@
-"""The LRM's jobs: which one is next, and which are running."""
+"""The LRM's jobs: which one is next, which are running, and which must pause after a failure."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from math import inf
+from typing import NamedTuple
 
-from hacore.daemons.assignments import MAX_CHECKS, MAX_WORKERS, NodeDuties, count_parallel_starts, needs_monitoring
-from hacore.daemons.crash_window import CrashWindow
-from hacore.daemons.node_checks import NodeChecks
-from hacore.daemons.start_gate import StartGate
-from hacore.daemons.status_changes import StatusChanges
-from hacore.daemons.stop_backoff import StopBackoff
+from hacore.daemons.assignments import (
+    MAX_CHECKS,
+    MAX_WORKERS,
+    NodeDuties,
+    StatusChanges,
+    count_parallel_starts,
+    needs_monitoring,
+)
+from hacore.daemons.start_gate import NodeChecks, StartGate
 from hacore.documents.checks import is_ready
 from hacore.documents.schema import ServiceRecord, member_key
 from hacore.protocol.requests import EXIT_NOTICE, Job, Outcome
 from hacore.protocol.timing import Timing, start_pause_s
+
+
+class CrashWindow:
+    """The unexpected exits that one LRM has found, and that still count towards ``crash_limit``.
+
+    The time that workers and health checks need does not count towards ``crash_window_s``. Otherwise a service that is
+    slow to fail or to recover would be restarted on one node for ever.
+    """
+
+    def __init__(self, timing: Timing) -> None:
+        self.timing = timing
+        self.expiries_s: dict[str, list[float]] = {}
+        """By service: until when each exit counts."""
+        self.spawned_s: dict[str, float] = {}
+        """By service: when its last worker was started."""
+
+    def list_counted(self, sid: str, now_s: float) -> list[float]:
+        return [expiry_s for expiry_s in self.expiries_s.get(sid, ()) if now_s < expiry_s]
+
+    def extend(self, sid: str, now_s: float) -> None:
+        """Leave out the time of the worker that has just ended."""
+        if sid in self.expiries_s:
+            self.expiries_s[sid] = [expiry_s + now_s - self.spawned_s[sid] for expiry_s in self.expiries_s[sid]]
+
+    def record_exit(self, job: Job, outcome: Outcome, now_s: float) -> None:
+        """Count an exit, or begin again after the one that has reached the limit."""
+        expiry_s = now_s + self.timing.crash_window_s + (self.timing.crash_limit - 1) * outcome.detection_s
+        self.expiries_s[job.sid] = [] if job.crash_looping else [*self.list_counted(job.sid, now_s), expiry_s]
+
+
+class FailedStops(NamedTuple):
+    """The stops for one request that have failed in a row. Another request does not wait for them."""
+
+    request_id: str
+    tries: int
+    retry_s: float
+
+
+class StopBackoff:
+    """The growing pause before an LRM repeats a failed stop. ``pause_s`` returns it for a number of failures."""
+
+    def __init__(self, pause_s: Callable[[int], float]) -> None:
+        self.pause_s = pause_s
+        self.failures: dict[str, FailedStops] = {}
+        """By service, if its last job could not stop it."""
+
+    def record(self, outcome: Outcome, now_s: float) -> None:
+        """Begin a pause if the job could not stop its service; otherwise forget earlier failures."""
+        last = self.failures.pop(outcome.sid, None)
+        if outcome.code == "stuck" or (outcome.problem and outcome.problem.is_cleanup):
+            tries = last.tries + 1 if last and last.request_id == outcome.request_id else 1
+            self.failures[outcome.sid] = FailedStops(outcome.request_id, tries, now_s + self.pause_s(tries))
+
+    def is_paused(self, sid: str, request_id: str, now_s: float) -> bool:
+        last = self.failures.get(sid)
+        return last is not None and last.request_id == request_id and now_s < last.retry_s
+
 
 UPKEEP_PREFIX = "upkeep "
 """Begins the request id of a job that keeps a service running while the master cannot be reached."""

@@ -11,8 +11,7 @@ from hacore.daemons.assignments import NodeDuties
 from hacore.daemons.base import Daemon, Evaluators, performs, store_checks
 from hacore.daemons.job_queue import JobQueue
 from hacore.daemons.leases import LeaseExtension, PeerSelection
-from hacore.daemons.presence_checks import PresenceChecks
-from hacore.daemons.second_copies import SecondCopies
+from hacore.daemons.second_copies import PresenceChecks, SecondCopies
 from hacore.daemons.shutdown import MAX_GUARD_ATTEMPTS, Drain
 from hacore.documents.rules import compile_rules, rules_of
 from hacore.documents.schema import (
@@ -42,7 +41,6 @@ from hacore.documents.schema import (
 from hacore.manager.node_checks import check_reports_of
 from hacore.manager.node_lifecycle import machine_key
 from hacore.manager.start_order import find_ordered_starts, start_orders_of
-from hacore.protocol import lrm as protocol
 from hacore.protocol.locks import Lock, agent_lock_key, heartbeat_key
 from hacore.protocol.requests import (
     JSON,
@@ -73,8 +71,9 @@ from hacore.protocol.requests import (
     Unavailable,
     ask,
 )
-from hacore.protocol.shared_names import MAINTENANCE_REQUESTED
 from hacore.protocol.table import Action, Fact, Table
+from hacore.protocol.tables import MAINTENANCE_REQUESTED
+from hacore.protocol.tables import lrm_table as protocol
 from hacore.protocol.timing import Timing
 
 _MODE_BY_ACTION = {

@@ -6,7 +6,6 @@ from collections.abc import Mapping
 from typing import ClassVar
 
 from hacore.daemons.base import Evaluators, StateMachine, performs
-from hacore.protocol import watchdog as protocol
 from hacore.protocol.requests import (
     NO_DEADLINE,
     Accepted,
@@ -25,6 +24,7 @@ from hacore.protocol.requests import (
     ask,
 )
 from hacore.protocol.table import Action, Fact
+from hacore.protocol.tables import watchdog_table as protocol
 from hacore.protocol.timing import Timing
 
 

@@ -6,7 +6,6 @@ from collections.abc import Mapping
 from typing import ClassVar
 
 from hacore.daemons.base import Evaluators, StateMachine, performs
-from hacore.protocol import worker as protocol
 from hacore.protocol.requests import (
     AbortOperation,
     CanMigrate,
@@ -24,6 +23,7 @@ from hacore.protocol.requests import (
     ask,
 )
 from hacore.protocol.table import Action, Fact, Table
+from hacore.protocol.tables import worker_table as protocol
 
 _END_EVENTS = {
     ("starting", "success"): "service_started",

@@ -4,7 +4,7 @@
     presence/NODE          whether a new service of another node runs there: it starts only if it runs nowhere else
     stats/nodes/NODE       the sizes and the usage of the node and its services. Figures that an operator wrote win
     replica/node/NODE      the node's view of its replicas, for operators
-    replica/record/NAME    the nodes whose replica is current: see :mod:`hacore.protocol.replica`
+    replica/record/NAME    the nodes whose replica is current: see :mod:`hacore.protocol.tables.replica_table`
     lrm/NODE               among other things, why a service does not run or cannot be monitored
 
 Replicated data is something that a service uses exclusively, with a replica on each of two nodes. Its record is named

@@ -66,12 +66,12 @@ from hacore.documents.schema import (
     prerequisites_key,
     presence_key,
 )
-from hacore.protocol.disarm import DISARM
 from hacore.protocol.locks import expiry_key
-from hacore.protocol.node import NODE
 from hacore.protocol.requests import JSON, Document, Snapshot
-from hacore.protocol.service import SERVICE
-from hacore.protocol.worker import WORKER
+from hacore.protocol.tables.disarm_table import DISARM
+from hacore.protocol.tables.node_table import NODE
+from hacore.protocol.tables.service_table import SERVICE
+from hacore.protocol.tables.worker_table import WORKER
 
 Path = tuple[str | int, ...]
 """The keys and indices that lead to a part of a document."""

@@ -16,7 +16,7 @@ from hacore.drivers.services.execution import helper_process
 from hacore.linux import procfs
 from hacore.linux.background_task import BackgroundTask
 from hacore.linux.clock import now_s
-from hacore.operations.errors import ServiceError
+from hacore.operations.driver import ServiceError
 
 MAX_REASON_LENGTH = 200
 MAX_OVERRUN_S = helper_process.GRACE_S + helper_process.KILL_WAIT_S + 1.0

@@ -14,7 +14,7 @@ observation that supports it. So an observation that is missing or unknown never
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from enum import Enum
 from typing import Literal, NamedTuple, TypeAlias, assert_never
 
@@ -33,6 +33,20 @@ from hacore.evidence.observations import (
     Unmonitored,
 )
 from hacore.evidence.units import interpret
+
+
+def find_holder(node: str, owner: str, released_by: Collection[str], read_status: Callable[[str], str | None]) -> str:
+    """Return the ``owner`` if the service may run there, so that ``node`` must not take it; else "".
+
+    The owner is the node with which the service is registered outside hacore, as a guest of Proxmox VE is.
+    ``released_by`` are the nodes on which hacore has ended the service. It may have been started again by hand, which
+    only a node that is online can show: ``read_status`` returns None for any other. That a node is offline releases
+    nothing, because its guests keep running.
+    """
+    if owner in {"", node}:
+        return ""
+    return "" if owner in released_by and read_status(owner) in {None, "stopped"} else owner
+
 
 State: TypeAlias = Literal["running", "stopped", "broken", "unknown"]
 

@@ -16,6 +16,7 @@ from hacore.documents.validation import DocumentFilter, valid_value
 from hacore.explain.cluster_history import DOCUMENT_BY_EVENT, MOVING_STATES, Entry, TimeOfDay, shorten
 from hacore.manager.node_checks import read_checks
 from hacore.manager.node_lifecycle import machine_of
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.locks import heartbeat_key
 from hacore.protocol.requests import (
     JSON,
@@ -29,7 +30,6 @@ from hacore.protocol.requests import (
     Unavailable,
 )
 from hacore.protocol.table import Row
-from hacore.protocol.tables import TABLES
 
 MAX_SERVICES = 100
 """How many services with the same decision share an entry."""

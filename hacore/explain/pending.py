@@ -29,9 +29,9 @@ from hacore.explain.wording import Evidence, describe_decisions, evidence, expla
 from hacore.manager.dry_run import describe_delayed_starts
 from hacore.manager.node_checks import describe_held_starts
 from hacore.manager.round_state import NodeObservations, RoundState
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 from hacore.protocol.requests import Document, Snapshot
-from hacore.protocol.tables import TABLES
 from hacore.trace.reader import TimedLine
 
 

@@ -30,10 +30,10 @@ from hacore.explain.trace_evidence import (
     outage_events,
 )
 from hacore.explain.wording import Evidence, describe_decisions, evidence, explain_row, join_names
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.locks import agent_lock_key, heartbeat_key
 from hacore.protocol.properties import NO_NEEDLESS_RESET
 from hacore.protocol.requests import Document, Snapshot
-from hacore.protocol.tables import TABLES
 from hacore.trace.reader import TimedLine, TraceProblem
 
 LOOKBACK_S = 60.0

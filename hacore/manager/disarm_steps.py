@@ -8,9 +8,9 @@ from msgspec.structs import replace
 
 from hacore.documents.schema import Disarm
 from hacore.manager.round_state import Event, RoundState
-from hacore.protocol import disarm as table
 from hacore.protocol.locks import Lock, agent_lock_key
 from hacore.protocol.table import Action, Fact
+from hacore.protocol.tables import disarm_table as table
 
 _UNSETTLED_STATES = frozenset({"fence", "recovery", "migrate", "relocate"})
 

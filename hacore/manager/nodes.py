@@ -6,9 +6,9 @@ from collections.abc import Callable, Collection, Iterator
 from typing import NamedTuple
 
 from hacore.manager.round_state import RoundState
-from hacore.protocol import node as table
-from hacore.protocol.shared_names import FENCED, MAINTENANCE_REQUESTED
 from hacore.protocol.table import Action, Fact
+from hacore.protocol.tables import FENCED, MAINTENANCE_REQUESTED
+from hacore.protocol.tables import node_table as table
 
 
 class NodeStep(NamedTuple):

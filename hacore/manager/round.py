@@ -31,11 +31,10 @@ from hacore.manager.commands import find_due_stops
 from hacore.manager.decision_cache import DecisionCache
 from hacore.manager.placement.selection import rebalance
 from hacore.manager.round_state import Event, NodeObservations, RoundState
-from hacore.protocol.compiled_table import CompiledTable
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.locks import Lock, agent_lock_key
 from hacore.protocol.requests import JSON, UNKNOWN_USE, RowDecision, ServiceFacts, Snapshot
-from hacore.protocol.table import Table
-from hacore.protocol.tables import TABLES
+from hacore.protocol.table import CompiledTable, Table
 
 _BINDINGS = {"service": services, "node": nodes, "disarm": disarm_steps}
 """By table: the module with its facts and actions."""

@@ -35,9 +35,9 @@ from hacore.documents.schema import (
 from hacore.manager.decision_cache import DecisionCache, NodeCondition, SkippedStep, VersionFunction
 from hacore.manager.placement.capacity import Budget
 from hacore.manager.placement.selection import Placement
-from hacore.protocol.compiled_table import CompiledTable, Match
 from hacore.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.protocol.requests import JSON, RowDecision, ServiceFacts, Snapshot
+from hacore.protocol.table import CompiledTable, Match
 
 MAX_REFUSALS = 10
 NO_LRM = LrmStatus()

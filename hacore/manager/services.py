@@ -12,10 +12,9 @@ from hacore.documents.schema import RELEASE_MODES, NodeFailure, Resource, Servic
 from hacore.manager.decision_cache import VersionFunction
 from hacore.manager.placement.selection import Placement, Strategy, choose_node
 from hacore.manager.round_state import RoundState
-from hacore.protocol import service as table
-from hacore.protocol.compiled_table import CompiledTable
-from hacore.protocol.shared_names import FENCED
-from hacore.protocol.table import Action, Fact, Row
+from hacore.protocol.table import Action, CompiledTable, Fact, Row
+from hacore.protocol.tables import FENCED
+from hacore.protocol.tables import service_table as table
 
 NodeChooser: TypeAlias = Callable[..., str]
 """A function with the arguments of :func:`choose_node`."""

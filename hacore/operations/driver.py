@@ -1,4 +1,4 @@
-"""The interface that every type of service implements, and the capabilities that some types add.
+"""The interface of every type of service, with its configuration and errors, and the capabilities that some add.
 
 A driver observes and acts. It returns :mod:`hacore.evidence.observations`, from which :mod:`hacore.evidence.verdicts`
 decides whether the service works, and whether it has ended. A driver may use the same verdicts to choose its next step.
@@ -7,17 +7,104 @@ Each method may raise :class:`ServiceError`; that never counts as an end.
 
 from __future__ import annotations
 
+import math
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import ClassVar
+from typing import ClassVar, NamedTuple, TypeGuard
 
 from hacore.documents.node_reports import ReplicaReport
+from hacore.errors import HacoreError
 from hacore.evidence.observations import Observations
-from hacore.operations.config import Config, Member
-from hacore.operations.errors import ServiceError
-from hacore.protocol.requests import Busy, EmitEvent
+from hacore.protocol.requests import JSON, Busy, EmitEvent
+
+Config = Mapping[str, JSON]
+
+
+class Member(NamedTuple):
+    """A member of a group, or a service that is no group."""
+
+    sid: str
+    config: Config
+
+
+def is_duration(value: object) -> TypeGuard[float]:
+    """Whether the value is a finite number of seconds that is not negative."""
+    return isinstance(value, (int, float)) and not isinstance(value, bool) and 0 <= value < math.inf
+
+
+def get_duration_s(config: Config, key: str, default_s: float) -> float:
+    """Return the configured duration, or ``default_s`` if it is missing or invalid: nothing may prevent a stop."""
+    value = config.get(key)
+    return float(value) if is_duration(value) else default_s
+
+
+def split_config(config: Config) -> tuple[dict[str, JSON], dict[str, JSON]]:
+    """Return the settings that take effect when a service starts, and those that take effect at once: its timeouts."""
+    if "members" in config:  # a group has a section per member
+        sections = {key: split_config(value) for key, value in config.items() if isinstance(value, Mapping)}
+        at_start = {key: value for key, value in config.items() if key not in sections}
+        at_start |= {key: settings for key, (settings, _) in sections.items() if settings}
+        return at_start, {key: timeouts for key, (_, timeouts) in sections.items() if timeouts}
+    at_once = {key: value for key, value in config.items() if key.endswith("_timeout_s")}
+    return {key: value for key, value in config.items() if key not in at_once}, at_once
+
+
+def join_config(at_start: Config, at_once: Config) -> dict[str, JSON]:
+    """Return the configuration that :func:`split_config` splits into these parts."""
+    sections = {key: value for key, value in at_start.items() if isinstance(value, Mapping)}
+    return {
+        **at_start,
+        **{key: {**sections[key], **value} if key in sections else value for key, value in at_once.items()},
+    }
+
+
+def with_timeouts_of(config: Config, started: Config | None) -> Config:
+    """Return the configuration with which a service was started, with the current timeouts; the current one if none is
+    recorded."""
+    return config if started is None else join_config(started, split_config(config)[1])
+
+
+def possible_configs(config: Config, started: Config | None) -> list[Config]:
+    """Return the configurations with which a service may run: as it was started, and as it is configured now."""
+    recorded = with_timeouts_of(config, started)
+    return [recorded] if config in ({}, recorded) else [recorded, config]
+
+
+class ServiceError(HacoreError):
+    """An operation on a service failed, or its state could not be determined. The message is one line, for
+    operators."""
+
+
+class NotInstalledError(ServiceError):
+    """The software that manages the service is not installed on this node."""
+
+
+class DriverUnavailableError(ServiceError):
+    """The plug-in of the service's type cannot be loaded. The service may run all the same, so this proves nothing."""
+
+
+class StartRefusedError(ServiceError):
+    """A check before the start has failed, so no part of the service was started."""
+
+
+class NoSuchServiceError(ServiceError):
+    """No node has what the service's id names, such as a guest."""
+
+
+class MoveFailedError(ServiceError):
+    """A migration has ended without effect: the service is still only on this node."""
+
+
+@contextmanager
+def as_service_error(sid: str) -> Iterator[None]:
+    """Turn an OSError into a :class:`ServiceError` about ``sid``."""
+    try:
+        yield
+    except OSError as error:
+        raise ServiceError(f"{sid}: {error}") from error
 
 
 @dataclass(frozen=True)

@@ -7,8 +7,7 @@ from collections.abc import Collection, Iterable
 from contextlib import AbstractContextManager, nullcontext
 
 from hacore.evidence.observations import Observations
-from hacore.operations.config import Config, Member
-from hacore.operations.driver import ServiceDriver
+from hacore.operations.driver import Config, Member, ServiceDriver
 from hacore.protocol.requests import EmitEvent, Job
 
 

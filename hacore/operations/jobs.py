@@ -9,9 +9,17 @@ from dataclasses import replace
 from hacore.documents.checks import UNHEALTHY
 from hacore.evidence.health import HealthTracker, find_last_to_start
 from hacore.evidence.verdicts import Context, GroupFinding
-from hacore.operations.config import Config, possible_configs, split_config, with_timeouts_of
-from hacore.operations.driver import Lockable
-from hacore.operations.errors import MoveFailedError, NotInstalledError, ServiceError, StartRefusedError
+from hacore.operations.driver import (
+    Config,
+    Lockable,
+    MoveFailedError,
+    NotInstalledError,
+    ServiceError,
+    StartRefusedError,
+    possible_configs,
+    split_config,
+    with_timeouts_of,
+)
 from hacore.operations.host import ServiceHost
 from hacore.operations.service import Service, require_end
 from hacore.protocol.requests import (

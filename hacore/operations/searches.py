@@ -13,9 +13,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
 from hacore.evidence.verdicts import YES, Context, judge
-from hacore.operations.config import Config, Member, possible_configs
-from hacore.operations.driver import ServiceDriver
-from hacore.operations.errors import ServiceError
+from hacore.operations.driver import Config, Member, ServiceDriver, ServiceError, possible_configs
 from hacore.operations.host import ServiceHost
 from hacore.operations.service import Service, collect, require_end
 from hacore.protocol.requests import Job

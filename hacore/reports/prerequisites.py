@@ -11,7 +11,7 @@ from hacore.drivers.services.host import open_service
 from hacore.drivers.stores import Store
 from hacore.linux.background_task import BackgroundTask
 from hacore.linux.clock import now_s
-from hacore.operations.config import Config
+from hacore.operations.driver import Config
 from hacore.reports.report_writer import ReportWriter, make_problem
 
 MIN_PAUSE_S, MAX_PAUSE_S = 15.0, 300.0

@@ -20,7 +20,7 @@ from hacore.linux.clock import boot_id, now_s
 from hacore.linux.file_access import replace_private
 from hacore.linux.shared_call import gather_threads
 from hacore.linux.shared_storage import StorageHistory
-from hacore.operations.kill import find_survivor
+from hacore.operations.service import find_survivor
 from hacore.protocol.requests import Job
 from hacore.reports.report_writer import ReportWriter
 

@@ -13,7 +13,7 @@ from hacore.drivers.services import ServiceError, create_driver
 from hacore.drivers.services.execution import helper_process
 from hacore.drivers.services.execution.operation import OperationThread, raise_if_cancelled
 from hacore.evidence.verdicts import UNKNOWN, judge
-from hacore.operations.config import Member
+from hacore.operations.driver import Member
 from hacore.operations.searches import CopySearch, shows_copy
 from hacore.protocol.requests import FindCopies, Job, Outcome, StopCopy
 from hacore.reports.report_writer import make_problem

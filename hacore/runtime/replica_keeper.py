@@ -9,7 +9,7 @@ from pathlib import Path
 from msgspec import json
 from msgspec.structs import replace
 
-from hacore.daemons import replicas
+from hacore.daemons import replica_runs
 from hacore.daemons.assignments import NodeDuties
 from hacore.documents.node_reports import ReplicaReport, reports_key
 from hacore.drivers.services import NotInstalledError, StartRefusedError
@@ -20,8 +20,7 @@ from hacore.drivers.stores import Store
 from hacore.errors import RefusedError
 from hacore.linux.background_task import BackgroundTask
 from hacore.linux.clock import now_s
-from hacore.operations.config import Member
-from hacore.operations.driver import Replicated
+from hacore.operations.driver import Member, Replicated
 from hacore.protocol.requests import EmitEvent
 from hacore.reports.report_writer import ReportWriter, make_problem
 from hacore.runtime.replicas import run_on_store
@@ -49,11 +48,11 @@ class ReplicaKeeper:
 
     def require_current(self, members: Iterable[Member]) -> None:
         """Raise :class:`StartRefusedError` unless the store confirms now that this node may start these members."""
-        handlers: Handlers = {replicas.AwaitRetry: lambda request: pause(request.duration_s)}
+        handlers: Handlers = {replica_runs.AwaitRetry: lambda request: pause(request.duration_s)}
         for member in members:
             for name in list_replicas(member):
                 try:
-                    run_on_store(replicas.require_current(self._node, name), self._store, handlers)
+                    run_on_store(replica_runs.require_current(self._node, name), self._store, handlers)
                 except RefusedError as refusal:
                     raise StartRefusedError(f"{member.sid}: {refusal}") from None
 
@@ -79,10 +78,10 @@ class ReplicaKeeper:
         try:
             driver, member = self._find_user(name, service)
             handlers: Handlers = {
-                replicas.InspectReplica: lambda _: driver.read_replica(*member),
-                replicas.RepeatClaim: lambda _: driver.repeat_claim(*member),
+                replica_runs.InspectReplica: lambda _: driver.read_replica(*member),
+                replica_runs.RepeatClaim: lambda _: driver.repeat_claim(*member),
             }
-            run = run_on_store(replicas.check(self._node, name), self._store, handlers)
+            run = run_on_store(replica_runs.check(self._node, name), self._store, handlers)
         except NotInstalledError:
             return None
         except Exception as problem:  # one driver must not prevent the checks of others

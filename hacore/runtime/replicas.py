@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 from typing import TypeVar
 
-from hacore.daemons import replicas
+from hacore.daemons import replica_runs
 from hacore.drivers.stores import Store, StoreError
 from hacore.protocol.requests import Read, RequestGenerator, RowFired, Transact, Unavailable
 from hacore.runtime.request_loop import Handlers, run_requests
@@ -15,7 +15,7 @@ A = TypeVar("A")
 
 
 def run_on_store(requests: RequestGenerator[A], store: Store, handlers: Handlers) -> A:
-    """Run a generator of :mod:`hacore.daemons.replicas`. ``handlers`` answer all but the store's requests."""
+    """Run a generator of :mod:`hacore.daemons.replica_runs`. ``handlers`` answer all but the store's requests."""
 
     def call_store(request: Read | Transact) -> object:
         try:
@@ -32,10 +32,10 @@ def claim(store: Store, node: str, name: str, on_wait: Callable[[str], object]) 
     """Make the node's replica the only current one. Raises RefusedError. ``on_wait`` gets each new reason to wait."""
     last_reason = ""
 
-    def wait(request: replicas.AwaitRetry) -> None:
+    def wait(request: replica_runs.AwaitRetry) -> None:
         nonlocal last_reason
         if request.reason != last_reason:
             on_wait(last_reason := request.reason)
         time.sleep(request.duration_s)
 
-    run_on_store(replicas.claim(node, name), store, {replicas.AwaitRetry: wait})
+    run_on_store(replica_runs.claim(node, name), store, {replica_runs.AwaitRetry: wait})

@@ -18,7 +18,7 @@ from hacore.evidence.observations import Observations, PendingStart, Processes, 
 from hacore.evidence.reset import find_reset_reasons, list_declarations
 from hacore.linux.clock import now_s
 from hacore.linux.shared_call import gather_threads
-from hacore.operations.kill import is_kill_complete, kill_instances, kill_service
+from hacore.operations.service import is_kill_complete, kill_instances, kill_service
 from hacore.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Start
 from hacore.runtime.containment import Examiner, ResetRecord
 from hacore.runtime.workers import Workers

@@ -18,7 +18,7 @@ from hacore.drivers.services import ServiceError, describe_service
 from hacore.drivers.services.execution.operation import OperationThread, raise_if_cancelled
 from hacore.drivers.services.host import LocalHost
 from hacore.evidence.health import HealthTracker, find_detection_s
-from hacore.operations.config import Member
+from hacore.operations.driver import Member
 from hacore.operations.jobs import JobOperations
 from hacore.protocol.requests import (
     EXIT_NOTICE,

@@ -7,9 +7,7 @@ from typing import Any
 
 from hacore.drivers.services.host import LocalHost
 from hacore.evidence.verdicts import Context
-from hacore.operations.config import Config
-from hacore.operations.driver import Containment, Starters
-from hacore.operations.errors import ServiceError
+from hacore.operations.driver import Config, Containment, ServiceError, Starters
 from hacore.operations.searches import shows_copy
 from hacore.operations.service import Service
 

@@ -23,7 +23,7 @@ from typing import Any
 import msgspec
 
 from hacore import __version__
-from hacore.protocol.export import digest
+from hacore.protocol.catalog import TABLES, digest
 from hacore.protocol.requests import (
     Accepted,
     CloseHardware,
@@ -45,7 +45,6 @@ from hacore.protocol.requests import (
     Snapshot,
     Unavailable,
 )
-from hacore.protocol.tables import TABLES
 from hacore.protocol.timing import Timing
 
 ANSWER_KINDS = {

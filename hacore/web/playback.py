@@ -15,8 +15,8 @@ from hacore.api.events.index import RecentEvent, StatusTracker, TraceSummary, ma
 from hacore.errors import InvalidInputError
 from hacore.explain.timeline import StateChange, Timeline
 from hacore.explain.wording import Evidence, explain_row
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import Machine
-from hacore.protocol.tables import TABLES
 from hacore.shared_data import find_shared
 from hacore.trace.reader import NODE_DOWN_EVENTS, TimedLine
 from model_check.report.diagrams import Diagrams

@@ -6,8 +6,8 @@ import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import Table
-from hacore.protocol.tables import TABLES
 from model_check.checks.safety import build_checked_model, config_figures, counterexamples
 from model_check.explore import explore
 from model_check.explore.fair_cycles import Lasso, find_lasso

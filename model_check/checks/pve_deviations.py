@@ -7,8 +7,8 @@ import time
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import Row
-from hacore.protocol.tables import TABLES
 from model_check.checks.liveness import find_stalled_run, lasso_counterexample
 from model_check.checks.safety import counterexamples, find_violation
 from model_check.explore import explore

@@ -13,9 +13,8 @@ from multiprocessing import Pipe
 from pathlib import Path
 from typing import NamedTuple
 
-from hacore.protocol.export import export
+from hacore.protocol.catalog import TABLES, declared_names, export
 from hacore.protocol.table import Table
-from hacore.protocol.tables import TABLES, declared_names
 from model_check.background import background_pool
 from model_check.cache import INPUT_DIRS, ResultCache, digest, digest_program
 from model_check.checks.liveness import (

@@ -6,9 +6,9 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.properties import NO_DEADLOCK, NO_OUTDATED_PROMOTION, NO_SPLIT_BRAIN
 from hacore.protocol.table import Table
-from hacore.protocol.tables import TABLES
 from model_check.explore import Exploration, Progress, explore
 from model_check.language.ground import GroundModel
 from model_check.language.model import Expr, Model

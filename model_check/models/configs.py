@@ -9,8 +9,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-from hacore.protocol import crm, lrm, worker
 from hacore.protocol.table import Fact
+from hacore.protocol.tables import crm_table, lrm_table, worker_table
 
 EVENTS = {
     "crash": "a node loses power at any moment, and boots again",
@@ -47,11 +47,14 @@ EVENTS = {
 """Possible events. Daemons take steps in every configuration, and may pause between any two for any time."""
 
 EVENT_BY_FACT = {
-    lrm.RESUME_DUE: "lrm_dies",
-    lrm.RESET_NEEDED: "pending_writes",
-    lrm.KILL_DUE: "time_passes",
-    **dict.fromkeys((lrm.STOP_DUE, lrm.STOPS_DONE), "shutdown"),
-    **dict.fromkeys((lrm.PEERS_KNOWN, lrm.PEERS_AGREED, lrm.UPKEEP_READY, crm.LEASE_REQUESTED), "lease_extension"),
+    lrm_table.RESUME_DUE: "lrm_dies",
+    lrm_table.RESET_NEEDED: "pending_writes",
+    lrm_table.KILL_DUE: "time_passes",
+    **dict.fromkeys((lrm_table.STOP_DUE, lrm_table.STOPS_DONE), "shutdown"),
+    **dict.fromkeys(
+        (lrm_table.PEERS_KNOWN, lrm_table.PEERS_AGREED, lrm_table.UPKEEP_READY, crm_table.LEASE_REQUESTED),
+        "lease_extension",
+    ),
 }
 """Facts that hold only in configurations with an event. Elsewhere, states that only test them are passed at once."""
 
@@ -324,7 +327,7 @@ DEFAULT_CONFIGS = (
         nodes=1,
         generations=1,
         services_running=True,
-        new_rows=tuple(row.id for row in lrm.UNGUARDED_SHUTDOWN_ROWS),
+        new_rows=tuple(row.id for row in lrm_table.UNGUARDED_SHUTDOWN_ROWS),
     ),
     _config(
         "stops",
@@ -418,7 +421,7 @@ DEFAULT_CONFIGS = (
             "worker.starting.undo",
             *(
                 row.id
-                for row in worker.WORKER.rows
+                for row in worker_table.WORKER.rows
                 if row.state in {"repairing", "cleaning", "undoing"} and row.target != "sending"
             ),
         ),
@@ -431,7 +434,7 @@ DEFAULT_CONFIGS = (
         services_running=True,
         new_rows=(
             "worker.begin.pinned",
-            *(row.id for row in worker.WORKER.rows if row.state == "sending" or row.target == "sending"),
+            *(row.id for row in worker_table.WORKER.rows if row.state == "sending" or row.target == "sending"),
             *(f"worker.{row}" for row in ("begin.unlock", "begin.busy", "starting.busy", "stopping.busy")),
         ),
     ),

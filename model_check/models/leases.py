@@ -13,24 +13,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from hacore.protocol import crm
-from model_check.language.model import (
-    BOOL,
-    TIMER_OFF,
-    Context,
-    Expr,
-    Field,
-    Model,
-    Ref,
-    Timer,
-    every,
-    has_passed,
-    ite,
-)
+from hacore.protocol.tables import crm_table
+from model_check.language.model import BOOL, TIMER_OFF, Context, Expr, Field, Model, Ref, Timer, every, has_passed, ite
 from model_check.models.configs import ModelConfig
 from model_check.models.fields import Dimensions
 
-ANSWERING_STATES = tuple(row.state for row in crm.CRM.rows if crm.AGREE in row.do)
+ANSWERING_STATES = tuple(row.state for row in crm_table.CRM.rows if crm_table.AGREE in row.do)
 """The states in which a CRM collects requests."""
 
 

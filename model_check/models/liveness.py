@@ -15,8 +15,9 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 
-from hacore.protocol import crm, disarm, lrm, properties, service
+from hacore.protocol import properties
 from hacore.protocol.table import ALWAYS, Fact, Row, Table
+from hacore.protocol.tables import crm_table, disarm_table, lrm_table, service_table
 from model_check.explore.fair_cycles import Fairness
 from model_check.language.ground import GroundModel
 from model_check.language.model import TRUE, Context, Expr, every, some
@@ -27,18 +28,18 @@ from model_check.models.properties import Formula
 
 OPERATOR_CHOICES = frozenset[Fact](
     {
-        service.STOP_REQUESTED,
-        service.MIGRATE_REQUESTED,
-        service.RELOCATE_REQUESTED,
-        service.REBALANCE,
-        service.BETTER_NODE_FOUND,
-        service.CONFIGURED_ELSEWHERE,
-        disarm.DISARM_COMMAND,
-        disarm.ARM_COMMAND,
+        service_table.STOP_REQUESTED,
+        service_table.MIGRATE_REQUESTED,
+        service_table.RELOCATE_REQUESTED,
+        service_table.REBALANCE,
+        service_table.BETTER_NODE_FOUND,
+        service_table.CONFIGURED_ELSEWHERE,
+        disarm_table.DISARM_COMMAND,
+        disarm_table.ARM_COMMAND,
     }
 )
 """Facts that depend on operators or on placement: rows that need them may never fire."""
-UNMODELLED_FACTS = frozenset[Fact]({crm.ELIGIBLE, crm.CHANGES_NEEDED, crm.FENCE_LOCK_DUE})
+UNMODELLED_FACTS = frozenset[Fact]({crm_table.ELIGIBLE, crm_table.CHANGES_NEEDED, crm_table.FENCE_LOCK_DUE})
 """Facts whose value the model does not determine. Rows that need one are subject to strong fairness."""
 
 FairnessGroups = Callable[[GroundModel, Mapping[str, Table]], Iterator[Fairness]]
@@ -95,7 +96,7 @@ def _daemon_fairness(table: str, key: str, number: int, *_: object) -> Iterator[
 
 def _round_fairness(n: int, _: object, tables: Mapping[str, Table]) -> Iterator[Fairness]:
     for rows in tables["lrm"].by_state.values():
-        late_row = next((at for at, row in enumerate(rows) if lrm.ROUND_LATE in row.guard.facts()), len(rows))
+        late_row = next((at for at, row in enumerate(rows) if lrm_table.ROUND_LATE in row.guard.facts()), len(rows))
         for row in rows[late_row + 1 :]:
             if row.guard is not ALWAYS:
                 yield Fairness(f"{row.id} {n}", partial(is_row_step, name=row.id, key="n", number=n), strong=True)

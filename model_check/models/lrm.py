@@ -4,22 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from hacore.protocol import lrm as protocol
-from hacore.protocol.shared_names import GRANTED, MAINTENANCE_REQUESTED, RESTART_REQUESTED, SHUTDOWN_REQUESTED
 from hacore.protocol.table import Action, Fact
-from model_check.language.model import (
-    FALSE,
-    TIMER_OFF,
-    TRUE,
-    Context,
-    Domain,
-    Expr,
-    any_of,
-    every,
-    is_ahead,
-    ite,
-    some,
-)
+from hacore.protocol.tables import GRANTED, MAINTENANCE_REQUESTED, RESTART_REQUESTED, SHUTDOWN_REQUESTED
+from hacore.protocol.tables import lrm_table as protocol
+from model_check.language.model import FALSE, TIMER_OFF, TRUE, Context, Domain, Expr, any_of, every, is_ahead, ite, some
 from model_check.models.configs import ModelConfig
 from model_check.models.fault_episodes import FaultEpisodes
 from model_check.models.fields import RELEASE_MODES, Dimensions

@@ -11,18 +11,22 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from itertools import filterfalse
 
-from hacore.protocol import disarm, node, service
-from hacore.protocol.shared_names import FENCED, MAINTENANCE_REQUESTED
 from hacore.protocol.table import Action, Fact, Row, Table
+from hacore.protocol.tables import FENCED, MAINTENANCE_REQUESTED, disarm_table, node_table, service_table
 from model_check.language.model import FALSE, TRUE, Context, Domain, Expr, every, ite, some
 from model_check.models.configs import ModelConfig
 from model_check.models.fault_episodes import FaultEpisodes
 from model_check.models.fields import OUTCOMES, RELEASE_MODES, Dimensions, service_in_fence
 from model_check.models.rows import UNKNOWN, Effect, TableSemantics, Truth, row_conditions, state_expr
 
-PLACEMENT_ACTIONS = (service.SET_TARGET, service.TAKE_COMMAND, service.ASSIGN_FOUND_NODE, service.ADOPT_CONFIGURED_NODE)
+PLACEMENT_ACTIONS = (
+    service_table.SET_TARGET,
+    service_table.TAKE_COMMAND,
+    service_table.ASSIGN_FOUND_NODE,
+    service_table.ADOPT_CONFIGURED_NODE,
+)
 """Actions that need a node chosen by placement or by a command to move."""
-MOVED_WITHOUT_HACORE = frozenset({service.HELD_ELSEWHERE, service.FOLLOWED})
+MOVED_WITHOUT_HACORE = frozenset({service_table.HELD_ELSEWHERE, service_table.FOLLOWED})
 """Facts that never hold, because the model assumes that only hacore moves services."""
 
 
@@ -65,55 +69,55 @@ class MasterPlans:
 
         dims = self.dims
         return {
-            service.WANT_STARTED: lambda c, s: c.requested_state[s] == "started",
-            service.WANT_DISABLED: lambda c, s: c.requested_state[s] == "disabled",
-            service.SUCCEEDED: answered("success"),
-            service.START_FAILED: answered("failed", "wrong_node"),
-            service.WRONG_NODE: answered("wrong_node"),
-            service.FOUND_DOWN: answered("down"),
-            service.UNDETERMINED: answered("unknown"),
+            service_table.WANT_STARTED: lambda c, s: c.requested_state[s] == "started",
+            service_table.WANT_DISABLED: lambda c, s: c.requested_state[s] == "disabled",
+            service_table.SUCCEEDED: answered("success"),
+            service_table.START_FAILED: answered("failed", "wrong_node"),
+            service_table.WRONG_NODE: answered("wrong_node"),
+            service_table.FOUND_DOWN: answered("down"),
+            service_table.UNDETERMINED: answered("unknown"),
             # The model has no services that run on other nodes unmanaged, so these facts may have any value.
-            service.RUNS_NOWHERE_ELSE: lambda c, s: UNKNOWN,
-            service.FOUND_ELSEWHERE: lambda c, s: UNKNOWN,
-            service.CHANGE_HELD_BACK: lambda c, s: UNKNOWN,
-            service.STOP_FAILED: answered("stuck"),
-            service.CLEANUP_FAILED: self._if_allowed("stop_fails"),
-            service.FENCE_IF_STUCK: self._if_allowed("stop_fails"),
-            service.ANSWERED: answered(*OUTCOMES),
-            service.START_RECORDED: lambda c, s: UNKNOWN,
-            service.NODE_ONLINE: lambda c, s: self.episodes.seen_online(c, c.node_of[s]),
-            service.NODE_LOST: lambda c, s: self.episodes.presumed_lost(c, c.node_of[s]),
-            service.NODE_OVERDUE: lambda c, s: self.episodes.presumed_lost(c, c.node_of[s]),
-            service.NODE_OFF: lambda c, s: some(dims.manager, lambda m: verified_off(c, m, c.node_of[s])),
-            service.IN_MAINTENANCE: lambda c, s: c.node_state[c.node_of[s]] == "maintenance",
-            service.LRM_RESTARTING: lambda c, s: mode(c, s, "restart"),
-            service.LRM_ACTIVE: lambda c, s: mode(c, s, "active"),
-            service.NEW_RELEASE_REQUESTED: requests_release_again,
-            service.DISARMING: lambda c, s: c.disarm.isin("disarming", "disarmed"),
-            service.REBALANCE: self._if_allowed("move"),
-            service.BETTER_NODE_FOUND: self._if_allowed("move"),
-            service.MOVE_PAUSED: self._if_allowed("stop_fails"),
-            service.LIVE_MIGRATABLE: lambda c, s: TRUE if self.config.has("live_migration") else FALSE,
-            service.STOP_REQUESTED: self._if_allowed("stop"),
-            service.MIGRATE_REQUESTED: self._if_allowed("move"),
-            service.RELOCATE_REQUESTED: self._if_allowed("move"),
-            service.CONFIGURED_ELSEWHERE: self._if_allowed("move"),
+            service_table.RUNS_NOWHERE_ELSE: lambda c, s: UNKNOWN,
+            service_table.FOUND_ELSEWHERE: lambda c, s: UNKNOWN,
+            service_table.CHANGE_HELD_BACK: lambda c, s: UNKNOWN,
+            service_table.STOP_FAILED: answered("stuck"),
+            service_table.CLEANUP_FAILED: self._if_allowed("stop_fails"),
+            service_table.FENCE_IF_STUCK: self._if_allowed("stop_fails"),
+            service_table.ANSWERED: answered(*OUTCOMES),
+            service_table.START_RECORDED: lambda c, s: UNKNOWN,
+            service_table.NODE_ONLINE: lambda c, s: self.episodes.seen_online(c, c.node_of[s]),
+            service_table.NODE_LOST: lambda c, s: self.episodes.presumed_lost(c, c.node_of[s]),
+            service_table.NODE_OVERDUE: lambda c, s: self.episodes.presumed_lost(c, c.node_of[s]),
+            service_table.NODE_OFF: lambda c, s: some(dims.manager, lambda m: verified_off(c, m, c.node_of[s])),
+            service_table.IN_MAINTENANCE: lambda c, s: c.node_state[c.node_of[s]] == "maintenance",
+            service_table.LRM_RESTARTING: lambda c, s: mode(c, s, "restart"),
+            service_table.LRM_ACTIVE: lambda c, s: mode(c, s, "active"),
+            service_table.NEW_RELEASE_REQUESTED: requests_release_again,
+            service_table.DISARMING: lambda c, s: c.disarm.isin("disarming", "disarmed"),
+            service_table.REBALANCE: self._if_allowed("move"),
+            service_table.BETTER_NODE_FOUND: self._if_allowed("move"),
+            service_table.MOVE_PAUSED: self._if_allowed("stop_fails"),
+            service_table.LIVE_MIGRATABLE: lambda c, s: TRUE if self.config.has("live_migration") else FALSE,
+            service_table.STOP_REQUESTED: self._if_allowed("stop"),
+            service_table.MIGRATE_REQUESTED: self._if_allowed("move"),
+            service_table.RELOCATE_REQUESTED: self._if_allowed("move"),
+            service_table.CONFIGURED_ELSEWHERE: self._if_allowed("move"),
             FENCED: lambda c, s: c.lock[c.node_of[s]] == "fencing",
-            service.MAY_RUN_AT_TARGET: lambda c, s: ~c.target[s].is_none(),
-            service.NODE_FOUND: lambda c, s: UNKNOWN,
-            service.LACKS_ROOM: self._if_allowed("move"),
-            service.BLOCKED_REPORTED: lambda c, s: UNKNOWN,
-            service.STOP_TRIED: lambda c, s: UNKNOWN,
+            service_table.MAY_RUN_AT_TARGET: lambda c, s: ~c.target[s].is_none(),
+            service_table.NODE_FOUND: lambda c, s: UNKNOWN,
+            service_table.LACKS_ROOM: self._if_allowed("move"),
+            service_table.BLOCKED_REPORTED: lambda c, s: UNKNOWN,
+            service_table.STOP_TRIED: lambda c, s: UNKNOWN,
         }
 
     def _node_facts(self) -> dict[Fact, Callable[..., Truth]]:
         return {
-            node.ONLINE: self.episodes.seen_online,
-            node.MEMBER: lambda c, n: TRUE,
-            node.ABSENCE_TIMEOUT: lambda c, n: FALSE,
-            node.LRM_MAINTENANCE: lambda c, n: c.mode[n] == "maintenance",
+            node_table.ONLINE: self.episodes.seen_online,
+            node_table.MEMBER: lambda c, n: TRUE,
+            node_table.ABSENCE_TIMEOUT: lambda c, n: FALSE,
+            node_table.LRM_MAINTENANCE: lambda c, n: c.mode[n] == "maintenance",
             MAINTENANCE_REQUESTED: lambda c, n: c.maintenance_requested[n],
-            node.SERVICES_IN_FENCE: lambda c, n: service_in_fence(c, self.dims, n),
+            node_table.SERVICES_IN_FENCE: lambda c, n: service_in_fence(c, self.dims, n),
             FENCED: lambda c, n: c.lock[n] == "fencing",
         }
 
@@ -122,13 +126,13 @@ class MasterPlans:
             return some(self.dims.service, lambda s: c.state[s].isin("fence", "recovery", "migrate", "relocate"))
 
         return {
-            disarm.DISARM_COMMAND: self._if_allowed("disarm"),
-            disarm.ARM_COMMAND: self._if_allowed("disarm"),
-            disarm.MOVE_OR_RECOVERY_PENDING: is_pending,
-            disarm.ALL_RELEASED: lambda c: every(
+            disarm_table.DISARM_COMMAND: self._if_allowed("disarm"),
+            disarm_table.ARM_COMMAND: self._if_allowed("disarm"),
+            disarm_table.MOVE_OR_RECOVERY_PENDING: is_pending,
+            disarm_table.ALL_RELEASED: lambda c: every(
                 self.dims.node, lambda n: (c.mode[n] == "disarm") & (c.lock[n] == "free")
             ),
-            disarm.SERVICES_MAY_HAVE_MOVED: lambda c: FALSE,
+            disarm_table.SERVICES_MAY_HAVE_MOVED: lambda c: FALSE,
         }
 
     # ---------------------------------------------------------------------------------------------------- planning
@@ -161,15 +165,15 @@ class MasterPlans:
         if "d" in given:
             c.when(self._is_valid_destination(c, row, given))
             c.plan_destination[m] = given["d"]
-        if service.ACKNOWLEDGE in row.do:
+        if service_table.ACKNOWLEDGE in row.do:
             c.read_generation[m] = c.generation[c.node_of[given["s"]]]
-        if node.FREE_LOCK in row.do:
+        if node_table.FREE_LOCK in row.do:
             c.when(~service_in_fence(c, self.dims, given["n"]))
 
     def _is_valid_destination(self, c: Context, row: Row, given: Mapping[str, Expr]) -> Expr:
-        if service.ASSIGN_FOUND_NODE in row.do:
+        if service_table.ASSIGN_FOUND_NODE in row.do:
             return c.node_state[given["d"]] == "online"
-        if service.ADOPT_CONFIGURED_NODE in row.do:
+        if service_table.ADOPT_CONFIGURED_NODE in row.do:
             return TRUE
         return (c.node_state[given["d"]] == "online") & ~(c.node_of[given["s"]] == given["d"])
 
@@ -188,7 +192,7 @@ class MasterPlans:
                 self._write_service(c, row, c.plan_service[m], m)
             elif table == "node":
                 c.node_state[c.plan_node[m]] = row.target
-                if node.FREE_LOCK in row.do:
+                if node_table.FREE_LOCK in row.do:
                     self._free_lock(c, m)
             else:
                 c.disarm = row.target
@@ -198,24 +202,27 @@ class MasterPlans:
     def _write_service(self, c: Context, row: Row, s: Expr, m: Expr) -> None:
         changes_state = row.target != row.state
         c.state[s] = row.target
-        if changes_state or service.NEW_REQUEST_ID in row.do:
+        if changes_state or service_table.NEW_REQUEST_ID in row.do:
             self._renew_request_id(c, s)
-        if service.ACKNOWLEDGE in row.do:
+        if service_table.ACKNOWLEDGE in row.do:
             c.acknowledged[s] = c.read_generation[m]
         elif changes_state:
             c.acknowledged[s] = 0
         self._write_place(c, row, s, m)
-        if service.WANT_STOP in row.do:
+        if service_table.WANT_STOP in row.do:
             c.requested_state[s] = "stopped"
 
     def _write_place(self, c: Context, row: Row, s: Expr, m: Expr) -> None:
-        if needs_placement(row) and not set(row.do) & {service.ASSIGN_FOUND_NODE, service.ADOPT_CONFIGURED_NODE}:
+        if needs_placement(row) and not set(row.do) & {
+            service_table.ASSIGN_FOUND_NODE,
+            service_table.ADOPT_CONFIGURED_NODE,
+        }:
             c.target[s] = c.plan_destination[m]
-        elif row.target != row.state and service.KEEP_TARGET not in row.do:
+        elif row.target != row.state and service_table.KEEP_TARGET not in row.do:
             c.target[s] = None
-        if service.ASSIGN_TARGET_NODE in row.do:
+        if service_table.ASSIGN_TARGET_NODE in row.do:
             c.node_of[s] = ite(c.target[s].is_none(), c.node_of[s], c.target[s])
-        if service.ASSIGN_FOUND_NODE in row.do or service.ADOPT_CONFIGURED_NODE in row.do:
+        if service_table.ASSIGN_FOUND_NODE in row.do or service_table.ADOPT_CONFIGURED_NODE in row.do:
             c.node_of[s] = c.plan_destination[m]
 
     def _renew_request_id(self, c: Context, s: Expr) -> None:
@@ -250,7 +257,7 @@ def _always_answered(*_: object, **__: object) -> tuple[Expr, Expr]:
 
 def needs_placement(row: Row) -> bool:
     """Whether this row needs a node chosen by placement or by a command to move."""
-    return bool(set(row.do) & set(PLACEMENT_ACTIONS)) and service.WANT_STOP not in row.do
+    return bool(set(row.do) & set(PLACEMENT_ACTIONS)) and service_table.WANT_STOP not in row.do
 
 
 def changes_record(row: Row) -> bool:
@@ -260,16 +267,16 @@ def changes_record(row: Row) -> bool:
 
 WRITING_ACTIONS = frozenset[Action](
     {
-        service.SET_TARGET,
-        service.ASSIGN_TARGET_NODE,
-        service.ASSIGN_FOUND_NODE,
-        service.ADOPT_CONFIGURED_NODE,
-        service.NEW_REQUEST_ID,
-        service.ACKNOWLEDGE,
-        service.WANT_STOP,
-        node.FREE_LOCK,
-        disarm.SET_REQUEST,
-        disarm.DROP_REQUEST,
+        service_table.SET_TARGET,
+        service_table.ASSIGN_TARGET_NODE,
+        service_table.ASSIGN_FOUND_NODE,
+        service_table.ADOPT_CONFIGURED_NODE,
+        service_table.NEW_REQUEST_ID,
+        service_table.ACKNOWLEDGE,
+        service_table.WANT_STOP,
+        node_table.FREE_LOCK,
+        disarm_table.SET_REQUEST,
+        disarm_table.DROP_REQUEST,
     }
 )
 """Actions that change a record even if its state stays the same."""

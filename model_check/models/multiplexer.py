@@ -20,10 +20,10 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from hacore.protocol import properties, timing
-from hacore.protocol import watchdog as protocol
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.properties import PropertyDeclaration
 from hacore.protocol.table import Action, Fact, Row, Table
-from hacore.protocol.tables import TABLES
+from hacore.protocol.tables import watchdog_table as protocol
 from model_check.language.model import (
     BOOL,
     FALSE,

@@ -18,10 +18,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from hacore.protocol import replica as protocol
 from hacore.protocol.properties import NO_OUTDATED_PROMOTION, NO_SPLIT_BRAIN
-from hacore.protocol.shared_names import GRANTED
 from hacore.protocol.table import Table
+from hacore.protocol.tables import GRANTED
+from hacore.protocol.tables import replica_table as protocol
 from model_check.language.model import (
     BOOL,
     TRUE,

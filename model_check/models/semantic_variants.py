@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
-from hacore.protocol import crm, lrm
+from hacore.protocol.tables import crm_table, lrm_table
 from model_check.language.model import (
     BOOL,
     TRUE,
@@ -61,7 +61,7 @@ def deadline_from_keepalive(model: Model, dims: Dimensions) -> None:
     def keep_alive(c: Context, n: Expr) -> None:
         c.reset_at[n] = postpone(now_plus(dims.watchdog), dims.reset)
 
-    rows = {row.id: keep_alive for row in lrm.LRM.rows if lrm.KEEP_ALIVE in row.do}
+    rows = {row.id: keep_alive for row in lrm_table.LRM.rows if lrm_table.KEEP_ALIVE in row.do}
     forget_guards(model, rows, "next_deadline")
     add_effects(model, rows)
 
@@ -107,7 +107,9 @@ def trust_agent_report(model: Model, dims: Dimensions) -> None:
 
 def take_lock_unmarked(model: Model, _: Dimensions) -> None:
     """Let a master take a node's lock without having marked the node."""
-    forget_guards(model, {row.id: row for row in crm.CRM.rows if crm.CHOOSE_NODE_TO_FENCE in row.do}, "node_state")
+    forget_guards(
+        model, {row.id: row for row in crm_table.CRM.rows if crm_table.CHOOSE_NODE_TO_FENCE in row.do}, "node_state"
+    )
 
 
 def ignore_missing_agreements(model: Model, _: Dimensions) -> None:
@@ -173,7 +175,7 @@ def add_master_watchdog(model: Model, dims: Dimensions) -> None:
         model,
         {
             row.id: check_watchdog
-            for row in crm.CRM.rows
+            for row in crm_table.CRM.rows
             if row.state.startswith("master") and row.id != "crm.master.write"
         },
     )

@@ -14,10 +14,9 @@ from dataclasses import dataclass, field, replace
 
 from hacore.lab.pve.substitution import RowReplacements, apply_substitutions, without_store_checks
 from hacore.lab.pve.tables import SUBSTITUTIONS_BY_NAME
-from hacore.protocol import crm, lrm, service
-from hacore.protocol.shared_names import FENCED, RESTART_REQUESTED
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import ALWAYS, Row, State, Table
-from hacore.protocol.tables import TABLES
+from hacore.protocol.tables import FENCED, RESTART_REQUESTED, crm_table, lrm_table, service_table
 from model_check.language.model import Model
 from model_check.language.script import Script
 from model_check.models import build_cluster_model
@@ -76,7 +75,7 @@ class WeakenedProtocol:
 
 # ------------------------------------------------------------------------------------------------------ substitutions
 
-LRM, CRM, SERVICE = lrm.LRM, crm.CRM, service.SERVICE
+LRM, CRM, SERVICE = lrm_table.LRM, crm_table.CRM, service_table.SERVICE
 
 
 def substitute_rows(table: Table, rows: RowReplacements, *states: State) -> dict[str, Table]:
@@ -97,10 +96,10 @@ LOCK_FIRST = pve_tables("lock before watchdog")
 NO_RECHECK = substitute_rows(
     LRM,
     {
-        "lrm.wait.needed": replace(LRM.by_id["lrm.wait.needed"], do=(lrm.CHOOSE_JOB,)),
+        "lrm.wait.needed": replace(LRM.by_id["lrm.wait.needed"], do=(lrm_table.CHOOSE_JOB,)),
         "lrm.wait.granted": (
             replace(LRM.by_id["lrm.wait.granted"], target="wait.fed"),
-            Row("lrm.wait.guarded", "wait.fed", lrm.ACCEPTED, "active.spawning"),
+            Row("lrm.wait.guarded", "wait.fed", lrm_table.ACCEPTED, "active.spawning"),
             Row("lrm.wait.too_late", "wait.fed", ALWAYS, "lost.round_done"),
         ),
     },
@@ -113,9 +112,9 @@ EARLY_ACTIVE = substitute_rows(
             Row(
                 "lrm.wait.set_mode_active",
                 "wait_for_agent_lock",
-                lrm.FROZEN_SERVICES & ~lrm.MODE_ACTIVE,
+                lrm_table.FROZEN_SERVICES & ~lrm_table.MODE_ACTIVE,
                 "wait.publishing",
-                do=(lrm.SET_MODE_ACTIVE,),
+                do=(lrm_table.SET_MODE_ACTIVE,),
             ),
             LRM.by_id["lrm.wait.needed"],
         )
@@ -125,31 +124,32 @@ ANY_FREEZE = substitute_rows(
     LRM,
     {
         "lrm.active.exit_frozen": LRM.copy_row(
-            "lrm.active.exit_frozen", guard=RESTART_REQUESTED & ~lrm.ACTIVE_SERVICES & ~lrm.WORKER_RUNNING
+            "lrm.active.exit_frozen", guard=RESTART_REQUESTED & ~lrm_table.ACTIVE_SERVICES & ~lrm_table.WORKER_RUNNING
         )
     },
 )
 MARK_IN_MEMORY = {
     **substitute_rows(
         SERVICE,
-        {"service.started.lost": Row("service.started.lost", "started", service.NODE_LOST & FENCED, "recovery")},
+        {"service.started.lost": Row("service.started.lost", "started", service_table.NODE_LOST & FENCED, "recovery")},
     ),
     **substitute_rows(
         LRM,
         without_store_checks(
-            LRM, {"lrm.wait.take_lock": (lrm.LOCK_AVAILABLE,), "lrm.lost.take_lock": (lrm.LOCK_AVAILABLE,)}
+            LRM, {"lrm.wait.take_lock": (lrm_table.LOCK_AVAILABLE,), "lrm.lost.take_lock": (lrm_table.LOCK_AVAILABLE,)}
         ),
     ),
     **substitute_rows(
         CRM,
         without_store_checks(
-            CRM, {"crm.master.write": (crm.BASIS_CURRENT,), "crm.master.take_agent_lock": (crm.MARK_WRITTEN,)}
+            CRM,
+            {"crm.master.write": (crm_table.BASIS_CURRENT,), "crm.master.take_agent_lock": (crm_table.MARK_WRITTEN,)},
         ),
     ),
 }
 BLIND_RELEASE = pve_tables("unconditional release")
 ANY_POWER_OFF = substitute_rows(
-    CRM, without_store_checks(CRM, {"crm.master.take_powered_off_lock": (crm.LOCK_UNTOUCHED,)})
+    CRM, without_store_checks(CRM, {"crm.master.take_powered_off_lock": (crm_table.LOCK_UNTOUCHED,)})
 )
 NO_TOKEN = pve_tables("no fencing token")
 

@@ -7,10 +7,9 @@ from dataclasses import dataclass, replace
 from functools import cache, reduce
 from operator import and_
 
-from hacore.protocol.export import flatten
-from hacore.protocol.service import ASSIGN_HOLDER
+from hacore.protocol.catalog import TABLES, flatten
 from hacore.protocol.table import ALWAYS, And, Guard, Row, Table, TableError
-from hacore.protocol.tables import TABLES
+from hacore.protocol.tables.service_table import ASSIGN_HOLDER
 from model_check.models import MODELLED_TABLES
 
 NEVER = ~ALWAYS

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from hacore.protocol import service
 from hacore.protocol.table import ALWAYS, Row, Table
+from hacore.protocol.tables import service_table
 
 NODE_CHANGING_ACTIONS = frozenset(
-    {service.ASSIGN_TARGET_NODE, service.ASSIGN_FOUND_NODE, service.ADOPT_CONFIGURED_NODE}
+    {service_table.ASSIGN_TARGET_NODE, service_table.ASSIGN_FOUND_NODE, service_table.ADOPT_CONFIGURED_NODE}
 )
 """Actions that put a record on another node. Facts about its node then refer to the new one."""
 

@@ -16,8 +16,8 @@ from typing import Any
 from hacore.lab.pve.substitution import Substitution, apply_substitutions
 from hacore.lab.pve.tables import SUBSTITUTIONS_BY_NAME
 from hacore.protocol import properties
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import Table
-from hacore.protocol.tables import TABLES
 from model_check.language.model import Context, Expr
 from model_check.language.script import Script
 from model_check.models.configs import ModelConfig

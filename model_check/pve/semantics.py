@@ -7,9 +7,9 @@ from dataclasses import replace
 from functools import partial
 
 from hacore.lab.pve import names
-from hacore.protocol import lrm
-from hacore.protocol.service import NEW_REQUEST_ID
 from hacore.protocol.table import Action, Fact, Table
+from hacore.protocol.tables import lrm_table
+from hacore.protocol.tables.service_table import NEW_REQUEST_ID
 from model_check.language.model import TRUE, Context, Expr, every, some
 from model_check.models import build_cluster_model
 from model_check.models.lrm import INACTIVE_STATES, LrmSemantics, involves_node
@@ -34,12 +34,12 @@ class PveLrmSemantics(LrmSemantics):
                 self.dims.service, lambda s: involves_node(c, n, s) & ~c.state[s].isin(*INACTIVE_STATES, "error")
             ),
             names.DISARM_WANTED: lambda c, n: c.disarm != "armed",
-            names.ANY_JOB_READY: self._unguarded().facts()[lrm.JOB_READY],
-            names.STOP_UNTRIED: own[lrm.STOP_READY],
+            names.ANY_JOB_READY: self._unguarded().facts()[lrm_table.JOB_READY],
+            names.STOP_UNTRIED: own[lrm_table.STOP_READY],
         }
 
     def _choices(self) -> dict[Action, Choice]:
-        return super()._choices() | {names.CHOOSE_ANY_JOB: self._unguarded()._choices()[lrm.CHOOSE_JOB]}
+        return super()._choices() | {names.CHOOSE_ANY_JOB: self._unguarded()._choices()[lrm_table.CHOOSE_JOB]}
 
     def _unguarded(self) -> LrmSemantics:
         return _UnguardedTargets(self.dims, self.config, self.episodes)

@@ -8,8 +8,8 @@ from importlib.resources import files
 from jinja2 import Environment, PackageLoader, StrictUndefined
 
 from hacore.errors import HacoreError
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import Table
-from hacore.protocol.tables import TABLES
 from model_check.report import formats
 from model_check.report.diagrams import Diagrams
 from model_check.report.outcome import Check, worst_verdict

@@ -10,9 +10,10 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
-from hacore.protocol import properties, service
+from hacore.protocol import properties
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import Fact, Row, Table
-from hacore.protocol.tables import TABLES
+from hacore.protocol.tables import service_table
 from model_check.language.ground import GroundModel
 from model_check.language.model import Field
 from model_check.language.state_encoding import Instance
@@ -204,7 +205,7 @@ def _describe_decision(row: Row, binding: Mapping[str, int]) -> str:
 
 def _describe_false_suspicion(row: Row, binding: Mapping[str, int], state: Mapping[str, str]) -> Iterator[str]:
     node = state.get(f"node_of[{binding.get('s')}]", "0")
-    if row.target == "fence" and row.guard == service.NODE_LOST and state.get(f"armed[{node}]") == "True":
+    if row.target == "fence" and row.guard == service_table.NODE_LOST and state.get(f"armed[{node}]") == "True":
         yield f"Node {node} is alive, but its heartbeat is late, so the master considers it lost."
 
 

@@ -14,8 +14,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import Row, Table
-from hacore.protocol.tables import TABLES
 
 WIDTH = 80
 HEADER = """\

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hacore.lab.trace_check.refinement import find_services, to_spec_trace
-from hacore.protocol.tables import TABLES
+from hacore.protocol.catalog import TABLES
 from hacore.trace.reader import merge_traces, read_traces
 from model_check.tla.spec import run_spec
 

@@ -14,10 +14,9 @@ import pytest
 from click.testing import CliRunner
 
 from hacore.cli import main
-from hacore.protocol import copy, lrm
-from hacore.protocol.export import export
+from hacore.protocol.catalog import TABLES, export
 from hacore.protocol.table import Table
-from hacore.protocol.tables import TABLES
+from hacore.protocol.tables import copy_table, lrm_table
 from model_check.cache import INPUT_DIRS, RESULTS_VARIABLE, ResultCache, digest_program
 from model_check.checks import runner
 from model_check.checks.runner import CheckRun, Level, TableSource, digest_inputs
@@ -58,7 +57,7 @@ def test_second_run_is_cached_and_says_so() -> None:
 
 @pytest.mark.usefixtures("small_lint")
 def test_changed_file_of_tables_is_checked_again_and_its_failure_is_not_cached(tmp_path: Path) -> None:
-    file, exported = tmp_path / "mine.json", json.loads(json.dumps(export(copy.COPY)))
+    file, exported = tmp_path / "mine.json", json.loads(json.dumps(export(copy_table.COPY)))
     file.write_text(json.dumps({"copy": exported}))
     assert [run_lint("--tables", file) for _ in range(2)] == [(0, False), (0, True)]
     exported["rows"].insert(1, {**exported["rows"][0], "id": "copy.shadowed"})
@@ -113,7 +112,7 @@ def test_hash_of_a_program_follows_its_content_and_not_its_place(tmp_path: Path)
 
 
 def change_row(**changes: Any) -> Mapping[str, Table]:
-    return substitute_rows(lrm.LRM, {ROW: replace(lrm.LRM.by_id[ROW], **changes)})
+    return substitute_rows(lrm_table.LRM, {ROW: replace(lrm_table.LRM.by_id[ROW], **changes)})
 
 
 def prove(prover: Prover) -> list[Obligation]:
@@ -134,7 +133,7 @@ def test_proof_is_reused_until_its_step_its_invariants_or_the_premises_change() 
         (replace(found, seconds=0.0, is_cached=True) for found in proof), key=str
     )
 
-    weaker = make_prover([ROW], tables=lambda: {**TABLES, **change_row(given=(lrm.LOCK_AVAILABLE,))})
+    weaker = make_prover([ROW], tables=lambda: {**TABLES, **change_row(given=(lrm_table.LOCK_AVAILABLE,))})
     same = {action.identity for action in model.actions}
     changed = {number for number, step in enumerate(weaker.steps) if step and step.identity not in same}
     assert {number for number, _ in find_missing(weaker)} == changed != set()

@@ -9,11 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from hacore.protocol import crm, lrm, service
-from hacore.protocol.export import export
-from hacore.protocol.shared_names import RESTART_REQUESTED
+from hacore.protocol.catalog import TABLES, export
 from hacore.protocol.table import ALWAYS, Row, Table
-from hacore.protocol.tables import TABLES
+from hacore.protocol.tables import RESTART_REQUESTED, crm_table, lrm_table, service_table
 from model_check.checks.runner import lint_tables
 from model_check.checks.safety import PROPERTY_SENTENCES, explore_config
 from model_check.checks.table_loader import TableFileError, load_tables
@@ -45,22 +43,22 @@ def test_safe_tables_pass_and_fired_rows_are_counted() -> None:
 BROKEN_TABLES = {
     "leaves without a freeze": (
         "update",
-        change_row(lrm.LRM, "lrm.active.exit_frozen", guard=RESTART_REQUESTED & ~lrm.WORKER_RUNNING),
+        change_row(lrm_table.LRM, "lrm.active.exit_frozen", guard=RESTART_REQUESTED & ~lrm_table.WORKER_RUNNING),
         "NodeGuarded",
     ),
     "recovers without a fence": (
         "failover",
-        change_row(service.SERVICE, "service.fence.fenced", guard=ALWAYS),
+        change_row(service_table.SERVICE, "service.fence.fenced", guard=ALWAYS),
         "FenceBeforeRecover",
     ),
     "moves its deadline on a renewal that was not confirmed": (
         "renewals",
-        change_row(lrm.LRM, "lrm.active.confirmed", guard=ALWAYS),
+        change_row(lrm_table.LRM, "lrm.active.confirmed", guard=ALWAYS),
         "FenceBeforeRecover",
     ),
     "writes without the token": (
         "masters",
-        change_row(crm.CRM, "crm.master.write", given=(crm.BASIS_CURRENT,)),
+        change_row(crm_table.CRM, "crm.master.write", given=(crm_table.BASIS_CURRENT,)),
         "OneMaster",
     ),
 }
@@ -132,7 +130,9 @@ def test_exported_tables_are_loaded_unchanged(tmp_path: Path, missing: str) -> N
 def test_module_may_define_a_single_table(tmp_path: Path) -> None:
     file = tmp_path / "mine.py"
     file.write_text(
-        "from dataclasses import replace\nfrom hacore.protocol.crm import CRM\nMINE = replace(CRM, theory='mine')\n"
+        "from dataclasses import replace\n"
+        "from hacore.protocol.tables.crm_table import CRM\n"
+        "MINE = replace(CRM, theory='mine')\n"
     )
     assert load_tables(file)["crm"].theory == "mine"
     assert load_tables(file)["lrm"] is TABLES["lrm"]
@@ -156,7 +156,7 @@ def test_file_without_tables_is_refused(tmp_path: Path, name: str, text: str, me
 
 def write_with_guard(directory: Path, guard: object) -> Path:
     """Write hacore's service table with another guard in row service.fence.fenced."""
-    table = json.loads(json.dumps(export(service.SERVICE)))
+    table = json.loads(json.dumps(export(service_table.SERVICE)))
     next(row for row in table["rows"] if row["id"] == "service.fence.fenced")["guard"] = guard
     file = directory / "edited.json"
     file.write_text(json.dumps([table]))

@@ -8,9 +8,9 @@ from dataclasses import replace
 import pytest
 
 from hacore.lab.pve.substitution import RowReplacements
-from hacore.protocol import lrm, service
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import ALWAYS, Table
-from hacore.protocol.tables import TABLES
+from hacore.protocol.tables import lrm_table, service_table
 from model_check.checks.liveness import (
     MISSING_ASSUMPTIONS,
     SLOW_MISSING_ASSUMPTIONS,
@@ -148,11 +148,11 @@ def test_connected_nodes_are_not_reset() -> None:
 
 RESETTING_CHANGES: dict[str, RowReplacements] = {
     "marks a node that is online": {
-        "service.started.lost": replace(service.SERVICE.by_id["service.started.lost"], guard=ALWAYS)
+        "service.started.lost": replace(service_table.SERVICE.by_id["service.started.lost"], guard=ALWAYS)
     },
     "does not move the deadline": {"lrm.active.confirmed": ()},
     "leaves with the watchdog armed": {
-        "lrm.active.close_to_exit": replace(lrm.LRM.by_id["lrm.active.close_to_exit"], do=())
+        "lrm.active.close_to_exit": replace(lrm_table.LRM.by_id["lrm.active.close_to_exit"], do=())
     },
 }
 

@@ -6,9 +6,9 @@ from dataclasses import asdict, replace
 
 import pytest
 
-from hacore.protocol import watchdog
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import ALWAYS, Row, Table
-from hacore.protocol.tables import TABLES
+from hacore.protocol.tables import watchdog_table
 from model_check.checks.safety import explore_watchdog_mux
 from model_check.explore import explore
 from model_check.language.ground import GroundModel
@@ -22,7 +22,7 @@ from model_check.models.weakened_protocols import substitute_rows
 from model_check.report.outcome import Verdict
 from model_check.tla.cross_check import compare_with_tlc
 
-TABLE = watchdog.WATCHDOG
+TABLE = watchdog_table.WATCHDOG
 ROWS = TABLE.by_id
 TINY_CONFIG = MultiplexerConfig(watchdog_s=2, hardware_s=2)
 
@@ -62,7 +62,7 @@ WEAKENED_TABLES = {
         change_row(
             "watchdog.armed.expire",
             without_rows(LOOK_AFTER_FEEDING),
-            do=(watchdog.FEED_HARDWARE,),
+            do=(watchdog_table.FEED_HARDWARE,),
             target="armed",
         ),
         "ResetInTime",
@@ -74,10 +74,13 @@ WEAKENED_TABLES = {
     ),
     "disarms on a close that is too late": (before_deadline_check("watchdog.armed.close"), "StaysArmed"),
     "disarms although another client is open": (
-        change_row("watchdog.armed.close", guard=watchdog.CLOSE_REQUESTED),
+        change_row("watchdog.armed.close", guard=watchdog_table.CLOSE_REQUESTED),
         "StaysArmed",
     ),
-    "forgets who vanished": (change_row("watchdog.armed.client_vanished", do=(watchdog.REMOVE_CLIENT,)), "StaysArmed"),
+    "forgets who vanished": (
+        change_row("watchdog.armed.client_vanished", do=(watchdog_table.REMOVE_CLIENT,)),
+        "StaysArmed",
+    ),
     "never expires": (without_rows("watchdog.armed.expire", LOOK_AFTER_FEEDING), "ResetInTime"),
     "admits without the hardware": (
         substitute_rows(
@@ -88,7 +91,7 @@ WEAKENED_TABLES = {
                     "opening",
                     ALWAYS,
                     "armed",
-                    do=(watchdog.ADMIT_CLIENT, watchdog.ACCEPT),
+                    do=(watchdog_table.ADMIT_CLIENT, watchdog_table.ACCEPT),
                     ends_round=True,
                 ),
                 "watchdog.opening.late": (),
@@ -98,12 +101,12 @@ WEAKENED_TABLES = {
         "StaysArmed",
     ),
     "moves a deadline and refuses to": (
-        change_row("watchdog.armed.move_deadline", do=(watchdog.MOVE_DEADLINE, watchdog.REFUSE)),
+        change_row("watchdog.armed.move_deadline", do=(watchdog_table.MOVE_DEADLINE, watchdog_table.REFUSE)),
         "LastDeadlineCounts",
     ),
     "trusts the kernel after a late feeding": (without_rows(LOOK_AFTER_FEEDING), "ResetInTime"),
     "admits a client whose deadline has passed": (
-        change_row("watchdog.opening.admit", guard=watchdog.HARDWARE_OPEN),
+        change_row("watchdog.opening.admit", guard=watchdog_table.HARDWARE_OPEN),
         "ResetInTime",
     ),
     "abandons the clients of a killed process": (without_rows("watchdog.closed.resume"), "NoEarlyReset"),
@@ -132,7 +135,7 @@ class ShortLeadConfig(MultiplexerConfig):
     ("table", "config"),
     [
         (without_rows("watchdog.armed.end_long_timeout"), SMALL_CONFIG),
-        (change_row("watchdog.armed.feed_long", guard=watchdog.FEED_DUE), SMALL_CONFIG),
+        (change_row("watchdog.armed.feed_long", guard=watchdog_table.FEED_DUE), SMALL_CONFIG),
         (TABLE, ShortLeadConfig(**asdict(SMALL_CONFIG))),
     ],
     ids=["keeps it until the next feeding", "always uses it", "uses it for a tick longer"],

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import ALWAYS
-from hacore.protocol.tables import TABLES
 from model_check.models import MODELLED_TABLES, build_cluster_model
 from model_check.mutants.configs import CONFIGS_BY_NAME
 from model_check.mutants.operators import builtin_mutants

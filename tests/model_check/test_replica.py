@@ -2,8 +2,11 @@
 
 import pytest
 
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.properties import NO_OUTDATED_PROMOTION, NO_SPLIT_BRAIN
-from hacore.protocol.replica import (
+from hacore.protocol.table import ALWAYS, Row, State, Table
+from hacore.protocol.tables import QUORATE
+from hacore.protocol.tables.replica_table import (
     ASSIGNMENT_UNCHANGED,
     FOR_CLAIM,
     FOR_START,
@@ -12,9 +15,6 @@ from hacore.protocol.replica import (
     REMEMBER_RECORD,
     REPLICA,
 )
-from hacore.protocol.shared_names import QUORATE
-from hacore.protocol.table import ALWAYS, Row, State, Table
-from hacore.protocol.tables import TABLES
 from model_check.checks.replica import explore_replica, prove_replica
 from model_check.report.outcome import Verdict
 

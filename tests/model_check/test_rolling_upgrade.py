@@ -9,10 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from hacore.protocol import lrm, service
-from hacore.protocol.export import export
+from hacore.protocol.catalog import TABLES, export
 from hacore.protocol.table import State, Table
-from hacore.protocol.tables import TABLES
+from hacore.protocol.tables import lrm_table, service_table
 from model_check.checks.proof import check_proof
 from model_check.checks.runner import compare_tables
 from model_check.checks.safety import build_checked_model, explore_config
@@ -35,11 +34,13 @@ from model_check.tla.cross_check import compare_with_tlc
 
 UPDATE, FAILOVER = QUICK_UPGRADES
 EXAMPLE_FILE = Path(__file__).parents[2] / "docs" / "examples" / "early_active.py"
-NEEDED_ROW, START_ROW = lrm.LRM.by_id["lrm.wait.needed"], service.SERVICE.by_id["service.stopped.start"]
+NEEDED_ROW, START_ROW = lrm_table.LRM.by_id["lrm.wait.needed"], service_table.SERVICE.by_id["service.stopped.start"]
 HARMLESS_TABLES: Mapping[str, Table] = {
     **TABLES,
-    **substitute_rows(lrm.LRM, {NEEDED_ROW.id: replace(NEEDED_ROW, id="lrm.wait.wanted")}),
-    **substitute_rows(service.SERVICE, {START_ROW.id: replace(START_ROW, guard=START_ROW.guard & ~service.NODE_LOST)}),
+    **substitute_rows(lrm_table.LRM, {NEEDED_ROW.id: replace(NEEDED_ROW, id="lrm.wait.wanted")}),
+    **substitute_rows(
+        service_table.SERVICE, {START_ROW.id: replace(START_ROW, guard=START_ROW.guard & ~service_table.NODE_LOST)}
+    ),
 }
 """A previous version: one LRM row has another name, and a master does not start stopped services on a lost node."""
 
@@ -51,7 +52,7 @@ def harmless_tables() -> Mapping[str, Table]:
 def with_another_state() -> Mapping[str, Table]:
     return {
         **TABLES,
-        **substitute_rows(lrm.LRM, {}, State("wait.pausing", "Does nothing.", "wait_for_agent_lock", True)),
+        **substitute_rows(lrm_table.LRM, {}, State("wait.pausing", "Does nothing.", "wait_for_agent_lock", True)),
     }
 
 

@@ -14,8 +14,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from hacore.lab.pve.substitution import without_store_checks
-from hacore.protocol import crm, lrm
 from hacore.protocol.table import Fact
+from hacore.protocol.tables import crm_table, lrm_table
 from model_check.explore import explore
 from model_check.language import model as lang
 from model_check.language import script
@@ -219,7 +219,7 @@ def test_names_are_unique_and_sentences_end_with_a_full_stop() -> None:
 
 def test_substitution_of_an_unknown_row_is_rejected() -> None:
     with pytest.raises(ValueError, match="there is no row lrm"):
-        substitute_rows(lrm.LRM, {"lrm.nothing": ()})
+        substitute_rows(lrm_table.LRM, {"lrm.nothing": ()})
 
 
 def find_violation(protocol: WeakenedProtocol, properties: list[str]) -> str | None:
@@ -233,19 +233,20 @@ def find_violation(protocol: WeakenedProtocol, properties: list[str]) -> str | N
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "kept",
-    [(lrm.LOCK_AVAILABLE,), (lrm.NO_FENCE_MARK,), (crm.BASIS_CURRENT,), ()],
+    [(lrm_table.LOCK_AVAILABLE,), (lrm_table.NO_FENCE_MARK,), (crm_table.BASIS_CURRENT,), ()],
     ids=["lock", "mark", "basis", "none"],
 )
 def test_each_of_three_safeguards_protects_the_evidence(kept: tuple[Fact, ...]) -> None:
     """The safeguards that ``mark_in_memory`` lacks, restored one by one: an LRM cannot take a lock held for fencing,
     sees the fence mark, and the store checks that lock when recovery is written."""
-    takes = tuple(fact for fact in (lrm.LOCK_AVAILABLE, lrm.NO_FENCE_MARK) if fact not in kept)
-    writes = tuple(fact for fact in (crm.BASIS_CURRENT,) if fact not in kept)
+    takes = tuple(fact for fact in (lrm_table.LOCK_AVAILABLE, lrm_table.NO_FENCE_MARK) if fact not in kept)
+    writes = tuple(fact for fact in (crm_table.BASIS_CURRENT,) if fact not in kept)
     tables = {
         **substitute_rows(
-            lrm.LRM, without_store_checks(lrm.LRM, {"lrm.wait.take_lock": takes, "lrm.lost.take_lock": takes})
+            lrm_table.LRM,
+            without_store_checks(lrm_table.LRM, {"lrm.wait.take_lock": takes, "lrm.lost.take_lock": takes}),
         ),
-        **substitute_rows(crm.CRM, without_store_checks(crm.CRM, {"crm.master.write": writes})),
+        **substitute_rows(crm_table.CRM, without_store_checks(crm_table.CRM, {"crm.master.write": writes})),
     }
     protocol = replace(WEAKENED_BY_NAME["mark_in_memory"], tables=tables, change_model=None, prefix_length=0)
     assert (find_violation(protocol, ["SingleOwner", "FenceBeforeRecover"]) is None) == bool(kept)

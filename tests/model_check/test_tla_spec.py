@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
-from hacore.protocol.tables import TABLES
 from model_check.checks.tla_spec import (
     CLAIM_PATTERN,
     SLOW_CONFIGS,

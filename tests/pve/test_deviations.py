@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from hacore.lab.pve.tables import SUBSTITUTIONS_BY_NAME
-from hacore.protocol import service
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import ALWAYS, Row, State, Table
-from hacore.protocol.tables import TABLES
+from hacore.protocol.tables import service_table
 from model_check.checks import pve_deviations as checks
 from model_check.checks.liveness import find_stalled_run
 from model_check.checks.pve_deviations import check_deviation
@@ -96,10 +96,18 @@ def test_wrong_verdicts_are_reported(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_collapsed_table_takes_chains_of_rows_in_one_step() -> None:
     rows = (
-        Row("service.a.go", "a", service.WANT_STARTED, "b.entered", do=(service.RECORD_HOME_NODE,)),
-        Row("service.a.move", "a", service.CONFIGURED_ELSEWHERE, "b.entered", do=(service.ADOPT_CONFIGURED_NODE,)),
+        Row("service.a.go", "a", service_table.WANT_STARTED, "b.entered", do=(service_table.RECORD_HOME_NODE,)),
+        Row(
+            "service.a.move",
+            "a",
+            service_table.CONFIGURED_ELSEWHERE,
+            "b.entered",
+            do=(service_table.ADOPT_CONFIGURED_NODE,),
+        ),
         Row("service.a.stay", "a", ALWAYS, "a"),
-        Row("service.b.entered.back", "b.entered", service.LRM_RESTARTING, "a", do=(service.NEW_REQUEST_ID,)),
+        Row(
+            "service.b.entered.back", "b.entered", service_table.LRM_RESTARTING, "a", do=(service_table.NEW_REQUEST_ID,)
+        ),
         Row("service.b.entered.stay", "b.entered", ALWAYS, "b"),
         Row("service.b.stay", "b", ALWAYS, "b"),
     )
@@ -110,10 +118,10 @@ def test_collapsed_table_takes_chains_of_rows_in_one_step() -> None:
             "service.a.go+service.b.entered.back",
             "WANT_STARTED & LRM_RESTARTING",
             "a",
-            (service.RECORD_HOME_NODE, service.NEW_REQUEST_ID),
+            (service_table.RECORD_HOME_NODE, service_table.NEW_REQUEST_ID),
         ),
-        ("service.a.go", "WANT_STARTED", "b", (service.RECORD_HOME_NODE,)),
-        ("service.a.move", "CONFIGURED_ELSEWHERE", "b", (service.ADOPT_CONFIGURED_NODE,)),
+        ("service.a.go", "WANT_STARTED", "b", (service_table.RECORD_HOME_NODE,)),
+        ("service.a.move", "CONFIGURED_ELSEWHERE", "b", (service_table.ADOPT_CONFIGURED_NODE,)),
         ("service.a.stay", "always", "a", ()),
         ("service.b.stay", "always", "b", ()),
     ]

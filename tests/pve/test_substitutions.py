@@ -9,8 +9,8 @@ import pytest
 
 from hacore.lab.pve.substitution import Substitution, apply_substitutions, replace_facts
 from hacore.lab.pve.tables import PVE_TABLES, SUBSTITUTIONS, SUBSTITUTIONS_BY_NAME
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import Row, Table, TableError
-from hacore.protocol.tables import TABLES
 
 
 def ordered_rows(table: Table) -> list[Row]:

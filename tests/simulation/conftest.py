@@ -12,8 +12,8 @@ from hacore.lab.sim.simulator import Simulator
 from hacore.lab.sim.simulator_core import SimulatorCore
 from hacore.lab.sim.trace_writer import record_in_memory
 from hacore.lab.trace_check.runner import check_merged
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.properties import PropertyDeclaration
-from hacore.protocol.tables import TABLES
 from hacore.trace.reader import Traces, merge_traces
 
 HACORE_TABLES = dict(TABLES)

@@ -19,8 +19,8 @@ from hacore.cli import main
 from hacore.errors import HacoreError
 from hacore.lab.diagrams import dot, markdown, render
 from hacore.lab.diagrams.stories import STORIES, Story
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
-from hacore.protocol.tables import TABLES
 
 ROOT = Path(__file__).parents[2]
 EACH_TABLE = pytest.mark.parametrize("table", TABLES.values(), ids=TABLES)
@@ -216,7 +216,7 @@ def test_assumptions_are_on_the_page() -> None:
 def test_text_does_not_depend_on_the_order_of_sets() -> None:
     script = """
 from hacore.lab.diagrams.render import expected_files
-from hacore.protocol.tables import TABLES
+from hacore.protocol.catalog import TABLES
 print(expected_files(TABLES.values()))
 """
     runs = {

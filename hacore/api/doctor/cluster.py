@@ -28,7 +28,7 @@ from hacore.drivers.services import ServiceError
 from hacore.drivers.services.effects.starters import check_machine
 from hacore.drivers.services.host import open_service
 from hacore.drivers.stores import Store, StoreError
-from hacore.evidence.reset_forecast import describe_reset, forecast_reset
+from hacore.evidence.reset import describe_reset, forecast_reset
 from hacore.linux.clock import now_s
 from hacore.manager.dry_run import explain_admissions
 from hacore.manager.node_lifecycle import Registration, advise_refused_machine

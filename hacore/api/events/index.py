@@ -22,9 +22,9 @@ from hacore.explain.cluster_history import FENCING_STATES, ClusterHistory, Entry
 from hacore.explain.timeline import Timeline
 from hacore.explain.why import NotInTraceError
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
-from hacore.protocol.copy import COPY
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import Machine
-from hacore.protocol.tables import TABLES
+from hacore.protocol.tables.copy_table import COPY
 from hacore.protocol.timing import Timing
 from hacore.reports import log
 from hacore.trace.format import recorded_timing

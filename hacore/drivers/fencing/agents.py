@@ -12,7 +12,7 @@ A node's devices are grouped in *levels*. The devices of a level are used togeth
 supplies: all are switched off first, then the status of each is queried. The levels are tried in order until every
 device of one level reports off; each level gets an equal share of the remaining time.
 
-:mod:`hacore.evidence.power` decides whether the answers show that the node is off.
+:mod:`hacore.evidence.reset` decides whether the answers show that the node is off.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ from hacore.drivers.fencing.agent_rules import (
     parse_metadata,
 )
 from hacore.errors import HacoreError
-from hacore.evidence.power import Device, explain_doubtful_switch, explain_remaining_power
+from hacore.evidence.reset import Device, explain_doubtful_switch, explain_remaining_power
 from hacore.linux.clock import now_s
 from hacore.linux.secret_file import SecretFileError, read_secret
 

@@ -15,15 +15,19 @@ from hacore.drivers.services.registry import (
     stop_timeout_s,
     validate,
 )
-from hacore.operations.config import Config, join_config, split_config
-from hacore.operations.driver import Containment, ServiceDriver, Starters
-from hacore.operations.errors import (
+from hacore.operations.driver import (
+    Config,
+    Containment,
     DriverUnavailableError,
     MoveFailedError,
     NoSuchServiceError,
     NotInstalledError,
+    ServiceDriver,
     ServiceError,
+    Starters,
     StartRefusedError,
+    join_config,
+    split_config,
 )
 
 __all__ = [

@@ -13,8 +13,7 @@ from hacore.drivers.services.started_configs import StartedConfigs
 from hacore.evidence.observations import Observations, PendingWrites
 from hacore.linux.clock import now_s
 from hacore.linux.orphaned_connections import list_server_ports
-from hacore.operations.config import Config, Member
-from hacore.operations.driver import ServiceDriver
+from hacore.operations.driver import Config, Member, ServiceDriver
 from hacore.operations.host import ServiceHost
 from hacore.operations.service import Service
 from hacore.protocol.requests import EmitEvent

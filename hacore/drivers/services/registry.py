@@ -6,9 +6,18 @@ import json
 from pathlib import Path
 
 from hacore.drivers.plugins import PluginError, Plugins
-from hacore.operations.config import Config, Member, get_duration_s, split_config
-from hacore.operations.driver import Migratable, Replicated, ServiceDriver, ServiceType
-from hacore.operations.errors import DriverUnavailableError, ServiceError
+from hacore.operations.driver import (
+    Config,
+    DriverUnavailableError,
+    Member,
+    Migratable,
+    Replicated,
+    ServiceDriver,
+    ServiceError,
+    ServiceType,
+    get_duration_s,
+    split_config,
+)
 from hacore.protocol.names import InvalidNameError, check_sid
 from hacore.protocol.requests import ServiceDescription
 

@@ -16,8 +16,7 @@ from dataclasses import dataclass, field
 from typing import TypeAlias
 
 from hacore.linux.secret_file import SecretFileError, is_secret_file, read_secret
-from hacore.operations.config import Config, is_duration
-from hacore.operations.errors import ServiceError
+from hacore.operations.driver import Config, ServiceError, is_duration
 
 ConfiguredText: TypeAlias = str | Mapping[str, str]
 """A text, or the file that contains it on each node."""

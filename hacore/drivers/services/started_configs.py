@@ -14,8 +14,7 @@ import msgspec
 from hacore.drivers.services.execution.service_processes import service_file
 from hacore.linux.clock import boot_id
 from hacore.linux.file_access import make_private_directory, replace_private
-from hacore.operations.config import Config, Member
-from hacore.operations.errors import ServiceError, as_service_error
+from hacore.operations.driver import Config, Member, ServiceError, as_service_error
 from hacore.operations.host import StartRecords
 
 

@@ -35,8 +35,8 @@ from hacore.drivers.stores.etcd_space import SpaceReport, read_space
 from hacore.drivers.stores.etcd_watch import EtcdWatch
 from hacore.drivers.stores.tls_files import TlsFiles
 from hacore.linux.clock import now_s
-from hacore.protocol.call_timeout import CallTimeout
 from hacore.protocol.requests import JSON, Committed, Conflict, Document, Snapshot, Unavailable
+from hacore.protocol.timing import CallTimeout
 
 _NOTHING = Snapshot({}, 0)
 

@@ -20,7 +20,7 @@ from hacore.drivers.stores.etcd_pool import ConnectionPool
 from hacore.drivers.stores.tls_files import TlsFiles
 from hacore.linux.background_task import BackgroundTask
 from hacore.linux.clock import now_s
-from hacore.protocol.call_timeout import CallTimeout
+from hacore.protocol.timing import CallTimeout
 
 TRANSACTION_PATH = "/v3/kv/txn"
 UNAUTHENTICATED = 401

@@ -18,11 +18,11 @@ from hacore.lab.pve import names
 from hacore.lab.pve.manager import PveRoundState
 from hacore.lab.pve.tables import PVE_TABLES
 from hacore.manager.round import Decision
-from hacore.protocol.crm import WRITE_CHANGES
 from hacore.protocol.locks import ChangeTracker, heartbeat_key
-from hacore.protocol.lrm import POLICY_MIGRATE
 from hacore.protocol.requests import Accepted, Reply, RequestGenerator, ServiceFacts, Sleep, Snapshot, ask
-from hacore.protocol.watchdog import ACCEPT
+from hacore.protocol.tables.crm_table import WRITE_CHANGES
+from hacore.protocol.tables.lrm_table import POLICY_MIGRATE
+from hacore.protocol.tables.watchdog_table import ACCEPT
 
 
 class RestartableTracker(ChangeTracker):

@@ -6,13 +6,12 @@ from dataclasses import replace
 
 from hacore.lab.pve.names import ANY_JOB_READY, CHOOSE_ANY_JOB, DISARM_WANTED, RECORDS_ACTIVE, STOP_UNTRIED
 from hacore.lab.pve.substitution import Substitution, with_late_quit, without_store_checks
-from hacore.protocol import crm, lrm, worker
-from hacore.protocol.lrm import EXIT_REQUESTED
-from hacore.protocol.shared_names import GRANTED, MAINTENANCE_REQUESTED, QUORATE
 from hacore.protocol.table import ALWAYS, Action, Row, State
+from hacore.protocol.tables import GRANTED, MAINTENANCE_REQUESTED, QUORATE, crm_table, lrm_table, worker_table
+from hacore.protocol.tables.lrm_table import EXIT_REQUESTED
 
-LRM, WORKER = lrm.LRM, worker.WORKER
-EXIT_DRAINS_NODE = lrm.EXIT_DRAINS_NODE | (EXIT_REQUESTED & lrm.MODE_MAINTENANCE)
+LRM, WORKER = lrm_table.LRM, worker_table.WORKER
+EXIT_DRAINS_NODE = lrm_table.EXIT_DRAINS_NODE | (EXIT_REQUESTED & lrm_table.MODE_MAINTENANCE)
 DRAIN_REQUESTED = EXIT_DRAINS_NODE | (~EXIT_REQUESTED & MAINTENANCE_REQUESTED)
 DISARM_DUE = ~EXIT_REQUESTED & ~MAINTENANCE_REQUESTED & DISARM_WANTED
 NOTHING_REQUESTED = ~EXIT_REQUESTED & ~MAINTENANCE_REQUESTED & ~DISARM_WANTED
@@ -20,9 +19,9 @@ LOCK_ANSWERED_TEXT = "The store has confirmed the lock, or has not."
 MODE_PUBLISHED_TEXT = "The store has confirmed the published mode, or has not."
 
 MODE_GUARDS = {
-    lrm.SET_MODE_MAINTENANCE: DRAIN_REQUESTED & ~lrm.MODE_MAINTENANCE,
-    lrm.SET_MODE_DISARM: DISARM_DUE & ~lrm.MODE_DISARM,
-    lrm.SET_MODE_ACTIVE: NOTHING_REQUESTED & ~lrm.MODE_ACTIVE,
+    lrm_table.SET_MODE_MAINTENANCE: DRAIN_REQUESTED & ~lrm_table.MODE_MAINTENANCE,
+    lrm_table.SET_MODE_DISARM: DISARM_DUE & ~lrm_table.MODE_DISARM,
+    lrm_table.SET_MODE_ACTIVE: NOTHING_REQUESTED & ~lrm_table.MODE_ACTIVE,
 }
 """Outside a shutdown the mode follows the manager status."""
 
@@ -40,13 +39,13 @@ def _relock_rows(prefix: str, name: str, granted: str) -> tuple[Row, ...]:
     retaking, answered = f"{prefix}.retaking_lock", f"{prefix}.retake_answered"
     return (
         LRM.copy_row("lrm.wait.take_lock", id=f"lrm.{name}.take_lock", state=retaking, target=answered, guard=ALWAYS),
-        Row(f"lrm.{name}.arm", answered, GRANTED, granted, do=(lrm.OPEN_WATCHDOG,)),
+        Row(f"lrm.{name}.arm", answered, GRANTED, granted, do=(lrm_table.OPEN_WATCHDOG,)),
         Row(f"lrm.{name}.refused", answered, ALWAYS, "lost.round_done"),
     )
 
 
 def _without_peers(row: Row) -> Row:
-    return replace(row, do=tuple(action for action in row.do if action != lrm.LIST_PEERS))
+    return replace(row, do=tuple(action for action in row.do if action != lrm_table.LIST_PEERS))
 
 
 LRM_SUBSTITUTIONS = (
@@ -55,12 +54,12 @@ LRM_SUBSTITUTIONS = (
         "An LRM that cannot renew its lock, or is marked for fencing, waits for its watchdog. It neither asks its "
         "peers to extend its lease nor kills its services.",
         {
-            **{row.id: () for row in lrm.OUTAGE_ROWS},
-            **{row.id: () for row in crm.CRM.rows if crm.LEASE_REQUESTED in row.guard.facts()},
+            **{row.id: () for row in lrm_table.OUTAGE_ROWS},
+            **{row.id: () for row in crm_table.CRM.rows if crm_table.LEASE_REQUESTED in row.guard.facts()},
             **{
                 row.id: replace(row, target="lost.round_done")
                 for row in LRM.rows
-                if row.target in {"lost.extending", "lost.killing"} and row not in lrm.OUTAGE_ROWS
+                if row.target in {"lost.extending", "lost.killing"} and row not in lrm_table.OUTAGE_ROWS
             },
         },
         transforms={"lrm": _without_peers},
@@ -68,7 +67,7 @@ LRM_SUBSTITUTIONS = (
     Substitution(
         "reset after LRM crash",
         "A new LRM cannot take over the watchdog of one that was killed.",
-        {row.id: () for row in lrm.RESUME_ROWS},
+        {row.id: () for row in lrm_table.RESUME_ROWS},
     ),
     Substitution(
         "lock before watchdog",
@@ -77,11 +76,11 @@ LRM_SUBSTITUTIONS = (
             "lrm.wait.arm": LRM.copy_row("lrm.wait.take_lock", state="wait.arming", guard=ALWAYS),
             "lrm.wait.take_lock": (),
             "lrm.wait.granted": Row(
-                "lrm.wait.arm", "wait.lock_answered", GRANTED, "wait.watchdog_answered", do=(lrm.OPEN_WATCHDOG,)
+                "lrm.wait.arm", "wait.lock_answered", GRANTED, "wait.watchdog_answered", do=(lrm_table.OPEN_WATCHDOG,)
             ),
             "lrm.wait.refused": LRM.copy_row("lrm.wait.refused", do=()),
             "lrm.wait.unarmed": (
-                Row("lrm.wait.armed", "wait.watchdog_answered", lrm.ACCEPTED, "active.working"),
+                Row("lrm.wait.armed", "wait.watchdog_answered", lrm_table.ACCEPTED, "active.working"),
                 LRM.by_id["lrm.wait.unarmed"],
             ),
         },
@@ -89,7 +88,7 @@ LRM_SUBSTITUTIONS = (
     Substitution(
         "unconditional release",
         "The store frees a node's lock without checking that the request comes from its current owner.",
-        without_store_checks(LRM, {"lrm.active.exit": (lrm.LOCK_OWNED,)}),
+        without_store_checks(LRM, {"lrm.active.exit": (lrm_table.LOCK_OWNED,)}),
     ),
     Substitution(
         "active before locked",
@@ -97,7 +96,7 @@ LRM_SUBSTITUTIONS = (
         "services nor services in error.",
         {
             "lrm.wait.needed": (
-                _publish_mode_row(lrm.SET_MODE_ACTIVE, "wait"),
+                _publish_mode_row(lrm_table.SET_MODE_ACTIVE, "wait"),
                 LRM.copy_row("lrm.wait.needed", guard=RECORDS_ACTIVE),
             ),
             "lrm.wait.set_mode_idle": (),
@@ -106,7 +105,7 @@ LRM_SUBSTITUTIONS = (
                 Row("lrm.wait.published", "wait.publish_answered", GRANTED, "wait_for_agent_lock"),
                 Row("lrm.wait.not_published", "wait.publish_answered", ALWAYS, "wait.round_done"),
             ),
-            "lrm.active.set_mode_active": _publish_mode_row(lrm.SET_MODE_ACTIVE, "active"),
+            "lrm.active.set_mode_active": _publish_mode_row(lrm_table.SET_MODE_ACTIVE, "active"),
         },
         states={"lrm": (State("wait.publish_answered", MODE_PUBLISHED_TEXT, "wait_for_agent_lock"),)},
     ),
@@ -117,17 +116,21 @@ LRM_SUBSTITUTIONS = (
         {
             "lrm.active.stop": (
                 Row(
-                    "lrm.active.hold", "active.working", lrm.EXIT_FREEZES_SERVICES & RECORDS_ACTIVE, "active.round_done"
+                    "lrm.active.hold",
+                    "active.working",
+                    lrm_table.EXIT_FREEZES_SERVICES & RECORDS_ACTIVE,
+                    "active.round_done",
                 ),
-                LRM.copy_row("lrm.active.stop", guard=lrm.EXIT_STOPS_SERVICES & STOP_UNTRIED),
+                LRM.copy_row("lrm.active.stop", guard=lrm_table.EXIT_STOPS_SERVICES & STOP_UNTRIED),
             ),
             "lrm.active.exit_frozen": LRM.copy_row(
-                "lrm.active.exit_frozen", guard=lrm.EXIT_FREEZES_SERVICES & ~RECORDS_ACTIVE & ~lrm.WORKER_RUNNING
+                "lrm.active.exit_frozen",
+                guard=lrm_table.EXIT_FREEZES_SERVICES & ~RECORDS_ACTIVE & ~lrm_table.WORKER_RUNNING,
             ),
             "lrm.active.exit_stopped_and_frozen": Row(
                 "lrm.active.exit_with_failed_stop",
                 "active.working",
-                lrm.EXIT_WITH_FAILOVER & ~lrm.WORKER_RUNNING,
+                lrm_table.EXIT_WITH_FAILOVER & ~lrm_table.WORKER_RUNNING,
                 "exited",
                 ends_round=True,
                 why="a stop has failed, so the watchdog resets the node",
@@ -151,15 +154,15 @@ LRM_SUBSTITUTIONS = (
         "An LRM releases lock and watchdog as soon as a disarm is requested and no worker runs, before services are "
         "frozen.",
         {
-            "lrm.wait.set_mode_disarm": _publish_mode_row(lrm.SET_MODE_DISARM, "wait"),
+            "lrm.wait.set_mode_disarm": _publish_mode_row(lrm_table.SET_MODE_DISARM, "wait"),
             "lrm.wait.lock_left_behind": (),
             "lrm.wait.release": (),
             "lrm.wait.disarmed": LRM.copy_row("lrm.wait.disarmed", guard=DISARM_DUE),
             "lrm.active.fenced": (
                 LRM.by_id["lrm.active.fenced"],
-                Row("lrm.active.disarm", "active", QUORATE & DISARM_DUE & ~lrm.WORKER_RUNNING, "active.closing"),
+                Row("lrm.active.disarm", "active", QUORATE & DISARM_DUE & ~lrm_table.WORKER_RUNNING, "active.closing"),
             ),
-            "lrm.active.set_mode_disarm": _publish_mode_row(lrm.SET_MODE_DISARM, "active"),
+            "lrm.active.set_mode_disarm": _publish_mode_row(lrm_table.SET_MODE_DISARM, "active"),
             "lrm.active.disarm": (),
             "lrm.active.release": LRM.copy_row("lrm.active.release", target="wait_for_agent_lock"),
         },
@@ -169,7 +172,7 @@ LRM_SUBSTITUTIONS = (
         "An LRM with nothing to do releases lock and watchdog without publishing it: its mode stays active.",
         {
             "lrm.active.begin_round": (
-                Row("lrm.active.idle", "active", QUORATE & lrm.IDLE_TIMEOUT, "active.closing"),
+                Row("lrm.active.idle", "active", QUORATE & lrm_table.IDLE_TIMEOUT, "active.closing"),
                 LRM.by_id["lrm.active.begin_round"],
             ),
             "lrm.active.set_mode_idle": (),
@@ -181,24 +184,24 @@ LRM_SUBSTITUTIONS = (
         "An LRM in maintenance releases lock and watchdog as soon as no service is active here, even if services are "
         "frozen or in error. Unguarded, it keeps stopped services stopped, and takes its lock again when needed.",
         {
-            "lrm.wait.set_mode_maintenance": _publish_mode_row(lrm.SET_MODE_MAINTENANCE, "wait"),
+            "lrm.wait.set_mode_maintenance": _publish_mode_row(lrm_table.SET_MODE_MAINTENANCE, "wait"),
             "lrm.wait.maintenance": (),
             "lrm.active.guarded": (
                 Row(
                     "lrm.active.maintain",
                     "active.deadline_answered",
-                    lrm.ACCEPTED & QUORATE & DRAIN_REQUESTED,
+                    lrm_table.ACCEPTED & QUORATE & DRAIN_REQUESTED,
                     "maintenance.working",
                 ),
                 LRM.by_id["lrm.active.guarded"],
             ),
-            "lrm.active.set_mode_maintenance": _publish_mode_row(lrm.SET_MODE_MAINTENANCE, "active"),
+            "lrm.active.set_mode_maintenance": _publish_mode_row(lrm_table.SET_MODE_MAINTENANCE, "active"),
             "lrm.active.maintain": (),
             "lrm.maintenance.begin_round": (
                 Row(
                     "lrm.maintenance.disarm",
                     "maintenance",
-                    QUORATE & DISARM_DUE & ~RECORDS_ACTIVE & ~lrm.WORKER_RUNNING,
+                    QUORATE & DISARM_DUE & ~RECORDS_ACTIVE & ~lrm_table.WORKER_RUNNING,
                     "maintenance.disarming",
                 ),
                 LRM.copy_row(
@@ -217,14 +220,16 @@ LRM_SUBSTITUTIONS = (
             ),
             "lrm.maintenance.over": (
                 *(_publish_mode_row(action, "maintenance") for action in MODE_GUARDS),
-                LRM.copy_row("lrm.maintenance.over", guard=~DRAIN_REQUESTED & ~RECORDS_ACTIVE & ~lrm.WORKER_RUNNING),
+                LRM.copy_row(
+                    "lrm.maintenance.over", guard=~DRAIN_REQUESTED & ~RECORDS_ACTIVE & ~lrm_table.WORKER_RUNNING
+                ),
             ),
             "lrm.maintenance.emptied": LRM.copy_row(
-                "lrm.maintenance.emptied", guard=~RECORDS_ACTIVE & ~lrm.WORKER_RUNNING
+                "lrm.maintenance.emptied", guard=~RECORDS_ACTIVE & ~lrm_table.WORKER_RUNNING
             ),
             "lrm.empty.over": (
                 *(_publish_mode_row(action, "empty") for action in MODE_GUARDS),
-                Row("lrm.empty.fenced", "maintenance.empty", lrm.FENCE_REQUESTED, "lost.round_done"),
+                Row("lrm.empty.fenced", "maintenance.empty", lrm_table.FENCE_REQUESTED, "lost.round_done"),
                 Row("lrm.empty.disarm", "maintenance.empty", DISARM_DUE & ~RECORDS_ACTIVE, "wait_for_agent_lock"),
                 Row("lrm.empty.needed", "maintenance.empty", RECORDS_ACTIVE, "maintenance.retaking_lock"),
                 Row("lrm.empty.over", "maintenance.empty", ~DRAIN_REQUESTED, "back.retaking_lock"),
@@ -286,7 +291,7 @@ LRM_SUBSTITUTIONS = (
         "beginning, and stops no services.",
         with_late_quit(LRM, "wait", "wait.round_done")
         | with_late_quit(LRM, "empty", "maintenance.empty_round_done")
-        | {row.id: () for row in lrm.UNGUARDED_SHUTDOWN_ROWS},
+        | {row.id: () for row in lrm_table.UNGUARDED_SHUTDOWN_ROWS},
     ),
 )
 
@@ -296,7 +301,7 @@ WORKER_SUBSTITUTIONS = (
         "A move is a single call, which stops the service here and starts it on the target.",
         {
             "worker.begin.arrived": (
-                Row("worker.begin.stopped", "begin", worker.WANT_STOPPED, "success"),
+                Row("worker.begin.stopped", "begin", worker_table.WANT_STOPPED, "success"),
                 WORKER.by_id["worker.begin.arrived"],
             ),
             "worker.begin.move": WORKER.copy_row("worker.begin.move", guard=ALWAYS),

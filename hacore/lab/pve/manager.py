@@ -15,10 +15,9 @@ from hacore.manager.placement.capacity import NO_BUDGET, Budget
 from hacore.manager.round import NO_DECISION, Decision, run_round
 from hacore.manager.round_state import Event, RoundState
 from hacore.manager.services import ServiceStep
-from hacore.protocol.compiled_table import CompiledTable
 from hacore.protocol.requests import JSON, ServiceFacts
-from hacore.protocol.service import ASSIGN_FOUND_NODE, RECORD_FAILED_MOVE
-from hacore.protocol.table import Action, Fact
+from hacore.protocol.table import Action, CompiledTable, Fact
+from hacore.protocol.tables.service_table import ASSIGN_FOUND_NODE, RECORD_FAILED_MOVE
 
 KEPT_COMMANDS = "manager/kept_commands"
 """The document with the commands that Proxmox VE HA keeps in its records, by service."""

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from hacore.lab.pve.names import ALL_IN_MODE_DISARM, EMIT_EVENTS, NODES_ALREADY_STEPPED, RESTART_OFFLINE_TIMERS
 from hacore.lab.pve.substitution import Substitution, with_late_quit, without_store_checks
-from hacore.protocol import crm, disarm, node
+from hacore.protocol.tables import crm_table, disarm_table, node_table
 
-CRM, NODE, DISARM = crm.CRM, node.NODE, disarm.DISARM
+CRM, NODE, DISARM = crm_table.CRM, node_table.NODE, disarm_table.DISARM
 
 MANAGER_SUBSTITUTIONS = (
     Substitution(
         "no fencing token",
         "The store accepts the writes of a former master.",
-        without_store_checks(CRM, {"crm.master.write": (crm.TOKEN_CURRENT, crm.BASIS_CURRENT)}),
+        without_store_checks(CRM, {"crm.master.write": (crm_table.TOKEN_CURRENT, crm_table.BASIS_CURRENT)}),
     ),
     Substitution(
         "offline timers restarted",
@@ -33,7 +33,7 @@ MANAGER_SUBSTITUTIONS = (
         "unwritten changes reported",
         "A master reports the changes that it has observed, even if it has written nothing.",
         {
-            "crm.master.fence": CRM.copy_row("crm.master.fence", do=(EMIT_EVENTS, crm.CHOOSE_NODE_TO_FENCE)),
+            "crm.master.fence": CRM.copy_row("crm.master.fence", do=(EMIT_EVENTS, crm_table.CHOOSE_NODE_TO_FENCE)),
             "crm.master.done": CRM.copy_row("crm.master.done", do=(EMIT_EVENTS,)),
         },
     ),
@@ -44,14 +44,14 @@ MANAGER_SUBSTITUTIONS = (
             **{
                 f"node.{row}": NODE.copy_row(f"node.{row}", guard=guard & ~NODES_ALREADY_STEPPED)
                 for row, guard in (
-                    ("unknown.online", node.ONLINE),
-                    ("unknown.gone", ~node.MEMBER),
-                    ("online.maintenance", node.ONLINE & node.LRM_MAINTENANCE),
-                    ("maintenance.back", node.ONLINE & ~node.LRM_MAINTENANCE),
+                    ("unknown.online", node_table.ONLINE),
+                    ("unknown.gone", ~node_table.MEMBER),
+                    ("online.maintenance", node_table.ONLINE & node_table.LRM_MAINTENANCE),
+                    ("maintenance.back", node_table.ONLINE & ~node_table.LRM_MAINTENANCE),
                 )
             },
             "disarm.deferred.start": DISARM.copy_row(
-                "disarm.deferred.start", guard=~disarm.MOVE_OR_RECOVERY_PENDING & ~NODES_ALREADY_STEPPED
+                "disarm.deferred.start", guard=~disarm_table.MOVE_OR_RECOVERY_PENDING & ~NODES_ALREADY_STEPPED
             ),
         },
     ),

@@ -6,13 +6,13 @@ from dataclasses import replace
 
 from hacore.lab.pve import names
 from hacore.lab.pve.substitution import Substitution, without_store_checks
-from hacore.protocol import crm, node, service, worker
 from hacore.protocol.table import ALWAYS, Action, Guard, Row, State
+from hacore.protocol.tables import crm_table, node_table, service_table, worker_table
 
-SERVICE = service.SERVICE
+SERVICE = service_table.SERVICE
 _STATES_WITH_ENTRY_PHASE = ("started", "request_stop", "stopped")
 _COMMANDABLE_STATES = ("started", "stopped")
-_THAW_GUARD = service.LRM_ACTIVE & ~service.DISARMING
+_THAW_GUARD = service_table.LRM_ACTIVE & ~service_table.DISARMING
 _FREEZABLE_STATES = ("request_start", "request_start_balance", "started", "request_stop", "stopped")
 
 
@@ -28,7 +28,7 @@ def _enter_by_phase(row: Row) -> Row:
 
 def _entry_phase_rows(state: str) -> tuple[Row, ...]:
     return (
-        _row(f"{state}.entered", "freeze", service.LRM_RESTARTING, "freeze", service.ACKNOWLEDGE),
+        _row(f"{state}.entered", "freeze", service_table.LRM_RESTARTING, "freeze", service_table.ACKNOWLEDGE),
         _row(f"{state}.entered", "stay", ALWAYS, state),
     )
 
@@ -36,7 +36,9 @@ def _entry_phase_rows(state: str) -> tuple[Row, ...]:
 def _drop_command_on_change(row: Row) -> Row:
     """The pending command is part of the record: a change of state drops it."""
     changes = row.state.partition(".")[0] != row.target.partition(".")[0]
-    return replace(row, do=(*row.do, names.DROP_COMMAND)) if changes and service.TAKE_COMMAND not in row.do else row
+    return (
+        replace(row, do=(*row.do, names.DROP_COMMAND)) if changes and service_table.TAKE_COMMAND not in row.do else row
+    )
 
 
 def _limit_relocations(row: Row) -> Row:
@@ -47,8 +49,10 @@ def _limit_relocations(row: Row) -> Row:
 
 def _move_command_rows(state: str) -> dict[str, Row]:
     return {
-        f"service.{state}.migrate": SERVICE.copy_row(f"service.{state}.migrate", guard=service.MIGRATE_REQUESTED),
-        f"service.{state}.relocate": SERVICE.copy_row(f"service.{state}.relocate", guard=service.RELOCATE_REQUESTED),
+        f"service.{state}.migrate": SERVICE.copy_row(f"service.{state}.migrate", guard=service_table.MIGRATE_REQUESTED),
+        f"service.{state}.relocate": SERVICE.copy_row(
+            f"service.{state}.relocate", guard=service_table.RELOCATE_REQUESTED
+        ),
     }
 
 
@@ -58,12 +62,12 @@ SERVICE_SUBSTITUTIONS = (
         "A new service is assumed not to run, and is started or stopped at once.",
         {
             "service.new.balance": (),
-            "service.new.start": _row("new", "start", service.WANT_STARTED, "request_start"),
+            "service.new.start": _row("new", "start", service_table.WANT_STARTED, "request_start"),
             "service.new.stop": _row("new", "stop", ALWAYS, "request_stop", names.WITHOUT_EVENT),
             "service.new.found_elsewhere": (),
             "service.new.wait": (),
             "service.new.node_off": (),
-            **{row.id: () for row in service.SERVICE.rows if service.ASSIGN_HOLDER in row.do},
+            **{row.id: () for row in service_table.SERVICE.rows if service_table.ASSIGN_HOLDER in row.do},
         },
         states={"service": (State("new", "Just configured.", "request_start"),)},
     ),
@@ -110,14 +114,16 @@ SERVICE_SUBSTITUTIONS = (
             "service.freeze.acknowledge": (),
         },
         first_rows=tuple(
-            _row(state, "disarm", service.DISARMING, "freeze", names.WITHOUT_EVENT) for state in _FREEZABLE_STATES
+            _row(state, "disarm", service_table.DISARMING, "freeze", names.WITHOUT_EVENT) for state in _FREEZABLE_STATES
         ),
     ),
     Substitution(
         "thaw on lost node",
         "A service is thawed on the mode of its LRM alone, even if its node is lost.",
         {
-            "service.freeze.thaw": SERVICE.copy_row("service.freeze.thaw", guard=_THAW_GUARD & service.WANT_STARTED),
+            "service.freeze.thaw": SERVICE.copy_row(
+                "service.freeze.thaw", guard=_THAW_GUARD & service_table.WANT_STARTED
+            ),
             "service.freeze.thaw_stop": SERVICE.copy_row("service.freeze.thaw_stop", guard=_THAW_GUARD),
         },
     ),
@@ -133,24 +139,24 @@ SERVICE_SUBSTITUTIONS = (
         {
             "service.fence.wait": (
                 SERVICE.by_id["service.fence.wait"],
-                _row("fence.onward", "stop", ~service.WANT_STARTED, "request_stop"),
+                _row("fence.onward", "stop", ~service_table.WANT_STARTED, "request_stop"),
                 _row(
                     "fence.onward",
                     "move_live",
-                    service.BETTER_NODE_FOUND & service.LIVE_MIGRATABLE,
+                    service_table.BETTER_NODE_FOUND & service_table.LIVE_MIGRATABLE,
                     "migrate",
-                    service.SET_TARGET,
+                    service_table.SET_TARGET,
                 ),
-                _row("fence.onward", "move", service.BETTER_NODE_FOUND, "relocate", service.SET_TARGET),
+                _row("fence.onward", "move", service_table.BETTER_NODE_FOUND, "relocate", service_table.SET_TARGET),
                 _row("fence.onward", "stay", ALWAYS, "fence"),
             ),
             "service.started.lost": (
                 _row(
                     "started",
                     "lost_maintained",
-                    service.NODE_LOST & service.IN_MAINTENANCE,
+                    service_table.NODE_LOST & service_table.IN_MAINTENANCE,
                     "fence.onward",
-                    service.RECORD_HOME_NODE,
+                    service_table.RECORD_HOME_NODE,
                 ),
                 SERVICE.by_id["service.started.lost"],
             ),
@@ -162,12 +168,14 @@ SERVICE_SUBSTITUTIONS = (
         "Only the master that fenced a node, and only in that round, has the evidence for it. The node's lock is left "
         "to expire.",
         {
-            **without_store_checks(crm.CRM, {"crm.master.take_agent_lock": (crm.MARK_WRITTEN,)}),
+            **without_store_checks(crm_table.CRM, {"crm.master.take_agent_lock": (crm_table.MARK_WRITTEN,)}),
             **{
-                f"node.{state}.fence": node.NODE.copy_row(f"node.{state}.fence", guard=node.SERVICES_IN_FENCE)
+                f"node.{state}.fence": node_table.NODE.copy_row(
+                    f"node.{state}.fence", guard=node_table.SERVICES_IN_FENCE
+                )
                 for state in ("unknown", "online", "maintenance", "gone")
             },
-            "node.fence.done": node.NODE.copy_row("node.fence.done", do=()),
+            "node.fence.done": node_table.NODE.copy_row("node.fence.done", do=()),
             "service.fence.fenced": SERVICE.copy_row("service.fence.fenced", guard=names.JUST_FENCED),
         },
     ),
@@ -183,8 +191,8 @@ SERVICE_SUBSTITUTIONS = (
         "migrated assumed guarded",
         "After a live move the service counts as started on its target, even if the LRM there does not guard it.",
         {
-            "service.migrate.done": service.start_or_stop_rows(
-                "migrate", "done", service.SUCCEEDED, service.ASSIGN_TARGET_NODE
+            "service.migrate.done": service_table.start_or_stop_rows(
+                "migrate", "done", service_table.SUCCEEDED, service_table.ASSIGN_TARGET_NODE
             )
         },
     ),
@@ -194,7 +202,7 @@ SERVICE_SUBSTITUTIONS = (
         {
             "service.request_stop.stuck": (),
             "service.error.disabled": _row(
-                "error", "disabled", service.WANT_DISABLED, "stopped", service.CLEAR_FAILURES
+                "error", "disabled", service_table.WANT_DISABLED, "stopped", service_table.CLEAR_FAILURES
             ),
             "service.error.changed": (),
         },
@@ -207,11 +215,13 @@ SERVICE_SUBSTITUTIONS = (
                 _row(
                     "started",
                     "give_up",
-                    service.START_FAILED & names.RELOCATIONS_EXHAUSTED,
+                    service_table.START_FAILED & names.RELOCATIONS_EXHAUSTED,
                     "error",
-                    service.RECORD_FAILURE,
+                    service_table.RECORD_FAILURE,
                 ),
-                SERVICE.copy_row("service.started.retry", do=(service.RECORD_FAILURE, service.NEW_REQUEST_ID)),
+                SERVICE.copy_row(
+                    "service.started.retry", do=(service_table.RECORD_FAILURE, service_table.NEW_REQUEST_ID)
+                ),
             ),
             "service.stopped.start": SERVICE.copy_row("service.stopped.start", do=()),
             "service.started.pause_move": (),
@@ -224,7 +234,7 @@ SERVICE_SUBSTITUTIONS = (
         {
             "service.error.lost": (),
             "service.started.error": SERVICE.copy_row(
-                "service.started.error", guard=service.ANSWERED & ~service.SUCCEEDED
+                "service.started.error", guard=service_table.ANSWERED & ~service_table.SUCCEEDED
             ),
         },
     ),
@@ -235,12 +245,12 @@ SERVICE_SUBSTITUTIONS = (
         {
             "service.started.record_start": SERVICE.copy_row(
                 "service.started.record_start",
-                guard=service.SUCCEEDED & ~service.BETTER_NODE_FOUND,
-                do=(service.RECORD_RUNNING, names.RENEW_REQUEST_ID),
+                guard=service_table.SUCCEEDED & ~service_table.BETTER_NODE_FOUND,
+                do=(service_table.RECORD_RUNNING, names.RENEW_REQUEST_ID),
             ),
             "service.started.found_down": (),
-            "worker.begin.found_down": worker.WORKER.copy_row(
-                "worker.begin.found_down", guard=worker.WANT_MONITORED, target="success"
+            "worker.begin.found_down": worker_table.WORKER.copy_row(
+                "worker.begin.found_down", guard=worker_table.WANT_MONITORED, target="success"
             ),
             "worker.begin.crash_looping": (),
             "worker.begin.restart": (),
@@ -257,10 +267,10 @@ SERVICE_SUBSTITUTIONS = (
                 _row(
                     "started",
                     "start_elsewhere_live",
-                    service.START_FAILED & service.BETTER_NODE_FOUND & service.LIVE_MIGRATABLE,
+                    service_table.START_FAILED & service_table.BETTER_NODE_FOUND & service_table.LIVE_MIGRATABLE,
                     "migrate",
-                    service.RECORD_FAILURE,
-                    service.SET_TARGET,
+                    service_table.RECORD_FAILURE,
+                    service_table.SET_TARGET,
                 ),
                 SERVICE.by_id["service.started.start_elsewhere"],
             ),
@@ -277,16 +287,16 @@ SERVICE_SUBSTITUTIONS = (
         "The node selected for a start is reported, and in every round the lack of a node for a service.",
         {
             "service.request_start.balance": SERVICE.copy_row(
-                "service.request_start.balance", do=(service.SET_TARGET, names.EMIT_CHOSEN_NODE)
+                "service.request_start.balance", do=(service_table.SET_TARGET, names.EMIT_CHOSEN_NODE)
             ),
             "service.request_start.start": (
-                _row("request_start", "selected", service.REBALANCE, "started", names.EMIT_CHOSEN_NODE),
+                _row("request_start", "selected", service_table.REBALANCE, "started", names.EMIT_CHOSEN_NODE),
                 SERVICE.by_id["service.request_start.start"],
             ),
             "service.recovery.disabled": SERVICE.copy_row(
-                "service.recovery.disabled", do=(service.REPORT_BLOCKED, service.CLEAR_FAILURES)
+                "service.recovery.disabled", do=(service_table.REPORT_BLOCKED, service_table.CLEAR_FAILURES)
             ),
-            "service.recovery.blocked": _row("recovery", "blocked", ALWAYS, "recovery", service.REPORT_BLOCKED),
+            "service.recovery.blocked": _row("recovery", "blocked", ALWAYS, "recovery", service_table.REPORT_BLOCKED),
             "service.recovery.wait": (),
         },
     ),
@@ -295,10 +305,10 @@ SERVICE_SUBSTITUTIONS = (
         "Only the online nodes of the highest priority are considered for a service, even if none of them can take it. "
         "A command may move it to any node, even against a strict rule.",
         facts={
-            service.BETTER_NODE_FOUND: names.BETTER_PREFERRED_NODE_FOUND,
-            service.NODE_FOUND: names.PREFERRED_NODE_FOUND,
-            service.MIGRATE_REQUESTED: names.MIGRATE_ANYWHERE_REQUESTED,
-            service.RELOCATE_REQUESTED: names.RELOCATE_ANYWHERE_REQUESTED,
+            service_table.BETTER_NODE_FOUND: names.BETTER_PREFERRED_NODE_FOUND,
+            service_table.NODE_FOUND: names.PREFERRED_NODE_FOUND,
+            service_table.MIGRATE_REQUESTED: names.MIGRATE_ANYWHERE_REQUESTED,
+            service_table.RELOCATE_REQUESTED: names.RELOCATE_ANYWHERE_REQUESTED,
         },
     ),
 )

@@ -7,8 +7,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import TypeAlias
 
-from hacore.protocol.lrm import EXIT_REQUESTED
 from hacore.protocol.table import And, Fact, Guard, Not, Or, Row, State, Table, TableError
+from hacore.protocol.tables.lrm_table import EXIT_REQUESTED
 
 RowReplacements: TypeAlias = Mapping[str, Row | tuple[Row, ...]]
 """Ids of rows, and the rows that replace them; () removes a row."""

@@ -11,7 +11,7 @@ from hacore.lab.sim.faults.fault_injection import FaultRun, assign_round_robin
 from hacore.lab.sim.scenarios.reader import read_scenario
 from hacore.lab.sim.scenarios.runner import ScenarioRun
 from hacore.lab.trace_check.coverage import Coverage, possible_pairs, possible_values
-from hacore.protocol.tables import TABLES
+from hacore.protocol.catalog import TABLES
 from hacore.trace.format import ROUTINE_ROWS
 
 FAULT_SEEDS = range(16)

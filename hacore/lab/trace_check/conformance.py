@@ -16,13 +16,13 @@ import msgspec
 from hacore.daemons.job_queue import is_check, is_shutdown_stop, is_start
 from hacore.documents.schema import ADMITTED, COMMANDS, RESOURCES, STATUS
 from hacore.documents.validation import valid_value
-from hacore.protocol.copy import COPY, STOP_COPY
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, agent_lock_key, expiry_key, heartbeat_key
 from hacore.protocol.properties import ONLY_COPIES_STOPPED, STOP_EXCLUDES_WORKERS, TABLE_CONFORMANCE
 from hacore.protocol.requests import Job
-from hacore.protocol.shared_names import HEARTBEAT
 from hacore.protocol.table import FactSource, Row, Table
-from hacore.protocol.tables import TABLES
+from hacore.protocol.tables import HEARTBEAT
+from hacore.protocol.tables.copy_table import COPY, STOP_COPY
 from hacore.trace.format import decode_answer
 from hacore.trace.reader import Line, ProcessRun, TraceProblem
 

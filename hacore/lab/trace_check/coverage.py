@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import Fact, Row, Table
-from hacore.protocol.tables import TABLES
 from hacore.trace.reader import ProcessRun, Traces
 
 

@@ -15,9 +15,9 @@ from typing import Any
 
 from hacore.daemons.job_queue import UPKEEP_PREFIX
 from hacore.documents.schema import STATUS
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, agent_lock_key
-from hacore.protocol.lrm import CLOSE_WATCHDOG, LRM
-from hacore.protocol.tables import TABLES
+from hacore.protocol.tables.lrm_table import CLOSE_WATCHDOG, LRM
 from hacore.trace.reader import NODE_DOWN_EVENTS, Line, MergedTrace, Traces
 
 SPEC_STATES = {"new", "started", "request_stop", "stopped", "freeze", "fence", "recovery"}

@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.properties import CLIENT_CONFORMANCE
 from hacore.protocol.table import Row
-from hacore.protocol.tables import TABLES
 from hacore.trace.format import ROUNDING_S
 from hacore.trace.reader import Line, ProcessRun, TraceProblem
 

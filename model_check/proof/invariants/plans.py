@@ -5,9 +5,9 @@ from __future__ import annotations
 from itertools import chain
 
 from hacore.protocol import properties
-from hacore.protocol.service import ADOPT_CONFIGURED_NODE, ASSIGN_FOUND_NODE
-from hacore.protocol.shared_names import FENCED
-from hacore.protocol.tables import TABLES
+from hacore.protocol.catalog import TABLES
+from hacore.protocol.tables import FENCED
+from hacore.protocol.tables.service_table import ADOPT_CONFIGURED_NODE, ASSIGN_FOUND_NODE
 from model_check.language.model import Context, Expr, all_of, every, has_passed, implies
 from model_check.models.fields import Dimensions
 from model_check.models.master_plans import needs_placement, verified_off

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from hacore.protocol.service import ACKNOWLEDGE
-from hacore.protocol.tables import TABLES
+from hacore.protocol.catalog import TABLES
+from hacore.protocol.tables.service_table import ACKNOWLEDGE
 from model_check.language.model import Context, Expr, implies
 from model_check.models.fields import Dimensions
 from model_check.models.properties import Property

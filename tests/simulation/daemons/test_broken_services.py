@@ -9,11 +9,11 @@ from hacore.evidence import side_effects
 from hacore.lab.sim.checks.safety import ViolationError
 from hacore.lab.sim.faults.fault_injection import FaultRun
 from hacore.lab.sim.state.services import MEMBERS
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.locks import agent_lock_key
 from hacore.protocol.table import Table
-from hacore.protocol.tables import TABLES
+from hacore.protocol.tables.worker_table import BROKEN, RUNNING, WORKER
 from hacore.protocol.timing import Timing
-from hacore.protocol.worker import BROKEN, RUNNING, WORKER
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

@@ -3,7 +3,7 @@
 import pytest
 
 from hacore.documents.schema import SETTINGS
-from hacore.evidence import holders
+from hacore.evidence import verdicts
 from hacore.lab.sim.checks.safety import ViolationError
 from hacore.lab.sim.faults.fault_injection import FaultRun
 from hacore.lab.sim.handlers.fence_devices import fencing_setting
@@ -36,7 +36,7 @@ def test_guest_is_followed_and_not_taken_back(monkeypatch: pytest.MonkeyPatch) -
         assert cluster.operator.find_nodes(SID) == ["n2"]
 
     migrate_to_n2()
-    monkeypatch.setattr(holders, "find_holder", lambda *_: "")
+    monkeypatch.setattr(verdicts, "find_holder", lambda *_: "")
     with pytest.raises(ViolationError, match="SingleOwner"):
         migrate_to_n2()
 

@@ -12,8 +12,8 @@ from hacore.documents.schema import SETTINGS
 from hacore.lab.sim.checks.safety import ViolationError
 from hacore.lab.sim.handlers.fence_devices import MAX_STATUS_S, MAX_SWITCH_S, fencing_setting
 from hacore.lab.sim.state.processes import Node, Process
-from hacore.protocol import crm
 from hacore.protocol.requests import PowerOff, Request, RowFired
+from hacore.protocol.tables import crm_table
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
 from tests.simulation.daemons.weakened_variants import without_given
 from tests.simulation.tracing import traced_in_long_tests
@@ -25,10 +25,10 @@ OWN_START_S = 0.5
 class StaleAnswerCrm(Crm):
     """Trusts an old answer about a node, even if the node's lock was written since."""
 
-    table = crm.CRM.replace_rows(
+    table = crm_table.CRM.replace_rows(
         {
             "crm.master.take_powered_off_lock": without_given(
-                crm.CRM, "crm.master.take_powered_off_lock", crm.LOCK_UNTOUCHED
+                crm_table.CRM, "crm.master.take_powered_off_lock", crm_table.LOCK_UNTOUCHED
             )
         }
     )

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from hacore.daemons.replicas import START_TRIES
+from hacore.daemons.replica_runs import START_TRIES
 from hacore.documents.node_reports import record_key
 from hacore.documents.schema import Resource
 from hacore.lab.sim.checks.safety import ViolationError

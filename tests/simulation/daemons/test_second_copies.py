@@ -12,9 +12,9 @@ from hacore.lab.sim.state.processes import Process
 from hacore.lab.sim.trace_writer import record_in_memory
 from hacore.lab.trace_check.conformance import check_steps
 from hacore.lab.trace_check.runner import check_merged
-from hacore.protocol.copy import COPY, REPORT_COPY, STOP_COPY
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.requests import FindCopies, Request, RowsDecided
-from hacore.protocol.tables import TABLES
+from hacore.protocol.tables.copy_table import COPY, REPORT_COPY, STOP_COPY
 from hacore.trace.reader import merge_traces
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests

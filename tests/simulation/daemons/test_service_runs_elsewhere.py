@@ -8,9 +8,9 @@ import pytest
 
 from hacore.documents.schema import Resource
 from hacore.lab.sim.checks.safety import ViolationError
-from hacore.protocol.service import RUNS_NOWHERE_ELSE, SERVICE
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import ALWAYS, And, Guard, Table
-from hacore.protocol.tables import TABLES
+from hacore.protocol.tables.service_table import RUNS_NOWHERE_ELSE, SERVICE
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

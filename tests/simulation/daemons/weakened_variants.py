@@ -16,12 +16,11 @@ from hacore.documents.schema import LrmStatus
 from hacore.lab.sim.checks.safety import ConvergenceError, ViolationError
 from hacore.lab.sim.faults.fault_injection import FaultRun
 from hacore.manager.round_state import NodeObservations
-from hacore.protocol import crm, lrm, replica, service, watchdog
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.locks import Lock, agent_lock_key
 from hacore.protocol.requests import Clock, KeepAlive, LeaseMessage, RequestGenerator, Snapshot, ask
-from hacore.protocol.shared_names import RESTART_REQUESTED
 from hacore.protocol.table import ALWAYS, Fact, Row, Table
-from hacore.protocol.tables import TABLES
+from hacore.protocol.tables import RESTART_REQUESTED, crm_table, lrm_table, replica_table, service_table, watchdog_table
 from hacore.protocol.timing import Timing
 from model_check.mutants.operators import builtin_mutants
 from tests.simulation.daemons import outage_scenarios
@@ -39,9 +38,9 @@ def without_given(table: Table, row_id: str, *facts: Fact) -> Row:
 class DeadlineFromKeepaliveLrm(Lrm):
     """Computes the watchdog deadline from the time of the renewal's answer, not from when the renewal was sent."""
 
-    table = lrm.LRM
+    table = lrm_table.LRM
 
-    @performs(lrm.KEEP_ALIVE)
+    @performs(lrm_table.KEEP_ALIVE)
     def _keep_alive(self) -> RequestGenerator[None]:
         now_s = yield from ask(Clock())
         yield from self._set_deadline(KeepAlive(now_s + self.timing.watchdog_s))
@@ -50,11 +49,11 @@ class DeadlineFromKeepaliveLrm(Lrm):
 class UnarmedLrm(Lrm):
     """Takes the lock without checking that the watchdog is armed."""
 
-    table = lrm.LRM.replace_rows(
+    table = lrm_table.LRM.replace_rows(
         {
-            "lrm.wait.take_lock": replace(lrm.LRM.by_id["lrm.wait.take_lock"], guard=ALWAYS),
+            "lrm.wait.take_lock": replace(lrm_table.LRM.by_id["lrm.wait.take_lock"], guard=ALWAYS),
             "lrm.wait.unarmed": (),
-            "lrm.active.guarded": replace(lrm.LRM.by_id["lrm.active.guarded"], guard=ALWAYS),
+            "lrm.active.guarded": replace(lrm_table.LRM.by_id["lrm.active.guarded"], guard=ALWAYS),
             "lrm.active.deadline_passed": (),
         },
     )
@@ -63,10 +62,10 @@ class UnarmedLrm(Lrm):
 class LeavesUnfrozenLrm(Lrm):
     """Exits for a restart without waiting until its services are frozen."""
 
-    table = lrm.LRM.replace_rows(
+    table = lrm_table.LRM.replace_rows(
         {
             "lrm.active.exit_frozen": replace(
-                lrm.LRM.by_id["lrm.active.exit_frozen"], guard=RESTART_REQUESTED & ~lrm.WORKER_RUNNING
+                lrm_table.LRM.by_id["lrm.active.exit_frozen"], guard=RESTART_REQUESTED & ~lrm_table.WORKER_RUNNING
             )
         },
     )
@@ -75,17 +74,17 @@ class LeavesUnfrozenLrm(Lrm):
 class EarlyActiveLrm(Lrm):
     """Publishes the mode active before it has lock and watchdog, so the master thaws unguarded services."""
 
-    table = lrm.LRM.replace_rows(
+    table = lrm_table.LRM.replace_rows(
         {
             "lrm.wait.needed": (
                 Row(
                     "lrm.wait.publish_active_early",
                     "wait_for_agent_lock",
-                    (lrm.ACTIVE_SERVICES | lrm.FROZEN_SERVICES) & ~lrm.MODE_ACTIVE,
+                    (lrm_table.ACTIVE_SERVICES | lrm_table.FROZEN_SERVICES) & ~lrm_table.MODE_ACTIVE,
                     "wait.publishing",
-                    do=(lrm.SET_MODE_ACTIVE,),
+                    do=(lrm_table.SET_MODE_ACTIVE,),
                 ),
-                lrm.LRM.by_id["lrm.wait.needed"],
+                lrm_table.LRM.by_id["lrm.wait.needed"],
             )
         },
     )
@@ -94,10 +93,10 @@ class EarlyActiveLrm(Lrm):
 class EarlyCloseLrm(Lrm):
     """Closes the watchdog if the store does not confirm the renewal, and leaves its services running."""
 
-    table = lrm.LRM.replace_rows(
+    table = lrm_table.LRM.replace_rows(
         {
             "lrm.active.unconfirmed": replace(
-                lrm.LRM.by_id["lrm.active.unconfirmed"], target="wait.round_done", do=(lrm.CLOSE_WATCHDOG,)
+                lrm_table.LRM.by_id["lrm.active.unconfirmed"], target="wait.round_done", do=(lrm_table.CLOSE_WATCHDOG,)
             )
         },
     )
@@ -106,23 +105,27 @@ class EarlyCloseLrm(Lrm):
 class TokenlessCrm(Crm):
     """Writes without checking that it is still master."""
 
-    table = crm.CRM.replace_rows(
-        {"crm.master.write": without_given(crm.CRM, "crm.master.write", crm.TOKEN_CURRENT, crm.BASIS_CURRENT)},
+    table = crm_table.CRM.replace_rows(
+        {
+            "crm.master.write": without_given(
+                crm_table.CRM, "crm.master.write", crm_table.TOKEN_CURRENT, crm_table.BASIS_CURRENT
+            )
+        },
     )
 
 
 class BlindFencingCrm(Crm):
     """Takes a node's lock without checking the node's mark, the token or later renewals."""
 
-    table = crm.CRM.replace_rows(
-        {"crm.master.take_agent_lock": replace(crm.CRM.by_id["crm.master.take_agent_lock"], given=())}
+    table = crm_table.CRM.replace_rows(
+        {"crm.master.take_agent_lock": replace(crm_table.CRM.by_id["crm.master.take_agent_lock"], given=())}
     )
 
 
 class LateFeedMux(WatchdogMux):
     """Feeds the hardware although a deadline has passed."""
 
-    table = watchdog.WATCHDOG.replace_rows({"watchdog.armed.expire": (), "watchdog.armed.fed_late": ()})
+    table = watchdog_table.WATCHDOG.replace_rows({"watchdog.armed.expire": (), "watchdog.armed.fed_late": ()})
 
     def _wait_until_s(self) -> float:
         return self.next_feed_s if self.state == "armed" else super()._wait_until_s()
@@ -131,10 +134,12 @@ class LateFeedMux(WatchdogMux):
 class UnconfirmedKeepaliveLrm(Lrm):
     """Moves the deadline even if the renewal is not confirmed."""
 
-    table = lrm.LRM.replace_rows(
+    table = lrm_table.LRM.replace_rows(
         {
             "lrm.active.unconfirmed": replace(
-                lrm.LRM.by_id["lrm.active.unconfirmed"], target="active.deadline_answered", do=(lrm.KEEP_ALIVE,)
+                lrm_table.LRM.by_id["lrm.active.unconfirmed"],
+                target="active.deadline_answered",
+                do=(lrm_table.KEEP_ALIVE,),
             )
         }
     )
@@ -143,7 +148,7 @@ class UnconfirmedKeepaliveLrm(Lrm):
 class RepeatingLrm(Lrm):
     """Ignores its published outcomes, so it executes requests again."""
 
-    table = lrm.LRM
+    table = lrm_table.LRM
 
     def _read_duties(self, snapshot: Snapshot) -> NodeDuties:
         duties = super()._read_duties(snapshot)
@@ -153,20 +158,27 @@ class RepeatingLrm(Lrm):
 class StaleCrm(Crm):
     """Considers a node's lock expired for ever once it has expired."""
 
-    table = crm.CRM
+    table = crm_table.CRM
 
     def _observe_nodes(self, snapshot: Snapshot, nodes: Iterable[str]) -> NodeObservations:
         current = super()._observe_nodes(snapshot, nodes)
         return replace(current, expired=current.expired | self.observations.expired)
 
 
-RECOVER_WITHOUT_FENCE = service.SERVICE.replace_rows(
-    {"service.fence.fenced": replace(service.SERVICE.by_id["service.fence.fenced"], guard=service.NODE_LOST)},
-)
-RETRY_WITH_SAME_REQUEST_ID = service.SERVICE.replace_rows(
+RECOVER_WITHOUT_FENCE = service_table.SERVICE.replace_rows(
     {
-        row: service.SERVICE.copy_row(
-            row, do=tuple(action for action in service.SERVICE.by_id[row].do if action != service.NEW_REQUEST_ID)
+        "service.fence.fenced": replace(
+            service_table.SERVICE.by_id["service.fence.fenced"], guard=service_table.NODE_LOST
+        )
+    },
+)
+RETRY_WITH_SAME_REQUEST_ID = service_table.SERVICE.replace_rows(
+    {
+        row: service_table.SERVICE.copy_row(
+            row,
+            do=tuple(
+                action for action in service_table.SERVICE.by_id[row].do if action != service_table.NEW_REQUEST_ID
+            ),
         )
         for row in ("service.started.retry", "service.started.found_down")
     }
@@ -222,7 +234,7 @@ def with_service_table(table: Table) -> Callable[[], dict[str, Any]]:
 
 
 def with_replica_row_that_grants(row_id: str) -> Callable[[], dict[str, Any]]:
-    table = replica.REPLICA.replace_rows({row_id: replica.REPLICA.copy_row(row_id, target="done")})
+    table = replica_table.REPLICA.replace_rows({row_id: replica_table.REPLICA.copy_row(row_id, target="done")})
     return lambda: {"tables": {**TABLES, "replica": table}}
 
 

@@ -18,12 +18,11 @@ from hacore.lab.pve.daemons import PveLrm
 from hacore.lab.pve.names import STOP_UNTRIED
 from hacore.lab.pve.substitution import RowReplacements, apply_substitutions
 from hacore.lab.pve.tables import SUBSTITUTIONS_BY_NAME
-from hacore.protocol import lrm, service
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.locks import ChangeTracker, Lock
 from hacore.protocol.requests import Snapshot
-from hacore.protocol.shared_names import GRANTED, RESTART_REQUESTED
 from hacore.protocol.table import ALWAYS, Row, State, Table
-from hacore.protocol.tables import TABLES
+from hacore.protocol.tables import GRANTED, RESTART_REQUESTED, lrm_table, service_table
 from tests.simulation.daemons.weakened_variants import (
     DeadlineFromKeepaliveLrm,
     UnarmedLrm,
@@ -32,7 +31,7 @@ from tests.simulation.daemons.weakened_variants import (
 )
 from tests.simulation.past_bugs import reproductions
 
-LRM, SERVICE = lrm.LRM, service.SERVICE
+LRM, SERVICE = lrm_table.LRM, service_table.SERVICE
 HA_MANAGER = "https://github.com/proxmox/pve-ha-manager/blob/0179818f489209dac923ba043dde5cc055f54098/debian/changelog"
 
 
@@ -67,30 +66,40 @@ def change_lrm(rows: RowReplacements, *states: State) -> dict[str, Table]:
 CLOSES_WITHOUT_STOPPING = change_lrm(
     {
         "lrm.active.stop": LRM.copy_row(
-            "lrm.active.stop", guard=lrm.EXIT_STOPS_SERVICES & lrm.STOP_READY & STOP_UNTRIED
+            "lrm.active.stop", guard=lrm_table.EXIT_STOPS_SERVICES & lrm_table.STOP_READY & STOP_UNTRIED
         ),
         "lrm.active.exit_stopped": LRM.copy_row(
-            "lrm.active.exit_stopped", guard=lrm.EXIT_WITH_FAILOVER & ~STOP_UNTRIED & ~lrm.WORKER_RUNNING
+            "lrm.active.exit_stopped", guard=lrm_table.EXIT_WITH_FAILOVER & ~STOP_UNTRIED & ~lrm_table.WORKER_RUNNING
         ),
     }
 )
 EXITS_ARMED = change_lrm(
     {
         "lrm.active.exit_frozen": LRM.copy_row(
-            "lrm.active.exit_frozen", guard=RESTART_REQUESTED & ~lrm.WORKER_RUNNING, target="exited", ends_round=True
+            "lrm.active.exit_frozen",
+            guard=RESTART_REQUESTED & ~lrm_table.WORKER_RUNNING,
+            target="exited",
+            ends_round=True,
         )
     }
 )
 LOOKS_ONCE = change_lrm(
     {
         "lrm.wait.needed": (
-            Row("lrm.wait.needed", "wait_for_agent_lock", lrm.JOB_READY, "wait.arming", do=(lrm.CHOOSE_JOB,)),
-            Row("lrm.wait.frozen", "wait_for_agent_lock", lrm.ACTIVE_SERVICES | lrm.FROZEN_SERVICES, "wait.round_done"),
+            Row(
+                "lrm.wait.needed", "wait_for_agent_lock", lrm_table.JOB_READY, "wait.arming", do=(lrm_table.CHOOSE_JOB,)
+            ),
+            Row(
+                "lrm.wait.frozen",
+                "wait_for_agent_lock",
+                lrm_table.ACTIVE_SERVICES | lrm_table.FROZEN_SERVICES,
+                "wait.round_done",
+            ),
         ),
         "lrm.wait.take_lock": LRM.copy_row("lrm.wait.take_lock", given=()),
         "lrm.wait.granted": (
-            Row("lrm.wait.granted", "wait.lock_answered", GRANTED, "wait.fed", do=(lrm.KEEP_ALIVE,)),
-            Row("lrm.wait.guarded", "wait.fed", lrm.ACCEPTED, "active.spawning"),
+            Row("lrm.wait.granted", "wait.lock_answered", GRANTED, "wait.fed", do=(lrm_table.KEEP_ALIVE,)),
+            Row("lrm.wait.guarded", "wait.fed", lrm_table.ACCEPTED, "active.spawning"),
             Row("lrm.wait.too_late", "wait.fed", ALWAYS, "lost.round_done"),
         ),
     },
@@ -100,7 +109,7 @@ FORGETS_FAILURES = {
     "service": SERVICE.replace_rows(
         {
             "service.started.start_elsewhere": SERVICE.copy_row(
-                "service.started.start_elsewhere", do=(service.SET_TARGET,)
+                "service.started.start_elsewhere", do=(service_table.SET_TARGET,)
             )
         }
     )
@@ -132,7 +141,7 @@ class WaitingLrm(Lrm):
     table = LRM
     evaluators: ClassVar[Evaluators[Any]] = {
         **Lrm.evaluators,
-        lrm.JOB_READY: lambda daemon: (job := daemon.jobs.ready_job) is not None and not job.is_target_overdue,
+        lrm_table.JOB_READY: lambda daemon: (job := daemon.jobs.ready_job) is not None and not job.is_target_overdue,
     }
 
     def _read_duties(self, snapshot: Snapshot) -> NodeDuties:

@@ -11,7 +11,7 @@ from hacore.lab.sim.scenarios.format import NodeAtStart, Scenario, ServiceAtStar
 from hacore.lab.sim.scenarios.runner import ScenarioRun
 from hacore.lab.sim.trace_writer import record_in_memory
 from hacore.lab.trace_check.runner import check_merged
-from hacore.protocol.tables import TABLES
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.timing import Timing
 from hacore.trace.reader import merge_traces
 

@@ -13,8 +13,8 @@ from hacore.lab.sim.checks.safety import ConvergenceError, ViolationError
 from hacore.lab.sim.scenarios import runner as scenario_runner
 from hacore.lab.sim.scenarios.reader import read_scenario
 from hacore.lab.sim.scenarios.runner import ScenarioRun
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import Table
-from hacore.protocol.tables import TABLES
 from tests.simulation.daemons.weakened_variants import RECOVER_WITHOUT_FENCE
 from tests.simulation.simulator.make_scenario import make_scenario
 from tests.simulation.simulator.scenarios import DIRECTORY, LONG_ROUNDS

@@ -9,7 +9,7 @@ from typing import Any
 
 from hacore.lab.sim.faults.fault_injection import FaultRun
 from hacore.lab.sim.trace_writer import write_traces
-from hacore.protocol.tables import TABLES
+from hacore.protocol.catalog import TABLES
 
 TraceLine = dict[str, Any]
 TraceFiles = dict[Path, list[TraceLine]]

@@ -10,7 +10,7 @@ import pytest
 from hacore.lab.sim.coverage import seed_runs, simulated_coverage
 from hacore.lab.sim.coverage_page import FAULT_SEEDS, SCENARIO_DIR, SCENARIOS, UNSEEN_REASONS, coverage_page
 from hacore.lab.trace_check.coverage import Coverage, possible_pairs, possible_values
-from hacore.protocol.tables import TABLES
+from hacore.protocol.catalog import TABLES
 from hacore.trace.reader import read_traces
 from model_check.checks.reachability import UNREACHABLE_ROWS, model_rows
 from model_check.report.html_page import as_html

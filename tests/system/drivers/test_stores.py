@@ -15,7 +15,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, rule, run_state_machine_as_test
 
-from hacore.daemons.replicas import InspectReplica, check, require_current
+from hacore.daemons.replica_runs import InspectReplica, check, require_current
 from hacore.documents.node_reports import ReplicaReport
 from hacore.drivers.stores import HIDDEN, HISTORY, Store, is_selected
 from hacore.errors import RefusedError

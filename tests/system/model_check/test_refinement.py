@@ -7,10 +7,10 @@ from dataclasses import replace
 
 import pytest
 
-from hacore.protocol.lrm import LRM, WORKER_RUNNING
-from hacore.protocol.shared_names import RESTART_REQUESTED
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import Table
-from hacore.protocol.tables import TABLES
+from hacore.protocol.tables import RESTART_REQUESTED
+from hacore.protocol.tables.lrm_table import LRM, WORKER_RUNNING
 from model_check.checks.tla_spec import check_refinement
 from model_check.models.configs import REFINEMENT_CONFIGS, ModelConfig
 from model_check.models.weakened_protocols import EARLY_ACTIVE, LOCK_FIRST, substitute_rows

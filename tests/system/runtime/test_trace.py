@@ -14,9 +14,9 @@ import pytest
 from hacore.lab.local.timeline import Timeline
 from hacore.lab.trace_check.runner import check
 from hacore.linux.process_tree import descendants
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.requests import EmitEvent, PowerOff
 from hacore.protocol.table import Table
-from hacore.protocol.tables import TABLES
 from hacore.protocol.timing import Timing
 from hacore.trace import recorder
 from hacore.trace.reader import read_traces

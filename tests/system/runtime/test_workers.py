@@ -14,7 +14,7 @@ from hacore.drivers.services import split_config, started_configs
 from hacore.drivers.services.effects.footprint import Footprint
 from hacore.linux.process_search import find_process
 from hacore.operations import jobs
-from hacore.operations.config import with_timeouts_of
+from hacore.operations.driver import with_timeouts_of
 from hacore.protocol.requests import EXIT_NOTICE, CollectOutcomes, EmitEvent, Job, Outcome, Spawn
 from hacore.runtime.workers import Workers
 from hacore.trace.recorder import Trace

@@ -14,7 +14,7 @@ import pytest
 from click.testing import CliRunner
 
 from hacore.cli import main
-from hacore.protocol.tables import TABLES
+from hacore.protocol.catalog import TABLES
 from tests.support.needs import needs
 from tests.system.web.serving import serve
 

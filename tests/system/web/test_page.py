@@ -10,7 +10,7 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from hacore.config.directory import create
-from hacore.protocol.tables import TABLES
+from hacore.protocol.catalog import TABLES
 from model_check.checks.runner import TableSource
 from model_check.checks.safety import explore_config
 from model_check.models.configs import QUICK_CONFIGS

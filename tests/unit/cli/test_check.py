@@ -10,8 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 from hacore.cli import main
-from hacore.protocol.export import export
-from hacore.protocol.tables import TABLES
+from hacore.protocol.catalog import TABLES, export
 
 EARLY_ACTIVE = Path(__file__).parents[3] / "docs" / "examples" / "early_active.py"
 

@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from hacore.cli import main
-from hacore.protocol.tables import TABLES
+from hacore.protocol.catalog import TABLES
 from model_check.language.model import BOOL, Context, Count, Domain, Field, Model, every, some
 from model_check.models.properties import SAFETY_PROPERTIES
 from model_check.models.weakened_protocols import IMPOSSIBLE_RUNS, WEAKENED_PROTOCOLS

@@ -13,8 +13,8 @@ from hacore.cli import main, sim_commands
 from hacore.lab.sim.faults import targeted_faults
 from hacore.lab.sim.faults.fault_injection import FaultInjector
 from hacore.lab.sim.scenarios import runner as scenario_runner
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.properties import SINGLE_OWNER
-from hacore.protocol.tables import TABLES
 from tests.simulation.daemons.weakened_variants import RECOVER_WITHOUT_FENCE
 from tests.simulation.simulator.make_scenario import write_scenario
 
@@ -219,7 +219,7 @@ def test_shrink_finds_the_fault_that_matters(monkeypatch: pytest.MonkeyPatch) ->
 
 
 CHANGED_TABLE_SOURCE = """
-from hacore.protocol.lrm import LRM
+from hacore.protocol.tables.lrm_table import LRM
 from hacore.protocol.table import ALWAYS
 
 lrm = LRM.replace_rows({"lrm.active.confirmed": (LRM.copy_row("lrm.active.confirmed", guard=ALWAYS),)})

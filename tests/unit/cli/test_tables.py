@@ -7,9 +7,8 @@ from typing import Any
 
 import pytest
 
-from hacore.protocol.export import export, guard_to_dict
+from hacore.protocol.catalog import TABLES, export, guard_to_dict
 from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Table
-from hacore.protocol.tables import TABLES
 from model_check.report.symbol_lookup import find_places
 from tests.unit.cli.fake_cluster import FakeCluster
 

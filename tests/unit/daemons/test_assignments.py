@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from hacore.daemons.assignments import IDLE_STATES, NodeDuties, needs_monitoring
 from hacore.documents.schema import LrmStatus, Resource, ServiceRecord, Settings, Status
 from hacore.protocol.requests import Job
-from hacore.protocol.service import SERVICE
+from hacore.protocol.tables.service_table import SERVICE
 
 STATES = [state.name for state in SERVICE.states]
 STATES_WITHOUT_JOB = {"recovery", "fence", "freeze", "request_start"}

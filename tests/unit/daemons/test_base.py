@@ -9,6 +9,7 @@ from hacore.daemons.crm import Crm
 from hacore.daemons.lrm import Lrm
 from hacore.daemons.watchdog_mux import WatchdogMux
 from hacore.daemons.worker import Worker
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.locks import heartbeat_key
 from hacore.protocol.requests import (
     Clock,
@@ -24,9 +25,8 @@ from hacore.protocol.requests import (
     Unavailable,
     WallClock,
 )
-from hacore.protocol.shared_names import GRANTED, HEARTBEAT, RESTART_REQUESTED, SHUTDOWN_REQUESTED
 from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
-from hacore.protocol.tables import TABLES
+from hacore.protocol.tables import GRANTED, HEARTBEAT, RESTART_REQUESTED, SHUTDOWN_REQUESTED
 from hacore.protocol.timing import Timing
 from tests.unit.daemons.drive import drive, fired_rows
 

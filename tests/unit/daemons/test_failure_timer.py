@@ -1,6 +1,6 @@
 """Services return to a node when it has been online for long enough since its last failure."""
 
-from hacore.daemons.failure_timer import FailureTimer
+from hacore.daemons.crm import FailureTimer
 from hacore.documents.schema import NodeFailure
 from hacore.protocol.timing import MAX_FAILBACK_DOUBLINGS, Timing
 

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from hacore.daemons.assignments import MAX_WORKERS, NodeDuties
 from hacore.daemons.job_queue import JobQueue
-from hacore.daemons.presence_checks import PresenceChecks
+from hacore.daemons.second_copies import PresenceChecks
 from hacore.documents.schema import LrmStatus, Resource, ServiceRecord, Settings, Status
 from hacore.protocol.requests import Job, Outcome, Problem
 from hacore.protocol.timing import Timing

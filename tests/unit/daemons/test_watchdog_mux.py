@@ -23,8 +23,8 @@ from hacore.protocol.requests import (
     SaveDeadlines,
     ShortenTimeout,
 )
+from hacore.protocol.tables.watchdog_table import ALL_DEADLINES_AHEAD, WATCHDOG
 from hacore.protocol.timing import Timing
-from hacore.protocol.watchdog import ALL_DEADLINES_AHEAD, WATCHDOG
 from tests.unit.daemons.drive import drive, fired_rows
 
 TIMING = Timing()

@@ -25,7 +25,7 @@ from hacore.protocol.requests import (
     Start,
     Stop,
 )
-from hacore.protocol.worker import WORKER
+from hacore.protocol.tables.worker_table import WORKER
 from tests.unit.daemons.drive import drive, fired_rows
 
 CONFIG = {"command": ["sleep", "9"]}

@@ -20,7 +20,7 @@ from hacore.drivers.plugins import Plugins
 from hacore.drivers.services import DriverUnavailableError, describe_service, find_driver, validate
 from hacore.drivers.services.registry import SERVICE_TYPES
 from hacore.linux.clock import now_s
-from hacore.operations.kill import find_survivor
+from hacore.operations.service import find_survivor
 from hacore.protocol.requests import CollectOutcomes, FindCopies, FindServices, Job, KillServices, Outcome, Spawn
 from hacore.runtime.copy_finder import CopyFinder
 from hacore.runtime.presence_probe import ServiceFinder

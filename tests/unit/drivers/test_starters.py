@@ -6,8 +6,7 @@ from pathlib import Path
 import pytest
 
 from hacore.drivers.services.effects.starters import check_commands
-from hacore.operations.driver import Starters
-from hacore.operations.errors import StartRefusedError
+from hacore.operations.driver import Starters, StartRefusedError
 from hacore.testing.calls import ServiceCalls
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from hacore.explain.wording import NEGATIONS, explain_row
-from hacore.protocol.tables import TABLES
+from hacore.protocol.catalog import TABLES
 
 ROWS = {row.id: row for table in TABLES.values() for row in table.rows}
 

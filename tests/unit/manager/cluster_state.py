@@ -32,9 +32,9 @@ from hacore.manager import round as master
 from hacore.manager.commands import append
 from hacore.manager.round import Decision
 from hacore.manager.round_state import NodeObservations
-from hacore.protocol.compiled_table import CompiledTable, Match
 from hacore.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.protocol.requests import Document, Snapshot
+from hacore.protocol.table import CompiledTable, Match
 
 NODES = ("n1", "n2", "n3")
 MASTER_NODE = "n3"

@@ -15,7 +15,7 @@ from hacore.documents.schema import (
 )
 from hacore.manager.round_state import NodeObservations
 from hacore.protocol.locks import FENCING_OWNER, Lock
-from hacore.protocol.service import SERVICE
+from hacore.protocol.tables.service_table import SERVICE
 from tests.unit.manager.cluster_state import LAST_REQUEST_ID, MASTER_NODE, NODES, ClusterState
 
 SIDS = ("proc:a", "proc:b", "vm:1")

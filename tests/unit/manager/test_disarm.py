@@ -6,8 +6,8 @@ import pytest
 
 from hacore.documents.schema import Disarm, LrmStatus, Resource, ServiceRecord, Status, status_of
 from hacore.manager.round_state import RoundState
-from hacore.protocol.disarm import DISARM
 from hacore.protocol.locks import Lock
+from hacore.protocol.tables.disarm_table import DISARM
 from tests.unit.manager.cluster_state import (
     MASTER_NODE,
     NODES,

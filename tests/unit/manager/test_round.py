@@ -25,13 +25,13 @@ from hacore.documents.schema import (
 from hacore.manager.dry_run import with_documents
 from hacore.manager.round import can_be_master, has_pending_work
 from hacore.manager.round_state import NodeObservations
-from hacore.protocol import service
+from hacore.protocol.catalog import TABLES
 from hacore.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
-from hacore.protocol.node import NODE
 from hacore.protocol.requests import Document, Snapshot
-from hacore.protocol.service import SERVICE
 from hacore.protocol.table import ALWAYS
-from hacore.protocol.tables import TABLES
+from hacore.protocol.tables import service_table
+from hacore.protocol.tables.node_table import NODE
+from hacore.protocol.tables.service_table import SERVICE
 from tests.unit.manager.cluster_state import (
     MASTER_NODE,
     VM,
@@ -317,11 +317,11 @@ def test_any_decision_has_the_safety_properties(cluster: ClusterState) -> None:
     [
         ("service.fence.fenced", {"guard": ALWAYS}, check_fence_needs_evidence),
         ("service.freeze.thaw", {"guard": ALWAYS}, check_frozen_untouched),
-        ("service.freeze.stay", {"do": (service.ADOPT_CONFIGURED_NODE,)}, check_frozen_untouched),
-        ("service.freeze.stay", {"do": (service.ADOPT_CONFIGURED_NODE,)}, check_no_move_while_running),
+        ("service.freeze.stay", {"do": (service_table.ADOPT_CONFIGURED_NODE,)}, check_frozen_untouched),
+        ("service.freeze.stay", {"do": (service_table.ADOPT_CONFIGURED_NODE,)}, check_no_move_while_running),
         ("service.error.stay", {"target": "started"}, check_error_untouched),
-        ("service.started.stay", {"do": (service.NEW_REQUEST_ID,)}, check_converges),
-        ("service.started.stay", {"do": (service.WANT_STOP,)}, check_operator_settings_kept),
+        ("service.started.stay", {"do": (service_table.NEW_REQUEST_ID,)}, check_converges),
+        ("service.started.stay", {"do": (service_table.WANT_STOP,)}, check_operator_settings_kept),
     ],
 )
 def test_violation_by_a_broken_row_is_detected(

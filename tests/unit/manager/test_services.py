@@ -8,7 +8,7 @@ import pytest
 from hacore.documents.schema import Capacity, Disarm, LrmStatus, Resource, ServiceRecord, dump, status_of
 from hacore.manager.round_state import RoundState
 from hacore.protocol.requests import Problem
-from hacore.protocol.service import SERVICE
+from hacore.protocol.tables.service_table import SERVICE
 from tests.unit.manager.cluster_state import (
     MASTER_NODE,
     REQUEST_ID,

@@ -9,10 +9,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hacore.lab.pve.tables import PVE_TABLES
-from hacore.protocol import compiled_table as module
-from hacore.protocol.compiled_table import CompiledTable, Match
-from hacore.protocol.table import ALWAYS, Fact, Guard, Row, Table
-from hacore.protocol.tables import TABLES
+from hacore.protocol import table as module
+from hacore.protocol.catalog import TABLES
+from hacore.protocol.table import ALWAYS, CompiledTable, Fact, Guard, Match, Row, Table
 from tests.unit.protocol.test_table import OFF, A, B, C, guards
 
 ALL_TABLES = [*TABLES.values(), *(table for name, table in PVE_TABLES.items() if table is not TABLES[name])]

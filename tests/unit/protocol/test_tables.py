@@ -6,12 +6,11 @@ from typing import Any
 
 import pytest
 
-from hacore.protocol import crm, lrm
-from hacore.protocol.crm import CRM
-from hacore.protocol.lrm import LRM
-from hacore.protocol.shared_names import RESTART_REQUESTED
+from hacore.protocol.catalog import TABLES, declared_names
 from hacore.protocol.table import ALWAYS, Action, Scope, Table, TableError
-from hacore.protocol.tables import TABLES, declared_names
+from hacore.protocol.tables import RESTART_REQUESTED, crm_table, lrm_table
+from hacore.protocol.tables.crm_table import CRM
+from hacore.protocol.tables.lrm_table import LRM
 from tests.unit.protocol.table_properties import (
     Problems,
     find_active_published_elsewhere,
@@ -116,16 +115,16 @@ def swap_rows(table: Table, one: str, other: str) -> Table:
     return replace(table, rows=tuple(of.get(row.id, row) for row in table.rows))
 
 
-UNDOCUMENTED_ACTION = replace(lrm.OPEN_WATCHDOG, sentence="")
+UNDOCUMENTED_ACTION = replace(lrm_table.OPEN_WATCHDOG, sentence="")
 BROKEN_TABLES: list[tuple[Callable[[Table], Problems], Table, str]] = [
     (
         find_effects_on_read_facts,
-        change_row(LRM, "lrm.active.job", do=(lrm.CHOOSE_JOB, lrm.SPAWN_WORKER)),
+        change_row(LRM, "lrm.active.job", do=(lrm_table.CHOOSE_JOB, lrm_table.SPAWN_WORKER)),
         "lrm.active.job",
     ),
     (
         find_double_effects,
-        change_row(LRM, "lrm.active.close", do=(lrm.CLOSE_WATCHDOG, lrm.RELEASE_LOCK)),
+        change_row(LRM, "lrm.active.close", do=(lrm_table.CLOSE_WATCHDOG, lrm_table.RELEASE_LOCK)),
         "lrm.active.close",
     ),
     (find_unreachable_states, change_row(LRM, "lrm.lost.quit", target="lost.round_done"), "lost.closing_to_exit"),
@@ -141,7 +140,7 @@ BROKEN_TABLES: list[tuple[Callable[[Table], Problems], Table, str]] = [
         change_row(LRM, "lrm.wait.refused", target="active.deadline_answered"),
         "lrm.wait.refused",
     ),
-    (find_unguarded_spawns, change_row(LRM, "lrm.active.guarded", guard=~lrm.ACCEPTED), "lrm.active.spawn"),
+    (find_unguarded_spawns, change_row(LRM, "lrm.active.guarded", guard=~lrm_table.ACCEPTED), "lrm.active.spawn"),
     (find_unguarded_spawns, change_row(LRM, "lrm.active.unconfirmed", target="active.working"), "lrm.active.spawn"),
     (
         find_unguarded_spawns,
@@ -156,7 +155,7 @@ BROKEN_TABLES: list[tuple[Callable[[Table], Problems], Table, str]] = [
     ),
     (
         find_unguarded_active,
-        change_row(LRM, "lrm.wait.set_mode_idle", do=(lrm.SET_MODE_ACTIVE,)),
+        change_row(LRM, "lrm.wait.set_mode_idle", do=(lrm_table.SET_MODE_ACTIVE,)),
         "lrm.wait.set_mode_idle",
     ),
     (
@@ -165,7 +164,11 @@ BROKEN_TABLES: list[tuple[Callable[[Table], Problems], Table, str]] = [
         "lrm.active.publish",
     ),
     (find_spawns_on_stale_read, change_row(LRM, "lrm.active.guarded", target="active.spawning"), "lrm.active.guarded"),
-    (find_work_before_mark_check, change_row(LRM, "lrm.active.marked", guard=lrm.WORKER_RUNNING), "active.working"),
+    (
+        find_work_before_mark_check,
+        change_row(LRM, "lrm.active.marked", guard=lrm_table.WORKER_RUNNING),
+        "active.working",
+    ),
     (
         find_work_before_mark_check,
         swap_rows(LRM, "lrm.maintenance.no_quorum", "lrm.maintenance.over"),
@@ -178,52 +181,60 @@ BROKEN_TABLES: list[tuple[Callable[[Table], Problems], Table, str]] = [
     ),
     (
         find_active_published_elsewhere,
-        change_row(LRM, "lrm.wait.set_mode_disarm", do=(lrm.SET_MODE_ACTIVE,)),
+        change_row(LRM, "lrm.wait.set_mode_disarm", do=(lrm_table.SET_MODE_ACTIVE,)),
         "lrm.wait.set_mode_disarm",
     ),
     (
         find_unjustified_closes,
-        change_row(LRM, "lrm.active.exit_frozen", guard=RESTART_REQUESTED & ~lrm.WORKER_RUNNING),
+        change_row(LRM, "lrm.active.exit_frozen", guard=RESTART_REQUESTED & ~lrm_table.WORKER_RUNNING),
         "lrm.active.exit_frozen",
     ),
     (
         find_unjustified_closes,
-        change_row(LRM, "lrm.active.disarm", guard=lrm.DISARM_DUE & lrm.RELEASABLE),
+        change_row(LRM, "lrm.active.disarm", guard=lrm_table.DISARM_DUE & lrm_table.RELEASABLE),
         "lrm.active.disarm",
     ),
-    (find_unjustified_closes, change_row(LRM, "lrm.active.idle", guard=~lrm.EXIT_REQUESTED), "lrm.active.idle"),
-    (find_unjustified_closes, change_row(LRM, "lrm.lost.not_regained", do=(lrm.CLOSE_WATCHDOG,)), "lrm.lost.take_lock"),
+    (find_unjustified_closes, change_row(LRM, "lrm.active.idle", guard=~lrm_table.EXIT_REQUESTED), "lrm.active.idle"),
+    (
+        find_unjustified_closes,
+        change_row(LRM, "lrm.lost.not_regained", do=(lrm_table.CLOSE_WATCHDOG,)),
+        "lrm.lost.take_lock",
+    ),
     (find_unjustified_closes, change_row(LRM, "lrm.lost.retry", target="lost.closing_to_exit"), "lrm.lost.retry"),
     (
         find_exits_while_active,
-        change_row(LRM, "lrm.active.set_mode_restart", guard=lrm.MODE_RESTART),
+        change_row(LRM, "lrm.active.set_mode_restart", guard=lrm_table.MODE_RESTART),
         "lrm.active.exit_frozen",
     ),
     (
         find_exits_while_active,
-        change_row(LRM, "lrm.active.set_mode_disarm", guard=lrm.MODE_DISARM),
+        change_row(LRM, "lrm.active.set_mode_disarm", guard=lrm_table.MODE_DISARM),
         "lrm.active.disarm",
     ),
     (find_releases_before_close, change_row(LRM, "lrm.active.disarm", target="active.releasing"), "lrm.active.release"),
     (
         find_unconditional_lock_requests,
-        change_row(LRM, "lrm.lost.take_lock", given=(lrm.LOCK_AVAILABLE,)),
+        change_row(LRM, "lrm.lost.take_lock", given=(lrm_table.LOCK_AVAILABLE,)),
         "lrm.lost.take_lock",
     ),
     (find_unconditional_lock_requests, change_row(LRM, "lrm.active.exit", given=()), "lrm.active.exit"),
     (find_unconditional_lock_requests, change_row(LRM, "lrm.active.publish", given=()), "lrm.active.publish"),
     (find_unarmed_lock_requests, change_row(LRM, "lrm.wait.take_lock", guard=ALWAYS), "lrm.wait.take_lock"),
     (find_unarmed_lock_requests, change_row(LRM, "lrm.wait.arm", do=()), "lrm.wait.take_lock"),
-    (find_writes_without_token, change_row(CRM, "crm.master.write", given=(crm.BASIS_CURRENT,)), "crm.master.write"),
+    (
+        find_writes_without_token,
+        change_row(CRM, "crm.master.write", given=(crm_table.BASIS_CURRENT,)),
+        "crm.master.write",
+    ),
     (find_writes_without_token, change_row(CRM, "crm.master.retire", given=()), "crm.master.retire"),
     (
         find_fences_without_mark,
-        change_row(CRM, "crm.master.take_agent_lock", given=(crm.TOKEN_CURRENT, crm.AGENT_LOCK_SEEN)),
+        change_row(CRM, "crm.master.take_agent_lock", given=(crm_table.TOKEN_CURRENT, crm_table.AGENT_LOCK_SEEN)),
         "crm.master.take_agent_lock",
     ),
     (
         find_fences_without_mark,
-        change_row(CRM, "crm.master.take_powered_off_lock", given=(crm.TOKEN_CURRENT, crm.MARK_WRITTEN)),
+        change_row(CRM, "crm.master.take_powered_off_lock", given=(crm_table.TOKEN_CURRENT, crm_table.MARK_WRITTEN)),
         "crm.master.take_powered_off_lock",
     ),
     (find_fences_before_write, swap_rows(CRM, "crm.master.choose_changes", "crm.master.fence"), "master.deciding"),
@@ -269,10 +280,10 @@ def test_every_property_has_a_table_that_violates_it() -> None:
 @pytest.mark.parametrize(
     ("row", "changes", "words"),
     [
-        ("lrm.active.job", {"do": (lrm.SPAWN_WORKER,)}, "was merely read: decide on it in a separate row"),
-        ("lrm.active.close", {"do": (lrm.CLOSE_WATCHDOG, lrm.RELEASE_LOCK)}, "two effects"),
-        ("lrm.active.begin_round", {"given": (lrm.LOCK_OWNED,)}, "needs an effect on the store"),
-        ("lrm.active.renew_lock", {"given": (lrm.RELEASABLE,)}, "is for facts that the store checks"),
+        ("lrm.active.job", {"do": (lrm_table.SPAWN_WORKER,)}, "was merely read: decide on it in a separate row"),
+        ("lrm.active.close", {"do": (lrm_table.CLOSE_WATCHDOG, lrm_table.RELEASE_LOCK)}, "two effects"),
+        ("lrm.active.begin_round", {"given": (lrm_table.LOCK_OWNED,)}, "needs an effect on the store"),
+        ("lrm.active.renew_lock", {"given": (lrm_table.RELEASABLE,)}, "is for facts that the store checks"),
     ],
 )
 def test_table_itself_refuses_what_breaks_its_rules(row: str, changes: dict[str, Any], words: str) -> None:

@@ -7,14 +7,14 @@ from typing import Any
 
 import pytest
 
-from hacore.daemons import replicas
-from hacore.daemons.replicas import InspectReplica, ReplicaRun
+from hacore.daemons import replica_runs
+from hacore.daemons.replica_runs import InspectReplica, ReplicaRun
 from hacore.documents.node_reports import ReplicaReport, record_key
 from hacore.documents.schema import STATUS
 from hacore.errors import RefusedError, StoreError
-from hacore.protocol.replica import FOR_CLAIM, FOR_START
 from hacore.protocol.requests import JSON, Committed, Conflict, Unavailable
 from hacore.protocol.table import Fact
+from hacore.protocol.tables.replica_table import FOR_CLAIM, FOR_START
 from hacore.runtime.replicas import claim, run_on_store
 from tests.unit.cli.conftest import cluster
 from tests.unit.cli.fake_cluster import FakeCluster
@@ -45,7 +45,7 @@ def run(cluster: FakeCluster, node: str, purpose: Fact) -> str:
 
 
 def check(cluster: FakeCluster, node: str, inspect: Callable[[], ReplicaReport | None]) -> str:
-    return run_on_store(replicas.check(node, NAME), cluster.store, {InspectReplica: lambda _: inspect()}).state
+    return run_on_store(replica_runs.check(node, NAME), cluster.store, {InspectReplica: lambda _: inspect()}).state
 
 
 @pytest.mark.parametrize(("current", "state"), [(None, "done"), (BOTH, "done"), ([A], "done"), ([B], "refused")])
@@ -155,7 +155,7 @@ def test_late_claim_is_refused(
         rival(cluster)
         return cluster.store.transact(checks, writes)
 
-    monkeypatch.setattr(replicas, "RETRY_S", 0.0)
+    monkeypatch.setattr(replica_runs, "RETRY_S", 0.0)
     vars(cluster.store)["transact"] = arrive_late
     with pytest.raises(RefusedError, match=B):
         claim(cluster.store, A, NAME, print)
@@ -173,7 +173,7 @@ def test_claim_waits_until_the_store_confirms_it(cluster: FakeCluster, monkeypat
     def refuse(*_: object) -> None:
         raise StoreError("no space")
 
-    monkeypatch.setattr(replicas, "RETRY_S", 0.0)
+    monkeypatch.setattr(replica_runs, "RETRY_S", 0.0)
     fail_once("read", refuse)
     fail_once("transact", lambda *_: Unavailable("timed out"))
     reasons: list[str] = []

@@ -19,8 +19,7 @@ from hacore.drivers.services.effects.starters import is_available
 from hacore.drivers.services.execution.helper_process import HelperTimeoutError, run
 from hacore.drivers.services.execution.operation import wait_until
 from hacore.linux import procfs
-from hacore.operations.config import Config
-from hacore.operations.errors import ServiceError
+from hacore.operations.driver import Config, ServiceError
 from hacore.protocol.requests import JSON
 
 CALL_TIMEOUT_S, QUERY_TIMEOUT_S = 20.0, 5.0

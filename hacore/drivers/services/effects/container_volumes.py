@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 from hacore.drivers.services.effects.container_engine import CALL_TIMEOUT_S, Engine
 from hacore.drivers.services.execution.helper_process import run
 from hacore.linux.shared_storage import find_unmounted, is_local
-from hacore.operations.errors import ServiceError, as_service_error
+from hacore.operations.driver import ServiceError, as_service_error
 
 _NO_DATA = re.compile(r"(/var)?/(run|dev|proc|sys)(/.*)?")
 

@@ -24,8 +24,7 @@ from hacore.linux.clock import boot_id, now_s
 from hacore.linux.control_group import find_root
 from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.linux.shared_call import share_calls
-from hacore.operations.driver import Containment
-from hacore.operations.errors import ServiceError
+from hacore.operations.driver import Containment, ServiceError
 
 MAX_SETTLE_S = 3.0
 """For how long a start is observed while the service computes, or is connected to a daemon of root."""

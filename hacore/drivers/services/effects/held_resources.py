@@ -21,7 +21,7 @@ from typing import Protocol
 from hacore.drivers.services.execution.helper_process import run
 from hacore.linux import process_search, procfs
 from hacore.linux.procfs import Mount
-from hacore.operations.errors import ServiceError
+from hacore.operations.driver import ServiceError
 
 CALL_TIMEOUT_S = 10.0
 """How long a disk or the program ``ip`` may take to answer."""

@@ -21,7 +21,7 @@ from hacore.linux.orphaned_connections import describe_peer, find_orphaned_conne
 from hacore.linux.procfs import Mount
 from hacore.linux.raw_disks import RawDisk, list_raw_disks
 from hacore.linux.shared_storage import is_shared
-from hacore.operations.errors import ServiceError
+from hacore.operations.driver import ServiceError
 
 TIMEOUT_S = 60.0
 """How long the barriers may take together."""

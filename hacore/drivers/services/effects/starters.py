@@ -19,8 +19,7 @@ from string import Template
 
 from hacore.drivers.services.execution.helper_process import run
 from hacore.linux import process_search
-from hacore.operations.driver import Starters
-from hacore.operations.errors import ServiceError
+from hacore.operations.driver import ServiceError, Starters
 
 ENGINES = ("docker", "podman")
 LIBVIRT_DIR = Path("/etc/libvirt")

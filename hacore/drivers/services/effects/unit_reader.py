@@ -18,13 +18,12 @@ from hacore.drivers.services.execution import systemctl, unit_hold
 from hacore.drivers.services.execution.service_processes import service_file
 from hacore.drivers.services.execution.systemctl import STARTER_PROPERTIES, UnitProperties
 from hacore.evidence.observations import FailedCommand, TopProcess, Unit, UnitHistory, UnitLinks
-from hacore.evidence.unit_starters import StartLinks, list_relevant
-from hacore.evidence.units import STOPPED_STATES, is_service, list_own_parts, list_parts
+from hacore.evidence.units import STOPPED_STATES, StartLinks, is_service, list_own_parts, list_parts, list_relevant
 from hacore.linux import process_search, procfs
 from hacore.linux.clock import boot_id
 from hacore.linux.control_group import ControlGroup, find_root
 from hacore.linux.file_access import make_private_directory, replace_private
-from hacore.operations.errors import ServiceError
+from hacore.operations.driver import ServiceError
 
 T = TypeVar("T")
 

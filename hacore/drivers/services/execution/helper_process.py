@@ -24,7 +24,7 @@ from hacore.linux import cgroup_exec
 from hacore.linux.clock import now_s
 from hacore.linux.pidfd import open_pidfd
 from hacore.linux.realtime import ordinary_priority_prefix
-from hacore.operations.errors import ServiceError
+from hacore.operations.driver import ServiceError
 
 GRACE_S = 2.0
 """Time from SIGTERM to SIGKILL, in which a helper can clean up."""

@@ -8,7 +8,7 @@ from typing import TypeAlias
 
 from hacore.drivers.services.execution.helper_process import run
 from hacore.linux.file_access import replace_file
-from hacore.operations.errors import ServiceError
+from hacore.operations.driver import ServiceError
 
 CALL_TIMEOUT_S = 10.0
 """How long systemd may take to answer."""

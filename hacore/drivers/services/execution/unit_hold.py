@@ -12,7 +12,7 @@ from collections.abc import Collection
 
 from hacore.drivers.services.execution import systemctl
 from hacore.drivers.services.execution.helper_process import run
-from hacore.operations.errors import ServiceError
+from hacore.operations.driver import ServiceError
 
 HACORE_UNIT = "hacore.service"
 

@@ -39,9 +39,18 @@ from hacore.linux.background_task import BackgroundTask
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import ControlGroup
 from hacore.linux.file_access import make_private_directory, replace_private
-from hacore.operations.config import Config, get_duration_s
-from hacore.operations.driver import Containment, Inspectable, Lockable, SelfChecking, Starters
-from hacore.operations.errors import ServiceError, StartRefusedError, as_service_error
+from hacore.operations.driver import (
+    Config,
+    Containment,
+    Inspectable,
+    Lockable,
+    SelfChecking,
+    ServiceError,
+    Starters,
+    StartRefusedError,
+    as_service_error,
+    get_duration_s,
+)
 from hacore.protocol.requests import JSON, Busy
 
 RUN_DIR, CGROUP_DIR = Path("/run/hacore-containers"), Path("/sys/fs/cgroup")

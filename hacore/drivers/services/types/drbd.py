@@ -21,9 +21,17 @@ from hacore.drivers.services.settings import validate_durations, validate_keys
 from hacore.evidence.observations import Observations, PendingStart, Report
 from hacore.linux.clock import now_s
 from hacore.linux.process_search import command_line, is_from_trusted_user, processes_newest_first
-from hacore.operations.config import Config, get_duration_s
-from hacore.operations.driver import Containment, Inspectable, Lockable, Replicated, Starters
-from hacore.operations.errors import ServiceError, StartRefusedError
+from hacore.operations.driver import (
+    Config,
+    Containment,
+    Inspectable,
+    Lockable,
+    Replicated,
+    ServiceError,
+    Starters,
+    StartRefusedError,
+    get_duration_s,
+)
 from hacore.operations.service import require_end
 from hacore.protocol.requests import Busy
 

@@ -11,9 +11,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from hacore.drivers.services.registry import find_type, list_members
-from hacore.operations.config import Config, Member
-from hacore.operations.driver import ServiceType
-from hacore.operations.errors import ServiceError, StartRefusedError
+from hacore.operations.driver import Config, Member, ServiceError, ServiceType, StartRefusedError
 
 
 def _name(sid: str) -> str:

@@ -38,9 +38,19 @@ from hacore.linux.clock import boot_id
 from hacore.linux.control_group import find_group
 from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.linux.shared_storage import is_local
-from hacore.operations.config import Config, get_duration_s
-from hacore.operations.driver import Containment, Inspectable, Lockable, Migratable, Starters
-from hacore.operations.errors import MoveFailedError, NoSuchServiceError, ServiceError, as_service_error
+from hacore.operations.driver import (
+    Config,
+    Containment,
+    Inspectable,
+    Lockable,
+    Migratable,
+    MoveFailedError,
+    NoSuchServiceError,
+    ServiceError,
+    Starters,
+    as_service_error,
+    get_duration_s,
+)
 from hacore.protocol.requests import Busy
 
 LOCAL_URI, MIGRATE_URI = "qemu:///system", "qemu+ssh://{node}/system"

@@ -42,9 +42,17 @@ from hacore.evidence.verdicts import NO, YES, judge_end
 from hacore.linux import process_search
 from hacore.linux.clock import now_s
 from hacore.linux.secret_file import is_secret_file
-from hacore.operations.config import Config, get_duration_s
-from hacore.operations.driver import Containment, Inspectable, Starters
-from hacore.operations.errors import NotInstalledError, ServiceError, StartRefusedError, as_service_error
+from hacore.operations.driver import (
+    Config,
+    Containment,
+    Inspectable,
+    NotInstalledError,
+    ServiceError,
+    Starters,
+    StartRefusedError,
+    as_service_error,
+    get_duration_s,
+)
 
 DEFAULT_OCF_ROOT = "/usr/lib/ocf"
 """Where the agents are, unless OCF_ROOT is set in the environment."""

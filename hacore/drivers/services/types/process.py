@@ -43,9 +43,15 @@ from hacore.linux import ofd_locks, procfs
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory, open_lock_file
 from hacore.linux.shared_call import share_calls
-from hacore.operations.config import Config, get_duration_s
-from hacore.operations.driver import Containment, Inspectable, Starters
-from hacore.operations.errors import ServiceError, as_service_error
+from hacore.operations.driver import (
+    Config,
+    Containment,
+    Inspectable,
+    ServiceError,
+    Starters,
+    as_service_error,
+    get_duration_s,
+)
 
 START_STOP_BYTE = 1
 """The byte of a service's lock file that starters and stoppers lock."""

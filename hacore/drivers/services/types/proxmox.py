@@ -43,15 +43,26 @@ from hacore.drivers.services.execution.proxmox_tasks import (
     wait_for_tasks,
 )
 from hacore.drivers.services.settings import validate_durations, validate_keys
-from hacore.evidence import holders
+from hacore.evidence import verdicts
 from hacore.evidence.observations import MainProcess, Observations, PendingStart, Processes, Report
 from hacore.evidence.verdicts import YES, judge_end
 from hacore.linux import process_search
 from hacore.linux.control_group import find_root
 from hacore.linux.procfs import Process, send_signal
-from hacore.operations.config import Config, get_duration_s
-from hacore.operations.driver import Containment, Inspectable, Lockable, Migratable, Registered, Starters
-from hacore.operations.errors import MoveFailedError, NoSuchServiceError, ServiceError, as_service_error
+from hacore.operations.driver import (
+    Config,
+    Containment,
+    Inspectable,
+    Lockable,
+    Migratable,
+    MoveFailedError,
+    NoSuchServiceError,
+    Registered,
+    ServiceError,
+    Starters,
+    as_service_error,
+    get_duration_s,
+)
 from hacore.operations.service import require_end
 from hacore.protocol.requests import Busy
 
@@ -352,7 +363,7 @@ class _Guest(Inspectable, Lockable, Migratable, Registered):
 
     def find_holder(self, sid: str, config: Config, released_by: Collection[str]) -> str:
         """Return the node that has the configuration, unless it may be taken from there."""
-        return holders.find_holder(self.node, self._find_node(sid), released_by, partial(self._status_on, sid))
+        return verdicts.find_holder(self.node, self._find_node(sid), released_by, partial(self._status_on, sid))
 
     def take_over(self, sid: str, config: Config, released_by: Collection[str]) -> None:
         """Move the configuration to this node."""
@@ -361,7 +372,7 @@ class _Guest(Inspectable, Lockable, Migratable, Registered):
             return
         if not owner:
             raise ServiceError(f"{sid}: no node has a guest with this id")
-        if holders.find_holder(self.node, owner, released_by, partial(self._status_on, sid)):
+        if verdicts.find_holder(self.node, owner, released_by, partial(self._status_on, sid)):
             raise ServiceError(f"{sid}: {owner} has its configuration, and it may run there; see hacore status")
         if "lock" in self._read_settings(sid, owner):
             raise ServiceError(f"{sid}: it is locked on {owner}")

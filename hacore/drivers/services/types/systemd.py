@@ -10,7 +10,7 @@ in the others. A stop ends all of them, and also waits for their side effects
 (:mod:`hacore.drivers.services.effects.footprint`).
 
 Only hacore may start these units. Otherwise they would come up when their node boots, even if the service runs on
-another node by then. :mod:`hacore.evidence.unit_starters` decides what else would start them.
+another node by then. :mod:`hacore.evidence.units` decides what else would start them.
 """
 
 from __future__ import annotations
@@ -40,11 +40,11 @@ from hacore.drivers.services.execution.operation import pause
 from hacore.drivers.services.execution.systemctl import UnitProperties
 from hacore.drivers.services.settings import validate_durations, validate_keys
 from hacore.evidence.observations import Observations, Unit, Units
-from hacore.evidence.unit_starters import find_starters
 from hacore.evidence.units import (
     STOPPED_STATES,
     explain_failed_start,
     explain_failed_stop,
+    find_starters,
     has_ended_stop_command,
     is_abandoned,
     is_changing,
@@ -61,9 +61,18 @@ from hacore.evidence.units import (
 from hacore.linux import procfs
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import ControlGroup, find_root
-from hacore.operations.config import Config, get_duration_s
-from hacore.operations.driver import Adoptable, Containment, Coupled, Inspectable, Starters
-from hacore.operations.errors import NoSuchServiceError, ServiceError, as_service_error
+from hacore.operations.driver import (
+    Adoptable,
+    Config,
+    Containment,
+    Coupled,
+    Inspectable,
+    NoSuchServiceError,
+    ServiceError,
+    Starters,
+    as_service_error,
+    get_duration_s,
+)
 from hacore.protocol.requests import EmitEvent
 
 START_WAIT_S = 10.0

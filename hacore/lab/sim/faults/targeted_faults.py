@@ -19,11 +19,10 @@ from hacore.lab.sim.faults.fault_actions import COIN_FLIP
 from hacore.lab.sim.faults.fault_injection import MEAN_FAULT_INTERVALS_S, SERVICES, FaultInjector, FaultRun
 from hacore.lab.sim.simulator import Simulator
 from hacore.lab.sim.state.processes import Deferral, Process
-from hacore.protocol.export import flatten
+from hacore.protocol.catalog import TABLES, flatten
 from hacore.protocol.locks import heartbeat_key
 from hacore.protocol.requests import Request, RowFired, Transact
 from hacore.protocol.table import And, Table
-from hacore.protocol.tables import TABLES
 
 TARGETED_FAULT_KINDS = (
     "hold",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from hacore.evidence.power import Device, explain_doubtful_switch, explain_remaining_power
+from hacore.evidence.reset import Device, explain_doubtful_switch, explain_remaining_power
 from hacore.lab.sim.simulator_core import SimulatorCore
 from hacore.lab.sim.state.processes import Node, Process
 from hacore.protocol.requests import JSON, CollectPowerOutcomes, PowerOff, PowerOutcome

@@ -11,16 +11,16 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeAlias
 
-from hacore.daemons import replicas
+from hacore.daemons import replica_runs
 from hacore.documents.node_reports import ReplicaReport, read_current, record_key
 from hacore.errors import RefusedError
 from hacore.lab.sim.handlers.drivers import describe_service
 from hacore.lab.sim.simulator_core import SimulatorCore
 from hacore.lab.sim.state.mirror import Mirror, Replica
 from hacore.lab.sim.state.processes import Node, Process
-from hacore.protocol.call_timeout import CallTimeout
 from hacore.protocol.requests import ABSENT, JSON, Document, Request, RequestGenerator, Start, ask
 from hacore.protocol.table import Table
+from hacore.protocol.timing import CallTimeout
 
 MAX_STEP_S = 0.4
 """The longest time between two steps of a device. In each step, a primary writes once."""
@@ -54,9 +54,9 @@ class Replicas:
         self._refusals: dict[tuple[Node, str], str] = {}
         """By node and data: why the table has refused the last start; "" if it has not."""
         self.handlers: dict[type[Request[Any]], Handler] = {
-            replicas.InspectReplica: self._inspect,
-            replicas.RepeatClaim: self._repeat_claim,
-            replicas.AwaitRetry: self._await_retry,
+            replica_runs.InspectReplica: self._inspect,
+            replica_runs.RepeatClaim: self._repeat_claim,
+            replica_runs.AwaitRetry: self._await_retry,
         }
 
     def add_mirror(self, name: str, first: str, second: str) -> Mirror:
@@ -96,7 +96,7 @@ class Replicas:
 
         def claim() -> RequestGenerator[None]:
             with suppress(RefusedError):
-                yield from replicas.claim(replica.node.name, mirror.name, self._tables)
+                yield from replica_runs.claim(replica.node.name, mirror.name, self._tables)
                 if replica.claim is process:
                     replica.is_alone = True
 
@@ -111,7 +111,7 @@ class Replicas:
         last, began_s = self._checks.get(replica, (None, -self.sim.timing.monitor_s))
         is_due = now_s >= began_s + self.sim.timing.monitor_s and not (last and last.alive)
         if is_due and any(mirror.name in names for names in lrm.machine.duties.status.replicas.values()):
-            check = replicas.check(replica.node.name, mirror.name, self._tables)
+            check = replica_runs.check(replica.node.name, mirror.name, self._tables)
             self._checks[replica] = self._run(replica.node, mirror.name, check, lrm), now_s
 
     def _run(self, node: Node, name: str, requests: RequestGenerator[Any], lrm: Process | None) -> Process:
@@ -121,16 +121,16 @@ class Replicas:
         self.sim.schedule(self.sim.rng.uniform(0, 0.02), partial(self.sim.answer, process, None))
         return process
 
-    def _inspect(self, run: Process, _: replicas.InspectReplica) -> tuple[bool, ReplicaReport]:
+    def _inspect(self, run: Process, _: replica_runs.InspectReplica) -> tuple[bool, ReplicaReport]:
         mirror = self.mirrors[run.machine.name]
         return False, mirror.report(mirror.replicas[run.node.name])
 
-    def _repeat_claim(self, run: Process, _: replicas.RepeatClaim) -> tuple[bool, None]:
+    def _repeat_claim(self, run: Process, _: replica_runs.RepeatClaim) -> tuple[bool, None]:
         mirror = self.mirrors[run.machine.name]
         self._request_claim(mirror, mirror.replicas[run.node.name])
         return False, None
 
-    def _await_retry(self, run: Process, request: replicas.AwaitRetry) -> tuple[bool, None]:
+    def _await_retry(self, run: Process, request: replica_runs.AwaitRetry) -> tuple[bool, None]:
         self.sim.schedule(request.duration_s, partial(self.sim.answer, run, None))
         return True, None
 
@@ -146,7 +146,7 @@ class Replicas:
         def prepare() -> RequestGenerator[None]:
             refusal = ""
             try:
-                yield from replicas.require_current(worker.node.name, name, self._tables)
+                yield from replica_runs.require_current(worker.node.name, name, self._tables)
             except RefusedError as problem:
                 refusal = f"{request.sid}: {problem}"
             else:
@@ -166,7 +166,7 @@ class Replicas:
             if not worker.alive or mirror.can_promote(replica):
                 return
             self._request_claim(mirror, replica)
-            yield from ask(replicas.AwaitRetry(replicas.RETRY_S, "the device refuses the promotion"))
+            yield from ask(replica_runs.AwaitRetry(replica_runs.RETRY_S, "the device refuses the promotion"))
 
     def promote(self, node: Node, sid: str, config: Mapping[str, JSON]) -> str:
         """Promote the service's data at the moment of its start. Returns why the table or the device refuses, or ""."""

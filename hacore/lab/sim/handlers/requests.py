@@ -21,10 +21,10 @@ from hacore.lab.sim.handlers.replicas import Replicas
 from hacore.lab.sim.handlers.service_host import CopyDriver, SimulatedHost
 from hacore.lab.sim.simulator_core import SimulatorCore
 from hacore.lab.sim.state.processes import NO_LEADER, NO_SPACE, STORE_TIMEOUT, Call, MuxConnection, Node, Process
-from hacore.operations.errors import ServiceError
+from hacore.operations.driver import ServiceError
 from hacore.operations.jobs import JobOperations
-from hacore.operations.kill import find_survivor, is_kill_complete, kill_service
 from hacore.operations.searches import CopySearch, is_present
+from hacore.operations.service import find_survivor, is_kill_complete, kill_service
 from hacore.protocol.locks import Lock
 from hacore.protocol.requests import (
     NO_ANSWER,

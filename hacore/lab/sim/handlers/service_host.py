@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from hacore.documents.schema import RESOURCES, STALE_LOCKS
-from hacore.evidence import holders
+from hacore.evidence import verdicts
 from hacore.evidence.observations import (
     Leftover,
     MainProcess,
@@ -25,16 +25,25 @@ from hacore.evidence.observations import (
 )
 from hacore.evidence.side_effects import SideEffect
 from hacore.evidence.storage import Barriers, find_pending_writes
-from hacore.evidence.unit_starters import StartLinks, find_starters, list_relevant
-from hacore.evidence.units import list_own_parts
+from hacore.evidence.units import StartLinks, find_starters, list_own_parts, list_relevant
 from hacore.lab.sim.handlers.drivers import describe_service
 from hacore.lab.sim.handlers.replicas import Replicas
 from hacore.lab.sim.simulator_core import SimulatorCore
 from hacore.lab.sim.state.processes import Node
 from hacore.lab.sim.state.services import list_members, name_part
-from hacore.operations.config import Config, Member
-from hacore.operations.driver import Containment, Lockable, Migratable, Registered, ServiceDriver, Starters
-from hacore.operations.errors import MoveFailedError, ServiceError, StartRefusedError
+from hacore.operations.driver import (
+    Config,
+    Containment,
+    Lockable,
+    Member,
+    Migratable,
+    MoveFailedError,
+    Registered,
+    ServiceDriver,
+    ServiceError,
+    Starters,
+    StartRefusedError,
+)
 from hacore.operations.host import ServiceHost, StartRecords
 from hacore.protocol.requests import Busy, EmitEvent, Transact
 
@@ -181,7 +190,7 @@ class GuestDriver(SimulatedDriver, Registered):
                 return None
             return "running" if sid in owner.running else "stopped"
 
-        return holders.find_holder(self.node, self._services.owners.get(sid, ""), released_by, read_status)
+        return verdicts.find_holder(self.node, self._services.owners.get(sid, ""), released_by, read_status)
 
     def take_over(self, sid: str, config: Config, released_by: Collection[str]) -> None:
         if holder := self.find_holder(sid, config, released_by):

@@ -21,7 +21,7 @@ from dataclasses import dataclass, field
 
 from hacore.documents.schema import RESOURCES, member_key
 from hacore.lab.sim.state.store import MemoryStore
-from hacore.operations.config import Config
+from hacore.operations.driver import Config
 from hacore.protocol.requests import Busy
 
 MEMBERS = ("ocf:address", "ocf:disk", "unit:server")

@@ -1,4 +1,7 @@
-"""Facts and actions that more than one table uses."""
+"""The protocol's tables, one per module, and here the facts and actions that more than one of them uses.
+
+:mod:`hacore.protocol.table` defines what a table is, and :mod:`hacore.protocol.catalog` lists all tables.
+"""
 
 from __future__ import annotations
 

@@ -5,8 +5,8 @@ See :data:`THEORY`, and docs/protocol.md for how the tables work together.
 
 from __future__ import annotations
 
-from hacore.protocol.shared_names import FENCED, MAINTENANCE_REQUESTED
 from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
+from hacore.protocol.tables import FENCED, MAINTENANCE_REQUESTED
 
 THEORY = """
 The master keeps one state per node. A node is *online* while its heartbeat document keeps changing, measured on the

@@ -22,10 +22,10 @@ from hacore.documents.node_reports import (
 )
 from hacore.documents.schema import STATUS
 from hacore.errors import RefusedError
-from hacore.protocol import replica as protocol
 from hacore.protocol.requests import Committed, Read, Request, RequestGenerator, Snapshot, Transact, Unavailable, ask
-from hacore.protocol.shared_names import GRANTED, QUORATE
 from hacore.protocol.table import Fact, Table
+from hacore.protocol.tables import GRANTED, QUORATE
+from hacore.protocol.tables import replica_table as protocol
 
 RETRY_S = 0.5
 START_TRIES = 3

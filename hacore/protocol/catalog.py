@@ -1,13 +1,64 @@
-"""Export tables as plain data that ``json`` can write, for other programs."""
+"""All tables of the protocol: by name, with the facts and actions that they declare, and exported as plain data."""
 
 from __future__ import annotations
 
 import hashlib
 import json
 from collections.abc import Iterable
+from types import ModuleType
 
+from hacore.protocol import tables as shared
 from hacore.protocol.requests import JSON
-from hacore.protocol.table import ALWAYS, And, Fact, Guard, Not, Or, Row, Table
+from hacore.protocol.table import ALWAYS, Action, And, Fact, Guard, Not, Or, Row, Table
+from hacore.protocol.tables import (
+    copy_table,
+    crm_table,
+    disarm_table,
+    lrm_table,
+    node_table,
+    replica_table,
+    service_table,
+    watchdog_table,
+    worker_table,
+)
+
+TABLES: dict[str, Table] = {
+    table.name: table
+    for table in (
+        crm_table.CRM,
+        lrm_table.LRM,
+        service_table.SERVICE,
+        node_table.NODE,
+        disarm_table.DISARM,
+        worker_table.WORKER,
+        copy_table.COPY,
+        replica_table.REPLICA,
+        watchdog_table.WATCHDOG,
+    )
+}
+
+_MODULES: tuple[ModuleType, ...] = (
+    shared,
+    crm_table,
+    lrm_table,
+    service_table,
+    node_table,
+    disarm_table,
+    worker_table,
+    copy_table,
+    replica_table,
+    watchdog_table,
+)
+
+
+def declared_names() -> tuple[Fact | Action, ...]:
+    """Every fact and action that a table's module declares, used or not: the lint reports those that no row uses."""
+    return tuple(
+        value
+        for module in _MODULES
+        for value in vars(module).values()
+        if isinstance(value, Fact | Action) and not (module is not shared and value in vars(shared).values())
+    )
 
 
 def export(table: Table) -> dict[str, JSON]:

@@ -5,8 +5,8 @@ See :data:`THEORY`, and docs/protocol.md for how the tables work together.
 
 from __future__ import annotations
 
-from hacore.protocol.shared_names import GRANTED, QUORATE
 from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
+from hacore.protocol.tables import GRANTED, QUORATE
 
 THEORY = """
 Replicated data has a replica on each of two nodes. A replica that has missed a confirmed write is outdated, but its

@@ -5,8 +5,8 @@ See :data:`THEORY`, and docs/protocol.md for how the tables work together.
 
 from __future__ import annotations
 
-from hacore.protocol.shared_names import FENCED
 from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Row, Scope, State, Table
+from hacore.protocol.tables import FENCED
 
 THEORY = """
 The master keeps one record per service. In each of its rounds, every record takes steps through this table until no

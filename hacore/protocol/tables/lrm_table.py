@@ -5,7 +5,8 @@ See :data:`THEORY`, and docs/protocol.md for how the tables work together.
 
 from __future__ import annotations
 
-from hacore.protocol.shared_names import (
+from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Row, Scope, State, Table
+from hacore.protocol.tables import (
     GRANTED,
     HEARTBEAT,
     MAINTENANCE_REQUESTED,
@@ -13,7 +14,6 @@ from hacore.protocol.shared_names import (
     RESTART_REQUESTED,
     SHUTDOWN_REQUESTED,
 )
-from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Row, Scope, State, Table
 
 THEORY = """
 One local resource manager (LRM) runs on each node. It starts, stops and moves services, but only while it is
