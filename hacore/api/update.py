@@ -1,4 +1,4 @@
-"""``hacore update``: the package update of one node, run on that node (docs/deploy.md).
+"""``hacore update``: the package update of one node, run on that node (docs/howto/upgrade.md).
 
 1. The document ``update`` is written, if no other update is in progress, the node is healthy and there is a live
    master.

@@ -32,7 +32,7 @@ property, and its level `--long` proves the other substitutions harmless.
 - **violates**: a run ends in a state in which the safety property does not hold, or a fair run never reaches what the
   liveness property requires.
 - **harmless**: all safety properties still hold. *Proved* means by Z3, for any number of nodes, services and masters;
-  *explored* means in small configurations. Events may differ, or happen at other times.
+  *explored* means in small configurations. Liveness is not checked. Events may differ, or happen at other times.
 
 | substitution | what Proxmox VE HA does | verdict | consequence |
 |---|---|---|---|
