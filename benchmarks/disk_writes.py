@@ -26,7 +26,7 @@ from itertools import product
 from pathlib import Path
 
 from benchmarks.failover import export_build
-from hacore.api.local_control import LocalClusterError, call_cluster
+from hacore.api.node_queries import LocalClusterError, call_cluster
 from hacore.api.store_access import update
 from hacore.config.machine import CONFIG_NAME, open_store
 from hacore.documents.schema import RESOURCES, Resource, status_of

@@ -13,20 +13,21 @@ import msgspec
 from msgspec.structs import replace
 
 from hacore.api import goals
+from hacore.api.arguments import refuse_group_member, require_member
 from hacore.api.cluster_file import (
     FORMER_SERVICE_KEYS,
     SERVICE_KEYS,
     ClusterFile,
+    Difference,
+    find_differences,
     format_key,
     group_levels,
     locate,
     read_cluster_file,
     to_tables,
 )
-from hacore.api.differences import Difference, find_differences
 from hacore.api.disk_conflicts import check_disks
 from hacore.api.fencing import ask_agent, list_devices, require_new_target
-from hacore.api.lookup import refuse_group_member, require_member
 from hacore.api.operation import Operation
 from hacore.api.service_config import changed_start_settings, count_change
 from hacore.api.services import (
@@ -39,7 +40,7 @@ from hacore.api.services import (
 from hacore.api.settings import check_timing, merge_settings
 from hacore.api.status import StatusWarning, WarningCode
 from hacore.api.status_reader import get_node_state
-from hacore.api.store_access import Connection, describe_service, read_unchecked, update_all
+from hacore.api.store_access import StoreConnection, describe_service, read_unchecked, update_all
 from hacore.documents.node_reports import describe_obstacle, reports_on_new_service, sizes_of
 from hacore.documents.redaction import find_masks, mask_secrets
 from hacore.documents.rules import Rule, find_cycles, list_named_nodes, list_named_services, rules_of
@@ -106,7 +107,7 @@ class Configuration(NamedTuple):
         return {SETTINGS: dump(self.settings), RESOURCES: dump(self.services), RULES: dump(self.rules)}
 
 
-def export(cluster: Connection, *, secrets: bool = False) -> Export:
+def export(cluster: StoreConnection, *, secrets: bool = False) -> Export:
     """Return the configuration as a cluster file. Without ``secrets``, passwords and environment variables are masked.
 
     Raises RefusedError while a part of the configuration is invalid, because the file would lack it.
@@ -135,7 +136,7 @@ def export(cluster: Connection, *, secrets: bool = False) -> Export:
 
 
 def apply(
-    cluster: Connection, path: Path, *, prune: bool = False, restart: bool = False, dry_run: bool = False
+    cluster: StoreConnection, path: Path, *, prune: bool = False, restart: bool = False, dry_run: bool = False
 ) -> Applied:
     """Make the configuration agree with a cluster file, in one transaction. With ``dry_run``, nothing is changed.
 
@@ -177,7 +178,7 @@ def apply(
     )
 
 
-def _read_valid(cluster: Connection) -> Snapshot:
+def _read_valid(cluster: StoreConnection) -> Snapshot:
     """An unreadable service would count as new, and could be placed on another node than the one that runs it."""
     seen = read_unchecked(cluster.store)
     for part in find_invalid_parts(seen):

@@ -10,13 +10,13 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
-from hacore.api import apply, fencing, maintenance, members, replicas, rules, service_control, services, settings
+from hacore.api import apply, fencing, maintenance, members, repairs, rules, service_control, services, settings
 from hacore.api.arguments import check_arguments, convert_argument
-from hacore.api.documents import Documents
 from hacore.api.planner import Planner
+from hacore.api.repairs import Documents
 from hacore.api.status import ClusterStatus
 from hacore.api.status_reader import StatusReader
-from hacore.api.store_access import Connection, open_as_operator, read
+from hacore.api.store_access import StoreConnection, open_as_operator, read
 from hacore.errors import ArgumentError
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 
 @check_arguments
-class Cluster(Connection):
+class Cluster(StoreConnection):
     """A connection to the store of a cluster, for one thread. Use :meth:`open` in a ``with`` statement.
 
     Every method may raise StoreError, and InvalidInputError or NotFoundError for its arguments.
@@ -115,7 +115,7 @@ class Cluster(Connection):
     fence = fencing.fence
     confirm_off = fencing.confirm_off
 
-    accept_loss = replicas.accept_loss
+    accept_loss = repairs.accept_loss
 
     add_member = members.add_member
     remove_member = members.remove_member

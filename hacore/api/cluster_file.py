@@ -10,9 +10,10 @@ import re
 import tomllib
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
+from dataclasses import dataclass
 from difflib import get_close_matches
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal, TypeAlias
 
 import msgspec
 from msgspec.structs import fields
@@ -20,7 +21,7 @@ from msgspec.structs import fields
 from hacore.api.arguments import convert_argument
 from hacore.api.settings import SETTING_TYPES, check_setting
 from hacore.documents.checks import Check, validate_checks
-from hacore.documents.redaction import MASK, find_masks
+from hacore.documents.redaction import MASK, find_masks, mask_secrets
 from hacore.documents.rules import Rule
 from hacore.documents.schema import (
     ALLOWED_VALUES,
@@ -248,3 +249,53 @@ def make_schema() -> dict[str, JSON]:
     top = types.pop("ClusterFile")
     top["properties"]["settings"] = describe_table({**settings, "timing": describe_table(timing)})
     return {"$schema": "https://json-schema.org/draft/2020-12/schema", **top, "$defs": types}
+
+
+Action: TypeAlias = Literal["add", "change", "remove"]
+
+
+@dataclass(frozen=True)
+class Difference:
+    """A service, a rule, a setting, or the fence devices of a node."""
+
+    action: Action
+    section: str
+    """``services``, ``rules``, ``settings`` or ``fence_devices``."""
+    name: str
+    values: Mapping[str, tuple[JSON, JSON]]
+    """By key within the entry: the old and the new value. None is the default; the key of a plain setting is ""."""
+
+
+def find_differences(old: Mapping[str, JSON], new: Mapping[str, JSON]) -> Iterator[Difference]:
+    """Compare two results of ``to_tables``."""
+    for section in new:
+        for name in sorted({*old[section], *new[section]}):
+            before, after = old[section].get(name), new[section].get(name)
+            if before != after:
+                exists = section == "settings" or (before is not None and after is not None)
+                action: Action = "change" if exists else "add" if before is None else "remove"
+                yield Difference(action, section, name, _compare(before, after))
+
+
+def _compare(old: JSON, new: JSON) -> dict[str, tuple[JSON, JSON]]:
+    before, after = dict(_flatten(old)), dict(_flatten(new))
+    masked_before, masked_after = dict(_flatten(mask_secrets(old))), dict(_flatten(mask_secrets(new)))
+    return {
+        key: (
+            masked_before.get(key, MASK) if key in before else None,
+            masked_after.get(key, MASK) if key in after else None,
+        )
+        for key in before | after
+        if before.get(key) != after.get(key)
+    }
+
+
+def _flatten(value: JSON, *place: str | int) -> Iterator[tuple[str, JSON]]:
+    if isinstance(value, dict):
+        for key, item in value.items():
+            yield from _flatten(item, *place, key)
+    elif isinstance(value, list) and any(isinstance(item, dict) for item in value):
+        for number, item in enumerate(value):
+            yield from _flatten(item, *place, number)
+    elif value is not None:
+        yield format_key(place), value

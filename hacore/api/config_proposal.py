@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from hacore.api.goals import Progress
 from hacore.api.operation import follow
-from hacore.api.store_access import Connection, describe_service, read, update
+from hacore.api.store_access import StoreConnection, describe_service, read, update
 from hacore.documents.schema import PROPOSAL_PREFIX, RESOURCES, Resource, resources_of
 from hacore.manager.dry_run import collect_proposal_reports, is_search_needed
 from hacore.protocol.requests import Snapshot
@@ -23,7 +23,7 @@ REPORT_TIMEOUT_S = 30.0
 
 
 @contextmanager
-def propose(cluster: Connection, sid: str, make_change: Callable[[Snapshot], Resource]) -> Iterator[None]:
+def propose(cluster: StoreConnection, sid: str, make_change: Callable[[Snapshot], Resource]) -> Iterator[None]:
     """Propose the change if it must be checked, and wait for the reports. The proposal ends with the context."""
     proposal_id = ""
 

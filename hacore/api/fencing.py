@@ -13,9 +13,9 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from hacore.api import goals
-from hacore.api.lookup import require_member
+from hacore.api.arguments import require_member
 from hacore.api.operation import Operation, queue_command
-from hacore.api.store_access import Connection, read, update
+from hacore.api.store_access import StoreConnection, read, update
 from hacore.config.directory import timing_of
 from hacore.documents.redaction import is_secret
 from hacore.documents.schema import MEMBERS, SETTINGS, FenceDevice, Secret, Settings, dump, settings_of, status_of
@@ -50,7 +50,7 @@ def list_agents() -> dict[str, str]:
 
 
 def add_fence_device(
-    cluster: Connection, node: str, agent: str, parameters: Mapping[str, str | Secret], *, level: int | None = None
+    cluster: StoreConnection, node: str, agent: str, parameters: Mapping[str, str | Secret], *, level: int | None = None
 ) -> None:
     """Add a fence device for a node, as a new last level, or to an existing ``level``, counted from 1.
 
@@ -113,7 +113,7 @@ def format_parameters(parameters: Mapping[str, Any]) -> str:
     )
 
 
-def remove_fence_devices(cluster: Connection, node: str, *, level: int | None = None) -> None:
+def remove_fence_devices(cluster: StoreConnection, node: str, *, level: int | None = None) -> None:
     """Remove all fence devices of a node, or those of one level; later levels move up. Raises NotFoundError."""
 
     def change(snapshot: Snapshot) -> Settings:
@@ -136,14 +136,14 @@ def _get_levels(settings: Settings, node: str) -> list[list[FenceDevice]]:
     return settings.fencing[node]
 
 
-def check_fencing(cluster: Connection, node: str) -> list[str]:
+def check_fencing(cluster: StoreConnection, node: str) -> list[str]:
     """Return the services that ``fence`` would stop by force. Raises the same errors, but changes nothing."""
     seen = read(cluster.store)
     _require_fenceable(seen, node)
     return sorted(sid for sid, record in status_of(seen).services.items() if record.node == node)
 
 
-def fence(cluster: Connection, node: str) -> Operation:
+def fence(cluster: StoreConnection, node: str) -> Operation:
     """Fence a node that seems to run; done when its services can be recovered. Raises RefusedError if disarmed."""
 
     def make_command(snapshot: Snapshot) -> str:
@@ -153,7 +153,7 @@ def fence(cluster: Connection, node: str) -> Operation:
     return queue_command(cluster, make_command, partial(goals.fencing_progress, node))
 
 
-def confirm_off(cluster: Connection, node: str) -> Operation:
+def confirm_off(cluster: StoreConnection, node: str) -> Operation:
     """Confirm that a node is powered off, so that its services are recovered. Raises RefusedError if disarmed.
 
     If the node is still running, its services will run twice and may corrupt data.
@@ -172,7 +172,7 @@ def _require_fenceable(snapshot: Snapshot, node: str) -> None:
         raise RefusedError(f"the cluster is {disarm.state}, so no services are recovered; run `hacore arm`")
 
 
-def query_fence_devices(cluster: Connection, node: str, timeout_s: float = QUERY_TIMEOUT_S) -> list[DeviceStatus]:
+def query_fence_devices(cluster: StoreConnection, node: str, timeout_s: float = QUERY_TIMEOUT_S) -> list[DeviceStatus]:
     """Query all fence devices of a node from this machine, without switching anything. Raises NotFoundError.
 
     If one reports off, this also waits for a heartbeat that refutes it.

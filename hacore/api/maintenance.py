@@ -7,19 +7,19 @@ from functools import partial
 from typing import Literal
 
 from hacore.api import goals
-from hacore.api.lookup import require_member
+from hacore.api.arguments import require_member
 from hacore.api.operation import Operation, queue_command
 from hacore.api.planner import Planner
 from hacore.api.service_control import warn_of_doubtful_starts
 from hacore.api.status import StatusWarning, WarningCode
-from hacore.api.store_access import Connection, read
+from hacore.api.store_access import StoreConnection, read
 from hacore.api.store_redundancy import find_quorum_warnings
 from hacore.documents.schema import commands_of, status_of
 from hacore.errors import RefusedError
 from hacore.protocol.requests import Snapshot
 
 
-def enable_maintenance(cluster: Connection, node: str) -> Operation:
+def enable_maintenance(cluster: StoreConnection, node: str) -> Operation:
     """Move all services away from a node; done when it can be powered off. Raises RefusedError while disarmed."""
     seen = read(cluster.store)
     warnings = find_quorum_warnings(cluster.store, seen, node)
@@ -39,7 +39,7 @@ def enable_maintenance(cluster: Connection, node: str) -> Operation:
     return replace(operation, warnings=warnings + warn_of_doubtful_starts(expected))
 
 
-def disable_maintenance(cluster: Connection, node: str) -> Operation:
+def disable_maintenance(cluster: StoreConnection, node: str) -> Operation:
     """Return a node to service; done when it is online. The services that were moved away then move back."""
 
     def make_command(snapshot: Snapshot) -> str:
@@ -49,7 +49,7 @@ def disable_maintenance(cluster: Connection, node: str) -> Operation:
     return queue_command(cluster, make_command, partial(goals.return_progress, node))
 
 
-def disarm(cluster: Connection, mode: Literal["freeze", "ignore"] = "freeze") -> Operation:
+def disarm(cluster: StoreConnection, mode: Literal["freeze", "ignore"] = "freeze") -> Operation:
     """Release all watchdogs; done when work on the network can reset no node. Raises RefusedError if disarmed.
 
     No service is started, stopped or recovered until ``arm``. In the mode ``ignore``, services may be moved by hand.
@@ -64,7 +64,7 @@ def disarm(cluster: Connection, mode: Literal["freeze", "ignore"] = "freeze") ->
     return queue_command(cluster, make_command, goals.disarm_progress)
 
 
-def arm(cluster: Connection) -> Operation:
+def arm(cluster: StoreConnection) -> Operation:
     """Manage the services again after ``disarm``. Raises RefusedError if the cluster is not disarmed."""
 
     def make_command(snapshot: Snapshot) -> str:
@@ -75,7 +75,7 @@ def arm(cluster: Connection) -> Operation:
     return queue_command(cluster, make_command, goals.arm_progress)
 
 
-def shutdown(cluster: Connection) -> Operation:
+def shutdown(cluster: StoreConnection) -> Operation:
     """Stop all services in the reverse of their start order; done when none runs. Arms a disarmed cluster.
 
     The services start again when hacore starts on any node, or after ``cancel_shutdown``.
@@ -83,7 +83,7 @@ def shutdown(cluster: Connection) -> Operation:
     return queue_command(cluster, lambda _: "shutdown-cluster", goals.shutdown_progress)
 
 
-def cancel_shutdown(cluster: Connection) -> Operation:
+def cancel_shutdown(cluster: StoreConnection) -> Operation:
     """End a ``shutdown``, if there is one; done when the master has requested the starts."""
     return queue_command(
         cluster, lambda _: "resume-cluster", lambda _: goals.Progress("the services may start again", True)

@@ -8,9 +8,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from hacore.api.arguments import require_member
 from hacore.api.doctor.findings import Finding, refuse_failures
-from hacore.api.lookup import require_member
-from hacore.api.store_access import Connection, read, update
+from hacore.api.store_access import StoreConnection, read, update
 from hacore.config.corosync import CorosyncError, read_timeouts
 from hacore.config.directory import POLL_INTERVAL_S, create, read_members, timing_of
 from hacore.config.machine import load_config
@@ -61,12 +61,12 @@ def check_node_names(nodes: Sequence[str]) -> None:
         raise InvalidInputError(f"nodes given twice: {', '.join(repeated)}")
 
 
-def members(cluster: Connection) -> list[str]:
+def members(cluster: StoreConnection) -> list[str]:
     """Return the names of the nodes."""
     return members_of(read(cluster.store))
 
 
-def add_member(cluster: Connection, node: str) -> Membership:
+def add_member(cluster: StoreConnection, node: str) -> Membership:
     """Add a node. Raises RefusedError if it is a member, or if the timing is too short for corosync's timeouts."""
     from hacore.api.doctor.stores import check_corosync
 
@@ -81,7 +81,7 @@ def add_member(cluster: Connection, node: str) -> Membership:
     return Membership(update(cluster.store, MEMBERS, change), warnings)
 
 
-def remove_member(cluster: Connection, node: str) -> Membership:
+def remove_member(cluster: StoreConnection, node: str) -> Membership:
     """Remove a node. Raises RefusedError while services may run on it."""
 
     def change(snapshot: Snapshot) -> list[str]:
@@ -92,12 +92,12 @@ def remove_member(cluster: Connection, node: str) -> Membership:
     return Membership(update(cluster.store, MEMBERS, change, depends_on=(RESOURCES, STATUS, agent_lock_key(node))))
 
 
-def check_member(cluster: Connection, node: str) -> None:
+def check_member(cluster: StoreConnection, node: str) -> None:
     """Raise NotFoundError unless the node belongs to the cluster."""
     require_member(read(cluster.store), node)
 
 
-def replace_member(cluster: Connection, node: str) -> MachineBoot:
+def replace_member(cluster: StoreConnection, node: str) -> MachineBoot:
     """Make this machine the node, and confirm that the machine that was the node is powered off. Needs root.
 
     Waits to see whether the old machine writes heartbeats, and raises RefusedError if it does. If that machine is

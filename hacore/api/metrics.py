@@ -12,7 +12,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.registry import Collector
 
 from hacore.api.monitor import Monitor
-from hacore.api.peers import ask_peers
+from hacore.api.node_queries import ask_peers
 from hacore.api.status import ClusterStatus
 from hacore.config.machine import load_config
 from hacore.drivers.stores import StoreError

@@ -10,7 +10,7 @@ from functools import partial
 from hacore.api.arguments import check_arguments
 from hacore.api.goals import Goal, Progress, command_progress
 from hacore.api.status import StatusWarning
-from hacore.api.store_access import Connection, read, update
+from hacore.api.store_access import StoreConnection, read, update
 from hacore.documents.schema import COMMANDS, Command, Commands, commands_of
 from hacore.documents.validation import leave_out_invalid
 from hacore.errors import OperationFailedError, WaitTimeoutError
@@ -28,7 +28,7 @@ POLL_INTERVAL_S = 0.05
 class Operation:
     """A request that is in the store. The daemons carry it out, whether or not the caller waits."""
 
-    _cluster: Connection = field(repr=False)
+    _cluster: StoreConnection = field(repr=False)
     _goal: Goal = field(repr=False)
     _timeout_advice: str = field(repr=False)
     warnings: tuple[StatusWarning, ...] = ()
@@ -52,7 +52,7 @@ class Operation:
             raise WaitTimeoutError(f"not done after {timeout_s:g} s: {progress.text}; {self._timeout_advice}")
 
 
-def queue_command(cluster: Connection, make_command: Callable[[Snapshot], str], goal: Goal) -> Operation:
+def queue_command(cluster: StoreConnection, make_command: Callable[[Snapshot], str], goal: Goal) -> Operation:
     """Queue the command that ``make_command`` builds from the documents."""
 
     def change(snapshot: Snapshot) -> Commands:
@@ -63,7 +63,7 @@ def queue_command(cluster: Connection, make_command: Callable[[Snapshot], str], 
     return Operation(cluster, partial(command_progress, queued.id, goal), advice, command=queued)
 
 
-def follow(cluster: Connection, goal: Goal, timeout_s: float) -> Progress:
+def follow(cluster: StoreConnection, goal: Goal, timeout_s: float) -> Progress:
     """Report the progress until it can no longer change, for up to ``timeout_s``. Returns the last progress."""
     deadline_s = now_s() + timeout_s
     shown = ""

@@ -6,8 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Self
 
-from hacore.api.arguments import check_arguments
-from hacore.api.lookup import require_member
+from hacore.api.arguments import check_arguments, require_member
 from hacore.api.redundancy import NO_QUORUM
 from hacore.api.service_config import RequestedState, apply_options
 from hacore.api.store_access import describe_service

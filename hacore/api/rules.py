@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import IO, Literal
 
-from hacore.api.lookup import refuse_group_member, require_member
-from hacore.api.store_access import Connection, describe_service, read, update
+from hacore.api.arguments import refuse_group_member, require_member
+from hacore.api.store_access import StoreConnection, describe_service, read, update
 from hacore.documents.rules import (
     Rule,
     Rules,
@@ -36,14 +36,14 @@ class RuleReport:
         return "disabled" if self.rules[id_].disable else "infeasible" if id_ in self.infeasible else "followed"
 
 
-def rules(cluster: Connection) -> RuleReport:
+def rules(cluster: StoreConnection) -> RuleReport:
     """Return the rules, and which of them cannot be followed."""
     seen = read(cluster.store)
     current = rules_of(seen)
     return RuleReport(current, compile_rules(current, members_of(seen)).infeasible)
 
 
-def add_rule(cluster: Connection, id_: str, rule: Rule, *, dry_run: bool = False) -> Plan:
+def add_rule(cluster: StoreConnection, id_: str, rule: Rule, *, dry_run: bool = False) -> Plan:
     """Add a rule, and return its expected effects. With ``dry_run``, nothing is changed.
 
     Raises RefusedError if the id is in use, or if services would wait for each other. A rule that contradicts others is
@@ -70,7 +70,7 @@ def add_rule(cluster: Connection, id_: str, rule: Rule, *, dry_run: bool = False
     return expected
 
 
-def remove_rule(cluster: Connection, id_: str) -> None:
+def remove_rule(cluster: StoreConnection, id_: str) -> None:
     """Remove a rule. Raises NotFoundError."""
 
     def change(snapshot: Snapshot) -> dict[str, Rule]:

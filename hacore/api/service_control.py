@@ -8,13 +8,13 @@ from dataclasses import replace
 from functools import partial
 
 from hacore.api import goals
-from hacore.api.lookup import get_managed, require_member
+from hacore.api.arguments import get_managed, require_member
 from hacore.api.operation import Operation, queue_command
 from hacore.api.planner import Planner
 from hacore.api.service_config import count_change
 from hacore.api.services import RESTARTABLE_STATES, change, edit_service, find_start_obstacles
 from hacore.api.status import StatusWarning, WarningCode
-from hacore.api.store_access import Connection, read
+from hacore.api.store_access import StoreConnection, read
 from hacore.documents.rules import compile_rules, rules_of
 from hacore.documents.schema import Resource, members_of, status_of
 from hacore.errors import ArgumentError, RefusedError
@@ -23,14 +23,14 @@ from hacore.manager.node_checks import describe_held_starts, read_checks
 from hacore.protocol.requests import Snapshot
 
 
-def start(cluster: Connection, sid: str) -> Operation:
+def start(cluster: StoreConnection, sid: str) -> Operation:
     """Request the state started; done when the service runs. Raises RefusedError if nothing would start it."""
     for obstacle in find_start_obstacles(read(cluster.store), sid):
         raise RefusedError(obstacle.text)
     return change(cluster, sid, state="started")
 
 
-def restart(cluster: Connection, sid: str) -> Operation:
+def restart(cluster: StoreConnection, sid: str) -> Operation:
     """Stop a service and start it on its node, with its current configuration. Raises RefusedError unless it runs."""
 
     def request_restart(snapshot: Snapshot, resource: Resource) -> Resource:
@@ -51,7 +51,7 @@ def restart(cluster: Connection, sid: str) -> Operation:
     return Operation(cluster, goal, "the restart is still requested", warnings)
 
 
-def stop(cluster: Connection, sid: str, *, kill_after_s: float | None = None) -> Operation:
+def stop(cluster: StoreConnection, sid: str, *, kill_after_s: float | None = None) -> Operation:
     """Request the state stopped. The service is killed after ``kill_after_s``, by default after its stop timeout.
 
     Raises RefusedError unless the requested state is started.
@@ -70,12 +70,12 @@ def stop(cluster: Connection, sid: str, *, kill_after_s: float | None = None) ->
     return queue_command(cluster, make_command, partial(goals.stop_progress, sid))
 
 
-def migrate(cluster: Connection, sid: str, node: str) -> Operation:
+def migrate(cluster: StoreConnection, sid: str, node: str) -> Operation:
     """Move a service to ``node``: live if its type supports that, otherwise like ``relocate``."""
     return _move(cluster, "migrate", sid, node)
 
 
-def relocate(cluster: Connection, sid: str, node: str) -> Operation:
+def relocate(cluster: StoreConnection, sid: str, node: str) -> Operation:
     """Stop a service and start it on ``node``. A stopped service is assigned to ``node``, and stays stopped.
 
     Raises RefusedError if the service is ignored or already there, or if the node is forbidden or has no room.
@@ -83,7 +83,7 @@ def relocate(cluster: Connection, sid: str, node: str) -> Operation:
     return _move(cluster, "relocate", sid, node)
 
 
-def _move(cluster: Connection, verb: str, sid: str, node: str) -> Operation:
+def _move(cluster: StoreConnection, verb: str, sid: str, node: str) -> Operation:
     def make_command(snapshot: Snapshot) -> str:
         resource = get_managed(snapshot, sid)
         require_member(snapshot, node)

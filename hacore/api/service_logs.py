@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable
 from pathlib import Path
 
-from hacore.api.lookup import get_configured
+from hacore.api.arguments import get_configured
 from hacore.api.store_access import connect_store, has_cluster, read
 from hacore.config.machine import load_config, state_path
 from hacore.documents.schema import Resource, resources_of

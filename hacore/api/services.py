@@ -13,14 +13,14 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from hacore.api import goals
+from hacore.api.arguments import get_configured, require_member
 from hacore.api.config_proposal import propose, without_proposal
 from hacore.api.disk_conflicts import check_disks
-from hacore.api.lookup import get_configured, require_member
 from hacore.api.operation import Operation, follow
 from hacore.api.service_config import ServiceConfig, ServiceOptions, changed_start_settings, configure, count_change
 from hacore.api.status import StatusWarning
 from hacore.api.status import WarningCode as Code
-from hacore.api.store_access import Connection, describe_service, read, update
+from hacore.api.store_access import StoreConnection, describe_service, read, update
 from hacore.config.machine import load_config, state_path
 from hacore.documents.checks import is_unmonitored
 from hacore.documents.node_reports import (
@@ -95,7 +95,7 @@ class Removal:
     state: str | None
 
 
-def config(cluster: Connection, sid: str | None = None) -> dict[str, ServiceConfig]:
+def config(cluster: StoreConnection, sid: str | None = None) -> dict[str, ServiceConfig]:
     """Return the configuration of all services, or of one, by id. Raises NotFoundError."""
     configured = resources_of(read(cluster.store))
     shown = {sid: get_configured(configured, sid)} if sid else dict(sorted(configured.items()))
@@ -104,7 +104,7 @@ def config(cluster: Connection, sid: str | None = None) -> dict[str, ServiceConf
 
 
 def add(
-    cluster: Connection,
+    cluster: StoreConnection,
     sid: str,
     node: str | None = None,
     *,
@@ -189,7 +189,7 @@ def _refuse_coupling(home: Path, node: str, sid: str, configured: Mapping[str, R
                 raise RefusedError(f"{sid} could run twice, because {coupling}; {advice}")
 
 
-def _withdraw_if_running(cluster: Connection, sid: str) -> None:
+def _withdraw_if_running(cluster: StoreConnection, sid: str) -> None:
     """Remove a service that was just added and runs on another node, and raise RefusedError."""
     running: list[str] = []
 
@@ -248,7 +248,7 @@ def warn_of_unchecked(sid: str, away: list[str]) -> StatusWarning:
 
 
 def change(
-    cluster: Connection, sid: str, *, restart: bool = False, check: bool = True, **options: Unpack[ServiceOptions]
+    cluster: StoreConnection, sid: str, *, restart: bool = False, check: bool = True, **options: Unpack[ServiceOptions]
 ) -> Change:
     """Change the configuration of a service, as ``hacore set`` does. Options that are not given keep their values.
 
@@ -309,7 +309,7 @@ def advise_waiting(sid: str) -> str:
 
 
 def remove(
-    cluster: Connection,
+    cluster: StoreConnection,
     sid: str,
     *,
     if_running: Literal["refuse", "stop", "leave"] = "refuse",
@@ -340,7 +340,7 @@ def remove(
     return left[-1]
 
 
-def _disable_and_wait(cluster: Connection, sid: str, timeout_s: float | None) -> None:
+def _disable_and_wait(cluster: StoreConnection, sid: str, timeout_s: float | None) -> None:
     from hacore.drivers.services import stop_timeout_s
 
     def disable(snapshot: Snapshot, resource: Resource) -> Resource:
@@ -356,7 +356,7 @@ def _disable_and_wait(cluster: Connection, sid: str, timeout_s: float | None) ->
 
 
 def edit_service(
-    cluster: Connection, sid: str, edit: Callable[[Snapshot, Resource], Resource]
+    cluster: StoreConnection, sid: str, edit: Callable[[Snapshot, Resource], Resource]
 ) -> tuple[Snapshot, Resource]:
     """Replace the configuration of a service, unless the master's status has changed since ``edit`` has checked it.
 

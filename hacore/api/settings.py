@@ -11,7 +11,7 @@ from hacore.api import goals
 from hacore.api.doctor.findings import refuse_failures
 from hacore.api.operation import Operation
 from hacore.api.status import StatusWarning, WarningCode
-from hacore.api.store_access import Connection, read, update
+from hacore.api.store_access import StoreConnection, read, update
 from hacore.config.directory import TIMING_NAMES, timing_of
 from hacore.documents.schema import SETTINGS, Settings, dump, settings_of
 from hacore.errors import InvalidInputError
@@ -24,12 +24,12 @@ SETTING_TYPES = {
 """The settings that ``change_settings`` accepts, and their types."""
 
 
-def settings(cluster: Connection) -> Settings:
+def settings(cluster: StoreConnection) -> Settings:
     """Return the cluster's settings. The field ``fencing`` may contain passwords."""
     return settings_of(read(cluster.store))
 
 
-def change_settings(cluster: Connection, changes: Mapping[str, JSON]) -> Operation:
+def change_settings(cluster: StoreConnection, changes: Mapping[str, JSON]) -> Operation:
     """Change all of these settings, or none: ``{"scheduler": "static", "timing.round_s": 1}``. None is the default.
 
     Done when all nodes that are online use the new timing. Raises InvalidInputError for an invalid or unsafe value, and

@@ -10,10 +10,8 @@ from functools import cache, partial
 from pathlib import Path
 from typing import Literal
 
-from hacore.api.documents import repair_command
-from hacore.api.local_control import ClusterNotRunningError, LocalClusterError, read_power
-from hacore.api.peers import ask_peers
-from hacore.api.replicas import list_replicas
+from hacore.api.node_queries import ClusterNotRunningError, LocalClusterError, ask_peers, read_power
+from hacore.api.repairs import list_replicas, repair_command
 from hacore.api.status import (
     ClusterStatus,
     InvalidDocument,

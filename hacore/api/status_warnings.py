@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from typing import TypeAlias
 
-from hacore.api.peers import PeerStatus
+from hacore.api.node_queries import PeerStatus
 from hacore.api.status import ClusterStatus, NodeStatus, ReplicaStatus, SecondCopy, ServiceStatus, StatusWarning
 from hacore.api.status import WarningCode as Code
 from hacore.documents.checks import UNHEALTHY, UNKNOWN

@@ -22,7 +22,7 @@ A = TypeVar("A")
 
 
 @dataclass(eq=False)
-class Connection:
+class StoreConnection:
     """The part of ``Cluster`` that its methods use. It is separate, because ``Cluster`` imports their modules."""
 
     directory: Path

@@ -352,11 +352,11 @@ def repair_store(directory: Path, off: tuple[str, ...], as_json: bool) -> None:
     revision is kept. Then the store pauses for 10 s, in which running daemons restore any newer state that they have
     confirmed. A store that is not damaged is left alone.
     """
-    from hacore.api import store_repair
+    from hacore.api import repairs
 
-    repairs = store_repair.repair_store(directory, off)
-    lines = [f"{it.path}: kept revision {it.revision}; the damaged files are in {it.copy}" for it in repairs]
+    repaired = repairs.repair_store(directory, off)
+    lines = [f"{it.path}: kept revision {it.revision}; the damaged files are in {it.copy}" for it in repaired]
     if as_json:
-        print_json([asdict(repair) for repair in repairs])
+        print_json([asdict(repair) for repair in repaired])
     else:
         click.echo("\n".join([*lines, "in 10 s, run `hacore status`"]) if lines else "the store is not damaged")

@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from hacore.api import local_control
+from hacore.api import node_queries
 from hacore.cli.options import timing_option
 from hacore.lab.local.narration import narrate
 
@@ -140,7 +140,7 @@ def power(directory: Path, name: str, to: str) -> None:
     Example:
       hacore local power node1 off
     """
-    local_control.set_power(directory, name, to)
+    node_queries.set_power(directory, name, to)
     click.echo(f"{name} is {to}; see `hacore status --watch`")
 
 
@@ -153,4 +153,4 @@ def restart_lrm(directory: Path, name: str) -> None:
     The master freezes the node's services, which keep running; the LRM releases its watchdog and its lock, and exits.
     After the restart it takes both again, and the services are no longer frozen.
     """
-    local_control.restart_lrm(directory, name)
+    node_queries.restart_lrm(directory, name)

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 import click
 
 from hacore.api.members import Membership, create_cluster
-from hacore.api.watchdog import (
+from hacore.api.watchdog_checks import (
     NEVER_TESTED,
     RESET_TEST_COMMAND,
     WatchdogStatus,

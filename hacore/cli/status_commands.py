@@ -14,7 +14,7 @@ from msgspec import to_builtins
 
 from hacore.api.cluster import Cluster
 from hacore.api.doctor.findings import Finding
-from hacore.api.peers import OUTAGE_WARNING, PeerStatus, ask_peers
+from hacore.api.node_queries import OUTAGE_WARNING, PeerStatus, ask_peers
 from hacore.api.status import ClusterStatus, MemberStatus, NodeStatus, ReplicaStatus, ServiceStatus
 from hacore.api.status_warnings import format_age
 from hacore.cli.options import json_option, needs_extra, open_listener, places_option

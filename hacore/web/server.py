@@ -30,7 +30,7 @@ from hacore.api.events.explanations import Explanation, explain_event, explain_p
 from hacore.api.events.index import RecentEvent, TraceIndex, TraceSummary, list_recorded_events
 from hacore.api.history import format_time
 from hacore.api.monitor import Monitor
-from hacore.api.peers import OUTAGE_WARNING, ask_peers
+from hacore.api.node_queries import OUTAGE_WARNING, ask_peers
 from hacore.api.store_access import has_cluster
 from hacore.api.timing import TimingReport
 from hacore.api.traces import find_traces

@@ -10,13 +10,12 @@ from hacore.api.doctor.findings import Finding, fail, ok, warn
 from hacore.api.doctor.findings import FindingCode as Code
 from hacore.api.doctor.machine import check_clock_rate, check_free_space
 from hacore.api.doctor.stores import check_corosync, check_document_sizes, check_endpoints, check_pmxcfs_group
-from hacore.api.documents import repair_command
 from hacore.api.fencing import query_fence_devices
-from hacore.api.local_control import LocalClusterError, read_power
-from hacore.api.peers import ask_peers
+from hacore.api.node_queries import LocalClusterError, ask_peers, read_power
+from hacore.api.repairs import repair_command
 from hacore.api.status import ClusterStatus
 from hacore.api.status_reader import StatusReader, timing_or_default
-from hacore.api.store_access import Connection, connect_store, describe_service, read_unchecked
+from hacore.api.store_access import StoreConnection, connect_store, describe_service, read_unchecked
 from hacore.config.directory import timing_of
 from hacore.config.machine import load_config, state_path
 from hacore.config.store_backends import EtcdBackend
@@ -261,7 +260,7 @@ def _check_fencing(directory: Path, settings: Settings) -> Iterator[Finding]:
     """Check all fence devices: each node can become master, and must then reach them."""
     for node in sorted(settings.fencing):
         with connect_store(directory) as store:
-            seen = query_fence_devices(Connection(directory, store), node, FENCE_STATUS_TIMEOUT_S)
+            seen = query_fence_devices(StoreConnection(directory, store), node, FENCE_STATUS_TIMEOUT_S)
         for device in seen:
             if device.problem:
                 yield fail(Code.FENCING_DEVICE_FAILED, f"{node}: {device.problem}", f"hacore fencing test {node}")

@@ -13,7 +13,7 @@ from hacore import __version__
 from hacore.api.doctor.findings import Finding, fail, ok, unless_accepted, warn
 from hacore.api.doctor.findings import FindingCode as Code
 from hacore.api.notifications import URLS_FILE
-from hacore.api.watchdog import NEVER_TESTED, RESET_TEST_COMMAND, read_watchdog_status
+from hacore.api.watchdog_checks import NEVER_TESTED, RESET_TEST_COMMAND, read_watchdog_status
 from hacore.config.machine import Config, load_config, state_path
 from hacore.config.store_backends import EtcdBackend
 from hacore.drivers.services.registry import SERVICE_TYPES

@@ -30,7 +30,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any, TypeAlias
 
-from hacore.api.local_control import LocalClusterError
+from hacore.api.node_queries import LocalClusterError
 from hacore.config.directory import create, read_members, read_settings, timing_of
 from hacore.drivers.watchdogs.emulated import EmulatedWatchdog
 from hacore.lab.local.emulated_host import CLUSTER_SIGNALS, NODE_VARIABLE, EmulatedHost

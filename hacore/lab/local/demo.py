@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from hacore.api.local_control import LocalClusterError, call_cluster
+from hacore.api.node_queries import LocalClusterError, call_cluster
 from hacore.config.directory import create, read_settings, store_path, timing_of
 from hacore.documents.schema import RESOURCES, Resource, dump, lrm_of, status_of
 from hacore.drivers.stores.sqlite import SqliteStore

@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from hacore.api.local_control import LocalClusterError, call_cluster
+from hacore.api.node_queries import LocalClusterError, call_cluster
 from hacore.api.store_access import update
 from hacore.config.directory import create
 from hacore.config.machine import open_store

@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from hacore.api.watchdog import RESET_TEST_COMMAND
+from hacore.api.watchdog_checks import RESET_TEST_COMMAND
 from hacore.config.machine import load_config
 from hacore.drivers.watchdogs import sysfs
 from hacore.drivers.watchdogs.reset_log import LOG_PATH

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from hacore.api.local_control import ClusterNotRunningError, LocalClusterError, call_cluster
+from hacore.api.node_queries import ClusterNotRunningError, LocalClusterError, call_cluster
 
 ROOT = Path(__file__).parents[3]
 
@@ -21,7 +21,7 @@ CLUSTER_SOURCE = """
 import sys
 from pathlib import Path
 from hacore.lab.local.cluster import LocalCluster
-from hacore.api.local_control import LocalClusterError
+from hacore.api.node_queries import LocalClusterError
 
 directory, init, *nodes = sys.argv[1:]
 

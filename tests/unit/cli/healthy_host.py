@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from hacore.api.doctor import machine
-from hacore.api.watchdog import WatchdogStatus
+from hacore.api.watchdog_checks import WatchdogStatus
 from hacore.cli import main
 from hacore.config.machine import CONFIG_NAME
 from hacore.documents.schema import RESOURCES, SETTINGS

@@ -63,7 +63,7 @@ def busy_cluster(cluster: FakeCluster) -> FakeCluster:
 @pytest.fixture
 def active_cluster(busy_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeCluster]:
     """The same, with an active master."""
-    monkeypatch.setattr("hacore.api.local_control.call_cluster", lambda *_, **__: {"nodes": {}})
+    monkeypatch.setattr("hacore.api.node_queries.call_cluster", lambda *_, **__: {"nodes": {}})
     with busy_cluster.renew_manager_lock():
         yield busy_cluster
 
@@ -286,7 +286,7 @@ def test_active_master(active_cluster: FakeCluster) -> None:
 
 @pytest.mark.usefixtures("fast_master_watch")
 def test_dead_master_is_not_shown_as_active(busy_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hacore.api.local_control.call_cluster", lambda *_, **__: {"nodes": {}})
+    monkeypatch.setattr("hacore.api.node_queries.call_cluster", lambda *_, **__: {"nodes": {}})
     busy_cluster.put(heartbeat_key("node2"), {"by": "crm", "at_s": time.time() - 3 * 3600})
     assert not busy_cluster.run_json("status")["master"]["active"]
     lines = [" ".join(line.split()) for line in busy_cluster.run_ok("status").splitlines()]
@@ -341,7 +341,7 @@ def test_disarmed_cluster(busy_cluster: FakeCluster) -> None:
 @pytest.mark.usefixtures("fast_master_watch")
 def test_local_cluster_power_states(busy_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     machines = {"node1": {"power": "on"}, "node2": {"power": "off"}, "node3": {"power": "off"}}
-    monkeypatch.setattr("hacore.api.local_control.call_cluster", lambda *_, **__: {"nodes": machines})
+    monkeypatch.setattr("hacore.api.node_queries.call_cluster", lambda *_, **__: {"nodes": machines})
     report = busy_cluster.run_json("status")
     assert report["local_cluster"] == {"power": {"node1": "on", "node2": "off", "node3": "off"}}
     assert ("local_cluster_stopped", "") not in read_warnings(busy_cluster)

@@ -1,19 +1,34 @@
-"""Reads the documents in the store as they are, and repairs their invalid parts."""
+"""Repairs what no daemon may repair by itself: invalid documents, a damaged store, and outdated replicas."""
 
 from __future__ import annotations
 
 import re
 import shlex
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass
+from pathlib import Path
 
-from hacore.api.arguments import check_arguments
-from hacore.api.store_access import describe_service, read_unchecked
-from hacore.documents.node_reports import advise_acceptance, record_key
+from hacore.api.arguments import check_arguments, require_member
+from hacore.api.status import ReplicaStatus
+from hacore.api.store_access import StoreConnection, describe_service, read_unchecked, update
+from hacore.config.machine import load_config, state_path
+from hacore.config.store_backends import MAKE_TIMEOUT_S, PmxcfsBackend
+from hacore.documents.node_reports import (
+    ReplicaRecord,
+    ReplicaReport,
+    advise_acceptance,
+    read_current,
+    record_key,
+    reports_of,
+)
 from hacore.documents.redaction import mask_document, refuse_masks
-from hacore.documents.schema import MEMBERS, RESOURCES, STATUS
+from hacore.documents.schema import MEMBERS, NOT_RUNNING_STATES, RESOURCES, STATUS, members_of, status_of
 from hacore.documents.validation import DocumentFilter, InvalidPart, find_invalid_parts, type_of
 from hacore.drivers.stores import Store
+from hacore.drivers.stores.pmxcfs import HISTORY_DIRECTORY, PmxcfsStore
 from hacore.errors import InvalidInputError, NotFoundError, RefusedError, StoreUnavailableError
-from hacore.explain.operator_changes import commit_change
+from hacore.explain.operator_changes import commit_change, record_command
+from hacore.linux.clock import time_of_day_s
 from hacore.manager.dry_run import check_change, with_documents
 from hacore.protocol.requests import JSON, Committed, Document, Snapshot, Unavailable
 
@@ -145,3 +160,78 @@ def _replace(value: JSON, path: tuple[str, ...], new: object) -> JSON:
 
 def _invalid_parts(key: str, value: JSON) -> tuple[InvalidPart, ...]:
     return find_invalid_parts(Snapshot({key: Document(value, 1)}, 1))
+
+
+@dataclass(frozen=True)
+class StoreRepair:
+    """A directory that was repaired, the revision that was kept, and where the damaged files are saved."""
+
+    path: str
+    revision: int
+    copy: str
+
+
+def repair_store(directory: Path, off: Collection[str] = ()) -> list[StoreRepair]:
+    """Repair the store and its history, as far as they are damaged. ``off``: nodes that are switched off.
+
+    Raises RefusedError if another node cannot be reached, because only that node may have the newest state.
+    """
+    config = load_config(directory)
+    if not isinstance(config.store, PmxcfsBackend):
+        raise RefusedError("only a store on pmxcfs is repaired in this way; run `hacore doctor`")
+    path, repairs = Path(config.store.path), []
+    if absent := sorted({*PmxcfsStore.read_group(path, MAKE_TIMEOUT_S).absent}.difference(off)):
+        raise RefusedError(
+            f"pmxcfs is stopped or unreachable on {', '.join(absent)}, where services may run; start it there, or "
+            f"switch the node off and add `--off {absent[0]}`"
+        )
+    for part in (path, path / HISTORY_DIRECTORY):
+        copy = state_path(directory, config.node) / f"damaged-{part.name}-{time_of_day_s():.0f}.zip"
+        if (revision := PmxcfsStore.repair(part, copy, MAKE_TIMEOUT_S)) is not None:
+            repairs.append(StoreRepair(str(part), revision, str(copy)))
+    return repairs
+
+
+def list_replicas(snapshot: Snapshot) -> Iterator[ReplicaStatus]:
+    """Yield the replicas of all services. The last report of an offline node only shows where replicas are."""
+    status = status_of(snapshot)
+    for sid, name in sorted((sid, name) for sid, names in status.replicas.items() for name in names):
+        current = read_current(snapshot, name)
+        reports = {node: report for node in members_of(snapshot) if (report := reports_of(snapshot, node).get(name))}
+        named = (node for report in reports.values() if isinstance(report, ReplicaReport) for node in report.nodes)
+        for node in sorted({*named, *reports, *(current or ())}):
+            report = reports.get(node) if status.nodes.get(node) in {"online", "maintenance"} else None
+            device, problem = (None, report) if isinstance(report, str) else (report, None)
+            yield ReplicaStatus(name, sid, node, current is None or node in current, device, problem)
+
+
+def accept_loss(cluster: StoreConnection, name: str, node: str) -> None:
+    """Declare the outdated replica of ``name`` on ``node`` as the only current one. The writes it has missed are lost.
+
+    Raises RefusedError if the node has no replica or a current one, or if another node may be using the data.
+    """
+
+    def change(snapshot: Snapshot) -> ReplicaRecord:
+        require_member(snapshot, node)
+        if (current := read_current(snapshot, name)) is None:
+            raise NotFoundError(f"there is no record of replicas of {name}; see `hacore status`")
+        if node in current:
+            raise RefusedError(f"the replica of {name} on {node} is current already; see `hacore status`")
+        replicas = [replica for replica in list_replicas(snapshot) if replica.name == name]
+        if current and not any(name in names for names in status_of(snapshot).replicas.values()):
+            raise RefusedError(
+                f"no service uses {name}, so another node may be primary unnoticed; add the service first"
+            )
+        if replicas and node not in {replica.node for replica in replicas}:
+            raise RefusedError(f"{node} has no replica of {name}; see `hacore status`")
+        for other in (replica for replica in replicas if replica.node != node):
+            record = status_of(snapshot).services.get(other.service)
+            if record and record.state not in NOT_RUNNING_STATES and record.node != node:
+                advice = f"wait until {record.node} is fenced, or run `hacore stop {other.service}`"
+                raise RefusedError(f"{other.service} may still run on {record.node}; {advice}")
+            if other.device and other.device.is_primary:
+                raise RefusedError(f"{other.node} is still primary for {name}; demote it first")
+        return ReplicaRecord([node])
+
+    update(cluster.store, record_key(name), change, (STATUS,))
+    record_command(cluster.store, f"replica accept-loss {name} {node}", node)
