@@ -21,21 +21,16 @@ SIMULATOR = "hacore.lab.sim.faults.fault_injection"
 VERDICT_PACKAGES = ("hacore.evidence.", "hacore.operations.")
 
 NOT_NEEDED_FOR_SAFETY = {
-    "they record and report, and no decision reads their output": (
+    "they record, report and monitor, and no safety property depends on their output": (
         "explain.*",
         "trace.*",
         "documents.redaction",
         "documents.service_problems",
-        "linux.background_writer",
         "reports.*",
     ),
     "they affect only when and where a service should run, and the tables are safe for each choice": (
         "drivers.checks",
         "linux.load",
-        "runtime.exit_watcher",
-        "runtime.health_checks",
-        "runtime.node_checks",
-        "runtime.round_alignment",
     ),
     "they serve operators' commands, and no daemon calls them": (
         "drivers.stores.etcd_admin",
@@ -43,7 +38,6 @@ NOT_NEEDED_FOR_SAFETY = {
         "drivers.stores.etcd_space",
     ),
     "the count is for real machines with etcd, which use no other store and no emulated watchdog": (
-        "config.corosync",
         "drivers.stores.pmxcfs*",
         "drivers.stores.sqlite",
         "drivers.watchdogs.emulated",

@@ -11,10 +11,9 @@ from typing import NamedTuple
 from hacore.api.arguments import require_member
 from hacore.api.doctor.findings import Finding, refuse_failures
 from hacore.api.store_access import StoreConnection, read, update
-from hacore.config.corosync import CorosyncError, read_timeouts
 from hacore.config.directory import POLL_INTERVAL_S, create, read_members, timing_of
 from hacore.config.machine import load_config
-from hacore.config.store_backends import PmxcfsBackend
+from hacore.config.store_backends import CorosyncError, PmxcfsBackend, read_timeouts
 from hacore.documents.schema import MEMBERS, RESOURCES, STATUS, Settings, members_of
 from hacore.errors import InvalidInputError, RefusedError
 from hacore.explain.operator_changes import record_command
@@ -23,7 +22,7 @@ from hacore.manager.node_lifecycle import MachineBoot, Registration
 from hacore.protocol.locks import agent_lock_key
 from hacore.protocol.names import check_node
 from hacore.protocol.requests import Snapshot
-from hacore.runtime.registration import identify_machine, try_to_register
+from hacore.runtime.joining import identify_machine, try_to_register
 
 
 class Membership(NamedTuple):

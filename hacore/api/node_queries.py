@@ -30,8 +30,7 @@ class PeerStatus(Struct, frozen=True):
 
 def ask_peers(directory: Path, snapshot: Snapshot | None = None) -> dict[str, PeerStatus]:
     """Ping all nodes, for up to half a second. Without a snapshot that has the key, this machine's copy is used."""
-    from hacore.runtime.peer_directory import COPY_NAME, MONITOR_DIRECTORY, PeerDirectory
-    from hacore.runtime.peers import ping_peers
+    from hacore.runtime.lease_messages import COPY_NAME, MONITOR_DIRECTORY, PeerDirectory, ping_peers
 
     config = load_config(directory)
     peers = PeerDirectory() if snapshot is None else PeerDirectory.of(snapshot)

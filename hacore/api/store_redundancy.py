@@ -13,7 +13,7 @@ from hacore.drivers.stores.etcd_health import EtcdHealth
 from hacore.drivers.stores.relay import RelayedStore
 from hacore.linux.clock import time_of_day_s
 from hacore.protocol.requests import Snapshot
-from hacore.runtime.peer_directory import LOOPBACK, PeerDirectory
+from hacore.runtime.lease_messages import LOOPBACK, PeerDirectory
 
 EXPIRY_WARNING_DAYS = 60
 RENEWAL_ADVICE = "on the machine that made it: hacore init --tls --rotate certificates"

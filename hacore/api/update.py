@@ -37,7 +37,7 @@ from hacore.manager.node_lifecycle import first_difference, has_released_lock, r
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.protocol.requests import Committed, Document, Snapshot, Unavailable
 from hacore.protocol.timing import Timing
-from hacore.runtime.node import DAEMONS
+from hacore.runtime.supervisor import DAEMONS
 
 POLL_INTERVAL_S = 0.05
 RESTART_TIMEOUT_S = 60.0

@@ -21,7 +21,7 @@ from hacore.drivers.watchdogs.selection import choose_default, distrust_reason
 from hacore.drivers.watchdogs.sysfs import SOFTDOG_WARNING, WatchdogInfo, describe, holder_pids
 from hacore.errors import HacoreError, NotFoundError
 from hacore.linux import procfs
-from hacore.runtime.standby_mux import is_daemon
+from hacore.runtime.supervisor import is_daemon
 
 RESET_TEST_COMMAND = "hacore watchdog test --reset"
 NEVER_TESTED = "never seen to reset this machine"

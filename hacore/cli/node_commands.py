@@ -168,10 +168,10 @@ def accept_loss(name: str, node: str, yes: bool) -> None:
 def claim(directory: Path, name: str, node: str) -> None:
     from hacore.config.directory import OPERATOR_TIMEOUT_S
     from hacore.config.machine import load_config
-    from hacore.runtime import replicas
+    from hacore.runtime import replica_claims
 
     config = load_config(directory)
     if not (node := config.node or node):
         raise click.UsageError(f"no node name in {directory}/hacore.toml; add --node NODE")
     with closing(config.store.open(directory, OPERATOR_TIMEOUT_S)) as store:
-        replicas.claim(store, node, name, lambda reason: click.echo(f"waiting: {reason}", err=True))
+        replica_claims.claim(store, node, name, lambda reason: click.echo(f"waiting: {reason}", err=True))

@@ -13,6 +13,8 @@ hacore.lab.local.cluster.
 
 from __future__ import annotations
 
+import json
+import os
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing
@@ -31,6 +33,8 @@ from hacore.protocol.timing import Timing, TimingError
 
 OPERATOR_TIMEOUT_S = 2.0
 POLL_INTERVAL_S = 0.2
+TIMING_VARIABLE = "HACORE_TIMING"
+"""The timing that the node's main process has read. With it, a daemon restarts even while the store is unavailable."""
 
 
 def store_path(directory: Path) -> Path:
@@ -84,6 +88,12 @@ def create(directory: Path, nodes: Sequence[str], timing: Mapping[str, Any], sto
 def read_settings(directory: Path) -> Settings:
     """Read the settings of an existing cluster, without invalid ones. Raises StoreError, ConfigError or TimingError."""
     return settings_of(require_readable_timing(read_documents(directory, SETTINGS)))
+
+
+def read_timing(directory: Path) -> Timing:
+    """Return the timing of this node's daemons; the configured one for a daemon that was started by hand."""
+    inherited = os.environ.pop(TIMING_VARIABLE, "")
+    return Timing.from_settings(json.loads(inherited) if inherited else read_settings(directory).timing)
 
 
 def require_readable_timing(snapshot: Snapshot) -> Snapshot:

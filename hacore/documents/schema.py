@@ -41,7 +41,7 @@ from hacore.protocol.requests import JSON, Busy, Document, Health, Problem, Snap
 RESOURCES, SETTINGS, MEMBERS, COMMANDS, STATUS = "resources", "settings", "members", "commands", "manager/status"
 ADMITTED, UPDATE = "manager/admitted", "update"
 PEERS = "peers/"
-"""Begins the keys of the documents by which nodes reach each other: see hacore.runtime.peer_directory."""
+"""Begins the keys of the documents by which nodes reach each other: see hacore.runtime.lease_messages."""
 SECRET_KEY = f"{PEERS}key"
 """The document with the key of their messages. Only the user of the daemons may read it."""
 RULES, STATIC_STATS, DYNAMIC_STATS = "rules", "stats/static", "stats/dynamic"

@@ -14,8 +14,8 @@ from urllib.parse import urlsplit
 from hacore.documents.checks import Check, CheckResult
 from hacore.drivers.services.execution import helper_process
 from hacore.linux import procfs
-from hacore.linux.background_task import BackgroundTask
 from hacore.linux.clock import now_s
+from hacore.linux.tasks import BackgroundTask
 from hacore.operations.driver import ServiceError
 
 MAX_REASON_LENGTH = 200

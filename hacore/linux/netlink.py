@@ -11,7 +11,7 @@ import struct
 from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
-from hacore.linux.shared_call import share_calls
+from hacore.linux.tasks import share_calls
 
 _HEADER = struct.Struct("IHHII")
 _NLMSG_ERROR, _NLMSG_DONE, _DUMP_REQUEST, _ACKNOWLEDGED_REQUEST = 2, 3, 0x301, 0x5

@@ -12,8 +12,8 @@ from collections.abc import Collection, Iterable, Iterator
 
 from hacore.linux import procfs
 from hacore.linux.procfs import GONE_ERRORS, Process
-from hacore.linux.shared_call import share_calls
 from hacore.linux.statx import read_cached_status
+from hacore.linux.tasks import share_calls
 
 MAX_SCANS = 20
 """How often /proc is read at most: a process may fork and end before it is read, and only the next scan has its

@@ -1,29 +1,122 @@
-"""The first program of a node's main process: it registers the machine, and chooses the timing of the daemons.
+"""A machine joins as a node: it is identified and registered, and the timing of its daemons is chosen.
 
-That needs the store's driver and the documents, which take more memory than all of :mod:`hacore.runtime.node`. So the
-process then executes that program.
+The rules are in :mod:`hacore.manager.node_lifecycle`. :class:`NodeStore` binds the daemons' calls to the registration.
+
+This is the first program of a node's main process. It needs the store's driver and the documents, which take more
+memory than all of :mod:`hacore.runtime.supervisor`. So the process then executes that program.
 """
 
 from __future__ import annotations
 
 import json
+import os
+import socket
 import sys
+from collections.abc import Mapping
 from contextlib import closing
 from functools import cached_property
 from pathlib import Path
 
-from hacore.config.directory import OPERATOR_TIMEOUT_S, read_documents
-from hacore.config.machine import ConfigError, open_store, state_path
-from hacore.drivers.stores import StoreError
-from hacore.linux.clock import now_s
+from hacore.config.directory import (
+    OPERATOR_TIMEOUT_S,
+    TIMING_VARIABLE,
+    read_documents,
+    require_readable_timing,
+    store_path,
+)
+from hacore.config.machine import ConfigError, load_config, open_store, state_path
+from hacore.config.store_backends import SqliteBackend
+from hacore.drivers.stores import Store, StoreError
+from hacore.linux.clock import boot_id, now_s, time_of_day_s
+from hacore.linux.hardware_ids import read_firmware_id, read_mac_addresses
 from hacore.linux.process_lock import ProcessLock
 from hacore.manager.commands import end_shutdown
-from hacore.manager.node_lifecycle import Registration
-from hacore.protocol.requests import Committed
-from hacore.protocol.timing import TimingError
-from hacore.runtime.node import DAEMONS, INSTANCE_VARIABLE, RESTART_INTERVAL_S, TIMING_VARIABLE, NodeSupervisor
-from hacore.runtime.node_timing import choose_timing
-from hacore.runtime.registration import identify_machine, try_to_register
+from hacore.manager.node_lifecycle import (
+    MachineBoot,
+    MachineRefusedError,
+    Registration,
+    TimingChange,
+    machine_key,
+    machine_of,
+    timing_key,
+)
+from hacore.protocol.requests import JSON, Committed, Conflict, Snapshot, Transact, Unavailable
+from hacore.protocol.timing import Timing, TimingError
+from hacore.runtime.supervisor import DAEMONS, INSTANCE_VARIABLE, RESTART_INTERVAL_S, NodeSupervisor
+
+SYSFS = Path("/sys")
+
+
+def identify_machine(directory: Path, node: str) -> MachineBoot:
+    """Return this machine as it would run the node. Raises ConfigError or PermissionError."""
+    # Containers share the boot id. They differ in their network, or in the file that excludes a second `hacore node`.
+    places = (Path("/proc/self/ns/net"), state_path(directory, node) / "node.lock")
+    instance = "/".join([boot_id(), *(str(path.stat().st_ino) for path in places if path.exists())])
+    hostname, resolved = socket.gethostname(), directory.resolve()
+    if isinstance(load_config(directory).store, SqliteBackend):  # one machine, whose nodes may move with their store
+        relative = os.path.relpath(resolved, store_path(directory).resolve().parent)
+        return MachineBoot(instance, hostname, "local", [], relative)
+    return MachineBoot(instance, hostname, read_firmware_id(SYSFS), read_mac_addresses(SYSFS), str(resolved))
+
+
+def try_to_register(directory: Path, registration: Registration) -> bool:
+    """Return whether the machine is registered now; otherwise this must be called again.
+
+    Raises MachineRefusedError, StoreError, ConfigError or TimingError.
+    """
+    try:
+        snapshot = require_readable_timing(read_documents(directory, ""))
+        request = registration.decide(snapshot, now_s())
+        return request is not None and _commit(directory, request)
+    except MachineRefusedError:
+        _commit(directory, registration.report_refusal(snapshot, time_of_day_s()))
+        raise
+    except StoreError:
+        registration.record_outage()
+        raise
+
+
+def _commit(directory: Path, request: Transact) -> bool:
+    if not request.writes:
+        return True
+    with closing(open_store(directory, OPERATOR_TIMEOUT_S)) as store:
+        answer = store.transact(request.checks, request.writes)
+    if isinstance(answer, Unavailable):
+        raise StoreError(f"cannot write {', '.join(request.writes)}: {answer.reason}")
+    return isinstance(answer, Committed)
+
+
+class NodeStore:
+    """The store of a node's daemon: once another machine is registered, the daemon can neither write nor read."""
+
+    def __init__(self, store: Store, node: str, instance: str) -> None:
+        self._store, self._node, self.instance = store, node, instance
+        self._revision = -1
+        """The last revision of the registration that named no other machine; negative before the first read."""
+        self.is_replaced = False
+        """Whether the last read has shown another machine."""
+
+    def read(self, prefixes: tuple[str, ...]) -> Snapshot | Unavailable:
+        key = machine_key(self._node)
+        answer = self._store.read(prefixes if key.startswith(prefixes) else (*prefixes, key))
+        if isinstance(answer, Snapshot):
+            registered = machine_of(answer, self._node)
+            self.is_replaced = registered is not None and registered.instance != self.instance
+            if self.is_replaced:
+                return Unavailable(f"{self._node} belongs to another machine: {registered}")
+            self._revision = answer[key].revision
+        return answer
+
+    def transact(self, checks: Mapping[str, int], writes: Mapping[str, JSON]) -> Committed | Conflict | Unavailable:
+        if self._revision < 0 and isinstance(answer := self.read(()), Unavailable):
+            return answer
+        return self._store.transact({**checks, machine_key(self._node): self._revision}, writes)
+
+    def has_changed(self, since: int, prefixes: tuple[str, ...]) -> bool:
+        return not self.is_replaced and self._store.has_changed(since, prefixes)
+
+    def close(self) -> None:
+        self._store.close()
 
 
 class JoiningSupervisor(NodeSupervisor):
@@ -69,3 +162,16 @@ class JoiningSupervisor(NodeSupervisor):
             with closing(open_store(self.directory, OPERATOR_TIMEOUT_S)) as store:
                 if not isinstance(store.transact(request.checks, request.writes), Committed):
                     raise StoreError("the end of the cluster's shutdown is not recorded yet")
+
+
+def choose_timing(directory: Path, node: str) -> Timing:
+    """Return the timing for the node's daemons, once it is recorded. Raises StoreError, ConfigError or TimingError."""
+    snapshot = require_readable_timing(read_documents(directory, ""))
+    change = TimingChange(snapshot)
+    timing = change.next_timing(node)
+    if timing != change.in_use.get(node):
+        with closing(open_store(directory, OPERATOR_TIMEOUT_S)) as store:
+            answer = store.transact({}, {timing_key(node): timing.settings()})
+        if isinstance(answer, Unavailable):
+            raise StoreError(f"cannot record the timing of {node}: {answer.reason}")
+    return timing

@@ -17,7 +17,7 @@ from types import ModuleType
 
 from hacore.errors import HacoreError
 
-PROGRAMS = ("node", "daemon", "watchdog_mux")
+PROGRAMS = ("supervisor", "daemon_host", "multiplexer_host")
 """The modules of this package that the processes run."""
 
 
@@ -31,12 +31,14 @@ def run_program(words: list[str]) -> bool:
     try:
         match words:
             case ["-C", directory, "node", node, "--joined", lock, home]:
-                load_program("node").NodeSupervisor(Path(directory), node, Path(home)).run(int(lock))
+                load_program("supervisor").NodeSupervisor(Path(directory), node, Path(home)).run(int(lock))
             case ["-C", directory, "daemon", "crm" | "lrm" as kind, node, *options]:
-                load_program("daemon").run_daemon(kind, Path(directory), node, *_read_numbers(options, "--init", 1))
+                load_program("daemon_host").run_daemon(
+                    kind, Path(directory), node, *_read_numbers(options, "--init", 1)
+                )
             case ["-C", directory, "daemon", "watchdog", node, *options]:
                 init, record = _read_numbers(options, "--init", 1), _read_numbers(options, "--record", 2)
-                run = load_program("watchdog_mux").run_watchdog_mux
+                run = load_program("multiplexer_host").run_watchdog_mux
                 run(Path(directory), node, *init, descriptors=record, is_spare="--spare" in options)
             case _:
                 return False

@@ -18,12 +18,12 @@ from hacore.drivers.services.host import open_service
 from hacore.drivers.services.registry import list_replicas
 from hacore.drivers.stores import Store
 from hacore.errors import RefusedError
-from hacore.linux.background_task import BackgroundTask
 from hacore.linux.clock import now_s
+from hacore.linux.tasks import BackgroundTask
 from hacore.operations.driver import Member, Replicated
 from hacore.protocol.requests import EmitEvent
-from hacore.reports.report_writer import ReportWriter, make_problem
-from hacore.runtime.replicas import run_on_store
+from hacore.reports.publishing import ReportWriter, make_problem
+from hacore.runtime.replica_claims import run_on_store
 from hacore.runtime.request_loop import Handlers
 
 PERCENT_STEP = 10

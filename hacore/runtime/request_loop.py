@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -29,8 +28,3 @@ def run_requests(requests: RequestGenerator[A], handlers: Handlers, trace: Trace
         answer = handlers[type(request)](request)
         if trace:
             trace.write_request(request, answer)
-
-
-def drain(queue: deque[A]) -> tuple[A, ...]:
-    """Remove and return the items of a queue, to which other threads may append meanwhile."""
-    return tuple(queue.popleft() for _ in range(len(queue)))

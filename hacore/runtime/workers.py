@@ -18,6 +18,7 @@ from hacore.drivers.services import ServiceError, describe_service
 from hacore.drivers.services.execution.operation import OperationThread, raise_if_cancelled
 from hacore.drivers.services.host import LocalHost
 from hacore.evidence.health import HealthTracker, find_detection_s
+from hacore.linux.tasks import drain
 from hacore.operations.driver import Member
 from hacore.operations.jobs import JobOperations
 from hacore.protocol.requests import (
@@ -39,10 +40,9 @@ from hacore.protocol.requests import (
     Start,
     Stop,
 )
-from hacore.reports.report_writer import make_problem
-from hacore.runtime.exit_watcher import ExitWatcher
-from hacore.runtime.health_checks import HealthChecks
-from hacore.runtime.request_loop import Handlers, drain, run_requests
+from hacore.reports.monitoring import ExitWatcher, HealthChecks
+from hacore.reports.publishing import make_problem
+from hacore.runtime.request_loop import Handlers, run_requests
 from hacore.trace.recorder import Trace
 
 

@@ -1,6 +1,6 @@
 """Copies of a node's traces around incidents: ``incidents/TIME/DAEMON.jsonl.gz`` in its state directory.
 
-Run as a plain file by :mod:`hacore.reports.incidents`, so it imports the standard library only:
+Run as a plain file by :mod:`hacore.reports.history_writer`, so it imports the standard library only:
 
     python -I -S incident_files.py STATE_DIRECTORY TIME_OF_DAY
 """

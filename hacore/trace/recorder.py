@@ -20,8 +20,8 @@ from typing import IO, Any
 import msgspec
 
 from hacore.documents.redaction import SnapshotHider, hide_request
-from hacore.linux.background_task import BackgroundTask
 from hacore.linux.clock import boot_id, now_s
+from hacore.linux.tasks import BackgroundTask
 from hacore.protocol.requests import EmitEvent, Job, Request, Snapshot
 from hacore.protocol.timing import Timing
 from hacore.trace import trace_file

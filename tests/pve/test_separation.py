@@ -28,7 +28,7 @@ def list_loaded_modules(directory: Path, *more_commands: str) -> set[str]:
 
 def test_node_loads_no_module_of_the_profile(tmp_path: Path) -> None:
     modules = list_loaded_modules(tmp_path)
-    assert {"hacore.runtime.node", "hacore.daemons.crm", "hacore.daemons.lrm", "hacore.manager.round"} <= modules
+    assert {"hacore.runtime.supervisor", "hacore.daemons.crm", "hacore.daemons.lrm", "hacore.manager.round"} <= modules
     assert [name for name in modules if "pve" in name] == []
 
 

@@ -33,8 +33,8 @@ from hacore.manager.dry_run import explain_admissions
 from hacore.manager.node_lifecycle import Registration, advise_refused_machine
 from hacore.protocol.requests import Snapshot, Unavailable
 from hacore.protocol.timing import Timing, TimingError
-from hacore.reports.prerequisites import find_missing
-from hacore.runtime.registration import identify_machine
+from hacore.reports.publishing import find_missing
+from hacore.runtime.joining import identify_machine
 
 WRITE_PROBES = 5
 LATENCY_HEADROOM = 3.0

@@ -14,10 +14,16 @@ from hacore.api.doctor.findings import Finding, fail, ok, unless_accepted, warn
 from hacore.api.doctor.findings import FindingCode as Code
 from hacore.api.store_access import connect_store
 from hacore.api.store_redundancy import EXPIRY_WARNING_DAYS, RENEWAL_ADVICE, read_health
-from hacore.config.corosync import NETWORK_OUTAGE_S, CorosyncError, read_timeouts
 from hacore.config.directory import OPERATOR_TIMEOUT_S, read_settings, timing_of
 from hacore.config.machine import load_config
-from hacore.config.store_backends import MAKE_TIMEOUT_S, EtcdBackend, PmxcfsBackend
+from hacore.config.store_backends import (
+    MAKE_TIMEOUT_S,
+    NETWORK_OUTAGE_S,
+    CorosyncError,
+    EtcdBackend,
+    PmxcfsBackend,
+    read_timeouts,
+)
 from hacore.documents.schema import Settings
 from hacore.drivers.stores import StoreError
 from hacore.drivers.stores.etcd import EtcdStore, find_version_risk

@@ -21,8 +21,8 @@ from urllib.parse import urlsplit
 
 from hacore.drivers.stores.tls_files import TlsFiles
 from hacore.errors import HacoreError
-from hacore.linux.background_task import BackgroundTask
 from hacore.linux.clock import now_s
+from hacore.linux.tasks import BackgroundTask
 
 Message: TypeAlias = Mapping[str, Any]
 

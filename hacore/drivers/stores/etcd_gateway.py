@@ -18,8 +18,8 @@ from hacore.drivers.stores import StoreError
 from hacore.drivers.stores.etcd_connection import EtcdConnection, Member, Message, NoAnswerError, as_no_answer
 from hacore.drivers.stores.etcd_pool import ConnectionPool
 from hacore.drivers.stores.tls_files import TlsFiles
-from hacore.linux.background_task import BackgroundTask
 from hacore.linux.clock import now_s
+from hacore.linux.tasks import BackgroundTask
 from hacore.protocol.timing import CallTimeout
 
 TRANSACTION_PATH = "/v3/kv/txn"

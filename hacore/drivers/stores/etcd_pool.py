@@ -12,8 +12,8 @@ from contextlib import contextmanager, suppress
 from hacore.drivers.stores import StoreError
 from hacore.drivers.stores.etcd_connection import EtcdConnection, Member, NoAnswerError, as_no_answer
 from hacore.drivers.stores.tls_files import TlsFiles
-from hacore.linux.background_task import BackgroundTask
 from hacore.linux.clock import now_s
+from hacore.linux.tasks import BackgroundTask
 
 CONNECT_TIMEOUT_S = 2.0
 """A longer attempt would delay the first connection after an outage, because TCP repeats its request less often."""

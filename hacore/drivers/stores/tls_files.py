@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from hacore.drivers.stores import StoreError
-from hacore.linux.background_task import BackgroundTask
+from hacore.linux.tasks import BackgroundTask
 
 
 class TlsFiles:

@@ -30,7 +30,7 @@ from hacore.linux.self_exec import own_command
 from hacore.linux.signals import handle_signals
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.protocol.requests import Snapshot, Unavailable
-from hacore.runtime.standby_mux import is_daemon
+from hacore.runtime.supervisor import is_daemon
 
 NODES = ("node1", "node2", "node3")
 SERVICES = {"proc:web": "node1", "proc:db": "node1", "proc:mail": "node2", "proc:cache": "node3"}

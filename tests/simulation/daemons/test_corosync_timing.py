@@ -6,9 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.config.corosync import NETWORK_OUTAGE_S, CorosyncTimeouts
 from hacore.config.directory import timing_of
-from hacore.config.store_backends import PmxcfsBackend
+from hacore.config.store_backends import NETWORK_OUTAGE_S, CorosyncTimeouts, PmxcfsBackend
 from hacore.documents.schema import Settings
 from hacore.protocol.timing import Timing
 from tests.simulation.daemons.outage_scenarios import OutageCluster

@@ -28,7 +28,7 @@ from hacore.lab.trace_check.runner import check
 from hacore.linux.process_tree import descendants
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.protocol.requests import Committed, Snapshot
-from hacore.runtime.standby_mux import is_daemon
+from hacore.runtime.supervisor import is_daemon
 
 ROOT = Path(__file__).parents[3]
 MAX_WAIT_S = 90.0

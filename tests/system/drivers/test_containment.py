@@ -47,7 +47,7 @@ for sid in sys.argv[1:]:
 SEARCH_SHARE = """
 import pathlib, threading
 from hacore.protocol.requests import FindCopies, Job
-from hacore.runtime.copy_finder import CopyFinder
+from hacore.runtime.service_searches import CopyFinder
 from hacore.runtime.workers import Workers
 parameters = {"device": "/usr", "directory": "/run/data", "fstype": "none", "options": "bind"}
 own, other = (Job("", f"ocf:{name}", "", {"agent": "heartbeat:Filesystem", "parameters": parameters}) for name in "ab")

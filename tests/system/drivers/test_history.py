@@ -13,8 +13,8 @@ from hacore.drivers.stores.etcd import EtcdStore
 from hacore.explain.cluster_history import MAX_BYTES, SERVICES, Entry, append, read_history
 from hacore.explain.observer import DaemonObserver
 from hacore.protocol.requests import EmitEvent
-from hacore.reports import history
-from hacore.reports.history import HistoryWriter
+from hacore.reports import history_writer
+from hacore.reports.history_writer import HistoryWriter
 from tests.support.etcd.member import needs_etcd, one_member, wait_for_answer
 from tests.support.store_locations import MAX_WAIT_S, StoreLocation, becomes_true, committed_revision, read_snapshot
 
@@ -44,8 +44,8 @@ def test_simultaneous_writers_lose_nothing(location: StoreLocation, store: Store
 def test_crash_loop_is_written_rarely_and_delays_no_other_document(
     location: StoreLocation, store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(history, "BURST_WRITES", 1)
-    monkeypatch.setattr(history, "FLUSH_TIMEOUT_S", MAX_WAIT_S)
+    monkeypatch.setattr(history_writer, "BURST_WRITES", 1)
+    monkeypatch.setattr(history_writer, "FLUSH_TIMEOUT_S", MAX_WAIT_S)
     writer = HistoryWriter(DaemonObserver("a"), location.open, pytest.fail)
     for number in range(5):
         writer.observe(EmitEvent("service_exited", {"sid": f"proc:{number}"}), None)
@@ -60,7 +60,7 @@ def test_crash_loop_is_written_rarely_and_delays_no_other_document(
 
 @needs_etcd
 def test_entries_of_an_outage_are_written_after_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(history, "RETRY_S", 0.1)
+    monkeypatch.setattr(history_writer, "RETRY_S", 0.1)
     is_retried, calls = threading.Event(), list[object]()
 
     def count_calls(store: Store, key: str, entries: list[Entry]) -> None:
@@ -69,7 +69,7 @@ def test_entries_of_an_outage_are_written_after_it(tmp_path: Path, monkeypatch: 
         calls.append(key)
         append(store, key, entries)
 
-    monkeypatch.setattr(history, "append", count_calls)
+    monkeypatch.setattr(history_writer, "append", count_calls)
     with one_member(tmp_path) as member, closing(EtcdStore((member.url,), MAX_WAIT_S)) as store:
         wait_for_answer(store)
         member.pause()

@@ -20,7 +20,7 @@ from hacore.documents.node_reports import ReplicaReport
 from hacore.drivers.stores import HIDDEN, HISTORY, Store, is_selected
 from hacore.errors import RefusedError
 from hacore.protocol.requests import ABSENT, Committed, Conflict, Document, Snapshot, Unavailable
-from hacore.runtime.replicas import claim, run_on_store
+from hacore.runtime.replica_claims import claim, run_on_store
 from tests.support.etcd.member import needs_etcd
 from tests.support.store_locations import StoreLocation, becomes_true, committed_revision, read_snapshot
 

@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from hacore.cli import main
-from hacore.config.certificates import CertificateAuthority
+from hacore.config.credentials import CertificateAuthority
 from hacore.config.directory import read_settings, timing_of
 from hacore.config.machine import CONFIG_NAME, load_config, open_store
 from hacore.config.store_backends import EtcdBackend

@@ -9,9 +9,9 @@ import pytest
 from click.testing import CliRunner, Result
 
 from hacore.cli import main
-from hacore.config.certificates import LIFETIME, CertificateAuthority
+from hacore.config.credentials import LIFETIME, CertificateAuthority
 from hacore.config.machine import CONFIG_NAME, open_store
-from hacore.runtime.peer_directory import listener_key
+from hacore.runtime.lease_messages import listener_key
 from tests.support.etcd.cluster import EtcdCluster, wait_for
 from tests.support.etcd.member import needs_etcd, one_member, wait_for_answer
 from tests.support.etcd.network import needs_namespaces

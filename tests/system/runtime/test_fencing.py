@@ -16,7 +16,7 @@ from hacore.lab.local.demo import TIMING
 from hacore.linux.clock import now_s
 from hacore.protocol.requests import CollectPowerOutcomes, Document, PowerOff, Snapshot
 from hacore.protocol.timing import Timing
-from hacore.runtime import fencing
+from hacore.runtime import crm_host
 from tests.support.bmc import PASSWORD, attach_bmcs, needs_ipmi
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.fence_agent import write_fence_agent
@@ -99,12 +99,12 @@ def test_already_off_counts_only_after_a_recent_on(tmp_path: Path, monkeypatch: 
         return PowerOff(node, 1, now_s() + 60, levels)
 
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
-    workers = fencing.FencingWorkers(threading.Event())
+    workers = crm_host.FencingWorkers(threading.Event())
     set_power(*(("OFF", 2) if case == "never on" else ("ON", 0)))
     configure(1, "node2", "a")
     set_power("OFF", 2)
     if case == "long ago":
-        monkeypatch.setattr(fencing, "now_s", lambda: now_s() + fencing.MAX_ON_AGE_S)
+        monkeypatch.setattr(crm_host, "now_s", lambda: now_s() + crm_host.MAX_ON_AGE_S)
     workers.power_off(
         configure(2, "node3" if case == "other node" else "node2", "b" if case == "other address" else "a")
     )

@@ -15,8 +15,8 @@ from hacore.linux.control_group import remove_empty_groups
 from hacore.operations import jobs
 from hacore.protocol.requests import CollectOutcomes, FindServices, Job, KillServices, Outcome, Spawn
 from hacore.runtime import workers
-from hacore.runtime.presence_probe import ServiceFinder
 from hacore.runtime.service_killer import ServiceKiller
+from hacore.runtime.service_searches import ServiceFinder
 from hacore.trace.recorder import Trace
 from tests.support.watchdog_machine import wait_until
 

@@ -8,8 +8,8 @@ import pytest
 
 from hacore.config.machine import CONFIG_NAME
 from hacore.protocol.requests import EmitEvent
-from hacore.reports import notify
-from hacore.reports.notify import Notifier
+from hacore.reports import log
+from hacore.reports.log import Notifier
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster
 
 
@@ -33,7 +33,7 @@ def test_every_event_is_a_line_in_order(tmp_path: Path) -> None:
 
 @pytest.mark.timed
 def test_hanging_command_does_not_block_the_daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(notify, "COMMAND_TIMEOUT_S", 0.5)
+    monkeypatch.setattr(log, "COMMAND_TIMEOUT_S", 0.5)
     notifier = Notifier(
         f"read line; echo x >> {tmp_path}/events; sleep 99; echo never >> {tmp_path}/events", "node1", "crm"
     )

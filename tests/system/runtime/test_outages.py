@@ -15,7 +15,7 @@ from hacore.config.machine import CONFIG_NAME
 from hacore.lab.local.demo import TIMING
 from hacore.linux.procfs import children
 from hacore.protocol.requests import Committed
-from hacore.runtime.standby_mux import is_waiting_spare
+from hacore.runtime.supervisor import is_waiting_spare
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster
 from tests.support.needs import needs_fuse
 from tests.support.pmxcfs.pmxcfs_cluster import NODES, pmxcfs_cluster

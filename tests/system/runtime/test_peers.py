@@ -22,9 +22,17 @@ from hacore.documents.schema import SECRET_KEY
 from hacore.drivers.stores.sqlite import SqliteStore
 from hacore.linux.peer_socket import PeerKeys, PeerMessage, PeerSocket
 from hacore.protocol.requests import AskPeers, CollectAgreements, CollectLeaseRequests, LeaseMessage, SendAgreement
-from hacore.runtime.peer_directory import COPY_NAME, LOOPBACK, MONITOR_DIRECTORY, PeerDirectory, listener_key
-from hacore.runtime.peers import LeaseClient, LeaseServer, ping_peers
-from hacore.runtime.registration import NodeStore
+from hacore.runtime.joining import NodeStore
+from hacore.runtime.lease_messages import (
+    COPY_NAME,
+    LOOPBACK,
+    MONITOR_DIRECTORY,
+    LeaseClient,
+    LeaseServer,
+    PeerDirectory,
+    listener_key,
+    ping_peers,
+)
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster, run_hacore
 
 ASK = PeerMessage("ask", "beta", "alpha", "nonce", 7, 1)

@@ -34,7 +34,7 @@ time.sleep(1000)
 """
 READ_RECORD = """
 import pathlib, sys
-from hacore.runtime.containment import ResetRecord
+from hacore.runtime.service_killer import ResetRecord
 print(ResetRecord(pathlib.Path(sys.argv[1])).reasons)
 """
 

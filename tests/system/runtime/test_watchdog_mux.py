@@ -18,15 +18,14 @@ from pathlib import Path
 
 import pytest
 
-from hacore.config.directory import create
+from hacore.config.directory import TIMING_VARIABLE, create
 from hacore.drivers.watchdogs.client import WatchdogClient
-from hacore.linux import background_writer
-from hacore.linux.background_writer import BackgroundWriter
+from hacore.linux import tasks
 from hacore.linux.clock import now_s
 from hacore.linux.handover import SurvivingRecord
 from hacore.linux.sd_notify import SystemdNotifier
+from hacore.linux.tasks import BackgroundWriter
 from hacore.protocol.requests import NO_ANSWER, NO_DEADLINE, Accepted, Refused
-from hacore.runtime.node import TIMING_VARIABLE
 from tests.support.needs import needs_fuse
 from tests.support.other_user import needs_root
 from tests.support.watchdog_machine import ROOT, WatchdogMachine, wait_until, watchdog_machine
@@ -120,7 +119,7 @@ def test_multiplexer_imports_only_its_program_and_nothing_later(start: Start) ->
     assert node.client.close() == Accepted()
     for output in node.stderr_path.read_text().split("import _frozen_importlib # frozen")[1:]:
         modules = re.findall(r"^import '([\w.]+)'", output, re.MULTILINE)
-        assert modules[-1] == "hacore.runtime.watchdog_mux"
+        assert modules[-1] == "hacore.runtime.multiplexer_host"
         assert not {"click", "importlib.metadata", "ssl"} & set(modules)
 
 
@@ -379,7 +378,7 @@ def test_hanging_disk_does_not_block_the_multiplexer(start: Start, tmp_path: Pat
 def test_background_tasks_run_in_order_and_are_limited(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(background_writer, "MAX_QUEUED", 10)
+    monkeypatch.setattr(tasks, "MAX_QUEUED", 10)
     writer, go = BackgroundWriter(), threading.Event()
     writer.submit(go.wait)
     for number in range(1000):

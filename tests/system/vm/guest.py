@@ -50,7 +50,7 @@ import os, signal, sys
 from pathlib import Path
 from hacore.linux.clock import now_s
 from hacore.drivers.watchdogs.linux import LinuxWatchdog
-from hacore.runtime.watchdog_mux import run_watchdog_mux
+from hacore.runtime.multiplexer_host import run_watchdog_mux
 
 feed, pause_at = LinuxWatchdog.feed, Path("/tmp/pause_at")
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from hacore.api.doctor import machine
-from hacore.config.certificates import CertificateAuthority
+from hacore.config.credentials import CertificateAuthority
 from hacore.config.machine import CONFIG_NAME
 from hacore.documents.schema import MEMBERS, RESOURCES, SETTINGS
 from hacore.drivers.stores import etcd

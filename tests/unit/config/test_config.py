@@ -9,10 +9,9 @@ from typing import Any
 
 import pytest
 
-from hacore.config.corosync import THREE_NODE_TIMEOUTS
 from hacore.config.directory import create, timing_of
 from hacore.config.machine import CONFIG_NAME, Config, ConfigError, WatchdogDevice, load_config, open_store, state_path
-from hacore.config.store_backends import EtcdBackend, PmxcfsBackend
+from hacore.config.store_backends import THREE_NODE_TIMEOUTS, EtcdBackend, PmxcfsBackend
 from hacore.documents.schema import Settings
 from hacore.drivers.stores import StoreError
 from hacore.drivers.watchdogs import sysfs

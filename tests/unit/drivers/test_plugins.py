@@ -22,9 +22,8 @@ from hacore.drivers.services.registry import SERVICE_TYPES
 from hacore.linux.clock import now_s
 from hacore.operations.service import find_survivor
 from hacore.protocol.requests import CollectOutcomes, FindCopies, FindServices, Job, KillServices, Outcome, Spawn
-from hacore.runtime.copy_finder import CopyFinder
-from hacore.runtime.presence_probe import ServiceFinder
 from hacore.runtime.service_killer import ServiceKiller
+from hacore.runtime.service_searches import CopyFinder, ServiceFinder
 from hacore.runtime.workers import Workers
 from hacore.testing.driver_contract import DriverCall, DriverContract, ExampleService
 from hacore.trace.recorder import Trace
@@ -86,7 +85,7 @@ def install(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Install
 
 
 def test_process_imports_only_the_drivers_that_it_uses() -> None:
-    script = "import sys, hacore.runtime.daemon as it; it.describe_service('proc:a', {}); print(*sys.modules)"
+    script = "import sys, hacore.runtime.daemon_host as it; it.describe_service('proc:a', {}); print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", script], text=True)
     assert re.findall(r"services\.types\.(\w+)", loaded) == ["process"]
     assert not re.findall(r"stores\.(?:etcd|pmxcfs|sqlite)", loaded)

@@ -5,8 +5,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from hacore.linux.background_task import BackgroundTask
 from hacore.linux.clock import now_s
+from hacore.linux.tasks import BackgroundTask
 
 
 def test_threads_that_start_it_together_share_one_run(monkeypatch: pytest.MonkeyPatch) -> None:

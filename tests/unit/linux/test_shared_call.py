@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from hacore.linux.shared_call import share_calls
+from hacore.linux.tasks import share_calls
 
 
 def test_results_are_shared_and_fresh() -> None:

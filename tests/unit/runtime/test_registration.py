@@ -16,7 +16,7 @@ from hacore.linux.hardware_ids import read_firmware_id, read_mac_addresses
 from hacore.manager.node_lifecycle import MachineBoot, MachineRefusedError, Registration
 from hacore.protocol.requests import Committed, Conflict, Read, Snapshot, Transact, Unavailable
 from hacore.protocol.timing import Timing
-from hacore.runtime.registration import NodeStore, identify_machine, try_to_register
+from hacore.runtime.joining import NodeStore, identify_machine, try_to_register
 from hacore.trace.recorder import Trace
 
 ORIGINAL = MachineBoot("first boot", "alpha", "uuid", ["a", "b"], "/etc/hacore")

@@ -15,7 +15,7 @@ from hacore.errors import RefusedError, StoreError
 from hacore.protocol.requests import JSON, Committed, Conflict, Unavailable
 from hacore.protocol.table import Fact
 from hacore.protocol.tables.replica_table import FOR_CLAIM, FOR_START
-from hacore.runtime.replicas import claim, run_on_store
+from hacore.runtime.replica_claims import claim, run_on_store
 from tests.unit.cli.conftest import cluster
 from tests.unit.cli.fake_cluster import FakeCluster
 

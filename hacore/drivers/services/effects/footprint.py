@@ -23,7 +23,7 @@ from hacore.linux import procfs
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.control_group import find_root
 from hacore.linux.file_access import make_private_directory, replace_private
-from hacore.linux.shared_call import share_calls
+from hacore.linux.tasks import share_calls
 from hacore.operations.driver import Containment, ServiceError
 
 MAX_SETTLE_S = 3.0

@@ -35,10 +35,10 @@ from hacore.drivers.services.settings import parse_environment, read_text, valid
 from hacore.evidence.observations import Leftover, MainProcess, Observations, Processes, Report
 from hacore.evidence.verdicts import judge
 from hacore.linux import procfs
-from hacore.linux.background_task import BackgroundTask
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import ControlGroup
 from hacore.linux.file_access import make_private_directory, replace_private
+from hacore.linux.tasks import BackgroundTask
 from hacore.operations.driver import (
     Config,
     Containment,

@@ -42,7 +42,7 @@ from hacore.evidence.observations import MainProcess, Observations, PendingStart
 from hacore.linux import ofd_locks, procfs
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory, open_lock_file
-from hacore.linux.shared_call import share_calls
+from hacore.linux.tasks import share_calls
 from hacore.operations.driver import (
     Config,
     Containment,

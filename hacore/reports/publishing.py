@@ -1,22 +1,54 @@
-"""Measure this node and its services for placement: see :mod:`hacore.documents.node_reports`."""
+"""Publish the reports of a node: its load, and what it lacks for the start of services."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing, suppress
 from pathlib import Path
 
 from hacore.daemons.assignments import NodeDuties
 from hacore.documents.node_reports import LoadReport, is_active, load_key
-from hacore.documents.schema import Capacity, Usage, dump
+from hacore.documents.schema import Capacity, Usage, dump, prerequisites_key
+from hacore.drivers.services import ServiceError
 from hacore.drivers.services.host import open_service
-from hacore.drivers.stores import Store
-from hacore.linux.background_task import BackgroundTask
-from hacore.linux.clock import now_s
+from hacore.drivers.stores import Store, StoreError
+from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.control_group import find_root
 from hacore.linux.load import Reading, read_group, read_machine, read_size
-from hacore.operations.driver import Inspectable
-from hacore.protocol.requests import Committed
+from hacore.linux.tasks import BackgroundTask
+from hacore.operations.driver import Config, Inspectable
+from hacore.protocol.requests import JSON, Committed, Problem
+
+
+class ReportWriter:
+    """Writes one document, with a connection of its own for each write."""
+
+    def __init__(self, open_store: Callable[[], Store]) -> None:
+        self._open_store = open_store
+        self._published: JSON = None
+
+    def publish(self, key: str, report: JSON) -> None:
+        """Write the report, unless the store has confirmed it already. After a failure, the next call tries again."""
+        if report != self._published:
+            self._published = None  # a write without an answer may take effect
+            with suppress(StoreError), closing(self._open_store()) as store:
+                if isinstance(store.transact({}, {key: report}), Committed):
+                    self._published = report
+
+
+MAX_REASON_LENGTH = 300
+"""How many characters of a problem are published."""
+
+
+def make_problem(error: Exception) -> Problem:
+    """Return an error that has just occurred, as it is published."""
+    return Problem(_shorten(str(error) if isinstance(error, ServiceError) else repr(error)), time_of_day_s())
+
+
+def _shorten(text: str) -> str:
+    """Return a text that fits into a line and that every store accepts, although it may quote a service's output."""
+    return "".join(character if character.isprintable() else " " for character in text[:MAX_REASON_LENGTH])
+
 
 MONITORS_PER_INTERVAL = 3
 """Usage is averaged over this many ``monitor_s``."""
@@ -103,3 +135,42 @@ class LoadReporter:
 
 def _add(readings: Iterable[Reading]) -> Reading:
     return Reading(*map(sum, zip(Reading(0.0, 0), *readings, strict=True)))
+
+
+MIN_PAUSE_S, MAX_PAUSE_S = 15.0, 300.0
+PAUSE_FACTOR = 200
+"""A pause is this many times as long as the check before it, because an engine takes long to answer."""
+
+
+def find_missing(home: Path, node: str, configs: Mapping[str, Config]) -> dict[str, str]:
+    """Return why this node cannot start services, by service."""
+    missing = {}
+    for sid, config in configs.items():
+        try:
+            open_service(sid, config, home, node).check_prerequisites()
+        except Exception as problem:  # one driver must not prevent the checks of others
+            missing[sid] = make_problem(problem).reason
+    return missing
+
+
+class PrerequisiteReporter:
+    """Checks the prerequisites of all services in a thread: regularly, and when a configuration changes."""
+
+    def __init__(self, home: Path, node: str, open_store: Callable[[], Store]) -> None:
+        self._home, self._node, self._writer = home, node, ReportWriter(open_store)
+        self._task, self._due_s = BackgroundTask(self._update), 0.0
+        self._configs: dict[str, Config] = {}
+        self._checked: dict[str, Config] = {}
+
+    def observe(self, duties: NodeDuties) -> None:
+        """Begin an update if one is due. Does not wait."""
+        self._configs = {sid: resource.config for sid, resource in duties.resources.items()}
+        if self._configs and (now_s() >= self._due_s or self._configs != self._checked):
+            self._task.start()
+
+    def _update(self) -> None:
+        configs, began_s = self._configs, now_s()
+        missing = find_missing(self._home, self._node, configs)
+        pause_s = min(max(MIN_PAUSE_S, PAUSE_FACTOR * (now_s() - began_s)), MAX_PAUSE_S)
+        self._checked, self._due_s = configs, now_s() + pause_s
+        self._writer.publish(prerequisites_key(self._node), dump(missing))

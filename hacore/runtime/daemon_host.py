@@ -16,7 +16,7 @@ from pathlib import Path
 from queue import SimpleQueue
 from typing import TypeVar
 
-from hacore.config.directory import OPERATOR_TIMEOUT_S
+from hacore.config.directory import OPERATOR_TIMEOUT_S, read_timing
 from hacore.config.machine import load_config, open_store, state_path
 from hacore.daemons.base import Daemon
 from hacore.daemons.crm import Crm
@@ -27,12 +27,12 @@ from hacore.drivers.services.registry import SERVICE_TYPES
 from hacore.drivers.stores import StoreError
 from hacore.drivers.watchdogs.client import WatchdogClient
 from hacore.explain.observer import DaemonObserver
-from hacore.linux.background_writer import BackgroundWriter
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.linux.file_access import make_private_directory
 from hacore.linux.process_lock import ProcessLock
 from hacore.linux.process_tree import die_with_parent
 from hacore.linux.sd_notify import SystemdNotifier
+from hacore.linux.tasks import BackgroundWriter
 from hacore.protocol.requests import (
     Clock,
     CloseWatchdog,
@@ -64,28 +64,31 @@ from hacore.protocol.requests import (
     Unavailable,
     WallClock,
 )
-from hacore.reports.history import HistoryWriter
-from hacore.reports.incidents import IncidentKeeper
-from hacore.reports.load_reporter import LoadReporter
-from hacore.reports.log import WARNING, Log
-from hacore.reports.notify import Notifier
-from hacore.reports.prerequisites import PrerequisiteReporter
-from hacore.reports.store_health import StoreHealth
-from hacore.runtime.containment import ContainmentReporter
-from hacore.runtime.copy_finder import CopyFinder
-from hacore.runtime.fencing import FencingWorkers
-from hacore.runtime.node import INSTANCE_VARIABLE, REQUEST_VARIABLE, SIGNALS
-from hacore.runtime.node_checks import CheckRunner
-from hacore.runtime.node_timing import TimingWatch, read_timing
-from hacore.runtime.peers import LeaseClient, LeaseServer
-from hacore.runtime.presence_probe import ServiceFinder
-from hacore.runtime.registration import NodeStore, identify_machine
+from hacore.reports.history_writer import HistoryWriter, IncidentKeeper
+from hacore.reports.log import WARNING, Log, Notifier, StoreHealth
+from hacore.reports.monitoring import CheckRunner
+from hacore.reports.publishing import LoadReporter, PrerequisiteReporter
+from hacore.runtime.crm_host import FencingWorkers, TimingWatch
+from hacore.runtime.joining import NodeStore, identify_machine
+from hacore.runtime.lease_messages import LeaseClient, LeaseServer
 from hacore.runtime.replica_keeper import ReplicaKeeper
 from hacore.runtime.request_loop import Handlers, run_requests
-from hacore.runtime.round_alignment import time_to_turn_s
-from hacore.runtime.service_killer import ServiceKiller
+from hacore.runtime.service_killer import ContainmentReporter, ServiceKiller
+from hacore.runtime.service_searches import CopyFinder, ServiceFinder
+from hacore.runtime.supervisor import INSTANCE_VARIABLE, REQUEST_VARIABLE, SIGNALS
 from hacore.runtime.workers import Workers
 from hacore.trace.recorder import Trace
+
+TURNS_PER_HEARTBEAT = 4
+"""A turn lasts as long as a call may take, but at most one of this many parts of ``heartbeat_s``."""
+
+
+def time_to_turn_s(daemon: Daemon, now_s: float, time_of_day_s: float) -> float:
+    """Return the time until the daemon's next turn, which is at most ``heartbeat_s``."""
+    heartbeat_s = daemon.timing.heartbeat_s
+    turn_s = min(daemon.call_timeout.choose_s(now_s), heartbeat_s / TURNS_PER_HEARTBEAT)
+    return (daemon.turn * turn_s - time_of_day_s) % heartbeat_s
+
 
 A = TypeVar("A")
 

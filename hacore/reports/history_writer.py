@@ -1,24 +1,30 @@
-"""Write a daemon's entries to the cluster's history, in a thread with its own connection to the store.
+"""Record what has happened, for later: a daemon's entries in the history, and the node's traces after an incident.
 
-The daemon never waits for the history, and does not fail for it. Entries wait in memory while the store is unavailable,
-so they are lost if the process ends meanwhile.
+The daemon waits for neither, and does not fail for them. Entries wait in memory while the store is unavailable, so they
+are lost if the process ends meanwhile. Traces are copied because they are rotated within an hour.
 """
 
 from __future__ import annotations
 
+import subprocess
+import sys
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from pathlib import Path
 from typing import Any
 
+from hacore.documents.schema import STATUS, DocumentError, status_summary_of
 from hacore.drivers.stores import Store
 from hacore.errors import StoreUnavailableError
 from hacore.explain.cluster_history import MAX_BYTES, Entry, append
-from hacore.explain.observer import DaemonObserver
-from hacore.linux.background_writer import MAX_QUEUED
+from hacore.explain.observer import OUTAGE_EVENTS, DaemonObserver
 from hacore.linux.clock import now_s, time_of_day_s
-from hacore.protocol.requests import Request
+from hacore.linux.tasks import MAX_QUEUED, BackgroundTask
+from hacore.protocol.requests import EmitEvent, Request, Snapshot
+from hacore.trace import incident_files
 
 MAX_PENDING = 1000
 """How many entries wait for the store, per document. Further ones replace the oldest."""
@@ -102,3 +108,43 @@ class HistoryWriter:
         if (text := repr(problem)) != self._last_problem:
             self._last_problem = text
             self._warn(f"cannot record the history: {text}; the daemon continues")
+
+
+ABSENT_STATES = frozenset({"unknown", "fence"})
+
+
+class IncidentKeeper:
+    """Copies the traces in ``home`` when ``delay_s`` have passed since an incident, so that they show its end, too.
+
+    An incident is an outage of this node's LRM, or the loss of any node. A lost node copies its traces when it is back.
+    """
+
+    def __init__(self, node: str, home: Path, delay_s: float) -> None:
+        self._home, self._delay_s = home, delay_s
+        self._states: Mapping[str, str] = {node: "online"}
+        self._revision = 0
+        self._is_due, self._copier = False, BackgroundTask(self._copy)
+
+    def observe(self, request: Request[Any], answer: object) -> None:
+        """Schedule a copy if the request shows an incident. Never waits, and raises nothing."""
+        if isinstance(request, EmitEvent) and request.event in OUTAGE_EVENTS:
+            self._schedule_copy()
+        elif isinstance(answer, Snapshot) and answer[STATUS].revision != self._revision:
+            self._revision, before = answer[STATUS].revision, self._states
+            with suppress(DocumentError):
+                self._states = status_summary_of(answer).nodes
+            lost = (node for node, state in self._states.items() if state in ABSENT_STATES)
+            if any(before.get(node, "unknown") not in ABSENT_STATES for node in lost):
+                self._schedule_copy()
+
+    def _schedule_copy(self) -> None:
+        self._is_due = True
+        self._copier.start()
+
+    def _copy(self) -> None:
+        """A process of its own accesses the disk: see :mod:`hacore.trace.trace_file`."""
+        while self._is_due:
+            self._is_due = False
+            time.sleep(self._delay_s)
+            command = [sys.executable, "-I", "-S", incident_files.__file__, str(self._home), str(time_of_day_s())]
+            subprocess.run(command, stdin=subprocess.DEVNULL, start_new_session=True, check=False)

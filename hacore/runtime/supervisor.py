@@ -23,29 +23,82 @@ import subprocess
 import sys
 import threading
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import NoReturn
 
 from hacore import __version__
+from hacore.linux import procfs
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory
 from hacore.linux.handover import SurvivingRecord
 from hacore.linux.process_lock import ProcessLock, lock_holder_pid
 from hacore.linux.process_tree import become_subreaper, reap
-from hacore.linux.realtime import raise_priority, set_realtime_priority
+from hacore.linux.realtime import protect_process, raise_priority, set_realtime_priority
 from hacore.linux.sd_notify import SystemdNotifier
 from hacore.linux.self_exec import own_command
 from hacore.reports.service_logs import cap_logs
-from hacore.runtime.standby_mux import SpareProcess
+
+
+class SpareProcess:
+    """The parent's end of a spare multiplexer: a process that has loaded its program, and waits until it is needed.
+
+    Loading takes half a second, and more on a machine that is short of memory. A killed multiplexer leaves only three
+    quarters of ``hardware_s`` for that. The spare opens nothing and decides nothing until it is activated.
+
+    ``start`` starts the process with the given standard input, and returns its pid.
+    """
+
+    def __init__(self, start: Callable[[int], int]) -> None:
+        read_end, self._pipe = os.pipe()
+        try:
+            self.pid, self.started_s = start(read_end), now_s()
+        except OSError:
+            self.close()
+            raise
+        finally:
+            os.close(read_end)
+
+    def activate(self) -> bool:
+        """Let the process run, and close this end; False if the process has died."""
+        try:
+            return bool(os.write(self._pipe, b"."))
+        except BrokenPipeError:
+            return False
+        finally:
+            self.close()
+
+    def close(self) -> None:
+        """Close this end. A process that was not activated exits."""
+        os.close(self._pipe)
+
+
+def wait_until_needed() -> bool:
+    """In the spare: wait for the activation; False if the parent has closed its end instead."""
+    list(protect_process())  # the multiplexer reports what is not permitted
+    is_needed = bool(os.read(0, 1))
+    with Path(os.devnull).open("rb") as nothing:
+        os.dup2(nothing.fileno(), 0)
+    return is_needed
+
+
+def is_waiting_spare(pid: int) -> bool:
+    """Whether this daemon is a spare that was not activated. Its command line stays the same afterwards."""
+    return procfs.read_link(f"/proc/{pid}/fd/0").startswith("pipe:")
+
+
+def is_daemon(pid: int, kind: str) -> bool:
+    """Whether the process is a daemon of this kind, other than a waiting spare."""
+    arguments = (procfs.read_file(f"/proc/{pid}/cmdline") or b"").split(b"\0")
+    return b"daemon" in arguments and kind.encode() in arguments and not is_waiting_spare(pid)
+
 
 DAEMONS = ("watchdog", "crm", "lrm")
 """The daemons in the order in which they are started; they are stopped in reverse order."""
 SIGNALS = {signal.SIGHUP: "restart", signal.SIGTERM: "shutdown", signal.SIGUSR1: "reboot"}
 """What each signal requests of a daemon."""
-TIMING_VARIABLE = "HACORE_TIMING"
-"""The timing that the node's main process has read. With it, a daemon restarts even while the store is unavailable."""
 INSTANCE_VARIABLE = "HACORE_INSTANCE"
 """The instance of the machine that the node's main process has registered."""
 REQUEST_VARIABLE = "HACORE_REQUEST"

@@ -2,7 +2,7 @@
 
 If it stops feeding the watchdog, the machine is reset. So its loop waits only for clients and the hardware: not for a
 CPU or memory (:mod:`hacore.linux.realtime`), not for the disk of its trace (:mod:`hacore.trace.recorder`), and not for
-the reader of its output (:mod:`hacore.linux.background_writer`). Only this loop feeds systemd's own watchdog.
+the reader of its output (:mod:`hacore.linux.tasks`). Only this loop feeds systemd's own watchdog.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from hacore.config.directory import read_timing
 from hacore.config.machine import load_watchdog, state_path
 from hacore.daemons.watchdog_mux import WatchdogMux
 from hacore.drivers.watchdogs import HardwareWatchdog
 from hacore.drivers.watchdogs.multiplexer_record import MultiplexerRecord
 from hacore.drivers.watchdogs.server import WatchdogServer
-from hacore.linux.background_writer import BackgroundWriter
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory
 from hacore.linux.handover import SurvivingRecord
@@ -27,6 +27,7 @@ from hacore.linux.process_lock import ProcessLock
 from hacore.linux.process_tree import die_with_parent
 from hacore.linux.realtime import protect_process
 from hacore.linux.sd_notify import SystemdNotifier
+from hacore.linux.tasks import BackgroundWriter
 from hacore.protocol.requests import (
     Clock,
     CloseHardware,
@@ -42,9 +43,8 @@ from hacore.protocol.requests import (
 )
 from hacore.protocol.timing import Timing
 from hacore.reports.log import ERROR, INFO, WARNING, Log
-from hacore.runtime.node_timing import read_timing
 from hacore.runtime.request_loop import Handlers, run_requests
-from hacore.runtime.standby_mux import wait_until_needed
+from hacore.runtime.supervisor import wait_until_needed
 from hacore.trace.format import is_routine
 from hacore.trace.recorder import Trace
 

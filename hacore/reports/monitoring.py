@@ -1,0 +1,136 @@
+"""Watch a node and its services while the LRM's rounds continue: exits, health checks and node checks.
+
+The results affect only when and where a service should run. A notice of an exit is no evidence, because only a probe
+shows whether the service runs. So a missing or a false notice costs only time.
+"""
+
+from __future__ import annotations
+
+import os
+import select
+import threading
+from collections import deque
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+from hacore.documents.checks import CheckResult, parse_check
+from hacore.drivers.checks import run_check
+from hacore.drivers.services.execution.operation import OperationThread, pause, raise_if_cancelled
+from hacore.drivers.services.execution.orphans import Orphans
+from hacore.evidence.health import Monitor
+from hacore.linux.clock import now_s
+from hacore.linux.pidfd import open_pidfd
+from hacore.linux.tasks import BackgroundTask, drain
+from hacore.protocol.requests import CollectCheckResults, RunCheck
+
+
+class ExitWatcher:
+    """Waits in a thread for the main processes of services. ``notify`` gets the service, and must not block."""
+
+    def __init__(self, notify: Callable[[str], None]) -> None:
+        self._notify, self._lock = notify, threading.Lock()
+        self._poll: select.epoll | None = None
+        self._pidfds: dict[str, list[int]] = {}
+        """By watched service."""
+
+    def watch(self, sid: str, pids: Collection[int]) -> None:
+        """Give one notice when any of the processes has exited. Does nothing if the service is watched already.
+
+        Raises OSError, or RuntimeError if no thread can be started.
+        """
+        if sid in self._pidfds or not pids:
+            return
+        with self._lock:
+            pidfds = self._pidfds.setdefault(sid, [])
+            try:
+                for pid in pids:
+                    poll = self._poll = self._poll or self._start()
+                    pidfds.append(open_pidfd(pid))
+                    poll.register(pidfds[-1], select.EPOLLIN)
+            except ProcessLookupError:
+                self._give_notice(sid)
+
+    def forget(self, sid: str) -> None:
+        """Stop watching the service."""
+        with self._lock:
+            self._close(sid)
+
+    def forget_all(self) -> None:
+        """Stop watching all services."""
+        for sid in [*self._pidfds]:
+            self.forget(sid)
+
+    def _start(self) -> select.epoll:
+        poll = select.epoll()
+        threading.Thread(target=self._run, args=(poll,), name="exits", daemon=True).start()
+        return poll
+
+    def _run(self, poll: select.epoll) -> None:
+        while True:
+            ready = {pidfd for pidfd, _ in poll.poll()}
+            with self._lock:
+                for sid in [sid for sid, pidfds in self._pidfds.items() if not ready.isdisjoint(pidfds)]:
+                    self._give_notice(sid)
+
+    def _give_notice(self, sid: str) -> None:
+        self._close(sid)
+        self._notify(sid)
+
+    def _close(self, sid: str) -> None:
+        for pidfd in self._pidfds.pop(sid, ()):
+            assert self._poll
+            with suppress(FileNotFoundError):  # its registration has failed
+                self._poll.unregister(pidfd)  # closing is not enough while a new child has a copy
+            os.close(pidfd)
+
+
+class HealthChecks:
+    """``notify`` gets each service whose health has changed, and must not block."""
+
+    def __init__(self, node: str, home: Path, notify: Callable[[str], None]) -> None:
+        # Commands are marked apart from those of workers, so that a kill does not wait for a check that hangs.
+        self._node, self._mark, self._notify = node, home / "health", notify
+        self._may_have_orphans = True
+
+    def run(self, monitor: Monitor) -> None:
+        """Repeat the check until it is cancelled."""
+        if self._may_have_orphans and monitor.counter.check.command:
+            self._may_have_orphans = False
+            BackgroundTask(Orphans(self._mark).end).start()
+        thread = OperationThread(self._mark, monitor.sid, partial(self._repeat, monitor))
+        monitor.cancel = thread.cancelled.set
+        thread.start()
+
+    def _repeat(self, monitor: Monitor) -> None:
+        variables = {"HACORE_SID": monitor.part or monitor.sid, "HACORE_NODE_NAME": self._node}
+        while True:
+            result = run_check(monitor.counter.check, variables)
+            raise_if_cancelled()
+            if monitor.record(result, now_s()):
+                self._notify(monitor.sid)
+            pause(monitor.counter.interval_s(now_s()))
+
+
+class CheckRunner:
+    """Runs the checks of one node. ``wake`` is set when a run has ended that is awaited."""
+
+    def __init__(self, node: str, wake: threading.Event) -> None:
+        self.node, self.wake = node, wake
+        self._results: deque[tuple[str, CheckResult]] = deque()
+
+    def start(self, request: RunCheck) -> None:
+        threading.Thread(target=self._run, args=(request,), name=f"check {request.name}", daemon=True).start()
+
+    def collect_results(self, _: CollectCheckResults) -> dict[str, tuple[str, str]]:
+        return {name: (result.outcome, result.reason) for name, result in drain(self._results)}
+
+    def _run(self, request: RunCheck) -> None:
+        try:
+            result = run_check(parse_check(request.check, request.name), {"HACORE_NODE_NAME": self.node})
+        except Exception as problem:  # without a result, the check would never run again
+            result = CheckResult("unknown", type(problem).__name__)
+        self._results.append((request.name, result))
+        if request.is_awaited:
+            self.wake.set()
