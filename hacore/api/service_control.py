@@ -15,11 +15,9 @@ from hacore.api.service_config import count_change
 from hacore.api.services import RESTARTABLE_STATES, change, edit_service, find_start_obstacles
 from hacore.api.status import StatusWarning, WarningCode
 from hacore.api.store_access import StoreConnection, read
-from hacore.documents.rules import compile_rules, rules_of
-from hacore.documents.schema import Resource, members_of, status_of
+from hacore.documents.schema import Resource, status_of
 from hacore.errors import ArgumentError, RefusedError
-from hacore.manager.dry_run import Plan, explain_shortage
-from hacore.manager.node_checks import describe_held_starts, read_checks
+from hacore.manager.dry_run import Plan, describe_held_starts, find_move_rejection
 from hacore.protocol.requests import Snapshot
 
 
@@ -90,15 +88,8 @@ def _move(cluster: StoreConnection, verb: str, sid: str, node: str) -> Operation
         record = status_of(snapshot).services.get(sid)
         if node == (record.node if record else resource.node):
             raise RefusedError(f"{sid} is already on {node}; to restart it there, run `hacore restart {sid}`")
-        if not compile_rules(rules_of(snapshot), members_of(snapshot)).allows(sid, node):
-            raise RefusedError(f"a strict rule does not allow {sid} on {node}; see `hacore rules`")
-        checks, is_online = read_checks(snapshot), status_of(snapshot).nodes.get(node) == "online"
-        if obstacle := checks.explain_outdated(sid, node):
-            raise RefusedError(f"{sid} cannot move to {node}: {obstacle}; see `hacore status`")
-        if is_online and (obstacle := checks.explain_obstacle(sid, node)):
-            raise RefusedError(f"{sid} cannot move to {node}: {obstacle}; see `hacore rules`")
-        if shortage := explain_shortage(snapshot, sid, node):
-            raise RefusedError(f"{sid} does not fit: {shortage}; stop or move another service first")
+        if rejection := find_move_rejection(snapshot, sid, node):
+            raise RefusedError(f"{sid} cannot move to {node}: {rejection.reason}; {rejection.filter.advice}")
         return f"{verb} {sid} {node}"
 
     seen = read(cluster.store)

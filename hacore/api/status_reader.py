@@ -66,8 +66,14 @@ from hacore.documents.validation import DocumentFilter
 from hacore.drivers.stores import Store
 from hacore.drivers.stores.etcd_health import EtcdHealth
 from hacore.linux.clock import now_s, time_of_day_s
-from hacore.manager.dry_run import explain_admissions, find_delayed_returns, find_shortages, read_memory
-from hacore.manager.node_checks import NO_REPORT, CheckReports, describe_held_starts, read_checks
+from hacore.manager.dry_run import (
+    describe_held_starts,
+    explain_admissions,
+    find_delayed_returns,
+    find_shortages,
+    read_memory,
+)
+from hacore.manager.node_checks import NO_REPORT, CheckReports, read_checks
 from hacore.manager.node_lifecycle import TimingChange, find_refused_machines
 from hacore.manager.start_order import describe_waits
 from hacore.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock, agent_lock_key, heartbeat_key

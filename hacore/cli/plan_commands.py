@@ -213,8 +213,7 @@ def format_plan(result: Plan) -> Iterator[tuple[str, ...]]:
     for sid, text in result.doubtful_starts.items():
         yield "warning", sid, text
     for sid, node in result.unplaced.items():
-        reason = result.shortages.get(sid) or result.failed_checks.get(sid, "no remaining node is allowed")
-        yield "no node", sid, f"was on {node}; {reason}"
+        yield "no node", sid, f"was on {node}; {result.reasons[sid]}"
     for sid, reason in result.stranded.items():
         yield "stays", sid, reason
     for id_, reasons in sorted(result.infeasible.items()):

@@ -26,8 +26,7 @@ from hacore.explain.why import (
     refuse_group_member,
 )
 from hacore.explain.wording import Evidence, describe_decisions, evidence, explain_row, join_names, lower_first
-from hacore.manager.dry_run import describe_delayed_starts
-from hacore.manager.node_checks import describe_held_starts
+from hacore.manager.dry_run import describe_delayed_starts, describe_held_starts
 from hacore.manager.round_state import NodeObservations, RoundState
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
@@ -433,15 +432,10 @@ def _explain_no_place(history: Timeline, sid: str) -> Iterator[Evidence]:
     except DocumentError as problem:
         yield Evidence(history.end, str(problem))
         return
-    allowed = round_state.placement.allowed_nodes(sid)
     for node in sorted(round_state.members):
         if round_state.node_state(node) != "online":
             yield evidence(status, f"{sid} cannot run on {node}, which is in state {round_state.node_state(node)}")
-        elif obstacle := round_state.placement.checks.explain_obstacle(sid, node):
-            yield evidence(rules, f"{sid} cannot run on {node}: {obstacle}")
-        elif node not in allowed:
-            yield evidence(rules, f"{sid} cannot run on {node}: a strict rule names other nodes")
-        elif blockers := round_state.placement.blockers(sid, node):
-            yield evidence(rules, f"{sid} cannot run on {node}: it is kept apart from {join_names(blockers)}")
-        elif shortage := round_state.placement.room.explain_shortage(sid, [node]):
-            yield evidence(status, f"{sid} cannot run on {node}: {shortage}")
+            continue
+        for rejection in round_state.placement.find_rejections(sid, [node]):
+            source = status if rejection.filter.depends_on_all_services else rules
+            yield evidence(source, f"{sid} cannot run on {node}: {rejection.reason}")

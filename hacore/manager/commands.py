@@ -13,6 +13,7 @@ from hacore.documents.schema import COMMANDS, Command, Commands, commands_of, du
 from hacore.documents.validation import leave_out_invalid
 from hacore.errors import InvalidInputError
 from hacore.manager import disarm_steps
+from hacore.manager.placement.filters import APART
 from hacore.manager.round_state import RoundState
 from hacore.manager.start_order import find_dependents, start_orders_of
 from hacore.protocol.locks import agent_lock_key
@@ -156,15 +157,9 @@ def _explain_refusal(round_state: RoundState, sid: str, command: Command) -> str
     if record is None:
         return f"{sid} is not managed"
     if command.is_move:
-        node, allowed = command.text.split()[2], round_state.placement.allowed_nodes(sid)
-        if obstacle := round_state.placement.checks.explain_obstacle(sid, node):
-            return obstacle
-        if node in round_state.placement.online - allowed:
-            return (
-                f"a strict rule does not allow {sid} on {node}, only on {', '.join(sorted(allowed)) or 'other nodes'}"
-            )
-        if shortage := round_state.placement.room.explain_shortage(sid, [node]):
-            return f"{sid} does not fit: {shortage}"
+        node = command.text.split()[2]
+        if rejections := round_state.placement.find_rejections(sid, [node], without=(APART,)):
+            return rejections[0].reason
     return f"{sid} is in state {record.state}"
 
 
@@ -256,9 +251,8 @@ def request_move(round_state: RoundState, sid: str, command: Command, node: str)
 
     Raises CommandError if a service that must be kept apart from this one uses the node.
     """
-    blockers = round_state.placement.blockers(sid, node)
-    if blockers:
-        raise CommandError(f"{sid} is kept apart from {', '.join(blockers)} on {node}")
+    if reason := APART.explain(round_state.placement, sid, node):
+        raise CommandError(reason)
     for companion in round_state.placement.rules.companions(sid):
         record = round_state.status.services.get(companion)
         if record and record.node != node:

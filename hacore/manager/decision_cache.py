@@ -42,7 +42,7 @@ from hacore.documents.schema import (
 from hacore.documents.service_facts import Describer, collect_facts, get_facts_basis
 from hacore.manager.node_checks import read_checks
 from hacore.manager.placement.capacity import NO_BUDGET, Budget, Load, make_budget
-from hacore.manager.placement.selection import Placement
+from hacore.manager.placement.filters import Placement
 from hacore.protocol.requests import ServiceFacts, Snapshot
 
 
@@ -85,6 +85,13 @@ class _Figures(NamedTuple):
     budget: Budget
 
 
+def _differ_only_in_nodes(old: dict[str, Resource], new: dict[str, Resource]) -> bool:
+    if old.keys() != new.keys():
+        return False
+    changed = (sid for sid in new if new[sid] is not old[sid])
+    return all(msgspec.structs.replace(old[sid], node=new[sid].node) == new[sid] for sid in changed)
+
+
 class DecisionCache(DocumentCache):
     """The caches of one CRM, kept for its whole process run. Not thread-safe."""
 
@@ -93,6 +100,7 @@ class DecisionCache(DocumentCache):
         self._rules: tuple[tuple[int, frozenset[str]], CompiledRules] = (-1, frozenset()), NO_RULES
         self._facts: tuple[object, dict[str, ServiceFacts]] = None, {}
         self._figures: tuple[object, _Figures] = None, _Figures(StaticStats(), DynamicStats(), NO_BUDGET)
+        self._service_settings: tuple[dict[str, Resource], dict[str, Resource]] = {}, {}
         self._conditions: dict[str, NodeCondition] = {}
         self.skipped_steps: dict[str, SkippedStep] = {}
         """By service: the inputs of its last step, if that step changed nothing."""
@@ -168,50 +176,45 @@ class DecisionCache(DocumentCache):
         return cached
 
     def placement(
-        self,
-        snapshot: Snapshot,
-        rules: CompiledRules,
-        scheduler: str,
-        status: Status,
-        overcome_failures: frozenset[NodeFailure],
-        *,
-        budget: Budget,
+        self, snapshot: Snapshot, rules: CompiledRules, status: Status, overcome_failures: frozenset[NodeFailure]
     ) -> Placement:
         """The current placement of all services. Raises DocumentError."""
         online = status.online_nodes()
         recent_failures = status.node_failures() - overcome_failures
-        static, dynamic, _ = self._read_figures(snapshot, rules)
+        static, dynamic, budget = self._read_figures(snapshot, rules)
         checks = read_checks(snapshot, rules)
-        basis = (
-            rules,
-            static,
-            budget,
-            dynamic if scheduler == "dynamic" else None,
-            scheduler,
-            recent_failures,
-            checks,
-            *online,
-        )
+        settings = self.read(snapshot, SETTINGS, settings_of)
+        resources = self._read_service_settings(snapshot)
+        usage = dynamic if settings.scheduler == "dynamic" else None
+        # Whole documents are compared, so that a filter may use any setting.
+        basis = (rules, settings, resources, static, budget, usage, recent_failures, checks, online)
         cached_basis, placement = self._placement
-        if len(basis) == len(cached_basis) and all(
-            old is new or old == new for old, new in zip(cached_basis, basis, strict=True)
-        ):
+        if basis == cached_basis:
             placement.update(status.services)
-        else:
-            load = Load(scheduler, online, static, dynamic)
-            self._placement = (
-                basis,
-                Placement(
-                    rules,
-                    load,
-                    status.services,
-                    recent_failures,
-                    budget=budget,
-                    checks=checks,
-                    version=placement.version + 1,
-                ),
-            )
-        return self._placement[1]
+            return placement
+        placement = Placement(
+            rules,
+            Load(settings.scheduler, online, static, dynamic),
+            status.services,
+            recent_failures,
+            resources=resources,
+            settings=settings,
+            budget=budget,
+            checks=checks,
+            version=placement.version + 1,
+        )
+        self._placement = basis, placement
+        return placement
+
+    def _read_service_settings(self, snapshot: Snapshot) -> dict[str, Resource]:
+        """Return the resources, as the same object for as long as only their nodes change, which each move does."""
+        resources = self.resources(snapshot)
+        last_read, unchanged = self._service_settings
+        if resources is not last_read:
+            if not _differ_only_in_nodes(last_read, resources):
+                unchanged = resources
+            self._service_settings = resources, unchanged
+        return unchanged
 
     # ---------------------------------------------------------------------------------------------- skipped steps
 

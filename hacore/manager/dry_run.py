@@ -36,6 +36,7 @@ from hacore.documents.schema import (
     presence_of,
     resources_of,
     settings_of,
+    started_version,
     status_of,
 )
 from hacore.documents.service_facts import Describer, collect_named_facts
@@ -43,8 +44,19 @@ from hacore.errors import RefusedError
 from hacore.evidence.reset import ResetForecast, forecast_reset
 from hacore.manager.admission import Holdings
 from hacore.manager.decision_cache import DecisionCache
-from hacore.manager.node_checks import assume_passing, describe_held_starts, read_checks
+from hacore.manager.node_checks import assume_passing
 from hacore.manager.placement.capacity import find_occupied
+from hacore.manager.placement.filters import (
+    APART,
+    NODE_CHECK,
+    REPLICA,
+    ROOM,
+    STRICT_RULE,
+    NodeFilter,
+    Rejection,
+    describe_rejections,
+    get_reason,
+)
 from hacore.manager.placement.selection import choose_node
 from hacore.manager.round import decide
 from hacore.manager.round_state import Event, NodeObservations, RoundState
@@ -63,22 +75,67 @@ def read_memory(snapshot: Snapshot) -> dict[str, tuple[int | None, int]]:
     return {node: (budget.limits.get(node), used[node]) for node in view.lrms}
 
 
-def find_shortages(snapshot: Snapshot) -> dict[str, str]:
-    """Return the services that cannot start or leave their node for lack of room, and why. Raises DocumentError."""
-    view, shortages = RoundState.from_snapshot("", snapshot, NodeObservations()), {}
-    for sid in sorted(view.budget.wanted & view.status.services.keys()):
-        record, placement = view.status.services[sid], view.placement
+def find_blocked_services(snapshot: Snapshot) -> dict[str, list[Rejection]]:
+    """Return the services that need a node and have no candidate, each with the filters' reasons.
+
+    Such a service waits for its start or its recovery, or should leave its node. Raises DocumentError.
+    """
+    view = RoundState.from_snapshot("", snapshot, NodeObservations())
+    placement, blocked = view.placement, {}
+    for sid, record in sorted(view.status.services.items()):
         is_reachable = view.node_state(record.node) in {"online", "maintenance"}
         must_leave = record.state == "started" and is_reachable and not placement.can_stay(sid, record.node)
-        if must_leave or record.state in {"recovery", "request_start"}:
-            nodes = placement.available_nodes(sid) or ([record.node] if record.state == "request_start" else [])
-            shortages[sid] = placement.room.explain_shortage(sid, nodes)
-    return {sid: shortage for sid, shortage in shortages.items() if shortage}
+        needs_node = must_leave or record.state in {"recovery", "request_start"}
+        if not needs_node or placement.candidates(sid):
+            continue
+        blocked[sid] = placement.find_rejections(sid, placement.online)
+        starts_in_place = record.state == "request_start" and not placement.available_nodes(sid)
+        if starts_in_place and (shortage := ROOM.explain(placement, sid, record.node)):
+            blocked[sid].append(Rejection(ROOM, frozenset({record.node}), shortage))
+    return blocked
 
 
-def explain_shortage(snapshot: Snapshot, sid: str, node: str) -> str:
-    """Return why the node has no room for the service; "" if it has. Raises DocumentError."""
-    return RoundState.from_snapshot("", snapshot, NodeObservations()).placement.room.explain_shortage(sid, [node])
+def _select_reasons(blocked: Mapping[str, list[Rejection]], node_filter: NodeFilter) -> dict[str, str]:
+    return {sid: reason for sid, rejections in blocked.items() if (reason := get_reason(rejections, node_filter))}
+
+
+def find_shortages(snapshot: Snapshot) -> dict[str, str]:
+    """Return the services that cannot start or leave their node for lack of room, and why. Raises DocumentError."""
+    return _select_reasons(find_blocked_services(snapshot), ROOM)
+
+
+def find_move_rejection(snapshot: Snapshot, sid: str, node: str) -> Rejection | None:
+    """Return why the master would refuse to move the service to the node; None if only the master can decide that."""
+    placement = RoundState.from_snapshot("", snapshot, NodeObservations()).placement
+    # Queued commands may change which services are there, and the reports of an offline node are outdated.
+    undecided = (APART,) if node in placement.online else (APART, NODE_CHECK)
+    return next(iter(placement.find_rejections(sid, [node], without=undecided)), None)
+
+
+def describe_held_starts(snapshot: Snapshot) -> dict[str, str]:
+    """Return for each service that a check or its data keeps from starting or restarting why. Raises DocumentError."""
+    view = RoundState.from_snapshot("", snapshot, NodeObservations())
+    return {sid: text for sid in view.status.services if (text := _describe_held_start(view, sid))}
+
+
+def _describe_held_start(view: RoundState, sid: str) -> str:
+    placement, record = view.placement, view.status.services[sid]
+    if wait := placement.checks.explain_replica_wait(sid, view.status):
+        return wait
+    if not view.rules.checks_of(sid):
+        return ""
+    if record.state == "recovery":
+        failure = get_reason(placement.find_rejections(sid, placement.online), NODE_CHECK)
+    else:
+        failure = get_reason(placement.find_rejections(sid, [record.node], without=(STRICT_RULE,)), NODE_CHECK)
+    if not failure:
+        return ""
+    is_held = any(sid in report.held for report in placement.checks.of_service(sid, record.node).values())
+    if record.state == "recovery" or (record.state == "started" and is_held):
+        return f"{sid} starts when a node passes its checks: {failure}; {NODE_CHECK.advice}"
+    if record.running and started_version(view.snapshot, sid, record.node) < placement.resource(sid).restart_version:
+        return f"{sid} is restarted when {record.node} passes its checks: {failure}; {NODE_CHECK.advice}"
+    return ""
 
 
 MAX_DECISIONS, MAX_ROUNDS = 200, 20
@@ -116,6 +173,8 @@ class Plan:
     """By unplaced service: the node checks that do not pass on the remaining nodes."""
     doubtful_starts: Mapping[str, str] = field(default_factory=dict)
     """By service: what its new node has reported to lack."""
+    reasons: Mapping[str, str] = field(default_factory=dict)
+    """By unplaced service: why each remaining node cannot take it."""
 
     @property
     def refused_commands(self) -> list[Mapping[str, JSON]]:
@@ -164,7 +223,8 @@ def plan(
     affected = {node for _, node in starts}
     affected |= {record.node for record in status_of(before).services.values() if record.node in failed_nodes}
     unplaced = {sid: record.node for sid, record in sorted(records.items()) if record.state in {"recovery", "fence"}}
-    checks, online = read_checks(after), status_of(after).online_nodes()
+    blocked = find_blocked_services(after)
+    homeless = {sid: rejections for sid, rejections in blocked.items() if sid in unplaced}
     return Plan(
         events,
         unplaced,
@@ -173,8 +233,9 @@ def plan(
         compile_rules(rules_of(after), members_of(after)).infeasible,
         converged,
         {node: forecast_reset(before if node in failed_nodes else after, node) for node in sorted(affected)},
-        shortages=find_shortages(after),
-        failed_checks={sid: text for sid in unplaced if (text := checks.explain_obstacles(sid, online))},
+        shortages=_select_reasons(blocked, ROOM),
+        failed_checks=_select_reasons(homeless, REPLICA) | _select_reasons(homeless, NODE_CHECK),
+        reasons={sid: describe_rejections(homeless.get(sid, ())) for sid in unplaced},
         doubtful_starts={
             sid: describe_doubtful_start(node, lack)
             for sid, node in starts
@@ -209,15 +270,15 @@ def describe_delayed_starts(snapshot: Snapshot) -> dict[str, str]:
 
 def _find_stranded(snapshot: Snapshot) -> dict[str, str]:
     """Find the services that stay on a node which they should leave, and explain why."""
-    status, stranded, shortages = status_of(snapshot), dict[str, str](), find_shortages(snapshot)
+    status, stranded, blocked = status_of(snapshot), dict[str, str](), find_blocked_services(snapshot)
     for sid, record in sorted(status.services.items()):
         state = status.nodes.get(record.node, "unknown")
-        if sid in shortages and record.state != "recovery":
-            action = f"leave {record.node}" if record.state == "started" else "start"
-            stranded[sid] = f"cannot {action}: {shortages[sid]}"
-        elif record.state == "started" and state == "maintenance":
-            obstacles = read_checks(snapshot).explain_obstacles(sid, status.online_nodes())
-            stranded[sid] = f"cannot leave {record.node}: {obstacles or 'the rules allow no other node'}"
+        rejections = blocked.get(sid, [])
+        lacks_room = bool(get_reason(rejections, ROOM))
+        if record.state == "request_start" and lacks_room:
+            stranded[sid] = f"cannot start: {describe_rejections(rejections)}"
+        elif record.state == "started" and (lacks_room or state == "maintenance"):
+            stranded[sid] = f"cannot leave {record.node}: {describe_rejections(rejections)}"
         elif record.state == "error" and state == "maintenance":
             stranded[sid] = f"cannot leave {record.node}, because its state is error"
         elif record.state in _UNRECOVERED_STATES and state not in {"online", "maintenance"}:
@@ -338,7 +399,7 @@ def assign_first_nodes(snapshot: Snapshot, services: Mapping[str, Resource]) -> 
     states = dict.fromkeys(services, "started") | dict.fromkeys(budget.memory.keys() - budget.wanted, "stopped")
     records = {sid: ServiceRecord(states[sid], node, "") for sid, node in nodes.items()}
     status = changed(status, nodes=dict.fromkeys(usable, "online"), services=records)
-    placement = cache.placement(snapshot, rules, settings_of(snapshot).scheduler, status, frozenset(), budget=budget)
+    placement = cache.placement(snapshot, rules, status, frozenset())
 
     def order(sid: str) -> tuple[object, ...]:
         """Among equals, services with few allowed nodes choose first: others may have to keep apart from them."""

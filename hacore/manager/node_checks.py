@@ -16,7 +16,7 @@ A node without a current replica of a service's data is avoided in the same way,
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from hacore.documents.node_reports import advise_acceptance, describe_outdated_replica, read_current
@@ -29,9 +29,6 @@ from hacore.documents.schema import (
     dump,
     members_of,
     parse,
-    resources_of,
-    started_version,
-    status_of,
     status_summary_of,
 )
 from hacore.manager.node_lifecycle import machine_key
@@ -66,21 +63,11 @@ class CheckReports:
         """The node's reports on the checks that the service needs."""
         return {name: self.by_check[name].get(node, NO_REPORT) for name in self.rules.checks_of(sid)}
 
-    def explain_obstacle(self, sid: str, node: str) -> str:
-        """Return why the service must not be started on the node; "" if its data is current, and all checks pass."""
-        reports = self.of_service(sid, node).items()
-        failures = (report.describe(name, node) for name, report in reports if report.state != "passing")
-        return self.explain_outdated(sid, node) or "; ".join(failures)
-
-    def explain_outdated(self, sid: str, node: str) -> str:
-        """Return which data of the service has no current replica on the node; "" if there is none."""
-        texts = (describe_outdated_replica(name, current, node) for name, current in self.replicas.get(sid, {}).items())
-        return "; ".join(filter(None, texts))
-
     def explain_replica_wait(self, sid: str, status: Status) -> str:
         """Return for which node a recovery waits, because no online node has the service's data; else ""."""
-        is_due = sid in status.services and status.services[sid].state == "recovery"
-        for name, current in self.replicas.get(sid, {}).items() if is_due else ():
+        if sid not in status.services or status.services[sid].state != "recovery":
+            return ""
+        for name, current in self.replicas.get(sid, {}).items():
             if current == []:
                 return f"{sid} cannot start: {describe_outdated_replica(name, current, '')}"
             if current and {*current}.isdisjoint(status.online_nodes()):
@@ -89,10 +76,6 @@ class CheckReports:
                 )
                 return f"{wait} of {name}; if that data is lost for good, run `{advise_acceptance(name)}`"
         return ""
-
-    def explain_obstacles(self, sid: str, nodes: Iterable[str]) -> str:
-        """Return the same for several nodes."""
-        return "; ".join(filter(None, dict.fromkeys(self.explain_obstacle(sid, node) for node in nodes)))
 
     def find_failed(self, sid: str, node: str) -> dict[str, CheckReport]:
         """The checks because of which the service should leave. One that cannot be run moves no running service."""
@@ -139,27 +122,3 @@ def assume_passing(snapshot: Snapshot) -> dict[str, JSON]:
     passing = dict.fromkeys(read_checks(snapshot).by_check, CheckReport("passing"))
     reports = {node: check_reports_of(snapshot, node) for node in members_of(snapshot)}
     return {checks_key(node): dump(passing | own) for node, own in reports.items() if passing.keys() - own.keys()}
-
-
-def describe_held_starts(snapshot: Snapshot) -> dict[str, str]:
-    """Return for each service that a check or its data keeps from starting or restarting why. Raises DocumentError."""
-    checks, status, texts = read_checks(snapshot), status_of(snapshot), dict[str, str]()
-    resources = resources_of(snapshot) if checks.by_check else {}
-    for sid, record in status.services.items():
-        is_held = record.state == "started" and any(
-            sid in report.held for report in checks.of_service(sid, record.node).values()
-        )
-        nodes = [record.node] if is_held else status.online_nodes() if record.state == "recovery" else []
-        if wait := checks.explain_replica_wait(sid, status):
-            texts[sid] = wait
-        elif obstacles := checks.explain_obstacles(sid, [it for it in nodes if not checks.explain_outdated(sid, it)]):
-            texts[sid] = f"{sid} starts when a node passes its checks: {obstacles}; see `hacore rules`"
-        elif (
-            (obstacle := checks.explain_obstacle(sid, record.node))
-            and not checks.explain_outdated(sid, record.node)
-            and record.running
-            and sid in resources
-            and started_version(snapshot, sid, record.node) < resources[sid].restart_version
-        ):
-            texts[sid] = f"{sid} is restarted when {record.node} passes its checks: {obstacle}; see `hacore rules`"
-    return texts

@@ -34,7 +34,7 @@ from hacore.documents.schema import (
 )
 from hacore.manager.decision_cache import DecisionCache, NodeCondition, SkippedStep, VersionFunction
 from hacore.manager.placement.capacity import Budget
-from hacore.manager.placement.selection import Placement
+from hacore.manager.placement.filters import Placement, may_be_evicted
 from hacore.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.protocol.requests import JSON, RowDecision, ServiceFacts, Snapshot
 from hacore.protocol.table import CompiledTable, Match
@@ -177,25 +177,20 @@ class RoundState:
     def placement(self) -> Placement:
         """The current placement of all services. Computed on first use; :meth:`set_record` keeps it up to date."""
         if self._placement is None:
-            self._placement = self.cache.placement(
-                self.snapshot,
-                self.rules,
-                self.settings.scheduler,
-                self.status,
-                self.observations.overcome_failures,
-                budget=self.budget,
-            )
+            overcome = self.observations.overcome_failures
+            self._placement = self.cache.placement(self.snapshot, self.rules, self.status, overcome)
         return self._placement
 
     def can_stay(self, sid: str, record: ServiceRecord) -> bool:
         """Whether :func:`placement.choose_node` would certainly let the service stay on its node.
 
-        A shortcut for most services: their node is online, and no rule and no maintenance calls for another one.
+        A shortcut for most services: their node is online, and no rule, filter or maintenance calls for another one.
         """
         return (
             self.node_condition(record.node).online
             and not record.maintenance_node
             and sid not in self.rules.affected_services
+            and not may_be_evicted(sid, self.resources[sid], self.rules)
         )
 
     def node_condition(self, node: str) -> NodeCondition:

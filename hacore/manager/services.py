@@ -10,7 +10,8 @@ from msgspec.structs import replace
 from hacore.documents.checks import is_ready
 from hacore.documents.schema import RELEASE_MODES, NodeFailure, Resource, ServiceRecord
 from hacore.manager.decision_cache import VersionFunction
-from hacore.manager.placement.selection import Placement, Strategy, choose_node
+from hacore.manager.placement.filters import APART, ROOM, Placement, Strategy
+from hacore.manager.placement.selection import choose_node
 from hacore.manager.round_state import RoundState
 from hacore.protocol.table import Action, CompiledTable, Fact, Row
 from hacore.protocol.tables import FENCED
@@ -72,11 +73,10 @@ class ServiceStep:
         )
 
     def is_allowed_to(self, verb: str) -> bool:
-        """The same, if no strict rule forbids that node, and it has room."""
+        """The same, if the node passes the filters. APART was checked when the command became pending."""
         if not self.is_commanded_to(verb):
             return False
-        placement, node = self.round_state.placement, self.command[2]
-        return node in placement.allowed_nodes(self.sid) and placement.room.has_room(self.sid, node)
+        return bool(self.round_state.placement.keep_passing(self.sid, frozenset({self.command[2]}), without=(APART,)))
 
     def lacks_room(self) -> bool:
         may_run = self.old.state == "new" and self.old.request_id not in self.condition.lrm.not_running
@@ -84,8 +84,8 @@ class ServiceStep:
             return False
         placement, self.version_of = self.round_state.placement, Placement.overall_version
         if self.condition.in_maintenance and (others := placement.available_nodes(self.sid)):
-            return not placement.room.keep_fitting(self.sid, others)
-        return not (self.condition.lost or placement.room.has_room(self.sid, self.old.node))
+            return not ROOM.keep(placement, self.sid, others)
+        return not (self.condition.lost or ROOM.keep(placement, self.sid, frozenset({self.old.node})))
 
     def find_node(self, choose: NodeChooser = choose_node) -> str:
         """The node that placement chooses for what the service is about to do; "" if there is none.
@@ -105,7 +105,7 @@ class ServiceStep:
         placement = self.round_state.placement
         node = choose(strategy, self.sid, record, placement, failback=self.resource.failback)
         stays_alone = strategy == "stay" and node == record.node and node not in placement.excluded_nodes(self.sid)
-        is_settled = stays_alone and placement.room.keep_fitting(self.sid, placement.online) == placement.online
+        is_settled = stays_alone and not placement.depends_on_all_services(self.sid)
         self.version_of = Placement.related_version if is_settled else Placement.overall_version
         return node
 

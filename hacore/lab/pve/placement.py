@@ -15,7 +15,8 @@ from collections import Counter
 from collections.abc import Mapping
 
 from hacore.documents.schema import ServiceRecord
-from hacore.manager.placement.selection import Placement, Strategy, most_frequent
+from hacore.manager.placement.filters import Placement, Strategy
+from hacore.manager.placement.selection import most_frequent
 
 
 def choose_pve_node(

@@ -246,10 +246,10 @@ def make_budget(sizes: StaticStats, resources: Mapping[str, Resource], rules: Co
     sized = {sid: size.maxmem for sid, size in sizes.services.items() if size.maxmem}
     memory, ranks = dict[str, int](), dict[str, Rank]()
     for leader in {rules.group(sid) for sid, resource in resources.items() if resource.priority or sid in sized}:
-        group = {sid: sized.get(sid, 0) for sid in rules.companions(leader) if sid in resources}
-        rank = Rank(-max(resources[sid].priority for sid in group), -sum(group.values()), leader)
-        ranks |= dict.fromkeys(group, rank)
-        memory |= group if rank.negated_memory else {}
+        companions = {sid: sized.get(sid, 0) for sid in rules.companions(leader) if sid in resources}
+        rank = Rank(-max(resources[sid].priority for sid in companions), -sum(companions.values()), leader)
+        ranks |= dict.fromkeys(companions, rank)
+        memory |= companions if rank.negated_memory else {}
     limits = {node: int(size.maxmem * ratio) for node, size in sizes.nodes.items()}
     return Budget(limits, memory, frozenset(sid for sid in memory if resources[sid].state == "started"), ranks)
 
@@ -265,7 +265,7 @@ def find_occupied(record: ServiceRecord) -> tuple[str, ...]:
 
 
 class Room:
-    """The memory in use on each node, as a working copy. ``available`` returns the nodes that the rules allow."""
+    """The memory in use on each node, as a working copy. ``available`` returns the nodes that other filters pass."""
 
     def __init__(
         self, budget: Budget, rules: CompiledRules, online: frozenset[str], available: Callable[[str], frozenset[str]]
@@ -299,9 +299,6 @@ class Room:
             return self._keep_fitting(sid, nodes, used)
         return fitting
 
-    def has_room(self, sid: str, node: str) -> bool:
-        return bool(self.keep_fitting(sid, frozenset({node})))
-
     def explain_shortage(self, sid: str, candidates: Iterable[str]) -> str:
         """Return why none of these nodes has room for the service; "" if one has, or if there are none."""
         if not (nodes := frozenset(candidates)) or self.keep_fitting(sid, nodes):
@@ -326,12 +323,12 @@ class Room:
 
     def _find_needs(self, sid: str) -> dict[str, int]:
         """Return for any node the memory of the service and of those companions that are not there yet."""
-        group = {
+        companions = {
             other: self.budget.memory[other] for other in self._rules.companions(sid) if other in self.budget.wanted
         }
-        total = sum(group.values())
+        total = sum(companions.values())
         needs = defaultdict[str, int](lambda: total)
-        for other, memory in group.items():
+        for other, memory in companions.items():
             for node in self._occupied.get(other, ()):
                 needs[node] -= memory
         return needs | dict.fromkeys(self._occupied.get(sid, ()), 0)
@@ -343,9 +340,9 @@ class Room:
         """Return the memory in use if the waiting services of higher priority had their own or the tightest nodes."""
         own = self.budget.rank(sid).negated_priority
         higher = (entry for level, waiting in self._waiting.items() if level < own for entry in waiting.items())
-        groups = {self.budget.rank(other): (other, home) for other, home in sorted(higher)}
-        used = self.used.copy() if groups else self.used
-        for _, (other, home) in sorted(groups.items()):
+        claimants = {self.budget.rank(other): (other, home) for other, home in sorted(higher)}
+        used = self.used.copy() if claimants else self.used
+        for _, (other, home) in sorted(claimants.items()):
             at_home = self._keep_fitting(other, self._online & {home}, used)
             if nodes := at_home or self._keep_fitting(other, self._available(other), used):
                 node = min(nodes, key=lambda node: (self._free(node, used), node))

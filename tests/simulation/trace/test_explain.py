@@ -389,11 +389,11 @@ PENDING_CASES: dict[str, tuple[Action, float, str, str, str]] = {
         25.0,
         "vm:2",
         "in state recovery",
-        "vm:2 cannot run on n3: a strict rule names other nodes",
+        "vm:2 cannot run on n3: a strict rule does not allow vm:2 on n3",
     ),
     "a place during maintenance": (
         *(maintain_without_spare, 25.0, "", "vm:2 on n2: must move, because its node is in maintenance"),
-        "vm:2 cannot run on n3: a strict rule names other nodes",
+        "vm:2 cannot run on n3: a strict rule does not allow vm:2 on n3",
     ),
     "an operator": (fail_stop, 30.0, "vm:2", "in state error", "stop failed: vm:2 on n2"),
     "a slow stop": (hang_stop, 5.0, "vm:2", "requested stopped, now in state request_stop", "busy with vm:2 for 4."),

@@ -55,7 +55,7 @@ def test_plan_names_services_that_stay_behind(two_service_cluster: FakeCluster) 
     assert result.exit_code == 1
     assert normalise_lines(result.stdout) == [
         "node node1 is in maintenance",
-        "stays proc:a cannot leave node1: the rules allow no other node",
+        "stays proc:a cannot leave node1: a strict rule does not allow proc:a on node2, node3",
     ]
 
 
@@ -97,4 +97,4 @@ def test_service_without_an_allowed_node(two_service_cluster: FakeCluster) -> No
     two_service_cluster.run_ok("rules", "add", "here", "proc:a", "--on", "node1", "--strict")
     result = two_service_cluster.run("plan", "node-down", "node1")
     assert result.exit_code == 1
-    assert "proc:a  was on node1; no remaining node is allowed" in result.output
+    assert "proc:a  was on node1; a strict rule does not allow proc:a on node2" in result.output

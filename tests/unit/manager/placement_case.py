@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from hacore.documents.rules import Rule, compile_rules
 from hacore.documents.schema import Capacity, DynamicStats, NodeFailure, ServiceRecord, StaticStats, Usage
 from hacore.manager.placement.capacity import Load
-from hacore.manager.placement.selection import Placement
+from hacore.manager.placement.filters import Placement
 
 NODES = ("n1", "n2", "n3")
 GIB = 2**30

@@ -11,6 +11,7 @@ from hacore.lab.sim.operators import Operator
 from hacore.lab.sim.simulator import Simulator
 from hacore.lab.sim.state.processes import Node
 from hacore.lab.sim.state.services import failure_digit
+from hacore.manager.placement.filters import NODE_CHECK, REPLICA
 from hacore.manager.placement.selection import choose_node
 from hacore.manager.round_state import NodeObservations, RoundState
 from hacore.protocol.requests import Snapshot
@@ -81,7 +82,7 @@ class ConvergenceCheck:
             is_correct = failure_digit(sid, 2) > 0
         elif record.state == "started" and not where and failure_digit(sid, 1) > 0:
             is_correct = True
-        elif record.state == "started" and not where and view.placement.checks.explain_obstacle(sid, record.node):
+        elif record.state == "started" and not where and _is_start_held(view, sid, record.node):
             is_correct = not view.placement.available_nodes(sid)
         elif record.state in {"recovery", "request_start"}:
             is_correct = choose_node("best", sid, record, view.placement) == ""
@@ -106,5 +107,10 @@ class ConvergenceCheck:
             return f"runs on {record.node}, but belongs on {better}"
         if view.rules.allows(sid, record.node):
             return ""
-        there = sorted(view.placement.room.keep_fitting(sid, view.placement.available_nodes(sid)))
+        there = sorted(view.placement.candidates(sid))
         return f"runs on {record.node}, where it must not run, but could run on {', '.join(there)}" if there else ""
+
+
+def _is_start_held(view: RoundState, sid: str, node: str) -> bool:
+    """Return whether the node's LRM refuses to start the service, because of a node check or an outdated replica."""
+    return any(node_filter.explain(view.placement, sid, node) for node_filter in (NODE_CHECK, REPLICA))
