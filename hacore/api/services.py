@@ -156,7 +156,7 @@ def check_new_service(
     ``configured`` has the new service and all others.
     """
     from hacore.drivers.services import NoSuchServiceError, ServiceError
-    from hacore.reports.publishing import find_missing
+    from hacore.reports.collectors import find_missing
 
     if not (node := load_config(directory).node):
         return ()

@@ -64,10 +64,10 @@ from hacore.protocol.requests import (
     Unavailable,
     WallClock,
 )
+from hacore.reports.collectors import LoadReporter, PrerequisiteReporter
 from hacore.reports.history_writer import HistoryWriter, IncidentKeeper
 from hacore.reports.log import WARNING, Log, Notifier, StoreHealth
 from hacore.reports.monitoring import CheckRunner
-from hacore.reports.publishing import LoadReporter, PrerequisiteReporter
 from hacore.runtime.crm_host import FencingWorkers, TimingWatch
 from hacore.runtime.joining import NodeStore, identify_machine
 from hacore.runtime.lease_messages import LeaseClient, LeaseServer

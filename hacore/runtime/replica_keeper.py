@@ -22,7 +22,7 @@ from hacore.linux.clock import now_s
 from hacore.linux.tasks import BackgroundTask
 from hacore.operations.driver import Member, Replicated
 from hacore.protocol.requests import EmitEvent
-from hacore.reports.publishing import ReportWriter, make_problem
+from hacore.reports.collectors import ReportWriter, make_problem
 from hacore.runtime.replica_claims import run_on_store
 from hacore.runtime.request_loop import Handlers
 

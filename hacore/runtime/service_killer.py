@@ -31,7 +31,7 @@ from hacore.linux.shared_storage import StorageHistory
 from hacore.linux.tasks import gather_threads
 from hacore.operations.service import find_survivor, is_kill_complete, kill_instances, kill_service
 from hacore.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Start
-from hacore.reports.publishing import ReportWriter
+from hacore.reports.collectors import ReportWriter
 from hacore.runtime.workers import Workers
 
 MIN_INTERVAL_S, MAX_INTERVAL_S = 2.0, 300.0

@@ -21,7 +21,7 @@ from hacore.linux.tasks import drain
 from hacore.operations.driver import Member
 from hacore.operations.searches import CopySearch, is_present, shows_copy
 from hacore.protocol.requests import FindCopies, FindServices, Job, Outcome, StopCopy
-from hacore.reports.publishing import make_problem
+from hacore.reports.collectors import make_problem
 from hacore.runtime.workers import Workers
 
 

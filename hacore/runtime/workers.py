@@ -40,8 +40,8 @@ from hacore.protocol.requests import (
     Start,
     Stop,
 )
+from hacore.reports.collectors import make_problem
 from hacore.reports.monitoring import ExitWatcher, HealthChecks
-from hacore.reports.publishing import make_problem
 from hacore.runtime.request_loop import Handlers, run_requests
 from hacore.trace.recorder import Trace
 

@@ -33,7 +33,7 @@ from hacore.manager.dry_run import explain_admissions
 from hacore.manager.node_lifecycle import Registration, advise_refused_machine
 from hacore.protocol.requests import Snapshot, Unavailable
 from hacore.protocol.timing import Timing, TimingError
-from hacore.reports.publishing import find_missing
+from hacore.reports.collectors import find_missing
 from hacore.runtime.joining import identify_machine
 
 WRITE_PROBES = 5
