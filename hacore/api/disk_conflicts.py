@@ -41,7 +41,7 @@ def _list_managed(resources: Mapping[str, Resource]) -> dict[str, Resource]:
 def _read_disks(resources: Mapping[str, Resource]) -> dict[str, dict[str, bool]]:
     """Return the disks of each guest whose file can be read, by the id of the service or member."""
     from hacore.drivers.services import ServiceError, list_members
-    from hacore.drivers.services.types.libvirt import read_disks
+    from hacore.drivers.services.libvirt import read_disks
 
     disks = {}
     for sid, resource in resources.items():

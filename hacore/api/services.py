@@ -41,7 +41,7 @@ from hacore.documents.schema import (
     resources_of,
     status_of,
 )
-from hacore.drivers.services.host import open_service
+from hacore.drivers.services.local_host import open_service
 from hacore.errors import RefusedError
 from hacore.evidence.reset import ResetForecast, describe_reset, forecast_reset
 from hacore.manager.commands import is_shutdown_requested
@@ -209,7 +209,7 @@ def _withdraw_if_running(cluster: StoreConnection, sid: str) -> None:
 def warn_of_old_instance(directory: Path, sid: str, resource: Resource) -> Iterator[StatusWarning]:
     """Yield a warning if the service was left running with other settings. Only its own node has that record."""
     from hacore.drivers.services import ServiceError
-    from hacore.drivers.services.started_configs import StartedConfigs
+    from hacore.drivers.services.local_host import StartedConfigs
 
     if load_config(directory).node not in {"", resource.node}:
         return

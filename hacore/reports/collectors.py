@@ -10,7 +10,7 @@ from hacore.daemons.assignments import NodeDuties
 from hacore.documents.node_reports import LoadReport, is_active, load_key
 from hacore.documents.schema import Capacity, Usage, dump, prerequisites_key
 from hacore.drivers.services import ServiceError
-from hacore.drivers.services.host import open_service
+from hacore.drivers.services.local_host import open_service
 from hacore.drivers.stores import Store, StoreError
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.control_group import find_root

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from hacore.drivers.services.host import LocalHost
+from hacore.drivers.services.local_host import LocalHost
 from hacore.evidence.verdicts import Context
 from hacore.operations.driver import Config, Containment, ServiceError, Starters
 from hacore.operations.searches import shows_copy

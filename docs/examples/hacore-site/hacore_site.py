@@ -3,7 +3,7 @@
 import sys
 
 from hacore.drivers.services import Config, Containment, ServiceDriver, ServiceError, Starters
-from hacore.drivers.services.types.process import ProcessDriver
+from hacore.drivers.services.proc import ProcessDriver
 from hacore.evidence.observations import Observations
 
 

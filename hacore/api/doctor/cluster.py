@@ -24,8 +24,8 @@ from hacore.documents.rules import compile_rules, rules_of
 from hacore.documents.schema import Settings, members_of, prerequisites_of, resources_of, settings_of
 from hacore.documents.validation import DocumentFilter
 from hacore.drivers.services import ServiceError
-from hacore.drivers.services.effects.starters import check_machine
-from hacore.drivers.services.host import open_service
+from hacore.drivers.services.local_host import open_service
+from hacore.drivers.services.starters import check_machine
 from hacore.drivers.stores import Store, StoreError
 from hacore.evidence.reset import describe_reset, forecast_reset
 from hacore.linux.clock import now_s

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services.execution import service_processes
+from hacore.drivers.services import service_processes
 from hacore.drivers.stores import Store
 from hacore.drivers.stores.etcd import EtcdStore
 from hacore.drivers.stores.sqlite import SqliteStore

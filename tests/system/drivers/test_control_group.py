@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services.execution import service_processes
-from hacore.drivers.services.execution.service_processes import ServiceProcesses
+from hacore.drivers.services import service_processes
+from hacore.drivers.services.service_processes import ServiceProcesses
 from hacore.linux import control_group
 from hacore.linux.control_group import ControlGroup
 from hacore.testing.calls import ServiceCalls

@@ -12,10 +12,9 @@ from typing import Any
 
 import pytest
 
-from hacore.drivers.services import ServiceError
-from hacore.drivers.services.effects.held_resources import MountCheck
-from hacore.drivers.services.execution.service_processes import ServiceProcesses
-from hacore.drivers.services.types import ocf
+from hacore.drivers.services import ServiceError, ocf
+from hacore.drivers.services.held_resources import MountCheck
+from hacore.drivers.services.service_processes import ServiceProcesses
 from hacore.testing.calls import ServiceBrokenError, ServiceCalls
 from tests.support.needs import needs
 from tests.support.own_namespaces import in_own_namespaces, run_shell

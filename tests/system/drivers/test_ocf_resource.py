@@ -12,11 +12,9 @@ from typing import Any
 
 import pytest
 
-from hacore.drivers.services import Config, ServiceError, validate
-from hacore.drivers.services.effects.footprint import Footprint
-from hacore.drivers.services.execution import helper_process
-from hacore.drivers.services.execution.service_processes import ServiceProcesses
-from hacore.drivers.services.types import ocf
+from hacore.drivers.services import Config, ServiceError, helper_process, ocf, validate
+from hacore.drivers.services.footprint import Footprint
+from hacore.drivers.services.service_processes import ServiceProcesses
 from hacore.linux import process_search
 from hacore.linux.control_group import find_group
 from hacore.testing.calls import ServiceBrokenError, ServiceCalls

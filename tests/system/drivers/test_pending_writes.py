@@ -12,9 +12,9 @@ from unittest.mock import patch
 
 import pytest
 
-from hacore.drivers.services.effects import pending_writes
-from hacore.drivers.services.host import LocalHost
-from hacore.drivers.services.types.process import ProcessDriver
+from hacore.drivers.services import pending_writes
+from hacore.drivers.services.local_host import LocalHost
+from hacore.drivers.services.proc import ProcessDriver
 from hacore.evidence.health import HealthTracker
 from hacore.evidence.observations import Processes
 from hacore.linux import netlink

@@ -9,9 +9,8 @@ from typing import Any
 
 import pytest
 
-from hacore.drivers.services import ServiceError
-from hacore.drivers.services.execution import service_processes
-from hacore.drivers.services.types.process import ProcessDriver
+from hacore.drivers.services import ServiceError, service_processes
+from hacore.drivers.services.proc import ProcessDriver
 from hacore.linux import process_search, procfs
 from hacore.linux.control_group import ControlGroup
 from hacore.reports import service_logs

@@ -8,8 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services import ServiceError
-from hacore.drivers.services.types import process
+from hacore.drivers.services import ServiceError, proc
 from hacore.linux import process_search
 from hacore.testing.calls import ServiceCalls
 from tests.system.drivers.proc_services import (
@@ -111,8 +110,8 @@ def test_starter_frozen_before_the_spawn_counts_as_running(resource: ServiceCall
     os.waitpid(starter, os.WUNTRACED)
     assert resource.probe(SID, {})
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(process, "START_STOP_WAIT_S", 0.1)
-        patch.setattr(process, "KILL_WAIT_S", 0.0)
+        patch.setattr(proc, "START_STOP_WAIT_S", 0.1)
+        patch.setattr(proc, "KILL_WAIT_S", 0.0)
         with pytest.raises(ServiceError, match="another start or stop is still in progress"):
             resource.stop(SID, {}, 0)
     assert process_search.find_process(starter)

@@ -8,8 +8,7 @@ import pytest
 
 from hacore.api.services import check_new_service
 from hacore.documents.schema import Resource
-from hacore.drivers.services import MoveFailedError, ServiceError
-from hacore.drivers.services.types import proxmox
+from hacore.drivers.services import MoveFailedError, ServiceError, proxmox
 from hacore.errors import RefusedError
 from hacore.protocol.requests import Busy
 from tests.system.drivers.test_proxmox_resource import EACH_SID, TOOLS, FakeProxmox, proxmox_cluster

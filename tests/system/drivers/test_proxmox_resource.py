@@ -13,10 +13,8 @@ from typing import Any
 
 import pytest
 
-from hacore.drivers.services import ServiceError, validate
-from hacore.drivers.services.execution import helper_process, proxmox_tasks
-from hacore.drivers.services.host import open_service
-from hacore.drivers.services.types import proxmox
+from hacore.drivers.services import ServiceError, helper_process, proxmox, validate
+from hacore.drivers.services.local_host import open_service
 from hacore.linux import process_search
 from hacore.linux.procfs import Process
 from hacore.testing.calls import ServiceCalls
@@ -164,7 +162,7 @@ class FakeProxmox:
 def proxmox_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeProxmox:
     made = FakeProxmox(tmp_path)
     monkeypatch.setattr(proxmox, "PVE_ROOT", made.pve)
-    monkeypatch.setattr(proxmox_tasks, "BACKUP_LOG_DIR", str(tmp_path / "log"))
+    monkeypatch.setattr(proxmox, "BACKUP_LOG_DIR", str(tmp_path / "log"))
     monkeypatch.setattr(helper_process, "GRACE_S", 0.1)
     monkeypatch.setenv("PATH", str(tmp_path / "bin"), prepend=":")
 

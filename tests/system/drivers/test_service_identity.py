@@ -12,7 +12,7 @@ from types import MappingProxyType
 
 import pytest
 
-from hacore.drivers.services.execution.service_processes import ServiceProcesses
+from hacore.drivers.services.service_processes import ServiceProcesses
 from hacore.linux import process_search, procfs
 from hacore.testing.calls import ServiceCalls
 from tests.support.needs import needs_control_groups, needs_fuse

@@ -8,9 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services import ServiceError
-from hacore.drivers.services.execution import helper_process, systemctl
-from hacore.drivers.services.types import systemd
+from hacore.drivers.services import ServiceError, helper_process, systemctl
+from hacore.drivers.services.unit import KILL_WAIT_S
 from hacore.linux import procfs
 from hacore.linux.procfs import read_file
 from hacore.testing.calls import ServiceCalls
@@ -224,7 +223,7 @@ def test_unit_that_does_not_stop_is_killed(machine: SystemdMachine, service: str
     machine.call_resource("start", "unit:it", {})
     began_s = time.monotonic()
     machine.call_resource("stop", "unit:it", {"stop_timeout_s": 0.5}, None)
-    assert 0.5 <= time.monotonic() - began_s < systemd.KILL_WAIT_S
+    assert 0.5 <= time.monotonic() - began_s < KILL_WAIT_S
     assert not is_running(machine)
 
 

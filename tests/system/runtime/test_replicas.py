@@ -16,7 +16,7 @@ PLUGIN = """
 import json
 from pathlib import Path
 from hacore.documents.node_reports import ReplicaReport
-from hacore.drivers.services.types.process import ProcessDriver
+from hacore.drivers.services.proc import ProcessDriver
 from hacore.evidence.verdicts import judge
 from hacore.operations.driver import Replicated
 

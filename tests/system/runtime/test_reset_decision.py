@@ -12,7 +12,7 @@ from unittest.mock import patch
 
 import pytest
 
-from hacore.drivers.services.effects import pending_writes
+from hacore.drivers.services import pending_writes
 from hacore.linux import shared_storage
 from hacore.linux.clock import now_s
 from hacore.protocol.requests import CollectOutcomes, FindResetReasons, Job, Spawn

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from hacore.drivers.services import Config
-from hacore.drivers.services.execution.service_processes import ServiceProcesses
+from hacore.drivers.services.service_processes import ServiceProcesses
 from hacore.linux.clock import now_s
 from hacore.linux.process_search import find_process
 from hacore.protocol.requests import CollectOutcomes, EndOrphans, Job, KillServices, Migrate, Spawn
@@ -145,7 +145,7 @@ def test_orphaned_migration_of_a_guest_must_finish_by_itself(node: Node) -> None
     script = f"""
 import os, pathlib, time
 from hacore.testing.calls import ServiceCalls
-from hacore.drivers.services.execution.operation import OperationThread
+from hacore.drivers.services.cancellation import OperationThread
 home = pathlib.Path({str(node.home)!r})
 (home / "qm").chmod(0o755)
 os.environ["PATH"] = f"{{home}}:{{os.environ['PATH']}}"

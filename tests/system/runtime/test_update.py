@@ -118,7 +118,7 @@ def test_broken_version_never_replaces_a_running_one(cluster: ProcessCluster, tm
 def test_update_that_breaks_a_plug_in_is_incomplete(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     write_metadata(tmp_path / "site", "disk", '[project.entry-points."hacore.services"]\ndisk = "hacore_disk:Plugin"')
     module = tmp_path / "site/hacore_disk.py"
-    module.write_text("from hacore.drivers.services.types.process import ProcessDriver as Plugin")
+    module.write_text("from hacore.drivers.services.proc import ProcessDriver as Plugin")
     monkeypatch.setenv("PYTHONPATH", str(module.parent))
     with closing(ProcessCluster(tmp_path, timing=TIMING)) as cluster:
         cluster.settle()

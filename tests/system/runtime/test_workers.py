@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from hacore.daemons.assignments import MAX_WORKERS
-from hacore.drivers.services import split_config, started_configs
-from hacore.drivers.services.effects.footprint import Footprint
+from hacore.drivers.services import local_host, split_config
+from hacore.drivers.services.footprint import Footprint
 from hacore.linux.process_search import find_process
 from hacore.operations import jobs
 from hacore.operations.driver import with_timeouts_of
@@ -303,7 +303,7 @@ def test_timeouts_take_effect_at_once() -> None:
 
 def test_record_of_an_earlier_boot_is_void(node: WorkerNode, monkeypatch: pytest.MonkeyPatch) -> None:
     node.run_address_job("started", "192.0.2.7")
-    monkeypatch.setattr(started_configs, "boot_id", lambda: "another boot")
+    monkeypatch.setattr(local_host, "boot_id", lambda: "another boot")
     assert node.workers.started.read(ADDRESS) is None
 
 

@@ -428,7 +428,7 @@ def await_connections(port: str, state: str) -> None:
 
 
 def observe_storage(timeout_s: str) -> None:
-    from hacore.drivers.services.effects import pending_writes  # noqa: PLC0415 - as above
+    from hacore.drivers.services import pending_writes  # noqa: PLC0415 - as above
 
     pending_writes.TIMEOUT_S = float(timeout_s)
     report("output", " | ".join(observation.text for observation in pending_writes.observe_storage("proc:writer")))

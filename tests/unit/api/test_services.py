@@ -15,7 +15,7 @@ from hacore.api.operation import Operation
 from hacore.api.services import Removal
 from hacore.documents.node_reports import containment_key
 from hacore.documents.schema import COMMANDS, RULES, lrm_key, prerequisites_key, presence_key
-from hacore.drivers.services.started_configs import StartedConfigs
+from hacore.drivers.services.local_host import StartedConfigs
 from hacore.errors import (
     ArgumentError,
     InvalidInputError,

@@ -13,7 +13,7 @@ from hacore.api.watchdog_checks import WatchdogStatus
 from hacore.cli import main
 from hacore.config.machine import CONFIG_NAME
 from hacore.documents.schema import RESOURCES, SETTINGS
-from hacore.drivers.services.effects import unit_reader
+from hacore.drivers.services.unit import unit_reader
 from tests.support.fence_agent import write_fence_agent
 from tests.unit.cli.fake_cluster import FakeCluster
 

@@ -4,9 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services import ServiceError, StartRefusedError, validate
-from hacore.drivers.services.types import drbd
-from hacore.drivers.services.types.drbd import DrbdDriver
+from hacore.drivers.services import ServiceError, StartRefusedError, drbd, validate
+from hacore.drivers.services.drbd import DrbdDriver
 from hacore.testing.calls import ServiceCalls
 
 SID = "drbd:shop"

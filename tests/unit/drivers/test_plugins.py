@@ -35,7 +35,7 @@ __all__ = ["cluster"]
 
 HOWTO = Path(__file__).parents[3] / "docs/howto/service-type.md"
 DISK = """
-from hacore.drivers.services.types.process import ProcessDriver
+from hacore.drivers.services.proc import ProcessDriver
 class Plugin(ProcessDriver):
     usage, is_identified_by_config = ("disk:NAME   a disk",), True
     validate = staticmethod(lambda sid, config: None)
@@ -43,7 +43,7 @@ class Plugin(ProcessDriver):
 """
 INCOMPLETE = """
 from hacore.drivers.services import ServiceDriver
-from hacore.drivers.services.types.process import ProcessDriver
+from hacore.drivers.services.proc import ProcessDriver
 others = {{name: value for name, value in vars(ProcessDriver).items() if name != "{}" and name[0] != "_"}}
 Plugin = type("Plugin", (ServiceDriver,), others)
 """

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from hacore.drivers.services import ServiceError, create_driver, validate
-from hacore.drivers.services.execution.service_processes import LAUNCH_BYTE
-from hacore.drivers.services.types.process import START_STOP_BYTE, ProcessDriver
+from hacore.drivers.services.proc import START_STOP_BYTE, ProcessDriver
+from hacore.drivers.services.service_processes import LAUNCH_BYTE
 from hacore.linux import ofd_locks
 from hacore.testing.calls import ServiceCalls
 

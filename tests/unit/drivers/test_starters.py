@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services.effects.starters import check_commands
+from hacore.drivers.services.starters import check_commands
 from hacore.operations.driver import Starters, StartRefusedError
 from hacore.testing.calls import ServiceCalls
 

@@ -10,8 +10,8 @@ from __future__ import annotations
 import shlex
 from collections.abc import Collection
 
-from hacore.drivers.services.execution import systemctl
-from hacore.drivers.services.execution.helper_process import run
+from hacore.drivers.services import systemctl
+from hacore.drivers.services.helper_process import run
 from hacore.operations.driver import ServiceError
 
 HACORE_UNIT = "hacore.service"

@@ -17,26 +17,27 @@ from __future__ import annotations
 import re
 import shutil
 import signal
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
 from posixpath import normpath
+from typing import NamedTuple
 from xml.etree import ElementTree
+from xml.etree.ElementTree import Element
 
-from hacore.drivers.services.effects import libvirt_guest
-from hacore.drivers.services.effects.footprint import Footprint
-from hacore.drivers.services.effects.guest_disks import list_written_disks
-from hacore.drivers.services.effects.starters import LIBVIRT_DIR
-from hacore.drivers.services.execution.helper_process import run
-from hacore.drivers.services.execution.operation import wait_until
-from hacore.drivers.services.execution.service_processes import service_file
+from hacore.drivers.services.cancellation import wait_until
+from hacore.drivers.services.footprint import Footprint
+from hacore.drivers.services.helper_process import run
+from hacore.drivers.services.service_processes import service_file
 from hacore.drivers.services.settings import validate_durations, validate_keys
+from hacore.drivers.services.starters import LIBVIRT_DIR, QEMU_PID_DIR
 from hacore.evidence.observations import MainProcess, Observations, Processes, Report, Unknown
 from hacore.evidence.verdicts import judge
-from hacore.linux import procfs
+from hacore.linux import process_search, procfs
 from hacore.linux.clock import boot_id
-from hacore.linux.control_group import find_group
+from hacore.linux.control_group import ControlGroup, find_group, find_root
 from hacore.linux.file_access import make_private_directory, replace_private
+from hacore.linux.procfs import Process
 from hacore.linux.shared_storage import is_local
 from hacore.operations.driver import (
     Config,
@@ -52,6 +53,43 @@ from hacore.operations.driver import (
     get_duration_s,
 )
 from hacore.protocol.requests import Busy
+
+_NAMED_GLOBALLY = {"rbd", "gluster"}
+"""As with iSCSI, their hosts are not compared, because any of several servers leads to the same disk."""
+_DEFAULT_PORTS = {"nbd": "10809", "ssh": "22"}
+
+
+def list_written_disks(domain: Element) -> dict[str, bool]:
+    """Return the disks that the guest writes to, each with whether it is declared as shareable.
+
+    Image files are left out, because QEMU locks them.
+    """
+    disks = [it for it in domain.findall("devices/disk") if it.get("device") != "cdrom" and not it.findall("readonly")]
+    return {
+        name: bool(disk.findall("shareable"))
+        for disk in disks
+        for source in disk.findall("source")
+        for name in _name_source(source)
+    }
+
+
+def _name_source(source: Element) -> Iterator[str]:
+    protocol, name = source.get("protocol"), source.get("name", "").strip("/")
+    if device := source.get("dev"):
+        yield normpath(device)
+    elif volume := source.get("volume"):
+        yield f"the volume {volume} of the pool {source.get('pool')}"
+    elif protocol == "iscsi":
+        target, _, lun = name.lower().partition("/")
+        yield f"iscsi:{target}/{re.sub('^0+', '', lun) or 0}"
+    elif protocol in _NAMED_GLOBALLY:
+        yield f"{protocol}:{name}"
+    elif protocol:
+        for host in source.findall("host"):
+            port = host.get("port") or _DEFAULT_PORTS.get(protocol)
+            server = host.get("socket") or ":".join(filter(None, (host.get("name", "").lower(), port)))
+            yield f"{protocol}://{server}/{name}"
+
 
 LOCAL_URI, MIGRATE_URI = "qemu:///system", "qemu+ssh://{node}/system"
 CALL_TIMEOUT_S, START_TIMEOUT_S, MIGRATE_TIMEOUT_S = 30.0, 120.0, 3600.0
@@ -103,7 +141,7 @@ class LibvirtDriver(Inspectable, Lockable, Migratable):
         """Return QEMU's process and libvirt's last status. Needs neither libvirt's daemon nor the XML file."""
         name, status = _get_name(sid, config), _read_status(sid, config)
         if not (processes := _find_processes(sid, config)):
-            if self._read_note(sid).startswith(boot_id()) and libvirt_guest.has_migrated(name):
+            if self._read_note(sid).startswith(boot_id()) and has_migrated(name):
                 advice = f"when it runs on no other node, delete {self._get_note_path(sid)}"
                 return [Unknown(f"it was migrated without hacore; {advice}")]
             return [Processes("")]
@@ -136,7 +174,7 @@ class LibvirtDriver(Inspectable, Lockable, Migratable):
         return next((path for group in groups for path in (group, *group.parents) if path.suffix == ".scope"), None)
 
     def find_output(self, sid: str, config: Config) -> Path:
-        return libvirt_guest.LOG_DIR / f"{_get_name(sid, config)}.log"
+        return LOG_DIR / f"{_get_name(sid, config)}.log"
 
     def read_size(self, sid: str, config: Config) -> tuple[float, int]:
         """Return the size of the running guest, or else that in its file."""
@@ -278,7 +316,7 @@ class LibvirtDriver(Inspectable, Lockable, Migratable):
             _try_virsh(sid, "domjobabort", name)
             wait_until(lambda: not _is_migrating(sid, config), END_WAIT_S, POLL_INTERVAL_S)
         with as_service_error(sid):
-            if libvirt_guest.has_migrated(name):
+            if has_migrated(name):
                 return False
         if _read_status(sid, config).state == "paused":
             _try_virsh(sid, "resume", name)
@@ -324,7 +362,7 @@ def _advise_undefine(name: str) -> str:
 
 def _find_processes(sid: str, config: Config) -> list[procfs.Process]:
     with as_service_error(sid):
-        return libvirt_guest.find_processes(_get_name(sid, config))
+        return find_processes(_get_name(sid, config))
 
 
 def _observe_processes(sid: str, config: Config) -> Processes:
@@ -335,9 +373,9 @@ def _identify(sid: str, config: Config) -> str:
     return f"{boot_id()} {[(process.pid, process.start_ticks) for process in _find_processes(sid, config)]}"
 
 
-def _read_status(sid: str, config: Config) -> libvirt_guest.GuestStatus:
+def _read_status(sid: str, config: Config) -> GuestStatus:
     with as_service_error(sid):
-        return libvirt_guest.read_status(_get_name(sid, config))
+        return read_status(_get_name(sid, config))
 
 
 def _is_migrating(sid: str, config: Config) -> bool:
@@ -391,3 +429,66 @@ def _try_virsh(sid: str, *arguments: str, uri: str = LOCAL_URI, timeout_s: float
         _virsh(sid, *arguments, uri=uri, timeout_s=timeout_s)
         return True
     return False
+
+
+LOG_DIR = Path("/var/log/libvirt/qemu")
+MAX_HOST_NAME = 64
+
+
+class GuestStatus(NamedTuple):
+    """What libvirt has saved about an active guest, in its own words. All fields are empty if it has saved nothing."""
+
+    state: str = ""
+    reason: str = ""
+    job: str = ""
+    """The operation in progress, such as ``migration out`` or ``backup``."""
+    domain: ElementTree.Element | None = None
+
+
+def find_processes(name: str) -> list[Process]:
+    """Return the guest's QEMU. Any user can imitate its command line, so that alone is not enough. Raises OSError."""
+    pids = {int(pid) for pid in re.findall(r"\d+", _read(QEMU_PID_DIR / f"{name}.pid"))}
+    if root := find_root():  # libvirt removes the file even if the process has not ended
+        scopes = root.glob("machine.slice/machine-qemu*.scope")
+        pids.update(*(ControlGroup(scope).pids() for scope in scopes if _is_named_after(scope.stem, name)))
+    return [
+        process for process in map(process_search.find_process, sorted(pids)) if process and _is_qemu(name, process)
+    ]
+
+
+def _is_named_after(scope: str, name: str) -> bool:
+    """libvirt makes a host name of ``qemu-ID-NAME``: it drops some punctuation, and cuts off the end."""
+    machine = scope.removeprefix("machine-").replace(r"\x2d", "-")
+    found, wanted = (re.sub("[^a-zA-Z0-9]", "", text) for text in (machine.split("-", 2)[-1], name))
+    return found == wanted or (len(machine) >= MAX_HOST_NAME - 1 and wanted.startswith(found))
+
+
+def _is_qemu(name: str, process: Process) -> bool:
+    """A process that is exiting has no command line any more, but may still write."""
+    words = process_search.command_line(process)
+    return words == [""] or any(word.startswith(f"guest={name},") for word in words)
+
+
+def read_status(name: str) -> GuestStatus:
+    """Read the file from which libvirt's daemon resumes after a restart. Raises OSError."""
+    try:
+        status = ElementTree.fromstring(_read(QEMU_PID_DIR / f"{name}.xml"))  # noqa: S314 - a file of root
+    except ElementTree.ParseError:
+        return GuestStatus()
+    job = next((job.get("async", "none") for job in status.findall("job")), "none")
+    return GuestStatus(
+        status.get("state", ""), status.get("reason", ""), job.removeprefix("none"), status.find("domain")
+    )
+
+
+def has_migrated(name: str) -> bool:
+    """Whether libvirt has ended the guest's last run here because a migration had succeeded. Raises OSError."""
+    events = re.findall(r"^\S+ \S+ (starting up|shutting down.*)", _read(LOG_DIR / f"{name}.log"), re.MULTILINE)
+    return events[-1:] == ["shutting down, reason=migrated"]
+
+
+def _read(path: Path) -> str:
+    try:
+        return path.read_text(errors="replace")
+    except FileNotFoundError:
+        return ""

@@ -13,10 +13,11 @@ from typing import TypeVar
 
 import msgspec
 
-from hacore.drivers.services.effects.starters import read_head
-from hacore.drivers.services.execution import systemctl, unit_hold
-from hacore.drivers.services.execution.service_processes import service_file
-from hacore.drivers.services.execution.systemctl import STARTER_PROPERTIES, UnitProperties
+from hacore.drivers.services import systemctl
+from hacore.drivers.services.service_processes import service_file
+from hacore.drivers.services.starters import read_head
+from hacore.drivers.services.systemctl import STARTER_PROPERTIES, UnitProperties
+from hacore.drivers.services.unit import unit_hold
 from hacore.evidence.observations import FailedCommand, TopProcess, Unit, UnitHistory, UnitLinks
 from hacore.evidence.units import STOPPED_STATES, StartLinks, is_service, list_own_parts, list_parts, list_relevant
 from hacore.linux import process_search, procfs

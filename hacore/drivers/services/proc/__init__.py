@@ -2,7 +2,7 @@
 
 Theory of operation. Whether a service runs is not recorded in any state file, because a starter may be killed between
 starting the service and writing the record. Instead, its processes are found as
-:mod:`hacore.drivers.services.execution.service_processes` describes.
+:mod:`hacore.drivers.services.service_processes` describes.
 
 The service works while its main process lives, and has ended when all its processes have.
 
@@ -31,12 +31,12 @@ from operator import attrgetter
 from pathlib import Path
 from typing import ClassVar
 
-from hacore.drivers.services.effects import starters
-from hacore.drivers.services.effects.footprint import MAX_SETTLE_S, Footprint
-from hacore.drivers.services.execution import launch
-from hacore.drivers.services.execution.helper_process import clean_environment
-from hacore.drivers.services.execution.operation import raise_if_cancelled, wait_until
-from hacore.drivers.services.execution.service_processes import KILL_WAIT_S, LAUNCH_BYTE, ServiceProcesses, service_file
+from hacore.drivers.services import starters
+from hacore.drivers.services.cancellation import raise_if_cancelled, wait_until
+from hacore.drivers.services.footprint import MAX_SETTLE_S, Footprint
+from hacore.drivers.services.helper_process import clean_environment
+from hacore.drivers.services.proc import launch
+from hacore.drivers.services.service_processes import KILL_WAIT_S, LAUNCH_BYTE, ServiceProcesses, service_file
 from hacore.drivers.services.settings import ProcConfig, read_text
 from hacore.evidence.observations import MainProcess, Observations, PendingStart, Processes
 from hacore.linux import ofd_locks, procfs

@@ -1,6 +1,6 @@
 """Launches a ``proc`` service: runs between the starter's spawn and the exec of the service's command.
 
-Run as a plain file by :mod:`hacore.drivers.services.types.process`, so it imports the standard library only:
+Run as a plain file by :mod:`hacore.drivers.services.proc`, so it imports the standard library only:
 
     python -I -S launch.py LOCK REPORT GROUP DIRECTORY COMMAND [ARGUMENT ...]
 

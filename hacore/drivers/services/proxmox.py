@@ -29,26 +29,18 @@ from collections.abc import Collection
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, ClassVar
+from typing import Any, ClassVar, NamedTuple
 
 from hacore.documents.schema import STALE_LOCKS
-from hacore.drivers.services.execution.helper_process import HelperTimeoutError, ProcessResult, run
-from hacore.drivers.services.execution.operation import wait_until
-from hacore.drivers.services.execution.orphans import MUST_FINISH_VARIABLE
-from hacore.drivers.services.execution.proxmox_tasks import (
-    Task,
-    find_tasks,
-    name_operation,
-    signal_tasks,
-    wait_for_tasks,
-)
+from hacore.drivers.services.cancellation import wait_until
+from hacore.drivers.services.helper_process import MUST_FINISH_VARIABLE, HelperTimeoutError, ProcessResult, run
 from hacore.drivers.services.settings import validate_durations, validate_keys
 from hacore.evidence import verdicts
 from hacore.evidence.observations import MainProcess, Observations, PendingStart, Processes, Report
 from hacore.evidence.verdicts import YES, judge_end
 from hacore.linux import process_search
 from hacore.linux.control_group import find_root
-from hacore.linux.procfs import Process, send_signal
+from hacore.linux.procfs import Process, is_alive, send_signal
 from hacore.operations.driver import (
     Config,
     Containment,
@@ -65,6 +57,50 @@ from hacore.operations.driver import (
 )
 from hacore.operations.service import require_end
 from hacore.protocol.requests import Busy
+
+BACKUP_LOG_DIR = "/var/log/vzdump"
+TASK_POLL_INTERVAL_S = 0.1
+_TITLE = re.compile(r"task UPID:(?:[^:]*:){4}([^:]*):([^:]*):")
+_OPERATIONS = {"vzdump": "backup", "qmigrate": "migration", "vzmigrate": "migration", "move_volume": "move"}
+
+
+class Task(NamedTuple):
+    """A running task, and what it does: ``backup``, ``start``, ``rollback``, ..."""
+
+    operation: str
+    process: Process
+
+
+def name_operation(task_type: str) -> str:
+    """Return what a type of task does to a guest; "" for those that leave it alone, such as consoles."""
+    return _OPERATIONS.get(task_type) or (task_type[2:] if task_type.startswith(("qm", "vz")) else "")
+
+
+def find_tasks(number: str) -> list[Task]:
+    """Return the tasks on this node that work on the guest. Raises OSError."""
+    logs = {f"{BACKUP_LOG_DIR}/{kind}-{number}.log" for kind in ("qemu", "lxc")}
+    tasks = []
+    for process in process_search.processes_newest_first():
+        title = _TITLE.match(process_search.command_line(process)[0])
+        if title and (operation := name_operation(title[1])) and process_search.is_from_trusted_user(process):
+            is_backup = operation == "backup"
+            if logs & process_search.list_open_files(process.pid) if is_backup else title[2] == number:
+                tasks.append(Task(operation, process))
+    return tasks
+
+
+def signal_tasks(tasks: Collection[Task], number: signal.Signals) -> None:
+    """Signal the tasks. After SIGTERM a task cleans up; SIGKILL goes to its commands, too. Raises OSError."""
+    pids = {task.process.pid for task in tasks}
+    for process in process_search.running_processes().values() if pids else ():
+        if process.pid in pids or (number == signal.SIGKILL and process.session in pids):
+            send_signal(process, number)
+
+
+def wait_for_tasks(tasks: Collection[Task], within_s: float) -> bool:
+    """Return whether the tasks have ended in time."""
+    return wait_until(lambda: not any(is_alive(task.process) for task in tasks), within_s, TASK_POLL_INTERVAL_S)
+
 
 PVE_ROOT = Path("/etc/pve")
 """The cluster file system. It is accessed only by helpers with a timeout, because it hangs when its daemon does."""
@@ -402,7 +438,7 @@ class VmDriver(_Guest):
     tool, config_dir, api_type, start_task, cgroup = "qm", "qemu-server", "qemu", "qmstart", "/qemu.slice/{}.scope"
 
 
-class ContainerDriver(_Guest):
+class CtDriver(_Guest):
     """Manages the ``ct`` services of one node."""
 
     usage = ("ct:NUMBER   a container of Proxmox VE          start_timeout_s, migrate_timeout_s, recover_from_replica",)

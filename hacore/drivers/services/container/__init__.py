@@ -27,10 +27,16 @@ from typing import Any, ClassVar
 
 import msgspec
 
-from hacore.drivers.services.effects.container_engine import Container, Engine, Stranger
-from hacore.drivers.services.effects.container_volumes import Layout, describe_local_data, require_mounts
-from hacore.drivers.services.execution import systemctl
-from hacore.drivers.services.execution.operation import pause, wait_until
+from hacore.drivers.services import systemctl
+from hacore.drivers.services.cancellation import pause, wait_until
+from hacore.drivers.services.container.container_engine import (
+    Container,
+    Engine,
+    Layout,
+    Stranger,
+    describe_local_data,
+    require_mounts,
+)
 from hacore.drivers.services.settings import parse_environment, read_text, validate_durations, validate_keys
 from hacore.evidence.observations import Leftover, MainProcess, Observations, Processes, Report
 from hacore.evidence.verdicts import judge

@@ -7,7 +7,7 @@ Both are optional: ``unit:nginx`` is ``nginx.service``.
 The service is the unit with its parts, such as the instances behind a wrapper. :mod:`hacore.evidence.units` decides
 which units these are, whether they work, and whether they have ended. A start requests only the named unit, which pulls
 in the others. A stop ends all of them, and also waits for their side effects
-(:mod:`hacore.drivers.services.effects.footprint`).
+(:mod:`hacore.drivers.services.footprint`).
 
 Only hacore may start these units. Otherwise they would come up when their node boots, even if the service runs on
 another node by then. :mod:`hacore.evidence.units` decides what else would start them.
@@ -22,10 +22,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import ClassVar
 
-from hacore.drivers.services.effects import starters
-from hacore.drivers.services.effects.footprint import Footprint
-from hacore.drivers.services.effects.side_effects import TICK_S
-from hacore.drivers.services.effects.unit_reader import (
+from hacore.drivers.services import starters, systemctl
+from hacore.drivers.services.cancellation import pause
+from hacore.drivers.services.footprint import TICK_S, Footprint
+from hacore.drivers.services.settings import validate_durations, validate_keys
+from hacore.drivers.services.systemctl import UnitProperties
+from hacore.drivers.services.unit import unit_hold
+from hacore.drivers.services.unit.unit_reader import (
     ENABLED_LINKS,
     START_COMMANDS,
     UnitReader,
@@ -35,10 +38,6 @@ from hacore.drivers.services.effects.unit_reader import (
     read_start_links,
     split_names,
 )
-from hacore.drivers.services.execution import systemctl, unit_hold
-from hacore.drivers.services.execution.operation import pause
-from hacore.drivers.services.execution.systemctl import UnitProperties
-from hacore.drivers.services.settings import validate_durations, validate_keys
 from hacore.evidence.observations import Observations, Unit, Units
 from hacore.evidence.units import (
     STOPPED_STATES,

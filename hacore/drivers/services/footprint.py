@@ -5,6 +5,8 @@ The file ``SID.footprint`` exists from before a start until a stop succeeds, and
 
 from __future__ import annotations
 
+import os
+import re
 import socket
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager, suppress
@@ -12,17 +14,17 @@ from pathlib import Path
 
 import msgspec
 
-from hacore.drivers.services.effects import side_effects
-from hacore.drivers.services.execution import systemctl
-from hacore.drivers.services.execution.operation import pause
-from hacore.drivers.services.execution.service_processes import service_file
+from hacore.drivers.services import held_resources, systemctl
+from hacore.drivers.services.cancellation import pause
+from hacore.drivers.services.service_processes import service_file
 from hacore.evidence import side_effects as evidence
 from hacore.evidence.observations import Leftover
 from hacore.evidence.side_effects import Record, Scene, SideEffect, StopBeginning, Survey, Suspicion, Words, split_words
-from hacore.linux import procfs
+from hacore.linux import netlink, process_search, procfs
 from hacore.linux.clock import boot_id, now_s
-from hacore.linux.control_group import find_root
+from hacore.linux.control_group import ControlGroup, find_group, find_root
 from hacore.linux.file_access import make_private_directory, replace_private
+from hacore.linux.netlink import Server
 from hacore.linux.tasks import share_calls
 from hacore.operations.driver import Containment, ServiceError
 
@@ -77,12 +79,12 @@ class Footprint:
     def observe(self, pids: Collection[int]) -> bool:
         """Note the daemons of root to which the processes are connected; return whether there are any."""
         try:
-            servers = [server for server in side_effects.find_servers(pids) if server.uid == 0]
+            servers = [server for server in find_servers(pids) if server.uid == 0]
         except OSError:  # a kernel without unix_diag must still start and stop services
             return False
         if servers and (record := self._record):
             record.hands_over = True
-            record.engine = record.engine or next((found.path for found in filter(side_effects.is_engine, servers)), "")
+            record.engine = record.engine or next((found.path for found in filter(is_engine, servers)), "")
         return bool(servers)
 
     def settle(self, list_pids: Callable[[], Collection[int]], at_least_s: float) -> None:
@@ -98,7 +100,7 @@ class Footprint:
     def include_period(self, began_s: float, ended_s: float) -> None:
         """Count the workloads that appeared during a start that hacore has not observed to its end."""
         record = self._record = self._record or self._reconstruct(began_s)
-        workloads = [found for found, at_s in side_effects.list_workloads().items() if began_s < at_s <= ended_s]
+        workloads = [found for found, at_s in list_workloads().items() if began_s < at_s <= ended_s]
         if record.appeared is not None:
             record.appeared = list((dict.fromkeys(workloads, Suspicion.DURING_REQUEST) | dict(record.appeared)).items())
 
@@ -106,11 +108,11 @@ class Footprint:
 
     def check_containment(self, pids: Collection[int], *managed: str) -> Containment:
         """Return whether the end of these processes, and of the units ``managed``, is the end of the service."""
-        started_s = side_effects.find_start_s(pids)
+        started_s = find_start_s(pids)
         record = self._record or (None if started_s is None else self._reconstruct(started_s, *managed))
         if record is None:
             return Containment(True, "nothing of it is on this node; its side effects show only while it runs")
-        if path := record.engine or next((server.path for server in side_effects.find_servers(pids)), ""):
+        if path := record.engine or next((server.path for server in find_servers(pids)), ""):
             return Containment(False, f"it is a client of {path}, whose server may work on for it")
         if new := self._observe_scene(record, record.requests).new:
             return Containment(False, f"{_describe(new)} appeared since its start, and may belong to it")
@@ -120,7 +122,7 @@ class Footprint:
 
     def begin_stop(self, pids: Collection[int], *managed: str) -> None:
         """Record what can be seen only while the service's processes exist."""
-        started_s = side_effects.find_start_s(pids)
+        started_s = find_start_s(pids)
         record = self._record = self._record or (None if started_s is None else self._reconstruct(started_s))
         if record is None:
             return
@@ -211,11 +213,11 @@ def _read_all(directory: Path) -> dict[str, Record]:
 
 @share_calls
 def _survey_machine(interfaces: tuple[int, ...]) -> Survey:
-    return Survey(side_effects.list_mounts() | side_effects.list_addresses(interfaces), side_effects.list_workloads())
+    return Survey(list_mounts() | list_addresses(interfaces), list_workloads())
 
 
 def _take_snapshot(began_s: float) -> Record:
-    before = {*side_effects.list_mounts(), *side_effects.list_addresses(())}
+    before = {*list_mounts(), *list_addresses(())}
     return Record(boot_id(), began_s, before, [index for index, _ in socket.if_nameindex()])
 
 
@@ -232,3 +234,96 @@ def _read(path: Path) -> Record | None:
 
 def _describe(found: Collection[SideEffect]) -> str:
     return f"{min(found)} and {len(found) - 1} more" if len(found) > 1 else str(min(found))
+
+
+TICK_S = 1 / os.sysconf("SC_CLK_TCK")
+"""The resolution of the start times of processes."""
+
+_NO_WORKLOAD = re.compile(r"hacore-hold-.*|hacore-.*(?<!\.service)|init\.scope|.*\.(mount|socket|swap)")
+"""The control groups of hacore's services, of the holds of units, and of systemd."""
+_LOGIN = re.compile(r"session\.slice|dbus(-broker)?\.service|(session-\d+|(podman-pause|rootless-netns)-\w+)\.scope")
+"""The control groups of logins, and of the helpers that all programs of a user share."""
+_USER_MANAGER = re.compile(r"user@\d+\.service")
+_SHARED_HELPER = b"aardvark-dns\n"
+"""Podman's name server starts with the first container of a network, and serves all of them."""
+_DISKLESS = re.compile(r"ramfs|nsfs|autofs|proc|binfmt_misc|tracefs|rpc_pipefs|nfsd|cgroup2?|fuse(\..*)?")
+"""File systems that the kernel connects to no storage of their own."""
+_PASSIVE_SERVER = re.compile(r"/dev/log|(/var)?/run/(systemd/(journal|userdb|resolve)|nscd/).*|/var/lib/sss/pipes/.*")
+"""The sockets of daemons that only log, or look up names."""
+
+
+def list_mounts() -> dict[SideEffect, bool]:
+    """Return all mounts, each with whether it is routine: engines, logins and automounters make such mounts."""
+    mounts = procfs.read_mounts("self")
+    automatic = [mount.point for mount in mounts if mount.filesystem == "autofs"]
+
+    def is_routine(mount: procfs.Mount) -> bool:
+        if mount.point == "/" or any(map(Path(mount.point).is_relative_to, automatic)):
+            return True
+        if _DISKLESS.fullmatch(mount.filesystem) or (mount.root == "/" and mount.filesystem in {"tmpfs", "overlay"}):
+            return True
+        others = [other for other in mounts if other.point != mount.point]
+        return held_resources.locate(mount.point, others) == (mount.device, mount.root)  # bound onto itself
+
+    return {SideEffect("mount", _printable(mount.point)): is_routine(mount) for mount in mounts}
+
+
+def list_addresses(interfaces: Collection[int]) -> dict[SideEffect, bool]:
+    """Return all addresses, each with whether it is routine: on none of ``interfaces``, as on an engine's new
+    bridge."""
+    return {SideEffect("address", name): index not in interfaces for name, index in netlink.list_addresses().items()}
+
+
+def list_workloads() -> dict[SideEffect, float]:
+    """Return the workloads that have processes, each with the start time of its oldest one."""
+    workloads = {}
+    for group in _find_workload_groups():
+        pids = ControlGroup(group).pids()
+        started_s = find_start_s(pids)
+        if started_s is not None and any(procfs.read_file(f"/proc/{pid}/comm") != _SHARED_HELPER for pid in pids):
+            workloads[SideEffect("control group", _printable(str(group)))] = started_s
+    return workloads
+
+
+def find_start_s(pids: Collection[int]) -> float | None:
+    """Return when the oldest of these processes started, rounded up; None if none exists."""
+    return min(((found.start_ticks + 1) * TICK_S for found in map(procfs.read_process, pids) if found), default=None)
+
+
+def find_servers(pids: Collection[int]) -> list[Server]:
+    """Return the other daemons to which these processes are connected, unless they are known to start nothing."""
+    sockets = process_search.list_sockets(pids)
+    servers = netlink.list_unix_servers() if sockets else {}
+    connected = [servers[inode] for inode in sorted(sockets & servers.keys())]
+    return [server for server in connected if server.inode not in sockets and not _PASSIVE_SERVER.match(server.path)]
+
+
+def is_engine(server: Server) -> bool:
+    """Whether the server is a unit that manages control groups (``Delegate=yes``), as container engines do."""
+    for group in _find_workload_groups():
+        with suppress(OSError):  # it has no such attribute, or has just ended
+            if group.suffix == ".service" and os.getxattr(group, "trusted.delegate"):
+                pids = [int(pid) for pid in (group / "cgroup.procs").read_text().split()]
+                if server.inode in process_search.list_sockets(pids):
+                    return True
+    return False
+
+
+def _find_workload_groups() -> Iterator[Path]:
+    root, own = find_root(), find_group("self")
+    if root is None:
+        return
+    for directory, below, _ in os.walk(root):
+        group = Path(directory)
+        below[:] = [name for name in below if not _NO_WORKLOAD.fullmatch(name) or (own and name in own.parts)]
+        if group == root or (own and own.is_relative_to(group)) or _USER_MANAGER.fullmatch(group.name):
+            continue
+        if _NO_WORKLOAD.fullmatch(group.name) or _LOGIN.fullmatch(group.name):
+            below.clear()
+        elif group.suffix in {".service", ".scope"} or ControlGroup(group).has_own_processes():
+            below.clear()
+            yield group
+
+
+def _printable(path: str) -> str:
+    return os.fsencode(path).decode(errors="backslashreplace")

@@ -6,20 +6,21 @@ import json
 import re
 import shutil
 import signal
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from itertools import islice
+from itertools import islice, pairwise
 from pathlib import Path
 from posixpath import normpath
 from typing import Any, NamedTuple
 
 import msgspec
 
-from hacore.drivers.services.effects.starters import is_available
-from hacore.drivers.services.execution.helper_process import HelperTimeoutError, run
-from hacore.drivers.services.execution.operation import wait_until
+from hacore.drivers.services.cancellation import wait_until
+from hacore.drivers.services.helper_process import HelperTimeoutError, run
+from hacore.drivers.services.starters import is_available
 from hacore.linux import procfs
-from hacore.operations.driver import Config, ServiceError
+from hacore.linux.shared_storage import find_unmounted, is_local
+from hacore.operations.driver import Config, ServiceError, as_service_error
 from hacore.protocol.requests import JSON
 
 CALL_TIMEOUT_S, QUERY_TIMEOUT_S = 20.0, 5.0
@@ -259,4 +260,106 @@ def _is_namespace(path: str) -> bool:
     with suppress(FileNotFoundError):
         found, own = Path(path).stat(), Path("/proc/self/ns/net").stat()
         return found.st_dev == own.st_dev and found.st_ino != own.st_ino
+    return False
+
+
+_NO_DATA = re.compile(r"(/var)?/(run|dev|proc|sys)(/.*)?")
+
+
+class Volume(NamedTuple):
+    """A volume or bind mount of a container."""
+
+    source: str
+    """An absolute path, the name of a volume, or "" for an anonymous volume."""
+    target: str
+    holds_data: bool
+    """False if it is read-only, or in memory."""
+
+
+class Layout(NamedTuple):
+    """The image and the volumes of a container, before it is created."""
+
+    image: str
+    volumes: list[Volume]
+
+    @classmethod
+    def of_options(cls, image: str, options: Sequence[str]) -> Layout:
+        """Read the options of ``docker run``."""
+        words = [part for word in options for part in re.split(r"(?<=^-v)=?(?=.)|^(--[\w-]+)=", word) if part]
+        return cls(image, [volume for option, value in pairwise(words) if (volume := _parse_option(option, value))])
+
+    @classmethod
+    def of_compose(cls, image: str, service: Mapping[str, Any], project: Mapping[str, Any]) -> Layout:
+        """Read a service of the output of ``compose config``. A volume with a driver or a device counts as shared."""
+        volumes = [Volume("", target.partition(":")[0], holds_data=False) for target in service.get("tmpfs", ())]
+        for mount in service.get("volumes", ()):
+            declared = project.get("volumes", {}).get(source := mount.get("source", ""), {})
+            directory = _get_bound_directory(options := declared.get("driver_opts", {}))
+            is_shared = declared.get("driver", "local") != "local" or (options and not directory)
+            holds_data = not (is_shared or mount.get("read_only") or mount["type"] == "tmpfs")
+            volumes.append(Volume(directory or declared.get("name", source), mount["target"], holds_data))
+        return cls(image, volumes)
+
+
+def _parse_option(option: str, value: str) -> Volume | None:
+    if option in {"-v", "--volume"}:
+        source, target, flags, *_ = (*value.split(":"), "") if ":" in value else ("", value, "")
+        return Volume(source, target, "ro" not in flags.split(","))
+    if option == "--tmpfs":
+        return Volume("", value.partition(":")[0], holds_data=False)
+    if option != "--mount":
+        return None
+    fields = {key: text for key, _, text in (field.partition("=") for field in value.split(","))}
+    source = fields.get("source") or fields.get("src", "")
+    target = fields.get("target") or fields.get("dst") or fields.get("destination", "")
+    is_exempt = fields.keys() & {"ro", "readonly", "volume-opt", "volume-driver"} or fields.get("type") == "tmpfs"
+    return Volume(source, target, not is_exempt)
+
+
+def _get_bound_directory(options: Mapping[str, str]) -> str:
+    """Return the directory of a volume that is only a bind mount; "" for other volumes."""
+    return options.get("device", "") if {"bind", "rbind"} & {*options.get("o", "").split(",")} else ""
+
+
+def _list_paths(engine: Engine, source: str) -> list[str]:
+    """Return the directory of a volume, as written and without symbolic links; none if the engine manages it."""
+    if source and not source.startswith("/"):
+        with suppress(ServiceError):  # the start creates it
+            options = json.loads(engine.call("volume", "inspect", "--format={{json .Options}}", source))
+            source = _get_bound_directory(options or {})
+    if not source.startswith("/"):
+        return []
+    resolved = run(engine.sid, ("realpath", "-m", source), CALL_TIMEOUT_S)  # a helper, because NFS may hang
+    return [source, *resolved.output.splitlines()]
+
+
+def require_mounts(engine: Engine, layouts: Sequence[Layout]) -> None:
+    """Raise :class:`ServiceError` if a volume's file system is not mounted: the containers would find no data."""
+    sources = sorted({volume.source for layout in layouts for volume in layout.volumes})
+    for path in dict.fromkeys(path for source in sources for path in _list_paths(engine, source)):
+        with as_service_error(engine.sid):
+            if point := find_unmounted(path):
+                raise ServiceError(f"{engine.sid}: the file system of {path} is not mounted; run `mount {point}`")
+
+
+def describe_local_data(engine: Engine, layout: Layout) -> Iterator[str]:
+    """Yield the data that a restart or a move would leave behind, in clauses that follow the service's id."""
+    declared: dict[str, object] = {}
+    with suppress(ServiceError):  # the image may be missing
+        declared = json.loads(engine.call("image", "inspect", "--format={{json .Config.Volumes}}", layout.image)) or {}
+    targets = {volume.target.rstrip("/") for volume in layout.volumes}
+    implicit = [Volume("", target, holds_data=True) for target in declared if target.rstrip("/") not in targets]
+    for source, target, _ in sorted(volume for volume in implicit + layout.volumes if volume.holds_data):
+        if not source:
+            yield f"{target} is an anonymous volume, which is empty after each start; mount shared storage there"
+        elif paths := _list_paths(engine, source):
+            if is_local(path := paths[-1]) and not _NO_DATA.fullmatch(path):
+                yield f"{path} is writable and on a local disk, so its data does not move unless the group mounts that"
+        elif not _is_shared_volume(engine, source):
+            yield f"each node has its own volume {source}, so its data does not move"
+
+
+def _is_shared_volume(engine: Engine, name: str) -> bool:
+    with suppress(ServiceError):
+        return engine.call("volume", "inspect", "--format={{.Driver}} {{len .Options}}", name).strip() != "local 0"
     return False

@@ -1,1 +1,0 @@
-"""How drivers run commands and services, and end their processes."""

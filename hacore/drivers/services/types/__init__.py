@@ -1,1 +1,0 @@
-"""The built-in service types. ``pyproject.toml`` registers them as plug-ins."""
