@@ -38,7 +38,6 @@ from hacore.api.services import (
     warn_of_unchecked,
 )
 from hacore.api.settings import check_timing, merge_settings
-from hacore.api.status import StatusWarning, WarningCode
 from hacore.api.status_reader import get_node_state
 from hacore.api.store_access import StoreConnection, describe_service, read_unchecked, update_all
 from hacore.documents.node_reports import describe_obstacle, reports_on_new_service, sizes_of
@@ -62,6 +61,7 @@ from hacore.documents.schema import (
 from hacore.documents.validation import find_invalid_parts, leave_out_invalid
 from hacore.drivers.fencing.agent_rules import AgentMetadata
 from hacore.errors import InvalidInputError, NotFoundError, RefusedError
+from hacore.explain.cluster_status import StatusWarning, WarningCode
 from hacore.manager.dry_run import Plan, assign_first_nodes, check_change, is_search_needed, plan, with_documents
 from hacore.protocol.requests import JSON, Snapshot
 

@@ -14,15 +14,15 @@ from hacore.api import apply, fencing, maintenance, members, repairs, rules, ser
 from hacore.api.arguments import check_arguments, convert_argument
 from hacore.api.planner import Planner
 from hacore.api.repairs import Documents
-from hacore.api.status import ClusterStatus
 from hacore.api.status_reader import StatusReader
 from hacore.api.store_access import StoreConnection, open_as_operator, read
 from hacore.errors import ArgumentError
+from hacore.explain.cluster_status import ClusterStatus
 
 if TYPE_CHECKING:
-    from hacore.api.doctor.findings import Finding
     from hacore.api.history import HistoryReport
     from hacore.api.traces import Explainer
+    from hacore.explain.codes import Finding
 
 
 @check_arguments
@@ -60,7 +60,7 @@ class Cluster(StoreConnection):
 
     def doctor(self) -> list[Finding]:
         """Check whether this machine is ready to be a node. Problems are findings, not exceptions."""
-        from hacore.api.doctor.checks import run_checks
+        from hacore.api.doctor import run_checks
 
         return list(run_checks(self.directory))
 

@@ -11,11 +11,11 @@ from hacore.api.arguments import require_member
 from hacore.api.operation import Operation, queue_command
 from hacore.api.planner import Planner
 from hacore.api.service_control import warn_of_doubtful_starts
-from hacore.api.status import StatusWarning, WarningCode
+from hacore.api.status_reader import find_quorum_warnings
 from hacore.api.store_access import StoreConnection, read
-from hacore.api.store_redundancy import find_quorum_warnings
 from hacore.documents.schema import commands_of, status_of
 from hacore.errors import RefusedError
+from hacore.explain.cluster_status import StatusWarning, WarningCode
 from hacore.protocol.requests import Snapshot
 
 

@@ -9,13 +9,13 @@ from pathlib import Path
 from typing import NamedTuple
 
 from hacore.api.arguments import require_member
-from hacore.api.doctor.findings import Finding, refuse_failures
 from hacore.api.store_access import StoreConnection, read, update
 from hacore.config.directory import POLL_INTERVAL_S, create, read_members, timing_of
 from hacore.config.machine import load_config
 from hacore.config.store_backends import CorosyncError, PmxcfsBackend, read_timeouts
 from hacore.documents.schema import MEMBERS, RESOURCES, STATUS, Settings, members_of
 from hacore.errors import InvalidInputError, RefusedError
+from hacore.explain.codes import Finding, refuse_failures
 from hacore.explain.operator_changes import record_command
 from hacore.manager.dry_run import check_node_can_leave
 from hacore.manager.node_lifecycle import MachineBoot, Registration
@@ -38,7 +38,7 @@ def create_cluster(directory: Path, nodes: Sequence[str], timing: Mapping[str, f
     Raises InvalidInputError and StoreError. Raises RefusedError if the store has a cluster, if etcd is unprotected, or
     if the timing is too short for corosync's timeouts.
     """
-    from hacore.api.doctor.stores import check_corosync, check_encryption
+    from hacore.api.store_checks import check_corosync, check_encryption
 
     check_node_names(nodes)
     warnings = refuse_failures(check_encryption(directory))
@@ -67,7 +67,7 @@ def members(cluster: StoreConnection) -> list[str]:
 
 def add_member(cluster: StoreConnection, node: str) -> Membership:
     """Add a node. Raises RefusedError if it is a member, or if the timing is too short for corosync's timeouts."""
-    from hacore.api.doctor.stores import check_corosync
+    from hacore.api.store_checks import check_corosync
 
     check_node(node)
     warnings = refuse_failures(check_corosync(cluster.directory))

@@ -11,14 +11,14 @@ from typing import NamedTuple, TypeAlias
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.registry import Collector
 
-from hacore.api.monitor import Monitor
 from hacore.api.node_queries import ask_peers
-from hacore.api.status import ClusterStatus
+from hacore.api.status_reader import ClusterMonitor
 from hacore.config.machine import load_config
 from hacore.drivers.stores import StoreError
 from hacore.drivers.stores.etcd_health import EtcdHealth
 from hacore.drivers.stores.etcd_space import SpaceReport
 from hacore.drivers.watchdogs.sysfs import describe
+from hacore.explain.cluster_status import ClusterStatus
 
 Samples: TypeAlias = Iterator[tuple[str, list[str], float]]
 """Each sample has the name of a metric, the values of its labels, and a value."""
@@ -82,7 +82,7 @@ METRICS = {
 class ClusterCollector(Collector):
     """A collector for prometheus_client. ``report`` gets the reasons why metrics are missing."""
 
-    def __init__(self, monitor: Monitor, report: Callable[[str], None]) -> None:
+    def __init__(self, monitor: ClusterMonitor, report: Callable[[str], None]) -> None:
         self._monitor, self._report = monitor, report
 
     def collect(self) -> list[CounterMetricFamily | GaugeMetricFamily]:

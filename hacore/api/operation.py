@@ -9,11 +9,11 @@ from functools import partial
 
 from hacore.api.arguments import check_arguments
 from hacore.api.goals import Goal, Progress, command_progress
-from hacore.api.status import StatusWarning
 from hacore.api.store_access import StoreConnection, read, update
 from hacore.documents.schema import COMMANDS, Command, Commands, commands_of
 from hacore.documents.validation import leave_out_invalid
 from hacore.errors import OperationFailedError, WaitTimeoutError
+from hacore.explain.cluster_status import StatusWarning
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.manager import commands
 from hacore.protocol.requests import Snapshot, Unavailable

@@ -9,8 +9,8 @@ from typing import Self
 from hacore.api.arguments import check_arguments, require_member
 from hacore.api.redundancy import NO_QUORUM
 from hacore.api.service_config import RequestedState, apply_options
+from hacore.api.status_reader import find_quorum_warnings
 from hacore.api.store_access import describe_service
-from hacore.api.store_redundancy import find_quorum_warnings
 from hacore.documents.rules import Rule, parse_rules, rules_of
 from hacore.documents.schema import COMMANDS, RESOURCES, RULES, DocumentError, Resource, commands_of, dump, resources_of
 from hacore.documents.validation import find_invalid_parts

@@ -9,7 +9,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hacore.api.arguments import check_arguments, require_member
-from hacore.api.status import ReplicaStatus
 from hacore.api.store_access import StoreConnection, describe_service, read_unchecked, update
 from hacore.config.machine import load_config, state_path
 from hacore.config.store_backends import MAKE_TIMEOUT_S, PmxcfsBackend
@@ -27,6 +26,7 @@ from hacore.documents.validation import DocumentFilter, InvalidPart, find_invali
 from hacore.drivers.stores import Store
 from hacore.drivers.stores.pmxcfs import HISTORY_DIRECTORY, PmxcfsStore
 from hacore.errors import InvalidInputError, NotFoundError, RefusedError, StoreUnavailableError
+from hacore.explain.cluster_status import ReplicaStatus
 from hacore.explain.operator_changes import commit_change, record_command
 from hacore.linux.clock import time_of_day_s
 from hacore.manager.dry_run import check_change, with_documents

@@ -13,10 +13,10 @@ from hacore.api.operation import Operation, queue_command
 from hacore.api.planner import Planner
 from hacore.api.service_config import count_change
 from hacore.api.services import RESTARTABLE_STATES, change, edit_service, find_start_obstacles
-from hacore.api.status import StatusWarning, WarningCode
 from hacore.api.store_access import StoreConnection, read
 from hacore.documents.schema import Resource, status_of
 from hacore.errors import ArgumentError, RefusedError
+from hacore.explain.cluster_status import StatusWarning, WarningCode
 from hacore.manager.dry_run import Plan, describe_held_starts, find_move_rejection
 from hacore.protocol.requests import Snapshot
 

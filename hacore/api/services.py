@@ -18,8 +18,6 @@ from hacore.api.config_proposal import propose, without_proposal
 from hacore.api.disk_conflicts import check_disks
 from hacore.api.operation import Operation, follow
 from hacore.api.service_config import ServiceConfig, ServiceOptions, changed_start_settings, configure, count_change
-from hacore.api.status import StatusWarning
-from hacore.api.status import WarningCode as Code
 from hacore.api.store_access import StoreConnection, describe_service, read, update
 from hacore.config.machine import load_config, state_path
 from hacore.documents.checks import is_unmonitored
@@ -44,6 +42,8 @@ from hacore.documents.schema import (
 from hacore.drivers.services.local_host import open_service
 from hacore.errors import RefusedError
 from hacore.evidence.reset import ResetForecast, describe_reset, forecast_reset
+from hacore.explain.cluster_status import StatusWarning
+from hacore.explain.cluster_status import WarningCode as Code
 from hacore.manager.commands import is_shutdown_requested
 from hacore.manager.dry_run import (
     UNSTABLE_STATES,

@@ -8,13 +8,13 @@ from pathlib import Path
 import msgspec
 
 from hacore.api import goals
-from hacore.api.doctor.findings import refuse_failures
 from hacore.api.operation import Operation
-from hacore.api.status import StatusWarning, WarningCode
 from hacore.api.store_access import StoreConnection, read, update
 from hacore.config.directory import TIMING_NAMES, timing_of
 from hacore.documents.schema import SETTINGS, Settings, dump, settings_of
 from hacore.errors import InvalidInputError
+from hacore.explain.cluster_status import StatusWarning, WarningCode
+from hacore.explain.codes import refuse_failures
 from hacore.protocol.requests import JSON, Snapshot
 
 SETTING_TYPES = {
@@ -67,7 +67,7 @@ def merge_settings(directory: Path, current: Settings, changes: Mapping[str, JSO
 
 def check_timing(directory: Path, new: Settings) -> list[StatusWarning]:
     """Return the warnings about a new timing. Raises as :func:`change_settings` does."""
-    from hacore.api.doctor.stores import check_corosync
+    from hacore.api.store_checks import check_corosync
 
     timing_of(new)
     return [

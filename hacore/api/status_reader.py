@@ -1,38 +1,27 @@
-"""Builds the status from the documents in the store."""
+"""Reads the status from the store, the peers and etcd's members: once, or for a program that keeps observing."""
 
 from __future__ import annotations
 
+import os
+import socket
+import threading
 import time
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import cache, partial
 from pathlib import Path
-from typing import Literal
+from typing import Literal, NoReturn
+from urllib.parse import urlsplit
 
 from hacore.api.node_queries import ClusterNotRunningError, LocalClusterError, ask_peers, read_power
 from hacore.api.repairs import list_replicas, repair_command
-from hacore.api.status import (
-    ClusterStatus,
-    InvalidDocument,
-    LocalPower,
-    LrmMode,
-    MasterStatus,
-    MemberStatus,
-    NodeCheckStatus,
-    NodeLock,
-    NodeStatus,
-    SecondCopy,
-    ServiceStatus,
-    StatusWarning,
-    WarningCode,
-)
 from hacore.api.status_warnings import find_lease_warnings, find_warnings
-from hacore.api.store_access import describe_service, read_unchecked
-from hacore.api.store_redundancy import find_health_warnings, read_health
-from hacore.config.directory import timing_of
+from hacore.api.store_access import describe_service, open_as_operator, read_unchecked
+from hacore.api.timing import TimingReport
+from hacore.config.directory import OPERATOR_TIMEOUT_S, timing_of
 from hacore.config.machine import load_config
-from hacore.config.store_backends import SqliteBackend
+from hacore.config.store_backends import EtcdBackend, SqliteBackend
 from hacore.documents.checks import is_unmonitored
 from hacore.documents.node_reports import (
     describe_failed_check,
@@ -63,8 +52,28 @@ from hacore.documents.schema import (
     status_of,
 )
 from hacore.documents.validation import DocumentFilter
-from hacore.drivers.stores import Store
+from hacore.drivers.stores import Store, StoreError
+from hacore.drivers.stores.etcd import EtcdStore
 from hacore.drivers.stores.etcd_health import EtcdHealth
+from hacore.drivers.stores.etcd_space import SpaceReport
+from hacore.drivers.stores.relay import RelayedStore, serve_client
+from hacore.explain.cluster_history import ClusterHistory, read_history
+from hacore.explain.cluster_status import (
+    ClusterStatus,
+    InvalidDocument,
+    LocalPower,
+    LrmMode,
+    MasterStatus,
+    MemberStatus,
+    NodeCheckStatus,
+    NodeLock,
+    NodeStatus,
+    SecondCopy,
+    ServiceStatus,
+    StatusWarning,
+    WarningCode,
+)
+from hacore.explain.cluster_status import WarningCode as Code
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.manager.dry_run import (
     describe_held_starts,
@@ -79,6 +88,49 @@ from hacore.manager.start_order import describe_waits
 from hacore.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock, agent_lock_key, heartbeat_key
 from hacore.protocol.requests import Health, Snapshot
 from hacore.protocol.timing import Timing, TimingError
+from hacore.runtime.lease_messages import LOOPBACK, PeerDirectory
+
+EXPIRY_WARNING_DAYS = 60
+RENEWAL_ADVICE = "on the machine that made it: hacore init --tls --rotate certificates"
+
+
+def read_health(store: Store) -> EtcdHealth | None:
+    """Return None for other stores than etcd. A member that is down costs the store's timeout."""
+    return store.read_health() if isinstance(store, EtcdStore | RelayedStore) else None
+
+
+def find_health_warnings(health: EtcdHealth) -> Iterator[StatusWarning]:
+    working = [member.name for member in health.members if not member.problem]
+    is_last = not health.has_quorum_without(working[:1])
+    effect = f"; the quorum needs all of {', '.join(working)}, so stop none of them" if is_last and working else ""
+    for member in health.members:
+        if member.problem:
+            text = f"etcd's member {member.name} is down ({member.problem}){effect}; see `systemctl status etcd` there"
+            yield StatusWarning(Code.ETCD_MEMBER_DOWN, member.name, text)
+    for subject, expiry_s in health.expiry_s.items():
+        if (left_days := (expiry_s - time_of_day_s()) / 86400) < EXPIRY_WARNING_DAYS:
+            name = subject if "/" in subject else f"of etcd's member {subject}"
+            text = f"the certificate {name} expires in {left_days:.0f} days; renew it, {RENEWAL_ADVICE}"
+            yield StatusWarning(Code.CERTIFICATE_EXPIRING, subject, text)
+
+
+def find_quorum_warnings(store: Store, snapshot: Snapshot, node: str) -> tuple[StatusWarning, ...]:
+    """Return a warning if etcd would lose its quorum with the machine of ``node``.
+
+    A member is on that machine if it has the node's name, or one of its addresses.
+    """
+    health, listener = read_health(store), PeerDirectory.of(snapshot).listeners.get(node)
+    addresses = {*listener.addresses} - {LOOPBACK} if listener else set()
+    members = health.members if health else ()
+    own = {member.name for member in members if member.name == node or urlsplit(member.url).hostname in addresses}
+    if not health or not health.has_quorum_without(()) or health.has_quorum_without(own):
+        return ()
+    down = ", ".join(member.name for member in members if member.problem)
+    cause = f"its member {down} is down" if down else f"it has only {len(members)} of 3 members"
+    effect = f"without {node} nothing is recovered, and unless it is shut down in order, all services may be killed"
+    text = f"etcd needs {node} for its quorum, because {cause}; {effect}"
+    return (StatusWarning(Code.NEEDED_FOR_QUORUM, node, text),)
+
 
 POLL_INTERVAL_S = 0.1
 MAX_WATCH_GAP_S = 3.0
@@ -345,3 +397,87 @@ def _pending_restart(
     if started_version < resource.restart_version:
         return "requested"
     return "needed" if started_version < resource.version else None
+
+
+RELAY_VARIABLE = "HACORE_RELAY"
+
+
+def run_relay(directory: Path, listener: socket.socket) -> NoReturn:
+    """Read the store for each monitor that connects to ``listener``."""
+    listener.setblocking(True)
+    while True:
+        arguments = listener.accept()[0], partial(_open_for_reading, directory)
+        threading.Thread(target=serve_client, args=arguments, daemon=True).start()
+
+
+def _open_for_reading(directory: Path) -> Store:
+    backend = load_config(directory).store
+    if isinstance(backend, EtcdBackend):
+        return backend.for_metrics().open(directory, OPERATOR_TIMEOUT_S)
+    return open_as_operator(directory)
+
+
+class ClusterMonitor:
+    """Reads a cluster through the relay that HACORE_RELAY names, or else as etcd's user for metrics, if there is one.
+
+    Use it from one thread.
+
+    The connection is opened on first use and kept, because a new one costs etcd a login. Reads raise ConfigError and
+    StoreError; the next read then loads hacore.toml again, which may have been corrected.
+    """
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self._exits = ExitStack()
+        self._connection: tuple[Store, StatusReader] | None = None
+
+    def status(self, *, with_power: bool = True) -> ClusterStatus:
+        """Return the same as ``Cluster.status``. Without ``with_power``, a local cluster is treated like a real one."""
+        with self._connect() as (_, reader):
+            return reader.read(with_power=with_power)
+
+    def timing(self) -> TimingReport | None:
+        """Return the configured timing; None if it is invalid, of which the status warns."""
+        with self._connect() as (store, _):
+            settings = settings_of(DocumentFilter().apply(read_unchecked(store)))
+        try:
+            return TimingReport.of(settings.timing)
+        except TimingError:
+            return None
+
+    def history(self) -> ClusterHistory:
+        """Return the cluster's history."""
+        with self._connect() as (store, _):
+            return read_history(store)
+
+    def documents(self) -> tuple[Snapshot, bool]:
+        """Return all documents as they are, and whether a master is active."""
+        with self._connect() as (_, reader):
+            return reader.read_documents()
+
+    def etcd_space(self) -> SpaceReport | None:
+        """Return the size and quota of etcd's members; None for other stores."""
+        with self._connect() as (store, _):
+            return store.read_space() if isinstance(store, EtcdStore | RelayedStore) else None
+
+    def etcd_health(self) -> EtcdHealth | None:
+        """Return which of etcd's members work, and when the certificates expire; None for other stores."""
+        with self._connect() as (_, reader):
+            return reader.read_health()
+
+    def close(self) -> None:
+        self._connection = None
+        self._exits.close()
+
+    @contextmanager
+    def _connect(self) -> Iterator[tuple[Store, StatusReader]]:
+        if self._connection is None:
+            relay = os.environ.get(RELAY_VARIABLE)
+            store = RelayedStore(Path(relay)) if relay else _open_for_reading(self.directory)
+            self._exits.enter_context(closing(store))
+            self._connection = store, StatusReader(self.directory, store)
+        try:
+            yield self._connection
+        except StoreError:
+            self.close()
+            raise

@@ -6,11 +6,18 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import TypeAlias
 
 from hacore.api.node_queries import PeerStatus
-from hacore.api.status import ClusterStatus, NodeStatus, ReplicaStatus, SecondCopy, ServiceStatus, StatusWarning
-from hacore.api.status import WarningCode as Code
 from hacore.documents.checks import UNHEALTHY, UNKNOWN
 from hacore.documents.node_reports import describe_busy, describe_health, describe_obstacle
 from hacore.documents.schema import UNREADABLE, format_memory
+from hacore.explain.cluster_status import (
+    ClusterStatus,
+    NodeStatus,
+    ReplicaStatus,
+    SecondCopy,
+    ServiceStatus,
+    StatusWarning,
+)
+from hacore.explain.cluster_status import WarningCode as Code
 from hacore.linux.clock import time_of_day_s
 from hacore.manager.node_lifecycle import advise_refused_machine
 from hacore.protocol.requests import Health

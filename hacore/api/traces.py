@@ -11,15 +11,14 @@ from typing import TypeVar
 from hacore.api.arguments import check_arguments
 from hacore.api.events.recorded import (
     RecordedAnswer,
-    add_present_traces,
     add_traces,
     covers,
     describe_missing_traces,
     explain_last_fencing,
     explain_last_move,
     explain_last_outage,
-    explain_waiting,
 )
+from hacore.api.events.waiting import add_present_traces, explain_waiting
 from hacore.api.status_reader import StatusReader
 from hacore.api.store_access import connect_store, has_cluster, read_unchecked
 from hacore.config.machine import ConfigError, load_config

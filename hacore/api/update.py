@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-from hacore.api.store_redundancy import find_quorum_warnings
+from hacore.api.status_reader import find_quorum_warnings
 from hacore.config.directory import OPERATOR_TIMEOUT_S, read_members, read_settings, timing_of
 from hacore.config.machine import ConfigError, load_config, open_store, state_path
 from hacore.documents.schema import STATUS, UPDATE, Update, dump

@@ -29,7 +29,7 @@ def node(directory: Path, name: str | None, check: bool, lock: int | None) -> No
     SIGTERM shuts the node down according to the shutdown policy, SIGUSR1 does so for a reboot. SIGHUP restarts the LRM,
     SIGUSR2 restarts all daemons with the installed version; services keep running.
     """
-    from hacore.api.doctor.stores import check_corosync
+    from hacore.api.store_checks import check_corosync
     from hacore.cli.status_commands import print_warnings
     from hacore.config.directory import read_members
     from hacore.config.machine import CONFIG_NAME, load_config
@@ -103,7 +103,7 @@ def relay(directory: Path) -> None:
 
     hacore-relay.socket starts this command. The servers use the socket that the variable HACORE_RELAY names.
     """
-    from hacore.api.monitor import run_relay
+    from hacore.api.status_reader import run_relay
 
     if os.environ.get("LISTEN_PID") != str(os.getpid()):
         raise click.UsageError("this command needs a socket from systemd; run `systemctl start hacore-relay.socket`")

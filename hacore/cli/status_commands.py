@@ -13,14 +13,14 @@ import click
 from msgspec import to_builtins
 
 from hacore.api.cluster import Cluster
-from hacore.api.doctor.findings import Finding
 from hacore.api.node_queries import OUTAGE_WARNING, PeerStatus, ask_peers
-from hacore.api.status import ClusterStatus, MemberStatus, NodeStatus, ReplicaStatus, ServiceStatus
 from hacore.api.status_warnings import format_age
 from hacore.cli.options import json_option, needs_extra, open_listener, places_option
 from hacore.cli.output import format_columns, print_json
 from hacore.documents.schema import RESOURCES, UNREADABLE, Refusal
 from hacore.drivers.stores import StoreError
+from hacore.explain.cluster_status import ClusterStatus, MemberStatus, NodeStatus, ReplicaStatus, ServiceStatus
+from hacore.explain.codes import Finding
 from hacore.linux.clock import time_of_day_s
 from hacore.protocol.locks import FENCING_OWNER
 
@@ -241,7 +241,7 @@ def print_warnings(findings: Iterable[Finding]) -> None:
 @json_option
 @click.pass_context
 def doctor(ctx: click.Context, as_json: bool) -> None:
-    from hacore.api.doctor.checks import run_checks
+    from hacore.api.doctor import run_checks
 
     findings = list(run_checks(ctx.obj))
     if as_json:
@@ -277,10 +277,10 @@ def metrics(directory: Path, listen: str | None) -> None:
         from prometheus_client import generate_latest
 
     from hacore.api.metrics import ClusterCollector
-    from hacore.api.monitor import Monitor
+    from hacore.api.status_reader import ClusterMonitor
     from hacore.web.metrics_server import MetricsServer
 
-    with closing(Monitor(directory)) as monitor:
+    with closing(ClusterMonitor(directory)) as monitor:
         collector = ClusterCollector(monitor, _report)
         if listen is None:
             click.echo(generate_latest(collector), nl=False)
@@ -344,16 +344,16 @@ def web(
     places: tuple[Path, ...],
     check: Path | None,
 ) -> None:
-    from hacore.api.monitor import Monitor
-    from hacore.web.access import Access, read_password
+    from hacore.api.status_reader import ClusterMonitor
+    from hacore.web.client_limits import Access, read_password
     from hacore.web.playback import read_counterexamples
 
     with needs_extra("web"):
-        from hacore.web.server import PageData, create_server
+        from hacore.web.status_page import PageData, create_server
     if key and not cert:
         raise click.UsageError("--key needs --cert")
     access = Access(read_password(password_file) if password_file else "", bool(cert), proxies, hosts)
-    data = PageData(Monitor(directory), places, read_counterexamples(check) if check else [])
+    data = PageData(ClusterMonitor(directory), places, read_counterexamples(check) if check else [])
     server = create_server(data, access, cert, key)
     with open_listener(listen) as listener, suppress(KeyboardInterrupt):
         host, port, *_ = listener.getsockname()

@@ -9,15 +9,9 @@ from math import inf
 from typing import NamedTuple
 
 from hacore.api.events.index import RecentEvent, TraceSummary
-from hacore.api.events.recorded import (
-    add_present_traces,
-    add_traces,
-    covers,
-    describe_alone,
-    explain_recorded,
-    explain_waiting,
-)
-from hacore.api.monitor import Monitor
+from hacore.api.events.recorded import add_traces, covers, describe_alone, explain_recorded
+from hacore.api.events.waiting import add_present_traces, explain_waiting
+from hacore.api.status_reader import ClusterMonitor
 from hacore.explain.cluster_history import Entry
 from hacore.explain.observer import OUTAGE_EVENTS
 from hacore.explain.pending import explain_pending
@@ -107,7 +101,7 @@ def explain_present(summary: TraceSummary, sid: str) -> Explanation:
     return Explanation(f"why waiting {sid}", explain_pending(_load_end(summary), sid))
 
 
-def explain_stored_present(summary: TraceSummary, monitor: Monitor, sid: str) -> Explanation:
+def explain_stored_present(summary: TraceSummary, monitor: ClusterMonitor, sid: str) -> Explanation:
     """Explain the same from the store, and add what the traces show. Raises StoreError or NotFoundError."""
     (unchecked, has_master), traces = monitor.documents(), None
     answer = explain_waiting(summary.history, unchecked, sid, has_master=has_master)

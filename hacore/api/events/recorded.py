@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from math import inf
 
@@ -23,18 +22,15 @@ from hacore.api.history import (
     list_fencing_steps,
     list_rows,
 )
-from hacore.documents.schema import RESOURCES, STATUS, members_of, resources_of, status_of
-from hacore.documents.validation import DocumentFilter
+from hacore.documents.schema import members_of, resources_of, status_of
 from hacore.errors import NotFoundError
 from hacore.explain.cluster_history import FAILOVERS, FENCING_STATES, MOVES, NODES, SERVICES, ClusterHistory, Entry
 from hacore.explain.failures import describe_reboot
 from hacore.explain.observer import OUTAGE_EVENTS
-from hacore.explain.pending import explain_pending
 from hacore.explain.timeline import Timeline
 from hacore.explain.why import LOOKBACK_S, Answer, explain_fencing_at
 from hacore.explain.wording import Evidence, describe_rows, join_names
 from hacore.linux.clock import time_of_day_s
-from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.protocol.requests import Snapshot
 
 EMIT_DELAY_S = 0.5
@@ -89,7 +85,7 @@ def _require_member(documents: Snapshot, node: str) -> None:
         raise NotFoundError(f"the cluster has no node {node}, only {', '.join(members_of(documents))}")
 
 
-def _require_service(documents: Snapshot, sid: str) -> None:
+def require_service(documents: Snapshot, sid: str) -> None:
     resources = resources_of(documents)
     if sid not in {*resources, *status_of(documents).services}:
         for group in (name for name, resource in resources.items() if sid in resource.member_ids()):
@@ -189,7 +185,7 @@ def explain_last_move(history: ClusterHistory, documents: Snapshot, sid: str) ->
     """Explain the last move of a service. ``documents`` are the current valid ones. Raises NotFoundError."""
     moves = [entry for entry in history.find(sid, "service_state") if "moved_to" in entry.about]
     if not moves:
-        _require_service(documents, sid)
+        require_service(documents, sid)
         raise _deny(history, f"move of {sid}", f"; if it should move, run `hacore why waiting {sid}`", FAILOVERS, MOVES)
     recorded, record = explain_move_entry(history, sid, moves[-1]), status_of(documents).services.get(sid)
     if record is None or record.node == moves[-1].about["moved_to"]:
@@ -264,21 +260,10 @@ def explain_outage_entry(history: ClusterHistory, event: Entry) -> RecordedAnswe
     return RecordedAnswer(_make_answer(short, events[-1].at_s, then, missing), node)
 
 
-# --------------------------------------------------------------------------------------------------------- waiting
-
-
-def explain_waiting(history: ClusterHistory, unchecked: Snapshot, sid: str, *, has_master: bool) -> Answer:
-    """Explain what a service, or with "" the cluster, waits for by the current documents. Raises NotFoundError."""
-    documents, now_s = DocumentFilter().apply(unchecked), time_of_day_s()
-    if sid and documents[RESOURCES].value == unchecked[RESOURCES].value:
-        _require_service(documents, sid)
-    answer = explain_pending(Timeline.of_snapshot(unchecked, now_s), sid)
-    short, owner = answer.short, Lock.from_document(unchecked[MANAGER_LOCK_KEY]).owner
-    if not has_master and (owner or (documents[STATUS].value or {}).get("services")) and "no master" not in short:
-        absence = f"{owner} is master, but does not renew its lock" if owner else "there is no master"
-        short = f"{sid or 'the cluster'} waits: {absence}, so no decisions are made. By the last known states, {short}"
-    last = [*history.find(sid, "service_state")[-1:], *history.find(sid, *FAILURE_EVENTS)[-2:]] if sid else []
-    return _make_answer(short, now_s, [*answer.then, *(_to_evidence(history, _narrow(each, sid)) for each in last)])
+def describe_last_changes(history: ClusterHistory, sid: str) -> list[Evidence]:
+    """Describe the last decision about a service, and its last failures."""
+    last = [*history.find(sid, "service_state")[-1:], *history.find(sid, *FAILURE_EVENTS)[-2:]]
+    return [_to_evidence(history, _narrow(entry, sid)) for entry in last]
 
 
 # ------------------------------------------------------------------------------------------------------- any entry
@@ -336,17 +321,6 @@ def add_traces(recorded: RecordedAnswer, traces: Timeline | None, candidates: It
 
 def _add_missing(answer: Answer, text: str) -> Answer:
     return replace(answer, missing=(*answer.missing, text))
-
-
-def add_present_traces(answer: Answer, traces: Timeline | None, sid: str, unchecked: Snapshot) -> Answer:
-    """Add to :func:`explain_waiting` what the end of the traces shows, and name the traces that are missing."""
-    if traces:
-        with suppress(NotFoundError):
-            traced = explain_pending(traces, sid)
-            offset_s = traces.to_time_of_day_s(traced.at) - traced.at
-            answer = merge_answers(answer, traced, offset_s, "" if traced.short in answer.short else traced.short)
-    members = members_of(DocumentFilter().apply(unchecked))
-    return replace(answer, missing=describe_missing_traces(sorted({*members} - {*(traces.nodes if traces else ())})))
 
 
 def merge_answers(answer: Answer, traced: Answer, offset_s: float, detail: str) -> Answer:

@@ -7,8 +7,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from hacore.api.cluster import Cluster
-from hacore.api.doctor.cluster import check_registration
-from hacore.api.doctor.findings import refuse_failures
+from hacore.api.doctor import check_registration
 from hacore.api.setup import etcd_member
 from hacore.api.setup.etcd_member import CLIENT_PORT, DATA_DIRECTORY, PEER_PORT, format_url
 from hacore.api.setup.invitation import Invitation
@@ -20,6 +19,7 @@ from hacore.config.machine import CONFIG_NAME, load_config
 from hacore.config.template import format_config, format_witness_config, write_config
 from hacore.drivers.stores.etcd_admin import EtcdAdmin, EtcdMember
 from hacore.errors import InvalidInputError, NotFoundError, RefusedError
+from hacore.explain.codes import refuse_failures
 from hacore.linux.peer_socket import find_addresses
 
 REPLACE_ADVICE = "if this machine replaces one that is off, add --replace"

@@ -7,8 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple, TypeAlias
 
-from hacore.api.doctor.checks import run_checks
-from hacore.api.doctor.findings import Finding, FindingCode
+from hacore.api.doctor import run_checks
 from hacore.api.setup.system import is_active, load_watchdog_module, start_unit
 from hacore.api.status_reader import get_node_state
 from hacore.api.store_access import connect_store, read
@@ -20,6 +19,7 @@ from hacore.drivers.services.cancellation import wait_until
 from hacore.drivers.stores.etcd_admin import EtcdAdmin
 from hacore.drivers.stores.tls_files import TlsFiles
 from hacore.errors import OperationFailedError, RefusedError, StoreError
+from hacore.explain.codes import Finding, FindingCode
 from hacore.manager.node_lifecycle import HEALTHY_NODE_STATES
 
 Report: TypeAlias = Callable[[str], object]

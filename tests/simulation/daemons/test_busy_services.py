@@ -6,9 +6,9 @@ from typing import Any, cast
 
 import pytest
 
-from hacore.api.status import ClusterStatus, LocalPower, WarningCode
 from hacore.api.status_reader import build_status
 from hacore.documents.schema import SETTINGS
+from hacore.explain.cluster_status import ClusterStatus, LocalPower, WarningCode
 from hacore.lab.sim.faults.fault_injection import FaultRun
 from hacore.lab.sim.operators import ClusterControls
 from hacore.lab.sim.state.processes import Process

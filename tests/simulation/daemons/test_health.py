@@ -5,9 +5,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from hacore.api.status import LocalPower, ServiceStatus
 from hacore.api.status_reader import build_status
 from hacore.documents.schema import RULES, Resource, lrm_key
+from hacore.explain.cluster_status import LocalPower, ServiceStatus
 from hacore.explain.pending import explain_pending
 from hacore.explain.timeline import Timeline
 from hacore.lab.sim.faults.fault_actions import QUICK_CHECK

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from hacore.api.planner import Planner
-from hacore.api.status import ClusterStatus, LocalPower
 from hacore.api.status_reader import build_status
 from hacore.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, ResourceAffinity, Rule
 from hacore.documents.schema import RULES, Resource, checks_key, dump
+from hacore.explain.cluster_status import ClusterStatus, LocalPower
 from hacore.lab.sim.faults.fault_injection import FaultRun
 from hacore.lab.sim.state.processes import Process
 from hacore.manager.node_lifecycle import machine_key

@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from hacore.api.status import WarningCode
 from hacore.api.status_reader import build_status
 from hacore.documents.rules import NodeAffinity, ResourceAffinity, Rule, StartOrder
 from hacore.documents.schema import RULES, Resource, dump
+from hacore.explain.cluster_status import WarningCode
 from hacore.lab.sim.state.processes import Process
 from hacore.protocol.requests import Migrate, Request, Start, Stop
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster

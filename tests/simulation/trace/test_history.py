@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from msgspec.structs import replace
 
 from hacore import Cluster
-from hacore.api.events.recorded import explain_waiting
+from hacore.api.events.waiting import explain_waiting
 from hacore.api.store_access import connect_store, read_unchecked
 from hacore.api.traces import Explainer
 from hacore.cli import main

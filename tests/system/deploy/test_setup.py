@@ -37,8 +37,8 @@ def count(function):
     return counted
 
 os.replace, subprocess.run, Gateway.call = map(count, (os.replace, subprocess.run, Gateway.call))
-sys.modules["hacore.api.doctor.checks"] = type(sys)("checks")
-sys.modules["hacore.api.doctor.checks"].run_checks = lambda _: os._exit(0)
+sys.modules["hacore.api.doctor"] = type(sys)("checks")
+sys.modules["hacore.api.doctor"].run_checks = lambda _: os._exit(0)
 main()
 """
 """Runs hacore, and ends it just after its Nth written file, program or request to etcd, or else before the doctor."""

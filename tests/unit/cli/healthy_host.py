@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from hacore.api.doctor import machine
+from hacore.api import machine_checks
 from hacore.api.watchdog_checks import WatchdogStatus
 from hacore.cli import main
 from hacore.config.machine import CONFIG_NAME
@@ -41,13 +41,13 @@ class HealthyHost:
         (path / "systemctl").chmod(0o755)
         write_fence_agent(path / "fence_stand_in", FENCE_AGENT.format(state=path))
         patch.setenv("PATH", f"{path}:/usr/bin:/bin")
-        patch.setattr(machine, "CLOCKSOURCE_FILE", path / "clock")
-        patch.setattr(machine, "SYSTEMD_DIR", path)
+        patch.setattr(machine_checks, "CLOCKSOURCE_FILE", path / "clock")
+        patch.setattr(machine_checks, "SYSTEMD_DIR", path)
         patch.setattr(unit_reader, "ENABLED_LINKS", path)
-        patch.setattr(machine, "CHRONY_FILES", (path / "chrony.conf",))
-        patch.setattr(machine, "NEEDRESTART_DIR", path / "needrestart")
-        patch.setattr(machine, "read_watchdog_status", lambda _: self.watchdog)
-        patch.setattr(machine, "unavailable_reason", lambda _: "")
+        patch.setattr(machine_checks, "CHRONY_FILES", (path / "chrony.conf",))
+        patch.setattr(machine_checks, "NEEDRESTART_DIR", path / "needrestart")
+        patch.setattr(machine_checks, "read_watchdog_status", lambda _: self.watchdog)
+        patch.setattr(machine_checks, "unavailable_reason", lambda _: "")
         cluster.put(SETTINGS, {"fencing": {"node2": [[{"agent": "fence_stand_in", "parameters": {}}]]}})
         cluster.put(RESOURCES, {"unit:web": {"node": "node2"}})
 
@@ -67,7 +67,7 @@ class HealthyHost:
         self.watchdog = replace(self.watchdog, **changes)
 
     def set_write_latency(self, latency_s: float) -> None:
-        self.patch.setattr("hacore.api.doctor.cluster._measure_write_s", lambda *_: latency_s)
+        self.patch.setattr("hacore.api.doctor._measure_write_s", lambda *_: latency_s)
 
 
 def findings_at(result: Result, level: str) -> set[str]:

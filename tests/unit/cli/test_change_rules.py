@@ -2,7 +2,7 @@
 
 import pytest
 
-from hacore.api.doctor.cluster import _check_documents
+from hacore.api.doctor import _check_documents
 from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster
 
 SERVICES = {"unit:web": {"node": "node1"}, "unit:db": {"node": "node2"}}

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.api.doctor import machine
+from hacore.api import machine_checks
 from hacore.config.credentials import CertificateAuthority
 from hacore.config.machine import CONFIG_NAME
 from hacore.documents.schema import MEMBERS, RESOURCES, SETTINGS
@@ -148,7 +148,7 @@ WARNING_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
     ),
     "no control groups": (
         "groups_unavailable",
-        lambda host: host.patch.setattr(machine, "unavailable_reason", lambda _: "not mounted"),
+        lambda host: host.patch.setattr(machine_checks, "unavailable_reason", lambda _: "not mounted"),
     ),
     "needrestart may restart it": ("unit_needrestart", lambda host: (host.path / "needrestart").mkdir()),
     "old version running": (
@@ -171,7 +171,7 @@ def test_missing_permission_is_an_error(host: HealthyHost, monkeypatch: pytest.M
     def deny(_: Path) -> None:
         raise PermissionError(13, "Permission denied", "/var/lib/hacore/node.lock")
 
-    monkeypatch.setattr(machine, "lock_holder_pid", deny)
+    monkeypatch.setattr(machine_checks, "lock_holder_pid", deny)
     result = host.run_doctor("--json")
     assert findings_at(result, "fail") == {"access_denied"}
 
@@ -192,7 +192,7 @@ def test_versions_of_etcd_with_known_bugs(version: str, is_risky: bool) -> None:
 
 
 def test_little_free_space(host: HealthyHost) -> None:
-    host.patch.setattr(machine, "MIN_FREE_MIB", 2**60)
+    host.patch.setattr(machine_checks, "MIN_FREE_MIB", 2**60)
     assert "disk_low" in findings_at(host.run_doctor("--json"), "warn")
 
 

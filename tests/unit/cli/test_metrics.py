@@ -12,7 +12,7 @@ import pytest
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
-from hacore.api.monitor import Monitor
+from hacore.api.status_reader import ClusterMonitor
 from hacore.config.machine import CONFIG_NAME
 from hacore.config.store_backends import SqliteBackend
 from hacore.documents.schema import STATUS
@@ -151,7 +151,7 @@ def test_connection_to_the_store_is_kept(cluster: FakeCluster, monkeypatch: pyte
         return open_store(backend, directory, timeout_s)
 
     monkeypatch.setattr(SqliteBackend, "open", count_and_open)
-    with closing(Monitor(cluster.directory)) as monitor:
+    with closing(ClusterMonitor(cluster.directory)) as monitor:
         assert monitor.status() == monitor.status()
     assert len(opened) == 1
 

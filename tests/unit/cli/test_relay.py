@@ -9,7 +9,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from hacore.api.monitor import RELAY_VARIABLE, Monitor, run_relay
+from hacore.api.status_reader import RELAY_VARIABLE, ClusterMonitor, run_relay
 from hacore.config.machine import CONFIG_NAME
 from hacore.documents.schema import SECRET_KEY
 from hacore.drivers.stores import StoreError
@@ -31,7 +31,7 @@ def test_monitor_without_a_store_sees_the_cluster(
 ) -> None:
     cluster.run_ok("add", "proc:web", "--command", "true")
     monkeypatch.setenv(RELAY_VARIABLE, str(relay))
-    with closing(Monitor(tmp_path / "empty")) as monitor:
+    with closing(ClusterMonitor(tmp_path / "empty")) as monitor:
         assert list(monitor.status(with_power=False).services) == ["proc:web"]
         assert monitor.history().find("proc:web", "added")
         assert (monitor.etcd_space(), monitor.etcd_health()) == (None, None)

@@ -14,10 +14,10 @@ import pytest
 
 from hacore.api import status_reader
 from hacore.api.cluster import Cluster
-from hacore.api.doctor.findings import FindingCode
-from hacore.api.status import WarningCode
 from hacore.api.status_warnings import format_age
 from hacore.documents.schema import RULES, SETTINGS, LrmStatus, dump, lrm_key
+from hacore.explain.cluster_status import WarningCode
+from hacore.explain.codes import FindingCode
 from hacore.linux.clock import time_of_day_s
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key, heartbeat_key
 from hacore.protocol.requests import Problem

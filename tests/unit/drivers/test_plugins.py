@@ -11,7 +11,7 @@ from typing import TypeAlias
 
 import pytest
 
-from hacore.api.doctor.machine import check_service_types
+from hacore.api.machine_checks import check_service_types
 from hacore.config.directory import create, read_members
 from hacore.config.machine import CONFIG_NAME, ConfigError, load_config
 from hacore.config.store_backends import STORE_ENGINES

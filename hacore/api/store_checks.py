@@ -10,10 +10,9 @@ from urllib.parse import urlsplit
 import msgspec
 from msgspec.structs import replace
 
-from hacore.api.doctor.findings import Finding, fail, ok, unless_accepted, warn
-from hacore.api.doctor.findings import FindingCode as Code
+from hacore.api.machine_checks import unless_accepted
+from hacore.api.status_reader import EXPIRY_WARNING_DAYS, RENEWAL_ADVICE, read_health
 from hacore.api.store_access import connect_store
-from hacore.api.store_redundancy import EXPIRY_WARNING_DAYS, RENEWAL_ADVICE, read_health
 from hacore.config.directory import OPERATOR_TIMEOUT_S, read_settings, timing_of
 from hacore.config.machine import load_config
 from hacore.config.store_backends import (
@@ -30,6 +29,8 @@ from hacore.drivers.stores.etcd import EtcdStore, find_version_risk
 from hacore.drivers.stores.etcd_space import MemberSpace
 from hacore.drivers.stores.pmxcfs import PmxcfsStore
 from hacore.drivers.stores.tls_files import read_expiry_s
+from hacore.explain.codes import Finding, fail, ok, warn
+from hacore.explain.codes import FindingCode as Code
 from hacore.linux.clock import time_of_day_s
 from hacore.linux.peer_socket import find_addresses
 from hacore.protocol.requests import Snapshot, Unavailable

@@ -1,17 +1,21 @@
-"""Decides which requests are answered."""
+"""Limits the clients of the servers: which requests are answered, and how often they cause a read."""
 
 from __future__ import annotations
 
+import asyncio
 import hmac
 from base64 import b64decode
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from ipaddress import IPv4Network, IPv6Network, ip_address
 from pathlib import Path
+from typing import Generic, TypeVar
 from urllib.parse import urlsplit
 
 from hacore.errors import InvalidInputError
+from hacore.linux.clock import now_s
 from hacore.linux.secret_file import read_secret
 
 MIN_PASSWORD_LENGTH = 16
@@ -74,3 +78,24 @@ def read_password(path: Path) -> str:
             f"run `openssl rand -base64 18 > {path}`"
         )
     return password
+
+
+A = TypeVar("A")
+
+
+class Cached(Generic[A]):
+    """Calls a blocking function in a thread of its own, and keeps the result for ``keep_s``."""
+
+    def __init__(self, read: Callable[[], A], keep_s: float) -> None:
+        self._read, self._keep_s = read, keep_s
+        self._thread, self._expires_s = ThreadPoolExecutor(1), 0.0
+        self._value: A
+
+    async def get(self) -> A:
+        return await asyncio.wrap_future(self._thread.submit(self._current))
+
+    def _current(self) -> A:
+        if now_s() >= self._expires_s:
+            self._value = self._read()
+            self._expires_s = now_s() + self._keep_s
+        return self._value

@@ -10,13 +10,13 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from hacore import __version__
-from hacore.api.doctor.findings import Finding, fail, ok, unless_accepted, warn
-from hacore.api.doctor.findings import FindingCode as Code
 from hacore.api.notifications import URLS_FILE
 from hacore.api.watchdog_checks import NEVER_TESTED, RESET_TEST_COMMAND, read_watchdog_status
-from hacore.config.machine import Config, load_config, state_path
+from hacore.config.machine import Config, Risk, load_config, state_path
 from hacore.config.store_backends import EtcdBackend
 from hacore.drivers.services.registry import SERVICE_TYPES
+from hacore.explain.codes import Finding, fail, ok, warn
+from hacore.explain.codes import FindingCode as Code
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import find_group, unavailable_reason
 from hacore.linux.process_lock import lock_holder_pid
@@ -173,3 +173,10 @@ def check_unit(directory: Path, node: str) -> Iterator[Finding]:
     if (runs := properties.get("StatusText", "")).startswith("hacore ") and runs.split()[1] != __version__:
         text = f"{' '.join(runs.split()[:2])} is running, but {__version__} is installed"
         yield warn(Code.VERSION_DIFFERS, text, "hacore update --installed (services keep running)")
+
+
+def unless_accepted(risk: Risk, config: Config, failure: Finding) -> Finding:
+    """Return the failure, or that its risk is accepted in hacore.toml."""
+    if risk in config.accepted_risks:
+        return ok(failure.subject, f"{failure.text}; accepted in hacore.toml")
+    return failure

@@ -29,8 +29,8 @@ from starlette.staticfiles import StaticFiles
 from hacore.api.events.explanations import Explanation, explain_event, explain_present, explain_stored_present
 from hacore.api.events.index import RecentEvent, TraceIndex, TraceSummary, list_recorded_events
 from hacore.api.history import format_time
-from hacore.api.monitor import Monitor
 from hacore.api.node_queries import OUTAGE_WARNING, ask_peers
+from hacore.api.status_reader import ClusterMonitor
 from hacore.api.store_access import has_cluster
 from hacore.api.timing import TimingReport
 from hacore.api.traces import find_traces
@@ -39,8 +39,7 @@ from hacore.errors import HacoreError, NotFoundError, StoreError
 from hacore.explain.cluster_history import ClusterHistory
 from hacore.explain.failures import ASSUMPTIONS
 from hacore.trace.reader import TraceError
-from hacore.web.access import Access
-from hacore.web.cache import Cached
+from hacore.web.client_limits import Access, Cached
 from hacore.web.playback import load_diagrams, play_failover
 from model_check.report.playback import Playback
 
@@ -62,14 +61,14 @@ MAX_CONNECTIONS = 200
 class PageData:
     """The data of the page. Each public method answers one route, and gets the parameters in its path."""
 
-    def __init__(self, monitor: Monitor, places: Sequence[Path], examples: Sequence[Playback]) -> None:
+    def __init__(self, monitor: ClusterMonitor, places: Sequence[Path], examples: Sequence[Playback]) -> None:
         node = load_config(monitor.directory).node
         self._status = Cached(lambda: {"node": node, **_read_status(monitor)}, CACHE_S)
         self._traces = Cached(TraceIndex(places or [find_traces(monitor.directory)]).refresh, CACHE_S)
-        self._history = Cached(partial(self._read_history, Monitor(monitor.directory)), CACHE_S)
+        self._history = Cached(partial(self._read_history, ClusterMonitor(monitor.directory)), CACHE_S)
         self._recorded: tuple[ClusterHistory, list[RecentEvent]] = ClusterHistory(), []
         self._examples, self._explainer = examples, ThreadPoolExecutor(1)
-        self._explainer_monitor = None if places else Monitor(monitor.directory)
+        self._explainer_monitor = None if places else ClusterMonitor(monitor.directory)
 
     async def status(self) -> object:
         return await self._status.get()
@@ -110,13 +109,13 @@ class PageData:
             await asyncio.wait_for(self._history.get(), HISTORY_WAIT_S)
         return (await self._traces.get()).with_history(*self._recorded)
 
-    def _read_history(self, monitor: Monitor) -> None:
+    def _read_history(self, monitor: ClusterMonitor) -> None:
         with suppress(StoreError, ConfigError):  # the status reports these
             if (history := monitor.history()) != self._recorded[0]:
                 self._recorded = history, list_recorded_events(history)
 
 
-def _read_status(monitor: Monitor) -> dict[str, object]:
+def _read_status(monitor: ClusterMonitor) -> dict[str, object]:
     """Return ``report`` and ``timing``; or the ``problem``, with the answers of the ``peers``."""
     try:
         try:

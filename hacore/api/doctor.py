@@ -1,23 +1,20 @@
-"""Checks the cluster as this machine sees it: store, documents, other nodes, services and fence devices."""
+"""Runs the checks of ``hacore doctor``, and checks the cluster as this machine sees it."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
 
-from hacore.api import disk_conflicts
-from hacore.api.doctor.findings import Finding, fail, ok, warn
-from hacore.api.doctor.findings import FindingCode as Code
-from hacore.api.doctor.machine import check_clock_rate, check_free_space
-from hacore.api.doctor.stores import check_corosync, check_document_sizes, check_endpoints, check_pmxcfs_group
+from hacore.api import disk_conflicts, machine_checks, store_checks
 from hacore.api.fencing import query_fence_devices
+from hacore.api.machine_checks import check_clock_rate, check_free_space
 from hacore.api.node_queries import LocalClusterError, ask_peers, read_power
 from hacore.api.repairs import repair_command
-from hacore.api.status import ClusterStatus
 from hacore.api.status_reader import StatusReader, timing_or_default
 from hacore.api.store_access import StoreConnection, connect_store, describe_service, read_unchecked
+from hacore.api.store_checks import check_corosync, check_document_sizes, check_endpoints, check_pmxcfs_group
 from hacore.config.directory import timing_of
-from hacore.config.machine import load_config, state_path
+from hacore.config.machine import CONFIG_NAME, ConfigError, find_exposure, load_config, state_path
 from hacore.config.store_backends import EtcdBackend
 from hacore.documents.node_reports import containment_of
 from hacore.documents.rules import compile_rules, rules_of
@@ -28,6 +25,9 @@ from hacore.drivers.services.local_host import open_service
 from hacore.drivers.services.starters import check_machine
 from hacore.drivers.stores import Store, StoreError
 from hacore.evidence.reset import describe_reset, forecast_reset
+from hacore.explain.cluster_status import ClusterStatus
+from hacore.explain.codes import Finding, fail, ok, warn
+from hacore.explain.codes import FindingCode as Code
 from hacore.linux.clock import now_s
 from hacore.manager.dry_run import explain_admissions
 from hacore.manager.node_lifecycle import Registration, advise_refused_machine
@@ -35,6 +35,57 @@ from hacore.protocol.requests import Snapshot, Unavailable
 from hacore.protocol.timing import Timing, TimingError
 from hacore.reports.collectors import find_missing
 from hacore.runtime.joining import identify_machine
+from hacore.trace.reader import HARDWARE_EVENTS_FILE
+
+
+def run_checks(directory: Path) -> Iterator[Finding]:
+    """Check whether this machine is ready to be a node, or whether the local cluster in ``directory`` is healthy.
+
+    Problems are findings, not exceptions. Nothing is changed, except for a temporary document that measures latency.
+    """
+    try:
+        yield from _run_checks(directory)
+    except PermissionError as problem:
+        text = f"{problem.filename}: {problem.strerror}, so not everything was checked"
+        yield fail(Code.ACCESS_DENIED, text, "run this as root")
+
+
+def _run_checks(directory: Path) -> Iterator[Finding]:
+    if exposure := find_exposure(directory):
+        yield fail(Code.CONFIG_EXPOSED, *exposure)
+        return
+    try:
+        node = load_config(directory).node
+    except ConfigError as problem:
+        yield fail(Code.CONFIG_INVALID, str(problem), "fix it, or write a new one: hacore init --print")
+        return
+    yield from machine_checks.check_service_types()
+    if not node and (directory / HARDWARE_EVENTS_FILE).exists():
+        yield from check_local_cluster(directory)
+        return
+    path = directory / CONFIG_NAME
+    if not node and store_checks.is_witness(directory):
+        yield ok("config", f"{path}: this is a witness")
+        yield from store_checks.check_encryption(directory)
+        yield from store_checks.check_endpoints(directory)
+        yield from store_checks.check_etcd_space(directory)
+        return
+    if not node:
+        text = f"{path} {'names no node' if path.exists() else 'does not exist'}"
+        fix = "if it is in another directory: hacore -C DIR doctor; otherwise run `hacore create` or `hacore join`"
+        yield fail(Code.CONFIG_NO_NODE, text, fix)
+        return
+    yield ok("config", f"{path}: this is {node}")
+    yield from machine_checks.check_files(directory, node)
+    yield from machine_checks.check_free_space(directory, node)
+    yield from store_checks.check_encryption(directory)
+    yield from check_store(directory, node)
+    yield from store_checks.check_etcd_space(directory)
+    yield from machine_checks.check_watchdog(directory)
+    yield from machine_checks.check_clock()
+    yield machine_checks.check_control_groups(directory, node)
+    yield from machine_checks.check_unit(directory, node)
+
 
 WRITE_PROBES = 5
 LATENCY_HEADROOM = 3.0

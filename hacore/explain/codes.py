@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from enum import StrEnum, auto
 from typing import Literal
 
-from hacore.config.machine import Config, Risk
 from hacore.errors import RefusedError
 
 
@@ -110,10 +109,3 @@ def refuse_failures(findings: Iterable[Finding]) -> list[Finding]:
         if finding.level == "fail":
             raise RefusedError(f"{finding.text}; {finding.fix}")
     return problems
-
-
-def unless_accepted(risk: Risk, config: Config, failure: Finding) -> Finding:
-    """Return the failure, or that its risk is accepted in hacore.toml."""
-    if risk in config.accepted_risks:
-        return ok(failure.subject, f"{failure.text}; accepted in hacore.toml")
-    return failure

@@ -1,1 +1,0 @@
-"""The checks of ``hacore doctor``, by subject."""
