@@ -32,14 +32,14 @@ from hacore.config.directory import timing_of
 from hacore.config.store_backends import EtcdBackend
 from hacore.documents.rules import CheckOfNode, NodeCheck
 from hacore.documents.schema import RULES, Settings, dump
-from hacore.lab.pve.daemons import SIMULATOR_OPTIONS
-from hacore.lab.pve.tables import pve_timing
+from hacore.lab.pve.pve_daemons import SIMULATOR_OPTIONS
+from hacore.lab.pve.pve_tables import pve_timing
+from hacore.lab.sim.cluster_state import list_members, name_part
 from hacore.lab.sim.faults.fault_injection import assign_round_robin
+from hacore.lab.sim.node_state import Node
 from hacore.lab.sim.operators import Operator
 from hacore.lab.sim.simulator import Simulator
 from hacore.lab.sim.skip_idle import advance
-from hacore.lab.sim.state.processes import Node
-from hacore.lab.sim.state.services import list_members, name_part
 from hacore.protocol import properties
 from hacore.protocol.timing import PRESETS, Timing
 

@@ -37,9 +37,9 @@ from hacore.documents.schema import (
     lrm_key,
 )
 from hacore.drivers.services import describe_service
-from hacore.lab.pve.lockstep.simulator import LockstepSimulator
-from hacore.lab.sim.scenarios.reader import read_scenario
-from hacore.lab.sim.state.events import first_difference
+from hacore.lab.pve.lockstep_simulator import LockstepSimulator
+from hacore.lab.sim.event_log import first_difference
+from hacore.lab.sim.scenario_format import read_scenario
 from hacore.manager.decision_cache import DecisionCache
 from hacore.manager.dry_run import simulate_round
 from hacore.manager.round_state import NodeObservations

@@ -11,7 +11,6 @@ import click
 
 from hacore.api import node_queries
 from hacore.cli.options import timing_option
-from hacore.lab.local.narration import narrate
 
 HELP = """Show failover on this machine, with three nodes and four services.
 
@@ -50,6 +49,8 @@ def demo(keep: Path | None, timing: dict[str, Any], verbose: bool, as_json: bool
 
 
 def _format_event(event: dict[str, Any], verbose: bool) -> str:
+    from hacore.lab.local.timeline import narrate
+
     if "title" in event:
         return click.style(f"\n{event['title']}", bold=True)
     if not verbose:
@@ -118,7 +119,7 @@ local.add_command(demo)
 @click.option("--json", "as_json", is_flag=True, help="Print events as JSON lines.")
 @click.pass_obj
 def up(directory: Path, nodes: int, boot_s: float, timing: dict[str, Any], as_json: bool) -> None:
-    from hacore.lab.local.cluster import run_local_cluster
+    from hacore.lab.local.emulated_cluster import run_local_cluster
 
     def print_event(event: dict[str, Any]) -> None:
         fields = " ".join(f"{key}={value}" for key, value in event.items() if key not in {"t", "event"})

@@ -136,7 +136,7 @@ def check(
     if junit:
         junit.write_text(formats.as_junit(done))
     if html:
-        from hacore.lab.sim.coverage import seed_runs, simulated_coverage
+        from hacore.lab.sim.coverage_page import seed_runs, simulated_coverage
 
         simulated = None if path or before else simulated_coverage(seed_runs(range(3))).rows
         html.write_text(as_html(done, about, tables(), simulated), encoding="utf8")
@@ -415,7 +415,7 @@ def _prove(rows: tuple[str, ...], workers: int, timeout_s: float, *, quiet: bool
 
 
 def _explain(name: str, as_json: bool) -> int:
-    from hacore.lab.pve.tables import SUBSTITUTIONS_BY_NAME
+    from hacore.lab.pve.pve_tables import SUBSTITUTIONS_BY_NAME
     from model_check.models.weakened_protocols import IMPOSSIBLE_RUNS, WEAKENED_PROTOCOLS
     from model_check.proof.timing_conditions import as_json as explanation_to_json
     from model_check.proof.timing_conditions import explain, render

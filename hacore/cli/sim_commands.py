@@ -125,14 +125,14 @@ def faults(
 
 
 def _load_profile(name: str) -> Mapping[str, Any]:
-    from hacore.lab.pve.daemons import SIMULATOR_OPTIONS
+    from hacore.lab.pve.pve_daemons import SIMULATOR_OPTIONS
 
     return SIMULATOR_OPTIONS if name == "pve" else {}
 
 
 if TYPE_CHECKING:
-    from hacore.lab.sim.scenarios.format import Scenario
-    from hacore.lab.sim.state.events import EventLog
+    from hacore.lab.sim.event_log import EventLog
+    from hacore.lab.sim.scenario_format import Scenario
 
 
 @click.group(short_help="Simulate clusters: scenarios and random faults.")
@@ -213,9 +213,8 @@ sim.add_command(faults)
 def run(
     file: Path, *, profile: str, seed: int, check: bool, out: Path | None, trace: Path | None, as_json: bool
 ) -> None:
-    from hacore.lab.sim.scenarios.format import ScenarioError
-    from hacore.lab.sim.scenarios.reader import read_scenario
-    from hacore.lab.sim.state.events import format_event
+    from hacore.lab.sim.event_log import format_event
+    from hacore.lab.sim.scenario_format import ScenarioError, read_scenario
 
     try:
         scenario = read_scenario(file)
@@ -245,8 +244,8 @@ def _print_result(result: RunResult) -> None:
 
 
 def _run_hacore(scenario: Scenario, result: RunResult, trace: Path | None) -> EventLog:
-    from hacore.lab.sim.checks.safety import ConvergenceError, ViolationError
-    from hacore.lab.sim.scenarios.runner import ScenarioRun
+    from hacore.lab.sim.scenario_runner import ScenarioRun
+    from hacore.lab.sim.state_checker import ConvergenceError, ViolationError
     from hacore.lab.sim.trace_writer import write_traces
 
     scenario_run = ScenarioRun(scenario, result.seed)
@@ -262,8 +261,8 @@ def _run_hacore(scenario: Scenario, result: RunResult, trace: Path | None) -> Ev
 
 
 def _run_pve(scenario: Scenario, result: RunResult, check: bool) -> EventLog:
-    from hacore.lab.pve.lockstep.simulator import LockstepSimulator
-    from hacore.lab.sim.state.events import first_difference
+    from hacore.lab.pve.lockstep_simulator import LockstepSimulator
+    from hacore.lab.sim.event_log import first_difference
 
     simulator = LockstepSimulator(scenario)
     events = simulator.run()
@@ -273,7 +272,7 @@ def _run_pve(scenario: Scenario, result: RunResult, check: bool) -> EventLog:
 
 
 if TYPE_CHECKING:
-    from hacore.lab.trace_check.runner import Report
+    from hacore.lab.trace_check.checker import CheckResult
 
 
 @click.group(short_help="Verify recorded traces against the protocol.")
@@ -308,7 +307,7 @@ Exit codes: 0 no problems; 12 a line does not follow the tables, or a safety pro
 @json_option
 @click.pass_context
 def check(ctx: click.Context, /, files: tuple[Path, ...], *, tla: bool, as_json: bool) -> None:
-    from hacore.lab.trace_check.runner import check as check_traces
+    from hacore.lab.trace_check.checker import check as check_traces
     from hacore.trace.reader import TraceError
     from model_check.tla.tlc import TlcError, TlcMissingError
     from model_check.tla.trace_validation import validate_traces
@@ -332,7 +331,7 @@ def check(ctx: click.Context, /, files: tuple[Path, ...], *, tla: bool, as_json:
     ctx.exit(0 if ok else EXIT_UNSAFE)
 
 
-def summary(report: Report) -> str:
+def summary(report: CheckResult) -> str:
     """Summarize a check in one line."""
     size = f"{report.nodes} nodes, {report.process_runs} processes, {report.lines} lines, {report.rows} rows"
     partial = f"; {report.partial} without their start" if report.partial else ""

@@ -8,7 +8,7 @@ start.
     DIR/nodes/NODE/services/          locks and output of the services
 
 The additional files of a local cluster (emulated hardware, log, control socket) are described in
-hacore.lab.local.cluster.
+hacore.lab.local.emulated_cluster.
 """
 
 from __future__ import annotations

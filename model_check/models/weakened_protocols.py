@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
+from hacore.lab.pve.pve_tables import SUBSTITUTIONS_BY_NAME
 from hacore.lab.pve.substitution import RowReplacements, apply_substitutions, without_store_checks
-from hacore.lab.pve.tables import SUBSTITUTIONS_BY_NAME
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import ALWAYS, Row, State, Table
 from hacore.protocol.tables import FENCED, RESTART_REQUESTED, crm_table, lrm_table, service_table

@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
 
+from hacore.lab.pve.pve_tables import SUBSTITUTIONS_BY_NAME
 from hacore.lab.pve.substitution import Substitution, apply_substitutions
-from hacore.lab.pve.tables import SUBSTITUTIONS_BY_NAME
 from hacore.protocol import properties
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import Table

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
-from hacore.lab.pve import names
+from hacore.lab.pve import substitution
 from hacore.protocol.table import Action, Fact, Table
 from hacore.protocol.tables import lrm_table
 from hacore.protocol.tables.service_table import NEW_REQUEST_ID
@@ -30,16 +30,16 @@ class PveLrmSemantics(LrmSemantics):
     def facts(self) -> dict[Fact, Callable[..., Truth]]:
         own = super().facts()
         return own | {
-            names.RECORDS_ACTIVE: lambda c, n: some(
+            substitution.RECORDS_ACTIVE: lambda c, n: some(
                 self.dims.service, lambda s: involves_node(c, n, s) & ~c.state[s].isin(*INACTIVE_STATES, "error")
             ),
-            names.DISARM_WANTED: lambda c, n: c.disarm != "armed",
-            names.ANY_JOB_READY: self._unguarded().facts()[lrm_table.JOB_READY],
-            names.STOP_UNTRIED: own[lrm_table.STOP_READY],
+            substitution.DISARM_WANTED: lambda c, n: c.disarm != "armed",
+            substitution.ANY_JOB_READY: self._unguarded().facts()[lrm_table.JOB_READY],
+            substitution.STOP_UNTRIED: own[lrm_table.STOP_READY],
         }
 
     def _choices(self) -> dict[Action, Choice]:
-        return super()._choices() | {names.CHOOSE_ANY_JOB: self._unguarded()._choices()[lrm_table.CHOOSE_JOB]}
+        return super()._choices() | {substitution.CHOOSE_ANY_JOB: self._unguarded()._choices()[lrm_table.CHOOSE_JOB]}
 
     def _unguarded(self) -> LrmSemantics:
         return _UnguardedTargets(self.dims, self.config, self.episodes)
@@ -50,23 +50,23 @@ class PveMasterPlans(MasterPlans):
 
     def _service_facts(self) -> dict[Fact, Callable[..., Truth]]:
         return super()._service_facts() | {
-            names.RELOCATIONS_EXHAUSTED: lambda c, s: UNKNOWN,
-            names.MIGRATE_ANYWHERE_REQUESTED: self._if_allowed("move"),
-            names.RELOCATE_ANYWHERE_REQUESTED: self._if_allowed("move"),
-            names.BETTER_PREFERRED_NODE_FOUND: self._if_allowed("move"),
-            names.PREFERRED_NODE_FOUND: lambda c, s: UNKNOWN,
-            names.JUST_FENCED: lambda c, s: unknown_if(c.lock[c.node_of[s]] == "fencing"),
-            names.DEFERRED: lambda c, s: c.disarm == "deferred",
-            names.IGNORING: lambda c, s: c.disarm.isin("disarming", "disarmed"),  # the model has only this mode
+            substitution.RELOCATIONS_EXHAUSTED: lambda c, s: UNKNOWN,
+            substitution.MIGRATE_ANYWHERE_REQUESTED: self._if_allowed("move"),
+            substitution.RELOCATE_ANYWHERE_REQUESTED: self._if_allowed("move"),
+            substitution.BETTER_PREFERRED_NODE_FOUND: self._if_allowed("move"),
+            substitution.PREFERRED_NODE_FOUND: lambda c, s: UNKNOWN,
+            substitution.JUST_FENCED: lambda c, s: unknown_if(c.lock[c.node_of[s]] == "fencing"),
+            substitution.DEFERRED: lambda c, s: c.disarm == "deferred",
+            substitution.IGNORING: lambda c, s: c.disarm.isin("disarming", "disarmed"),  # the model has only this mode
         }
 
     def _node_facts(self) -> dict[Fact, Callable[..., Truth]]:
-        return super()._node_facts() | {names.NODES_ALREADY_STEPPED: lambda c, n: UNKNOWN}
+        return super()._node_facts() | {substitution.NODES_ALREADY_STEPPED: lambda c, n: UNKNOWN}
 
     def _disarm_facts(self) -> dict[Fact, Callable[..., Truth]]:
         return super()._disarm_facts() | {
-            names.NODES_ALREADY_STEPPED: lambda c: UNKNOWN,
-            names.ALL_IN_MODE_DISARM: lambda c: every(self.dims.node, lambda n: c.mode[n] == "disarm"),
+            substitution.NODES_ALREADY_STEPPED: lambda c: UNKNOWN,
+            substitution.ALL_IN_MODE_DISARM: lambda c: every(self.dims.node, lambda n: c.mode[n] == "disarm"),
         }
 
 
@@ -75,6 +75,6 @@ build_pve_model = partial(build_cluster_model, semantics_types=(PveLrmSemantics,
 
 def with_modelled_actions(table: Table) -> Table:
     """Return the table with NEW_REQUEST_ID for RENEW_REQUEST_ID: they differ only in a field that the model lacks."""
-    renamed = {names.RENEW_REQUEST_ID: NEW_REQUEST_ID}
+    renamed = {substitution.RENEW_REQUEST_ID: NEW_REQUEST_ID}
     rows = (replace(row, do=tuple(renamed.get(action, action) for action in row.do)) for row in table.rows)
     return replace(table, rows=tuple(rows))

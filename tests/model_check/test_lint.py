@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.lab.pve.tables import PVE_TABLES
+from hacore.lab.pve.pve_tables import PVE_TABLES
 from hacore.protocol.catalog import TABLES, declared_names
 from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Row, Scope, State, Table
 from model_check.proof.lint import FindingKind, LintFinding, lint, reachable_states, redundant_facts, shadowed_rows

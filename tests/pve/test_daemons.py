@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from hacore.lab.pve.daemons import SIMULATOR_OPTIONS, RestartableTracker
+from hacore.lab.pve.pve_daemons import SIMULATOR_OPTIONS, RestartableTracker
+from hacore.lab.sim.faults.campaign import find_failure
 from hacore.lab.sim.faults.fault_injection import FaultRun, assign_round_robin
-from hacore.lab.sim.faults.shrink import find_failure
 from hacore.protocol.requests import Document, Snapshot
 
 PAGE = Path(__file__).parents[2] / "docs" / "simulation.md"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hacore.lab.pve.tables import SUBSTITUTIONS_BY_NAME
+from hacore.lab.pve.pve_tables import SUBSTITUTIONS_BY_NAME
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import ALWAYS, Row, State, Table
 from hacore.protocol.tables import service_table

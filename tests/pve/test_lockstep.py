@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from hacore.daemons import assignments
-from hacore.lab.pve.lockstep import simulator as module
-from hacore.lab.pve.lockstep.simulator import LockstepSimulator
-from hacore.lab.sim.scenarios.format import ScenarioError
+from hacore.lab.pve import lockstep_simulator as module
+from hacore.lab.pve.lockstep_simulator import LockstepSimulator
+from hacore.lab.sim.scenario_format import ScenarioError
 from hacore.protocol.requests import Job
 from tests.simulation.simulator.make_scenario import make_scenario
 

@@ -34,4 +34,4 @@ def test_node_loads_no_module_of_the_profile(tmp_path: Path) -> None:
 
 def test_simulation_with_the_profile_loads_it(tmp_path: Path) -> None:
     (tmp_path / "empty.json").write_text('{"nodes": {"n1": {}}, "commands": []}')
-    assert "hacore.lab.pve.tables" in list_loaded_modules(tmp_path, "sim run empty.json --profile pve")
+    assert "hacore.lab.pve.pve_tables" in list_loaded_modules(tmp_path, "sim run empty.json --profile pve")

@@ -7,8 +7,8 @@ from dataclasses import replace
 
 import pytest
 
+from hacore.lab.pve.pve_tables import PVE_TABLES, SUBSTITUTIONS, SUBSTITUTIONS_BY_NAME
 from hacore.lab.pve.substitution import Substitution, apply_substitutions, replace_facts
-from hacore.lab.pve.tables import PVE_TABLES, SUBSTITUTIONS, SUBSTITUTIONS_BY_NAME
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import Row, Table, TableError
 

@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from hacore.lab.sim.checks.safety import SafetyChecker
 from hacore.lab.sim.simulator import Simulator
 from hacore.lab.sim.simulator_core import SimulatorCore
+from hacore.lab.sim.state_checker import SafetyChecker
 from hacore.lab.sim.trace_writer import record_in_memory
-from hacore.lab.trace_check.runner import check_merged
+from hacore.lab.trace_check.checker import check_merged
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.properties import PropertyDeclaration
 from hacore.trace.reader import Traces, merge_traces

@@ -11,8 +11,8 @@ from hacore.documents.schema import dump
 from hacore.drivers.stores.sqlite import SqliteStore
 from hacore.explain.cluster_history import MAX_BYTES, Entry, append
 from hacore.explain.observer import DaemonObserver
+from hacore.lab.sim.node_state import Node, SimProcess
 from hacore.lab.sim.simulator import Simulator
-from hacore.lab.sim.state.processes import Node, Process
 from hacore.lab.sim.trace_writer import write_traces
 from hacore.manager.node_lifecycle import MachineBoot, machine_key
 from hacore.protocol.requests import Request
@@ -23,14 +23,14 @@ class _Recorder:
         self.sim, self.entries = sim, list[Entry]()
         self._observers: dict[tuple[str, str], DaemonObserver] = {}
 
-    def on_daemon_started(self, process: Process) -> None:
+    def on_daemon_started(self, process: SimProcess) -> None:
         node, boot = process.node.name, ""
         if process.kind == "crm":
             boot = f"boot{process.node.boot_number}"
             self.sim.store.transact({}, {machine_key(node): dump(MachineBoot(f"{boot}/1", node, node, [], ""))})
         self._observers[node, process.kind] = DaemonObserver(node, boot)
 
-    def on_answer(self, process: Process, request: Request[Any], answer: Any) -> None:
+    def on_answer(self, process: SimProcess, request: Request[Any], answer: Any) -> None:
         if process.kind != "mux":
             observer = self._observers[process.node.name, process.root.kind]
             self.entries += observer.observe(request, answer, self.sim.now)

@@ -17,8 +17,8 @@ from click.testing import CliRunner
 
 from hacore.cli import main
 from hacore.errors import HacoreError
-from hacore.lab.diagrams import dot, markdown, render
-from hacore.lab.diagrams.stories import STORIES, Story
+from hacore.lab.diagrams import dot, render
+from hacore.lab.diagrams.dot import STORIES, Story
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
 
@@ -136,7 +136,7 @@ def test_files_that_hacore_did_not_generate_are_kept(diagrams_dir: Path) -> None
 
 @EACH_TABLE
 def test_every_row_is_in_a_picture_and_on_the_page(table: Table) -> None:
-    sources, page = "\n".join(dot.dot_sources(table).values()), markdown.table_page(table)
+    sources, page = "\n".join(dot.dot_sources(table).values()), render.table_page(table)
     for row in table.rows:
         assert f"{row.id}: " in sources
         assert f"<b>{table.by_state[row.state].index(row) + 1}  {dot.short_id(table, row)}</b>" in sources
@@ -149,7 +149,7 @@ def test_every_row_is_in_a_picture_and_on_the_page(table: Table) -> None:
 @pytest.mark.parametrize("table", [ROOM, *TABLES.values()], ids=["room", *TABLES])
 def test_change_of_a_row_changes_a_picture(table: Table) -> None:
     table = replace(table, states=(*table.states, State("elsewhere", "Elsewhere.", final=True)))
-    pictures, page = dot.dot_sources(table), markdown.table_page(table)
+    pictures, page = dot.dot_sources(table), render.table_page(table)
     for number, row in list(enumerate(table.rows))[:: len(table.rows) // 5]:
         changes: list[dict[str, object]] = [
             {"id": f"{row.id}_"},
@@ -159,7 +159,7 @@ def test_change_of_a_row_changes_a_picture(table: Table) -> None:
         ]
         for change in changes:
             assert dot.dot_sources(change_row(table, number, **change)) != pictures, (row.id, change)
-        assert markdown.table_page(change_row(table, number, why=f"{row.why}!")) != page
+        assert render.table_page(change_row(table, number, why=f"{row.why}!")) != page
 
 
 def test_rows_in_another_order_are_another_picture() -> None:
@@ -205,12 +205,12 @@ def test_large_table_is_an_overview_and_details(tmp_path: Path) -> None:
 
 
 def test_bar_in_a_guard_does_not_end_its_cell() -> None:
-    (line,) = (line for line in markdown.table_page(ROOM).splitlines() if "`room.shut.air`" in line)
+    (line,) = (line for line in render.table_page(ROOM).splitlines() if "`room.shut.air`" in line)
     assert line == r"|  | 2 | `room.shut.air` | `HOT \| RAIN` | `opening` |  |  |  | air is needed |"
 
 
 def test_assumptions_are_on_the_page() -> None:
-    assert "- `~(HOT & RAIN)`" in markdown.table_page(replace(ROOM, assumptions=(~(HOT & RAIN),)))
+    assert "- `~(HOT & RAIN)`" in render.table_page(replace(ROOM, assumptions=(~(HOT & RAIN),)))
 
 
 def test_text_does_not_depend_on_the_order_of_sets() -> None:
@@ -357,7 +357,7 @@ def test_command_names_what_to_install(tmp_path: Path, monkeypatch: pytest.Monke
     assert result.exit_code == 1
     assert "pip install hacore[diagrams]" in result.output
     monkeypatch.setitem(sys.modules, "graphviz", None)
-    for name in ("dot", "markdown", "render"):
+    for name in ("dot", "render"):
         monkeypatch.delitem(sys.modules, f"hacore.lab.diagrams.{name}")
     result = CliRunner().invoke(diagram_module.diagram, where)
     assert (result.exit_code, result.output) == (

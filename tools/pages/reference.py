@@ -21,7 +21,7 @@ from hacore.config.store_backends import STORE_ENGINES
 from hacore.documents.schema import ALLOWED_VALUES, Settings
 from hacore.drivers.watchdogs.drivers import DRIVERS
 from hacore.lab.diagrams.dot import group_states
-from hacore.lab.diagrams.markdown import markdown_table
+from hacore.lab.diagrams.render import markdown_table
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.timing import DERIVABLE_NAMES, Timing
 from hacore.reports.log import ERROR, EVENTS, INFO, NOTICE, STATE_SEVERITY, WARNING

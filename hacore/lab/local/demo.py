@@ -22,8 +22,8 @@ from hacore.documents.schema import RESOURCES, Resource, dump, lrm_of, status_of
 from hacore.drivers.stores.sqlite import SqliteStore
 from hacore.errors import OperationFailedError, RefusedError
 from hacore.lab.local import overlap_detector
-from hacore.lab.local.timeline import Timeline
-from hacore.lab.trace_check.runner import check
+from hacore.lab.local.timeline import EventFeed
+from hacore.lab.trace_check.checker import check
 from hacore.linux.clock import now_s
 from hacore.linux.process_tree import descendants
 from hacore.linux.self_exec import own_command
@@ -67,7 +67,7 @@ class Demo:
     def __init__(self, directory: Path, timing: dict[str, Any], report: Callable[[dict[str, Any]], None]) -> None:
         self.directory, self.settings, self.report = directory, timing, report
         self.detector_dir = directory / "overlap_detector"
-        self.timeline = Timeline(directory, self.detector_dir, report)
+        self.feed = EventFeed(directory, self.detector_dir, report)
 
     def run(self) -> dict[str, Any]:
         """Inject the faults one after the other, and return the result. Raises HacoreError."""
@@ -208,9 +208,9 @@ class Demo:
     def _wait_for(self, condition: Callable[[], bool]) -> bool:
         until_s = now_s() + WAIT_TIMEOUT_S
         while not (is_true := condition()) and now_s() < until_s:
-            self.timeline.show()
+            self.feed.show()
             time.sleep(0.05)
-        self.timeline.show()
+        self.feed.show()
         return is_true
 
     def _wait_or_fail(self, expected: str, condition: Callable[[], bool]) -> None:
@@ -218,7 +218,7 @@ class Demo:
             raise OperationFailedError(f"timed out after {WAIT_TIMEOUT_S:g} s waiting for {expected}")
 
     def _report_title(self, title: str) -> None:
-        self.timeline.show()
+        self.feed.show()
         self.report({"title": title})
 
     # ---------------------------------------------------------------------------------------------------- set-up
@@ -245,7 +245,7 @@ class Demo:
             try:
                 self._wait_or_fail("the local cluster to start", self._is_up)
                 yield
-                self.timeline.show()
+                self.feed.show()
             finally:  # after any exception, a closed output included
                 cluster.terminate()
                 cluster.wait()

@@ -1,5 +1,7 @@
-"""The timeline of a local cluster: events from its traces, from its emulated hardware, and from the overlap
-detector."""
+"""The timeline of a local cluster, as events and as sentences.
+
+Its sources are the traces, the emulated hardware and the overlap detector.
+"""
 
 from __future__ import annotations
 
@@ -11,10 +13,33 @@ from typing import Any
 from hacore.lab.local.overlap_detector import LOG_NAME
 from hacore.linux.clock import now_s
 
+_SENTENCES = {
+    ("hardware", "watchdog_reset"): "The watchdog resets {node}, which ends everything on it.",
+    ("overlap_detector", "up"): "{sid} runs on {node}.",
+    ("overlap_detector", "overlap"): "{sid} RUNS TWICE: a second copy has started on {node}.",
+    ("crm", "daemon_state", "master"): "{actor} becomes master.",
+    ("crm", "fence_started"): "{node} is silent, so the master marks it for fencing.",
+    ("crm", "fence_done"): "The lock of {node} has expired, and the master has taken it: nothing runs there any more.",
+    ("crm", "service_state", "freeze"): "The master freezes {sid}: it runs on, but is left alone.",
+    ("watchdog", "watchdog_state", "expired"): "The deadline of {actor} has passed, so its watchdog is no longer fed.",
+    ("watchdog", "watchdog_state", "closed"): "The LRM of {actor} closes its watchdog.",
+}
+"""By the kind of actor, the event, and for a change of state the new state."""
+_THAW = "The new LRM of {node} guards {sid} again."
+
+
+def narrate(event: dict[str, Any]) -> str:
+    """Return a sentence for an event of :class:`hacore.lab.local.timeline.EventFeed`; "" if the event is a detail."""
+    node, _, kind = event["actor"].rpartition("/")
+    about = event["about"]
+    key = (kind, event["event"], about["to"]) if "to" in about else (kind, event["event"])
+    return (_THAW if about.get("from") == "freeze" else _SENTENCES.get(key, "")).format_map({"actor": node, **about})
+
+
 ROUTINE_EVENTS = frozenset({"cluster_up", "cluster_stopping", "cluster_down", "service_added", "service_starting"})
 
 
-class Timeline:
+class EventFeed:
     """Calls ``report`` once for each event, in order. Times are in seconds since the timeline was created."""
 
     def __init__(self, directory: Path, detector_dir: Path, report: Callable[[dict[str, Any]], None]) -> None:

@@ -3,5 +3,5 @@
 The variant has two purposes. Scenarios recorded from Proxmox VE HA are reproduced event for event (``hacore sim run
 --profile pve``). And each difference from hacore's own protocol is data here, so that it can be checked by itself
 (``hacore protocol check``, docs/differences-from-proxmox.md). No module of a node imports this package:
-:mod:`hacore.lab.pve.daemons` and :mod:`hacore.lab.pve.manager` add what the rows need to hacore's daemons.
+:mod:`hacore.lab.pve.pve_daemons` adds what the rows need to hacore's daemons.
 """

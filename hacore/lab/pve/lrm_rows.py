@@ -4,8 +4,16 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from hacore.lab.pve.names import ANY_JOB_READY, CHOOSE_ANY_JOB, DISARM_WANTED, RECORDS_ACTIVE, STOP_UNTRIED
-from hacore.lab.pve.substitution import Substitution, with_late_quit, without_store_checks
+from hacore.lab.pve.substitution import (
+    ANY_JOB_READY,
+    CHOOSE_ANY_JOB,
+    DISARM_WANTED,
+    RECORDS_ACTIVE,
+    STOP_UNTRIED,
+    Substitution,
+    with_late_quit,
+    without_store_checks,
+)
 from hacore.protocol.table import ALWAYS, Action, Row, State
 from hacore.protocol.tables import GRANTED, MAINTENANCE_REQUESTED, QUORATE, crm_table, lrm_table, worker_table
 from hacore.protocol.tables.lrm_table import EXIT_REQUESTED

@@ -6,13 +6,31 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain
 from pathlib import Path
 
-from hacore.lab.sim.coverage import seed_runs, simulated_coverage
 from hacore.lab.sim.faults.fault_injection import FaultRun, assign_round_robin
-from hacore.lab.sim.scenarios.reader import read_scenario
-from hacore.lab.sim.scenarios.runner import ScenarioRun
+from hacore.lab.sim.scenario_format import read_scenario
+from hacore.lab.sim.scenario_runner import ScenarioRun
+from hacore.lab.sim.trace_writer import record_in_memory
 from hacore.lab.trace_check.coverage import Coverage, possible_pairs, possible_values
 from hacore.protocol.catalog import TABLES
 from hacore.trace.format import ROUTINE_ROWS
+
+
+def seed_runs(numbers: Iterable[int], minutes: float = 1.0) -> Iterator[FaultRun]:
+    """Yield runs like those of `hacore sim faults`."""
+
+    yield from (FaultRun(number, assign_round_robin(4, 3), minutes * 60) for number in numbers)
+
+
+def simulated_coverage(runs: Iterable[FaultRun | ScenarioRun]) -> Coverage:
+    """Run simulations and return their coverage."""
+
+    seen = Coverage()
+    for run in runs:
+        traces = record_in_memory(run.sim)
+        run.run()
+        seen.add(traces)
+    return seen
+
 
 FAULT_SEEDS = range(16)
 """Seeds of `hacore sim faults`, with one minute of faults each."""

@@ -6,9 +6,7 @@ from collections.abc import Mapping
 from typing import Any, Protocol
 
 from hacore.documents.schema import COMMANDS, MEMBERS, RESOURCES, STATUS, Commands, Resource, dump, parse
-from hacore.lab.sim.state.load_stats import LoadStats
-from hacore.lab.sim.state.services import Services
-from hacore.lab.sim.state.store import MemoryStore
+from hacore.lab.sim.cluster_state import LoadStats, MemoryStore, Services
 from hacore.manager import commands
 from hacore.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key
 from hacore.protocol.requests import JSON

@@ -11,9 +11,9 @@ What is simulated:
 - *The hardware watchdog* resets its node ``hardware_s`` after it was last fed. If the multiplexer is killed, the next
   one continues with the hardware and its clients.
 - *Services* are sets of running ids, one set per node. Only workers start them, except for second copies.
-- *Replicated devices* have a link, and a version of the data on each of two nodes: :mod:`hacore.lab.sim.state.mirror`.
+- *Replicated devices* have a link, and a version of the data on each of two nodes: :mod:`hacore.lab.sim.mirror`.
 
-:class:`hacore.lab.sim.checks.safety.SafetyChecker` checks the safety properties after each event.
+:class:`hacore.lab.sim.state_checker.SafetyChecker` checks the safety properties after each event.
 """
 
 from __future__ import annotations
@@ -30,13 +30,12 @@ from hacore.daemons.watchdog_mux import WatchdogMux
 from hacore.daemons.worker import Worker
 from hacore.documents.schema import COMMANDS, MEMBERS, RESOURCES, SETTINGS, STATUS
 from hacore.evidence.health import find_detection_s
-from hacore.lab.sim.checks.safety import SafetyChecker
-from hacore.lab.sim.handlers.clones import Clones
-from hacore.lab.sim.handlers.health_checks import track_health
-from hacore.lab.sim.handlers.replicas import Replicas
-from hacore.lab.sim.handlers.requests import RequestHandler
+from hacore.lab.sim.clones import Clones
+from hacore.lab.sim.node_state import Node, SimProcess
+from hacore.lab.sim.request_handlers import RequestHandler
+from hacore.lab.sim.simulated_host import Replicas, track_health
 from hacore.lab.sim.simulator_core import SimulatorCore
-from hacore.lab.sim.state.processes import Node, Process
+from hacore.lab.sim.state_checker import SafetyChecker
 from hacore.manager.commands import end_shutdown
 from hacore.protocol.locks import MANAGER_LOCK_KEY
 from hacore.protocol.requests import (
@@ -70,9 +69,9 @@ def _matches_any(keys: tuple[str, ...], wake_on: tuple[str, ...]) -> bool:
 class ProcessObserver(Protocol):
     """Is called with everything that a trace records."""
 
-    def on_daemon_started(self, process: Process) -> None: ...
+    def on_daemon_started(self, process: SimProcess) -> None: ...
 
-    def on_answer(self, process: Process, request: Request[Any], answer: Any) -> None: ...
+    def on_answer(self, process: SimProcess, request: Request[Any], answer: Any) -> None: ...
 
     def on_node_off(self, node: Node, reason: str) -> None: ...
 
@@ -109,7 +108,7 @@ class Simulator(SimulatorCore):
             "lrm": lambda node: lrm(node, self.timing, tables),
         }
         self.make_worker: Callable[[str, Job], Worker] = lambda node, job: worker(node, job, tables)
-        self.before_request: Callable[[Process, Request[Any]], None] = lambda _, __: None
+        self.before_request: Callable[[SimProcess, Request[Any]], None] = lambda _, __: None
         """Called before each request of a process; may pause or kill it."""
         self.observers: list[ProcessObserver] = []
         self.max_off_time_s = 0.0
@@ -150,7 +149,7 @@ class Simulator(SimulatorCore):
             self.start(node, kind)
 
     def start(self, node: Node, kind: str) -> None:
-        process = Process(self.next_number(), kind, node, use_table_stepper(self.daemon_factories[kind](node.name)))
+        process = SimProcess(self.next_number(), kind, node, use_table_stepper(self.daemon_factories[kind](node.name)))
         node.daemons[kind] = process
         for observer in self.observers:
             observer.on_daemon_started(process)
@@ -186,7 +185,7 @@ class Simulator(SimulatorCore):
         self.services.end_all(name)
         node.copies, node.autostart = node.autostart, set()
 
-    def pause(self, process: Process, duration_s: float) -> None:
+    def pause(self, process: SimProcess, duration_s: float) -> None:
         """Send SIGSTOP to a process, and SIGCONT later."""
         if process.paused or not process.alive:
             return
@@ -196,7 +195,7 @@ class Simulator(SimulatorCore):
         process.paused = True
         self.schedule(duration_s, lambda: self.resume(process))
 
-    def resume(self, process: Process) -> None:
+    def resume(self, process: SimProcess) -> None:
         if not process.paused or not process.alive:
             return
         self.log(process, "RESUMED")
@@ -207,7 +206,7 @@ class Simulator(SimulatorCore):
             if next_step:
                 self.schedule(0.0, partial(self.proceed, each, next_step))
 
-    def kill(self, process: Process) -> None:
+    def kill(self, process: SimProcess) -> None:
         """Send SIGKILL to a process. The init system restarts a daemon."""
         if not process.alive:
             return
@@ -223,7 +222,7 @@ class Simulator(SimulatorCore):
         self._remove_process(process)
         self._restart_later(process, MUX_RESTART_DELAY_S if process.kind == "mux" else RESTART_DELAY_S)
 
-    def _restart_later(self, process: Process, delay_s: float) -> None:
+    def _restart_later(self, process: SimProcess, delay_s: float) -> None:
         """Let the init system restart a daemon, unless the node is shutting down or the daemon runs again."""
         node, boot = process.node, process.node.boot_number
 
@@ -243,7 +242,7 @@ class Simulator(SimulatorCore):
         else:
             self.schedule(delay_s, restart)
 
-    def _remove_process(self, process: Process) -> None:
+    def _remove_process(self, process: SimProcess) -> None:
         """Remove a process that has ended, with its workers and connections."""
         process.alive = False
         process.node.daemons.pop(process.kind, None)
@@ -325,22 +324,22 @@ class Simulator(SimulatorCore):
 
     # --------------------------------------------------------------------------------------------------- processes
 
-    def _start_round(self, process: Process) -> None:
+    def _start_round(self, process: SimProcess) -> None:
         if process.alive:
             process.sleep = None
             process.generator = process.machine.run_round()
             self.proceed(process, lambda: self._send(process, None))
 
-    def spawn(self, lrm: Process, job: Job) -> None:
+    def spawn(self, lrm: SimProcess, job: Job) -> None:
         self.checker.on_worker_spawned(lrm, job)
-        process = Process(
+        process = SimProcess(
             self.next_number(), "worker", lrm.node, use_table_stepper(self.make_worker(lrm.node.name, job)), lrm
         )
         process.generator = process.machine.work()
         lrm.node.workers.append(process)
         self.schedule(self.rng.uniform(0, 0.02), lambda: self.proceed(process, lambda: self._send(process, None)))
 
-    def proceed(self, process: Process, step: Callable[[], None]) -> None:
+    def proceed(self, process: SimProcess, step: Callable[[], None]) -> None:
         """Take the next step of a process, immediately or when it is resumed."""
         root = process.root
         if process.alive and root.alive:
@@ -349,10 +348,10 @@ class Simulator(SimulatorCore):
             else:
                 step()
 
-    def answer(self, process: Process, answer: Any) -> None:
+    def answer(self, process: SimProcess, answer: Any) -> None:
         self.proceed(process, partial(self._send, process, answer))
 
-    def _send(self, process: Process, answer: Any) -> None:
+    def _send(self, process: SimProcess, answer: Any) -> None:
         """Send an answer to a process, and handle its requests until one has to wait for its answer."""
         assert process.generator is not None
         send, handle, root = process.generator.send, self.handler.handle, process.root
@@ -376,12 +375,12 @@ class Simulator(SimulatorCore):
             if is_pending:
                 return
 
-    def _handle(self, process: Process, request: Request[Any]) -> None:
+    def _handle(self, process: SimProcess, request: Request[Any]) -> None:
         is_pending, answer = self.handler.handle(process, request)
         if not is_pending:
             self._send(process, answer)
 
-    def finish(self, process: Process, result: Any) -> None:
+    def finish(self, process: SimProcess, result: Any) -> None:
         if process.kind == "worker":
             process.alive = False
             process.node.workers.remove(process)
@@ -410,7 +409,7 @@ class Simulator(SimulatorCore):
         else:
             self._sleep(process, result)
 
-    def _sleep(self, process: Process, sleep: Sleep) -> None:
+    def _sleep(self, process: SimProcess, sleep: Sleep) -> None:
         process.sleep = sleep
         if process.health.monitors:
             process.health.retain(process.machine.duties.monitored_services)
@@ -423,12 +422,12 @@ class Simulator(SimulatorCore):
                 self.wake(process)
                 return
 
-    def wake(self, process: Process) -> None:
+    def wake(self, process: SimProcess) -> None:
         """End a process's sleep after a random delay of up to 0.05 s."""
         if (sleep := process.sleep) is not None:
             self.schedule(self.rng.uniform(0, 0.05), lambda: self._wake_if(process, sleep))
 
-    def _wake_if(self, process: Process, sleep: Sleep) -> None:
+    def _wake_if(self, process: SimProcess, sleep: Sleep) -> None:
         if process.sleep is sleep and process.alive:
             process.sleep = None
             self.proceed(process, lambda: self._start_round(process))
@@ -439,7 +438,7 @@ class Simulator(SimulatorCore):
         """Write a document as an operator."""
         self.commit(None, Transact({}, {key: value}))
 
-    def commit(self, process: Process | None, request: Transact, token: Any = None) -> Committed | Conflict:
+    def commit(self, process: SimProcess | None, request: Transact, token: Any = None) -> Committed | Conflict:
         """Apply a transaction to the store. ``process`` is None for an operator's."""
         before = self.store[MANAGER_LOCK_KEY].value
         answer = self.store.transact(request.checks, request.writes)

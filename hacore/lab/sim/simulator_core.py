@@ -5,22 +5,65 @@ Request handlers, fencing devices and checkers depend on this module, and the si
 
 from __future__ import annotations
 
+import heapq
 import random
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Protocol
 
-from hacore.lab.sim.state.event_queue import EventQueue
-from hacore.lab.sim.state.events import EventLog
-from hacore.lab.sim.state.load_stats import LoadStats
-from hacore.lab.sim.state.mirror import Mirror, Replica
-from hacore.lab.sim.state.processes import BOOT_S, Deferral, Node, Process
-from hacore.lab.sim.state.services import Services
-from hacore.lab.sim.state.store import MemoryStore
+from hacore.lab.sim.cluster_state import LoadStats, MemoryStore, Services
+from hacore.lab.sim.event_log import EventLog
+from hacore.lab.sim.mirror import Mirror, Replica
+from hacore.lab.sim.node_state import BOOT_S, Deferral, Node, SimProcess
 from hacore.protocol.locks import Lock
 from hacore.protocol.requests import JSON, Committed, Conflict, Job, Outcome, Transact
 from hacore.protocol.timing import Timing
+
+
+class EventQueue:
+    """Runs scheduled actions. The time advances from event to event."""
+
+    def __init__(self) -> None:
+        self.now = 0.0
+        self.skipped_s = 0.0
+        """The idle time that was skipped."""
+        self._events: list[tuple[float, int, Callable[[], None]]] = []
+        self._last_number = 0
+
+    @property
+    def unskipped_s(self) -> float:
+        """The time without skipped idle time, which the clocks of the nodes do not count."""
+        return self.now - self.skipped_s
+
+    def next_number(self) -> int:
+        self._last_number += 1
+        return self._last_number
+
+    def schedule(self, delay_s: float, action: Callable[[], None]) -> None:
+        heapq.heappush(self._events, (self.now + delay_s, self.next_number(), action))
+
+    def run(self, duration_s: float, until: Callable[[], bool] | None = None) -> bool:
+        """Run all events of the next ``duration_s``, or until ``until`` holds after one; returns whether it did."""
+        events, end_s = self._events, self.now + duration_s
+        while events and events[0][0] <= end_s:
+            self.now, _, action = heapq.heappop(events)
+            action()
+            if until and until():
+                return True
+        self.now = end_s
+        return False
+
+    def last_event_delay_s(self) -> float:
+        """Return the time until the last scheduled event, in seconds; 0 if there is none."""
+        return max(self._events)[0] - self.now if self._events else 0.0
+
+    def postpone(self, delay_s: float) -> None:
+        """Skip some time, and delay all scheduled events by it."""
+        self._events[:] = [(due_s + delay_s, number, action) for due_s, number, action in self._events]
+        self.now += delay_s
+        self.skipped_s += delay_s
+
 
 MAX_LOG_LINES = 600
 
@@ -40,19 +83,19 @@ class ClusterObserver(Protocol):
 
     def on_deadline_accepted(self, node: Node, deadline_s: float) -> None: ...
 
-    def on_lease_agreed(self, crm: Process, node: Node) -> None: ...
+    def on_lease_agreed(self, crm: SimProcess, node: Node) -> None: ...
 
     def on_watchdog_closed(self, node: Node) -> None: ...
 
     def on_commit(
-        self, process: Process | None, writes: Mapping[str, JSON], lock: JSON, token: Lock | None
+        self, process: SimProcess | None, writes: Mapping[str, JSON], lock: JSON, token: Lock | None
     ) -> None: ...
 
-    def on_worker_spawned(self, lrm: Process, job: Job) -> None: ...
+    def on_worker_spawned(self, lrm: SimProcess, job: Job) -> None: ...
 
-    def on_outcome(self, lrm: Process, outcome: Outcome) -> None: ...
+    def on_outcome(self, lrm: SimProcess, outcome: Outcome) -> None: ...
 
-    def on_workers_ended(self, lrm: Process) -> None: ...
+    def on_workers_ended(self, lrm: SimProcess) -> None: ...
 
     def on_reset(self, node: Node) -> None: ...
 
@@ -74,7 +117,7 @@ class SimulatorCore(EventQueue, ABC):
         self.stats, self.events = LoadStats(), EventLog()
         self.log_lines: deque[tuple[float, object, object]] = deque(maxlen=MAX_LOG_LINES)
         """The latest lines, which are printed when a run fails."""
-        self.defer_write: Callable[[Process, Transact], Deferral | None] = lambda _, __: None
+        self.defer_write: Callable[[SimProcess, Transact], Deferral | None] = lambda _, __: None
         """Returns None, or a function that delays the transaction. The answer to a delayed transaction is lost."""
         self.boot_s = BOOT_S
         """The duration of a boot after a reset or a reboot."""
@@ -128,25 +171,25 @@ class SimulatorCore(EventQueue, ABC):
         """Power on the node after a random time, if the run has an operator."""
 
     @abstractmethod
-    def spawn(self, lrm: Process, job: Job) -> None:
+    def spawn(self, lrm: SimProcess, job: Job) -> None:
         """Start a worker of an LRM."""
 
     @abstractmethod
-    def proceed(self, process: Process, step: Callable[[], None]) -> None:
+    def proceed(self, process: SimProcess, step: Callable[[], None]) -> None:
         """Take a process's next step, at once or when the process is resumed."""
 
     @abstractmethod
-    def answer(self, process: Process, answer: Any) -> None:
+    def answer(self, process: SimProcess, answer: Any) -> None:
         """Answer the request for which a process waits."""
 
     @abstractmethod
-    def finish(self, process: Process, result: Any) -> None:
+    def finish(self, process: SimProcess, result: Any) -> None:
         """Process the result of a worker, or of a daemon's round."""
 
     @abstractmethod
-    def wake(self, process: Process) -> None:
+    def wake(self, process: SimProcess) -> None:
         """End a process's sleep, after a moment."""
 
     @abstractmethod
-    def commit(self, process: Process | None, request: Transact, token: Any = None) -> Committed | Conflict:
+    def commit(self, process: SimProcess | None, request: Transact, token: Any = None) -> Committed | Conflict:
         """Let a transaction happen now. ``process`` None: an operator's."""

@@ -14,8 +14,8 @@ from typing import IO, Any
 
 import msgspec
 
+from hacore.lab.sim.node_state import Node, SimProcess
 from hacore.lab.sim.simulator import Simulator
-from hacore.lab.sim.state.processes import Node, Process
 from hacore.protocol.requests import JSON, Document, Request, Snapshot
 from hacore.trace.format import as_recorded, is_routine, process_start, request_line
 from hacore.trace.reader import HARDWARE_EVENTS_FILE, Line, Traces
@@ -74,10 +74,10 @@ class Tracer:
         self.sim, self._append = sim, append
         sim.observers.append(self)
 
-    def on_daemon_started(self, process: Process) -> None:
+    def on_daemon_started(self, process: SimProcess) -> None:
         self._write(process, process_start(_boot_id(process.node), self.sim.timing))
 
-    def on_answer(self, process: Process, request: Request[Any], answer: Any) -> None:
+    def on_answer(self, process: SimProcess, request: Request[Any], answer: Any) -> None:
         if process.kind == "worker":
             job = process.machine.job
             self._write(process, {"worker": job.sid, "request_id": job.request_id, **request_line(request, answer)})
@@ -88,7 +88,7 @@ class Tracer:
         event, t = "watchdog_reset" if reason == "watchdog" else "node_off", round(self.sim.read_clock(node), 6)
         self._append(HARDWARE_EVENTS_FILE, {"t": t, "event": event, "node": node.name, "boot": _boot_id(node)})
 
-    def _write(self, process: Process, fields: dict[str, Any]) -> None:
+    def _write(self, process: SimProcess, fields: dict[str, Any]) -> None:
         node, daemon = process.node, process.root.machine.name
         line = {"t": round(self.sim.read_clock(node), 6), "node": node.name, "daemon": daemon, **fields}
         self._append(f"nodes/{node.name}/trace/{daemon}.jsonl", line)

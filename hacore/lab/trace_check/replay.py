@@ -2,7 +2,7 @@
 
 A new daemon of the same kind gets each recorded answer, and its next request must match the next line. This finds every
 changed, missing or inserted line that affects what the daemon did afterwards. The multiplexer cannot be replayed,
-because its reads of the clock are not recorded: see :mod:`hacore.lab.trace_check.watchdog_conformance`.
+because its reads of the clock are not recorded: see :mod:`hacore.lab.trace_check.conformance`.
 """
 
 from __future__ import annotations

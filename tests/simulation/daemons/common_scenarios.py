@@ -10,7 +10,7 @@ from itertools import product
 from typing import Any
 
 from hacore.documents.schema import SETTINGS, Resource
-from hacore.lab.sim.handlers.fence_devices import fencing_setting
+from hacore.lab.sim.node_links import fencing_setting
 from hacore.protocol.locks import agent_lock_key
 from tests.simulation.daemons import rare_interleavings
 from tests.simulation.daemons.outage_scenarios import OutageCluster, replace_an_lrm_that_awaits_a_reset

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any
 
 from hacore.documents.schema import MEMBERS
-from hacore.lab.sim.state.processes import Node, Process
+from hacore.lab.sim.node_state import Node, SimProcess
 from hacore.protocol.locks import agent_lock_key, expiry_key
 from hacore.protocol.requests import AskPeers, Request, Transact
 from tests.simulation.daemons.rare_interleavings import CheckedCluster
@@ -140,7 +140,7 @@ def list_a_peer_without_an_answer(**options: Any) -> None:
     cluster = OutageCluster(**options)
     n2 = cluster.sim.nodes["n2"]
 
-    def lose_answer(_: Process, request: Request[Any]) -> None:
+    def lose_answer(_: SimProcess, request: Request[Any]) -> None:
         if isinstance(request, Transact) and "n4" in request.writes.get(agent_lock_key("n2"), {}).get("peers", ()):
             n2.loses_answers = True
 
@@ -161,7 +161,7 @@ def repeat_an_old_agreement(**options: Any) -> None:
     cluster.wait_until(5, lambda: "n1" in lrm.lease_messages)
     agreement = lrm.lease_messages["n1"]
 
-    def repeat(process: Process, request: Request[Any]) -> None:
+    def repeat(process: SimProcess, request: Request[Any]) -> None:
         if process is lrm and isinstance(request, AskPeers):
             lrm.lease_messages["n1"] = agreement
 

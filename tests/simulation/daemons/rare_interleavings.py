@@ -11,10 +11,10 @@ from typing import Any
 from unittest.mock import patch
 
 from hacore.documents.schema import SETTINGS, Resource
-from hacore.lab.sim.checks.invariants import InvariantChecker
-from hacore.lab.sim.handlers.service_host import SimulatedDriver
-from hacore.lab.sim.state.processes import Deferral, Process
-from hacore.lab.sim.state.services import MEMBERS
+from hacore.lab.sim.cluster_state import MEMBERS
+from hacore.lab.sim.node_state import Deferral, SimProcess
+from hacore.lab.sim.simulated_host import SimulatedDriver
+from hacore.lab.sim.state_checker import InvariantChecker
 from hacore.protocol.locks import agent_lock_key
 from hacore.protocol.requests import Transact
 from hacore.protocol.timing import Timing
@@ -28,7 +28,7 @@ class CheckedCluster(SimulatedCluster):
         """Hold back the next such write of a document: it is added to the returned list, and happens when called."""
         held: list[Callable[[], None]] = []
 
-        def defer_write(_: Process, request: Transact) -> Deferral | None:
+        def defer_write(_: SimProcess, request: Transact) -> Deferral | None:
             if key not in request.writes or not condition(request.writes[key]):
                 return None
             self.sim.defer_write = lambda _, __: None
@@ -37,7 +37,7 @@ class CheckedCluster(SimulatedCluster):
         self.sim.defer_write = defer_write
         return held
 
-    def kill_with_an_orphan(self, lrm: Process) -> None:
+    def kill_with_an_orphan(self, lrm: SimProcess) -> None:
         """Kill an LRM that leaves a command which cannot be killed, so that the next LRM does not resume."""
         self.sim.services.hanging.add("ct:removed")
         lrm.node.operations.add(self.sim.next_number())
@@ -179,7 +179,7 @@ def leave_while_a_publish_is_delayed(**options: Any) -> None:
     cluster = CheckedCluster(**options)
     sim, n1 = cluster.sim, cluster.sim.nodes["n1"]
 
-    def disconnect_and_restart(_: Process) -> None:
+    def disconnect_and_restart(_: SimProcess) -> None:
         sim.cut("n1")
         sim.schedule(sim.timing.call_timeout_s + 0.05, lambda: sim.heal("n1"))
         sim.send_signal(n1, "lrm", "restart")

@@ -6,10 +6,10 @@ from collections.abc import Callable
 from typing import Any
 
 from hacore.documents.schema import Resource
-from hacore.lab.sim.checks.safety import SafetyChecker
+from hacore.lab.sim.node_state import SimProcess
 from hacore.lab.sim.operators import Operator
 from hacore.lab.sim.simulator import Simulator
-from hacore.lab.sim.state.processes import Process
+from hacore.lab.sim.state_checker import SafetyChecker
 from hacore.protocol import properties
 from hacore.protocol.properties import PropertyDeclaration
 from hacore.protocol.requests import Request, RowFired
@@ -48,17 +48,17 @@ class SimulatedCluster:
     def assert_never(self, duration_s: float, condition: Callable[[], bool]) -> None:
         assert not self.sim.run(duration_s, condition), self.sim.format_log()
 
-    def on_row(self, actor: str, row: str, action: Callable[[Process], None]) -> None:
+    def on_row(self, actor: str, row: str, action: Callable[[SimProcess], None]) -> None:
         """Call ``action`` once, when the daemon takes this row, before the row's effects."""
 
-        def interfere(process: Process, request: Request[Any]) -> None:
+        def interfere(process: SimProcess, request: Request[Any]) -> None:
             if f"{process.node.name}/{process.kind}" == actor and isinstance(request, RowFired) and request.row == row:
                 self.sim.before_request = lambda _, __: None
                 action(process)
 
         self.sim.before_request = interfere
 
-    def get_daemon(self, name: str, kind: str) -> Process:
+    def get_daemon(self, name: str, kind: str) -> SimProcess:
         return self.sim.nodes[name].daemons[kind]
 
     def boot_numbers(self) -> list[int]:
@@ -98,7 +98,7 @@ def delay_renewal_answer(seed: int, **options: Any) -> None:
     cluster.sim.services.stuck.add(sid)
     cluster.sim.run(5 + seed / 7)
 
-    def pause_and_cut(lrm: Process) -> None:
+    def pause_and_cut(lrm: SimProcess) -> None:
         cluster.sim.pause(lrm, timing.watchdog_s - timing.round_s - 0.3)
         cluster.sim.cut(name)
 

@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from hacore.documents.schema import ADMITTED, RESOURCES, Resource
-from hacore.lab.sim.checks.safety import ViolationError
+from hacore.lab.sim.state_checker import ViolationError
 from hacore.manager import admission
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests

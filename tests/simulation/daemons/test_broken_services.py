@@ -6,9 +6,9 @@ import pytest
 
 from hacore.documents.schema import SETTINGS, lrm_key, member_key
 from hacore.evidence import side_effects
-from hacore.lab.sim.checks.safety import ViolationError
+from hacore.lab.sim.cluster_state import MEMBERS
 from hacore.lab.sim.faults.fault_injection import FaultRun
-from hacore.lab.sim.state.services import MEMBERS
+from hacore.lab.sim.state_checker import ViolationError
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.locks import agent_lock_key
 from hacore.protocol.table import Table

@@ -10,8 +10,8 @@ from hacore.api.status_reader import build_status
 from hacore.documents.schema import SETTINGS
 from hacore.explain.cluster_status import ClusterStatus, LocalPower, WarningCode
 from hacore.lab.sim.faults.fault_injection import FaultRun
+from hacore.lab.sim.node_state import SimProcess
 from hacore.lab.sim.operators import ClusterControls
-from hacore.lab.sim.state.processes import Process
 from hacore.protocol.requests import AbortOperation, Migrate, Probe, RemoveLock, Request, Start, Stop
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
@@ -29,7 +29,7 @@ class GuestCluster(SimulatedCluster):
         self.sim.run(5)
         self.sim.before_request = self._record
 
-    def _record(self, _: Process, request: Request[Any]) -> None:
+    def _record(self, _: SimProcess, request: Request[Any]) -> None:
         self.probes += isinstance(request, Probe)
         if isinstance(request, Start | Stop | Migrate | AbortOperation | RemoveLock):
             self.effects.append(type(request))

@@ -7,9 +7,9 @@ import pytest
 from hacore.documents.schema import STATIC_STATS, Capacity, Resource, StaticStats, dump
 from hacore.explain.pending import explain_pending
 from hacore.explain.timeline import Timeline
-from hacore.lab.sim.scenarios.runner import ScenarioRun
+from hacore.lab.sim.scenario_runner import ScenarioRun
 from hacore.lab.sim.trace_writer import record_in_memory
-from hacore.lab.trace_check.runner import check_merged
+from hacore.lab.trace_check.checker import check_merged
 from hacore.manager.dry_run import find_shortages
 from hacore.protocol.requests import Snapshot
 from hacore.trace.reader import merge_traces

@@ -4,8 +4,8 @@ from collections.abc import Callable
 
 import pytest
 
-from hacore.lab.sim.checks.safety import ViolationError
 from hacore.lab.sim.faults.fault_injection import FaultRun
+from hacore.lab.sim.state_checker import ViolationError
 from hacore.manager.node_lifecycle import find_refused_machines, machine_of
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests

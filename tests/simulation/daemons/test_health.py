@@ -10,11 +10,11 @@ from hacore.documents.schema import RULES, Resource, lrm_key
 from hacore.explain.cluster_status import LocalPower, ServiceStatus
 from hacore.explain.pending import explain_pending
 from hacore.explain.timeline import Timeline
+from hacore.lab.sim.cluster_state import MEMBERS
 from hacore.lab.sim.faults.fault_actions import QUICK_CHECK
 from hacore.lab.sim.faults.fault_injection import FaultRun
-from hacore.lab.sim.state.services import MEMBERS
 from hacore.lab.sim.trace_writer import record_in_memory
-from hacore.lab.trace_check.runner import check_merged
+from hacore.lab.trace_check.checker import check_merged
 from hacore.protocol.requests import Snapshot
 from hacore.protocol.timing import Timing
 from hacore.trace.reader import merge_traces

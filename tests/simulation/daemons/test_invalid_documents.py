@@ -16,9 +16,9 @@ from hacore.daemons.crm import Crm
 from hacore.daemons.lrm import Lrm
 from hacore.documents.schema import DYNAMIC_STATS, MEMBERS, RESOURCES, RULES, SETTINGS, STATIC_STATS, STATUS, UPDATE
 from hacore.documents.validation import find_invalid_parts, type_of
-from hacore.lab.sim.checks.safety import SafetyChecker
+from hacore.lab.sim.node_state import SimProcess
 from hacore.lab.sim.simulator import Simulator
-from hacore.lab.sim.state.processes import Process
+from hacore.lab.sim.state_checker import SafetyChecker
 from hacore.protocol.locks import agent_lock_key
 from hacore.protocol.requests import JSON, Clock, Document, EmitEvent, Request, Snapshot
 from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES, SIDS, SimulatedCluster
@@ -53,7 +53,7 @@ class _Checker(SafetyChecker):
             sid: record for sid, record in (records.items() if isinstance(records, dict) else ()) if _is_record(record)
         }
 
-    def on_commit(self, process: Process | None, writes: Mapping[str, JSON], lock: JSON, token: Any) -> None:
+    def on_commit(self, process: SimProcess | None, writes: Mapping[str, JSON], lock: JSON, token: Any) -> None:
         if process is not None:
             super().on_commit(process, writes, lock, token)
 
@@ -73,7 +73,7 @@ class InvalidDocumentCluster(SimulatedCluster):
         self.sim.run(5)
         self.processes = self._daemons()
 
-    def _daemons(self) -> list[Process]:
+    def _daemons(self) -> list[SimProcess]:
         return [process for node in self.sim.nodes.values() for process in node.daemons.values()]
 
     def damage(self, key: str, path: Path, value: JSON) -> None:
@@ -171,7 +171,7 @@ class _UnexpectedError(Exception):
 class _TolerantSimulator(Simulator):
     """Continues an LRM after an exception, as hacore.runtime.daemon_host does."""
 
-    def _send(self, process: Process, answer: Any) -> None:
+    def _send(self, process: SimProcess, answer: Any) -> None:
         try:
             super()._send(process, answer)
         except _UnexpectedError as problem:
@@ -204,7 +204,7 @@ def test_lrm_that_fails_on_all_documents_keeps_its_lock(monkeypatch: pytest.Monk
 def test_exceptions_at_random_requests_of_an_lrm_are_survived(seed: int) -> None:
     cluster, rng = InvalidDocumentCluster(), Random(seed)
 
-    def fail_sometimes(process: Process, request: Request[Any]) -> None:
+    def fail_sometimes(process: SimProcess, request: Request[Any]) -> None:
         if process.kind == "lrm" and not isinstance(request, Clock | EmitEvent) and rng.random() < 0.02:
             raise _UnexpectedError
 

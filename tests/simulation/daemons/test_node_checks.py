@@ -13,7 +13,7 @@ from hacore.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, Resourc
 from hacore.documents.schema import RULES, Resource, checks_key, dump
 from hacore.explain.cluster_status import ClusterStatus, LocalPower
 from hacore.lab.sim.faults.fault_injection import FaultRun
-from hacore.lab.sim.state.processes import Process
+from hacore.lab.sim.node_state import SimProcess
 from hacore.manager.node_lifecycle import machine_key
 from hacore.protocol.requests import Request, Start, Stop
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
@@ -36,7 +36,7 @@ class CheckedCluster(SimulatedCluster):
         """The starts and stops of the service since then."""
         self.sim.before_request = self._record_action
 
-    def _record_action(self, process: Process, request: Request[Any]) -> None:
+    def _record_action(self, process: SimProcess, request: Request[Any]) -> None:
         if isinstance(request, Start | Stop) and request.sid == APP:
             self.actions.append(f"{type(request).__name__.lower()} {process.node.name}")
 

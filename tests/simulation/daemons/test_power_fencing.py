@@ -9,9 +9,9 @@ import pytest
 
 from hacore.daemons.crm import Crm
 from hacore.documents.schema import SETTINGS
-from hacore.lab.sim.checks.safety import ViolationError
-from hacore.lab.sim.handlers.fence_devices import MAX_STATUS_S, MAX_SWITCH_S, fencing_setting
-from hacore.lab.sim.state.processes import Node, Process
+from hacore.lab.sim.node_links import MAX_STATUS_S, MAX_SWITCH_S, fencing_setting
+from hacore.lab.sim.node_state import Node, SimProcess
+from hacore.lab.sim.state_checker import ViolationError
 from hacore.protocol.requests import PowerOff, Request, RowFired
 from hacore.protocol.tables import crm_table
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
@@ -105,7 +105,7 @@ def test_node_is_powered_off_only_after_its_mark_is_written() -> None:
     cluster, sid, name = start_with_devices("works")
     marked: list[str] = []
 
-    def record_mark(_: Process, request: Request[Any]) -> None:
+    def record_mark(_: SimProcess, request: Request[Any]) -> None:
         if isinstance(request, PowerOff):
             marked.append(cluster.operator.status["nodes"][request.target])
 
@@ -120,7 +120,7 @@ def test_node_powered_on_before_its_lock_is_taken_starts_nothing(pause_s: float)
     cluster, sid, name = start_with_devices("works")
     cluster.sim.cut(name)
 
-    def interfere(process: Process, request: Request[Any]) -> None:
+    def interfere(process: SimProcess, request: Request[Any]) -> None:
         if isinstance(request, RowFired) and request.row == "crm.master.fence_powered_off":
             cluster.sim.before_request = lambda _, __: None
             cluster.sim.heal(name)
@@ -168,7 +168,7 @@ def test_false_power_off_answer_is_detected(monkeypatch: pytest.MonkeyPatch) -> 
 
     def keep_on(_: Node) -> None: ...
 
-    def report_off(process: Process, request: PowerOff, _: str) -> None:
+    def report_off(process: SimProcess, request: PowerOff, _: str) -> None:
         power._report(process, request, "", 0.0)
 
     monkeypatch.setattr(power, "_switch_off", keep_on)

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from hacore.daemons.crm import Crm
+from hacore.lab.sim.faults.campaign import describe_faults, find_failure, shrink
 from hacore.lab.sim.faults.fault_injection import FaultInjector, FaultRun
-from hacore.lab.sim.faults.shrink import describe_faults, find_failure, shrink
 from hacore.lab.sim.simulator import Simulator
 from hacore.protocol.requests import RequestGenerator, Snapshot
 from hacore.protocol.table import Fact

@@ -8,10 +8,10 @@ import pytest
 from hacore.daemons.replica_runs import START_TRIES
 from hacore.documents.node_reports import record_key
 from hacore.documents.schema import Resource
-from hacore.lab.sim.checks.safety import ViolationError
 from hacore.lab.sim.faults.fault_actions import MIRROR_NAME, MIRRORED_SID
 from hacore.lab.sim.faults.fault_injection import FaultRun
-from hacore.lab.sim.state.processes import Process
+from hacore.lab.sim.node_state import SimProcess
+from hacore.lab.sim.state_checker import ViolationError
 from hacore.protocol.properties import NO_OUTDATED_PROMOTION, NO_SPLIT_BRAIN
 from hacore.protocol.requests import Read, Request, RowFired
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
@@ -35,7 +35,7 @@ class Cluster(SimulatedCluster):
         self.wait_for_writes("n1")
         self.wait_for_record("n1", "n3")
 
-    def _count_row(self, _: Process, request: Request[Any]) -> None:
+    def _count_row(self, _: SimProcess, request: Request[Any]) -> None:
         if isinstance(request, RowFired):
             self.rows[request.row] += 1
 
@@ -74,9 +74,9 @@ def test_successor_claims_before_its_promotion() -> None:
 
 
 def test_regular_check_repeats_a_claim_that_was_killed() -> None:
-    cluster, killed = Cluster(), list[Process]()
+    cluster, killed = Cluster(), list[SimProcess]()
 
-    def kill(claim: Process) -> None:
+    def kill(claim: SimProcess) -> None:
         killed.append(claim)
         cluster.sim.kill(claim)
 
@@ -100,7 +100,7 @@ def test_start_tolerates_some_failed_reads(failed_reads: int, failed_starts: int
     cluster, node = Cluster(), "n1"
     failures = iter(range(failed_reads))
 
-    def refuse_reads_of_starts(process: Process, request: Request[Any]) -> None:
+    def refuse_reads_of_starts(process: SimProcess, request: Request[Any]) -> None:
         is_start = process.kind == "replica" and bool(process.node.workers) and isinstance(request, Read)
         process.node.store_refuses = is_start and next(failures, None) is not None
 

@@ -12,7 +12,7 @@ from hacore.api.status_reader import build_status
 from hacore.documents.rules import NodeAffinity, ResourceAffinity, Rule, StartOrder
 from hacore.documents.schema import RULES, Resource, dump
 from hacore.explain.cluster_status import WarningCode
-from hacore.lab.sim.state.processes import Process
+from hacore.lab.sim.node_state import SimProcess
 from hacore.protocol.requests import Migrate, Request, Start, Stop
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
@@ -33,7 +33,7 @@ class ObservedCluster(SimulatedCluster):
         self.attempts: dict[tuple[type, str], list[tuple[float, str]]] = defaultdict(list)
         self.sim.before_request = self._record
 
-    def _record(self, process: Process, request: Request[Any]) -> None:
+    def _record(self, process: SimProcess, request: Request[Any]) -> None:
         if isinstance(request, Start | Stop | Migrate):
             node = request.target if isinstance(request, Migrate) else process.node.name
             self.attempts[type(request), request.sid].append((self.sim.now, node))

@@ -6,12 +6,12 @@ from typing import Any
 import pytest
 
 from hacore.documents.schema import copies_key
-from hacore.lab.sim.checks.safety import ViolationError
 from hacore.lab.sim.faults.fault_injection import FaultRun
-from hacore.lab.sim.state.processes import Process
+from hacore.lab.sim.node_state import SimProcess
+from hacore.lab.sim.state_checker import ViolationError
 from hacore.lab.sim.trace_writer import record_in_memory
+from hacore.lab.trace_check.checker import check_merged
 from hacore.lab.trace_check.conformance import check_steps
-from hacore.lab.trace_check.runner import check_merged
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.requests import FindCopies, Request, RowsDecided
 from hacore.protocol.tables.copy_table import COPY, REPORT_COPY, STOP_COPY
@@ -91,7 +91,7 @@ def pause_before_search(cluster: Cluster, command: str) -> None:
     """Let n3 search with documents that a command has made stale."""
     lrm = cluster.get_daemon("n3", "lrm")
 
-    def pause(process: Process, request: Request[Any]) -> None:
+    def pause(process: SimProcess, request: Request[Any]) -> None:
         if process is lrm and isinstance(request, FindCopies):
             cluster.sim.before_request = lambda *_: None
             cluster.sim.pause(lrm, 3)

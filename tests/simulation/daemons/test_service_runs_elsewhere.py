@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from hacore.documents.schema import Resource
-from hacore.lab.sim.checks.safety import ViolationError
+from hacore.lab.sim.state_checker import ViolationError
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import ALWAYS, And, Guard, Table
 from hacore.protocol.tables.service_table import RUNS_NOWHERE_ELSE, SERVICE

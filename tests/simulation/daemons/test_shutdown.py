@@ -8,8 +8,8 @@ import pytest
 
 from hacore.documents.rules import StartOrder
 from hacore.documents.schema import RULES, SETTINGS, SHUTDOWN_POLICIES, Resource, dump, lrm_key
-from hacore.lab.sim.checks.invariants import InvariantChecker
-from hacore.lab.sim.state.processes import Node, Process
+from hacore.lab.sim.node_state import Node, SimProcess
+from hacore.lab.sim.state_checker import InvariantChecker
 from hacore.protocol.locks import Lock, agent_lock_key
 from hacore.protocol.requests import EmitEvent, Request, Start, Stop
 from hacore.protocol.timing import Timing
@@ -37,10 +37,10 @@ class ShutdownCluster(SimulatedCluster):
         self.events: set[str] = set()
         self.sim.observers.append(self)
 
-    def on_daemon_started(self, process: Process) -> None:
+    def on_daemon_started(self, process: SimProcess) -> None:
         pass
 
-    def on_answer(self, process: Process, request: Request[Any], answer: Any) -> None:
+    def on_answer(self, process: SimProcess, request: Request[Any], answer: Any) -> None:
         if isinstance(request, Start | Stop):
             self.log.append(f"{type(request).__name__.lower()} {request.sid} on {process.node.name}")
         elif isinstance(request, EmitEvent):

@@ -11,11 +11,11 @@ from msgspec.structs import replace
 
 from hacore.daemons.crm import Crm
 from hacore.documents.schema import lrm_key
-from hacore.lab.sim.checks.safety import ViolationError
 from hacore.lab.sim.faults.fault_injection import FaultInjector, FaultRun
+from hacore.lab.sim.node_state import SimProcess
 from hacore.lab.sim.operators import Operator
 from hacore.lab.sim.simulator import Simulator
-from hacore.lab.sim.state.processes import Process
+from hacore.lab.sim.state_checker import ViolationError
 from hacore.protocol.requests import Request, RowFired, Start
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster, delay_renewal_answer, pause_former_master
 from tests.simulation.daemons.weakened_variants import BlindFencingCrm, DeadlineFromKeepaliveLrm, TokenlessCrm
@@ -174,7 +174,7 @@ def test_requested_restart_is_carried_out_once() -> None:
     cluster = SimulatedCluster()
     started = []
 
-    def note_start(process: Process, request: Request[Any]) -> None:
+    def note_start(process: SimProcess, request: Request[Any]) -> None:
         if isinstance(request, Start):
             started.append((process.node.name, request.sid))
 
@@ -225,7 +225,7 @@ def test_failing_service_is_tried_on_all_nodes_with_growing_pauses() -> None:
     starts: list[str] = []
     starts_s: list[float] = []
 
-    def count(process: Process, request: Request[Any]) -> None:
+    def count(process: SimProcess, request: Request[Any]) -> None:
         if isinstance(request, RowFired) and request.row == "worker.begin.start" and process.machine.job.sid == "ct:2":
             starts.append(process.node.name)
             starts_s.append(cluster.sim.now)
@@ -308,7 +308,7 @@ def test_fault_at_each_request_while_the_lrm_arms(fault: str, request_number: in
     sim.start_cluster(dict.fromkeys(SIDS, "n1"))
     requests_left = request_number
 
-    def interfere(process: Process, _: Request[Any]) -> None:
+    def interfere(process: SimProcess, _: Request[Any]) -> None:
         nonlocal requests_left
         if process.kind == "lrm" and process.node.name == "n1":
             requests_left -= 1

@@ -8,9 +8,9 @@ import pytest
 
 from hacore.documents.schema import Resource
 from hacore.lab.sim.faults.fault_injection import FaultRun, assign_round_robin
+from hacore.lab.sim.node_state import Deferral, SimProcess
 from hacore.lab.sim.operators import Operator
 from hacore.lab.sim.simulator import Simulator
-from hacore.lab.sim.state.processes import Deferral, Process
 from hacore.protocol.requests import Transact
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
@@ -36,7 +36,7 @@ def test_late_write_of_the_mode_active_thaws_no_unguarded_service() -> None:
     assert sim.run(30, lambda: "lrm" not in n1.daemons)
     assert sim.run(30, lambda: "lrm" in n1.daemons)
 
-    def defer_write(_: Process, request: Transact) -> Deferral | None:
+    def defer_write(_: SimProcess, request: Transact) -> Deferral | None:
         status = request.writes.get("lrm/n1")
         if status is None or status["mode"] != "active":
             return None
@@ -127,7 +127,7 @@ def test_service_that_was_ignored_for_a_while_runs_once() -> None:
 def test_disarm_completes_if_the_release_of_a_lock_is_lost() -> None:
     sim, operator = start_cluster(1, "ct:1", "ct:2")
 
-    def defer_write(_: Process, request: Transact) -> Deferral | None:
+    def defer_write(_: SimProcess, request: Transact) -> Deferral | None:
         lock = request.writes.get("lock/agent/n1")
         if lock is None or lock["owner"]:
             return None

@@ -8,7 +8,7 @@ import pytest
 
 from hacore.documents.rules import StartOrder
 from hacore.documents.schema import RULES, dump
-from hacore.lab.sim.state.processes import Process
+from hacore.lab.sim.node_state import SimProcess
 from hacore.protocol.requests import Request, Start
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
@@ -26,7 +26,7 @@ class OrderedCluster(SimulatedCluster):
         self.sim.run(5)
         self.sim.before_request = self._record_start
 
-    def _record_start(self, _: Process, request: Request[Any]) -> None:
+    def _record_start(self, _: SimProcess, request: Request[Any]) -> None:
         if isinstance(request, Start) and request.sid == APP:
             self.starts.append(bool(self.operator.find_nodes(DB)))
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.lab.sim.checks.safety import ViolationError
+from hacore.lab.sim.state_checker import ViolationError
 from hacore.protocol.locks import heartbeat_key
 from hacore.protocol.timing import Timing
 from tests.simulation.daemons.outage_scenarios import OutageCluster, fence_through_a_report, isolate_from_the_store

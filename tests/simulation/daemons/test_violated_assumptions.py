@@ -8,8 +8,8 @@ from __future__ import annotations
 import pytest
 
 from hacore.documents.schema import Resource
-from hacore.lab.sim.checks.safety import ViolationError
-from hacore.lab.sim.state.processes import Node
+from hacore.lab.sim.node_state import Node
+from hacore.lab.sim.state_checker import ViolationError
 from hacore.protocol.properties import FENCE_BEFORE_RECOVER, SERVICES_GUARDED
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests

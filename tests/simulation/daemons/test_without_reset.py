@@ -7,8 +7,8 @@ import pytest
 from hacore.documents.schema import Resource
 from hacore.evidence import verdicts
 from hacore.evidence.observations import Leftover, MainProcess, Processes
-from hacore.lab.sim.checks.safety import ViolationError
 from hacore.lab.sim.faults.fault_injection import FaultRun
+from hacore.lab.sim.state_checker import ViolationError
 from hacore.protocol.requests import KillServices
 from hacore.protocol.timing import Timing
 from tests.simulation.daemons.outage_scenarios import OutageCluster

@@ -13,8 +13,8 @@ from hacore.daemons.leases import LeaseExtension
 from hacore.daemons.lrm import Lrm
 from hacore.daemons.watchdog_mux import WatchdogMux
 from hacore.documents.schema import LrmStatus
-from hacore.lab.sim.checks.safety import ConvergenceError, ViolationError
 from hacore.lab.sim.faults.fault_injection import FaultRun
+from hacore.lab.sim.state_checker import ConvergenceError, ViolationError
 from hacore.manager.round_state import NodeObservations
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.locks import Lock, agent_lock_key

@@ -14,10 +14,9 @@ from hacore.daemons.assignments import NodeDuties
 from hacore.daemons.base import Evaluators
 from hacore.daemons.crm import Crm
 from hacore.daemons.lrm import Lrm
-from hacore.lab.pve.daemons import PveLrm
-from hacore.lab.pve.names import STOP_UNTRIED
-from hacore.lab.pve.substitution import RowReplacements, apply_substitutions
-from hacore.lab.pve.tables import SUBSTITUTIONS_BY_NAME
+from hacore.lab.pve.pve_daemons import PveLrm
+from hacore.lab.pve.pve_tables import SUBSTITUTIONS_BY_NAME
+from hacore.lab.pve.substitution import STOP_UNTRIED, RowReplacements, apply_substitutions
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.locks import ChangeTracker, Lock
 from hacore.protocol.requests import Snapshot

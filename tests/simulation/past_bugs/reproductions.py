@@ -11,8 +11,8 @@ from typing import Any
 
 from hacore.daemons.crm import Crm
 from hacore.documents.schema import SETTINGS, Resource
-from hacore.lab.sim.checks.safety import ConvergenceError
-from hacore.lab.sim.state.processes import Process
+from hacore.lab.sim.node_state import SimProcess
+from hacore.lab.sim.state_checker import ConvergenceError
 from hacore.protocol.requests import Request, RowFired
 from hacore.protocol.timing import Timing
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster, delay_renewal_answer, pause_former_master
@@ -102,7 +102,7 @@ def pause_before_lock_request(**options: Any) -> None:
     wait_for("Converges", cluster, 20, lambda: cluster.operator.service_state(sid) == "started")
     cluster.sim.power_off(name, "power")
 
-    def interfere(process: Process, request: Request[Any]) -> None:
+    def interfere(process: SimProcess, request: Request[Any]) -> None:
         if isinstance(request, RowFired) and request.row == "lrm.wait.arm" and process.node.name == name:
             cluster.sim.before_request = lambda _, __: None
             for daemon in (process, cluster.get_daemon(name, "crm")):

@@ -6,8 +6,7 @@ import json
 from pathlib import Path
 from typing import Any
 
-from hacore.lab.sim.scenarios.format import Scenario
-from hacore.lab.sim.scenarios.reader import read_scenario
+from hacore.lab.sim.scenario_format import Scenario, read_scenario
 
 POWER_ON_ALL = "power node1 on", "power node2 on", "power node3 on"
 

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 from hypothesis import strategies as st
 
-from hacore.lab.sim.scenarios.format import NodeAtStart, Scenario, ServiceAtStart
-from hacore.lab.sim.scenarios.runner import ScenarioRun
+from hacore.lab.sim.scenario_format import NodeAtStart, Scenario, ServiceAtStart
+from hacore.lab.sim.scenario_runner import ScenarioRun
 from hacore.lab.sim.trace_writer import record_in_memory
-from hacore.lab.trace_check.runner import check_merged
+from hacore.lab.trace_check.checker import check_merged
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.timing import Timing
 from hacore.trace.reader import merge_traces

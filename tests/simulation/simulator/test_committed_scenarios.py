@@ -3,8 +3,8 @@
 import json
 from pathlib import Path
 
-from hacore.lab.sim.scenarios.reader import read_scenario
-from hacore.lab.sim.scenarios.runner import ScenarioRun
+from hacore.lab.sim.scenario_format import read_scenario
+from hacore.lab.sim.scenario_runner import ScenarioRun
 from tests.simulation.simulator.scenarios import MUST_REGENERATE, PATHS, each_scenario, run_with_hacore
 
 FINAL_STATES = Path(__file__).with_name("final_states.json")

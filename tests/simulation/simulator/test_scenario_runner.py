@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from hacore.daemons import assignments
-from hacore.lab.sim.checks.safety import ConvergenceError, ViolationError
-from hacore.lab.sim.scenarios import runner as scenario_runner
-from hacore.lab.sim.scenarios.reader import read_scenario
-from hacore.lab.sim.scenarios.runner import ScenarioRun
+from hacore.lab.sim import scenario_runner
+from hacore.lab.sim.scenario_format import read_scenario
+from hacore.lab.sim.scenario_runner import ScenarioRun
+from hacore.lab.sim.state_checker import ConvergenceError, ViolationError
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import Table
 from tests.simulation.daemons.weakened_variants import RECOVER_WITHOUT_FENCE

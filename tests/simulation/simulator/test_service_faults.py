@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from hacore.daemons.worker import undetermined_outcome
-from hacore.lab.sim.checks.safety import SafetyChecker
-from hacore.lab.sim.handlers.requests import PROBE_GIVE_UP_S
-from hacore.lab.sim.state.processes import Process
+from hacore.lab.sim.node_state import SimProcess
+from hacore.lab.sim.request_handlers import PROBE_GIVE_UP_S
+from hacore.lab.sim.state_checker import SafetyChecker
 from hacore.protocol.requests import Job, Outcome
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 
@@ -17,7 +17,7 @@ class OutcomeRecorder(SafetyChecker):
 
     outcomes: list[Outcome]
 
-    def on_outcome(self, lrm: Process, outcome: Outcome) -> None:
+    def on_outcome(self, lrm: SimProcess, outcome: Outcome) -> None:
         self.outcomes.append(outcome)
         super().on_outcome(lrm, outcome)
 

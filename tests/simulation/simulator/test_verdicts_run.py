@@ -8,9 +8,9 @@ from importlib import import_module
 from types import CodeType
 
 from hacore.documents.schema import SETTINGS, Resource
+from hacore.lab.sim.cluster_state import MEMBERS
 from hacore.lab.sim.faults.fault_actions import QUICK_CHECK
-from hacore.lab.sim.handlers.fence_devices import fencing_setting
-from hacore.lab.sim.state.services import MEMBERS
+from hacore.lab.sim.node_links import fencing_setting
 from hacore.operations.jobs import JobOperations
 from hacore.operations.searches import CopySearch
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster

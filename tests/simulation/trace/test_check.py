@@ -16,12 +16,12 @@ from hypothesis import strategies as st
 
 from hacore.cli import main
 from hacore.lab.sim.faults.fault_injection import FaultRun, assign_round_robin
-from hacore.lab.sim.scenarios.runner import ScenarioRun
+from hacore.lab.sim.scenario_runner import ScenarioRun
 from hacore.lab.sim.simulator import Simulator
 from hacore.lab.sim.trace_writer import record_in_memory, write_traces
+from hacore.lab.trace_check.checker import check, check_merged
 from hacore.lab.trace_check.conformance import check_steps
-from hacore.lab.trace_check.runner import check, check_merged
-from hacore.lab.trace_check.safety import SafetyChecker
+from hacore.lab.trace_check.trace_safety import TraceSafetyChecker
 from hacore.trace.reader import Traces, merge_traces, read_traces
 from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES
 from tests.simulation.daemons.weakened_variants import VARIANTS, BlindFencingCrm, WeakenedVariant, order_seeds
@@ -195,7 +195,7 @@ def test_weakened_protocol_violates_a_safety_property(variant: WeakenedVariant, 
         traces = record_in_memory(run.sim)
         run.run(converge=False)
         merged = merge_traces(traces)
-        if violated in {problem.name for problem in SafetyChecker(traces, merged).find_violations()}:
+        if violated in {problem.name for problem in TraceSafetyChecker(traces, merged).find_violations()}:
             assert check_merged(traces, merged).problems
             return
     pytest.fail(f"no seed violates {violated}")

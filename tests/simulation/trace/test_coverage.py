@@ -7,8 +7,15 @@ from pathlib import Path
 
 import pytest
 
-from hacore.lab.sim.coverage import seed_runs, simulated_coverage
-from hacore.lab.sim.coverage_page import FAULT_SEEDS, SCENARIO_DIR, SCENARIOS, UNSEEN_REASONS, coverage_page
+from hacore.lab.sim.coverage_page import (
+    FAULT_SEEDS,
+    SCENARIO_DIR,
+    SCENARIOS,
+    UNSEEN_REASONS,
+    coverage_page,
+    seed_runs,
+    simulated_coverage,
+)
 from hacore.lab.trace_check.coverage import Coverage, possible_pairs, possible_values
 from hacore.protocol.catalog import TABLES
 from hacore.trace.reader import read_traces

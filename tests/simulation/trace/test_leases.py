@@ -10,7 +10,7 @@ import pytest
 
 from hacore.lab.sim.simulator import Simulator
 from hacore.lab.sim.trace_writer import write_traces
-from hacore.lab.trace_check.runner import check
+from hacore.lab.trace_check.checker import check
 from hacore.protocol.locks import agent_lock_key, expiry_key
 from tests.simulation.trace.forgeries import TraceFiles, TraceLine, load, write
 

@@ -13,8 +13,8 @@ from hacore.lab.sim.faults.fault_injection import FaultRun, assign_round_robin
 from hacore.lab.sim.operators import Operator
 from hacore.lab.sim.simulator import Simulator
 from hacore.lab.sim.trace_writer import write_traces
+from hacore.lab.trace_check.checker import check
 from hacore.lab.trace_check.refinement import SpecTrace, find_services, to_spec_trace
-from hacore.lab.trace_check.runner import check
 from hacore.trace.reader import Traces, merge_traces, read_traces
 from model_check.tla import tlc
 from model_check.tla.trace_validation import count_matched_events

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.lab.diagrams.stories import STORIES, Story
-from hacore.lab.sim.scenarios.runner import ScenarioRun
+from hacore.lab.diagrams.dot import STORIES, Story
+from hacore.lab.sim.scenario_runner import ScenarioRun
 from hacore.lab.sim.trace_writer import record_in_memory
 from hacore.trace.reader import merge_traces
 from tests.simulation.simulator.make_scenario import make_scenario

@@ -22,9 +22,9 @@ from hacore.documents.schema import RESOURCES, Resource, Status, lrm_of, resourc
 from hacore.drivers.stores import Store
 from hacore.lab.local import overlap_detector
 from hacore.lab.local.demo import SERVICES
-from hacore.lab.local.emulated_host import NODE_VARIABLE
-from hacore.lab.local.timeline import Timeline
-from hacore.lab.trace_check.runner import check
+from hacore.lab.local.emulated_cluster import NODE_VARIABLE
+from hacore.lab.local.timeline import EventFeed
+from hacore.lab.trace_check.checker import check
 from hacore.linux.process_tree import descendants
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.protocol.requests import Committed, Snapshot
@@ -150,7 +150,7 @@ class Machines:
     def format_timeline(self) -> str:
         """Return the latest events as text."""
         moments: list[Event] = []
-        Timeline(self.directory, self.detector_dir, moments.append).show()
+        EventFeed(self.directory, self.detector_dir, moments.append).show()
         lines = [
             f"{row['t']:9.3f} {row['actor']} {row['event']} {row['about']}" for row in moments[-MAX_TIMELINE_EVENTS:]
         ]

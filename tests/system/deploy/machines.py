@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.lab.trace_check.runner import check
+from hacore.lab.trace_check.checker import check
 from tests.support.doc_commands import read_sections
 from tests.support.etcd.cluster import wait_for
 from tests.support.etcd.network import Network, needs_namespaces

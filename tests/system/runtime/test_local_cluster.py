@@ -20,7 +20,7 @@ ROOT = Path(__file__).parents[3]
 CLUSTER_SOURCE = """
 import sys
 from pathlib import Path
-from hacore.lab.local.cluster import LocalCluster
+from hacore.lab.local.emulated_cluster import LocalCluster
 from hacore.api.node_queries import LocalClusterError
 
 directory, init, *nodes = sys.argv[1:]

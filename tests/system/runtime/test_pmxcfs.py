@@ -9,8 +9,8 @@ import pytest
 
 from hacore.config.directory import read_settings, timing_of
 from hacore.config.machine import CONFIG_NAME
-from hacore.lab.local.emulated_host import NODE_VARIABLE
-from hacore.lab.trace_check.runner import check
+from hacore.lab.local.emulated_cluster import NODE_VARIABLE
+from hacore.lab.trace_check.checker import check
 from tests.support.clusters.process_cluster import (
     MAX_WAIT_S,
     ROOT,

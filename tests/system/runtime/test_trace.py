@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.lab.local.timeline import Timeline
-from hacore.lab.trace_check.runner import check
+from hacore.lab.local.timeline import EventFeed
+from hacore.lab.trace_check.checker import check
 from hacore.linux.process_tree import descendants
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.requests import EmitEvent, PowerOff
@@ -256,5 +256,5 @@ def test_only_the_incomplete_line_is_lost(tmp_path: Path) -> None:
     home = tmp_path / "nodes" / "node1" / "trace"
     home.mkdir(parents=True)
     path.rename(home / "crm.jsonl")
-    Timeline(tmp_path, tmp_path, events.append).show()
+    EventFeed(tmp_path, tmp_path, events.append).show()
     assert [event["about"]["number"] for event in events] == [0, 1, 2]

@@ -10,9 +10,9 @@ import pytest
 from click.testing import CliRunner, Result
 
 from hacore.cli import main, sim_commands
+from hacore.lab.sim import scenario_runner
 from hacore.lab.sim.faults import targeted_faults
 from hacore.lab.sim.faults.fault_injection import FaultInjector
-from hacore.lab.sim.scenarios import runner as scenario_runner
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.properties import SINGLE_OWNER
 from tests.simulation.daemons.weakened_variants import RECOVER_WITHOUT_FENCE

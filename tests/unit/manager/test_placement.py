@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from hacore.documents.rules import NodeAffinity, NodeAvoidance, ResourceAffinity, Rule, compile_rules
 from hacore.documents.schema import NodeFailure, ServiceRecord
-from hacore.lab.pve.placement import choose_pve_node
+from hacore.lab.pve.pve_daemons import choose_pve_node
 from hacore.manager.placement.filters import Strategy
 from hacore.manager.placement.selection import choose_node
 from tests.unit.manager.placement_case import NODES, PlacementCase, fill_nodes, record, running_record

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.lab.pve.tables import PVE_TABLES
+from hacore.lab.pve.pve_tables import PVE_TABLES
 from hacore.protocol import table as module
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import ALWAYS, CompiledTable, Fact, Guard, Match, Row, Table

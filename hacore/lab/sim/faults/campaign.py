@@ -1,7 +1,10 @@
-"""Runs many seeds of fault injection with the same options, in several processes."""
+"""Run many seeds of fault injection in several processes, and shrink a failure to a minimal set of faults."""
+
+from __future__ import annotations
 
 import gc
 import time
+import traceback
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ProcessPoolExecutor, as_completed
 from dataclasses import dataclass, field, replace
@@ -12,11 +15,74 @@ from typing import Any
 
 from hacore.errors import ArgumentError, NotFoundError
 from hacore.lab.sim.faults import fault_injection as rates
-from hacore.lab.sim.faults.fault_injection import FaultRun, assign_round_robin
-from hacore.lab.sim.faults.shrink import describe_faults, find_failure, shrink
+from hacore.lab.sim.faults.fault_injection import Fault, FaultRun, assign_round_robin
 from hacore.lab.sim.faults.targeted_faults import MAX_SEEDS_SCANNED, TargetPoint, find_targets, make_targeted_run
+from hacore.lab.sim.state_checker import ConvergenceError, ViolationError
 from hacore.lab.sim.trace_writer import write_traces
 from hacore.protocol.table import Table
+
+MAX_RUNS = 200
+
+
+@dataclass(frozen=True)
+class Failure:
+    """How a run failed."""
+
+    kind: str
+    """``safety``, ``liveness`` or ``crash``."""
+    name: str
+    """The violated property, or the exception's type. Equal names mean the same failure."""
+    text: str
+    faults: tuple[Fault, ...]
+    """The faults injected before the failure."""
+    log: str
+
+
+def find_failure(run: FaultRun) -> Failure | None:
+    """Run a simulation, and return its failure, if any."""
+    try:
+        run.run()
+    except ViolationError as problem:
+        kind, name, text = "safety", problem.name, str(problem)
+    except ConvergenceError as problem:
+        kind, name, text = "liveness", problem.name, str(problem)
+    except Exception as problem:
+        name = type(problem).__name__
+        kind, text = "crash", f"{name}: {problem}\n{traceback.format_exc()}"
+    else:
+        return None
+    return Failure(kind, name, text, tuple(run.injector.faults), run.sim.format_log(600))
+
+
+def shrink(make_run: Callable[[Sequence[str]], FaultRun], original: Failure) -> tuple[Failure, int]:
+    """Return the failure with the fewest faults that has the same name, and the number of runs it took to find it.
+
+    ``make_run`` returns a run with only the named faults.
+
+    Each fault has its own random numbers (:mod:`hacore.lab.sim.faults.fault_injection`), so the remaining faults do not
+    change. Latencies may change; therefore each attempt is a complete run, which must fail in the same way.
+    """
+    part, runs = max(1, len(original.faults) // 2), 0
+    while original.faults and runs < MAX_RUNS:
+        at, smaller = 0, False
+        while at < len(original.faults) and runs < MAX_RUNS:
+            kept = [fault.name for fault in (*original.faults[:at], *original.faults[at + part :])]
+            runs += 1
+            less = find_failure(make_run(kept))
+            if less is not None and less.name == original.name:
+                original, smaller = less, True
+            else:
+                at += part
+        if part == 1 and not smaller:
+            break
+        part = max(1, part // 2)
+    return original, runs
+
+
+def describe_faults(failure: Failure) -> list[str]:
+    """Return one line per fault, with its time."""
+    return [f"{fault.at_s:9.2f} s  {fault.text or '(no effect)'}" for fault in failure.faults]
+
 
 MAX_PROCESSES = 2
 

@@ -8,11 +8,11 @@ from random import Random
 
 from hacore.documents.rules import CheckOfNode, NodeCheck
 from hacore.documents.schema import RULES, SETTINGS, SHUTDOWN_POLICIES, Resource, dump
+from hacore.lab.sim.cluster_state import name_part
+from hacore.lab.sim.mirror import Mirror
+from hacore.lab.sim.node_state import SimProcess
 from hacore.lab.sim.operators import Operator
 from hacore.lab.sim.simulator import Simulator
-from hacore.lab.sim.state.mirror import Mirror
-from hacore.lab.sim.state.processes import Process
-from hacore.lab.sim.state.services import name_part
 
 DAEMON_KINDS = ("crm", "lrm", "mux")
 COIN_FLIP = 0.5
@@ -77,14 +77,14 @@ class FaultActions:
         self.sim.schedule(duration_s, lambda: self.operator.change_service(sid, "unlock"))
         return f"{sid} has local data, and is locked for {duration_s:.2f} s"
 
-    def _pause_process(self, process: Process | None) -> str:
+    def _pause_process(self, process: SimProcess | None) -> str:
         if not process:
             return ""
         duration_s = self._draw_pause_s()
         self.sim.pause(process, duration_s)
         return f"{process} is paused for {duration_s:.2f} s"
 
-    def _kill_process(self, process: Process | None) -> str:
+    def _kill_process(self, process: SimProcess | None) -> str:
         if process:
             self.sim.kill(process)
         return f"{process} is killed" if process else ""
@@ -98,7 +98,7 @@ class FaultActions:
     def _pick_sid(self) -> str:
         return self.rng.choice([*self.operator.resources, "vm:none"])
 
-    def _pick_process(self) -> Process | None:
+    def _pick_process(self) -> SimProcess | None:
         return self.sim.nodes[self._pick_node()].daemons.get(self.rng.choice(DAEMON_KINDS))
 
     def _pause(self) -> str:

@@ -18,12 +18,12 @@ from random import Random
 from typing import Any
 
 from hacore.documents.schema import SETTINGS, SHUTDOWN_POLICIES, STATUS
-from hacore.lab.sim.checks.safety import ConvergenceError, ViolationError
 from hacore.lab.sim.faults.fault_actions import FaultActions
-from hacore.lab.sim.handlers.fence_devices import fencing_setting
+from hacore.lab.sim.node_links import fencing_setting
+from hacore.lab.sim.node_state import SimProcess
 from hacore.lab.sim.simulator import Simulator
 from hacore.lab.sim.skip_idle import advance
-from hacore.lab.sim.state.processes import Process
+from hacore.lab.sim.state_checker import ConvergenceError, ViolationError
 from hacore.protocol.locks import agent_lock_key
 from hacore.protocol.requests import Request, Transact
 from hacore.protocol.timing import Timing
@@ -221,7 +221,7 @@ class FaultInjector(FaultActions):
             self.faults[at] = replace(self.faults[at], text=text)
             self.sim.log("fault", text or "(no effect)")
 
-    def _before_request(self, process: Process, request: Request[Any]) -> None:
+    def _before_request(self, process: SimProcess, request: Request[Any]) -> None:
         root = process.root
         if self.writer_pause_s and root.kind == "crm" and isinstance(request, Transact) and _is_master_write(request):
             self.sim.pause(root, self.writer_pause_s)

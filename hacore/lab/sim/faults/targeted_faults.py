@@ -14,11 +14,11 @@ from itertools import zip_longest
 from random import Random
 from typing import Any, cast
 
-from hacore.lab.sim.checks.invariants import InvariantChecker
 from hacore.lab.sim.faults.fault_actions import COIN_FLIP
 from hacore.lab.sim.faults.fault_injection import MEAN_FAULT_INTERVALS_S, SERVICES, FaultInjector, FaultRun
+from hacore.lab.sim.node_state import Deferral, SimProcess
 from hacore.lab.sim.simulator import Simulator
-from hacore.lab.sim.state.processes import Deferral, Process
+from hacore.lab.sim.state_checker import InvariantChecker
 from hacore.protocol.catalog import TABLES, flatten
 from hacore.protocol.locks import heartbeat_key
 from hacore.protocol.requests import Request, RowFired, Transact
@@ -76,7 +76,7 @@ class TargetFinder(FaultInjector):
         self._conjuncts = flatten(self.row.guard, And)
         self._adjacent_rows = {other.id for other in table.rows if self.row.state in {other.state, other.target}}
 
-    def _before_request(self, process: Process, request: Request[Any]) -> None:
+    def _before_request(self, process: SimProcess, request: Request[Any]) -> None:
         if isinstance(request, RowFired):
             seed, now = self.sim.seed, self.sim.now
             for row, subject in self._find_relevant_rows(process, request):
@@ -84,7 +84,7 @@ class TargetFinder(FaultInjector):
                 self.targets.append(point)
         super()._before_request(process, request)
 
-    def _find_relevant_rows(self, process: Process, request: RowFired) -> Iterator[tuple[str, str]]:
+    def _find_relevant_rows(self, process: SimProcess, request: RowFired) -> Iterator[tuple[str, str]]:
         """Yield the rows taken where the targeted row matters, each with its subject.
 
         A row of one of the master's tables matters where a subject enters or leaves the row's state.
@@ -170,7 +170,7 @@ class TargetedFaultInjector(FaultInjector):
         finally:
             self._hit_probability = 0.0
 
-    def _before_request(self, process: Process, request: Request[Any]) -> None:
+    def _before_request(self, process: SimProcess, request: Request[Any]) -> None:
         if self._write_triggers and isinstance(request, Transact) and not _is_heartbeat(process, request):
             self._count_write()
         if self._target_actions and isinstance(request, RowFired) and self._is_target(process, request):
@@ -180,7 +180,7 @@ class TargetedFaultInjector(FaultInjector):
             self.fault_interval_s = min(MEAN_FAULT_INTERVALS_S)
         super()._before_request(process, request)
 
-    def _is_target(self, process: Process, request: RowFired) -> bool:
+    def _is_target(self, process: SimProcess, request: RowFired) -> bool:
         point, now = self.target, self.sim.now
         return process.actor == point.actor and (now > point.at_s or (now == point.at_s and request.row == point.row))
 
@@ -189,7 +189,7 @@ class TargetedFaultInjector(FaultInjector):
     def _hits_target(self) -> bool:
         return self._hit_probability > 0 and self.rng.random() < self._hit_probability
 
-    def _pick_process(self) -> Process | None:
+    def _pick_process(self) -> SimProcess | None:
         name, kind = self.target.actor.split("/")
         return self.sim.nodes[name].daemons.get(kind) if self._hits_target() else super()._pick_process()
 
@@ -230,7 +230,7 @@ class TargetedFaultInjector(FaultInjector):
             return ""
         times = self.rng.choice(WRITES_TO_WAIT_FOR)
 
-        def defer(writer: Process, request: Transact) -> Deferral | None:
+        def defer(writer: SimProcess, request: Transact) -> Deferral | None:
             if writer is not process or _is_heartbeat(writer, request):
                 return None
             self.sim.defer_write = lambda _, __: None
@@ -266,7 +266,7 @@ class TargetedFaultInjector(FaultInjector):
             node.running.discard(sid)
 
 
-def _is_heartbeat(process: Process, request: Transact) -> bool:
+def _is_heartbeat(process: SimProcess, request: Transact) -> bool:
     return request.writes.keys() == {heartbeat_key(process.node.name)}
 
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from hacore.documents.node_reports import Link, ReplicaReport
-from hacore.lab.sim.state.processes import Node, Process
+from hacore.lab.sim.node_state import Node, SimProcess
 
 
 @dataclass(eq=False)
@@ -26,7 +26,7 @@ class Replica:
     has_failed_disk: bool = False
     connected_boot: int = 0
     """The boot of the node in which the link came up, until the node notices its loss; then 0."""
-    claim: Process | None = None
+    claim: SimProcess | None = None
     """The last claim that the device has requested since the link broke."""
     is_alone: bool = False
     """Whether that claim was granted. This outlasts a reboot."""

@@ -9,18 +9,16 @@ from pathlib import Path
 
 from hacore.explain.timeline import Timeline
 from hacore.explain.why import needless_resets
-from hacore.lab.trace_check.conformance import check_steps
-from hacore.lab.trace_check.leases import check_leases
+from hacore.lab.trace_check.conformance import check_steps, check_watchdog_mux
 from hacore.lab.trace_check.replay import replay
-from hacore.lab.trace_check.safety import SafetyChecker
-from hacore.lab.trace_check.watchdog_conformance import check_watchdog_mux
+from hacore.lab.trace_check.trace_safety import TraceSafetyChecker, check_leases
 from hacore.protocol.properties import WELL_FORMED
 from hacore.trace.format import own_tables_digest
 from hacore.trace.reader import MergedTrace, TraceError, TraceProblem, Traces, merge_traces, read_traces
 
 
 @dataclass(frozen=True, slots=True)
-class Report:
+class CheckResult:
     """The result of a check."""
 
     problems: tuple[TraceProblem, ...]
@@ -33,17 +31,17 @@ class Report:
     """Process runs whose beginning was deleted by rotation. They are checked from their second row on."""
 
 
-def check(paths: Iterable[Path]) -> Report:
+def check(paths: Iterable[Path]) -> CheckResult:
     """Read, merge and check traces. Raises TraceError if there are none, or if they were written with other tables."""
     traces = read_traces(paths)
     require_same_tables(traces)
     return check_merged(traces, merge_traces(traces))
 
 
-def check_merged(traces: Traces, order: MergedTrace) -> Report:
+def check_merged(traces: Traces, order: MergedTrace) -> CheckResult:
     """Check traces that are already read and merged."""
     lines = [line for run in traces.process_runs for line in run.lines]
-    return Report(
+    return CheckResult(
         problems=tuple(_find_problems(traces, order)),
         nodes=len(traces.nodes),
         process_runs=sum(1 for _ in traces.process_runs),
@@ -71,6 +69,6 @@ def _find_problems(traces: Traces, order: MergedTrace) -> Iterator[TraceProblem]
     )
     yield from order.problems
     if not order.problems:  # otherwise the order of the lines is not known
-        yield from SafetyChecker(traces, order).find_violations()
+        yield from TraceSafetyChecker(traces, order).find_violations()
         if traces.hardware:  # only that log shows resets
             yield from needless_resets(Timeline.of(traces, order))

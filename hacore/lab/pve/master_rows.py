@@ -1,13 +1,21 @@
-"""Differences of the master in Proxmox VE HA for services, and in the evidence that a node was fenced."""
+"""Differences of the CRM in Proxmox VE HA: for services, nodes and the master, and in the evidence of fencing."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 
-from hacore.lab.pve import names
-from hacore.lab.pve.substitution import Substitution, without_store_checks
+from hacore.lab.pve import substitution
+from hacore.lab.pve.substitution import (
+    ALL_IN_MODE_DISARM,
+    EMIT_EVENTS,
+    NODES_ALREADY_STEPPED,
+    RESTART_OFFLINE_TIMERS,
+    Substitution,
+    with_late_quit,
+    without_store_checks,
+)
 from hacore.protocol.table import ALWAYS, Action, Guard, Row, State
-from hacore.protocol.tables import crm_table, node_table, service_table, worker_table
+from hacore.protocol.tables import crm_table, disarm_table, node_table, service_table, worker_table
 
 SERVICE = service_table.SERVICE
 _STATES_WITH_ENTRY_PHASE = ("started", "request_stop", "stopped")
@@ -37,14 +45,16 @@ def _drop_command_on_change(row: Row) -> Row:
     """The pending command is part of the record: a change of state drops it."""
     changes = row.state.partition(".")[0] != row.target.partition(".")[0]
     return (
-        replace(row, do=(*row.do, names.DROP_COMMAND)) if changes and service_table.TAKE_COMMAND not in row.do else row
+        replace(row, do=(*row.do, substitution.DROP_COMMAND))
+        if changes and service_table.TAKE_COMMAND not in row.do
+        else row
     )
 
 
 def _limit_relocations(row: Row) -> Row:
     """A service whose start has failed moves on only as often as max_relocate allows."""
     moves_on = row.id.startswith("service.started.start_elsewhere")
-    return replace(row, guard=row.guard & ~names.RELOCATIONS_EXHAUSTED) if moves_on else row
+    return replace(row, guard=row.guard & ~substitution.RELOCATIONS_EXHAUSTED) if moves_on else row
 
 
 def _move_command_rows(state: str) -> dict[str, Row]:
@@ -63,7 +73,7 @@ SERVICE_SUBSTITUTIONS = (
         {
             "service.new.balance": (),
             "service.new.start": _row("new", "start", service_table.WANT_STARTED, "request_start"),
-            "service.new.stop": _row("new", "stop", ALWAYS, "request_stop", names.WITHOUT_EVENT),
+            "service.new.stop": _row("new", "stop", ALWAYS, "request_stop", substitution.WITHOUT_EVENT),
             "service.new.found_elsewhere": (),
             "service.new.wait": (),
             "service.new.node_off": (),
@@ -96,11 +106,11 @@ SERVICE_SUBSTITUTIONS = (
                 _row(
                     state,
                     "deferred",
-                    names.DEFERRED,
+                    substitution.DEFERRED,
                     state,
-                    *((names.KEEP_COMMAND,) if state in _COMMANDABLE_STATES else ()),
+                    *((substitution.KEEP_COMMAND,) if state in _COMMANDABLE_STATES else ()),
                 ),
-                _row(state, "ignored", names.IGNORING, state),
+                _row(state, "ignored", substitution.IGNORING, state),
             )
         ),
     ),
@@ -114,7 +124,8 @@ SERVICE_SUBSTITUTIONS = (
             "service.freeze.acknowledge": (),
         },
         first_rows=tuple(
-            _row(state, "disarm", service_table.DISARMING, "freeze", names.WITHOUT_EVENT) for state in _FREEZABLE_STATES
+            _row(state, "disarm", service_table.DISARMING, "freeze", substitution.WITHOUT_EVENT)
+            for state in _FREEZABLE_STATES
         ),
     ),
     Substitution(
@@ -176,7 +187,7 @@ SERVICE_SUBSTITUTIONS = (
                 for state in ("unknown", "online", "maintenance", "gone")
             },
             "node.fence.done": node_table.NODE.copy_row("node.fence.done", do=()),
-            "service.fence.fenced": SERVICE.copy_row("service.fence.fenced", guard=names.JUST_FENCED),
+            "service.fence.fenced": SERVICE.copy_row("service.fence.fenced", guard=substitution.JUST_FENCED),
         },
     ),
     Substitution(
@@ -215,7 +226,7 @@ SERVICE_SUBSTITUTIONS = (
                 _row(
                     "started",
                     "give_up",
-                    service_table.START_FAILED & names.RELOCATIONS_EXHAUSTED,
+                    service_table.START_FAILED & substitution.RELOCATIONS_EXHAUSTED,
                     "error",
                     service_table.RECORD_FAILURE,
                 ),
@@ -246,7 +257,7 @@ SERVICE_SUBSTITUTIONS = (
             "service.started.record_start": SERVICE.copy_row(
                 "service.started.record_start",
                 guard=service_table.SUCCEEDED & ~service_table.BETTER_NODE_FOUND,
-                do=(service_table.RECORD_RUNNING, names.RENEW_REQUEST_ID),
+                do=(service_table.RECORD_RUNNING, substitution.RENEW_REQUEST_ID),
             ),
             "service.started.found_down": (),
             "worker.begin.found_down": worker_table.WORKER.copy_row(
@@ -279,7 +290,11 @@ SERVICE_SUBSTITUTIONS = (
     Substitution(
         "commands kept in record",
         "A pending command is part of the record: it waits while the node is offline, and a change of state drops it.",
-        {"service.started.node_offline": SERVICE.copy_row("service.started.node_offline", do=(names.KEEP_COMMAND,))},
+        {
+            "service.started.node_offline": SERVICE.copy_row(
+                "service.started.node_offline", do=(substitution.KEEP_COMMAND,)
+            )
+        },
         transforms={"service": _drop_command_on_change},
     ),
     Substitution(
@@ -287,10 +302,10 @@ SERVICE_SUBSTITUTIONS = (
         "The node selected for a start is reported, and in every round the lack of a node for a service.",
         {
             "service.request_start.balance": SERVICE.copy_row(
-                "service.request_start.balance", do=(service_table.SET_TARGET, names.EMIT_CHOSEN_NODE)
+                "service.request_start.balance", do=(service_table.SET_TARGET, substitution.EMIT_CHOSEN_NODE)
             ),
             "service.request_start.start": (
-                _row("request_start", "selected", service_table.REBALANCE, "started", names.EMIT_CHOSEN_NODE),
+                _row("request_start", "selected", service_table.REBALANCE, "started", substitution.EMIT_CHOSEN_NODE),
                 SERVICE.by_id["service.request_start.start"],
             ),
             "service.recovery.disabled": SERVICE.copy_row(
@@ -305,10 +320,67 @@ SERVICE_SUBSTITUTIONS = (
         "Only the online nodes of the highest priority are considered for a service, even if none of them can take it. "
         "A command may move it to any node, even against a strict rule.",
         facts={
-            service_table.BETTER_NODE_FOUND: names.BETTER_PREFERRED_NODE_FOUND,
-            service_table.NODE_FOUND: names.PREFERRED_NODE_FOUND,
-            service_table.MIGRATE_REQUESTED: names.MIGRATE_ANYWHERE_REQUESTED,
-            service_table.RELOCATE_REQUESTED: names.RELOCATE_ANYWHERE_REQUESTED,
+            service_table.BETTER_NODE_FOUND: substitution.BETTER_PREFERRED_NODE_FOUND,
+            service_table.NODE_FOUND: substitution.PREFERRED_NODE_FOUND,
+            service_table.MIGRATE_REQUESTED: substitution.MIGRATE_ANYWHERE_REQUESTED,
+            service_table.RELOCATE_REQUESTED: substitution.RELOCATE_ANYWHERE_REQUESTED,
         },
+    ),
+)
+
+
+CRM, NODE, DISARM = crm_table.CRM, node_table.NODE, disarm_table.DISARM
+
+MANAGER_SUBSTITUTIONS = (
+    Substitution(
+        "no fencing token",
+        "The store accepts the writes of a former master.",
+        without_store_checks(CRM, {"crm.master.write": (crm_table.TOKEN_CURRENT, crm_table.BASIS_CURRENT)}),
+    ),
+    Substitution(
+        "offline timers restarted",
+        "A new master restarts the timers that measure how long nodes have been offline.",
+        {
+            f"crm.{state}.elected": CRM.copy_row(f"crm.{state}.elected", target="master", do=(RESTART_OFFLINE_TIMERS,))
+            for state in ("wait", "standby")
+        },
+    ),
+    Substitution(
+        "late CRM shutdown check",
+        "A CRM checks for a shutdown request only after trying to take the manager lock, and waits for no other node.",
+        with_late_quit(CRM, "wait", "wait.round_done")
+        | with_late_quit(CRM, "standby", "standby.round_done")
+        | {f"crm.{part}.depart": () for part in ("wait", "standby", "master")},
+    ),
+    Substitution(
+        "unwritten changes reported",
+        "A master reports the changes that it has observed, even if it has written nothing.",
+        {
+            "crm.master.fence": CRM.copy_row("crm.master.fence", do=(EMIT_EVENTS, crm_table.CHOOSE_NODE_TO_FENCE)),
+            "crm.master.done": CRM.copy_row("crm.master.done", do=(EMIT_EVENTS,)),
+        },
+    ),
+    Substitution(
+        "one node check per round",
+        "The states of nodes, and of a deferred disarm, are updated only once per round.",
+        {
+            **{
+                f"node.{row}": NODE.copy_row(f"node.{row}", guard=guard & ~NODES_ALREADY_STEPPED)
+                for row, guard in (
+                    ("unknown.online", node_table.ONLINE),
+                    ("unknown.gone", ~node_table.MEMBER),
+                    ("online.maintenance", node_table.ONLINE & node_table.LRM_MAINTENANCE),
+                    ("maintenance.back", node_table.ONLINE & ~node_table.LRM_MAINTENANCE),
+                )
+            },
+            "disarm.deferred.start": DISARM.copy_row(
+                "disarm.deferred.start", guard=~disarm_table.MOVE_OR_RECOVERY_PENDING & ~NODES_ALREADY_STEPPED
+            ),
+        },
+    ),
+    Substitution(
+        "disarmed before locks are free",
+        "The cluster counts as disarmed once all LRMs have published mode disarm, even if they still hold their locks.",
+        {"disarm.disarming.done": DISARM.copy_row("disarm.disarming.done", guard=ALL_IN_MODE_DISARM)},
     ),
 )

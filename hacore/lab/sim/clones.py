@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from hacore.lab.sim.checks.safety import ViolationError
+from hacore.lab.sim.node_state import Node
 from hacore.lab.sim.simulator_core import SimulatorCore
-from hacore.lab.sim.state.processes import Node
+from hacore.lab.sim.state_checker import ViolationError
 from hacore.manager.node_lifecycle import MachineBoot, MachineRefusedError, Registration
 from hacore.protocol.properties import ONE_LOCK_OWNER
 from hacore.protocol.requests import Committed

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from hacore.lab.pve.lrm_rows import LRM_SUBSTITUTIONS, WORKER_SUBSTITUTIONS
-from hacore.lab.pve.manager_rows import MANAGER_SUBSTITUTIONS
-from hacore.lab.pve.service_rows import SERVICE_SUBSTITUTIONS
+from hacore.lab.pve.master_rows import MANAGER_SUBSTITUTIONS, SERVICE_SUBSTITUTIONS
 from hacore.lab.pve.substitution import apply_substitutions
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.timing import Timing

@@ -14,13 +14,17 @@ from hacore.documents.checks import parse_check
 from hacore.documents.service_facts import collect_facts
 from hacore.evidence.observations import Processes
 from hacore.evidence.reset import find_reset_reasons, list_declarations
-from hacore.lab.sim.handlers.drivers import describe_service, name_instance, survives_migration
-from hacore.lab.sim.handlers.fence_devices import FenceDevices
-from hacore.lab.sim.handlers.peer_network import PeerNetwork
-from hacore.lab.sim.handlers.replicas import Replicas
-from hacore.lab.sim.handlers.service_host import CopyDriver, SimulatedHost
+from hacore.lab.sim.node_links import FenceDevices, PeerNetwork
+from hacore.lab.sim.node_state import NO_LEADER, NO_SPACE, STORE_TIMEOUT, Call, MuxConnection, Node, SimProcess
+from hacore.lab.sim.simulated_host import (
+    CopyDriver,
+    Replicas,
+    SimulatedHost,
+    describe_service,
+    name_instance,
+    survives_migration,
+)
 from hacore.lab.sim.simulator_core import SimulatorCore
-from hacore.lab.sim.state.processes import NO_LEADER, NO_SPACE, STORE_TIMEOUT, Call, MuxConnection, Node, Process
 from hacore.operations.driver import ServiceError
 from hacore.operations.jobs import JobOperations
 from hacore.operations.searches import CopySearch, is_present
@@ -112,7 +116,7 @@ class RequestHandler:
         """By the number of an LRM's process."""
         self._get_host = cache(partial(SimulatedHost, sim, replicas))
         peers = PeerNetwork(sim)
-        self._handlers: dict[type[Request[Any]], Callable[[Process, Any], tuple[bool, Any]]] = {
+        self._handlers: dict[type[Request[Any]], Callable[[SimProcess, Any], tuple[bool, Any]]] = {
             RowFired: self._log_row,
             EmitEvent: self._emit_event,
             Clock: lambda process, _: (False, sim.read_clock(process.node)),
@@ -161,31 +165,31 @@ class RequestHandler:
             **replicas.handlers,
         }
 
-    def handle(self, process: Process, request: Request[Any]) -> tuple[bool, Any]:
+    def handle(self, process: SimProcess, request: Request[Any]) -> tuple[bool, Any]:
         """Return whether the answer is delivered later, and the answer if not."""
         return self._handlers[type(request)](process, request)
 
-    def _log_row(self, process: Process, request: RowFired) -> tuple[bool, None]:
+    def _log_row(self, process: SimProcess, request: RowFired) -> tuple[bool, None]:
         if request.row not in ROUTINE_ROWS:
             self.sim.log(process, request.row)
         return False, None
 
-    def _emit_event(self, process: Process, request: EmitEvent) -> tuple[bool, None]:
+    def _emit_event(self, process: SimProcess, request: EmitEvent) -> tuple[bool, None]:
         self.sim.log(process, f"reports {request.event} {dict(request.fields)}")
         self.sim.log_event(process.actor, request.event, request.fields)
         return False, None
 
-    def _spawn(self, process: Process, request: Spawn) -> tuple[bool, None]:
+    def _spawn(self, process: SimProcess, request: Spawn) -> tuple[bool, None]:
         self.sim.log(process, f"spawns {request.job.state} {request.job.sid}, request {request.job.request_id}")
         self._get_copy_search(process).forget(request.job.sid)
         self.sim.spawn(process, request.job)
         return False, None
 
-    def _collect_outcomes(self, process: Process, _: CollectOutcomes) -> tuple[bool, Any]:
+    def _collect_outcomes(self, process: SimProcess, _: CollectOutcomes) -> tuple[bool, Any]:
         ended, process.outcomes = tuple(process.outcomes), []
         return False, ended
 
-    def _run_check(self, lrm: Process, request: RunCheck) -> tuple[bool, None]:
+    def _run_check(self, lrm: SimProcess, request: RunCheck) -> tuple[bool, None]:
         outcome = self.sim.services.check_outcomes.get((lrm.node.name, request.name), "passed")
 
         def finish() -> None:
@@ -198,16 +202,16 @@ class RequestHandler:
         self.sim.schedule(timeout_s if outcome == "hangs" else self.sim.rng.uniform(0.01, 0.2), finish)
         return False, None
 
-    def _collect_check_results(self, lrm: Process, _: CollectCheckResults) -> tuple[bool, Any]:
+    def _collect_check_results(self, lrm: SimProcess, _: CollectCheckResults) -> tuple[bool, Any]:
         ended, lrm.check_results = lrm.check_results, {}
         return False, ended
 
-    def _get_copy_search(self, lrm: Process) -> CopySearch:
+    def _get_copy_search(self, lrm: SimProcess) -> CopySearch:
         if lrm.number not in self._copy_searches:
             self._copy_searches[lrm.number] = CopySearch(SimulatedHost(self.sim, self.replicas, lrm.node, CopyDriver))
         return self._copy_searches[lrm.number]
 
-    def _find_copies(self, lrm: Process, request: FindCopies) -> tuple[bool, Any]:
+    def _find_copies(self, lrm: SimProcess, request: FindCopies) -> tuple[bool, Any]:
         search = self._get_copy_search(lrm)
         searches = (
             Outcome(job.request_id, job.sid, "running" if search.list_copies(job, request.own) else "absent")
@@ -215,7 +219,7 @@ class RequestHandler:
         )
         return False, (*self._copy_outcomes.pop(lrm.number, ()), *searches)
 
-    def _stop_copy(self, lrm: Process, request: StopCopy) -> tuple[bool, None]:
+    def _stop_copy(self, lrm: SimProcess, request: StopCopy) -> tuple[bool, None]:
         job = request.job
 
         def stop() -> None:
@@ -230,7 +234,7 @@ class RequestHandler:
         self.sim.schedule(self._draw_duration_s(job.sid, 0.01, 1.5), lambda: stop() if lrm.alive else None)
         return False, None
 
-    def _find_services(self, lrm: Process, request: FindServices) -> tuple[bool, Any]:
+    def _find_services(self, lrm: SimProcess, request: FindServices) -> tuple[bool, Any]:
         working = [worker.machine.job for worker in lrm.node.workers]
         return False, tuple(
             Outcome(job.request_id, job.sid, self._search(lrm.node, job, working)) for job in request.jobs
@@ -243,12 +247,12 @@ class RequestHandler:
 
     # ------------------------------------------------------------------------------------------------------- calls
 
-    def _start_mux_call(self, process: Process, on_timeout: Callable[[], None]) -> Call:
+    def _start_mux_call(self, process: SimProcess, on_timeout: Callable[[], None]) -> Call:
         call = Call(process, NO_ANSWER, on_timeout)
         self.sim.schedule(self.sim.timing.call_timeout_s, partial(self._resume_caller, call))
         return call
 
-    def _start_store_call(self, process: Process) -> Call:
+    def _start_store_call(self, process: SimProcess) -> Call:
         sim, timeout = self.sim, process.machine.call_timeout
         call = Call(process, STORE_TIMEOUT, partial(self._record_failed_call, process.node))
         if sim.adapts_timeouts:
@@ -256,7 +260,7 @@ class RequestHandler:
         sim.schedule(timeout.choose_s(sim.read_clock(process.node)), partial(self._resume_caller, call))
         return call
 
-    def _record_duration(self, process: Process, began_s: float, is_answered: bool) -> None:
+    def _record_duration(self, process: SimProcess, began_s: float, is_answered: bool) -> None:
         process.machine.call_timeout.record(began_s, self.sim.read_clock(process.node), is_answered=is_answered)
 
     def _deliver_answer(self, call: Call, answer: Any, via: Node | None = None) -> None:
@@ -299,7 +303,7 @@ class RequestHandler:
         self.sim.schedule(self.draw_latency_s(), lambda: self._deliver_answer(call, error))
         return ANSWER_LATER
 
-    def _read(self, process: Process, request: Read) -> tuple[bool, Any]:
+    def _read(self, process: SimProcess, request: Read) -> tuple[bool, Any]:
         node = process.node
         call = self._start_store_call(process)
         if not self.sim.can_reach_store(node):
@@ -315,7 +319,7 @@ class RequestHandler:
         self.sim.schedule(self.draw_latency_s(), read)
         return ANSWER_LATER
 
-    def _transact(self, process: Process, request: Transact) -> tuple[bool, Any]:
+    def _transact(self, process: SimProcess, request: Transact) -> tuple[bool, Any]:
         sim, node, boot = self.sim, process.node, process.node.boot_number
         call = self._start_store_call(process)
         if (node.store_refuses or node.store_is_full) and sim.can_reach_store(node):
@@ -342,7 +346,7 @@ class RequestHandler:
 
     # ------------------------------------------------------------------------------------- the multiplexer's clients
 
-    def _connect(self, process: Process, verb: str, deadline_s: float) -> tuple[bool, Any]:
+    def _connect(self, process: SimProcess, verb: str, deadline_s: float) -> tuple[bool, Any]:
         if process.connection is not None:
             if self._is_connected(process.connection):
                 return False, Refused("already open")
@@ -353,7 +357,7 @@ class RequestHandler:
         process.connection = MuxConnection(self.sim.next_number(), mux, process)
         return self._call_mux(process, verb, deadline_s)
 
-    def _call_mux(self, process: Process, verb: str, deadline_s: float) -> tuple[bool, Any]:
+    def _call_mux(self, process: SimProcess, verb: str, deadline_s: float) -> tuple[bool, Any]:
         client = process.connection
         if client is None or not self._is_connected(client):
             process.connection = None
@@ -376,11 +380,11 @@ class RequestHandler:
         """Whether the connection leads to a multiplexer, or will lead to the next one."""
         return client.mux.alive or client.number in client.mux.node.saved_deadlines
 
-    def _save_deadlines(self, mux: Process, request: SaveDeadlines) -> tuple[bool, None]:
+    def _save_deadlines(self, mux: SimProcess, request: SaveDeadlines) -> tuple[bool, None]:
         mux.node.saved_deadlines = dict(request.deadlines)
         return False, None
 
-    def hand_over_clients(self, mux: Process) -> None:
+    def hand_over_clients(self, mux: SimProcess) -> None:
         """Connect the clients that a killed multiplexer has left to a new one. Requests that were received are lost."""
         node, lrm = mux.node, mux.node.daemons.get("lrm")
         killed = node.opened_by
@@ -401,13 +405,13 @@ class RequestHandler:
             else:
                 mux.messages.append(Message(number, "gone"))
 
-    def _post(self, mux: Process, message: Message) -> None:
+    def _post(self, mux: SimProcess, message: Message) -> None:
         mux.messages.append(message)
         if mux.receive_number:
             number = mux.receive_number
             self.sim.schedule(self.sim.rng.uniform(0, 0.002), lambda: self._deliver_message(mux, number))
 
-    def _receive(self, mux: Process, request: Receive) -> tuple[bool, Any]:
+    def _receive(self, mux: SimProcess, request: Receive) -> tuple[bool, Any]:
         if mux.messages:
             return False, mux.messages.popleft()
         mux.receive_number = number = self.sim.next_number()
@@ -415,12 +419,12 @@ class RequestHandler:
         self.sim.schedule(max(0.0001, delay_s), lambda: self._deliver_message(mux, number))
         return ANSWER_LATER
 
-    def _deliver_message(self, mux: Process, receive_number: int) -> None:
+    def _deliver_message(self, mux: SimProcess, receive_number: int) -> None:
         if mux.receive_number == receive_number:
             mux.receive_number = 0
             self.sim.proceed(mux, lambda: self.sim.answer(mux, mux.messages.popleft() if mux.messages else None))
 
-    def _reply(self, mux: Process, request: Reply) -> tuple[bool, None]:
+    def _reply(self, mux: SimProcess, request: Reply) -> tuple[bool, None]:
         lrm = mux.node.daemons.get("lrm")
         client = lrm.connection if lrm else None
         if lrm and client and client.number == request.client and client.pending_calls:
@@ -434,7 +438,7 @@ class RequestHandler:
         return False, None
 
     def _deliver_reply(
-        self, lrm: Process, client: MuxConnection, call: Call, verb: str, answer: Accepted | Refused
+        self, lrm: SimProcess, client: MuxConnection, call: Call, verb: str, answer: Accepted | Refused
     ) -> None:
         """Deliver the multiplexer's answer. A refused open or resume and an accepted close end the connection."""
         if call.finished or not lrm.alive:
@@ -443,12 +447,12 @@ class RequestHandler:
             self._disconnect(lrm)
         self._deliver_answer(call, answer)
 
-    def _disconnect(self, process: Process) -> None:
+    def _disconnect(self, process: SimProcess) -> None:
         client, process.connection = process.connection, None
         if client and client.mux.alive:
             self._post(client.mux, Message(client.number, "gone"))
 
-    def close_connections(self, process: Process) -> None:
+    def close_connections(self, process: SimProcess) -> None:
         """Close the connections of a process that has ended."""
         if process.kind == "lrm":
             self._disconnect(process)
@@ -461,7 +465,7 @@ class RequestHandler:
 
     # ---------------------------------------------------------------------------------------------------- hardware
 
-    def _open_hardware(self, mux: Process, _: OpenHardware) -> tuple[bool, bool]:
+    def _open_hardware(self, mux: SimProcess, _: OpenHardware) -> tuple[bool, bool]:
         node = mux.node
         if node.armed:
             return False, False
@@ -487,17 +491,17 @@ class RequestHandler:
         self.sim.power_off(node.name, "watchdog")
         self.sim.schedule(self.sim.boot_s, lambda: self.sim.boot(node.name))
 
-    def _feed(self, mux: Process, request: FeedHardware) -> tuple[bool, None]:
+    def _feed(self, mux: SimProcess, request: FeedHardware) -> tuple[bool, None]:
         if mux.node.armed and mux.node.opened_by is mux:
             self._restart_timer(mux.node, request.timeout_s)
         return False, None
 
-    def _shorten_timeout(self, mux: Process, _: ShortenTimeout) -> tuple[bool, None]:
+    def _shorten_timeout(self, mux: SimProcess, _: ShortenTimeout) -> tuple[bool, None]:
         if mux.node.armed and mux.node.opened_by is mux:
             self._restart_timer(mux.node, min(SHORTEST_TIMEOUT_S, self.sim.timing.hardware_s))
         return False, None
 
-    def _close_hardware(self, mux: Process, _: CloseHardware) -> tuple[bool, None]:
+    def _close_hardware(self, mux: SimProcess, _: CloseHardware) -> tuple[bool, None]:
         node = mux.node
         if node.opened_by is mux:
             node.armed, node.opened_by = False, None
@@ -512,7 +516,7 @@ class RequestHandler:
         hangs_s = HANG_DELAY_S if sid in self.sim.services.hanging else 0.0
         return self.sim.rng.uniform(min_s + hangs_s, max_s + hangs_s)
 
-    def _finish_later(self, process: Process, delay_s: float, action: Callable[[], Any]) -> tuple[bool, Any]:
+    def _finish_later(self, process: SimProcess, delay_s: float, action: Callable[[], Any]) -> tuple[bool, Any]:
         """Run an action after a delay, even if the requesting process has ended, unless the operation was killed."""
         operations = process.node.operations
         operations.add(process.number)
@@ -526,7 +530,7 @@ class RequestHandler:
         self.sim.schedule(delay_s, finish)
         return ANSWER_LATER
 
-    def _end_orphans(self, lrm: Process, _: EndOrphans) -> tuple[bool, bool]:
+    def _end_orphans(self, lrm: SimProcess, _: EndOrphans) -> tuple[bool, bool]:
         """While a service hangs, commands cannot be killed."""
         if not self.sim.services.hanging:
             lrm.node.operations.clear()
@@ -534,7 +538,7 @@ class RequestHandler:
             self.sim.disturb(lrm.node)
         return False, not lrm.node.operations
 
-    def _find_reset_reasons(self, lrm: Process, request: FindResetReasons) -> tuple[bool, Any]:
+    def _find_reset_reasons(self, lrm: SimProcess, request: FindResetReasons) -> tuple[bool, Any]:
         node, services = lrm.node, self.sim.services
         survivors = {job.sid: find_survivor(self._get_host(node), job) for job in request.jobs}
         visible = survivors.keys() - services.undetectable
@@ -552,7 +556,7 @@ class RequestHandler:
         if node.pending_writes:
             self.sim.schedule(RETRANSMIT_S, retransmit)
 
-    def _kill_services(self, lrm: Process, request: KillServices) -> tuple[bool, Any]:
+    def _kill_services(self, lrm: SimProcess, request: KillServices) -> tuple[bool, Any]:
         """Services that are stuck survive, and the end of those whose monitor hangs cannot be verified."""
         node, services = lrm.node, self.sim.services
         sids = {job.sid for job in request.jobs}
@@ -580,13 +584,13 @@ class RequestHandler:
 
         return self._finish_later(lrm, self.sim.rng.uniform(0.01, MAX_KILL_S), kill)
 
-    def _get_operations(self, worker: Process) -> JobOperations:
+    def _get_operations(self, worker: SimProcess) -> JobOperations:
         if worker.operations is None:
             lrm = worker.root
             worker.operations = JobOperations(self._get_host(worker.node), lrm.health, lrm.silent, worker.machine.job)
         return worker.operations
 
-    def _probe(self, process: Process, request: Probe) -> tuple[bool, Any]:
+    def _probe(self, process: SimProcess, request: Probe) -> tuple[bool, Any]:
         """Answer at once; if the monitor hangs, answer or end the worker after ``PROBE_GIVE_UP_S``."""
         operations = self._get_operations(process)
         if request.sid not in self.sim.services.unresponsive:
@@ -603,7 +607,7 @@ class RequestHandler:
         self.sim.schedule(PROBE_GIVE_UP_S, lambda: self.sim.proceed(process, finish))
         return ANSWER_LATER
 
-    def _unlock(self, process: Process, request: AbortOperation | RemoveLock) -> tuple[bool, Any]:
+    def _unlock(self, process: SimProcess, request: AbortOperation | RemoveLock) -> tuple[bool, Any]:
         def unlock() -> bool:
             if not is_shutdown_stop(process.machine.job.request_id):
                 self.sim.checker.on_service_action(process.node, request.sid, "unlock")
@@ -611,7 +615,7 @@ class RequestHandler:
 
         return self._finish_later(process, self._draw_duration_s(request.sid, 0.01, 0.4), unlock)
 
-    def _start(self, process: Process, request: Start) -> tuple[bool, Any]:
+    def _start(self, process: SimProcess, request: Start) -> tuple[bool, Any]:
         def start() -> None:
             self.sim.checker.on_service_action(process.node, request.sid, "start")
             if isinstance(request, RestartMembers):
@@ -626,7 +630,7 @@ class RequestHandler:
 
         return self._finish_later(process, self._draw_duration_s(request.sid, 0.01, 0.4), start)
 
-    def _stop(self, process: Process, request: Stop) -> tuple[bool, Any]:
+    def _stop(self, process: SimProcess, request: Stop) -> tuple[bool, Any]:
         def stop() -> bool:
             if not is_shutdown_stop(process.machine.job.request_id):
                 self.sim.checker.on_service_action(process.node, request.sid, "stop")
@@ -640,7 +644,7 @@ class RequestHandler:
             return False, stop()
         return self._finish_later(process, self._draw_duration_s(request.sid, 0.01, 1.5), stop)
 
-    def _move_away(self, worker: Process, request: Migrate) -> bool:
+    def _move_away(self, worker: SimProcess, request: Migrate) -> bool:
         """Only the tables of Proxmox VE HA, to which each service is one guest, move a group as a whole."""
         operations = self._get_operations(worker)
         if not request.sid.startswith("group:"):
@@ -649,7 +653,7 @@ class RequestHandler:
             operations.stop(Stop(request.sid, request.config, None))  # removes its records
         return has_moved
 
-    def _migrate(self, process: Process, request: Migrate) -> tuple[bool, Any]:
+    def _migrate(self, process: SimProcess, request: Migrate) -> tuple[bool, Any]:
         target = self.sim.nodes[request.target]
         boot = target.boot_number
 

@@ -1,14 +1,27 @@
-"""Simulated fencing devices, which work, fail, hang or answer late. They never report a wrong power state."""
+"""Simulated links that bypass the store: messages between peers, and fencing devices.
+
+Fencing devices work, fail, hang or answer late. They never report a wrong power state.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 from hacore.evidence.reset import Device, explain_doubtful_switch, explain_remaining_power
+from hacore.lab.sim.node_state import Node, SimProcess
 from hacore.lab.sim.simulator_core import SimulatorCore
-from hacore.lab.sim.state.processes import Node, Process
-from hacore.protocol.requests import JSON, CollectPowerOutcomes, PowerOff, PowerOutcome
+from hacore.protocol.requests import (
+    JSON,
+    AskPeers,
+    CollectAgreements,
+    CollectLeaseRequests,
+    CollectPowerOutcomes,
+    LeaseMessage,
+    PowerOff,
+    PowerOutcome,
+    SendAgreement,
+)
 
 DEVICE_BEHAVIOURS = ("works", "works", "fails", "hangs", "late")
 """The possible behaviours of a device; each request draws one."""
@@ -30,7 +43,7 @@ class FenceDevices:
         self.sim = sim
         self.behaviours: Sequence[str] = DEVICE_BEHAVIOURS
 
-    def power_off(self, process: Process, request: PowerOff) -> tuple[bool, None]:
+    def power_off(self, process: SimProcess, request: PowerOff) -> tuple[bool, None]:
         rng, node = self.sim.rng, self.sim.nodes[request.target]
         behaviour = rng.choice(self.behaviours)
         self.sim.log(
@@ -47,7 +60,7 @@ class FenceDevices:
             self.sim.schedule(switch_s + rng.uniform(0, MAX_STATUS_S), lambda: self._verify(process, request, doubt))
         return False, None
 
-    def collect_outcomes(self, process: Process, _: CollectPowerOutcomes) -> tuple[bool, Any]:
+    def collect_outcomes(self, process: SimProcess, _: CollectPowerOutcomes) -> tuple[bool, Any]:
         ended, process.power_outcomes = tuple(process.power_outcomes), []
         return False, ended
 
@@ -56,15 +69,56 @@ class FenceDevices:
             self.sim.power_off(node.name, "fencing device")
             self.sim.power_on_later(node.name)
 
-    def _verify(self, process: Process, request: PowerOff, doubt: str) -> None:
+    def _verify(self, process: SimProcess, request: PowerOff, doubt: str) -> None:
         """Read the power state, and report it after a delay."""
         reason = doubt or explain_remaining_power(["on" if self.sim.nodes[request.target].powered else "off"])
         self._report(process, request, reason, self.sim.rng.uniform(0, MAX_STATUS_S))
 
-    def _report(self, process: Process, request: PowerOff, reason: str, delay_s: float) -> None:
+    def _report(self, process: SimProcess, request: PowerOff, reason: str, delay_s: float) -> None:
         def arrive() -> None:
             if process.alive:
                 process.power_outcomes.append(PowerOutcome(request.target, request.revision, not reason, reason))
                 self.sim.wake(process)
 
         self.sim.schedule(max(0.0, delay_s), arrive)
+
+
+MAX_DELAY_S = 10.0
+"""A message on a broken link may still arrive, up to this much later."""
+
+
+class PeerNetwork:
+    """Delivers requests and agreements, late or never if the link between their nodes is broken."""
+
+    def __init__(self, sim: SimulatorCore) -> None:
+        self.sim = sim
+
+    def ask(self, lrm: SimProcess, request: AskPeers) -> tuple[bool, None]:
+        def arrive(peer: Node) -> None:
+            if crm := peer.daemons.get("crm"):
+                crm.lease_messages[lrm.node.name] = lrm, request.number
+                self.sim.wake(crm)
+
+        for name in request.peers:
+            if name in self.sim.nodes:
+                self._send(lrm.node, self.sim.nodes[name], arrive)
+        return False, None
+
+    def agree(self, crm: SimProcess, request: SendAgreement) -> tuple[bool, None]:
+        lrm = crm.requesters[request.peer]
+        self.sim.checker.on_lease_agreed(crm, lrm.node)
+        self._send(crm.node, lrm.node, lambda _: lrm.lease_messages.update({crm.node.name: (crm, request.number)}))
+        return False, None
+
+    def collect(self, process: SimProcess, _: CollectAgreements | CollectLeaseRequests) -> tuple[bool, object]:
+        messages, process.lease_messages = process.lease_messages, {}
+        process.collected_s = self.sim.unskipped_s
+        process.requesters = {node: sender for node, (sender, _) in messages.items()}
+        return False, tuple(LeaseMessage(node, number) for node, (_, number) in messages.items())
+
+    def _send(self, source: Node, target: Node, arrive: Callable[[Node], None]) -> None:
+        sim = self.sim
+        if source.can_reach(target):
+            sim.schedule(sim.rng.expovariate(1 / sim.latency_s), lambda: arrive(target))
+        elif sim.rng.random() < sim.late_write_probability:
+            sim.schedule(sim.rng.uniform(0, MAX_DELAY_S), lambda: arrive(target) if source.can_reach(target) else None)

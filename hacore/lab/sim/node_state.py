@@ -1,17 +1,64 @@
-"""The simulator's data: nodes, processes, connections, calls."""
+"""The state of one simulated node: its processes, connections, calls and container engine."""
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from math import inf
 from typing import Any, TypeAlias
 
+from hacore.evidence import side_effects
 from hacore.evidence.health import HealthTracker
-from hacore.lab.sim.state.containers import ContainerEngine
+from hacore.evidence.side_effects import Record, Scene, SideEffect, StopBeginning, Survey
 from hacore.operations.jobs import JobOperations
 from hacore.protocol.requests import Message, Outcome, PowerOutcome, Request, RequestGenerator, Sleep, Unavailable
+
+_ROOT_GROUP, _SOCKET = "/sys/fs/cgroup", "/run/docker.sock"
+_WORDS = side_effects.split_words("/usr/bin/docker run --rm image")
+
+
+class ContainerEngine:
+    """The containers of the services in ``running``, and the records that a real driver keeps of their starts.
+
+    While the engine is unreachable, the service's own process, the engine's client, has ended. Only the attribution of
+    side effects then shows that the service has not.
+    """
+
+    def __init__(self, running: Collection[str]) -> None:
+        self._running = running
+        self._containers: dict[str, tuple[SideEffect, float]] = {}
+        """By service, each with its start time. Only the order of times matters, so they count the starts."""
+        self._records: dict[str, Record] = {}
+        self._starts = 0
+
+    def has_container(self, sid: str) -> bool:
+        return sid in self._running and sid in self._containers
+
+    def record_start(self, sid: str) -> None:
+        """Create the container of a service that has just been started, and record what has appeared."""
+        record = self._records[sid] = Record("", self._starts, set(), [], hands_over=True, engine=_SOCKET)
+        self._starts += 1
+        group = f"{_ROOT_GROUP}/system.slice/docker-{self._starts}.scope"
+        self._containers[sid] = SideEffect("control group", group), self._starts
+        record.appeared = list(side_effects.find_suspects(self._observe_scene(sid)).items())
+
+    def find_remains(self, sid: str) -> set[SideEffect]:
+        """Return the containers that keep a service on the node, after its client has ended."""
+        return side_effects.find_remains(self._observe_scene(sid), StopBeginning())
+
+    def find_remains_of_kill(self, sid: str) -> set[SideEffect]:
+        """Return the same after a stop that has found no client, and so could not end the container."""
+        stop = side_effects.begin_stop(self._observe_scene(sid), has_processes=False, is_attached=False)
+        self._records[sid], stop = side_effects.discount_stop(self._records[sid], stop)
+        return side_effects.find_remains(self._observe_scene(sid), stop)
+
+    def _observe_scene(self, sid: str) -> Scene:
+        users = [user for user in self._containers if user in self._running]
+        record, survey = self._records[sid], Survey({}, dict(self._containers[user] for user in users))
+        new = side_effects.drop_explained(side_effects.find_newer(record, _WORDS, survey), record.managed, _ROOT_GROUP)
+        return Scene(record, _WORDS, new, {user: self._records[user] for user in users if user != sid})
+
 
 BOOT_S = 2.0
 """The duration of a boot, unless a run sets another one. It is short, to save simulated time."""
@@ -23,14 +70,14 @@ Deferral: TypeAlias = Callable[[Callable[[], None]], None]
 
 
 @dataclass(eq=False)
-class Process:
+class SimProcess:
     """A daemon, a worker, or a run of the replica table. The threads of an LRM are paused and killed with it."""
 
     number: int
     kind: str
     node: Node
     machine: Any
-    parent: Process | None = None
+    parent: SimProcess | None = None
     generator: RequestGenerator[Any] | None = None
     request: Request[Any] | None = None
     """The request whose answer the process awaits."""
@@ -48,9 +95,9 @@ class Process:
     """Outcomes of a CRM's power-offs that it has not yet collected."""
     check_results: dict[str, tuple[str, str]] = field(default_factory=dict)
     """Results of an LRM's node checks that it has not yet collected."""
-    lease_messages: dict[str, tuple[Process, int]] = field(default_factory=dict)
+    lease_messages: dict[str, tuple[SimProcess, int]] = field(default_factory=dict)
     """By node: sender and number of its last request or agreement, if the daemon has not yet collected it."""
-    requesters: dict[str, Process] = field(default_factory=dict)
+    requesters: dict[str, SimProcess] = field(default_factory=dict)
     """By node: the LRM whose request a CRM has collected last."""
     collected_s: float = 0.0
     """When the CRM collected these requests, without skipped time."""
@@ -80,8 +127,8 @@ class MuxConnection:
     """An LRM's connection to a multiplexer, which behaves like :mod:`hacore.drivers.watchdogs.client`."""
 
     number: int
-    mux: Process
-    owner: Process
+    mux: SimProcess
+    owner: SimProcess
     pending_calls: deque[tuple[Call, Message]] = field(default_factory=deque)
     """Calls without an answer."""
 
@@ -90,7 +137,7 @@ class MuxConnection:
 class Call:
     """A call to the store or the multiplexer. ``answer`` is the error for a time-out until the real answer arrives."""
 
-    process: Process
+    process: SimProcess
     answer: Any
     on_timeout: Callable[[], None] = lambda: None
     arrived: bool = False
@@ -131,7 +178,7 @@ class Node:
     clock_offset_s: float = 0.0
     armed: bool = False
     """The hardware watchdog is running."""
-    opened_by: Process | None = None
+    opened_by: SimProcess | None = None
     saved_deadlines: dict[int, float] = field(default_factory=dict)
     """What a killed multiplexer leaves to the next one."""
     fed_s: float = 0.0
@@ -143,9 +190,9 @@ class Node:
     """Services of which the next boot starts a copy."""
     instances: dict[str, str] = field(default_factory=dict)
     """By service: the instance with which it was last started here."""
-    daemons: dict[str, Process] = field(default_factory=dict)
-    workers: list[Process] = field(default_factory=list)
-    replica_runs: list[Process] = field(default_factory=list)
+    daemons: dict[str, SimProcess] = field(default_factory=dict)
+    workers: list[SimProcess] = field(default_factory=list)
+    replica_runs: list[SimProcess] = field(default_factory=list)
     shutdown_kind: str = ""
     disturbed_s: float = -inf
     """The end of the last fault that justifies a reset, in simulated time."""

@@ -1,4 +1,4 @@
-"""Simulated services: which node runs what, and services that fail on purpose.
+"""The state that all simulated nodes share: the store, the load, and which node runs which services.
 
 The digits in the id of a service of type ``fa`` determine how it fails. After the first digit, which has no meaning:
 
@@ -15,14 +15,41 @@ single owner has no member on a second node.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Collection
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from hacore.documents.schema import RESOURCES, member_key
-from hacore.lab.sim.state.store import MemoryStore
+from hacore.documents.schema import RESOURCES, Capacity, DynamicStats, StaticStats, Usage, member_key
 from hacore.operations.driver import Config
-from hacore.protocol.requests import Busy
+from hacore.protocol.requests import ABSENT, JSON, Busy, Committed, Conflict, Document, Snapshot
+
+
+class MemoryStore:
+    """Keeps documents in memory. Readers share their values, which are never changed in place."""
+
+    def __init__(self) -> None:
+        self.documents: dict[str, Document] = {}
+        self.revision = 0
+
+    def __getitem__(self, key: str) -> Document:
+        return self.documents.get(key, ABSENT)
+
+    def read(self, prefixes: tuple[str, ...]) -> Snapshot:
+        return Snapshot({k: d for k, d in self.documents.items() if k.startswith(prefixes)}, self.revision)
+
+    def transact(self, checks: Mapping[str, int], writes: Mapping[str, JSON]) -> Committed | Conflict:
+        for key, revision in checks.items():
+            if self[key].revision != revision:
+                return Conflict(key)
+        self.revision += 1
+        self.documents.update({key: Document(value, self.revision) for key, value in writes.items()})
+        return Committed(self.revision)
+
+    def expire_lock(self, key: str, revision: int) -> None:
+        """Free a lock, unless it was written since this revision, as the cluster file system of Proxmox VE does."""
+        if self[key].revision == revision:
+            self.documents[key] = Document({**self[key].value, "owner": ""}, revision)
+
 
 MEMBERS = ("ocf:address", "ocf:disk", "unit:server")
 """The members of each group, in start order."""
@@ -186,3 +213,41 @@ def _node_number(node: str) -> int:
     """Return the number in a node's name, or -1."""
     digits = node.lstrip("abcdefghijklmnopqrstuvwxyz-")
     return int(digits) if digits.isdecimal() else -1
+
+
+MIB, GIB = 1 << 20, 1 << 30
+DEFAULT_CAPACITY, DEFAULT_USAGE = Capacity(4, 4 * GIB), Usage(2, 2 * GIB)
+"""Size and load of a service for which the scenario gives none."""
+
+
+@dataclass
+class LoadStats:
+    """Sizes and loads per service. A node's measured load is the sum over its running services."""
+
+    nodes: dict[str, Capacity] = field(default_factory=dict)
+    capacities: dict[str, Capacity] = field(default_factory=dict)
+    usages: dict[str, Usage] = field(default_factory=dict)
+
+    def set_stats(self, sid: str, command: str, values: Mapping[str, str]) -> None:
+        """``set-static-stats maxcpu N maxmem MIB`` or ``set-dynamic-stats cpu N mem MIB``."""
+        if command == "set-static-stats":
+            old = self.capacities.get(sid, DEFAULT_CAPACITY)
+            memory = int(values["maxmem"]) * MIB if "maxmem" in values else old.maxmem
+            self.capacities[sid] = Capacity(float(values.get("maxcpu", old.maxcpu)), memory)
+        else:
+            used = self.usages.get(sid, DEFAULT_USAGE)
+            memory = int(values["mem"]) * MIB if "mem" in values else used.mem
+            self.usages[sid] = Usage(float(values.get("cpu", used.cpu)), memory)
+
+    def static_stats(self, sids: Iterable[str]) -> StaticStats:
+        return StaticStats(self.nodes, {sid: self.capacities.get(sid, DEFAULT_CAPACITY) for sid in sids})
+
+    def dynamic_stats(self, sids: Iterable[str], running: Mapping[str, Iterable[str]]) -> DynamicStats:
+        measured = {
+            node: [self.usages.get(sid, DEFAULT_USAGE) for sid in sorted(here)] for node, here in running.items()
+        }
+        nodes = {
+            node: Usage(sum(usage.cpu for usage in uses), sum(usage.mem for usage in uses))
+            for node, uses in measured.items()
+        }
+        return DynamicStats(nodes, {sid: self.usages.get(sid, DEFAULT_USAGE) for sid in sids})

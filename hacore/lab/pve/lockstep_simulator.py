@@ -1,7 +1,9 @@
-"""The hardware of the lockstep simulator: power, network, cluster file system, watchdogs and processes.
+"""The lockstep simulator: daemons run their rounds one after the other, and a round takes no time.
 
-The cluster file system is a store in which a lock expires :data:`LOCK_TTL_S` after it was last written. It shows the
-current membership: each node that is online has a new heartbeat, and no other node has one.
+It has the timing of Proxmox VE HA's own test simulator, so that events can be compared. In each loop, every node's CRM
+runs one round, then its LRM, and then the watchdogs are checked. There is one hardware clock, and one clock per daemon,
+in whole seconds. A round starts at the time of the hardware clock, and advances the daemon's clock by one second.
+Commands run between loops.
 """
 
 from __future__ import annotations
@@ -11,21 +13,42 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
+from hacore.daemons.assignments import NodeDuties
 from hacore.daemons.base import Daemon, use_table_stepper
 from hacore.daemons.worker import Worker
-from hacore.documents.schema import DYNAMIC_STATS, RESOURCES, STATIC_STATS, STATUS, dump, status_of
+from hacore.documents.schema import (
+    DYNAMIC_STATS,
+    RELEASE_MODES,
+    RESOURCES,
+    SETTINGS,
+    STATIC_STATS,
+    STATUS,
+    LrmStatus,
+    Settings,
+    Status,
+    dump,
+    lrm_key,
+    parse,
+    status_of,
+)
 from hacore.documents.service_facts import collect_facts
-from hacore.lab.pve.daemons import PveCrm, PveLrm
-from hacore.lab.pve.lockstep.violations import ViolationLog
-from hacore.lab.pve.names import PVE_STATE_NAMES
-from hacore.lab.pve.tables import PVE_TABLES, pve_timing
-from hacore.lab.sim.handlers.drivers import describe_service, survives_migration
-from hacore.lab.sim.scenarios.documents import initial_documents, initial_stats
-from hacore.lab.sim.scenarios.format import Scenario
-from hacore.lab.sim.state.events import EventLog
-from hacore.lab.sim.state.services import Services
-from hacore.lab.sim.state.store import MemoryStore
+from hacore.lab.pve.pve_daemons import PveCrm, PveLrm
+from hacore.lab.pve.pve_tables import PVE_TABLES, pve_timing
+from hacore.lab.pve.substitution import PVE_STATE_NAMES
+from hacore.lab.sim.cluster_state import MemoryStore, Services
+from hacore.lab.sim.event_log import EventLog
+from hacore.lab.sim.operators import Operator
+from hacore.lab.sim.scenario_format import (
+    COMMAND_INTERVAL_LOOPS,
+    Scenario,
+    ScenarioError,
+    initial_documents,
+    initial_stats,
+)
+from hacore.lab.sim.simulated_host import describe_service, survives_migration
+from hacore.protocol import properties
 from hacore.protocol.locks import MANAGER_LOCK_KEY, heartbeat_key
+from hacore.protocol.properties import UNTOUCHED_STATES, PropertyDeclaration
 from hacore.protocol.requests import (
     JSON,
     Accepted,
@@ -60,6 +83,47 @@ from hacore.protocol.requests import (
     Unavailable,
     WallClock,
 )
+
+
+class ViolationLog:
+    """The first violation of each property, by the property's name.
+
+    They are checked after each step and reported at the end. Proxmox VE HA is known to violate some
+    (docs/differences-from-proxmox.md), so a violation does not end the run.
+    """
+
+    def __init__(self, services: Services, store: MemoryStore, read_clock: Callable[[], int]) -> None:
+        self.services, self.store, self.read_clock = services, store, read_clock
+        self.violations: dict[str, str] = {}
+
+    def check_single_owner(self) -> None:
+        """Called after each step."""
+        everywhere = [sid for running in self.services.running.values() for sid in running]
+        if len(set(everywhere)) < len(everywhere):
+            sid = min(sid for sid in everywhere if everywhere.count(sid) > 1)
+            self._add(properties.SINGLE_OWNER, f"{sid} runs on {' and '.join(self._find_nodes(sid))}")
+
+    def on_service_action(self, job: Job, action: str) -> None:
+        """A worker starts, stops or moves a service."""
+        state = self._record_state(job.sid)
+        if state in UNTOUCHED_STATES and not job.request_id.startswith("shutdown "):
+            self._add(UNTOUCHED_STATES[state], f"{job.sid}: {action}, while its state is {state}")
+
+    def on_recovery(self, sid: str, node: str) -> None:
+        """The master recovers a service from a node that it considers fenced."""
+        if sid in self.services.running.get(node, ()):
+            self._add(properties.FENCE_BEFORE_RECOVER, f"{sid} is recovered, but still runs on {node}")
+
+    def _record_state(self, sid: str) -> str:
+        record = (self.store[STATUS].value or {}).get("services", {}).get(sid)
+        return record["state"] if record else ""
+
+    def _find_nodes(self, sid: str) -> list[str]:
+        return [node for node, running in self.services.running.items() if sid in running]
+
+    def _add(self, broken: PropertyDeclaration, text: str) -> None:
+        self.violations.setdefault(broken.name, f"{text} (at {self.read_clock()} s)")
+
 
 DAEMON_CLASSES: dict[str, type[Daemon]] = {"crm": PveCrm, "lrm": PveLrm}
 """The daemons, in the order in which they run on a node."""
@@ -104,7 +168,11 @@ class HostState:
 
 
 class Hardware:
-    """Answers all requests immediately."""
+    """Answers all requests immediately.
+
+    The cluster file system is a store in which a lock expires :data:`LOCK_TTL_S` after it was last written. It shows
+    the current membership: each node that is online has a new heartbeat, and no other node has one.
+    """
 
     def __init__(self, scenario: Scenario) -> None:
         self.now_s, self.timing, self.events = 0, pve_timing(scenario.loop_s), EventLog()
@@ -326,3 +394,129 @@ class Hardware:
             self.log_daemon_event(slot, "service_stopping", {"sid": request.sid})
             self.log_daemon_event(slot, "service_stopped", {"sid": request.sid})
         return moved
+
+
+END_DELAY_S = 500
+"""The time from the last command to the end of a run."""
+MAX_DURATION_S = 10_000
+
+
+class LockstepSimulator:
+    """One run of a scenario."""
+
+    def __init__(self, scenario: Scenario) -> None:
+        if any(rule.get("type") == "node-check" for rule in scenario.rules):
+            raise ScenarioError("Proxmox VE HA has no node checks; use the profile hacore")
+        self.scenario, self.loop_s = scenario, scenario.loop_s
+        self.rounds_to_skip = dict.fromkeys(DAEMON_CLASSES, 0)
+        """How many rounds all daemons of a kind still have to skip."""
+        self.hardware = Hardware(scenario)
+
+    def run(self) -> EventLog:
+        """Run the scenario, and return its events. Raises ScenarioError if it takes longer than ``MAX_DURATION_S``."""
+        hardware, operator, lists = self.hardware, Operator(self.hardware), iter(self.scenario.commands)
+        last_s, loops, resume_s = 0, 0, 0
+        while True:
+            self._run_loop()
+            if hardware.now_s < resume_s:
+                continue
+            loops += 1
+            if loops % COMMAND_INTERVAL_LOOPS != 1:
+                continue
+            commands = next(lists, None)
+            if commands is None:
+                if hardware.now_s - last_s > END_DELAY_S:
+                    return hardware.events
+                continue
+            for command in commands:
+                last_s = hardware.now_s
+                resume_s = max(resume_s, hardware.now_s + operator.run_command(command, self))
+            if hardware.now_s > MAX_DURATION_S:
+                raise ScenarioError(f"the scenario takes longer than {MAX_DURATION_S} s")
+
+    def _run_loop(self) -> None:
+        hardware, begin_s = self.hardware, self.hardware.now_s
+        for node, slots in hardware.slots.items():
+            for slot in slots.values():
+                if slot.daemon and not self.rounds_to_skip[slot.kind]:
+                    self._run_round(slot)
+                if slot.daemon and (self.rounds_to_skip[slot.kind] or not hardware.can_reach_documents(node)):
+                    slot.daemon.last_busy_s += self.loop_s  # a skipped round does not count as an idle round
+            self._check_watchdogs()
+        self.rounds_to_skip = {kind: max(0, rounds - 1) for kind, rounds in self.rounds_to_skip.items()}
+        hardware.now_s = max(hardware.now_s, begin_s + self.loop_s)
+        for slot in (slot for slots in hardware.slots.values() for slot in slots.values()):
+            slot.clock_s = hardware.now_s
+
+    def _run_round(self, slot: DaemonSlot) -> None:
+        assert slot.daemon is not None
+        hardware = self.hardware
+        slot.clock_s = hardware.now_s
+        if slot.new and hardware.can_reach_documents(slot.node):
+            slot.new = False
+            self._clear_results(slot)
+        sleep = hardware.answer_requests(slot, slot.daemon.run_round())
+        hardware.violation_log.check_single_owner()
+        slot.clock_s += 1
+        hardware.now_s = max(hardware.now_s, slot.clock_s)
+        if sleep is None:
+            hardware.handle_exit(slot)
+
+    def _clear_results(self, slot: DaemonSlot) -> None:
+        """Delete the outcomes published by an earlier LRM: an LRM of Proxmox VE HA keeps them in memory only."""
+        store, key = self.hardware.store, lrm_key(slot.node)
+        if slot.kind == "lrm" and store[key].value:
+            self.hardware.write(key, {**store[key].value, "results": {}})
+
+    def _check_watchdogs(self) -> None:
+        for node in self.hardware.slots:
+            if self.hardware.has_watchdog_expired(node):
+                self.hardware.set_power(node, on=False)
+                self.hardware.log_event("hardware", "watchdog_reset", {"node": node})
+
+    # ------------------------------------------------------------------------------- the commands of a scenario
+
+    def set_power(self, node: str, *, on: bool) -> None:
+        self.hardware.set_power(node, on=on)
+
+    def set_network(self, node: str, *, on: bool) -> None:
+        self.hardware.hosts[node].connected = on
+
+    def set_file_system(self, node: str, aspect: str, *, works: bool) -> None:
+        setattr(self.hardware.hosts[node], {"rw": "readable", "update": "current"}[aspect], works)
+
+    def skip_rounds(self, kind: str, rounds: int) -> None:
+        self.rounds_to_skip[kind] = rounds
+
+    def shut_down(self, node: str, how: str) -> None:
+        self.hardware.hosts[node].shutdown_kind = how
+        self._send_signal(self.hardware.slots[node]["lrm"], how)
+
+    def restart_lrm(self, node: str) -> None:
+        self._send_signal(self.hardware.slots[node]["lrm"], "restart")
+
+    def stop_crm(self, node: str) -> None:
+        self.hardware.slots[node]["crm"].signals.add("shutdown")
+
+    def start_crm(self, node: str) -> None:
+        crm = self.hardware.slots[node]["crm"]
+        if crm.daemon is None:
+            self.hardware.start(crm)
+
+    def _send_signal(self, lrm: DaemonSlot, signal: str) -> None:
+        """Send a signal to an LRM, and publish its new mode, as an LRM of Proxmox VE HA does in its signal handler."""
+        if lrm.daemon is None or lrm.signals:
+            return
+        lrm.signals.add(signal)
+        if not self.hardware.can_reach_documents(lrm.node):
+            return
+        store = self.hardware.store
+        settings = parse(store[SETTINGS], Settings, SETTINGS, Settings())
+        own = parse(store[lrm_key(lrm.node)], LrmStatus, lrm_key(lrm.node), LrmStatus())
+        duties = NodeDuties(lrm.node, Status(), {}, own, settings)
+        if own.mode == "maintenance" or (signal != "restart" and settings.shutdown_policy == "migrate"):
+            mode = "maintenance"
+        else:
+            mode = "restart" if signal == "restart" or duties.policy_freezes({signal}) else "shutdown"
+        new_status = LrmStatus(mode, own.generation + (mode in RELEASE_MODES), own.results)
+        self.hardware.write(lrm_key(lrm.node), dump(new_status))

@@ -1,1 +1,0 @@
-"""Checks of safety properties and invariants, after every simulated event that could break one."""

@@ -1,1 +1,0 @@
-"""The simulated devices and networks that answer the requests of daemons."""

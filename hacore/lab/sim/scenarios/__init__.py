@@ -1,1 +1,0 @@
-"""Scenario files: their format, how they are read, and how they are run."""

@@ -1,1 +1,0 @@
-"""The parts of a simulated cluster's state: time, store, nodes, processes, services and events."""
