@@ -26,7 +26,7 @@ from hacore.config.directory import OPERATOR_TIMEOUT_S, read_members, read_setti
 from hacore.config.machine import ConfigError, load_config, open_store, state_path
 from hacore.documents.schema import STATUS, UPDATE, Update, dump
 from hacore.documents.validation import leave_out_invalid
-from hacore.drivers.services.cancellation import wait_until
+from hacore.drivers.services.execution import wait_until
 from hacore.drivers.stores import Store
 from hacore.errors import NotFoundError, RefusedError, StoreError, UpdateIncompleteError
 from hacore.explain.operator_changes import commit_change

@@ -12,7 +12,7 @@ from contextlib import closing
 from urllib.parse import urlsplit
 
 from hacore.documents.checks import Check, CheckResult
-from hacore.drivers.services import helper_process
+from hacore.drivers.services.execution import helper_process
 from hacore.linux import procfs
 from hacore.linux.clock import now_s
 from hacore.linux.tasks import BackgroundTask

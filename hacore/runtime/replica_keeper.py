@@ -13,7 +13,7 @@ from hacore.daemons import replica_runs
 from hacore.daemons.assignments import NodeDuties
 from hacore.documents.node_reports import ReplicaReport, reports_key
 from hacore.drivers.services import NotInstalledError, StartRefusedError
-from hacore.drivers.services.cancellation import pause
+from hacore.drivers.services.execution import pause
 from hacore.drivers.services.local_host import open_service
 from hacore.drivers.services.registry import list_replicas
 from hacore.drivers.stores import Store

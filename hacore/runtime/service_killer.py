@@ -18,8 +18,8 @@ from hacore.daemons.assignments import NodeDuties
 from hacore.documents.node_reports import ContainmentReport, ServiceFinding, containment_key
 from hacore.documents.schema import dump
 from hacore.drivers.services import Config, ServiceError
-from hacore.drivers.services.cancellation import OperationThread
-from hacore.drivers.services.helper_process import Orphans, find_commands
+from hacore.drivers.services.execution import OperationThread
+from hacore.drivers.services.execution.helper_process import Orphans, find_commands
 from hacore.drivers.services.local_host import LocalHost
 from hacore.drivers.stores import Store
 from hacore.evidence.observations import Observations, PendingStart, Processes, Unknown

@@ -13,8 +13,8 @@ from contextlib import suppress
 from functools import partial
 
 from hacore.daemons.assignments import MAX_WORKERS
-from hacore.drivers.services import ServiceError, create_driver, helper_process
-from hacore.drivers.services.cancellation import OperationThread, raise_if_cancelled
+from hacore.drivers.services import ServiceError, create_driver
+from hacore.drivers.services.execution import OperationThread, helper_process, raise_if_cancelled
 from hacore.evidence.verdicts import UNKNOWN, judge
 from hacore.linux.tasks import drain
 from hacore.operations.driver import Member

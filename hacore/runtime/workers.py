@@ -15,7 +15,7 @@ from hacore.daemons.assignments import MAX_WORKERS, NodeDuties
 from hacore.daemons.job_queue import is_check
 from hacore.daemons.worker import Worker, undetermined_outcome
 from hacore.drivers.services import ServiceError, describe_service
-from hacore.drivers.services.cancellation import OperationThread, raise_if_cancelled
+from hacore.drivers.services.execution import OperationThread, raise_if_cancelled
 from hacore.drivers.services.local_host import LocalHost
 from hacore.evidence.health import HealthTracker, find_detection_s
 from hacore.linux.tasks import drain

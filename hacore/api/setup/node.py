@@ -15,7 +15,7 @@ from hacore.config.directory import POLL_INTERVAL_S
 from hacore.config.machine import load_config
 from hacore.config.store_backends import EtcdBackend
 from hacore.documents.schema import status_of
-from hacore.drivers.services.cancellation import wait_until
+from hacore.drivers.services.execution import wait_until
 from hacore.drivers.stores.etcd_admin import EtcdAdmin
 from hacore.drivers.stores.tls_files import TlsFiles
 from hacore.errors import OperationFailedError, RefusedError, StoreError

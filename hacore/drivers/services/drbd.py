@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import TypeAlias
 
 from hacore.documents.node_reports import Link, ReplicaReport
-from hacore.drivers.services.cancellation import pause
-from hacore.drivers.services.helper_process import run
+from hacore.drivers.services.execution import pause
+from hacore.drivers.services.execution.helper_process import run
 from hacore.drivers.services.settings import validate_durations, validate_keys
 from hacore.evidence.observations import Observations, PendingStart, Report
 from hacore.linux.clock import now_s

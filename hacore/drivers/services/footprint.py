@@ -15,7 +15,7 @@ from pathlib import Path
 import msgspec
 
 from hacore.drivers.services import held_resources, systemctl
-from hacore.drivers.services.cancellation import pause
+from hacore.drivers.services.execution import pause
 from hacore.drivers.services.service_processes import service_file
 from hacore.evidence import side_effects as evidence
 from hacore.evidence.observations import Leftover

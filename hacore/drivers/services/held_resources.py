@@ -18,7 +18,7 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Protocol
 
-from hacore.drivers.services.helper_process import run
+from hacore.drivers.services.execution.helper_process import run
 from hacore.linux import process_search, procfs
 from hacore.linux.procfs import Mount
 from hacore.operations.driver import ServiceError

@@ -25,9 +25,9 @@ from typing import NamedTuple
 from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
-from hacore.drivers.services.cancellation import wait_until
+from hacore.drivers.services.execution import wait_until
+from hacore.drivers.services.execution.helper_process import run
 from hacore.drivers.services.footprint import Footprint
-from hacore.drivers.services.helper_process import run
 from hacore.drivers.services.service_processes import service_file
 from hacore.drivers.services.settings import validate_durations, validate_keys
 from hacore.drivers.services.starters import LIBVIRT_DIR, QEMU_PID_DIR

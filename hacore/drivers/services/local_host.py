@@ -10,7 +10,7 @@ from urllib.parse import unquote
 import msgspec
 
 from hacore.drivers.services import registry
-from hacore.drivers.services.cancellation import pause
+from hacore.drivers.services.execution import pause
 from hacore.drivers.services.pending_writes import observe_storage
 from hacore.drivers.services.service_processes import service_file
 from hacore.evidence.observations import Observations, PendingWrites

@@ -35,8 +35,8 @@ from typing import ClassVar
 from xml.etree import ElementTree
 
 from hacore.drivers.services import footprint, held_resources, starters
+from hacore.drivers.services.execution.helper_process import HelperTimeoutError, ProcessResult, run
 from hacore.drivers.services.footprint import Footprint
-from hacore.drivers.services.helper_process import HelperTimeoutError, ProcessResult, run
 from hacore.drivers.services.service_processes import ServiceProcesses
 from hacore.drivers.services.settings import read_text, validate_durations, validate_keys
 from hacore.evidence.observations import Evidence, HeldResource, Observations, PendingStart, Report, Unknown

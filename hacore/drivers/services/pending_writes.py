@@ -11,8 +11,8 @@ import sys
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 
-from hacore.drivers.services.cancellation import wait_until
-from hacore.drivers.services.helper_process import HelperTimeoutError, run
+from hacore.drivers.services.execution import wait_until
+from hacore.drivers.services.execution.helper_process import HelperTimeoutError, run
 from hacore.evidence.observations import PendingWrites, Unknown
 from hacore.evidence.storage import RESET_ADVICE, Barriers, find_pending_writes
 from hacore.linux import disk_flush, io_uring, netlink, procfs

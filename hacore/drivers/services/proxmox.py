@@ -32,8 +32,13 @@ from pathlib import Path
 from typing import Any, ClassVar, NamedTuple
 
 from hacore.documents.schema import STALE_LOCKS
-from hacore.drivers.services.cancellation import wait_until
-from hacore.drivers.services.helper_process import MUST_FINISH_VARIABLE, HelperTimeoutError, ProcessResult, run
+from hacore.drivers.services.execution import wait_until
+from hacore.drivers.services.execution.helper_process import (
+    MUST_FINISH_VARIABLE,
+    HelperTimeoutError,
+    ProcessResult,
+    run,
+)
 from hacore.drivers.services.settings import validate_durations, validate_keys
 from hacore.evidence import verdicts
 from hacore.evidence.observations import MainProcess, Observations, PendingStart, Processes, Report

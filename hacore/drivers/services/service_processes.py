@@ -26,7 +26,7 @@ from pathlib import Path
 from secrets import token_hex
 from urllib.parse import quote
 
-from hacore.drivers.services.cancellation import pause
+from hacore.drivers.services.execution import pause
 from hacore.evidence.observations import Processes
 from hacore.linux import ofd_locks, process_search, procfs
 from hacore.linux.clock import boot_id, now_s

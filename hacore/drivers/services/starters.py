@@ -17,7 +17,7 @@ from itertools import pairwise
 from pathlib import Path
 from string import Template
 
-from hacore.drivers.services.helper_process import run
+from hacore.drivers.services.execution.helper_process import run
 from hacore.linux import process_search
 from hacore.operations.driver import ServiceError, Starters
 

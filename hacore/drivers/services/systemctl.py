@@ -6,7 +6,7 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import TypeAlias
 
-from hacore.drivers.services.helper_process import run
+from hacore.drivers.services.execution.helper_process import run
 from hacore.linux.file_access import replace_file
 from hacore.operations.driver import ServiceError
 

@@ -11,7 +11,7 @@ import pytest
 
 from hacore.documents.checks import Check
 from hacore.drivers.checks import run_check
-from hacore.drivers.services.cancellation import wait_until
+from hacore.drivers.services.execution import wait_until
 from hacore.linux import procfs
 
 

@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services import ServiceError, helper_process
-from hacore.drivers.services.helper_process import ProcessResult
+from hacore.drivers.services import ServiceError
+from hacore.drivers.services.execution import helper_process
+from hacore.drivers.services.execution.helper_process import ProcessResult
 from hacore.linux.realtime import raise_priority
 from tests.support.needs import needs_priority
 from tests.system.drivers.zombies import find_zombies

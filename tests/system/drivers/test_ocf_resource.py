@@ -12,7 +12,8 @@ from typing import Any
 
 import pytest
 
-from hacore.drivers.services import Config, ServiceError, helper_process, ocf, validate
+from hacore.drivers.services import Config, ServiceError, ocf, validate
+from hacore.drivers.services.execution import helper_process
 from hacore.drivers.services.footprint import Footprint
 from hacore.drivers.services.service_processes import ServiceProcesses
 from hacore.linux import process_search

@@ -13,7 +13,8 @@ from typing import Any
 
 import pytest
 
-from hacore.drivers.services import ServiceError, helper_process, proxmox, validate
+from hacore.drivers.services import ServiceError, proxmox, validate
+from hacore.drivers.services.execution import helper_process
 from hacore.drivers.services.local_host import open_service
 from hacore.linux import process_search
 from hacore.linux.procfs import Process

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services import ServiceError, helper_process, systemctl
+from hacore.drivers.services import ServiceError, systemctl
+from hacore.drivers.services.execution import helper_process
 from hacore.drivers.services.unit import KILL_WAIT_S
 from hacore.linux import procfs
 from hacore.linux.procfs import read_file

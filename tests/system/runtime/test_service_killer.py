@@ -145,7 +145,7 @@ def test_orphaned_migration_of_a_guest_must_finish_by_itself(node: Node) -> None
     script = f"""
 import os, pathlib, time
 from hacore.testing.calls import ServiceCalls
-from hacore.drivers.services.cancellation import OperationThread
+from hacore.drivers.services.execution import OperationThread
 home = pathlib.Path({str(node.home)!r})
 (home / "qm").chmod(0o755)
 os.environ["PATH"] = f"{{home}}:{{os.environ['PATH']}}"

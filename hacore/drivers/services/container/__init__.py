@@ -28,7 +28,6 @@ from typing import Any, ClassVar
 import msgspec
 
 from hacore.drivers.services import systemctl
-from hacore.drivers.services.cancellation import pause, wait_until
 from hacore.drivers.services.container.container_engine import (
     Container,
     Engine,
@@ -37,6 +36,7 @@ from hacore.drivers.services.container.container_engine import (
     describe_local_data,
     require_mounts,
 )
+from hacore.drivers.services.execution import pause, wait_until
 from hacore.drivers.services.settings import parse_environment, read_text, validate_durations, validate_keys
 from hacore.evidence.observations import Leftover, MainProcess, Observations, Processes, Report
 from hacore.evidence.verdicts import judge

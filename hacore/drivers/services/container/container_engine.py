@@ -15,8 +15,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from hacore.drivers.services.cancellation import wait_until
-from hacore.drivers.services.helper_process import HelperTimeoutError, run
+from hacore.drivers.services.execution import wait_until
+from hacore.drivers.services.execution.helper_process import HelperTimeoutError, run
 from hacore.drivers.services.starters import is_available
 from hacore.linux import procfs
 from hacore.linux.shared_storage import find_unmounted, is_local

@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import ClassVar
 
 from hacore.drivers.services import starters, systemctl
-from hacore.drivers.services.cancellation import pause
+from hacore.drivers.services.execution import pause
 from hacore.drivers.services.footprint import TICK_S, Footprint
 from hacore.drivers.services.settings import validate_durations, validate_keys
 from hacore.drivers.services.systemctl import UnitProperties

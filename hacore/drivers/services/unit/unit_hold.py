@@ -11,7 +11,7 @@ import shlex
 from collections.abc import Collection
 
 from hacore.drivers.services import systemctl
-from hacore.drivers.services.helper_process import run
+from hacore.drivers.services.execution.helper_process import run
 from hacore.operations.driver import ServiceError
 
 HACORE_UNIT = "hacore.service"

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
 
-from hacore.drivers.services.cancellation import CancelledError, current_operation, raise_if_cancelled
+from hacore.drivers.services.execution import CancelledError, current_operation, raise_if_cancelled
 from hacore.linux import cgroup_exec, process_search, procfs
 from hacore.linux.clock import now_s
 from hacore.linux.pidfd import open_pidfd

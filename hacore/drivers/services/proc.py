@@ -32,10 +32,9 @@ from pathlib import Path
 from typing import ClassVar
 
 from hacore.drivers.services import starters
-from hacore.drivers.services.cancellation import raise_if_cancelled, wait_until
+from hacore.drivers.services.execution import launch, raise_if_cancelled, wait_until
+from hacore.drivers.services.execution.helper_process import clean_environment
 from hacore.drivers.services.footprint import MAX_SETTLE_S, Footprint
-from hacore.drivers.services.helper_process import clean_environment
-from hacore.drivers.services.proc import launch
 from hacore.drivers.services.service_processes import KILL_WAIT_S, LAUNCH_BYTE, ServiceProcesses, service_file
 from hacore.drivers.services.settings import ProcConfig, read_text
 from hacore.evidence.observations import MainProcess, Observations, PendingStart, Processes
