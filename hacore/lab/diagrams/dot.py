@@ -207,8 +207,8 @@ def _state_diagram(table: Table, name: str, states: Sequence[State]) -> str:
     graph = _new_graph(name, NOTES, edges)
     if table.initial in inside:
         _add_start(graph, table.initial)
-    for shown, members in group_states(table).items():
-        here = [state for state in members if state.name in inside]
+    for shown, phases in group_states(table).items():
+        here = [state for state in phases if state.name in inside]
         with graph.subgraph(name=f"cluster_{shown}" if len(here) > 1 else None) as part:
             if len(here) > 1:
                 part.attr(label=shown, style="rounded,filled", fillcolor=PALE, color=LIGHT, fontsize="12", margin="14")
@@ -231,9 +231,9 @@ def _overview_diagram(table: Table, details: Container[str]) -> str:
     edges = _group_edges((row for row in table.rows if seen[row.state] != seen[row.target]), seen)
     graph = _new_graph(f"{table.name}: what operators see", OVERVIEW_NOTES, edges)
     _add_start(graph, seen[table.initial])
-    for shown, members in group_states(table).items():
+    for shown, states in group_states(table).items():
         link = f"{table.name}.{shown}"
-        phases = f"{len(members)} phases" if len(members) > 1 else ""
+        phases = f"{len(states)} phases" if len(states) > 1 else ""
         _add_node(graph, table.states_by_name[shown], phases, "", **({"URL": f"{link}.svg"} if link in details else {}))
     for (source, target), rows in edges.items():
         names = dict.fromkeys(row.id.rpartition(".")[2] for row in rows)

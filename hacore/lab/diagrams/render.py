@@ -124,9 +124,10 @@ def markdown_table(columns: Iterable[str], rows: Iterable[Iterable[object]]) -> 
     """A Markdown table and an empty line. A bar within a cell would end it, even between backquotes."""
     columns = tuple(columns)
     yield f"| {' | '.join(columns)} |"
-    yield f"|{' --- |' * len(columns)}"
+    yield "|" + " --- |" * len(columns)
     for row in rows:
-        yield f"| {' | '.join(str(cell).replace('|', chr(92) + '|') for cell in row)} |"
+        cells = (str(cell).replace("|", r"\|") for cell in row)
+        yield f"| {' | '.join(cells)} |"
     yield ""
 
 

@@ -114,7 +114,7 @@ Event: TypeAlias = dict[str, Any]
 
 KILL_POLL_S = 0.002
 STORE_START_TIMEOUT_S = 30.0
-"""How long to wait for a store whose members have just been started."""
+"""How long to wait for a store whose etcd members have just been started."""
 
 
 class LocalCluster:
@@ -331,7 +331,8 @@ class LocalCluster:
         """Let signals wake the event loop, and count all but SIGCHLD as requests to stop."""
 
         def count(number: int, _: object) -> None:
-            self._signal_count += number != signal.SIGCHLD
+            if number != signal.SIGCHLD:
+                self._signal_count += 1
 
         receiver, sender = socket.socketpair()
         receiver.setblocking(False)

@@ -104,13 +104,13 @@ class ViolationLog:
             self._add(properties.SINGLE_OWNER, f"{sid} runs on {' and '.join(self._find_nodes(sid))}")
 
     def on_service_action(self, job: Job, action: str) -> None:
-        """A worker starts, stops or moves a service."""
+        """Check that a worker may start, stop or move the service."""
         state = self._record_state(job.sid)
         if state in UNTOUCHED_STATES and not job.request_id.startswith("shutdown "):
             self._add(UNTOUCHED_STATES[state], f"{job.sid}: {action}, while its state is {state}")
 
     def on_recovery(self, sid: str, node: str) -> None:
-        """The master recovers a service from a node that it considers fenced."""
+        """Check the recovery of a service from a node that the master considers fenced."""
         if sid in self.services.running.get(node, ()):
             self._add(properties.FENCE_BEFORE_RECOVER, f"{sid} is recovered, but still runs on {node}")
 
@@ -367,7 +367,7 @@ class Hardware:
             self.log_daemon_event(slot, request.event, request.fields)
 
     def _probe(self, slot: DaemonSlot, request: Probe) -> Observation:
-        """As in Proxmox VE HA, a service that does not run counts as stopped."""
+        """Answer a probe. As in Proxmox VE HA, a service that does not run counts as stopped."""
         return Observation("running" if self.services.is_running(slot.node, request.sid) else "stopped")
 
     def _start(self, slot: DaemonSlot, request: Start) -> None:
@@ -518,5 +518,6 @@ class LockstepSimulator:
             mode = "maintenance"
         else:
             mode = "restart" if signal == "restart" or duties.policy_freezes({signal}) else "shutdown"
-        new_status = LrmStatus(mode, own.generation + (mode in RELEASE_MODES), own.results)
+        generation = own.generation + 1 if mode in RELEASE_MODES else own.generation
+        new_status = LrmStatus(mode, generation, own.results)
         self.hardware.write(lrm_key(lrm.node), dump(new_status))

@@ -42,7 +42,8 @@ def _entry_phase_rows(state: str) -> tuple[Row, ...]:
 
 
 def _drop_command_on_change(row: Row) -> Row:
-    """The pending command is part of the record: a change of state drops it."""
+    """Make a row that changes the state drop the pending command."""
+    # The pending command is part of the record: a change of state drops it.
     changes = row.state.partition(".")[0] != row.target.partition(".")[0]
     return (
         replace(row, do=(*row.do, substitution.DROP_COMMAND))
@@ -52,7 +53,7 @@ def _drop_command_on_change(row: Row) -> Row:
 
 
 def _limit_relocations(row: Row) -> Row:
-    """A service whose start has failed moves on only as often as max_relocate allows."""
+    """Let a service whose start has failed move on only as often as max_relocate allows."""
     moves_on = row.id.startswith("service.started.start_elsewhere")
     return replace(row, guard=row.guard & ~substitution.RELOCATIONS_EXHAUSTED) if moves_on else row
 
@@ -64,6 +65,15 @@ def _move_command_rows(state: str) -> dict[str, Row]:
             f"service.{state}.relocate", guard=service_table.RELOCATE_REQUESTED
         ),
     }
+
+
+def _list_disarm_rows(state: str) -> tuple[Row, Row]:
+    """Return the rows that keep a service in its state while a disarm is deferred, or in mode ignore."""
+    actions = (substitution.KEEP_COMMAND,) if state in _COMMANDABLE_STATES else ()
+    return (
+        _row(state, "deferred", substitution.DEFERRED, state, *actions),
+        _row(state, "ignored", substitution.IGNORING, state),
+    )
 
 
 SERVICE_SUBSTITUTIONS = (
@@ -99,20 +109,7 @@ SERVICE_SUBSTITUTIONS = (
         "ignore mode without freeze",
         "While a disarm is deferred, only moves and recoveries in progress continue. A disarm in mode ignore freezes "
         "no services.",
-        first_rows=tuple(
-            row
-            for state in (*_FREEZABLE_STATES, "freeze", "error")
-            for row in (
-                _row(
-                    state,
-                    "deferred",
-                    substitution.DEFERRED,
-                    state,
-                    *((substitution.KEEP_COMMAND,) if state in _COMMANDABLE_STATES else ()),
-                ),
-                _row(state, "ignored", substitution.IGNORING, state),
-            )
-        ),
+        first_rows=tuple(row for state in (*_FREEZABLE_STATES, "freeze", "error") for row in _list_disarm_rows(state)),
     ),
     Substitution(
         "freeze without generation",

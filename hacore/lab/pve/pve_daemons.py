@@ -113,7 +113,8 @@ class PveRoundState(RoundState):
         """Proxmox VE HA rebalances with whatever figures it has."""
 
     def can_skip(self, sid: str) -> bool:
-        """The condition of a node does not show whether it was just fenced."""
+        """Return whether the decision for a service can be skipped."""
+        # The condition of a node does not show whether it was just fenced.
         return self.status.services[sid].state != "fence" and super().can_skip(sid)
 
     def add_event(self, kind: str, **fields: JSON) -> None:
@@ -149,7 +150,8 @@ def _drop_command(case: ServiceStep) -> None:
 
 
 def _recover_and_unlock(case: ServiceStep) -> None:
-    """In Proxmox VE HA, the master removes a stale lock, not the LRM."""
+    """Recover the service, and remove its stale lock."""
+    # In Proxmox VE HA, the master removes a stale lock, not the LRM.
     services.ACTIONS[ASSIGN_FOUND_NODE](case)
     if case.resource.lock in STALE_LOCKS:
         case.round_state.add_event("service_unlocked", sid=case.sid, lock=case.resource.lock)

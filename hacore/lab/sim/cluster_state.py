@@ -185,7 +185,8 @@ class Services:
             self.abandoned |= {sid for sid in resources if self.is_locked(sid) and resources[sid]["node"] == node}
 
     def is_hidden(self, node: str, sid: str) -> bool:
-        """Only a recorded service is hidden: hacore assumes that a probe finds a service that it has not started."""
+        """Return whether probes fail to find the service on the node."""
+        # Only a recorded service is hidden: hacore assumes that a probe finds a service that it has not started.
         return sid in self.hidden and sid in self.started[node]
 
     def is_locked(self, sid: str) -> bool:

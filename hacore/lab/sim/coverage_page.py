@@ -150,8 +150,8 @@ def _page_lines(simulated: Coverage, real: Coverage, models: set[str], unreachab
     for table in TABLES.values():
         yield f"\n### {table.name}\n\n| row | simulated | real | models |\n|---|---|---|---|"
         for row in table.rows:
-            marks = (row.id in simulated.rows, row.id in real.rows, row.id in models)
-            yield f"| {row.id} | {' | '.join('yes' if mark else '-' for mark in marks)} |"
+            marks = ("yes" if row.id in rows else "-" for rows in (simulated.rows, real.rows, models))
+            yield f"| {row.id} | {' | '.join(marks)} |"
 
 
 def _summary(simulated: Coverage, real: Coverage, models: set[str]) -> Iterator[str]:
@@ -190,7 +190,7 @@ def _unseen_sections(
     yield "\n## Values of facts that occur in no run\n"
     values = [value for table in TABLES.values() for value in possible_values(table)]
     missing = (value for value in values if value not in simulated.values and value not in real.values)
-    yield _bullet_list(f"`{table}: {'' if held else '~'}{fact}`" for table, fact, held in missing)
+    yield _bullet_list(f"`{table}: {fact}`" if held else f"`{table}: ~{fact}`" for table, fact, held in missing)
 
 
 def _unseen_reason(row_id: str) -> str:

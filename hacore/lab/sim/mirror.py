@@ -92,7 +92,8 @@ class Mirror:
     def write(self, primary: Replica) -> None:
         """Confirm one write to the service, unless it has to wait. A disk that has missed a write stays behind."""
         if self.is_connected or primary.is_alone:
-            for replica in self.replicas.values() if self.is_connected else (primary,):
+            reached = self.replicas.values() if self.is_connected else (primary,)
+            for replica in reached:
                 if replica.is_up_to_date and replica.version == self.confirmed:
                     replica.version += 1
             self.confirmed += 1

@@ -531,7 +531,8 @@ class RequestHandler:
         return ANSWER_LATER
 
     def _end_orphans(self, lrm: SimProcess, _: EndOrphans) -> tuple[bool, bool]:
-        """While a service hangs, commands cannot be killed."""
+        """End the commands that an earlier LRM has left."""
+        # While a service hangs, commands cannot be killed.
         if not self.sim.services.hanging:
             lrm.node.operations.clear()
         if lrm.node.operations:
@@ -557,7 +558,8 @@ class RequestHandler:
             self.sim.schedule(RETRANSMIT_S, retransmit)
 
     def _kill_services(self, lrm: SimProcess, request: KillServices) -> tuple[bool, Any]:
-        """Services that are stuck survive, and the end of those whose monitor hangs cannot be verified."""
+        """Kill the node's services, and answer whether their end is verified."""
+        # Services that are stuck survive, and the end of those whose monitor hangs cannot be verified.
         node, services = lrm.node, self.sim.services
         sids = {job.sid for job in request.jobs}
         for worker in node.workers:
@@ -645,7 +647,8 @@ class RequestHandler:
         return self._finish_later(process, self._draw_duration_s(request.sid, 0.01, 1.5), stop)
 
     def _move_away(self, worker: SimProcess, request: Migrate) -> bool:
-        """Only the tables of Proxmox VE HA, to which each service is one guest, move a group as a whole."""
+        """Move a service to another node."""
+        # Only the tables of Proxmox VE HA, to which each service is one guest, move a group as a whole.
         operations = self._get_operations(worker)
         if not request.sid.startswith("group:"):
             return operations.migrate(request)

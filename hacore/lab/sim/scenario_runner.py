@@ -84,9 +84,8 @@ class ConvergenceCheck:
         if self._is_blocked(sid):
             return ""
         where = self.operator.find_nodes(sid)
-        problem = (
-            f"should be {resource.state}, is {record.state} on {record.node} and runs on {', '.join(where) or 'none'}"
-        )
+        nodes = ", ".join(where) or "none"
+        problem = f"should be {resource.state}, is {record.state} on {record.node} and runs on {nodes}"
         if record.state == "error":
             is_correct = failure_digit(sid, 2) > 0
         elif record.state == "started" and not where and failure_digit(sid, 1) > 0:

@@ -142,7 +142,8 @@ class Replicas:
         for name, mirror in self.mirrors.items():
             current = read_current(self.sim.store.read((record_key(name),)), name)
             if not mirror.is_in_sync or current != sorted(mirror.replicas):
-                return f"{name} is {'in' if mirror.is_in_sync else 'out of'} sync, and its record names {current}"
+                sync = "in sync" if mirror.is_in_sync else "out of sync"
+                return f"{name} is {sync}, and its record names {current}"
         return ""
 
     # ------------------------------------------------------------------------------------------------------ devices
@@ -365,7 +366,7 @@ class SimulatedDriver(Lockable, Migratable):
         return self._services.find_lock(_find_service(sid, config)) if self._sim.finds_locks else None
 
     def abort_operation(self, sid: str, config: Config) -> None:
-        """An operation that is aborted removes its lock."""
+        """Abort the operation, which removes its lock."""
         service, resources = _find_service(sid, config), self._sim.store[RESOURCES].value
         if self._services.is_locked(service):
             self._sim.commit(

@@ -417,7 +417,9 @@ class Simulator(SimulatorCore):
         self.schedule(max(0.0, delay_s), lambda: self._wake_if(process, sleep))
         if process.kind == "crm" and process.lease_messages:
             self.wake(process)
-        for key, document in self.store.documents.items() if self.can_reach_store(process.node) else ():
+        if not self.can_reach_store(process.node):
+            return
+        for key, document in self.store.documents.items():
             if document.revision > sleep.since and key.startswith(sleep.wake_on):
                 self.wake(process)
                 return
@@ -445,8 +447,8 @@ class Simulator(SimulatorCore):
         if isinstance(answer, Committed):
             self.checker.on_commit(process, request.writes, before, token)
             keys = tuple(request.writes)
-            for key in keys if self.expires_locks else ():
-                if key.startswith("lock/"):
+            for key in keys:
+                if self.expires_locks and key.startswith("lock/"):
                     expire = partial(self.store.expire_lock, key, answer.revision)
                     self.schedule(request.writes[key]["lifetime_s"], expire)
             for node in self.nodes.values():

@@ -41,7 +41,8 @@ RESET_GRACE_S = 30.0
 
 def describe_running(sids: Sequence[str]) -> str:
     """Return a clause such as "vm:1 and vm:2 run"."""
-    return f"{' and '.join(sids)} {'runs' if len(sids) == 1 else 'run'}"
+    verb = "runs" if len(sids) == 1 else "run"
+    return f"{' and '.join(sids)} {verb}"
 
 
 class ViolationError(AssertionError, HacoreError):
@@ -124,13 +125,13 @@ class SafetyChecker:
             self.fail(properties.NO_SPLIT_BRAIN, f"no replica of {mirror.name} has all {mirror.confirmed} writes")
 
     def on_deadline_accepted(self, node: Node, deadline_s: float) -> None:
-        """The node's multiplexer has accepted this deadline, on the node's clock."""
+        """Observe that the node's multiplexer has accepted this deadline, on the node's clock."""
 
     def on_lease_agreed(self, crm: SimProcess, node: Node) -> None:
-        """The CRM has sent its agreement to extend the node's lease."""
+        """Observe that the CRM has sent its agreement to extend the node's lease."""
 
     def on_watchdog_closed(self, node: Node) -> None:
-        """The node's watchdog is closed."""
+        """Observe that the node's watchdog is closed."""
         self.check_guarded()
 
     def check_guarded(self) -> None:
@@ -172,7 +173,7 @@ class SafetyChecker:
             self.fail(properties.ACK_ONCE, f"{lrm} executes request {job.request_id} of {job.sid} again ({job.state})")
 
     def _check_untouched(self, lrm: SimProcess, job: Job) -> None:
-        """An LRM that has read the present status must not begin a job for a service that is frozen or in error."""
+        """Fail if an LRM with the present status begins a job for a service that is frozen or in error."""
         record = self.read_records().get(job.sid)
         if record is None or self.sim.store[STATUS].revision > lrm.machine.read_revision:
             return
@@ -184,7 +185,7 @@ class SafetyChecker:
         self._outcomes[lrm.number, outcome.request_id] = outcome.code
 
     def on_workers_ended(self, lrm: SimProcess) -> None:
-        """The LRM has discarded the outcomes that it had not published, so it may execute their requests again."""
+        """Allow the requests whose outcomes the LRM has discarded unpublished to be executed again."""
         self._outcomes = {key: code for key, code in self._outcomes.items() if key[0] != lrm.number}
 
     def on_reset(self, node: Node) -> None:
@@ -194,7 +195,7 @@ class SafetyChecker:
     def _is_reset_justified(self, node: Node) -> bool:
         since_s = self.sim.now - RESET_GRACE_S
         kills = sum(killed_s >= since_s for killed_s in node.kills_s)
-        faults = kills + (node.failed_call_s >= since_s)
+        faults = kills + 1 if node.failed_call_s >= since_s else kills
         is_not_restarted = kills > 0 and bool(node.shutdown_kind or node.disabled_daemons - {"crm"})
         return node.disturbed_s >= since_s or is_not_restarted or faults > (0 if self.sim.resets_on_any_fault else 1)
 
@@ -263,7 +264,8 @@ class InvariantChecker(SafetyChecker):
             self.fail(properties.RESET_BEFORE_TAKEOVER, f"{what} on {node.name}, which {when}")
 
     def _check_takeover(self, node: Node, owner: str) -> None:
-        """A master must wait for the time of the reset even if the LRM has killed its services, which can fail."""
+        """Fail if a lock is taken for fencing before the time of the reset."""
+        # A master must wait for the time of the reset even if the LRM has killed its services, which can fail.
         if owner != node.name:
             early_s = self._resets_s.pop((node.name, node.boot_number), 0.0) - self.sim.unskipped_s
             if owner == FENCING_OWNER and node.powered and early_s > 0:
@@ -274,7 +276,8 @@ class InvariantChecker(SafetyChecker):
         published, records = self.sim.store[lrm_key(node.name)].value or {}, self.read_records()
         requested = published.get("generation", 0) if published.get("mode") in RELEASE_MODES else None
         guarded = Lock.from_document(self.sim.store[agent_lock_key(node.name)]).owner == node.name
-        for sid in sorted(node.running & records.keys()) if guarded else ():
+        released = sorted(node.running & records.keys()) if guarded else []
+        for sid in released:
             if records[sid]["state"] == "freeze" and records[sid].get("generation", 0) != requested:
                 self.fail(
                     properties.FREEZE_ANSWERS_RELEASE,
@@ -285,7 +288,9 @@ class InvariantChecker(SafetyChecker):
     def check_guarded(self) -> None:
         super().check_guarded()
         for node in self.sim.nodes.values():
-            for job in () if node.armed else (worker.machine.job for worker in node.workers):
+            if node.armed:
+                continue
+            for job in (worker.machine.job for worker in node.workers):
                 if not is_shutdown_stop(job.request_id):
                     self.fail(properties.WORKERS_ARMED, f"{job.sid} has a worker on {node.name}, which is not guarded")
 

@@ -113,17 +113,17 @@ class ClientTracker:
         row, recorded = table.by_id[line.row], set(line.fields["facts"])
         used = {fact.name for fact in table.facts_of(row.state)}
         for fact in sorted(used & CLIENT_FACTS & (recorded ^ self.facts())):
-            yield TraceProblem.at(
-                CLIENT_CONFORMANCE, f"{fact} {'did not hold' if fact in recorded else 'held'}", line, *self._evidence()
-            )
+            truth = "did not hold" if fact in recorded else "held"
+            yield TraceProblem.at(CLIENT_CONFORMANCE, f"{fact} {truth}", line, *self._evidence())
         if "DEADLINE_AHEAD" in used and self.message and self.message_line:
             deadline, ahead = self.message["deadline_s"], "DEADLINE_AHEAD" in recorded
             if (deadline > line.t + ROUNDING_S and not ahead) or (
                 deadline < self.message_line.t - ROUNDING_S and ahead
             ):
+                truth = "had passed" if ahead else "had not passed"
                 yield TraceProblem.at(
                     CLIENT_CONFORMANCE,
-                    f"the deadline {deadline:.3f} {'had passed' if ahead else 'had not passed'}",
+                    f"the deadline {deadline:.3f} {truth}",
                     line,
                 )
         elif "DEADLINE_AHEAD" in recorded:
@@ -374,9 +374,10 @@ class TableChecker:
             if heartbeat_key(line.node) in line.fields["writes"]:
                 self.has_heartbeat = action is not HEARTBEAT and line.commit_revision > 0
             if not ALLOWED_WRITES[action.name](line.node, line.fields["writes"]):
+                keys = ", ".join(line.fields["writes"]) or "nothing"
                 yield TraceProblem.at(
                     TABLE_CONFORMANCE,
-                    f"{action} must not write {', '.join(line.fields['writes']) or 'nothing'} like this",
+                    f"{action} must not write {keys} like this",
                     line,
                     self.last_row_line,
                 )
@@ -445,7 +446,8 @@ class DecisionChecker:
             return
         state = self.states.get((name, subject), row.state if self.is_read_lost else TABLES[name].initial)
         if row.state != state:
-            text = f"{row.id} leaves {row.state}, but {subject or name} is {state}"
+            shown = subject or name
+            text = f"{row.id} leaves {row.state}, but {shown} is {state}"
             yield TraceProblem.at(TABLE_CONFORMANCE, text, line)
         facts = set(decision["facts"])
         first = TABLES[name].find_row(row.state, lambda fact: fact.name in facts)
@@ -462,7 +464,8 @@ class DecisionChecker:
         for (name, subject), state in written.items():
             decided = self.states.get((name, subject), TABLES[name].initial)
             if state != decided:
-                text = f"{subject or name} is written as {state}, but was decided to be {decided}"
+                shown = subject or name
+                text = f"{shown} is written as {state}, but was decided to be {decided}"
                 yield TraceProblem.at(TABLE_CONFORMANCE, text, line, self.decision_line)
 
 

@@ -221,7 +221,8 @@ class _SpecTraceBuilder:
         if line.row.startswith(ROWS_OUTSIDE_SPEC) or (
             line.request == "PendingSignals" and set(line.fields["answer"]) - {"restart"}
         ):
-            raise OutsideSpecError(f"{line.row or 'a shutdown'} ({line.place})")
+            cause = line.row or "a shutdown"
+            raise OutsideSpecError(f"{cause} ({line.place})")
         if line.place in self.spawns:
             yield SpecStep("spawn", node, line)
         if line.row:

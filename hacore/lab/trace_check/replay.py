@@ -167,11 +167,13 @@ class _ReplayedProcess:
 def _describe_line(fields: dict[str, Any]) -> str:
     """Describe a line briefly, as the continuation of "it would"."""
     if "row" in fields:
-        return f"fire {fields['row']} given {', '.join(fields['facts']) or 'no fact'}"
+        facts = ", ".join(fields["facts"]) or "no fact"
+        return f"fire {fields['row']} given {facts}"
     if "event" in fields:
         return f"report {fields['event']} {fields['about']}"
+    arguments = {key: value for key, value in fields.items() if key != "request"}
     return shorten(
-        f"request {fields['request']} { {key: value for key, value in fields.items() if key != 'request'} }",
+        f"request {fields['request']} {arguments}",
         MAX_SHOWN_CHARS,
     )
 

@@ -177,9 +177,8 @@ class TraceSafetyChecker:
         if lock["token"] < before["token"]:
             yield TraceProblem.at(broken, f"the token of '{key}' decreases from {before['token']}", line)
         elif lock["token"] == before["token"] and before["owner"] not in {lock["owner"], line.node}:
-            yield TraceProblem.at(
-                broken, f"'{key}' is written with the token of {before['owner'] or 'a released lock'}", line
-            )
+            holder = before["owner"] or "a released lock"
+            yield TraceProblem.at(broken, f"'{key}' is written with the token of {holder}", line)
 
     def _check_master(self, process: _Process, line: Line) -> Iterator[TraceProblem]:
         revision, lock, shown = self.documents.get(MANAGER_LOCK_KEY) or (0, None, line)
@@ -339,7 +338,8 @@ class TraceSafetyChecker:
         yield from ()
 
     def _record_kill(self, process: _Process, line: Line) -> Iterator[TraceProblem]:
-        """Outcomes that were not published are discarded, so their requests may be executed again."""
+        """Record a kill of the node's services."""
+        # Outcomes that were not published are discarded, so their requests may be executed again.
         process.outcomes.clear()
         process.failed_kill = None if line.is_verified_kill else line
         if line.is_verified_kill:
@@ -481,7 +481,8 @@ class _DeadlineChecker:
         missing = sorted(peer for peer in self.listed if self.agreed_s.get(peer, -inf) < begin_s)
         if begin_s <= self.renewed_s or (self.listed and not missing):
             return ""
-        return f"the deadline is moved without a renewal, and without the agreement of {', '.join(missing) or 'peers'}"
+        peers = ", ".join(missing) or "peers"
+        return f"the deadline is moved without a renewal, and without the agreement of {peers}"
 
 
 class _ExpiryChecker:
@@ -529,8 +530,8 @@ class _ExpiryChecker:
 
     def _record_read(self, line: Line) -> None:
         documents = line.answer("Snapshot")["documents"]
-        for key, document in documents.items() if self.has_all_counts else ():
-            if key.startswith(LOCK_PREFIX) and document != self.documents.get(key):
+        for key, document in documents.items():
+            if self.has_all_counts and key.startswith(LOCK_PREFIX) and document != self.documents.get(key):
                 self.count_start_s[key] = line.t
         self.documents, self.has_all_counts = documents, True
 

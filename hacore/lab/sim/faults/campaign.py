@@ -81,7 +81,7 @@ def shrink(make_run: Callable[[Sequence[str]], FaultRun], original: Failure) -> 
 
 def describe_faults(failure: Failure) -> list[str]:
     """Return one line per fault, with its time."""
-    return [f"{fault.at_s:9.2f} s  {fault.text or '(no effect)'}" for fault in failure.faults]
+    return [f"{fault.at_s:9.2f} s  " + (fault.text or "(no effect)") for fault in failure.faults]
 
 
 MAX_PROCESSES = 2
@@ -195,7 +195,8 @@ class Campaign:
         kind, text, log = (found.kind, found.text, found.log) if found else ("", "", "")
         if found and self.load_tables:
             own = find_failure(replace(self, load_tables=None)._make_run(seed))
-            text += f"; hacore's own tables {f'violate {own.name} in' if own else 'pass'} the same run"
+            outcome = f"violate {own.name} in" if own else "pass"
+            text += f"; hacore's own tables {outcome} the same run"
         return SeedResult(seed, kind, text, log, run.sim.now, run.sim.skipped_s, time.process_time() - begin_s)
 
 

@@ -229,7 +229,8 @@ class FaultActions:
         return f"{sid} {description} for {duration_s:.2f} s"
 
     def _require_reset(self, affected: set[str], description: str) -> str:
-        """A service does not change between its examination and its kill: the assumption "Pending writes"."""
+        """Put a service into ``affected``, so that its node needs a reset instead of a kill."""
+        # A service does not change between its examination and its kill: the assumption "Pending writes".
         lrms = [node.daemons["lrm"] for node in self.sim.nodes.values() if "lrm" in node.daemons]
         if any(lrm.machine.state == "lost.kill_answered" for lrm in lrms):
             return ""
@@ -243,7 +244,8 @@ class FaultActions:
         sid = self.rng.choice(sorted(node.running))
         member = self.rng.choice(self.sim.services.running_members(node.name, sid))
         self.sim.services.crash(node.name, sid, member)
-        return f"{sid if member == sid else f'{member} of {sid}'} crashes on {node.name}"
+        victim = sid if member == sid else f"{member} of {sid}"
+        return f"{victim} crashes on {node.name}"
 
     def _stop_answering(self) -> str:
         """Let a running service, or a member of a group, hang until it is stopped. It gets a health check, too."""
@@ -268,7 +270,8 @@ class FaultActions:
             return ""
         at_boot = self.rng.random() < COIN_FLIP
         (node.autostart if at_boot else node.copies).add(sid)
-        return f"a copy of {sid} is started on {node.name} {'at its next boot' if at_boot else 'by hand'}"
+        how = "at its next boot" if at_boot else "by hand"
+        return f"a copy of {sid} is started on {node.name} {how}"
 
     def _fail_node_check(self) -> str:
         """Let all services need a check, and let it fail on some nodes."""
@@ -364,7 +367,8 @@ class FaultActions:
                 runs = rare and self.sim.nodes[node].powered
                 self.sim.nodes[node].running.update([sid] if runs else [])
                 self.operator.configure(sid, Resource(node, max_restart=restarts))
-                return f"an operator adds {sid} on {node}{', where it is already running' if runs else ''}"
+                remark = ", where it is already running" if runs else ""
+                return f"an operator adds {sid} on {node}{remark}"
         elif self.operator.service_state(sid) == "stopped" and not self.operator.find_nodes(sid):
             self.operator.configure(sid, Resource(node, "stopped", max_restart=restarts) if rare else None)
             return f"an operator moves {sid} to {node} manually" if rare else f"an operator removes {sid}"

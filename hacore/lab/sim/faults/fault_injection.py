@@ -338,7 +338,8 @@ class FaultInjector(FaultActions):
         operator = self.operator
         for sid, resource in operator.resources.items():
             if resource.state == "started" and not operator.is_running(sid):
-                return f"{sid} is {operator.service_state(sid) or 'unknown'} and runs on {operator.find_nodes(sid)}"
+                state = operator.service_state(sid) or "unknown"
+                return f"{sid} is {state} and runs on {operator.find_nodes(sid)}"
             if copies := [name for name, node in self.sim.nodes.items() if sid in node.copies]:
                 return f"{sid} has a second copy on {copies}"
             if resource.state != "started":
