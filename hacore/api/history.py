@@ -10,10 +10,10 @@ from datetime import UTC, datetime
 from hacore.drivers.stores import HISTORY, Store
 from hacore.errors import ArgumentError
 from hacore.explain.cluster_history import MOVING_STATES, ClusterHistory, Entry, read_history
+from hacore.explain.event_types import EVENTS, format_event
 from hacore.explain.observer import FiredRows
 from hacore.explain.wording import explain_row, join_names, lower_first
 from hacore.protocol.catalog import TABLES
-from hacore.reports.log import EVENTS, format_event
 
 SENTENCES = {
     "node_started": "hacore started on {node}, with the boot id {boot}",

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from hacore.errors import NotFoundError, OperationFailedError
-from hacore.reports.log import INFO, format_event, severity
+from hacore.explain.event_types import INFO, format_event, severity
 
 URLS_FILE = "notify.urls"
 

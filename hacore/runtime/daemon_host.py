@@ -26,6 +26,7 @@ from hacore.drivers.services import describe_service
 from hacore.drivers.services.registry import SERVICE_TYPES
 from hacore.drivers.stores import StoreError
 from hacore.drivers.watchdogs.client import WatchdogClient
+from hacore.explain.event_types import WARNING
 from hacore.explain.observer import DaemonObserver
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.linux.file_access import make_private_directory
@@ -66,7 +67,7 @@ from hacore.protocol.requests import (
 )
 from hacore.reports.collectors import LoadReporter, PrerequisiteReporter
 from hacore.reports.history_writer import HistoryWriter, IncidentKeeper
-from hacore.reports.log import WARNING, Log, Notifier, StoreHealth
+from hacore.reports.log import Log, Notifier, StoreHealth
 from hacore.reports.monitoring import CheckRunner
 from hacore.runtime.crm_host import FencingWorkers, TimingWatch
 from hacore.runtime.joining import NodeStore, identify_machine

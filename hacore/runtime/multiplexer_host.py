@@ -20,6 +20,7 @@ from hacore.daemons.watchdog_mux import WatchdogMux
 from hacore.drivers.watchdogs import HardwareWatchdog
 from hacore.drivers.watchdogs.multiplexer_record import MultiplexerRecord
 from hacore.drivers.watchdogs.server import WatchdogServer
+from hacore.explain.event_types import ERROR, INFO, WARNING
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory
 from hacore.linux.handover import SurvivingRecord
@@ -42,7 +43,7 @@ from hacore.protocol.requests import (
     ShortenTimeout,
 )
 from hacore.protocol.timing import Timing
-from hacore.reports.log import ERROR, INFO, WARNING, Log
+from hacore.reports.log import Log
 from hacore.runtime.request_loop import Handlers, run_requests
 from hacore.runtime.supervisor import wait_until_needed
 from hacore.trace.format import is_routine

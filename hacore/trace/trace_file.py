@@ -61,10 +61,7 @@ def log_once(message: str) -> None:
 def open_file(path: str) -> int:
     """Open the file for appending; its group may read it, which serves the status page."""
     os.makedirs(os.path.dirname(path), mode=0o700, exist_ok=True)
-    fd = os.open(path, os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o640)
-    if os.fstat(fd).st_mode & 0o037:  # made by an earlier version
-        os.fchmod(fd, 0o640)
-    return fd
+    return os.open(path, os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o640)
 
 
 def open_after_predecessor(path: str) -> int:

@@ -20,11 +20,11 @@ from hacore.config.machine import CONFIG_NAME, Config, PeerSettings, WatchdogDev
 from hacore.config.store_backends import STORE_ENGINES
 from hacore.documents.schema import ALLOWED_VALUES, Settings
 from hacore.drivers.watchdogs.drivers import DRIVERS
+from hacore.explain.event_types import ERROR, EVENTS, INFO, NOTICE, STATE_SEVERITY, WARNING
 from hacore.lab.diagrams.dot import group_states
 from hacore.lab.diagrams.render import markdown_table
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.timing import DERIVABLE_NAMES, Timing
-from hacore.reports.log import ERROR, EVENTS, INFO, NOTICE, STATE_SEVERITY, WARNING
 
 NOTICE_TEXT = "<!-- Generated from the program by `make docs`; do not edit. -->"
 SEVERITY_NAMES = {ERROR: "error", WARNING: "warning", NOTICE: "notice", INFO: "info"}

@@ -19,6 +19,7 @@ from hacore.api.history import describe_entry
 from hacore.documents.schema import STATUS
 from hacore.documents.validation import valid_value
 from hacore.explain.cluster_history import FENCING_STATES, ClusterHistory, Entry
+from hacore.explain.event_types import ERROR, EVENTS, INFO, NOTICE, WARNING, severity
 from hacore.explain.timeline import Timeline
 from hacore.explain.why import NotInTraceError
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
@@ -26,7 +27,6 @@ from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import Machine
 from hacore.protocol.tables.copy_table import COPY
 from hacore.protocol.timing import Timing
-from hacore.reports import log
 from hacore.trace.format import recorded_timing
 from hacore.trace.reader import (
     HARDWARE_EVENTS_FILE,
@@ -84,7 +84,7 @@ class StatusTracker:
 
 
 MAX_EVENTS = 500
-SEVERITY_NAMES = {log.ERROR: "error", log.WARNING: "warning", log.NOTICE: "notice", log.INFO: "info"}
+SEVERITY_NAMES = {ERROR: "error", WARNING: "warning", NOTICE: "notice", INFO: "info"}
 HARDWARE_EVENTS = {
     "watchdog_reset": "The watchdog reset the node.",
     "node_died": "The node's main process ended.",
@@ -127,15 +127,15 @@ class RecentEvent:
 
     @property
     def meaning(self) -> str:
-        known = log.EVENTS.get(self.name)
+        known = EVENTS.get(self.name)
         return known.meaning if known else HARDWARE_EVENTS.get(self.name, self.name)
 
     @property
     def severity(self) -> str:
         """One of error, warning, notice and info."""
         if self.entry and "moved_to" in self.about:
-            return SEVERITY_NAMES[log.NOTICE]
-        return SEVERITY_NAMES[log.ERROR if self.daemon == "hardware" else log.severity(self.name, self.about)]
+            return SEVERITY_NAMES[NOTICE]
+        return SEVERITY_NAMES[ERROR if self.daemon == "hardware" else severity(self.name, self.about)]
 
 
 def list_recorded_events(history: ClusterHistory) -> list[RecentEvent]:

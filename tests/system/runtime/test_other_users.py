@@ -46,13 +46,16 @@ def test_daemons_files_are_private_even_in_an_open_directory(open_path: Path) ->
 def test_locks_of_an_earlier_version_become_private(open_path: Path) -> None:
     lock = open_path / "lrm.lock"
     lock.touch(0o644)
-    trace = open_path / "trace" / "lrm.jsonl"
-    trace.parent.mkdir()
-    trace.touch(0o644)
     assert run_as_nobody("flock", "--nonblock", lock, "true").returncode == 0
     ProcessLock(lock).release()
-    Trace(trace, "node1", "lrm").close()
     assert run_as_nobody("flock", "--nonblock", lock, "true").returncode != 0
+
+
+def test_traces_are_private(open_path: Path) -> None:
+    trace = open_path / "trace" / "lrm.jsonl"
+    trace.parent.mkdir()
+    Trace(trace, "node1", "lrm").close()
+    assert trace.exists()
     assert run_as_nobody("cat", trace).returncode != 0
 
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from hacore.explain.event_types import EVENTS
 from hacore.lab.sim.faults.fault_injection import FaultRun
 from hacore.protocol.requests import JSON, EmitEvent
-from hacore.reports.log import EVENTS
 from tools.pages.reference import reference_pages
 
 ROOT = Path(__file__).parents[3]

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.reports.log import ERROR, INFO, NOTICE, WARNING, format_event, severity
+from hacore.explain.event_types import ERROR, INFO, NOTICE, WARNING, format_event, severity
 from tests.support.clusters.process_cluster import ROOT
 
 LOG_EVENT_SOURCE = """
