@@ -12,6 +12,7 @@ from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from difflib import get_close_matches
+from math import inf
 from pathlib import Path
 from typing import Annotated, Any, Literal, TypeAlias
 
@@ -24,11 +25,11 @@ from hacore.documents.checks import Check, validate_checks
 from hacore.documents.redaction import MASK, find_masks, mask_secrets
 from hacore.documents.rules import Rule
 from hacore.documents.schema import (
-    ALLOWED_VALUES,
-    REQUESTED_STATES,
-    SERVICE_ISOLATION_POLICIES,
+    CLUSTER_SETTINGS,
+    SERVICE_SETTINGS,
     FenceDevice,
     Resource,
+    SettingField,
     Settings,
     dump,
     parse_memory,
@@ -38,10 +39,7 @@ from hacore.errors import HacoreError, InvalidInputError
 from hacore.protocol.names import check_node, check_sid
 from hacore.protocol.requests import JSON
 
-SERVICE_KEYS = (
-    *("state", "comment", "max_restart", "failback", "memory", "cpus", "priority", "rebalance"),
-    *("fence_if_stuck", "if_isolated", "shared_storage", "config", "health", "member_health"),
-)
+SERVICE_KEYS = (*SERVICE_SETTINGS, "config", "health", "member_health")
 """The fields of a Resource that a file determines. Its ``node`` counts only when the service is added."""
 FORMER_SERVICE_KEYS = ("reset_if_fenced",)
 """Keys of version 0.1.0 that are read, but not exported."""
@@ -226,6 +224,18 @@ def to_tables(settings: Settings, services: Mapping[str, Resource], rules: Mappi
     }
 
 
+def _describe_setting(declared: SettingField) -> dict[str, JSON]:
+    setting = declared.setting
+    schema = {**msgspec.json.schema(declared.type), "description": setting.help, "default": declared.default}
+    if setting.choices:
+        schema["enum"] = list(setting.choices)
+    if setting.minimum is not None:
+        schema["minimum"] = setting.minimum
+    if setting.maximum != inf:
+        schema["maximum"] = setting.maximum
+    return schema
+
+
 def make_schema() -> dict[str, JSON]:
     """Return the JSON Schema of the file, for editors. What a type of service accepts as ``config`` is left open."""
 
@@ -237,14 +247,13 @@ def make_schema() -> dict[str, JSON]:
     for definition in types.values():
         definition["additionalProperties"] = False
     service = {field.name: msgspec.json.schema(field.type) for field in fields(Resource)}
-    service["state"] = {"enum": list(REQUESTED_STATES)}
-    service["if_isolated"] = {"enum": list(SERVICE_ISOLATION_POLICIES)}
+    service |= {name: _describe_setting(declared) for name, declared in SERVICE_SETTINGS.items()}
     service |= {key: service[key] | {"deprecated": True} for key in FORMER_SERVICE_KEYS}
     service["health"] = msgspec.json.schema(Check)["$defs"]["Check"]
     service["member_health"]["additionalProperties"] = service["health"]
     types["Resource"] = describe_table({key: service[key] for key in ("node", *SERVICE_KEYS, *FORMER_SERVICE_KEYS)})
     settings = {name: msgspec.json.schema(kind) for name, kind in SETTING_TYPES.items()}
-    settings |= {name: {"enum": list(allowed)} for name, allowed in ALLOWED_VALUES.items()}
+    settings |= {name: _describe_setting(declared) for name, declared in CLUSTER_SETTINGS.items()}
     timing = {name.removeprefix("timing."): settings.pop(name) for name in SETTING_TYPES if "." in name}
     top = types.pop("ClusterFile")
     top["properties"]["settings"] = describe_table({**settings, "timing": describe_table(timing)})

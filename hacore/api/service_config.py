@@ -1,83 +1,37 @@
-"""The configuration of a service, as callers give it and read it."""
+"""The configuration of a service, as callers give it."""
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping, Sequence
-from typing import Literal, TypeAlias, TypedDict
+from collections.abc import Mapping
+from typing import Any, Literal, TypeAlias
 
 import msgspec
 
 from hacore.api.arguments import convert_argument
 from hacore.documents.checks import KINDS, validate_checks
 from hacore.documents.redaction import refuse_masks
-from hacore.documents.schema import Resource, dump
+from hacore.documents.schema import SERVICE_SETTINGS, Resource, dump
 from hacore.errors import ArgumentError, InvalidInputError
 from hacore.protocol.requests import JSON
 
 RequestedState: TypeAlias = Literal["started", "stopped", "disabled", "ignored"]
 
 
-class ServiceOptions(TypedDict, total=False):
-    """The keyword arguments of ``add`` and ``change``. They mean the same as the options of ``hacore add``."""
+ServiceOptions: TypeAlias = Mapping[str, Any]
+"""The keyword arguments of ``add`` and ``change``: see docs/api.md."""
 
-    command: str
-    """The shell command of a ``proc`` service."""
-    members: Sequence[str]
-    """The members of a ``group``, in start order."""
-    settings: Mapping[str, JSON]
-    """Settings of the service's type, such as ``{"parameters.ip": "192.0.2.7"}``. None restores the default."""
-    secrets: Mapping[str, str]
-    """By ``environment.NAME`` or ``parameters.NAME``: the absolute path of a file that each node reads."""
-    state: RequestedState
-    max_restart: int
-    failback: bool
-    fence_if_stuck: bool
-    if_isolated: Literal["reset", "kill", "default"]
-    shared_storage: bool
-    comment: str
-    stop_timeout_s: float
-    memory: str
-    """With a unit, such as ``48G``."""
-    cpus: float
-    priority: int
-    rebalance: bool
-    health: Mapping[str, JSON]
-    """Changes of the health check, such as ``{"tcp": "127.0.0.1:5432", "retries": 5}``. ``{}`` removes the check."""
-    member_health: Mapping[str, Mapping[str, JSON]]
-    """The same for the members of a ``group``, by the name after the colon."""
-
-
-class ServiceConfig(msgspec.Struct, frozen=True):
-    """The configuration of a service. The fields are the keys of ``hacore config --json``."""
-
-    node: str
-    state: str
-    """The requested state."""
-    max_restart: int
-    max_relocate: int
-    failback: bool
-    fence_if_stuck: bool
-    if_isolated: str
-    shared_storage: bool
-    comment: str
-    lock: str
-    memory: str
-    cpus: float
-    priority: int
-    rebalance: bool
-    config: dict[str, JSON]
-    """The settings of the service's type. Environment variables and passwords are hidden."""
-    health: dict[str, JSON]
-    member_health: dict[str, JSON]
+_TYPE_SETTINGS = ("command", "members", "stop_timeout_s")
+"""The settings of types that have an option of their own."""
+_OPTION_NAMES = (*SERVICE_SETTINGS, *_TYPE_SETTINGS, "settings", "secrets", "health", "member_health")
 
 
 def apply_options(resource: Resource, options: ServiceOptions) -> Resource:
     """Return the resource, changed by the options. Raises ArgumentError."""
     # Other fields of a resource, such as its node and its versions, must change only after their own checks.
-    if unknown := sorted(options.keys() - ServiceOptions.__optional_keys__):
-        raise ArgumentError(f"unknown option '{unknown[0]}'; known: {', '.join(ServiceOptions.__annotations__)}")
+    if unknown := sorted(options.keys() - set(_OPTION_NAMES)):
+        raise ArgumentError(f"unknown option '{unknown[0]}'; known: {', '.join(_OPTION_NAMES)}")
     refuse_masks(options.get("settings"))
     config = dict(resource.config)
     for key, value in convert_argument("settings", options.get("settings", {}), dict[str, JSON]).items():
@@ -86,7 +40,7 @@ def apply_options(resource: Resource, options: ServiceOptions) -> Resource:
         if not re.fullmatch(r"([^.]+\.)?(environment|parameters)\.[^.]+", key) or not path.startswith("/"):
             raise ArgumentError(f"'{key}={path}' is not KEY=/FILE with the key environment.NAME or parameters.NAME")
         _set_path(config, key.split("."), {"file": path})
-    config |= {key: value for key, value in options.items() if key in {"command", "members", "stop_timeout_s"}}
+    config |= {key: value for key, value in options.items() if key in _TYPE_SETTINGS}
     try:
         # As the nodes will read them: a tuple becomes a list.
         changed = json.loads(json.dumps({"config": config, **_change_checks(resource, options)}))

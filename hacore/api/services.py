@@ -7,7 +7,7 @@ from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Literal, Unpack
+from typing import Any, Literal
 
 import msgspec
 from msgspec.structs import asdict, replace
@@ -17,7 +17,7 @@ from hacore.api.arguments import get_configured, require_member
 from hacore.api.config_proposal import propose, without_proposal
 from hacore.api.disk_conflicts import check_disks
 from hacore.api.operation import Operation, follow
-from hacore.api.service_config import ServiceConfig, ServiceOptions, changed_start_settings, configure, count_change
+from hacore.api.service_config import changed_start_settings, configure, count_change
 from hacore.api.store_access import StoreConnection, describe_service, read, update
 from hacore.config.machine import load_config, state_path
 from hacore.documents.checks import is_unmonitored
@@ -33,6 +33,7 @@ from hacore.documents.schema import (
     RESOURCES,
     STATUS,
     Resource,
+    ServiceConfig,
     commands_of,
     lrm_of,
     members_of,
@@ -109,7 +110,7 @@ def add(
     node: str | None = None,
     *,
     check_timeout_s: float = CHECK_TIMEOUT_S,
-    **options: Unpack[ServiceOptions],
+    **options: Any,
 ) -> Addition:
     """Put a service, such as ``proc:web``, under management. ``node`` is where it runs now, or is started.
 
@@ -247,9 +248,7 @@ def warn_of_unchecked(sid: str, away: list[str]) -> StatusWarning:
     return StatusWarning(Code.NODES_UNCHECKED, sid, text)
 
 
-def change(
-    cluster: StoreConnection, sid: str, *, restart: bool = False, check: bool = True, **options: Unpack[ServiceOptions]
-) -> Change:
+def change(cluster: StoreConnection, sid: str, *, restart: bool = False, check: bool = True, **options: Any) -> Change:
     """Change the configuration of a service, as ``hacore set`` does. Options that are not given keep their values.
 
     With ``restart``, the service is restarted if a changed setting needs that. Raises RefusedError if another service

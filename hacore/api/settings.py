@@ -11,14 +11,14 @@ from hacore.api import goals
 from hacore.api.operation import Operation
 from hacore.api.store_access import StoreConnection, read, update
 from hacore.config.directory import TIMING_NAMES, timing_of
-from hacore.documents.schema import SETTINGS, Settings, dump, settings_of
+from hacore.documents.schema import CLUSTER_SETTINGS, SETTINGS, Settings, dump, settings_of
 from hacore.errors import InvalidInputError
 from hacore.explain.cluster_status import StatusWarning, WarningCode
 from hacore.explain.codes import refuse_failures
 from hacore.protocol.requests import JSON, Snapshot
 
 SETTING_TYPES = {
-    **{field.name: field.type for field in msgspec.structs.fields(Settings) if field.name not in {"timing", "fencing"}},
+    **{name: declared.type for name, declared in CLUSTER_SETTINGS.items()},
     **{f"timing.{name}": float for name in TIMING_NAMES},
 }
 """The settings that ``change_settings`` accepts, and their types."""

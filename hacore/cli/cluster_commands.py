@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import textwrap
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
@@ -18,37 +19,29 @@ from hacore.cli.completion import node_argument
 from hacore.cli.options import json_option, needs_extra, preset_option, timing_option, yes_option
 from hacore.cli.output import field_docs, format_columns, format_value, print_answer, print_json
 from hacore.documents.redaction import mask_secrets
-from hacore.documents.schema import Secret, dump
+from hacore.documents.schema import CLUSTER_SETTINGS, Secret, dump
 from hacore.errors import OperationFailedError, WaitTimeoutError
 from hacore.protocol.timing import SAFETY_INEQUALITY, Timing
 
-SET_HELP = """Change settings of the cluster: all of those given, or none if one of them is invalid.
+
+def _list_settings() -> str:
+    """Return the lines of the help that explain the cluster's settings and their values."""
+    lines, indent = [], " " * 25
+    for name, declared in CLUSTER_SETTINGS.items():
+        first = f"  {name} ".ljust(len(indent))
+        lines += textwrap.wrap(declared.setting.help, 110, initial_indent=first, subsequent_indent=indent)
+        lines += (f"{indent}{value:12} {meaning}" for value, meaning in declared.setting.choices.items())
+    return "\n".join(lines)
+
+
+SET_HELP = f"""Change settings of the cluster: all of those given, or none if one of them is invalid.
 
 NAME= (without a value) restores the default.
 
 \b
-  shutdown_policy      what happens to the services of a node that is shut down:
-                       conditional  frozen on reboot, recovered on other nodes on poweroff
-                       freeze       frozen until their node returns
-                       failover     recovered on other nodes
-                       migrate      moved to other nodes before the shutdown
-  if_isolated          what a node does that must give up its services; see also `hacore set --if-isolated`:
-                       reset        its watchdog resets it
-                       kill         it kills them and stays up, unless it finds that this is not enough
-  scheduler            how the load of nodes is compared:
-                       basic        by the number of services
-                       static       by the CPUs and memory configured for services
-                       dynamic      by measured usage, including services about to start
-  rebalance_on_start   true: place a service on the best node when it is started
-  rebalance            true: move running services to balance the load (not with scheduler basic)
-  rebalance_method     bruteforce   choose the move with the lowest resulting imbalance
-                       topsis       choose the move with the best mean and peak load
-  rebalance_threshold  minimum imbalance (standard deviation / mean of the nodes' loads) for a move
-  rebalance_hold_rounds  number of consecutive rounds above the threshold before a move
-  rebalance_margin     minimum fraction by which a move must reduce the imbalance
-  memory_ratio         share of each node's memory that services may declare: 0.9 keeps a tenth for the host
-  timing.NAME          see `hacore timing`. The nodes restart their daemons one at a time, while services keep
-                       running; --wait waits for that
+{_list_settings()}
+  timing.NAME            See `hacore timing`. The nodes restart their daemons one at a time, while services keep
+                         running; --wait waits for that.
 
 \b
 Examples:

@@ -120,7 +120,7 @@ def relocate(planner: Planner, sid: str, node: str) -> Plan:
 
 @plan.command(short_help="Preview a new requested state of a service.")
 @service_argument
-@click.argument("state", type=click.Choice(REQUESTED_STATES))
+@click.argument("state", type=click.Choice(list(REQUESTED_STATES)))
 @_prints_plan
 def service(planner: Planner, sid: str, state: RequestedState) -> Plan:
     """Preview what happens if the requested state of a service becomes STATE."""

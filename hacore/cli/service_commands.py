@@ -19,7 +19,7 @@ from hacore.cli.check_options import check_options
 from hacore.cli.completion import complete_node, complete_service, node_argument, service_argument
 from hacore.cli.options import json_option, restart_option
 from hacore.cli.output import format_columns, format_value, print_json
-from hacore.documents.schema import REQUESTED_STATES, SERVICE_ISOLATION_POLICIES
+from hacore.documents.schema import REQUESTED_STATES, SERVICE_SETTINGS, SettingField
 
 
 def _parse_settings(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> dict[str, Any] | None:
@@ -39,6 +39,21 @@ def _parse_value(value: str) -> Any:
         return msgspec.json.decode(value)
     except (msgspec.DecodeError, UnicodeEncodeError, RecursionError):
         return value
+
+
+def _make_option(declared: SettingField) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    """Return the option for a setting of services. Its value is None unless it is given."""
+    setting, flag = declared.setting, declared.name.replace("_", "-")
+    if declared.type is bool:
+        default = "yes" if declared.default else "no"
+        return click.option(f"--{flag}/--no-{flag}", default=None, help=f"{setting.help} Default: {default}.")
+    text = f"{setting.help} Default: {declared.default}." if declared.default != "" else setting.help
+    if setting.choices:
+        return click.option(f"--{flag}", type=click.Choice(list(setting.choices)), help=text)
+    kind: type | click.ParamType = declared.type
+    if setting.minimum is not None:
+        kind = click.IntRange(int(setting.minimum)) if declared.type is int else click.FloatRange(setting.minimum)
+    return click.option(f"--{flag}", type=kind, metavar=setting.metavar, help=text)
 
 
 _OPTIONS = (
@@ -65,40 +80,7 @@ _OPTIONS = (
         callback=lambda _, __, texts: dict(text.partition("=")[::2] for text in texts) or None,
         help="Variable or parameter that each node reads from FILE.",
     ),
-    click.option("--state", type=click.Choice(REQUESTED_STATES), help="The requested state."),
-    click.option(
-        "--max-restart",
-        type=click.IntRange(0),
-        metavar="N",
-        help="Further attempts to start it on a node before the next node is tried (default: 1).",
-    ),
-    click.option("--failback/--no-failback", default=None, help="Move back when a preferred node is available again."),
-    click.option(
-        "--fence-if-stuck/--no-fence-if-stuck",
-        default=None,
-        help="Fence the node if the service cannot be stopped there (default: no).",
-    ),
-    click.option(
-        "--if-isolated",
-        type=click.Choice(SERVICE_ISOLATION_POLICIES),
-        help="kill declares that its isolated node may kill it and stay up, instead of being reset; a wrong "
-        "declaration can lose data (default: the cluster's setting if_isolated).",
-    ),
-    click.option(
-        "--shared-storage/--no-shared-storage",
-        default=None,
-        help="Whether it may write to storage that other nodes reach. If not, such storage neither delays its stop "
-        "nor vetoes --if-isolated kill (default: yes).",
-    ),
-    click.option("--memory", metavar="SIZE", help="Memory that a node must have free for it, such as 48G; 0 for none."),
-    click.option(
-        "--cpus", type=click.FloatRange(0), metavar="N", help="Processors that it uses at most, to rank nodes."
-    ),
-    click.option(
-        "--priority", type=int, metavar="N", help="If not all services fit, higher ones come first (default: 0)."
-    ),
-    click.option("--rebalance/--no-rebalance", default=None, help="Allow moves that even out the load (default: yes)."),
-    click.option("--comment", metavar="TEXT", help="A note, shown by `hacore config`."),
+    *map(_make_option, SERVICE_SETTINGS.values()),
     click.option(
         "--stop-timeout",
         "stop_timeout_s",
@@ -132,13 +114,7 @@ def given(options: dict[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in options.items() if value is not None}
 
 
-STATES_HELP = """
-\b
-  started    runs; started on another node if its node fails
-  stopped    does not run; assigned to another node if its node fails
-  disabled   does not run, and stays assigned to its node; also resets the state error
-  ignored    not managed: neither monitored, started, stopped nor recovered
-"""
+STATES_HELP = "\n\b\n" + "".join(f"  {state:10} {meaning}\n" for state, meaning in REQUESTED_STATES.items())
 
 ADD_HELP = f"""Put a service under management.
 

@@ -28,9 +28,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
 from functools import lru_cache
 from math import inf
-from typing import Any, NamedTuple, TypeVar
+from typing import Annotated, Any, NamedTuple, TypeVar, get_args
 
 import msgspec
 from msgspec.structs import replace
@@ -46,12 +47,6 @@ SECRET_KEY = f"{PEERS}key"
 """The document with the key of their messages. Only the user of the daemons may read it."""
 RULES, STATIC_STATS, DYNAMIC_STATS = "rules", "stats/static", "stats/dynamic"
 
-REQUESTED_STATES = ("started", "stopped", "disabled", "ignored")
-SHUTDOWN_POLICIES = ("conditional", "freeze", "failover", "migrate")
-ISOLATION_POLICIES = ("reset", "kill")
-SERVICE_ISOLATION_POLICIES = (*ISOLATION_POLICIES, "default")
-SCHEDULERS = ("basic", "static", "dynamic")
-REBALANCE_METHODS = ("bruteforce", "topsis")
 RELEASE_MODES = frozenset({"restart", "disarm"})
 """Modes by which an LRM requests release from guarding its services; each request has its own generation."""
 PROPOSAL_PREFIX = "proposal "
@@ -91,33 +86,122 @@ def format_memory(size_bytes: int) -> str:
     return f"{size_bytes / MEMORY_UNITS[unit]:.4g}{unit}" if size_bytes else "0"
 
 
-class Resource(msgspec.Struct, omit_defaults=True):
-    """The configuration of one service."""
+@dataclass(frozen=True, eq=False)
+class Setting:
+    """Declares a field as a setting. Options, file keys, the API's arguments, checks and reference follow from it."""
+
+    help: str
+    metavar: str = "N"
+    """Stands for the value in the help."""
+    choices: Mapping[str, str] = field(default_factory=dict)
+    """The allowed values, each with its meaning."""
+    minimum: float | None = None
+    maximum: float = inf
+    """Only together with ``minimum``. Infinity is never allowed."""
+
+    def check(self, name: str, value: Any) -> None:
+        """Raise ValueError if the value is outside the limits."""
+        if self.choices and value not in self.choices:
+            raise ValueError(f"{name} '{value}' is not one of {', '.join(self.choices)}")
+        if self.minimum is None or (self.minimum <= value <= self.maximum and value != inf):
+            return
+        if self.maximum == inf:
+            raise ValueError(f"{name} must be at least {self.minimum:g}")
+        raise ValueError(f"{name} must be between {self.minimum:g} and {self.maximum:.0f}")
+
+
+class SettingField(NamedTuple):
+    """A field that is declared as a setting."""
+
+    name: str
+    type: type
+    default: Any
+    setting: Setting
+
+
+def _find_settings(struct: type[msgspec.Struct]) -> dict[str, SettingField]:
+    found = {}
+    for info in msgspec.structs.fields(struct):
+        match get_args(info.type):
+            case (kind, Setting() as setting):
+                found[info.name] = SettingField(info.name, kind, info.default, setting)
+    return found
+
+
+def _list_limits(settings: Mapping[str, SettingField]) -> list[tuple[str, Setting]]:
+    return [
+        (name, setting) for name, _, _, setting in settings.values() if setting.choices or setting.minimum is not None
+    ]
+
+
+REQUESTED_STATES = {
+    "started": "runs; started on another node if its node fails",
+    "stopped": "does not run; assigned to another node if its node fails",
+    "disabled": "does not run, and stays assigned to its node; also resets the state error",
+    "ignored": "not managed: neither monitored, started, stopped nor recovered",
+}
+_ISOLATION_POLICIES = {
+    "reset": "its watchdog resets the node",
+    "kill": "the node kills the service and stays up, unless it finds that this is not enough",
+}
+
+
+class ServiceConfig(msgspec.Struct):
+    """The configuration of a service, as operators see it. The fields are the keys of ``hacore config --json``."""
 
     node: str
-    state: str = "started"
-    max_restart: int = 1
+    state: Annotated[str, Setting("The requested state.", choices=REQUESTED_STATES)] = "started"
+    max_restart: Annotated[
+        int, Setting("Further attempts to start it on a node before the next node is tried.", minimum=0)
+    ] = 1
     max_relocate: int = 1
     """Accepted because stored documents may have it. It has no effect on a node: failed starts are never given up."""
-    failback: bool = True
-    fence_if_stuck: bool = False
-    """Whether its node is fenced if the service cannot be stopped there."""
-    if_isolated: str = "default"
-    """``kill`` declares it safe to kill instead of a reset of its node; ``default`` follows the cluster's setting."""
-    reset_if_fenced: bool = False
-    """Version 0.1.0's form of ``if_isolated = "reset"``. Each implies the other, so that both versions obey them."""
-    shared_storage: bool = True
-    """False if the operator has declared that the service writes to no storage that another node can reach."""
-    comment: str = ""
+    failback: Annotated[bool, Setting("Move back when a preferred node is available again.")] = True
+    fence_if_stuck: Annotated[bool, Setting("Fence the node if the service cannot be stopped there.")] = False
+    if_isolated: Annotated[
+        str,
+        Setting(
+            "kill declares that its isolated node may kill it and stay up, instead of being reset; a wrong "
+            "declaration can lose data. default follows the cluster's setting if_isolated.",
+            choices={**_ISOLATION_POLICIES, "default": "as the cluster's setting"},
+        ),
+    ] = "default"
+    shared_storage: Annotated[
+        bool,
+        Setting(
+            "Whether it may write to storage that other nodes reach. If not, such storage neither delays its stop "
+            "nor vetoes --if-isolated kill."
+        ),
+    ] = True
+    comment: Annotated[str, Setting("A note, shown by `hacore config`.", "TEXT")] = ""
     lock: str = ""
     """The operation that currently locks the service, such as a backup. A locked service cannot be started, stopped or
     moved."""
+    memory: Annotated[str, Setting("Memory that a node must have free for it, such as 48G; 0 for none.", "SIZE")] = ""
+    cpus: Annotated[
+        float, Setting("Processors that it uses at most, to rank nodes.", minimum=0, maximum=MAX_FACTOR)
+    ] = 0.0
+    priority: Annotated[int, Setting("If not all services fit, higher ones come first.")] = 0
+    rebalance: Annotated[bool, Setting("Allow moves that even out the load.")] = True
     config: dict[str, Any] = {}
+    """The settings of the service's type."""
     health: dict[str, Any] = {}
     """The settings of its health check: see hacore.documents.checks. Only hosts examine them, because traces hide them.
     They are not in ``config``, because a node of version 0.1.0 would refuse to start the service."""
     member_health: dict[str, Any] = {}
-    """The same for the members of a group, by name."""
+    """The same for the parts of a group, by name."""
+
+
+SERVICE_SETTINGS = _find_settings(ServiceConfig)
+"""The settings that services of all types have, by name."""
+_SERVICE_LIMITS = _list_limits(SERVICE_SETTINGS)
+
+
+class Resource(ServiceConfig, omit_defaults=True):
+    """The entry of one service in the document ``resources``: its configuration, and the progress of changes."""
+
+    reset_if_fenced: bool = False
+    """Version 0.1.0's form of ``if_isolated = "reset"``. Each implies the other, so that both versions obey them."""
     version: int = 0
     """Increases with each change that takes effect when the service starts, and with each requested restart."""
     restart_version: int = 0
@@ -128,25 +212,13 @@ class Resource(msgspec.Struct, omit_defaults=True):
     """The request id of these reports; empty if no change is proposed."""
     searched_version: int = 0
     """The version for which `hacore set` has collected these reports or waived them, so that the master need not."""
-    memory: str = ""
-    """How much memory a node must have free for it: see :func:`parse_memory`."""
-    cpus: float = 0.0
-    """How many processors it uses at most. They only rank nodes."""
-    priority: int = 0
-    """If not all services fit, those of higher priority get a node first."""
-    rebalance: bool = True
-    """Whether it may be moved while it runs, to even out the load."""
 
     def __post_init__(self) -> None:
-        if self.state not in REQUESTED_STATES:
-            raise ValueError(f"state '{self.state}' is not one of {', '.join(REQUESTED_STATES)}")
-        if self.max_restart < 0 or self.max_relocate < 0:
-            raise ValueError("max_restart and max_relocate must be at least 0")
-        if not 0 <= self.cpus <= MAX_FACTOR:
-            raise ValueError(f"cpus must be between 0 and {MAX_FACTOR:.0f}")
+        for name, setting in _SERVICE_LIMITS:
+            setting.check(name, getattr(self, name))
+        if self.max_relocate < 0:
+            raise ValueError("max_relocate must be at least 0")
         parse_memory(self.memory or "0")
-        if self.if_isolated not in SERVICE_ISOLATION_POLICIES:
-            raise ValueError(f"if_isolated '{self.if_isolated}' is not one of {', '.join(SERVICE_ISOLATION_POLICIES)}")
         if self.reset_if_fenced or self.if_isolated == "reset":
             self.if_isolated, self.reset_if_fenced = "reset", True
 
@@ -366,29 +438,57 @@ _AGENT_PATTERN = re.compile(r"fence_[a-z0-9_]+\Z")
 _PARAMETER_PATTERN = re.compile(r"[A-Za-z][A-Za-z0-9_-]*\Z")
 
 
+SHUTDOWN_POLICIES = {
+    "conditional": "frozen on reboot, recovered on other nodes on poweroff",
+    "freeze": "frozen until their node returns",
+    "failover": "recovered on other nodes",
+    "migrate": "moved to other nodes before the shutdown",
+}
+_SCHEDULERS = {
+    "basic": "by the number of services",
+    "static": "by the CPUs and memory configured for services",
+    "dynamic": "by measured usage, including services about to start",
+}
+_REBALANCE_METHODS = {
+    "bruteforce": "the move with the lowest resulting imbalance",
+    "topsis": "the move with the best mean and peak load",
+}
+
+
 class Settings(msgspec.Struct, omit_defaults=True):
     """The settings of the whole cluster."""
 
-    shutdown_policy: str = "conditional"
-    """What happens to the services of a node that is shut down."""
-    if_isolated: str = "reset"
-    """``kill`` declares all services safe to kill, so that an isolated node can stay up instead of being reset."""
-    scheduler: str = "basic"
-    """How the load of nodes is compared: by number of services, by their configured needs, or by measured use."""
-    rebalance_on_start: bool = False
-    """Whether a service that starts is placed on the best node, instead of the node it is configured for."""
-    rebalance: bool = False
-    """Whether running services are moved to even out the load of nodes (not with the scheduler `basic`)."""
-    rebalance_method: str = "bruteforce"
-    """How the service and the node for a move are chosen."""
-    rebalance_threshold: float = 0.3
-    """The least imbalance (standard deviation / mean of the nodes' loads) at which a service is moved."""
-    rebalance_hold_rounds: int = 3
-    """How many rounds in a row the imbalance must have lasted."""
-    rebalance_margin: float = 0.1
-    """By which fraction a move must reduce the imbalance."""
-    memory_ratio: float = 1.0
-    """The share of each node's memory that services may declare: below 1 keeps some back, above 1 overcommits."""
+    shutdown_policy: Annotated[
+        str, Setting("What happens to the services of a node that is shut down.", choices=SHUTDOWN_POLICIES)
+    ] = "conditional"
+    if_isolated: Annotated[
+        str,
+        Setting(
+            "What happens if a node must give up a service; see also `hacore set --if-isolated`.",
+            choices=_ISOLATION_POLICIES,
+        ),
+    ] = "reset"
+    scheduler: Annotated[str, Setting("How the load of nodes is compared.", choices=_SCHEDULERS)] = "basic"
+    rebalance_on_start: Annotated[bool, Setting("Place a service on the best node when it is started.")] = False
+    rebalance: Annotated[bool, Setting("Move running services to even out the load; not with the scheduler basic.")] = (
+        False
+    )
+    rebalance_method: Annotated[str, Setting("Which move is chosen.", choices=_REBALANCE_METHODS)] = "bruteforce"
+    rebalance_threshold: Annotated[
+        float, Setting("The least imbalance (standard deviation / mean of the nodes' loads) for a move.", minimum=0)
+    ] = 0.3
+    rebalance_hold_rounds: Annotated[
+        int, Setting("How many rounds in a row the imbalance must have lasted.", minimum=0)
+    ] = 3
+    rebalance_margin: Annotated[float, Setting("By which fraction a move must reduce the imbalance.", minimum=0)] = 0.1
+    memory_ratio: Annotated[
+        float,
+        Setting(
+            "The share of each node's memory that services may declare: 0.9 keeps a tenth for the host.",
+            minimum=0,
+            maximum=MAX_FACTOR,
+        ),
+    ] = 1.0
     timing: dict[str, Any] = {}
     fencing: dict[str, list[list[FenceDevice]]] = {}
     """By node: its fencing devices, in levels that are tried in order. All devices of a level must report off."""
@@ -396,22 +496,14 @@ class Settings(msgspec.Struct, omit_defaults=True):
     def __post_init__(self) -> None:
         if not all(devices for levels in self.fencing.values() for devices in (levels, *levels)):
             raise ValueError("a node's fencing needs at least one level, and each level at least one device")
-        for name, allowed in ALLOWED_VALUES.items():
-            if getattr(self, name) not in allowed:
-                raise ValueError(f"{name} '{getattr(self, name)}' is not one of {', '.join(allowed)}")
-        for name in ("rebalance_threshold", "rebalance_hold_rounds", "rebalance_margin"):
-            if not 0 <= getattr(self, name) < inf:
-                raise ValueError(f"{name} must be at least 0")
-        if not 0 < self.memory_ratio <= MAX_FACTOR:
-            raise ValueError(f"memory_ratio must be above 0, and at most {MAX_FACTOR:.0f}")
+        for name, declared in CLUSTER_SETTINGS.items():
+            declared.setting.check(name, getattr(self, name))
+        if not self.memory_ratio:
+            raise ValueError("memory_ratio must be above 0")
 
 
-ALLOWED_VALUES = {
-    "shutdown_policy": SHUTDOWN_POLICIES,
-    "if_isolated": ISOLATION_POLICIES,
-    "scheduler": SCHEDULERS,
-    "rebalance_method": REBALANCE_METHODS,
-}
+CLUSTER_SETTINGS = _find_settings(Settings)
+"""The settings of the cluster by name, except its timing and fencing."""
 
 
 class Capacity(msgspec.Struct):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import fields
 from itertools import chain
 from pathlib import Path
@@ -18,7 +18,7 @@ from hacore.cli import main
 from hacore.cli.output import field_docs
 from hacore.config.machine import CONFIG_NAME, Config, PeerSettings, WatchdogDevice
 from hacore.config.store_backends import STORE_ENGINES
-from hacore.documents.schema import ALLOWED_VALUES, Settings
+from hacore.documents.schema import CLUSTER_SETTINGS, SERVICE_SETTINGS, Setting, SettingField
 from hacore.drivers.watchdogs.drivers import DRIVERS
 from hacore.explain.event_types import ERROR, EVENTS, INFO, NOTICE, STATE_SEVERITY, WARNING
 from hacore.lab.diagrams.dot import group_states
@@ -109,24 +109,32 @@ def _format_default(field: Any) -> str:
     )
 
 
+def _declared_table(settings: Mapping[str, SettingField]) -> Iterable[str]:
+    rows = []
+    for name, kind, default, setting in settings.values():
+        shown = "" if default == "" else f"`{str(default).lower()}`"
+        rows.append((f"`{name}`", shown, _describe_values(kind, setting), setting.help))
+    return markdown_table(("setting", "default", "values", "meaning"), rows)
+
+
+def _describe_values(kind: type, setting: Setting) -> str:
+    if setting.choices:
+        return "<br>".join(f"`{value}`: {meaning}" for value, meaning in setting.choices.items())
+    names: dict[type, str] = {bool: "`true`, `false`", int: "integer", float: "number", str: "text"}
+    name = names[kind]
+    return name if setting.minimum is None else f"{name}, from {setting.minimum:g}"
+
+
 def _settings_page() -> Iterator[str]:
-    yield "Settings of the whole cluster. `hacore settings` shows them;"
-    yield "`hacore settings set` changes them, and explains each value."
+    yield from ("## Services", "")
+    yield "These are the keys of a service in the cluster file, and the arguments of `add` and `change` in the API."
+    yield "`hacore add` and `hacore set` have an option for each: `max_restart` is `--max-restart`."
     yield ""
-    docs = field_docs(Settings)
-    yield from markdown_table(
-        ("setting", "default", "values", "meaning"),
-        (
-            (
-                f"`{field.name}`",
-                f"`{str(field.default).lower()}`",
-                ", ".join(f"`{value}`" for value in ALLOWED_VALUES.get(field.name, ())),
-                docs[field.name],
-            )
-            for field in msgspec.structs.fields(Settings)
-            if field.name not in {"timing", "fencing"}
-        ),
-    )
+    yield from _declared_table(SERVICE_SETTINGS)
+    yield from ("", "## Cluster", "")
+    yield "`hacore settings` shows the settings of the whole cluster, and `hacore settings set` changes them."
+    yield ""
+    yield from _declared_table(CLUSTER_SETTINGS)
     yield from ("", "## Timing", "")
     yield "These settings can be [changed on a running cluster](../howto/change-timing.md)."
     yield "The defaults depend on the store. Values in italics are derived from the others; `hacore timing` shows them"

@@ -15,12 +15,14 @@ import msgspec
 from hacore.documents.rules import parse_rules
 from hacore.documents.schema import (
     MEMBERS,
+    REQUESTED_STATES,
     RESOURCES,
     RULES,
     SETTINGS,
     STATUS,
     Capacity,
     Resource,
+    ServiceConfig,
     ServiceRecord,
     Settings,
     Status,
@@ -48,13 +50,11 @@ class NodeAtStart(msgspec.Struct, forbid_unknown_fields=True):
     maxmem: float = 128 * GIB
 
 
-class ServiceAtStart(msgspec.Struct, forbid_unknown_fields=True):
-    node: str
+class ServiceAtStart(ServiceConfig, forbid_unknown_fields=True, omit_defaults=True):
+    """The configuration of a service. Two fields follow the format of Proxmox VE HA."""
+
     state: str = "disabled"
-    max_restart: int = 1
-    max_relocate: int = 1
-    failback: int = 1
-    priority: int = 0
+    failback: int = 1  # type: ignore[assignment]
 
 
 class ServiceLoad(msgspec.Struct, omit_defaults=True):
@@ -99,15 +99,9 @@ def initial_documents(scenario: Scenario) -> dict[str, JSON]:
     return {**documents, STATUS: dump(_to_status(scenario.manager_status))} if scenario.manager_status else documents
 
 
-def _to_resource(service: Any) -> Resource:
-    return Resource(
-        service.node,
-        service.state,
-        service.max_restart,
-        service.max_relocate,
-        bool(service.failback),
-        priority=service.priority,
-    )
+def _to_resource(service: ServiceAtStart) -> Resource:
+    fields: dict[str, Any] = {**msgspec.structs.asdict(service), "failback": bool(service.failback)}
+    return Resource(**fields)
 
 
 _NUMBER_SETTINGS = {
@@ -202,7 +196,6 @@ def _check_start(scenario: Scenario) -> None:
 
 NODE_COMMANDS = ("power", "network", "reboot", "shutdown", "restart-lrm", "crm", "cfs", "member", "check")
 CRM_VERBS = ("start", "stop", "enable-node-maintenance", "disable-node-maintenance", "disarm-ha", "arm-ha")
-REQUESTED_STATES = ("started", "stopped", "disabled", "ignored")
 SERVICE_VERB_ARGS = {
     **dict.fromkeys((*REQUESTED_STATES, "delete"), 0),
     **dict.fromkeys(("migrate", "relocate", "stop", "add", "manual-migrate"), 1),

@@ -147,7 +147,7 @@ def test_lrm_that_has_never_read_documents_stops_the_started_services() -> None:
 @pytest.mark.parametrize("gap_s", [0.0, pytest.param(1.0, marks=SLOW)])
 @pytest.mark.parametrize(
     ("policy", "how"),
-    [("conditional", "shutdown"), *(pytest.param(it, "reboot", marks=SLOW) for it in SHUTDOWN_POLICIES[:3])],
+    [("conditional", "shutdown"), *(pytest.param(it, "reboot", marks=SLOW) for it in list(SHUTDOWN_POLICIES)[:3])],
 )
 def test_all_nodes_shut_down_at_once(policy: str, how: str, gap_s: float) -> None:
     cluster = ShutdownCluster(policy=policy)

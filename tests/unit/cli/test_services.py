@@ -371,7 +371,7 @@ def test_moves_against_a_rule(populated_cluster: FakeCluster, verb: str) -> None
     """A strict rule forbids them. A preference will undo them, which is announced."""
     home = {"type": "node-affinity", "resources": ["proc:web"], "nodes": {"node1": 0}}
     populated_cluster.put(RULES, {"home": {**home, "strict": True}})
-    refusal = "a strict rule does not allow proc:web on node2; see `hacore rules`"
+    refusal = "proc:web cannot move to node2: a strict rule does not allow proc:web on node2; see `hacore rules`"
     assert populated_cluster.run_refused(verb, "proc:web", "node2") == refusal
     populated_cluster.put(RULES, {"home": home})
     warning = "warning: proc:web will not stay on node2, but move to node1"

@@ -108,7 +108,7 @@ def test_documents_round_trip(key: str, value: Any, read: Any) -> None:
         (STATUS, {"last_request_id": "9"}, "$.last_request_id"),
         (RESOURCES, {"proc:a": {}}, "missing required field `node`"),
         (RESOURCES, {"proc:a": {"node": "n1", "state": "running"}}, "state 'running' is not one of started, stopped, "),
-        (RESOURCES, {"proc:a": {"node": "n1", "max_restart": -1}}, "max_restart and max_relocate must be at least 0"),
+        (RESOURCES, {"proc:a": {"node": "n1", "max_restart": -1}}, "max_restart must be at least 0"),
         (SETTINGS, {"shutdown_policy": "none"}, "shutdown_policy 'none' is not one of conditional, "),
         (SETTINGS, {"scheduler": "fair"}, "scheduler 'fair' is not one of basic, static, dynamic"),
         (SETTINGS, {"rebalance_method": "luck"}, "rebalance_method 'luck' is not one of bruteforce, topsis"),

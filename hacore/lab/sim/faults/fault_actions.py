@@ -348,7 +348,7 @@ class FaultActions:
         return self._give_command(self.rng.choice(["disarm-ha freeze", "disarm-ha ignore", "arm-ha", "arm-ha"]))
 
     def _change_settings(self) -> str:
-        policy, rebalance = self.rng.choice(SHUTDOWN_POLICIES), self.rng.random() < COIN_FLIP
+        policy, rebalance = self.rng.choice(list(SHUTDOWN_POLICIES)), self.rng.random() < COIN_FLIP
         settings = self.sim.store[SETTINGS].value or {}
         self.sim.write(SETTINGS, {**settings, "shutdown_policy": policy, "rebalance_on_start": rebalance})
         rebalancing = ", with rebalancing on start" if rebalance else ""

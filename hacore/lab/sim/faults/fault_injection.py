@@ -185,7 +185,7 @@ class FaultInjector(FaultActions):
         )
         fencing = {"fencing": fencing_setting(sim.nodes)} if sim.seed % 2 else {}
         declaration = {} if _declares_single_services(sim.seed) else {"if_isolated": "kill"}
-        sim.write(SETTINGS, {"shutdown_policy": rng.choice(SHUTDOWN_POLICIES), **fencing, **declaration})
+        sim.write(SETTINGS, {"shutdown_policy": rng.choice(list(SHUTDOWN_POLICIES)), **fencing, **declaration})
         self.phase_end_s = sim.now + duration_s
         self._schedules.clear()
         sim.before_request = self._before_request
