@@ -59,7 +59,7 @@ from hacore.documents.schema import (
     status_of,
 )
 from hacore.documents.validation import find_invalid_parts, leave_out_invalid
-from hacore.drivers.fencing.agent_rules import AgentMetadata
+from hacore.drivers.fence_agents import AgentMetadata
 from hacore.errors import InvalidInputError, NotFoundError, RefusedError
 from hacore.explain.cluster_status import StatusWarning, WarningCode
 from hacore.manager.dry_run import Plan, assign_first_nodes, check_change, is_search_needed, plan, with_documents

@@ -19,7 +19,7 @@ from hacore.api.store_access import StoreConnection, read, update
 from hacore.config.directory import timing_of
 from hacore.documents.redaction import is_secret
 from hacore.documents.schema import MEMBERS, SETTINGS, FenceDevice, Secret, Settings, dump, settings_of, status_of
-from hacore.drivers.fencing.agent_rules import AgentMetadata, identify_target
+from hacore.drivers.fence_agents import AgentMetadata, identify_target
 from hacore.drivers.stores import Store
 from hacore.errors import ArgumentError, NotFoundError, RefusedError
 from hacore.linux.clock import now_s
@@ -44,7 +44,7 @@ class DeviceStatus(Struct, frozen=True):
 
 def list_agents() -> dict[str, str]:
     """Return the fence agents on this machine, each with the reason why it cannot be used, or with ""."""
-    from hacore.drivers.fencing.agents import find_agents
+    from hacore.drivers.fence_agents import find_agents
 
     return find_agents(VALIDATION_TIMEOUT_S)
 
@@ -89,7 +89,7 @@ def list_devices(settings: Settings) -> list[tuple[str, FenceDevice]]:
 
 def ask_agent(device: FenceDevice) -> AgentMetadata:
     """Return the metadata of the device's agent on this machine. Raises PowerError if the agent rejects the device."""
-    from hacore.drivers.fencing.agents import validate_device
+    from hacore.drivers.fence_agents import validate_device
 
     return validate_device(dump(device), now_s() + VALIDATION_TIMEOUT_S)
 
@@ -199,7 +199,7 @@ def _has_heartbeat(store: Store, node: str, within_s: float) -> bool:
 
 
 def _query_device(level: int, device: FenceDevice, *, timeout_s: float) -> DeviceStatus:
-    from hacore.drivers.fencing.agents import PowerError, query_status
+    from hacore.drivers.fence_agents import PowerError, query_status
 
     begin_s, state, problem = now_s(), "unknown", ""
     try:

@@ -19,7 +19,7 @@ from hacore.explain.codes import Finding, fail, ok, warn
 from hacore.explain.codes import FindingCode as Code
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import find_group, unavailable_reason
-from hacore.linux.process_lock import lock_holder_pid
+from hacore.linux.file_locks import lock_holder_pid
 from hacore.protocol.timing import Timing
 
 MIN_FREE_MIB = 200

@@ -15,9 +15,8 @@ from hacore.api.node_queries import ask_peers
 from hacore.api.status_reader import ClusterMonitor
 from hacore.config.machine import load_config
 from hacore.drivers.stores import StoreError
-from hacore.drivers.stores.etcd_health import EtcdHealth
-from hacore.drivers.stores.etcd_space import SpaceReport
-from hacore.drivers.watchdogs.sysfs import describe
+from hacore.drivers.stores.etcd_admin import EtcdHealth, SpaceReport
+from hacore.drivers.watchdogs.watchdog_info import describe
 from hacore.explain.cluster_status import ClusterStatus
 
 Samples: TypeAlias = Iterator[tuple[str, list[str], float]]

@@ -54,8 +54,7 @@ from hacore.documents.schema import (
 from hacore.documents.validation import DocumentFilter
 from hacore.drivers.stores import Store, StoreError
 from hacore.drivers.stores.etcd import EtcdStore
-from hacore.drivers.stores.etcd_health import EtcdHealth
-from hacore.drivers.stores.etcd_space import SpaceReport
+from hacore.drivers.stores.etcd_admin import EtcdHealth, SpaceReport
 from hacore.drivers.stores.relay import RelayedStore, serve_client
 from hacore.explain.cluster_history import ClusterHistory, read_history
 from hacore.explain.cluster_status import (

@@ -26,9 +26,9 @@ from hacore.config.store_backends import (
 from hacore.documents.schema import Settings
 from hacore.drivers.stores import StoreError
 from hacore.drivers.stores.etcd import EtcdStore, find_version_risk
-from hacore.drivers.stores.etcd_space import MemberSpace
+from hacore.drivers.stores.etcd_admin import MemberSpace
+from hacore.drivers.stores.etcd_connection import read_expiry_s
 from hacore.drivers.stores.pmxcfs import PmxcfsStore
-from hacore.drivers.stores.tls_files import read_expiry_s
 from hacore.explain.codes import Finding, fail, ok, warn
 from hacore.explain.codes import FindingCode as Code
 from hacore.linux.clock import time_of_day_s

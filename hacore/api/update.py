@@ -31,8 +31,8 @@ from hacore.drivers.stores import Store
 from hacore.errors import NotFoundError, RefusedError, StoreError, UpdateIncompleteError
 from hacore.explain.operator_changes import commit_change
 from hacore.linux.clock import now_s
-from hacore.linux.process_lock import ProcessLock, lock_holder_pid
-from hacore.linux.self_exec import command_of_process, own_command
+from hacore.linux.file_locks import ProcessLock, lock_holder_pid
+from hacore.linux.own_process import command_of_process, own_command
 from hacore.manager.node_lifecycle import first_difference, has_released_lock, refusal_reason
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.protocol.requests import Committed, Document, Snapshot, Unavailable

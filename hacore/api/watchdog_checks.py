@@ -14,11 +14,16 @@ from hacore.api.store_access import has_cluster
 from hacore.config.directory import read_settings, timing_of
 from hacore.config.machine import CONFIG_NAME, load_config
 from hacore.drivers.stores import StoreError
-from hacore.drivers.watchdogs import sysfs
-from hacore.drivers.watchdogs.linux import LinuxWatchdog, unusable_reason
-from hacore.drivers.watchdogs.reset_log import create_log, log_reset_test
-from hacore.drivers.watchdogs.selection import choose_default, distrust_reason
-from hacore.drivers.watchdogs.sysfs import SOFTDOG_WARNING, WatchdogInfo, describe, holder_pids
+from hacore.drivers.watchdogs import watchdog_info
+from hacore.drivers.watchdogs.watchdog_device import LinuxWatchdog, choose_default, distrust_reason, unusable_reason
+from hacore.drivers.watchdogs.watchdog_info import (
+    SOFTDOG_WARNING,
+    WatchdogInfo,
+    create_log,
+    describe,
+    holder_pids,
+    log_reset_test,
+)
 from hacore.errors import HacoreError, NotFoundError
 from hacore.linux import procfs
 from hacore.runtime.supervisor import is_daemon
@@ -80,7 +85,7 @@ class FeedTest:
 def read_watchdog_status(directory: Path) -> WatchdogStatus:
     """Describe the watchdogs without opening any. Raises ConfigError if hacore.toml is invalid."""
     configured, place = load_config(directory).watchdog.device, directory / CONFIG_NAME
-    found = sysfs.find_watchdogs(sysfs.SYSTEM_ROOT)
+    found = watchdog_info.find_watchdogs(watchdog_info.SYSTEM_ROOT)
     chosen: WatchdogInfo | None = None
     if configured.startswith("/"):
         chosen, why = describe(Path(configured)), f"{place} names it"
@@ -95,7 +100,7 @@ def read_watchdog_status(directory: Path) -> WatchdogStatus:
     return WatchdogStatus(
         devices=found,
         held_by=held,
-        modules=sysfs.driver_modules(sysfs.SYSTEM_ROOT),
+        modules=watchdog_info.driver_modules(watchdog_info.SYSTEM_ROOT),
         configured=configured or None,
         uses=str(chosen.path) if chosen else None,
         tested=str(chosen.reset_test) if chosen and chosen.reset_test else None,
@@ -121,7 +126,7 @@ def _find_problem(directory: Path, configured: str, watchdog: WatchdogInfo | Non
         return ""
     if watchdog is None or not watchdog.path.exists():
         missing = f"{watchdog.path}: there is no such device" if watchdog else "there is no watchdog"
-        return f"{missing}: modprobe {' or '.join(sysfs.driver_modules(sysfs.SYSTEM_ROOT))}"
+        return f"{missing}: modprobe {' or '.join(watchdog_info.driver_modules(watchdog_info.SYSTEM_ROOT))}"
     foreign = [process for process in held[watchdog.path] if not process.endswith("(hacore)")]
     if foreign:
         own = "; set RuntimeWatchdogSec=0 in /etc/systemd/system.conf" if foreign[0].startswith("1 ") else ""

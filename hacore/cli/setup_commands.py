@@ -29,12 +29,12 @@ from hacore.cli.api_calls import open_cluster
 from hacore.cli.options import json_option, needs_extra, preset_option, timing_option, yes_option
 from hacore.cli.output import format_columns, print_answer, print_json
 from hacore.cli.status_commands import print_warnings
-from hacore.drivers.watchdogs.sysfs import WatchdogInfo
-from hacore.linux.signals import handle_signals
+from hacore.drivers.watchdogs.watchdog_info import WatchdogInfo
+from hacore.linux.own_process import handle_signals
 from hacore.protocol.names import check_node
 
 if TYPE_CHECKING:
-    from hacore.api.setup.node import Setup
+    from hacore.api.setup import Setup
 
 JOIN_HELP = """Make this machine a node of a cluster, or a witness, which runs a member of etcd but no services.
 
@@ -98,7 +98,7 @@ def print_step(step: str) -> None:
 
 
 def print_setup(setup: Setup, as_json: bool) -> None:
-    from hacore.api.setup.node import FAULT_TOLERANT_MEMBERS
+    from hacore.api.setup import FAULT_TOLERANT_MEMBERS
 
     print_warnings(() if as_json else setup.warnings)
     lines = [f"{setup.node} is online" if setup.node else "this machine is a witness"]

@@ -47,9 +47,9 @@ from msgspec.structs import replace
 from hacore.config.store_backends import STORE_ENGINES, SqliteBackend, StoreBackend
 from hacore.drivers.plugins import PluginError
 from hacore.drivers.stores import Store
-from hacore.drivers.watchdogs import HardwareWatchdog, sysfs
+from hacore.drivers.watchdogs import HardwareWatchdog, watchdog_info
 from hacore.drivers.watchdogs.emulated import EmulatedWatchdogClient
-from hacore.drivers.watchdogs.selection import choose_default, open_trusted
+from hacore.drivers.watchdogs.watchdog_device import choose_default, open_trusted
 from hacore.errors import InvalidInputError
 from hacore.linux.file_access import find_exposed, is_shared
 
@@ -86,9 +86,10 @@ class WatchdogDevice(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         """Return the device's path. Raises OSError if there is no watchdog."""
         if self.device != "auto":
             return Path(self.device)
-        if watchdog := choose_default(sysfs.find_watchdogs(sysfs.SYSTEM_ROOT)):
+        if watchdog := choose_default(watchdog_info.find_watchdogs(watchdog_info.SYSTEM_ROOT)):
             return watchdog.path
-        advice = f"this machine has no watchdog device; run modprobe {sysfs.driver_modules(sysfs.SYSTEM_ROOT)[0]}"
+        module = watchdog_info.driver_modules(watchdog_info.SYSTEM_ROOT)[0]
+        advice = f"this machine has no watchdog device; run modprobe {module}"
         raise OSError(errno.ENODEV, advice, "/dev/watchdog0")
 
 

@@ -196,7 +196,7 @@ class EtcdBackend(StoreBackend, frozen=True):
 
     def open(self, directory: Path, timeout_s: float, **options: Any) -> Store:
         from hacore.drivers.stores.etcd import EtcdStore
-        from hacore.drivers.stores.tls_files import TlsFiles
+        from hacore.drivers.stores.etcd_connection import TlsFiles
 
         login = (self.user, _read_password(directory / self.password_file)) if self.user else None
         ca, cert, key = (directory / name if name else None for name in (self.ca, self.cert, self.key))

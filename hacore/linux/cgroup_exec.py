@@ -22,8 +22,7 @@ from contextlib import suppress
 from os import fsdecode, getpid
 from pathlib import Path
 
-from hacore.linux.process_tree import become_subreaper, descendants
-from hacore.linux.procfs import read_file
+from hacore.linux.procfs import become_subreaper, descendants, read_file
 
 
 def main(group: Path, command: list[str]) -> int:

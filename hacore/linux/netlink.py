@@ -9,8 +9,11 @@ import os
 import socket
 import struct
 from collections.abc import Collection, Iterator
+from ipaddress import ip_address
 from typing import NamedTuple
 
+from hacore.linux import procfs
+from hacore.linux.process_search import list_sockets
 from hacore.linux.tasks import share_calls
 
 _HEADER = struct.Struct("IHHII")
@@ -22,7 +25,7 @@ _SHOW_NAME_PEER_UID, _UNIX_DIAG_NAME, _UNIX_DIAG_PEER, _UNIX_DIAG_UID = 0x45, 0,
 _ADDRESS_BYTES = {socket.AF_INET: 4, socket.AF_INET6: 16}
 
 
-class Server(NamedTuple):
+class UnixServer(NamedTuple):
     """The end of a connection that a server has accepted."""
 
     path: str
@@ -30,7 +33,7 @@ class Server(NamedTuple):
     uid: int
 
 
-class Connection(NamedTuple):
+class TcpConnection(NamedTuple):
     """The addresses and ports of a TCP socket, and the interface to which it is bound."""
 
     source: bytes
@@ -43,7 +46,7 @@ class Connection(NamedTuple):
 class TcpSocket(NamedTuple):
     """A TCP socket. Its ``inode`` is 0 once it is closed."""
 
-    connection: Connection
+    connection: TcpConnection
     state: int
     unsent_bytes: int
     inode: int
@@ -61,7 +64,7 @@ def list_addresses() -> dict[str, int]:
 
 
 @share_calls
-def list_unix_servers() -> dict[int, Server]:
+def list_unix_servers() -> dict[int, UnixServer]:
     """Return the server of each connection, by the inode of the client's socket."""
     request = struct.pack("BBHIIIII", socket.AF_UNIX, 0, 0, _ESTABLISHED, 0, _SHOW_NAME_PEER_UID, 0, 0)
     servers = {}
@@ -71,24 +74,24 @@ def list_unix_servers() -> dict[int, Server]:
             path = os.fsdecode(attributes[_UNIX_DIAG_NAME]).rstrip("\0").replace("\0", "@")
             numbers = message[4:8] + attributes[_UNIX_DIAG_PEER] + attributes[_UNIX_DIAG_UID]
             inode, client, uid = struct.unpack("III", numbers)
-            servers[client] = Server(path, inode, uid)
+            servers[client] = UnixServer(path, inode, uid)
     return servers
 
 
 def list_tcp_sockets(states: Collection[int]) -> Iterator[TcpSocket]:
-    """Yield those in the given states of include/net/tcp_states.h. That takes the kernel's module tcp_diag."""
+    """Yield the sockets in the given states of include/net/tcp_states.h. Needs the kernel's module tcp_diag."""
     mask = sum(1 << state for state in states)
     for family, size in _ADDRESS_BYTES.items():
         request = struct.pack("=BB2xI48x", family, socket.IPPROTO_TCP, mask)
         for message in _ask(_NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, request):
             state, source_port, target_port, source, target = struct.unpack_from("!xB2xHH16s16s", message)
             interface, unsent_bytes, inode = struct.unpack_from("=40xI16xI4xI", message)
-            connection = Connection(source[:size], source_port, target[:size], target_port, interface)
+            connection = TcpConnection(source[:size], source_port, target[:size], target_port, interface)
             yield TcpSocket(connection, state, unsent_bytes, inode)
 
 
-def abort_connection(connection: Connection) -> None:
-    """Discard its data, as a reset would. That takes root, and a kernel with CONFIG_INET_DIAG_DESTROY."""
+def abort_connection(connection: TcpConnection) -> None:
+    """Discard the connection's data, as a reset would. Needs root, and a kernel with CONFIG_INET_DIAG_DESTROY."""
     source, source_port, target, target_port, interface = connection
     [family] = (family for family, size in _ADDRESS_BYTES.items() if size == len(target))
     endpoints = struct.pack("!HH16s16s", source_port, target_port, source, target)
@@ -121,3 +124,60 @@ def _parse_attributes(data: bytes) -> dict[int, bytes]:
 
 def _align(size: int) -> int:
     return (size + 3) & ~3
+
+
+_CLOSING_STATES = {4, 9, 11}  # FIN_WAIT1, LAST_ACK, CLOSING
+_LISTEN = 10
+
+
+def list_server_ports() -> set[int]:
+    """Return the ports that listen in this network namespace. Raises OSError."""
+    return {it.connection.source_port for it in _list_sockets({_LISTEN})}
+
+
+def find_orphaned_connections(former_ports: Collection[int] = ()) -> set[TcpConnection]:
+    """Return the connections that no process has open any more, but whose data for other machines is still pending.
+
+    A service that reaches its storage without the kernel's file systems (librbd, libiscsi, S3, a database) leaves its
+    pending writes there. So does the kernel's NBD client when a request times out. The writes would arrive when the
+    network returns.
+
+    A connection to a port that listens, or to one of ``former_ports``, is left out: it has the answer of a server, and
+    is no write.
+    """
+    sockets = _list_sockets({_LISTEN, *_CLOSING_STATES})
+    listening = {*former_ports, *(it.connection.source_port for it in sockets if it.state == _LISTEN)}
+    closing = (it for it in sockets if it.state in _CLOSING_STATES and it.unsent_bytes > 1)  # the FIN counts, too
+    writers = [it for it in closing if it.connection.source_port not in listening and _is_remote(it.connection)]
+    open_sockets = list_sockets(procfs.pids()) if any(it.inode for it in writers) else set()
+    return {it.connection for it in writers if it.inode not in open_sockets}
+
+
+def describe_peer(connection: TcpConnection) -> str:
+    """Return the address and port of the connection's other end."""
+    return f"{ip_address(connection.target)} port {connection.target_port}"
+
+
+def _list_sockets(states: set[int]) -> list[TcpSocket]:
+    try:
+        return list(list_tcp_sockets(states))
+    except OSError:  # the kernel lacks tcp_diag; its tables take a hundred times as long
+        return [it for it in _read_tables() if it.state in states]
+
+
+def _read_tables() -> Iterator[TcpSocket]:
+    for table in ("tcp", "tcp6"):
+        for line in (procfs.read_file(f"/proc/net/{table}") or b"").decode().splitlines()[1:]:
+            _, local, remote, state, queues, _, _, _, _, inode, *_ = line.split()
+            connection = TcpConnection(*_parse_endpoint(local), *_parse_endpoint(remote))
+            yield TcpSocket(connection, int(state, 16), int(queues.partition(":")[0], 16), int(inode))
+
+
+def _is_remote(connection: TcpConnection) -> bool:
+    return connection.source != connection.target and not ip_address(connection.target).is_loopback
+
+
+def _parse_endpoint(text: str) -> tuple[bytes, int]:
+    address, port = text.split(":")
+    words = struct.iter_unpack("!I", bytes.fromhex(address))
+    return b"".join(struct.pack("=I", word) for (word,) in words), int(port, 16)

@@ -1,4 +1,4 @@
-"""The storage of this machine that other nodes may reach, too.
+"""The storage of this machine that other nodes may reach, too, and the writes that the kernel still holds for it.
 
 The kernel still delivers the writes of a killed process, possibly minutes later and over the data of its successor. No
 interface shows all such writes, nor which service has made them. So the question is asked for the whole machine, and
@@ -176,3 +176,101 @@ def _find_disks_of(mount: Mount) -> Iterator[Path]:
 
 def _read(path: Path) -> str:
     return (procfs.read_file(str(path)) or b"").decode(errors="replace").strip()
+
+
+class RawDisk(NamedTuple):
+    """A block device through which a service can write to shared storage without a file system of this machine.
+
+    Each has a cache of its own: a disk, its partitions, and all that is built on them. ``directory`` is in sysfs.
+    """
+
+    directory: Path
+
+    @property
+    def path(self) -> str:
+        return f"/dev/{self.directory.name.replace('!', '/')}"
+
+    def describe(self) -> str:
+        """Return its path as operators know it."""
+        name = _read_if_present(self.directory / "dm/name")
+        return f"/dev/mapper/{name}" if name else self.path
+
+    def is_writing(self) -> bool:
+        """Whether its driver has a write in flight. A write that is still queued does not count."""
+        return _read_if_present(self.directory / "inflight").split()[1:] not in ([], ["0"])
+
+
+def list_raw_disks(mounts: Sequence[Mount]) -> list[RawDisk]:
+    """Return the devices that this user can write to, and that are neither mounted nor redundant. Raises OSError."""
+    blocks = SYSFS / "block"
+    pending = [*(blocks / Path(disk.path).name for disk in find_disks(mounts)), *_find_loops(blocks)]
+    devices = set()
+    while pending:
+        device = pending.pop().resolve()
+        if device not in devices:
+            devices.add(device)
+            pending += (*device.glob("holders/*"), *device.glob(f"{device.name}*"))
+    mounted = {mount.device for mount in mounts}
+    raw = (
+        device
+        for device in sorted(devices)
+        if _read_if_present(device / "dev") not in mounted and not _is_redundant(device)
+    )
+    return [disk for disk in map(RawDisk, raw) if os.access(disk.path, os.W_OK)]
+
+
+def _find_loops(blocks: Path) -> Iterator[Path]:
+    """Yield the loop devices that write to a file server or to another device."""
+    for attribute in blocks.glob("loop*/loop/backing_file"):
+        file = _read_if_present(attribute)
+        if file.startswith("/dev/") or not is_local(file):
+            yield attribute.parents[1]
+
+
+def _is_redundant(device: Path) -> bool:
+    """Whether it is a path of a multipath map or a member of an array, which may hang while the whole works."""
+    holders = device.glob("holders/*")
+    return any(
+        _read_if_present(holder / "dm/uuid").startswith("mpath-") or (holder / "md").exists() for holder in holders
+    )
+
+
+def _read_if_present(path: Path) -> str:
+    try:
+        return os.fsdecode(path.read_bytes()).strip()
+    except OSError:  # a device that is being removed has several errors
+        return ""
+
+
+_KTHREADD = 2
+"""The pid of the parent of all kernel threads."""
+
+
+def can_see_rings() -> bool:
+    """Whether :func:`is_any_ring_ending` misses none: that takes root, outside of a container."""
+    parent = procfs.read_process(_KTHREADD)
+    return os.geteuid() == 0 and parent is not None and parent.is_kernel_thread and any(procfs.children(_KTHREADD))
+
+
+def is_any_ring_ending() -> bool:
+    """Whether the kernel waits for the requests of a closed ring of io_uring, or may be about to. Raises OSError.
+
+    A process that uses ``pwrite`` or Linux AIO cannot end while the kernel holds one of its writes. With io_uring it
+    ends at once. A worker thread of the kernel then runs ``io_ring_exit_work`` until the last request of the ring has
+    completed, in whichever layer that request waits. No other interface shows a request that dm-multipath has queued.
+    """
+    return any(map(_may_end_ring, procfs.children(_KTHREADD)))
+
+
+def _may_end_ring(pid: int) -> bool:
+    """Whether the kernel thread may be ending a ring."""
+    # A worker's name ends in +QUEUE while it runs a job of that work queue.
+    name, _, fields = (procfs.read_file(f"/proc/{pid}/stat") or b"").partition(b"(")[2].rpartition(b") ")
+    if not name.startswith(b"kworker/u"):
+        return False
+    queue, is_runnable = name.partition(b"+")[2], fields.startswith(b"R")
+    if queue == b"events_unbound":  # older kernels have no queue for rings alone
+        return is_runnable or procfs.read_file(f"/proc/{pid}/wchan") == b"io_ring_exit_work"
+    if not queue:  # it may have been woken for a ring
+        return is_runnable
+    return queue == b"iou_exit"

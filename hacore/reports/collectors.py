@@ -14,7 +14,7 @@ from hacore.drivers.services.local_host import open_service
 from hacore.drivers.stores import Store, StoreError
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.control_group import find_root
-from hacore.linux.load import Reading, read_group, read_machine, read_size
+from hacore.linux.hardware import Reading, read_group, read_machine, read_size
 from hacore.linux.tasks import BackgroundTask
 from hacore.operations.driver import Config, Inspectable
 from hacore.protocol.requests import JSON, Committed, Problem

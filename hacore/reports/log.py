@@ -19,7 +19,7 @@ from typing import Any
 
 from hacore.explain.event_types import INFO, format_event, severity
 from hacore.linux.clock import now_s
-from hacore.linux.realtime import ordinary_priority_prefix
+from hacore.linux.own_process import ordinary_priority_prefix
 from hacore.linux.tasks import MAX_QUEUED, BackgroundWriter
 from hacore.protocol.requests import EmitEvent, Unavailable
 from hacore.protocol.timing import Timing

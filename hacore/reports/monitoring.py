@@ -16,12 +16,12 @@ from functools import partial
 from pathlib import Path
 
 from hacore.documents.checks import CheckResult, parse_check
-from hacore.drivers.checks import run_check
+from hacore.drivers.check_runner import run_check
 from hacore.drivers.services.execution import OperationThread, pause, raise_if_cancelled
 from hacore.drivers.services.execution.helper_process import Orphans
 from hacore.evidence.health import Monitor
 from hacore.linux.clock import now_s
-from hacore.linux.pidfd import open_pidfd
+from hacore.linux.procfs import open_pidfd
 from hacore.linux.tasks import BackgroundTask, drain
 from hacore.protocol.requests import CollectCheckResults, RunCheck
 

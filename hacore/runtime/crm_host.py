@@ -18,9 +18,9 @@ from pathlib import Path
 from hacore.config.directory import timing_of
 from hacore.documents.schema import SETTINGS, dump, settings_of
 from hacore.documents.validation import DocumentFilter, leave_out_invalid
-from hacore.drivers.fencing.agents import FenceDevice, PowerError, is_bmc, power_off, query_status, read_metadata
+from hacore.drivers.fence_agents import FenceDevice, PowerError, is_bmc, power_off, query_status, read_metadata
 from hacore.linux.clock import now_s
-from hacore.linux.self_exec import own_command
+from hacore.linux.own_process import own_command
 from hacore.linux.tasks import drain
 from hacore.manager.node_lifecycle import TimingChange
 from hacore.protocol.requests import CollectPowerOutcomes, PowerOff, PowerOutcome, Snapshot

@@ -25,14 +25,14 @@ from hacore.documents.service_facts import collect_facts
 from hacore.drivers.services import describe_service
 from hacore.drivers.services.registry import SERVICE_TYPES
 from hacore.drivers.stores import StoreError
-from hacore.drivers.watchdogs.client import WatchdogClient
+from hacore.drivers.watchdogs.multiplexer_socket import WatchdogClient
 from hacore.explain.event_types import WARNING
 from hacore.explain.observer import DaemonObserver
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.linux.file_access import make_private_directory
-from hacore.linux.process_lock import ProcessLock
-from hacore.linux.process_tree import die_with_parent
-from hacore.linux.sd_notify import SystemdNotifier
+from hacore.linux.file_locks import ProcessLock
+from hacore.linux.own_process import SystemdNotifier
+from hacore.linux.procfs import die_with_parent
 from hacore.linux.tasks import BackgroundWriter
 from hacore.protocol.requests import (
     Clock,

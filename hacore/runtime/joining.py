@@ -28,8 +28,8 @@ from hacore.config.machine import ConfigError, load_config, open_store, state_pa
 from hacore.config.store_backends import SqliteBackend
 from hacore.drivers.stores import Store, StoreError
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
-from hacore.linux.hardware_ids import read_firmware_id, read_mac_addresses
-from hacore.linux.process_lock import ProcessLock
+from hacore.linux.file_locks import ProcessLock
+from hacore.linux.hardware import read_firmware_id, read_mac_addresses
 from hacore.manager.commands import end_shutdown
 from hacore.manager.node_lifecycle import (
     MachineBoot,

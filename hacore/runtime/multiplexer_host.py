@@ -1,8 +1,8 @@
 """The watchdog multiplexer's process on a real node.
 
 If it stops feeding the watchdog, the machine is reset. So its loop waits only for clients and the hardware: not for a
-CPU or memory (:mod:`hacore.linux.realtime`), not for the disk of its trace (:mod:`hacore.trace.recorder`), and not for
-the reader of its output (:mod:`hacore.linux.tasks`). Only this loop feeds systemd's own watchdog.
+CPU or memory (:mod:`hacore.linux.own_process`), not for the disk of its trace (:mod:`hacore.trace.recorder`), and not
+for the reader of its output (:mod:`hacore.linux.tasks`). Only this loop feeds systemd's own watchdog.
 """
 
 from __future__ import annotations
@@ -18,16 +18,13 @@ from hacore.config.directory import read_timing
 from hacore.config.machine import load_watchdog, state_path
 from hacore.daemons.watchdog_mux import WatchdogMux
 from hacore.drivers.watchdogs import HardwareWatchdog
-from hacore.drivers.watchdogs.multiplexer_record import MultiplexerRecord
-from hacore.drivers.watchdogs.server import WatchdogServer
+from hacore.drivers.watchdogs.multiplexer_socket import MultiplexerRecord, WatchdogServer
 from hacore.explain.event_types import ERROR, INFO, WARNING
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory
-from hacore.linux.handover import SurvivingRecord
-from hacore.linux.process_lock import ProcessLock
-from hacore.linux.process_tree import die_with_parent
-from hacore.linux.realtime import protect_process
-from hacore.linux.sd_notify import SystemdNotifier
+from hacore.linux.file_locks import ProcessLock
+from hacore.linux.own_process import SurvivingRecord, SystemdNotifier, protect_process
+from hacore.linux.procfs import die_with_parent
 from hacore.linux.tasks import BackgroundWriter
 from hacore.protocol.requests import (
     Clock,

@@ -33,12 +33,16 @@ from hacore import __version__
 from hacore.linux import procfs
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory
-from hacore.linux.handover import SurvivingRecord
-from hacore.linux.process_lock import ProcessLock, lock_holder_pid
-from hacore.linux.process_tree import become_subreaper, reap
-from hacore.linux.realtime import protect_process, raise_priority, set_realtime_priority
-from hacore.linux.sd_notify import SystemdNotifier
-from hacore.linux.self_exec import own_command
+from hacore.linux.file_locks import ProcessLock, lock_holder_pid
+from hacore.linux.own_process import (
+    SurvivingRecord,
+    SystemdNotifier,
+    own_command,
+    protect_process,
+    raise_priority,
+    set_realtime_priority,
+)
+from hacore.linux.procfs import become_subreaper, reap
 from hacore.reports.service_logs import cap_logs
 
 

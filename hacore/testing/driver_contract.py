@@ -11,7 +11,7 @@ import pytest
 from hacore.drivers.services import Config, ServiceError
 from hacore.drivers.services.registry import find_type
 from hacore.operations.driver import Migratable
-from hacore.testing.calls import ServiceCalls
+from hacore.testing import ServiceCalls
 
 DriverCall: TypeAlias = Callable[..., Any]
 """Calls a method of :class:`ServiceCalls`, given its name and its arguments after id and configuration."""

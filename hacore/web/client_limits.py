@@ -16,7 +16,7 @@ from urllib.parse import urlsplit
 
 from hacore.errors import InvalidInputError
 from hacore.linux.clock import now_s
-from hacore.linux.secret_file import read_secret
+from hacore.linux.file_access import read_secret
 
 MIN_PASSWORD_LENGTH = 16
 """Wrong guesses are not limited, because a limit would let any client lock operators out."""

@@ -19,7 +19,7 @@ WALL_CLOCK = {
 """It jumps, and it can be set. Durations are measured on CLOCK_BOOTTIME."""
 
 WALL_CLOCK_ALLOWED = {
-    *("hacore/drivers/watchdogs/reset_log.py", "hacore/linux/clock.py"),
+    *("hacore/drivers/watchdogs/watchdog_info.py", "hacore/linux/clock.py"),
     "hacore/config/credentials.py",  # certificates expire by the wall clock
 }
 """Files that read dates for operators. No daemon decides anything by them."""

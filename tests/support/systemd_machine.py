@@ -52,7 +52,7 @@ DRIVER = """
 import json, sys, msgspec
 from pathlib import Path
 from hacore.drivers.services import ServiceError
-from hacore.testing.calls import ServiceCalls
+from hacore.testing import ServiceCalls
 for line in sys.stdin:
     do, sid, *arguments = json.loads(line)
     try:

@@ -19,7 +19,7 @@ from hacore.cli.output import field_docs
 from hacore.config.machine import CONFIG_NAME, Config, PeerSettings, WatchdogDevice
 from hacore.config.store_backends import STORE_ENGINES
 from hacore.documents.schema import CLUSTER_SETTINGS, SERVICE_SETTINGS, Setting, SettingField
-from hacore.drivers.watchdogs.drivers import DRIVERS
+from hacore.drivers.watchdogs.watchdog_info import DRIVERS
 from hacore.explain.event_types import ERROR, EVENTS, INFO, NOTICE, STATE_SEVERITY, WARNING
 from hacore.lab.diagrams.dot import group_states
 from hacore.lab.diagrams.render import markdown_table

@@ -12,10 +12,22 @@ from contextlib import suppress
 from pathlib import Path
 
 from hacore.api.members import check_node_names, create_cluster
-from hacore.api.setup import etcd_member
-from hacore.api.setup.etcd_member import CLIENT_PORT, PEER_PORT, USE_EXISTING_ADVICE, format_url
-from hacore.api.setup.node import Report, Setup, open_admin, start_node
-from hacore.api.setup.system import check_system
+from hacore.api.setup import (
+    CLIENT_PORT,
+    PEER_PORT,
+    USE_EXISTING_ADVICE,
+    Report,
+    Setup,
+    check_etcd_unused,
+    check_system,
+    format_url,
+    has_etcd_data,
+    has_etcd_joined,
+    is_etcd_configured,
+    open_admin,
+    start_etcd_member,
+    start_node,
+)
 from hacore.config.credentials import (
     create_credentials,
     has_authority,
@@ -63,7 +75,7 @@ def create_first_node(
         write_config(directory, format_config(directory, node=node, endpoints=endpoints))
 
     report("starting etcd, and creating its users")
-    etcd_member.start(node, members[node], {node: format_url(members[node], PEER_PORT)})
+    start_etcd_member(node, members[node], {node: format_url(members[node], PEER_PORT)})
     admin = open_admin(directory, [format_url(members[node], CLIENT_PORT)], read_root_password(directory))
     store = load_config(directory).store
     assert isinstance(store, EtcdBackend)
@@ -101,11 +113,11 @@ def _check_machine(directory: Path, node: str, members: Mapping[str, str], endpo
             raise RefusedError(
                 f"{path} does not list {missing[0]}; correct its `endpoints` on each node, or this command"
             )
-    if not (path.exists() and etcd_member.is_configured()):
-        etcd_member.check_unused()
-    if etcd_member.has_data():
+    if not (path.exists() and is_etcd_configured()):
+        check_etcd_unused()
+    if has_etcd_data():
         return
-    if etcd_member.has_joined():
+    if has_etcd_joined():
         raise RefusedError("this machine's etcd member has lost its data; see docs/howto/replace-node.md")
     for other, address in members.items():
         with suppress(OSError), socket.create_connection((address, PEER_PORT), OPERATOR_TIMEOUT_S):

@@ -8,11 +8,25 @@ from urllib.parse import urlsplit
 
 from hacore.api.cluster import Cluster
 from hacore.api.doctor import check_registration
-from hacore.api.setup import etcd_member
-from hacore.api.setup.etcd_member import CLIENT_PORT, DATA_DIRECTORY, PEER_PORT, format_url
+from hacore.api.setup import (
+    CLIENT_PORT,
+    DATA_DIRECTORY,
+    FAULT_TOLERANT_MEMBERS,
+    PEER_PORT,
+    Report,
+    Setup,
+    check_etcd_unused,
+    check_system,
+    format_url,
+    has_etcd_authority_of,
+    has_etcd_data,
+    is_etcd_configured,
+    open_admin,
+    start_etcd_member,
+    start_node,
+    summarise,
+)
 from hacore.api.setup.invitation import Invitation
-from hacore.api.setup.node import FAULT_TOLERANT_MEMBERS, Report, Setup, open_admin, start_node, summarise
-from hacore.api.setup.system import check_system
 from hacore.api.store_access import read
 from hacore.config.credentials import has_same_passwords, install_archive
 from hacore.config.machine import CONFIG_NAME, load_config
@@ -103,13 +117,13 @@ def _choose_address(invitation: Invitation, members: list[EtcdMember], is_witnes
 
 def _check_member(directory: Path, address: str, members: list[EtcdMember], replaces: bool) -> None:
     """Raise RefusedError if the member would take the place of another etcd, or of other data."""
-    is_same_cluster = (directory / CONFIG_NAME).exists() or etcd_member.has_authority_of(directory)
-    if not (is_same_cluster and etcd_member.is_configured()):
-        etcd_member.check_unused()
+    is_same_cluster = (directory / CONFIG_NAME).exists() or has_etcd_authority_of(directory)
+    if not (is_same_cluster and is_etcd_configured()):
+        check_etcd_unused()
     listed = _find_member(members, address)
-    if etcd_member.has_data() and not listed:
+    if has_etcd_data() and not listed:
         raise RefusedError(f"{DATA_DIRECTORY} has the data of a removed member; stop etcd, and move the directory away")
-    if not etcd_member.has_data() and listed and listed.name and not replaces:
+    if not has_etcd_data() and listed and listed.name and not replaces:
         raise RefusedError(f"etcd has a member at {address}, but this machine lacks its data; {REPLACE_ADVICE}")
 
 
@@ -138,10 +152,10 @@ def _add_node(directory: Path, replaces: bool, report: Report) -> None:
 def _add_member(admin: EtcdAdmin, name: str, address: str) -> None:
     """A member that has lost its data must get a new id: under the old one, it could vote twice in an election."""
     peer_url = format_url(address, PEER_PORT)
-    if not etcd_member.has_data() and (old := _find_member(admin.list_members(), address)) and old.name:
+    if not has_etcd_data() and (old := _find_member(admin.list_members(), address)) and old.name:
         admin.remove(old.id)
     others = [member for member in admin.add_learner(peer_url) if member.peer_url != peer_url]
-    etcd_member.start(name, address, {other.name or other.id: other.peer_url for other in others} | {name: peer_url})
+    start_etcd_member(name, address, {other.name or other.id: other.peer_url for other in others} | {name: peer_url})
     admin.promote(peer_url)
 
 

@@ -24,7 +24,7 @@ from hacore.linux import netlink, process_search, procfs
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.control_group import ControlGroup, find_group, find_root
 from hacore.linux.file_access import make_private_directory, replace_private
-from hacore.linux.netlink import Server
+from hacore.linux.netlink import UnixServer
 from hacore.linux.tasks import share_calls
 from hacore.operations.driver import Containment, ServiceError
 
@@ -290,7 +290,7 @@ def find_start_s(pids: Collection[int]) -> float | None:
     return min(((found.start_ticks + 1) * TICK_S for found in map(procfs.read_process, pids) if found), default=None)
 
 
-def find_servers(pids: Collection[int]) -> list[Server]:
+def find_servers(pids: Collection[int]) -> list[UnixServer]:
     """Return the other daemons to which these processes are connected, unless they are known to start nothing."""
     sockets = process_search.list_sockets(pids)
     servers = netlink.list_unix_servers() if sockets else {}
@@ -298,7 +298,7 @@ def find_servers(pids: Collection[int]) -> list[Server]:
     return [server for server in connected if server.inode not in sockets and not _PASSIVE_SERVER.match(server.path)]
 
 
-def is_engine(server: Server) -> bool:
+def is_engine(server: UnixServer) -> bool:
     """Whether the server is a unit that manages control groups (``Delegate=yes``), as container engines do."""
     for group in _find_workload_groups():
         with suppress(OSError):  # it has no such attribute, or has just ended

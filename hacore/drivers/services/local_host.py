@@ -16,7 +16,7 @@ from hacore.drivers.services.service_processes import service_file
 from hacore.evidence.observations import Observations, PendingWrites
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.file_access import make_private_directory, replace_private
-from hacore.linux.orphaned_connections import list_server_ports
+from hacore.linux.netlink import list_server_ports
 from hacore.operations.driver import Config, Member, ServiceDriver, ServiceError, as_service_error
 from hacore.operations.host import ServiceHost, StartRecords
 from hacore.operations.service import Service

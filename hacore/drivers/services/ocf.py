@@ -43,7 +43,7 @@ from hacore.evidence.observations import Evidence, HeldResource, Observations, P
 from hacore.evidence.verdicts import NO, YES, judge_end
 from hacore.linux import process_search
 from hacore.linux.clock import now_s
-from hacore.linux.secret_file import is_secret_file
+from hacore.linux.file_access import is_secret_file
 from hacore.operations.driver import (
     Config,
     Containment,

@@ -15,12 +15,11 @@ from hacore.drivers.services.execution import wait_until
 from hacore.drivers.services.execution.helper_process import HelperTimeoutError, run
 from hacore.evidence.observations import PendingWrites, Unknown
 from hacore.evidence.storage import RESET_ADVICE, Barriers, find_pending_writes
-from hacore.linux import disk_flush, io_uring, netlink, procfs
+from hacore.linux import disk_flush, netlink, procfs, shared_storage
 from hacore.linux.clock import now_s
-from hacore.linux.orphaned_connections import describe_peer, find_orphaned_connections
+from hacore.linux.netlink import describe_peer, find_orphaned_connections
 from hacore.linux.procfs import Mount
-from hacore.linux.raw_disks import RawDisk, list_raw_disks
-from hacore.linux.shared_storage import is_shared
+from hacore.linux.shared_storage import RawDisk, is_shared, list_raw_disks
 from hacore.operations.driver import ServiceError
 
 TIMEOUT_S = 60.0
@@ -59,8 +58,8 @@ def _pass_barriers(sid: str, server_ports: Collection[int], *, is_urgent: bool) 
     """The order follows a write: a ring holds files and sockets open, and a disk may write to either of them."""
     until_s = now_s() + TIMEOUT_S
     mounts = procfs.read_mounts("self")
-    disks, can_see_rings = list_raw_disks(mounts), io_uring.can_see_rings()
-    have_rings_ended = wait_until(lambda: not io_uring.is_any_ring_ending(), TIMEOUT_S, POLL_INTERVAL_S)
+    disks, can_see_rings = list_raw_disks(mounts), shared_storage.can_see_rings()
+    have_rings_ended = wait_until(lambda: not shared_storage.is_any_ring_ending(), TIMEOUT_S, POLL_INTERVAL_S)
     silent = [*_flush_disks(sid, disks, until_s), *_flush_file_systems(sid, mounts, until_s)]
     writing = _await_writes(disks, 0 if can_see_rings else until_s - now_s())
     drain_s, timeout_s = (0.0, 0.0) if is_urgent else (DRAIN_S, until_s - now_s())

@@ -38,7 +38,7 @@ from hacore.drivers.services.footprint import MAX_SETTLE_S, Footprint
 from hacore.drivers.services.service_processes import KILL_WAIT_S, LAUNCH_BYTE, ServiceProcesses, service_file
 from hacore.drivers.services.settings import ProcConfig, read_text
 from hacore.evidence.observations import MainProcess, Observations, PendingStart, Processes
-from hacore.linux import ofd_locks, procfs
+from hacore.linux import file_locks, procfs
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory, open_lock_file
 from hacore.linux.tasks import share_calls
@@ -117,7 +117,7 @@ class ProcessDriver(Inspectable):
     def observe(self, sid: str, config: Config) -> Observations:
         """Return the launch or the main process; if there is neither, all that may be left of the service."""
         _reap()
-        if ofd_locks.is_locked(self._file(sid, ".lock"), LAUNCH_BYTE):
+        if file_locks.is_locked(self._file(sid, ".lock"), LAUNCH_BYTE):
             return [PendingStart()]
         processes = ServiceProcesses(self.home, sid)
         processes.restore_mark()
@@ -151,7 +151,7 @@ class ProcessDriver(Inspectable):
             footprint = self._footprint(sid, config)
             with footprint.watch_start(requests=starters.find_requests(*_describe_start(settings))):
                 with _open_fd(self._file(sid, ".lock"), os.O_RDWR) as launch_fd:
-                    if ofd_locks.try_lock(launch_fd, LAUNCH_BYTE):
+                    if file_locks.try_lock(launch_fd, LAUNCH_BYTE):
                         self._launch(sid, settings, launch_fd)
                 processes = ServiceProcesses(self.home, sid)
                 footprint.settle(lambda: processes.group.pids() or processes.find_pids(), MIN_UPTIME_S)
@@ -198,13 +198,13 @@ class ProcessDriver(Inspectable):
         path = self._file(sid, ".lock")
         make_private_directory(path.parent)
         with _move_fd(open_lock_file(path)) as lock_fd:
-            if not wait_until(lambda: ofd_locks.try_lock(lock_fd, START_STOP_BYTE), wait_s, 0.01):
+            if not wait_until(lambda: file_locks.try_lock(lock_fd, START_STOP_BYTE), wait_s, 0.01):
                 raise ServiceError(f"{sid}: another start or stop is still in progress after {wait_s:g} s")
             try:
                 yield
             finally:
                 # Not just closed: another thread's child may have a copy until it has executed its program.
-                ofd_locks.unlock(lock_fd, START_STOP_BYTE)
+                file_locks.unlock(lock_fd, START_STOP_BYTE)
 
     # ------------------------------------------------------------------------------------------------- start
 
@@ -249,7 +249,7 @@ class ProcessDriver(Inspectable):
             os.waitpid(pid, 0)  # it has closed the pipe by exiting, or is about to exit
         _children.discard(pid)
         # Only children of other threads that have not reached exec yet can still hold the lock: do not wait for them.
-        ofd_locks.unlock(launch_fd, LAUNCH_BYTE)
+        file_locks.unlock(launch_fd, LAUNCH_BYTE)
         ServiceProcesses(self.home, sid).forget()
         raise ServiceError(f"{sid}: {_failure_reason(settings, report)}; see {log}")
 

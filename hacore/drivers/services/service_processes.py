@@ -28,7 +28,7 @@ from urllib.parse import quote
 
 from hacore.drivers.services.execution import pause
 from hacore.evidence.observations import Processes
-from hacore.linux import ofd_locks, process_search, procfs
+from hacore.linux import file_locks, process_search, procfs
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.control_group import create_group, find_linked_group
 from hacore.linux.file_access import make_private_directory, replace_private
@@ -165,7 +165,7 @@ class ServiceProcesses:
             if members := self.find():
                 return members
             # In this order, because a launcher enters the group before it drops the lock.
-            if ofd_locks.is_locked(self.file(".lock"), LAUNCH_BYTE) or self.group.is_populated():
+            if file_locks.is_locked(self.file(".lock"), LAUNCH_BYTE) or self.group.is_populated():
                 return []
         return None
 

@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import TypeAlias
 
-from hacore.linux.secret_file import SecretFileError, is_secret_file, read_secret
+from hacore.linux.file_access import SecretFileError, is_secret_file, read_secret
 from hacore.operations.driver import Config, ServiceError, is_duration
 
 ConfiguredText: TypeAlias = str | Mapping[str, str]

@@ -1,21 +1,26 @@
-"""Administration of an etcd cluster: its users and its members.
+"""Administration of an etcd cluster: changes its users and members, and reads its redundancy and its space.
 
-Each method reads the state and does what is missing, so it can be repeated after an interruption or a lost answer.
+Each change reads the state and does what is missing, so it can be repeated after an interruption or a lost answer.
+
+The figures come from each etcd member's ``/metrics``, because etcd's API has the quota only since 3.6, and the revision
+of the last compaction not at all.
 """
 
 from __future__ import annotations
 
 import time
 from base64 import b64encode
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import closing
+from collections.abc import Callable, Collection, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from functools import partial
 from itertools import cycle
 from typing import Any, Literal, NamedTuple, TypeAlias, TypeVar
 
 from hacore.drivers.stores import StoreError
-from hacore.drivers.stores.etcd_connection import Message, NoAnswerError
+from hacore.drivers.stores.etcd_connection import MemberAddress, Message, NoAnswerError, TlsFiles
 from hacore.drivers.stores.etcd_gateway import Gateway
-from hacore.drivers.stores.tls_files import TlsFiles
 from hacore.linux.clock import now_s
 
 CALL_TIMEOUT_S = 3.0
@@ -157,3 +162,143 @@ def parse_members(answer: Message) -> list[EtcdMember]:
         )
         for member in answer["members"]
     ]
+
+
+QUOTA_WARNING_RATIO = 0.8
+FIRST_COMPACTION_REVISIONS = 100_000
+"""The revision by which the first compaction is due. At ten revisions per second, it is reached after three hours."""
+MAX_HISTORY_REVISIONS = 1_000_000
+"""The longest history that a retention period explains: more than a day at ten revisions per second."""
+
+
+@dataclass(frozen=True, slots=True)
+class MemberSpace:
+    """The database of one member."""
+
+    size_bytes: int
+    """The size of its file, which is what counts against the quota; only defragmentation reduces it."""
+    quota_bytes: int
+    """0 if the member has no quota."""
+    revision: int
+    compacted_revision: int
+    """0 if there was no compaction yet."""
+
+    @property
+    def history_revisions(self) -> int:
+        """The number of revisions that the member keeps."""
+        return self.revision - self.compacted_revision
+
+    def is_near_quota(self) -> bool:
+        """Whether the operator should make room now."""
+        return 0 < QUOTA_WARNING_RATIO * self.quota_bytes <= self.size_bytes
+
+    def is_compaction_overdue(self) -> bool:
+        """Whether compaction seems to be off, judged by the history, because etcd does not report the setting."""
+        limit = MAX_HISTORY_REVISIONS if self.compacted_revision else FIRST_COMPACTION_REVISIONS
+        return self.history_revisions > limit
+
+
+@dataclass(frozen=True, slots=True)
+class SpaceReport:
+    """The space of the etcd members that answer. When one reaches its quota, the whole cluster rejects writes."""
+
+    members: Mapping[str, MemberSpace]
+    """By URL."""
+    problems: Mapping[str, str]
+    """By URL, why the answer of a member has no figures."""
+    has_alarm: bool | None
+    """Whether the alarm NOSPACE is raised, which lasts until an operator disarms it; None if unknown."""
+
+
+def read_space(gateway: Gateway) -> SpaceReport:
+    """Ask all members at once, so that the report takes at most the gateway's timeout."""
+    with ThreadPoolExecutor(len(gateway.members)) as pool:
+        answers = {member.url: pool.submit(_read_member, gateway, member) for member in gateway.members}
+        has_alarm = _read_alarm(gateway)
+    members, problems = {}, {}
+    for url, answer in answers.items():
+        try:
+            members[url] = answer.result()
+        except NoAnswerError:
+            continue
+        except StoreError as problem:
+            problems[url] = str(problem)
+    return SpaceReport(members, problems, has_alarm)
+
+
+def _read_member(gateway: Gateway, member: MemberAddress) -> MemberSpace:
+    values = dict(line.partition(" ")[::2] for line in gateway.fetch(member, "/metrics").text.splitlines())
+
+    def parse(name: str) -> int:
+        try:
+            return max(int(float(values[name])), 0)
+        except (KeyError, ValueError):
+            raise StoreError(f"{member.url}/metrics has no value for {name}") from None
+
+    return MemberSpace(
+        size_bytes=parse("etcd_mvcc_db_total_size_in_bytes"),
+        quota_bytes=parse("etcd_server_quota_backend_bytes"),
+        revision=parse("etcd_debugging_mvcc_current_revision"),
+        compacted_revision=parse("etcd_debugging_mvcc_compact_revision"),
+    )
+
+
+def _read_alarm(gateway: Gateway) -> bool | None:
+    try:
+        answer = gateway.call("/v3/maintenance/alarm", {"action": "GET"}, idempotent=True)
+    except (NoAnswerError, StoreError):
+        return None
+    return any(alarm.get("alarm") == "NOSPACE" for alarm in answer.get("alarms", ()))
+
+
+@dataclass(frozen=True, slots=True)
+class MemberHealth:
+    """A member with a vote."""
+
+    name: str
+    url: str
+    problem: str
+    """Why it does not count for the quorum; "" if it does."""
+
+
+@dataclass(frozen=True, slots=True)
+class EtcdHealth:
+    """An etcd cluster as this machine sees it."""
+
+    members: Sequence[MemberHealth]
+    """Empty if etcd does not list them."""
+    expiry_s: Mapping[str, float]
+    """When each certificate expires, in seconds since 1970; by the name of its member, or by the file of the client."""
+
+    def has_quorum_without(self, names: Collection[str]) -> bool:
+        return 2 * sum(not member.problem and member.name not in names for member in self.members) > len(self.members)
+
+
+def read_health(gateway: Gateway, tls: TlsFiles | None) -> EtcdHealth:
+    """Return the health of all voters that etcd lists, because hacore.toml need not name all of them.
+
+    They are asked at once, so that those that are down cost the gateway's timeout only once.
+    """
+    voters, expiry_s = [], {}
+    with suppress(NoAnswerError, StoreError):
+        listed = parse_members(gateway.call("/v3/cluster/member/list", {}, idempotent=True))
+        voters = sorted((member for member in listed if not member.is_learner), key=lambda member: member.name)
+    with suppress(StoreError):  # then no call works
+        expiry_s.update(tls.read_expiry_s() if tls else {})
+    with ThreadPoolExecutor(max(1, len(voters))) as pool:
+        answers = list(pool.map(partial(_ask, gateway), voters))
+    expiry_s.update({member.name: at_s for member, at_s in answers if at_s})
+    return EtcdHealth([member for member, _ in answers], expiry_s)
+
+
+def _ask(gateway: Gateway, member: EtcdMember) -> tuple[MemberHealth, float | None]:
+    """/health would also fail for an alarm, which is reported separately."""
+    health = partial(MemberHealth, member.name or member.peer_url, member.client_url)
+    if not member.client_url:
+        return health("it has never started"), None
+    try:
+        page = gateway.fetch(MemberAddress(member.client_url), "/metrics")
+    except (NoAnswerError, StoreError, ValueError) as problem:
+        return health(str(problem)), None
+    has_leader = "etcd_server_has_leader 0" not in page.text.splitlines()
+    return health("" if has_leader else "it reaches no leader"), page.certificate_expiry_s

@@ -1,4 +1,4 @@
-"""Connections to the members of an etcd cluster, with a deadline for every call.
+"""Connections to the members of an etcd cluster: their certificates, their pools, and a deadline for every call.
 
 Every call ends at its deadline, whatever a member, the network or the system's resolver does: a stopped member accepts
 connections and answers nothing, a partitioned one drops packets, an overloaded one sends its answer byte by byte. HTTP
@@ -16,13 +16,80 @@ import ssl
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
+from pathlib import Path
 from typing import Any, TypeAlias
 from urllib.parse import urlsplit
 
-from hacore.drivers.stores.tls_files import TlsFiles
+from hacore.drivers.stores import StoreError
 from hacore.errors import HacoreError
 from hacore.linux.clock import now_s
 from hacore.linux.tasks import BackgroundTask
+
+
+class TlsFiles:
+    """Trusts only the authorities in ``ca``, and presents ``cert`` if requested. Raises StoreError.
+
+    Each new connection has the files read again for later connections, so that renewed certificates need no restart.
+    This happens in a thread, because the disk may hang. Files that do not match, because they are just being replaced,
+    are ignored.
+    """
+
+    def __init__(self, ca: Path, cert: Path | None = None, key: Path | None = None) -> None:
+        self._paths = ca, cert, key
+        self._context = _make_context(ca, cert, key)
+        self._reading = BackgroundTask(self._read_again)
+
+    def wrap_socket(self, sock: socket.socket, host: str) -> ssl.SSLSocket:
+        """Return an encrypted connection to the member at ``host``. Raises OSError."""
+        self._reading.start()
+        return self._context.wrap_socket(sock, server_hostname=host)
+
+    def read_expiry_s(self) -> dict[str, float]:
+        """Return the result of :func:`read_expiry_s` by the certificate's path, if there is one. Raises StoreError."""
+        ca, cert, key = self._paths
+        return {str(cert.absolute()): read_expiry_s(ca, cert, key)} if cert and key else {}
+
+    def _read_again(self) -> None:
+        self._context = _make_context(*self._paths)
+
+
+def _make_context(ca: Path, cert: Path | None, key: Path | None) -> ssl.SSLContext:
+    for path in filter(None, (ca, cert, key)):
+        try:
+            path.read_bytes()
+        except OSError as problem:
+            raise StoreError(f"{path}: {problem.strerror}; fix the file, or set another one in hacore.toml") from None
+    try:
+        context = ssl.create_default_context(cafile=ca)
+        if cert:
+            context.load_cert_chain(cert, key)
+    except ssl.SSLError as problem:
+        raise StoreError(f"{ca}, {cert} and {key} are not matching certificates and key: {problem}") from None
+    return context
+
+
+def read_expiry_s(ca: Path, cert: Path, key: Path) -> float:
+    """Return when a certificate expires, in seconds since 1970. Raises StoreError if it is not valid now, or ``ca`` did
+    not sign it.
+
+    Python can decode a certificate only for a connection, so one is made in memory, on which a client presents it.
+    """
+    client, server = _make_context(ca, cert, key), ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=ca)
+    client.check_hostname, client.verify_mode = False, ssl.CERT_NONE
+    server.verify_mode = ssl.CERT_REQUIRED
+    server.load_cert_chain(cert, key)
+    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    ends = client.wrap_bio(to_client, to_server), server.wrap_bio(to_server, to_client, server_side=True)
+    try:
+        for end in ends * 2:
+            with suppress(ssl.SSLWantReadError):
+                end.do_handshake()
+    except ssl.SSLCertVerificationError as problem:
+        raise StoreError(f"{cert}: {problem.verify_message}") from None
+    certificate = ends[1].getpeercert()
+    assert certificate
+    return ssl.cert_time_to_seconds(str(certificate["notAfter"]))
+
 
 Message: TypeAlias = Mapping[str, Any]
 
@@ -37,7 +104,7 @@ class NoAnswerError(HacoreError):
         self.sent = sent
 
 
-class Member:
+class MemberAddress:
     """A member's address. Raises ValueError for an invalid one.
 
     Names are resolved in a separate thread, because the system's resolver has no deadline. Meanwhile the addresses
@@ -116,7 +183,7 @@ class _DeadlineSocket(io.RawIOBase):
 class EtcdConnection:
     """A connection to a member. Raises OSError, or HTTPException for invalid HTTP, at ``until_s`` at the latest."""
 
-    def __init__(self, member: Member, tls: TlsFiles | None, until_s: float) -> None:
+    def __init__(self, member: MemberAddress, tls: TlsFiles | None, until_s: float) -> None:
         self.member, self.reusable = member, True
         self._sock = _DeadlineSocket(_connect(member, tls if member.secure else None, until_s))
         self._http = http.client.HTTPConnection(member.host, member.port)
@@ -168,7 +235,7 @@ class EtcdConnection:
         self._sock.sock.close()
 
 
-def _connect(member: Member, tls: TlsFiles | None, until_s: float) -> socket.socket:
+def _connect(member: MemberAddress, tls: TlsFiles | None, until_s: float) -> socket.socket:
     """Connect to one of the member's addresses; each gets an equal share of the remaining time."""
     problem: OSError = OSError("no address")
     addresses = member.addresses(until_s)
@@ -193,9 +260,76 @@ def _connect(member: Member, tls: TlsFiles | None, until_s: float) -> socket.soc
 
 
 @contextmanager
-def as_no_answer(member: Member, *, sent: bool) -> Iterator[None]:
+def as_no_answer(member: MemberAddress, *, sent: bool) -> Iterator[None]:
     """Turn any connection or protocol error into a :class:`NoAnswerError`."""
     try:
         yield
     except (OSError, http.client.HTTPException, ValueError, KeyError) as problem:
         raise NoAnswerError(f"{member.url}: {str(problem) or type(problem).__name__}", sent=sent) from problem
+
+
+CONNECT_TIMEOUT_S = 2.0
+"""A longer attempt would delay the first connection after an outage, because TCP repeats its request less often."""
+
+
+class ConnectionPool:
+    """Lends connections to one etcd member. Its methods may be called from any thread.
+
+    Connections are opened in the background. A TLS handshake takes several round trips, so within the timeout of a call
+    it might never complete.
+    """
+
+    def __init__(self, member: MemberAddress, tls: TlsFiles | None) -> None:
+        self._member, self._tls = member, tls
+        self._idle: list[EtcdConnection] = []
+        self._is_closed = False
+        self._connecting = BackgroundTask(self._connect)
+
+    @contextmanager
+    def lend(self, until_s: float) -> Iterator[EtcdConnection]:
+        """Yield a connection for one request, and keep it unless the request fails. Raises NoAnswerError."""
+        connection = self._take(until_s)
+        try:
+            yield connection
+        except StoreError:  # the member has answered: the connection is fine
+            self._keep(connection)
+            raise
+        except BaseException:
+            connection.close()
+            raise
+        self._keep(connection)
+
+    def close(self) -> None:
+        """Close the idle connections, and the others when they are returned."""
+        self._is_closed = True
+        while connection := self._pop():
+            connection.close()
+
+    def _take(self, until_s: float) -> EtcdConnection:
+        while not self._is_closed:
+            while connection := self._pop():
+                if not connection.is_disconnected():
+                    return connection
+                connection.close()
+            with as_no_answer(self._member, sent=False):
+                if now_s() >= until_s or not self._connecting.finish(until_s):
+                    raise TimeoutError("timed out while connecting")
+            if connection := self._pop():  # unless another thread was faster
+                return connection
+        raise NoAnswerError("this process has closed the store", sent=False)
+
+    def _connect(self) -> None:
+        self._keep(EtcdConnection(self._member, self._tls, now_s() + CONNECT_TIMEOUT_S))
+
+    def _pop(self) -> EtcdConnection | None:
+        with suppress(IndexError):
+            return self._idle.pop()
+        return None
+
+    def _keep(self, connection: EtcdConnection) -> None:
+        if not connection.reusable:
+            connection.close()
+            return
+        self._idle.append(connection)
+        if self._is_closed:
+            self.close()

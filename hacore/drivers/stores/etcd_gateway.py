@@ -15,9 +15,15 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from hacore.drivers.stores import StoreError
-from hacore.drivers.stores.etcd_connection import EtcdConnection, Member, Message, NoAnswerError, as_no_answer
-from hacore.drivers.stores.etcd_pool import ConnectionPool
-from hacore.drivers.stores.tls_files import TlsFiles
+from hacore.drivers.stores.etcd_connection import (
+    ConnectionPool,
+    EtcdConnection,
+    MemberAddress,
+    Message,
+    NoAnswerError,
+    TlsFiles,
+    as_no_answer,
+)
 from hacore.linux.clock import now_s
 from hacore.linux.tasks import BackgroundTask
 from hacore.protocol.timing import CallTimeout
@@ -80,7 +86,7 @@ class Gateway:
         adaptive: CallTimeout | None,
     ) -> None:
         """Raises ValueError for an invalid endpoint."""
-        self.members = [Member(url) for url in endpoints]
+        self.members = [MemberAddress(url) for url in endpoints]
         self.timeout_s = timeout_s
         self._tls, self._login, self._adaptive = tls, login, adaptive
         self._token = ""
@@ -93,7 +99,7 @@ class Gateway:
         self._unproven = set(self.members)
         """The members that have not answered yet, or not since they failed."""
 
-    def rank_members(self) -> list[Member]:
+    def rank_members(self) -> list[MemberAddress]:
         """Return the members in the order in which they are asked. Those that have failed take turns."""
         return sorted(self.members, key=lambda member: (self._failed_s[member], not member.is_local))
 
@@ -131,7 +137,7 @@ class Gateway:
                 return answer
         raise problem
 
-    def fetch(self, member: Member, path: str) -> Page:
+    def fetch(self, member: MemberAddress, path: str) -> Page:
         """Return a page of one member that needs no login. Raises NoAnswerError or StoreError, like :meth:`call`."""
         until_s = now_s() + self.timeout_s
         with as_no_answer(member, sent=True), closing(EtcdConnection(member, self._tls, until_s)) as connection:
@@ -142,7 +148,7 @@ class Gateway:
 
     @contextmanager
     def stream(
-        self, member: Member, path: str, message: Message, silence_limit_s: float
+        self, member: MemberAddress, path: str, message: Message, silence_limit_s: float
     ) -> Iterator[tuple[EtcdConnection, Any]]:
         """Yield a new connection and an iterator over the messages of its response.
 
@@ -171,7 +177,7 @@ class Gateway:
             for member in self._unproven.copy():
                 self._probes[member].start()
 
-    def _probe(self, member: Member, request: Message) -> None:
+    def _probe(self, member: MemberAddress, request: Message) -> None:
         """A slow answer counts only if no member works: then the store is slow, and not down."""
         began_s = now_s()
         try:
@@ -185,15 +191,17 @@ class Gateway:
             return
         self._mark_working(member)
 
-    def _mark_failed(self, member: Member) -> None:
+    def _mark_failed(self, member: MemberAddress) -> None:
         self._failed_s[member] = now_s()
         self._unproven.add(member)
 
-    def _mark_working(self, member: Member) -> None:
+    def _mark_working(self, member: MemberAddress) -> None:
         self._failed_s[member] = 0.0
         self._unproven.discard(member)
 
-    def _ask(self, member: Member, path: str, message: Message, connect_s: float, until_s: float) -> dict[str, Any]:
+    def _ask(
+        self, member: MemberAddress, path: str, message: Message, connect_s: float, until_s: float
+    ) -> dict[str, Any]:
         with self._pools[member].lend(connect_s) as connection:
             token = self._get_token(member, "", until_s)
             status, body = self._exchange(connection, path, message, token, until_s)
@@ -213,7 +221,7 @@ class Gateway:
             response = connection.ask(path, message, token, until_s)
             return response.status, response.read()
 
-    def _get_token(self, member: Member, old_token: str, until_s: float) -> str:
+    def _get_token(self, member: MemberAddress, old_token: str, until_s: float) -> str:
         """Return a token other than ``old_token``; log in at ``member`` if there is none.
 
         etcd checks passwords slowly on purpose, and on a busy machine that can exceed the timeout of a call. So the
@@ -228,7 +236,7 @@ class Gateway:
             raise NoAnswerError(f"{member.url}: the login is still in progress", sent=False)
         return self._token
 
-    def _log_in(self, member: Member) -> None:
+    def _log_in(self, member: MemberAddress) -> None:
         assert self._login
         until_s, credentials = now_s() + LOGIN_TIMEOUT_S, dict(zip(("name", "password"), self._login, strict=True))
         try:
@@ -241,7 +249,7 @@ class Gateway:
             raise NoAnswerError(str(problem), sent=False) from problem
 
 
-def _refusal_error(member: Member, status: int, body: bytes) -> NoAnswerError | StoreError:
+def _refusal_error(member: MemberAddress, status: int, body: bytes) -> NoAnswerError | StoreError:
     """Return the exception for a response that reports a failure."""
     try:
         error = json.loads(body)

@@ -16,8 +16,7 @@ import msgspec
 from hacore.documents.schema import SECRET_KEY
 from hacore.drivers.stores import Store, StoreError
 from hacore.drivers.stores.etcd import EtcdStore
-from hacore.drivers.stores.etcd_health import EtcdHealth
-from hacore.drivers.stores.etcd_space import SpaceReport
+from hacore.drivers.stores.etcd_admin import EtcdHealth, SpaceReport
 from hacore.errors import HacoreError
 from hacore.protocol.requests import JSON, Committed, Conflict, Snapshot, Unavailable
 

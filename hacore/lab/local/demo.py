@@ -25,9 +25,8 @@ from hacore.lab.local import overlap_detector
 from hacore.lab.local.timeline import EventFeed
 from hacore.lab.trace_check.checker import check
 from hacore.linux.clock import now_s
-from hacore.linux.process_tree import descendants
-from hacore.linux.self_exec import own_command
-from hacore.linux.signals import handle_signals
+from hacore.linux.own_process import handle_signals, own_command
+from hacore.linux.procfs import descendants
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.protocol.requests import Snapshot, Unavailable
 from hacore.runtime.supervisor import is_daemon

@@ -37,10 +37,9 @@ from hacore.drivers.watchdogs.emulated import EmulatedWatchdog
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import remove_empty_groups
 from hacore.linux.file_access import make_private_directory, open_private
-from hacore.linux.process_lock import AlreadyRunningError, ProcessLock, lock_holder_pid
-from hacore.linux.process_tree import TreeKill, become_subreaper, die_with_parent, kill_descendants, kill_marked, reap
-from hacore.linux.realtime import set_realtime_priority
-from hacore.linux.self_exec import own_command
+from hacore.linux.file_locks import AlreadyRunningError, ProcessLock, lock_holder_pid
+from hacore.linux.own_process import own_command, set_realtime_priority
+from hacore.linux.procfs import TreeKill, become_subreaper, die_with_parent, kill_descendants, kill_marked, reap
 from hacore.linux.unix_socket import Connection, Message, Server, serve
 
 NODE_VARIABLE = "HACORE_NODE"

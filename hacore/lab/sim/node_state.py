@@ -124,7 +124,7 @@ class SimProcess:
 
 @dataclass(eq=False)
 class MuxConnection:
-    """An LRM's connection to a multiplexer, which behaves like :mod:`hacore.drivers.watchdogs.client`."""
+    """An LRM's connection to a multiplexer, which behaves like :mod:`hacore.drivers.watchdogs.multiplexer_socket`."""
 
     number: int
     mux: SimProcess

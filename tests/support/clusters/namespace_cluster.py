@@ -23,8 +23,7 @@ from hacore.config.directory import read_settings, timing_of
 from hacore.config.machine import CONFIG_NAME
 from hacore.drivers.stores.etcd import EtcdStore
 from hacore.linux.clock import now_s
-from hacore.linux.process_tree import descendants
-from hacore.linux.procfs import read_file, read_process
+from hacore.linux.procfs import descendants, read_file, read_process
 from hacore.protocol.timing import PRESETS, Timing
 from tests.support.clusters.fake_clocks import NodeClocks
 from tests.support.clusters.process_cluster import ROOT, Machines, ProcessCluster

@@ -13,8 +13,7 @@ from functools import partial
 
 from hacore.drivers.stores.etcd import EtcdStore
 from hacore.linux.clock import now_s
-from hacore.linux.pidfd import open_pidfd, signal_pidfd
-from hacore.linux.procfs import read_process
+from hacore.linux.procfs import open_pidfd, read_process, signal_pidfd
 from hacore.protocol.requests import Committed
 from tests.support.clusters.namespace_cluster import NamespaceCluster
 from tests.support.etcd.cluster import call_member

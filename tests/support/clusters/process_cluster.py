@@ -25,7 +25,7 @@ from hacore.lab.local.demo import SERVICES
 from hacore.lab.local.emulated_cluster import NODE_VARIABLE
 from hacore.lab.local.timeline import EventFeed
 from hacore.lab.trace_check.checker import check
-from hacore.linux.process_tree import descendants
+from hacore.linux.procfs import descendants
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.protocol.requests import Committed, Snapshot
 from hacore.runtime.supervisor import is_daemon

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from hacore.drivers.stores import Store
-from hacore.linux.process_tree import die_with_parent
+from hacore.linux.procfs import die_with_parent
 from hacore.protocol.requests import Snapshot
 from tests.support.etcd.releases import ETCD
 from tests.support.needs import needs

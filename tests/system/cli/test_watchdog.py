@@ -17,8 +17,8 @@ import pytest
 
 from hacore.api.watchdog_checks import RESET_TEST_COMMAND
 from hacore.config.machine import load_config
-from hacore.drivers.watchdogs import sysfs
-from hacore.drivers.watchdogs.reset_log import LOG_PATH
+from hacore.drivers.watchdogs import watchdog_info
+from hacore.drivers.watchdogs.watchdog_info import LOG_PATH
 from hacore.linux.clock import boot_id, now_s
 from tests.support.needs import needs_fuse
 from tests.support.watchdog_machine import ROOT, WatchdogMachine, wait_until, watchdog_machine
@@ -30,7 +30,7 @@ def root_without_watchdog(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch)
     """The root of a machine without a watchdog, whose configuration selects the watchdog automatically."""
     root = cluster.directory / "machine"
     root.mkdir()
-    monkeypatch.setattr(sysfs, "SYSTEM_ROOT", root)
+    monkeypatch.setattr(watchdog_info, "SYSTEM_ROOT", root)
     configure(cluster, "auto")
     return root
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from hacore.documents.checks import Check
-from hacore.drivers.checks import run_check
+from hacore.drivers.check_runner import run_check
 from hacore.drivers.services.execution import wait_until
 from hacore.linux import procfs
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from hacore.drivers.services import Config, ServiceError, validate
-from hacore.testing.calls import ServiceCalls
+from hacore.testing import ServiceCalls
 from tests.support.needs import needs
 from tests.support.systemd_machine import ROOT, UNITS, SystemdMachine
 
@@ -40,7 +40,7 @@ ENTER_DAEMON_GROUP = "cd /sys/fs/cgroup; mkdir daemon; pgrep -f '[S]erviceCalls'
 """The process with the drivers comes from outside the machine's control groups, where it can create none."""
 START_TOGETHER = """
 import pathlib, sys, threading
-from hacore.testing.calls import ServiceCalls
+from hacore.testing import ServiceCalls
 for sid in sys.argv[1:]:
     threading.Thread(target=ServiceCalls(pathlib.Path("/run/hacore"), "node1").start, args=(sid, {})).start()
 """

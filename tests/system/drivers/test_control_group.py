@@ -12,7 +12,7 @@ from hacore.drivers.services import service_processes
 from hacore.drivers.services.service_processes import ServiceProcesses
 from hacore.linux import control_group
 from hacore.linux.control_group import ControlGroup
-from hacore.testing.calls import ServiceCalls
+from hacore.testing import ServiceCalls
 from tests.support.needs import needs_control_groups
 from tests.support.other_user import needs_root
 from tests.system.drivers.proc_services import (

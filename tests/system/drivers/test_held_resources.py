@@ -15,7 +15,7 @@ import pytest
 from hacore.drivers.services import ServiceError, ocf
 from hacore.drivers.services.held_resources import MountCheck
 from hacore.drivers.services.service_processes import ServiceProcesses
-from hacore.testing.calls import ServiceBrokenError, ServiceCalls
+from hacore.testing import ServiceBrokenError, ServiceCalls
 from tests.support.needs import needs
 from tests.support.own_namespaces import in_own_namespaces, run_shell
 from tests.support.systemd_machine import DRIVER

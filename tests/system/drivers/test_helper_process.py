@@ -11,7 +11,7 @@ import pytest
 from hacore.drivers.services import ServiceError
 from hacore.drivers.services.execution import helper_process
 from hacore.drivers.services.execution.helper_process import ProcessResult
-from hacore.linux.realtime import raise_priority
+from hacore.linux.own_process import raise_priority
 from tests.support.needs import needs_priority
 from tests.system.drivers.zombies import find_zombies
 

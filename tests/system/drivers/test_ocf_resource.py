@@ -18,7 +18,7 @@ from hacore.drivers.services.footprint import Footprint
 from hacore.drivers.services.service_processes import ServiceProcesses
 from hacore.linux import process_search
 from hacore.linux.control_group import find_group
-from hacore.testing.calls import ServiceBrokenError, ServiceCalls
+from hacore.testing import ServiceBrokenError, ServiceCalls
 from tests.support.needs import needs, needs_control_groups
 from tests.support.other_user import NOBODY_UID, needs_root
 
@@ -329,7 +329,7 @@ def test_start_by_an_earlier_process_counts_as_running(
     agent.write(f"[ $1 = start ] && touch {tmp_path}/began && sleep 1000; exit 7")
     starter = f"""
 from pathlib import Path
-from hacore.testing.calls import ServiceCalls
+from hacore.testing import ServiceCalls
 ServiceCalls(Path("{resource.home}"), "node1").start("{SID}", {dict(agent.config)!r})
 """
     environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[3])}

@@ -18,7 +18,7 @@ from hacore.drivers.services.proc import ProcessDriver
 from hacore.evidence.health import HealthTracker
 from hacore.evidence.observations import Processes
 from hacore.linux import netlink
-from hacore.linux.orphaned_connections import find_orphaned_connections
+from hacore.linux.netlink import find_orphaned_connections
 from hacore.operations.jobs import JobOperations
 from hacore.protocol.requests import Job, Stop
 from tests.support.file_server import mount_file_server

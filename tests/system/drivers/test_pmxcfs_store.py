@@ -19,9 +19,8 @@ import pytest
 from click.testing import CliRunner
 
 from hacore.cli import main
-from hacore.drivers.stores import StoreError, pmxcfs_client, pmxcfs_worker
-from hacore.drivers.stores.pmxcfs import PmxcfsStore
-from hacore.drivers.stores.pmxcfs_content import REMOVALS_KEPT
+from hacore.drivers.stores import StoreError, pmxcfs, pmxcfs_worker
+from hacore.drivers.stores.pmxcfs import REMOVALS_KEPT, PmxcfsStore
 from hacore.protocol.requests import Committed, Conflict, Document, Snapshot, Unavailable
 from tests.support.needs import needs_fuse
 from tests.support.pmxcfs.pmxcfs_cluster import LIBRARIES, NODES, PmxcfsCluster, pmxcfs_cluster
@@ -619,7 +618,7 @@ def test_forgotten_removals_count_as_changed(open_store: Opener) -> None:
 
 
 def test_killed_watch_worker_is_replaced(open_store: Opener, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pmxcfs_client, "RESTART_DELAY_S", 0.1)
+    monkeypatch.setattr(pmxcfs, "RESTART_DELAY_S", 0.1)
     store = open_store("pve1")
     committed_revision(store.transact({}, {"a": 1}))
     assert becomes_true(lambda: store.has_changed(0, ("a",)))

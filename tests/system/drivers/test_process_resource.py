@@ -15,7 +15,7 @@ from hacore.linux import process_search, procfs
 from hacore.linux.control_group import ControlGroup
 from hacore.reports import service_logs
 from hacore.reports.service_logs import cap_logs
-from hacore.testing.calls import ServiceCalls
+from hacore.testing import ServiceCalls
 from tests.support.needs import needs
 from tests.support.read_only_directory import make_read_only
 from tests.system.drivers.proc_services import (

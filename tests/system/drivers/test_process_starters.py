@@ -10,7 +10,7 @@ import pytest
 
 from hacore.drivers.services import ServiceError, proc
 from hacore.linux import process_search
-from hacore.testing.calls import ServiceCalls
+from hacore.testing import ServiceCalls
 from tests.system.drivers.proc_services import (
     CONFIG,
     DAEMON,

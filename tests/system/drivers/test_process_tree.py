@@ -11,14 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from hacore.linux import process_tree
-from hacore.linux.process_tree import TreeKill, descendants, kill_descendants, kill_marked
-from hacore.linux.procfs import Process, read_process
+from hacore.linux import procfs
+from hacore.linux.procfs import Process, TreeKill, descendants, kill_descendants, kill_marked, read_process
 
 ROOT = Path(__file__).parents[3]
 MARK = "HACORE_TEST_TREE"
 
-SUBREAPER = "from hacore.linux.process_tree import become_subreaper; become_subreaper()\n"
+SUBREAPER = "from hacore.linux.procfs import become_subreaper; become_subreaper()\n"
 
 DOUBLE_FORK = """
 import os, time
@@ -199,7 +198,7 @@ def test_process_with_a_reused_pid_is_not_signalled(start: Start) -> None:
 def test_unkillable_processes_are_reported(start: Start, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     root = start(SUBREAPER + DOUBLE_FORK)
     wait_until(lambda: len(descendants(root.pid)) == 2)
-    monkeypatch.setattr(process_tree, "send_signal", lambda *_: None)
+    monkeypatch.setattr(procfs, "send_signal", lambda *_: None)
     with pytest.raises(TimeoutError, match="cannot kill"):
         kill_tree(root.pid, timeout_s=0.05)
     assert len(find_marked(tmp_path)) == 3
@@ -227,7 +226,7 @@ def test_marked_orphans_are_killed_with_unmarked_descendants(start: Start, tmp_p
 
 def test_marked_caller_is_spared(start: Start) -> None:
     caller = start(
-        "import os, sys; from hacore.linux.process_tree import kill_marked\n"
+        "import os, sys; from hacore.linux.procfs import kill_marked\n"
         f"sys.exit(10 + kill_marked({MARK!r}, os.environ[{MARK!r}]))"
     )
     assert caller.wait(10) == 10
@@ -235,7 +234,7 @@ def test_marked_caller_is_spared(start: Start) -> None:
 
 def test_child_dies_with_its_parent(start: Start, tmp_path: Path) -> None:
     parent = start(
-        "import os, sys, time; from hacore.linux.process_tree import die_with_parent\n"
+        "import os, sys, time; from hacore.linux.procfs import die_with_parent\n"
         "parent = os.getpid()\n"
         "if os.fork() == 0: die_with_parent(parent); open(sys.argv[1], 'w')\n"
         "time.sleep(600)",
@@ -247,5 +246,5 @@ def test_child_dies_with_its_parent(start: Start, tmp_path: Path) -> None:
 
 
 def test_child_whose_parent_has_died_already_dies(start: Start) -> None:
-    late = start("from hacore.linux.process_tree import die_with_parent; die_with_parent(2**22)")
+    late = start("from hacore.linux.procfs import die_with_parent; die_with_parent(2**22)")
     assert late.wait(10) == -signal.SIGKILL

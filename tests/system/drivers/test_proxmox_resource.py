@@ -18,7 +18,7 @@ from hacore.drivers.services.execution import helper_process
 from hacore.drivers.services.local_host import open_service
 from hacore.linux import process_search
 from hacore.linux.procfs import Process
-from hacore.testing.calls import ServiceCalls
+from hacore.testing import ServiceCalls
 from tests.support.other_user import NOBODY_UID, needs_root, open_path
 
 __all__ = ["open_path"]

@@ -14,7 +14,7 @@ import pytest
 
 from hacore.drivers.services.service_processes import ServiceProcesses
 from hacore.linux import process_search, procfs
-from hacore.testing.calls import ServiceCalls
+from hacore.testing import ServiceCalls
 from tests.support.needs import needs_control_groups, needs_fuse
 from tests.support.other_user import NOBODY_UID, needs_root, open_path, run_as_nobody
 from tests.system.drivers.proc_services import (

@@ -13,12 +13,12 @@ from hacore.drivers.services.execution import helper_process
 from hacore.drivers.services.unit import KILL_WAIT_S
 from hacore.linux import procfs
 from hacore.linux.procfs import read_file
-from hacore.testing.calls import ServiceCalls
+from hacore.testing import ServiceCalls
 from tests.support.systemd_machine import ROOT, UNITS, SystemdMachine, needs_systemd
 
 START_SERVICE = """
 from pathlib import Path
-from hacore.testing.calls import ServiceCalls
+from hacore.testing import ServiceCalls
 ServiceCalls(Path("/run/hacore"), "node1").start("proc:web", {"command": ["sleep", "1000"]})
 """
 ONESHOT = "Type=oneshot\nRemainAfterExit=yes"

@@ -149,7 +149,7 @@ class EngineMachine(LabMachine):
         return self.run_ok(f"""python3 -P - <<'END_OF_FILE'
 from pathlib import Path
 from hacore.drivers.services import ServiceError
-from hacore.testing.calls import ServiceCalls
+from hacore.testing import ServiceCalls
 try:
     print(repr(ServiceCalls(Path("/run/driver"), {self.name!r}).{method}({sid!r}, *{arguments!r})))
 except ServiceError as problem:

@@ -18,7 +18,7 @@ from hacore.config.store_backends import EtcdBackend
 from hacore.documents.schema import MEMBERS
 from hacore.drivers.stores import Store, StoreError
 from hacore.drivers.stores.etcd import EtcdStore
-from hacore.drivers.stores.tls_files import TlsFiles
+from hacore.drivers.stores.etcd_connection import TlsFiles
 from hacore.protocol.requests import Committed, Snapshot, Unavailable
 from tests.support.etcd.cluster import call_member, read_snapshot, wait_for
 from tests.support.etcd.member import EtcdMember, needs_etcd, one_member, wait_for_answer

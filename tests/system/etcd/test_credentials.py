@@ -17,7 +17,7 @@ from hacore.config.machine import CONFIG_NAME, load_config
 from hacore.config.store_backends import EtcdBackend
 from hacore.documents.schema import MEMBERS
 from hacore.drivers.stores import StoreError
-from hacore.drivers.stores.tls_files import read_expiry_s
+from hacore.drivers.stores.etcd_connection import read_expiry_s
 from tests.support.etcd.member import EtcdMember, needs_etcd, one_member, wait_for_answer
 from tests.support.needs import needs
 

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from hacore.cli import main
 from hacore.config.directory import create
 from hacore.config.machine import CONFIG_NAME
-from hacore.drivers.stores import StoreError, etcd_space
+from hacore.drivers.stores import StoreError, etcd_admin
 from hacore.drivers.stores.etcd import EtcdStore
 from hacore.protocol.requests import Committed, Snapshot, Unavailable
 from tests.support.etcd.cluster import call_member, read_snapshot, wait_for
@@ -96,8 +96,8 @@ def test_writes_are_unavailable_from_the_quota_until_the_alarm_is_disarmed(etcd:
 
 def test_missing_compaction_is_a_warning(etcd: SmallEtcd, monkeypatch: pytest.MonkeyPatch) -> None:
     """First compaction has never run, then it has run once and stopped."""
-    monkeypatch.setattr(etcd_space, "FIRST_COMPACTION_REVISIONS", 15)
-    monkeypatch.setattr(etcd_space, "MAX_HISTORY_REVISIONS", 40)
+    monkeypatch.setattr(etcd_admin, "FIRST_COMPACTION_REVISIONS", 15)
+    monkeypatch.setattr(etcd_admin, "MAX_HISTORY_REVISIONS", 40)
     for writes, level in ((0, "ok"), (5, "warn"), (20, "ok"), (10, "warn")):
         etcd.write(writes)  # the doctor writes ten revisions more
         assert etcd.read_levels("compaction") == [level]

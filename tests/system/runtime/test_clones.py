@@ -13,7 +13,7 @@ import pytest
 
 from hacore.config.directory import store_path
 from hacore.lab.local.demo import TIMING
-from hacore.linux.process_lock import lock_holder_pid
+from hacore.linux.file_locks import lock_holder_pid
 from tests.support.clusters.process_cluster import (
     MAX_WAIT_S,
     ROOT,

@@ -6,7 +6,7 @@ import pytest
 
 from hacore.protocol.requests import FindCopies, Job, StopCopy
 from hacore.runtime.service_searches import CopyFinder
-from hacore.testing.calls import ServiceCalls
+from hacore.testing import ServiceCalls
 from tests.support.watchdog_machine import wait_until
 from tests.system.runtime.test_groups import CONFIG, NAMES, SID, Node, make_group, node
 

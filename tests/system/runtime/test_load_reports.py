@@ -11,7 +11,7 @@ from hacore.api.store_access import update
 from hacore.documents.node_reports import LoadReport, load_key, load_reports_of
 from hacore.documents.schema import RESOURCES, Resource
 from hacore.linux.control_group import find_root
-from hacore.linux.load import read_machine, read_size
+from hacore.linux.hardware import read_machine, read_size
 from tests.support.clusters.process_cluster import PATIENT_TIMING, ProcessCluster
 from tests.support.needs import needs_control_groups
 

@@ -38,7 +38,7 @@ except LocalClusterError as problem:
 INIT_SOURCE = """
 import os, signal, subprocess, sys, time
 from pathlib import Path
-from hacore.linux.process_tree import kill_descendants
+from hacore.linux.procfs import kill_descendants
 from hacore.drivers.watchdogs.emulated import EmulatedWatchdogClient
 
 home = Path(os.environ["HACORE_NODE"])

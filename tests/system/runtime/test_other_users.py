@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from hacore.config.machine import CONFIG_NAME, Config, ConfigError, load_config
-from hacore.linux.process_lock import ProcessLock
+from hacore.linux.file_locks import ProcessLock
 from hacore.linux.unix_socket import listen
 from hacore.trace.recorder import Trace
 from tests.support.clusters.process_cluster import SECRET, ProcessCluster

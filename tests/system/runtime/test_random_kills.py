@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from hacore.lab.local.demo import SERVICES, TIMING
-from hacore.linux.process_tree import descendants
+from hacore.linux.procfs import descendants
 from tests.support.clusters.process_cluster import ProcessCluster
 
 VICTIM_KINDS = ("init", "watchdog", "crm", "lrm", "service", "any")

@@ -14,7 +14,7 @@ from hacore.linux.process_search import find_process
 from hacore.protocol.requests import CollectOutcomes, EndOrphans, Job, KillServices, Migrate, Spawn
 from hacore.runtime.service_killer import ServiceKiller
 from hacore.runtime.workers import Workers
-from hacore.testing.calls import ServiceCalls
+from hacore.testing import ServiceCalls
 from hacore.trace.recorder import Trace
 from tests.support.store_locations import becomes_true
 from tests.support.watchdog_machine import ROOT, wait_until
@@ -144,7 +144,7 @@ def test_orphaned_migration_of_a_guest_must_finish_by_itself(node: Node) -> None
     (node.home / "qm").write_text('cd "${0%/*}"; echo $$ > new; mv new tool; until [ -e done ]; do sleep 0.05; done')
     script = f"""
 import os, pathlib, time
-from hacore.testing.calls import ServiceCalls
+from hacore.testing import ServiceCalls
 from hacore.drivers.services.execution import OperationThread
 home = pathlib.Path({str(node.home)!r})
 (home / "qm").chmod(0o755)

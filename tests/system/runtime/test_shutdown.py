@@ -12,7 +12,7 @@ import pytest
 
 from hacore.config.directory import store_path
 from hacore.documents.schema import lrm_of
-from hacore.linux.process_lock import lock_holder_pid
+from hacore.linux.file_locks import lock_holder_pid
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster
 
 pytestmark = pytest.mark.slow

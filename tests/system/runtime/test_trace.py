@@ -13,7 +13,7 @@ import pytest
 
 from hacore.lab.local.timeline import EventFeed
 from hacore.lab.trace_check.checker import check
-from hacore.linux.process_tree import descendants
+from hacore.linux.procfs import descendants
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.requests import EmitEvent, PowerOff
 from hacore.protocol.table import Table

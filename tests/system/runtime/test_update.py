@@ -15,8 +15,8 @@ import pytest
 from hacore.api.store_access import update
 from hacore.config.machine import CONFIG_NAME
 from hacore.documents.schema import UPDATE, Update, update_of
-from hacore.linux.process_lock import lock_holder_pid
-from hacore.linux.self_exec import own_command
+from hacore.linux.file_locks import lock_holder_pid
+from hacore.linux.own_process import own_command
 from tests.support.clusters.process_cluster import MAX_WAIT_S, PATIENT_TIMING, ROOT, ProcessCluster, hacore_command
 from tests.support.plugins import write_metadata
 
@@ -206,7 +206,7 @@ def test_update_without_a_live_master_is_refused(cluster: ProcessCluster) -> Non
 def test_lock_holder_pid(tmp_path: Path) -> None:
     path = tmp_path / "a.lock"
     assert lock_holder_pid(path) is None
-    imports = "import sys, pathlib, time; from hacore.linux.process_lock import ProcessLock"
+    imports = "import sys, pathlib, time; from hacore.linux.file_locks import ProcessLock"
     hold = f"{imports}; lock = ProcessLock(pathlib.Path(sys.argv[1]));"
     with subprocess.Popen(
         [sys.executable, "-c", f"{hold} print(flush=True); time.sleep(99)", str(path)],

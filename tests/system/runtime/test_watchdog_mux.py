@@ -19,11 +19,10 @@ from pathlib import Path
 import pytest
 
 from hacore.config.directory import TIMING_VARIABLE, create
-from hacore.drivers.watchdogs.client import WatchdogClient
+from hacore.drivers.watchdogs.multiplexer_socket import WatchdogClient
 from hacore.linux import tasks
 from hacore.linux.clock import now_s
-from hacore.linux.handover import SurvivingRecord
-from hacore.linux.sd_notify import SystemdNotifier
+from hacore.linux.own_process import SurvivingRecord, SystemdNotifier
 from hacore.linux.tasks import BackgroundWriter
 from hacore.protocol.requests import NO_ANSWER, NO_DEADLINE, Accepted, Refused
 from tests.support.needs import needs_fuse
@@ -310,7 +309,7 @@ def test_process_protections_are_applied_or_reported(start: Start) -> None:
 
 UNPRIVILEGED = """
 import os, resource
-from hacore.linux.realtime import protect_process
+from hacore.linux.own_process import protect_process
 resource.setrlimit(resource.RLIMIT_RTPRIO, (0, 0))
 resource.setrlimit(resource.RLIMIT_MEMLOCK, (2**20, 2**20))
 os.setresuid(65534, 65534, 65534)

@@ -49,7 +49,7 @@ MULTIPLEXER_SOURCE = """
 import os, signal, sys
 from pathlib import Path
 from hacore.linux.clock import now_s
-from hacore.drivers.watchdogs.linux import LinuxWatchdog
+from hacore.drivers.watchdogs.watchdog_device import LinuxWatchdog
 from hacore.runtime.multiplexer_host import run_watchdog_mux
 
 feed, pause_at = LinuxWatchdog.feed, Path("/tmp/pause_at")
@@ -267,7 +267,7 @@ def run_multiplexer(fault: str) -> None:
     """Guard a client that never moves its deadline, and inject a fault. Until the reset, report the time since the
     fault or, if it is a pause between reading the clock and feeding, since the deadline."""
     from hacore.config.machine import state_path  # noqa: PLC0415
-    from hacore.drivers.watchdogs.client import WatchdogClient  # noqa: PLC0415 - as above
+    from hacore.drivers.watchdogs.multiplexer_socket import WatchdogClient  # noqa: PLC0415 - as above
     from hacore.protocol.timing import Timing  # noqa: PLC0415
 
     timing = Timing(**TIMING)
@@ -300,7 +300,7 @@ def run_multiplexer(fault: str) -> None:
 def outlast_pause() -> None:
     """Pause the multiplexer for longer than ``hardware_s``. Then report the time since the deadline until the reset."""
     from hacore.config.machine import state_path  # noqa: PLC0415
-    from hacore.drivers.watchdogs.client import WatchdogClient  # noqa: PLC0415 - as above
+    from hacore.drivers.watchdogs.multiplexer_socket import WatchdogClient  # noqa: PLC0415 - as above
     from hacore.protocol.timing import Timing  # noqa: PLC0415
 
     timing = Timing(**TOLERANT_TIMING)

@@ -18,7 +18,7 @@ SID = "drbd:shop"
 DRIVER = """
 import os, pathlib, pickle, sys
 from hacore.drivers.services import ServiceError
-from hacore.testing.calls import ServiceCalls
+from hacore.testing import ServiceCalls
 while True:
     method, sid, *arguments = pickle.load(sys.stdin.buffer)
     try:

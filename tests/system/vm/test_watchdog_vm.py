@@ -14,8 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.watchdogs.drivers import DRIVERS, IdentitySource
-from hacore.drivers.watchdogs.reset_log import MAX_LATENESS
+from hacore.drivers.watchdogs.watchdog_info import DRIVERS, MAX_LATENESS, IdentitySource
 from hacore.protocol.timing import Timing, guarded_round_s
 from tests.system.vm.guest import MODULES, TIMING
 from tests.system.vm.image import fetch_kernel, needs_qemu, write_initramfs

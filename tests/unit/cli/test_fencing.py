@@ -169,7 +169,7 @@ def test_agents_are_listed_with_the_reason_for_a_refusal(
     cluster: FakeCluster, agents: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Without the agents of this machine, which tests/system/drivers/test_fence_agents.py lists."""
-    monkeypatch.setattr("hacore.drivers.fencing.agents.AGENT_PATH", str(agents))
+    monkeypatch.setattr("hacore.drivers.fence_agents.AGENT_PATH", str(agents))
     monkeypatch.setenv("PATH", os.defpath)
     write_fence_agent(agents / "fence_port", "", actions=("on", "off", "status"))
     listed = {entry["agent"]: entry for entry in cluster.run_json("fencing", "agents")}

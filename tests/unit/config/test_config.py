@@ -14,7 +14,7 @@ from hacore.config.machine import CONFIG_NAME, Config, ConfigError, WatchdogDevi
 from hacore.config.store_backends import THREE_NODE_TIMEOUTS, EtcdBackend, PmxcfsBackend
 from hacore.documents.schema import Settings
 from hacore.drivers.stores import StoreError
-from hacore.drivers.watchdogs import sysfs
+from hacore.drivers.watchdogs import watchdog_info
 from hacore.protocol.timing import PRESETS, Timing, guarded_round_s, min_offline_s
 from tests.support.etcd.member import MAX_WAIT_S, needs_etcd, one_member
 
@@ -141,7 +141,7 @@ def test_etcd_election_kills_no_healthy_service() -> None:
 
 
 def test_watchdog_selection(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sysfs, "SYSTEM_ROOT", tmp_path)
+    monkeypatch.setattr(watchdog_info, "SYSTEM_ROOT", tmp_path)
     with pytest.raises(FileNotFoundError):
         load_config(tmp_path).watchdog.open(tmp_path, 5.0)  # the emulated one, which does not run here
     assert WatchdogDevice("/dev/watchdog7").find_path() == Path("/dev/watchdog7")

@@ -6,7 +6,7 @@ import pytest
 
 from hacore.drivers.services import ServiceError, StartRefusedError, drbd, validate
 from hacore.drivers.services.drbd import DrbdDriver
-from hacore.testing.calls import ServiceCalls
+from hacore.testing import ServiceCalls
 
 SID = "drbd:shop"
 FILES = """\

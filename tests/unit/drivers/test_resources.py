@@ -12,8 +12,8 @@ import pytest
 from hacore.drivers.services import ServiceError, create_driver, validate
 from hacore.drivers.services.proc import START_STOP_BYTE, ProcessDriver
 from hacore.drivers.services.service_processes import LAUNCH_BYTE
-from hacore.linux import ofd_locks
-from hacore.testing.calls import ServiceCalls
+from hacore.linux import file_locks
+from hacore.testing import ServiceCalls
 
 SID = "proc:web"
 
@@ -33,22 +33,22 @@ def test_lock_is_held_by_processes_that_inherited_it(tmp_path: Path) -> None:
     fd = os.open(path, os.O_RDWR | os.O_CREAT)
     other = os.open(path, os.O_RDWR)
     try:
-        assert ofd_locks.try_lock(fd, LAUNCH_BYTE)
-        assert ofd_locks.try_lock(other, START_STOP_BYTE)
-        assert not ofd_locks.try_lock(other, LAUNCH_BYTE)
+        assert file_locks.try_lock(fd, LAUNCH_BYTE)
+        assert file_locks.try_lock(other, START_STOP_BYTE)
+        assert not file_locks.try_lock(other, LAUNCH_BYTE)
         with subprocess.Popen(["sh", "-c", "sleep 300 & echo $!"], pass_fds=[fd], stdout=subprocess.PIPE) as child:
             assert child.stdout
             grandchild = int(child.stdout.readline())
             child.wait()
             os.close(fd)
-            assert ofd_locks.is_locked(path, LAUNCH_BYTE)
+            assert file_locks.is_locked(path, LAUNCH_BYTE)
             os.kill(grandchild, signal.SIGKILL)
-            while ofd_locks.is_locked(path, LAUNCH_BYTE):  # a kill takes a moment; limited by the test's timeout
+            while file_locks.is_locked(path, LAUNCH_BYTE):  # a kill takes a moment; limited by the test's timeout
                 time.sleep(0.005)
-        assert ofd_locks.is_locked(path, START_STOP_BYTE)
+        assert file_locks.is_locked(path, START_STOP_BYTE)
     finally:
         os.close(other)
-    assert not ofd_locks.is_locked(path, START_STOP_BYTE)
+    assert not file_locks.is_locked(path, START_STOP_BYTE)
 
 
 # ------------------------------------------------------------------------------------------------- configuration

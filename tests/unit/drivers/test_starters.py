@@ -7,7 +7,7 @@ import pytest
 
 from hacore.drivers.services.starters import check_commands
 from hacore.operations.driver import Starters, StartRefusedError
-from hacore.testing.calls import ServiceCalls
+from hacore.testing import ServiceCalls
 
 
 @pytest.mark.parametrize(

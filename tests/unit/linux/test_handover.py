@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from hacore.linux.handover import SurvivingRecord
+from hacore.linux.own_process import SurvivingRecord
 
 ROOT = Path(__file__).parents[3]
 WRITER = """
 import os, signal, sys
-from hacore.linux.handover import SurvivingRecord
+from hacore.linux.own_process import SurvivingRecord
 record = SurvivingRecord.inherit((int(sys.argv[1]), int(sys.argv[2])))
 data, files = record.read()
 for number in range(100):

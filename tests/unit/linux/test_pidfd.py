@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from hacore.linux.pidfd import open_pidfd, signal_pidfd
+from hacore.linux.procfs import open_pidfd, signal_pidfd
 
 
 @pytest.mark.parametrize("build", ["this", "without pidfd"])

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.linux.process_lock import AlreadyRunningError, ProcessLock, lock_holder_pid
+from hacore.linux.file_locks import AlreadyRunningError, ProcessLock, lock_holder_pid
 from hacore.runtime.supervisor import DAEMONS, HOLD_POLL_INTERVAL_S, MAX_FINAL_STARTS, NodeSupervisor
 
 

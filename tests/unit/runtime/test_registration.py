@@ -12,7 +12,7 @@ from hacore.config.machine import open_store
 from hacore.documents.schema import dump
 from hacore.drivers.stores import Store
 from hacore.lab.trace_check.checker import check
-from hacore.linux.hardware_ids import read_firmware_id, read_mac_addresses
+from hacore.linux.hardware import read_firmware_id, read_mac_addresses
 from hacore.manager.node_lifecycle import MachineBoot, MachineRefusedError, Registration
 from hacore.protocol.requests import Committed, Conflict, Read, Snapshot, Transact, Unavailable
 from hacore.protocol.timing import Timing

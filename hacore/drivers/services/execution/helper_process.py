@@ -22,10 +22,8 @@ from typing import IO
 from hacore.drivers.services.execution import CancelledError, current_operation, raise_if_cancelled
 from hacore.linux import cgroup_exec, process_search, procfs
 from hacore.linux.clock import now_s
-from hacore.linux.pidfd import open_pidfd
-from hacore.linux.process_tree import TreeKill
-from hacore.linux.procfs import Process
-from hacore.linux.realtime import ordinary_priority_prefix
+from hacore.linux.own_process import ordinary_priority_prefix
+from hacore.linux.procfs import Process, TreeKill, open_pidfd
 from hacore.operations.driver import ServiceError
 
 SIGNAL_WAIT_S = 0.3

@@ -1,14 +1,51 @@
-"""The size of this machine, and what the machine or a control group uses of it."""
+"""This machine's hardware: the ids that are not on its disk, its size, and what it or a cgroup uses of that size.
+
+See Documentation/ABI/testing/sysfs-class-net of Linux for the addresses of network cards.
+"""
 
 from __future__ import annotations
 
 import os
 from contextlib import suppress
+from hashlib import sha256
 from pathlib import Path
 from typing import NamedTuple
 
 from hacore.linux import procfs
 from hacore.linux.control_group import ControlGroup
+
+FIRMWARE_FILES = ("class/dmi/id/product_uuid", "firmware/devicetree/base/serial-number")
+NET_ADDR_PERM = "0"
+ARPHRD_ETHER = "1"
+
+
+def read_firmware_id(sysfs: Path) -> str:
+    """Return a digest of the firmware's UUID or serial number, which may be confidential; "" if there is none."""
+    text = "".join(_read(sysfs / name) for name in FIRMWARE_FILES)
+    return text and sha256(text.encode()).hexdigest()[:32]
+
+
+def read_mac_addresses(sysfs: Path) -> list[str]:
+    """Return the permanent addresses of the network cards; in a container, those of its plain interfaces.
+
+    Bridges and bonds never count, because systemd derives their addresses from /etc/machine-id, which a clone shares.
+    """
+    interfaces = [path for path in sysfs.glob("class/net/*") if _read(path / "type") == ARPHRD_ETHER]
+    permanent = {_read_permanent_address(path) for path in interfaces if (path / "device").exists()}
+    plain = {_read(path / "address") for path in interfaces if "DEVTYPE=" not in _read(path / "uevent")}
+    return sorted(permanent - {""} or plain - {"", "00:00:00:00:00:00"})
+
+
+def _read_permanent_address(interface: Path) -> str:
+    is_permanent = _read(interface / "addr_assign_type") == NET_ADDR_PERM
+    return _read(interface / ("address" if is_permanent else "bonding_slave/perm_hwaddr"))
+
+
+def _read(path: Path) -> str:
+    try:
+        return path.read_text(errors="replace").strip()
+    except OSError:
+        return ""
 
 
 class Reading(NamedTuple):

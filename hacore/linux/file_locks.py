@@ -1,12 +1,18 @@
-"""Lock files of processes. The kernel releases a lock when its holder ends, and knows the holder's pid.
+"""Locks on files, which the kernel releases when their holders end.
 
-Nothing is written to the files, so a daemon can start while the disk is full, read-only, or does not answer.
+A :class:`ProcessLock` marks a running process, and the kernel knows the holder's pid. Nothing is written to its file,
+so a daemon can start while the disk is full, read-only, or does not answer.
+
+A lock on a single byte belongs to the open file description (man 2 fcntl_locking, F_OFD_*): every process that
+inherited the descriptor holds it, until the last of them has closed it or has died. Unlike with flock(2), a process can
+check whether a byte is locked without locking it for even a moment, so a check never makes another attempt fail.
 """
 
 from __future__ import annotations
 
 import fcntl
 import os
+import struct
 from contextlib import suppress
 from pathlib import Path
 
@@ -80,3 +86,42 @@ def _find_holder(file: int) -> int:
 
 def _read_words(path: str) -> list[list[str]]:
     return [line.split() for line in Path(path).read_text().splitlines()]
+
+
+# struct flock on 64-bit Linux: l_type, l_whence, l_start, l_len, l_pid, and padding to the alignment of off_t.
+_FLOCK_FORMAT = "hhqqi0q"
+
+
+def _pack_flock(lock_type: int, byte: int) -> bytes:
+    return struct.pack(_FLOCK_FORMAT, lock_type, os.SEEK_SET, byte, 1, 0)
+
+
+def try_lock(fd: int, byte: int) -> bool:
+    """Lock ``byte`` for the file description of ``fd``. False if another description holds the lock.
+
+    If ``fd`` is open for reading only, as on a read-only file system, others that are may hold the lock, too.
+    """
+    is_writable = fcntl.fcntl(fd, fcntl.F_GETFL) & os.O_ACCMODE != os.O_RDONLY
+    try:
+        fcntl.fcntl(fd, fcntl.F_OFD_SETLK, _pack_flock(fcntl.F_WRLCK if is_writable else fcntl.F_RDLCK, byte))
+    except (BlockingIOError, PermissionError):  # EAGAIN or EACCES, man 2 fcntl_locking
+        return False
+    return True
+
+
+def unlock(fd: int, byte: int) -> None:
+    """Unlock ``byte`` now, even if copies of ``fd`` are still open in this or another process."""
+    fcntl.fcntl(fd, fcntl.F_OFD_SETLK, _pack_flock(fcntl.F_UNLCK, byte))
+
+
+def is_locked(path: Path, byte: int) -> bool:
+    """Whether ``byte`` of the file is locked. A file that does not exist is not locked."""
+    try:
+        fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+    try:
+        lock = fcntl.fcntl(fd, fcntl.F_OFD_GETLK, _pack_flock(fcntl.F_WRLCK, byte))
+    finally:
+        os.close(fd)
+    return bool(struct.unpack(_FLOCK_FORMAT, lock)[0] != fcntl.F_UNLCK)

@@ -1,1 +1,0 @@
-"""Power fencing with fence agents."""
