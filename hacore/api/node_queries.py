@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import os
-import signal
 from pathlib import Path
 
 from msgspec import Struct
 
 from hacore.config.machine import load_config, state_path
-from hacore.errors import HacoreError, NotFoundError, RefusedError
+from hacore.errors import HacoreError
 from hacore.linux.clock import now_s
 from hacore.linux.unix_socket import Message, SocketClient, connect
 from hacore.protocol.requests import Snapshot
@@ -91,13 +89,3 @@ def read_power(directory: Path, timeout_s: float = 10.0) -> dict[str, str]:
 def set_power(directory: Path, node: str, to: str) -> None:
     """Switch a node "off" or "on", or "reset" it. Raises LocalClusterError."""
     call_cluster(directory, {"do": "power", "node": node, "to": to})
-
-
-def restart_lrm(directory: Path, node: str) -> None:
-    """Restart a node's LRM, as a package update does. Raises NotFoundError, RefusedError, LocalClusterError."""
-    nodes = call_cluster(directory, {"do": "status"})["nodes"]
-    if node not in nodes:
-        raise NotFoundError(f"{node} is not a node of this cluster; its nodes: {', '.join(sorted(nodes))}")
-    if not nodes[node]["pid"]:
-        raise RefusedError(f"{node} is off; run `hacore local power {node} on`")
-    os.kill(nodes[node]["pid"], signal.SIGHUP)

@@ -29,6 +29,7 @@ SECTIONS = {
         "logs": "service_commands:logs",
         "config": "service_commands:config",
         "rules": "configuration_commands:rules",
+        "replica": "node_commands:replica",
         "export": "configuration_commands:export",
         "apply": "configuration_commands:apply",
     },
@@ -45,10 +46,13 @@ SECTIONS = {
         "arm": "cluster_commands:arm",
         "shutdown": "cluster_commands:shutdown",
         "metrics": "status_commands:metrics",
+        "notify": "node_commands:notify",
+        "document": "configuration_commands:document",
     },
     "Nodes": {
         "create": "setup_commands:create",
         "join": "setup_commands:join",
+        "init": "setup_commands:init",
         "member": "setup_commands:member",
         "node-maintenance": "cluster_commands:node_maintenance",
         "update": "setup_commands:update",
@@ -65,18 +69,13 @@ SECTIONS = {
 """The commands as `hacore --help` lists them, each with its location in this package, as ``module:name``."""
 
 HIDDEN = {
-    "document": "configuration_commands:document",
     "completion": "completion:completion",
-    "init": "setup_commands:init",
     "node": "node_commands:node",
-    "notify": "node_commands:notify",
     "relay": "node_commands:relay",
-    "replica": "node_commands:replica",
     "tables": "protocol_commands:tables",
 }
-"""Commands that are not listed: `hacore status` shows when `document` or `replica` is needed, and `hacore create
---help` when `init` is. `hacore protocol --help` names `tables`. A shell runs `completion`, systemd runs `node` and
-`relay`, and the daemons run `notify`."""
+"""Commands that are not listed. A shell runs `completion`, which the text above the list names. systemd runs `node` and
+`relay`. `hacore protocol --help` names `tables`."""
 
 COMMANDS = {name: place for section in (*SECTIONS.values(), HIDDEN) for name, place in section.items()}
 
@@ -130,9 +129,11 @@ class LazyGroup(click.Group):
         self.format_commands(ctx, formatter)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """List the commands by section, without blank lines, so that they fit on one screen."""
         for title, names in SECTIONS.items():
             commands = {name: self.get_command(ctx, name) for name in names}
-            with formatter.section(title):
+            formatter.write_heading(title)
+            with formatter.indentation():
                 formatter.write_dl(
                     [(name, command.get_short_help_str(80)) for name, command in commands.items() if command]
                 )

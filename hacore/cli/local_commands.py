@@ -11,8 +11,9 @@ import click
 
 from hacore.api import node_queries
 from hacore.cli.options import timing_option
+from hacore.lab.local.timeline import narrate
 
-HELP = """Show failover on this machine, with three nodes and four services.
+DEMO_HELP = """Show failover on this machine, with three nodes and four services.
 
 \b
 1. kill     SIGKILL every daemon of one node, and prevent their restart (the watchdog resets the node)
@@ -31,32 +32,23 @@ Exit codes: 0 all services were recovered, none ran twice, and none was disturbe
 """
 
 
-@click.command(help=HELP, short_help="Show two failovers and an update; check that no service runs twice.")
+@click.command(help=DEMO_HELP, short_help="Show two failovers and an update; check that no service runs twice.")
 @click.option("--keep", type=click.Path(path_type=Path), metavar="DIR", help="Use DIR, and keep traces and logs in it.")
-@click.option("--verbose", "-v", is_flag=True, help="Print every event with its fields, instead of sentences.")
 @click.option("--json", "as_json", is_flag=True, help="Print the timeline and the verdict as JSON lines.")
-@timing_option
-def demo(keep: Path | None, timing: dict[str, Any], verbose: bool, as_json: bool) -> None:
+def demo(keep: Path | None, as_json: bool) -> None:
     from hacore.lab.local.demo import run_demo
 
     def print_event(event: dict[str, Any]) -> None:
-        if text := json.dumps(event) if as_json else _format_event(event, verbose):
-            click.echo(text)
+        if as_json:
+            click.echo(json.dumps(event))
+        elif "title" in event:
+            click.secho(f"\n{event['title']}", bold=True)
+        elif sentence := narrate(event):
+            click.echo(f"{event['t']:6.1f} s  {sentence}")
 
-    verdict = run_demo(keep, timing, print_event)
+    verdict = run_demo(keep, print_event)
     click.echo(json.dumps(verdict) if as_json else _format_verdict(verdict))
     sys.exit(0 if verdict["ok"] else 1)
-
-
-def _format_event(event: dict[str, Any], verbose: bool) -> str:
-    from hacore.lab.local.timeline import narrate
-
-    if "title" in event:
-        return click.style(f"\n{event['title']}", bold=True)
-    if not verbose:
-        return (sentence := narrate(event)) and f"{event['t']:6.1f} s  {sentence}"
-    about = " ".join(f"{key}={value}" for key, value in event["about"].items())
-    return f"{event['t']:7.2f} s  {event['actor']:<16} {event['event']:<18} {about}"
 
 
 def _format_verdict(verdict: dict[str, Any]) -> str:
@@ -65,7 +57,8 @@ def _format_verdict(verdict: dict[str, Any]) -> str:
         what = f"{fault['seconds']:.2f} s" if fault["ok"] else click.style("NOT", fg="red")
         lines.append(f"  {fault['name']:<8} {fault['expectation']}: {what}")
     count = len(verdict["overlaps"])
-    lines.append(f"  overlap  services that ran twice: {click.style(str(count), fg='red') if count else 'none'}")
+    overlaps = click.style(str(count), fg="red") if count else "none"
+    lines.append(f"  overlap  services that ran twice: {overlaps}")
     lines.append(f"  traces   {_format_trace(verdict['trace'])}")
     bounds = f"{verdict['bound_s']:.1f} s, with the master {verdict['bound_with_master_s']:.1f} s"
     lines.append(f"  worst case by the settings: {bounds}")
@@ -143,15 +136,3 @@ def power(directory: Path, name: str, to: str) -> None:
     """
     node_queries.set_power(directory, name, to)
     click.echo(f"{name} is {to}; see `hacore status --watch`")
-
-
-@local.command("restart-lrm", short_help="Restart a local node's LRM, as a package update does.")
-@click.argument("name")
-@click.pass_obj
-def restart_lrm(directory: Path, name: str) -> None:
-    """Restart the LRM of the node NAME of a local cluster, as a package update does.
-
-    The master freezes the node's services, which keep running; the LRM releases its watchdog and its lock, and exits.
-    After the restart it takes both again, and the services are no longer frozen.
-    """
-    node_queries.restart_lrm(directory, name)

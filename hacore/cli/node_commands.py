@@ -142,7 +142,7 @@ Exit codes: 0 this node may write alone; 1 its replica is outdated, or another n
 """
 
 
-@click.group(help=REPLICA_HELP, short_help="Change the record of current replicas.")
+@click.group(help=REPLICA_HELP, short_help="Continue with an outdated replica of replicated data.")
 def replica() -> None:
     pass
 

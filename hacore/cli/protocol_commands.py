@@ -1,4 +1,4 @@
-"""``hacore protocol`` and ``hacore tables``: show, draw, lint, model-check and prove the tables."""
+"""``hacore protocol`` and ``hacore tables``: show, draw, model-check and prove the tables."""
 
 from __future__ import annotations
 
@@ -82,8 +82,6 @@ must be possible never happens; 3 a check could not be run; 2 usage error.
 )
 @no_cache_option
 @click.option("--quiet", "-q", is_flag=True, help="Print only the checks that fail, and a summary.")
-@click.option("--keep-going", is_flag=True, help="Run the remaining checks after a counterexample.")
-@click.option("--all-steps", is_flag=True, help="Print every step and field of a counterexample.")
 @json_option
 @click.option("--junit", type=click.Path(dir_okay=False, path_type=Path), help="Also write JUnit XML.")
 @click.option("--html", type=click.Path(dir_okay=False, path_type=Path), help="Also write an HTML report.")
@@ -96,8 +94,6 @@ def check(
     groups: tuple[str, ...],
     no_cache: bool,
     quiet: bool,
-    keep_going: bool,
-    all_steps: bool,
     as_json: bool,
     junit: Path | None,
     html: Path | None,
@@ -117,10 +113,10 @@ def check(
         for result in stack.enter_context(closing(run.run(_select_jobs(run.list_jobs(), groups)))):
             done.append(result)
             if not as_json and (result.verdict or not quiet):
-                shown = result if all_steps else replace(result, violations=tuple(map(abridge, result.violations)))
+                shown = replace(result, violations=tuple(map(abridge, result.violations)))
                 print_above_bar(f"{formats.format_check(result)}\n{formats.format_problem(shown, steps_shown)}".strip())
-            if not keep_going and (result.verdict is Verdict.SAFETY or (result.verdict and result.violations)):
-                ending = "; stopped at the first counterexample (for more: --all-steps, --keep-going)"
+            if result.verdict is Verdict.SAFETY or (result.verdict and result.violations):
+                ending = "; stopped at the first counterexample (--html and --json have all its steps)"
                 break
     about = {"this run": {"level": chosen.value, "tables": str(path) if path else "hacore's own"}}
     if before:
@@ -199,68 +195,25 @@ and actions. The colour of a row shows where it takes effect; a dashed edge ends
 Examples:
   hacore protocol diagram                 update diagrams/
   hacore protocol diagram --check         list stale files, and exit with 1 if there are any; needs no Graphviz
-  hacore protocol diagram --output ~/d    write to another directory
 """
 
+DIAGRAMS = Path("diagrams")
 UP_TO_DATE = "all files are up to date"
 
 
 @click.command(help=DIAGRAM_HELP, short_help="Draw the tables.")
 @click.option("--check", is_flag=True, help="Write nothing; exit with 1 if a file is missing, stale or obsolete.")
-@click.option(
-    "--output",
-    type=click.Path(file_okay=False, path_type=Path),
-    default=Path("diagrams"),
-    show_default=True,
-    metavar="DIR",
-    help="The directory of the files.",
-)
 @json_option
-def diagram(check: bool, output: Path, as_json: bool) -> None:
+def diagram(check: bool, as_json: bool) -> None:
     with needs_extra("diagrams"):
         from hacore.lab.diagrams.render import generate, stale_files
     if check:
-        stale = stale_files(TABLES.values(), output)
-        verdict = f"{output} is out of date; run `hacore protocol diagram`" if stale else UP_TO_DATE
+        stale = stale_files(TABLES.values(), DIAGRAMS)
+        verdict = f"{DIAGRAMS} is out of date; run `hacore protocol diagram`" if stale else UP_TO_DATE
         click.echo(json.dumps({"stale": stale}) if as_json else "\n".join([*stale, verdict]))
         raise SystemExit(1 if stale else 0)
-    changed = [str(path) for path in generate(TABLES.values(), output)]
+    changed = [str(path) for path in generate(TABLES.values(), DIAGRAMS)]
     click.echo(json.dumps({"changed": changed}) if as_json else "\n".join(changed) or UP_TO_DATE)
-
-
-LINT_HELP = """Find rows, facts and states that are useless or contradictory.
-
-Loading a table already checks that the last row of each state always fires, that no row has two effects, and that no
-effect depends on a document that was only read. This command uses a solver (Z3) to find mistakes that involve several
-rows:
-
-\b
-  shadowed        the rows above it cover all its cases, so it never fires
-  redundant fact  a fact in a guard makes no difference
-  unreachable     no rows that can fire lead to this state
-  never entered   no row of another state leads to this state
-  never left      no row leads out of this state, and it is not final
-  unused          a fact or action is declared, but no row uses it
-  two meanings    one name is declared with two meanings
-  contradiction   the table's assumptions about its facts exclude each other
-
-\b
-Exit codes: 0 no findings; 1 findings, one per line; 2 usage error.
-"""
-
-
-@click.command(help=LINT_HELP, short_help="Find mistakes in the tables.")
-@json_option
-def lint(as_json: bool) -> None:
-    with needs_extra("check"):
-        from model_check.proof.lint import lint as findings_of
-    findings = findings_of(TABLES.values(), declared_names())
-    if as_json:
-        click.echo(json.dumps([asdict(finding) for finding in findings]))
-    else:
-        rows = sum(len(table.rows) for table in TABLES.values())
-        click.echo("\n".join(map(str, findings)) or f"{rows} rows in {len(TABLES)} tables: no findings")
-    raise SystemExit(1 if findings else 0)
 
 
 MUTANTS_HELP = """\
@@ -364,7 +317,6 @@ MAX_OBLIGATIONS_IN_ONE_PROCESS = 600
 @click.command(help=PROVE_HELP, short_help="Prove the protocol safe, and show why weaker ones are not.")
 @click.argument("rows", nargs=-1, metavar="[ROW]...")
 @click.option("--why", is_flag=False, flag_value="", metavar="[NAME]", help="Analyse weakened protocols instead.")
-@click.option("--workers", type=click.IntRange(1), default=2, show_default=True, help="Number of processes.")
 @click.option(
     "--timeout", "timeout_s", type=click.FloatRange(1), default=60.0, show_default=True, help="Seconds per obligation."
 )
@@ -376,7 +328,6 @@ def prove(
     rows: tuple[str, ...],
     *,
     why: str | None,
-    workers: int,
     timeout_s: float,
     quiet: bool,
     no_cache: bool,
@@ -384,12 +335,12 @@ def prove(
 ) -> None:
     if why is not None:
         raise SystemExit(_explain(why, as_json))
-    raise SystemExit(_prove(rows, workers, timeout_s, quiet=quiet, no_cache=no_cache, as_json=as_json))
+    raise SystemExit(_prove(rows, timeout_s, quiet=quiet, no_cache=no_cache, as_json=as_json))
 
 
-def _prove(rows: tuple[str, ...], workers: int, timeout_s: float, *, quiet: bool, no_cache: bool, as_json: bool) -> int:
+def _prove(rows: tuple[str, ...], timeout_s: float, *, quiet: bool, no_cache: bool, as_json: bool) -> int:
     from model_check.cache import ResultCache
-    from model_check.proof.induction import prove_all
+    from model_check.proof.induction import Obligation, prove_all
     from model_check.proof.known_proofs import KnownProofs
     from model_check.proof.summary import ProofSummary
     from model_check.proof.theorem import make_prover
@@ -401,10 +352,13 @@ def _prove(rows: tuple[str, ...], workers: int, timeout_s: float, *, quiet: bool
         raise click.ClickException(f"no action's name begins with {' or '.join(rows)}: see hacore tables")
     due = sum(map(len, prover.list_obligations().values()))
     proved = KnownProofs(prover, ResultCache(not no_cache))
-    here = (prover.check(number, name) for name, steps in proved.missing.items() for number in steps)
-    is_small = workers == 1 or sum(map(len, proved.missing.values())) <= MAX_OBLIGATIONS_IN_ONE_PROCESS
+    checked: Iterator[Obligation]
+    if sum(map(len, proved.missing.values())) <= MAX_OBLIGATIONS_IN_ONE_PROCESS:
+        checked = (prover.check(number, name) for name, steps in proved.missing.items() for number in steps)
+    else:
+        checked = prove_all(make, only=proved.missing)
     with progress_bar(due) as advance:
-        for obligation in proved.complete(here if is_small else prove_all(make, workers, only=proved.missing)):
+        for obligation in proved.complete(checked):
             found.append(obligation)
             if not as_json and (obligation.verdict != "proved" or not (quiet or obligation.is_cached)):
                 print_above_bar(f"{len(found) / due:4.0%}  {obligation}")
@@ -471,7 +425,7 @@ def protocol() -> None:
     """
 
 
-for _command in (diagram, lint, check, prove, mutants, coverage):
+for _command in (diagram, check, prove, mutants, coverage):
     protocol.add_command(_command)
 
 
@@ -545,5 +499,6 @@ def _format_row(row: Row) -> tuple[str, ...]:
     does = f"  do {', '.join(map(str, row.do))}" if row.do else ""
     given = f"  given {', '.join(map(str, row.given))}" if row.given else ""
     why = f"  -- {row.why}" if row.why else ""
-    stays = row.target == row.state
-    return ("", row.id, "-" if stays else row.target, f"{row.guard}{does}{given}{';' if row.ends_round else ''}{why}")
+    end = ";" if row.ends_round else ""
+    target = "-" if row.target == row.state else row.target
+    return ("", row.id, target, f"{row.guard}{does}{given}{end}{why}")

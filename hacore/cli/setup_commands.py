@@ -302,12 +302,10 @@ def _is_host(text: str) -> bool:
     return True
 
 
-@click.command(help=INIT_HELP, short_help="Write an initial DIR/hacore.toml for this machine.")
+@click.command(help=INIT_HELP, short_help="Write hacore.toml; make or renew certificates.")
 @click.argument("node", metavar="[NAME]", required=False)
 @click.option("--engine", type=click.Choice(ENGINES), default="etcd", show_default=True, help="The store to use.")
 @click.option("--endpoint", "endpoints", multiple=True, metavar="URL", help="URL of an etcd member; repeatable.")
-@click.option("--watchdog", default="auto", show_default=True, metavar="DEVICE", help="The watchdog device.")
-@click.option("--state", default="/var/lib/hacore", show_default=True, metavar="PATH", help="The daemons' directory.")
 @click.option("--tls", is_flag=True, help="Make certificates and passwords for all nodes.")
 @click.option(
     "--node",
@@ -322,26 +320,29 @@ def _is_host(text: str) -> bool:
 @click.pass_obj
 def init(
     directory: Path,
-    /,
     *,
+    node: str | None,
+    engine: str,
+    endpoints: tuple[str, ...],
     tls: bool,
     nodes: dict[str, list[str]],
     rotate: Rotation | None,
     only_print: bool,
-    **settings: Any,
 ) -> None:
     from hacore.config.template import format_config, write_config
 
     if tls:
         _make_credentials(directory, nodes, rotate)
-    elif nodes or rotate:
+        return
+    if nodes or rotate:
         raise click.UsageError("--node and --rotate require --tls")
-    elif settings["endpoints"] and settings["engine"] != "etcd":
+    if endpoints and engine != "etcd":
         raise click.UsageError("--endpoint requires --engine etcd")
-    elif only_print:
-        click.echo(format_config(directory, **settings), nl=False)
+    text = format_config(directory, node=node, endpoints=endpoints, engine=engine)
+    if only_print:
+        click.echo(text, nl=False)
     else:
-        path = write_config(directory, format_config(directory, **settings))
+        path = write_config(directory, text)
         click.echo(f"wrote {path}; review it, then run `hacore -C {directory} doctor`")
 
 

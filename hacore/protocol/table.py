@@ -223,7 +223,7 @@ class Table:
     """States, and the rows that lead from one to another, in order.
 
     Raises :class:`TableError` when a name is unknown or used twice, a state cannot be left, or a row has two effects.
-    Checks that need a solver (such as rows that can never fire) are left to ``hacore protocol lint``.
+    Checks that need a solver (such as rows that can never fire) are left to ``hacore protocol check``.
     """
 
     name: str

@@ -1,7 +1,5 @@
 """Each kind of finding occurs on a table broken on purpose; solver and truth tables agree on every table."""
 
-import importlib
-import json
 import sys
 from collections.abc import Iterable
 from dataclasses import replace
@@ -12,14 +10,14 @@ from click.testing import CliRunner
 from hypothesis import given
 from hypothesis import strategies as st
 
+from hacore.cli import main
 from hacore.lab.pve.pve_tables import PVE_TABLES
 from hacore.protocol.catalog import TABLES, declared_names
 from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Row, Scope, State, Table
+from model_check.checks.runner import lint_tables
 from model_check.proof.lint import FindingKind, LintFinding, lint, reachable_states, redundant_facts, shadowed_rows
+from model_check.report.outcome import Verdict
 from tests.model_check.truth_tables import MAX_FACTS, analyse_table, fact_columns, satisfying_cases
-
-command = importlib.import_module("hacore.cli.protocol_commands")
-"""The module: the package may hold its command under the same name."""
 
 FACTS = A, B, C, D = tuple(Fact(name, FactSource.LOCAL, f"{name} is the case.") for name in "ABCD")
 ALL_ROWS = (1 << 16) - 1
@@ -182,31 +180,26 @@ def test_finding_is_formatted_as_one_line() -> None:
 # ------------------------------------------------------------------------------------------------- the command
 
 
-def test_command_lists_the_findings(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(command, "TABLES", {"t": table(("off", A, "gone"), ("off", A, "on"), ("on", C, "gone"))})
-    monkeypatch.setattr(command, "declared_names", lambda: FACTS)
-    result = CliRunner().invoke(command.lint)
-    assert result.exit_code == 1
-    assert result.output.splitlines()[0] == "t: t.2: shadowed: whenever 'A' holds, a row above fires: t.1"
-    answer = json.loads(CliRunner().invoke(command.lint, ["--json"]).output)
-    assert [each["kind"] for each in answer] == ["shadowed", "unreachable", "unused", "unused"]
-    assert set(answer[0]) == {"table", "where", "kind", "sentence"}
+def test_check_lists_the_findings() -> None:
+    check = lint_tables({"t": table(("off", A, "gone"), ("off", A, "on"), ("on", C, "gone"))})
+    assert check.verdict is Verdict.BROKEN
+    shadowed, unreachable = check.problem.splitlines()
+    assert shadowed == "t: t.2: shadowed: whenever 'A' holds, a row above fires: t.1"
+    assert ": unreachable: " in unreachable
 
 
-def test_command_reports_success(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(command, "TABLES", {"t": SOUND})
-    monkeypatch.setattr(command, "declared_names", lambda: FACTS[:2])
-    result = CliRunner().invoke(command.lint)
-    assert (result.exit_code, result.output) == (0, "5 rows in 1 tables: no findings\n")
-    assert CliRunner().invoke(command.lint, ["--json"]).output == "[]\n"
+def test_check_reports_success() -> None:
+    check = lint_tables({"t": SOUND})
+    assert (check.verdict, check.problem, check.figures) == (Verdict.PASSED, "", {"rows": 5, "tables": 1})
 
 
 def test_command_names_the_missing_solver(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "z3", None)
     monkeypatch.delitem(sys.modules, "model_check.proof.lint")
-    result = CliRunner().invoke(command.lint)
+    monkeypatch.delitem(sys.modules, "model_check.checks.runner")
+    result = CliRunner().invoke(main, ["protocol", "check", "--only", "lint"])
     assert result.exit_code == 1
-    assert result.output == "Error: z3 is not installed: pip install hacore[check]\n"
+    assert result.output == "hacore: z3 is not installed: pip install hacore[check]\n"
 
 
 # --------------------------------------------------------------------------------------------------------- truth tables

@@ -23,7 +23,6 @@ WITHOUT_RIGHTS = ("setpriv", "--bounding-set=-all", "--inh-caps=-all")
 COMMANDS = {
     "check": ("protocol check --quick --only lint --junit report.xml --html report.html", "1 checks, 0 failed"),
     "diagram": ("protocol diagram", "story.failover.svg"),
-    "lint": ("protocol lint", ""),
     "mutants": ("protocol mutants", "killed"),
     "prove": ("protocol prove --quiet lrm.wait.take_lock", "0 refuted, 0 unknown"),
 }

@@ -335,31 +335,31 @@ diagram_module = importlib.import_module("hacore.cli.protocol_commands")
 def test_command_draws_and_checks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(diagram_module, "TABLES", {"room": ROOM})
     run = CliRunner()
-    where = ["--output", str(tmp_path)]
-    assert run.invoke(diagram_module.diagram, ["--check", *where]).exit_code == 1
-    first = run.invoke(diagram_module.diagram, where)
+    monkeypatch.chdir(tmp_path)
+    assert run.invoke(diagram_module.diagram, ["--check"]).exit_code == 1
+    first = run.invoke(diagram_module.diagram)
     assert (first.exit_code, len(first.output.splitlines())) == (0, 4)
-    assert run.invoke(diagram_module.diagram, where).output == "all files are up to date\n"
-    assert run.invoke(diagram_module.diagram, ["--check", *where]).exit_code == 0
-    (tmp_path / "room.md").unlink()
-    check = run.invoke(diagram_module.diagram, ["--check", "--json", *where])
+    assert run.invoke(diagram_module.diagram).output == "all files are up to date\n"
+    assert run.invoke(diagram_module.diagram, ["--check"]).exit_code == 0
+    Path("diagrams/room.md").unlink()
+    check = run.invoke(diagram_module.diagram, ["--check", "--json"])
     assert (check.exit_code, json.loads(check.output)) == (1, {"stale": ["room.md: missing"]})
-    assert not (tmp_path / "room.md").exists()
-    again = run.invoke(diagram_module.diagram, ["--json", *where])
-    assert json.loads(again.output) == {"changed": [str(tmp_path / "room.md")]}
+    assert not Path("diagrams/room.md").exists()
+    again = run.invoke(diagram_module.diagram, ["--json"])
+    assert json.loads(again.output) == {"changed": ["diagrams/room.md"]}
 
 
 def test_command_names_what_to_install(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    where = ["--output", str(tmp_path / "out")]
+    monkeypatch.chdir(tmp_path)
     with monkeypatch.context() as without:
         install_fake_programs(tmp_path, without, [], [])
-        result = CliRunner().invoke(main, ["protocol", "diagram", *where])
+        result = CliRunner().invoke(main, ["protocol", "diagram"])
     assert result.exit_code == 1
     assert "pip install hacore[diagrams]" in result.output
     monkeypatch.setitem(sys.modules, "graphviz", None)
     for name in ("dot", "render"):
         monkeypatch.delitem(sys.modules, f"hacore.lab.diagrams.{name}")
-    result = CliRunner().invoke(diagram_module.diagram, where)
+    result = CliRunner().invoke(diagram_module.diagram)
     assert (result.exit_code, result.output) == (
         1,
         "Error: graphviz is not installed: pip install hacore[diagrams]\n",

@@ -49,15 +49,15 @@ class FaultResult:
     seconds: float
 
 
-def run_demo(keep: Path | None, timing: dict[str, Any], report: Callable[[dict[str, Any]], None]) -> dict[str, Any]:
-    """Run the demo with changes to its ``timing``, and return the verdict of :meth:`Demo.run`.
+def run_demo(keep: Path | None, report: Callable[[dict[str, Any]], None]) -> dict[str, Any]:
+    """Run the demo, and return the verdict of :meth:`Demo.run`.
 
     Traces and logs remain in the directory ``keep``, if one is given. Raises RefusedError if that is not empty.
     """
     if keep and any(keep.glob("*")):
         raise RefusedError(f"{keep} is not empty; choose a new directory")
     with tempfile.TemporaryDirectory(prefix="hacore-demo-") as scratch:
-        return Demo((keep or Path(scratch)).resolve(), {**TIMING, **timing}, report).run()
+        return Demo((keep or Path(scratch)).resolve(), TIMING, report).run()
 
 
 class Demo:

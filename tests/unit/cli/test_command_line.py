@@ -8,7 +8,7 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from hacore.cli import COMMANDS, HIDDEN, main
+from hacore.cli import COMMANDS, main
 from tests.unit.cli.fake_cluster import FakeCluster
 
 ROOT = Path(__file__).parents[3]
@@ -34,10 +34,11 @@ def test_help(words: tuple[str, ...]) -> None:
     assert len(result.stdout.split("Options:")[0].splitlines()) > 3, "the help text must explain the command"
 
 
-def test_list_of_commands() -> None:
+def test_list_has_every_command_that_an_operator_may_need() -> None:
     text = CliRunner().invoke(main, ["--help"]).stdout
     shown = {line.split()[0] for line in text.splitlines() if line.startswith("  ") and line.strip()}
-    assert set(COMMANDS) - shown == set(HIDDEN)
+    assert set(COMMANDS) - shown == {"node", "relay", "completion", "tables"}  # for systemd, shells and developers
+    assert "`hacore completion -h`" in text
 
 
 @pytest.mark.parametrize("columns", [80, 100])

@@ -8,6 +8,8 @@ from click.testing import CliRunner, Result
 from hacore.cli import main
 from hacore.config.machine import CONFIG_NAME, load_config
 from hacore.config.store_backends import EtcdBackend, PmxcfsBackend, SqliteBackend
+from hacore.config.template import format_config, write_config
+from hacore.errors import HacoreError
 
 
 def run_hacore(directory: Path, *words: str) -> Result:
@@ -17,10 +19,10 @@ def run_hacore(directory: Path, *words: str) -> Result:
 def test_written_file_is_valid(tmp_path: Path) -> None:
     members = [f"https://10.0.0.{number}:2379" for number in (1, 2, 3)]
     words = [argument for url in members for argument in ("--endpoint", url)]
-    made = run_hacore(tmp_path / "etc", "init", "alpha", *words, "--watchdog", "/dev/watchdog0")
+    made = run_hacore(tmp_path / "etc", "init", "alpha", *words)
     assert made.exit_code == 0, made.output
     config = load_config(tmp_path / "etc")
-    assert (config.node, config.state, config.watchdog.device) == ("alpha", "/var/lib/hacore", "/dev/watchdog0")
+    assert (config.node, config.state, config.watchdog.device) == ("alpha", "/var/lib/hacore", "auto")
     assert isinstance(config.store, EtcdBackend)
     assert config.store.endpoints == tuple(members)
     assert config.store.ca
@@ -44,6 +46,13 @@ def test_each_engine_with_and_without_commented_settings(tmp_path: Path, words: 
         assert isinstance(load_config(tmp_path).store, kind)
 
 
+def test_programs_can_choose_a_valid_watchdog(tmp_path: Path) -> None:
+    write_config(tmp_path, format_config(tmp_path, node="alpha", endpoints=(), watchdog="/dev/watchdog0"))
+    assert load_config(tmp_path).watchdog.device == "/dev/watchdog0"
+    with pytest.raises(HacoreError, match="watchdog"):
+        format_config(tmp_path, node="alpha", endpoints=(), watchdog="watchdog0")
+
+
 def test_existing_file_is_not_changed(tmp_path: Path) -> None:
     (tmp_path / CONFIG_NAME).write_text('node = "mine"\n')
     made = run_hacore(tmp_path, "init", "alpha")
@@ -53,7 +62,7 @@ def test_existing_file_is_not_changed(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     "words",
-    [("al pha",), ("alpha", "--watchdog", "watchdog0"), ("alpha", "--endpoint", "http://a", "--endpoint", "https://b")],
+    [("al pha",), ("alpha", "--endpoint", "http://a", "--endpoint", "https://b")],
 )
 def test_invalid_configuration_is_not_written(tmp_path: Path, words: tuple[str, ...]) -> None:
     assert run_hacore(tmp_path, "init", *words).exit_code == 1

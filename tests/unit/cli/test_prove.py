@@ -35,12 +35,12 @@ def use_model(monkeypatch: pytest.MonkeyPatch, make: Callable[[], Model]) -> Non
 
 
 def test_each_obligation_has_a_line() -> None:
-    lines = run_ok("lrm.wait.arm", "--workers", "1").splitlines()
+    lines = run_ok("lrm.wait.arm").splitlines()
     assert lines[-2].startswith("100%  ")
     assert all(" preserves " in line and ": proved (" in line for line in lines[:-1])
     assert lines[-1].startswith(f"{len(lines) - 1} obligations in ")
     assert lines[-1].endswith(f": {len(lines) - 1} proved, 0 refuted, 0 unknown")
-    assert run_ok("lrm.wait.arm", "--workers", "1", "--quiet").count("\n") == 1
+    assert run_ok("lrm.wait.arm", "--quiet").count("\n") == 1
 
 
 def test_json_from_several_processes_lists_all_obligations() -> None:
@@ -88,12 +88,12 @@ def infinite_model() -> Model:
 
 def test_refuted_obligation_is_shown_with_its_counterexample(monkeypatch: pytest.MonkeyPatch) -> None:
     use_model(monkeypatch, switch_model)
-    result = run("--workers", "1", "--quiet")
+    result = run("--quiet")
     assert result.exit_code == 12
     assert "turn preserves off: refuted (" in result.stdout
     assert "\n  after  on: False -> True\n" in result.stdout
     assert "So the following always holds" not in result.stdout
-    answer = json.loads(run("--workers", "1", "--json").stdout)
+    answer = json.loads(run("--json").stdout)
     assert "on: False -> True" in next(
         obligation["counterexample"] for obligation in answer["obligations"] if obligation["verdict"] == "refuted"
     )
@@ -102,7 +102,7 @@ def test_refuted_obligation_is_shown_with_its_counterexample(monkeypatch: pytest
 def test_undecided_obligation_exits_with_3(monkeypatch: pytest.MonkeyPatch) -> None:
     use_model(monkeypatch, infinite_model)
     monkeypatch.setattr(Prover, "affected_invariants", lambda _, number: ["going"] if number else [])
-    result = run("--workers", "1")
+    result = run()
     assert result.exit_code == 3
     assert "end preserves going: unknown (" in result.stdout
 
@@ -115,7 +115,7 @@ def test_summary_of_a_whole_proof_lists_properties_and_assumptions(monkeypatch: 
         return model
 
     use_model(monkeypatch, off)
-    text = run_ok("--workers", "1")
+    text = run_ok()
     assert "2 proved, 0 refuted, 0 unknown" in text
     assert [prop.sentence for prop in SAFETY_PROPERTIES if prop.sentence not in text] == []
     assert [assumption for assumption in theorem.ASSUMPTIONS if assumption.sentence not in text] == []
