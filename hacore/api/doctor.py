@@ -16,9 +16,9 @@ from hacore.api.store_checks import check_corosync, check_document_sizes, check_
 from hacore.config.directory import timing_of
 from hacore.config.machine import CONFIG_NAME, ConfigError, find_exposure, load_config, state_path
 from hacore.config.store_backends import EtcdBackend
-from hacore.documents.node_reports import containment_of
+from hacore.documents.node_reports import CONTAINMENT_REPORT, PREREQUISITES_REPORT
 from hacore.documents.rules import compile_rules, rules_of
-from hacore.documents.schema import Settings, members_of, prerequisites_of, resources_of, settings_of
+from hacore.documents.schema import Settings, members_of, resources_of, settings_of
 from hacore.documents.validation import DocumentFilter
 from hacore.drivers.services import ServiceError
 from hacore.drivers.services.local_host import open_service
@@ -231,7 +231,7 @@ def _check_latency(directory: Path, took_s: float, timing: Timing) -> Finding:
 
 def _check_isolation(snapshot: Snapshot, node: str) -> Iterator[Finding]:
     """Report whether the node is reset if it is isolated, as its LRM has found."""
-    forecast, report = forecast_reset(snapshot, node), containment_of(snapshot, node)
+    forecast, report = forecast_reset(snapshot, node), CONTAINMENT_REPORT.read(snapshot, node)
     if report and report.storage:
         yield ok("isolation", f"{node} has storage that is not known to be local: {', '.join(report.storage)}")
     if forecast.undeclared or not forecast.reasons:
@@ -299,7 +299,9 @@ def _check_prerequisites(directory: Path, node: str, snapshot: Snapshot) -> Iter
     for name in members:
         is_here = name == node
         missing = (
-            find_missing(state_path(directory, node), node, configs) if is_here else prerequisites_of(snapshot, name)
+            find_missing(state_path(directory, node), node, configs)
+            if is_here
+            else PREREQUISITES_REPORT.read(snapshot, name)
         )
         for sid, problem in missing.items():
             if sid in configs and rules.allows(sid, name):

@@ -11,7 +11,7 @@ from typing import NamedTuple, TypeAlias
 
 from hacore.daemons.assignments import IDLE_STATES
 from hacore.documents.node_reports import (
-    containment_of,
+    CONTAINMENT_REPORT,
     describe_obstacle,
     explain_health,
     find_last_reason,
@@ -96,7 +96,7 @@ def _explain_failed_move(snapshot: Snapshot, sid: str, current: str, target: str
 def examination_progress(sid: str, snapshot: Snapshot) -> Progress:
     """Done when a new service has been examined while it runs; failed if that is not about to happen."""
     resource = resources_of(snapshot).get(sid)
-    if not resource or resource.state != "started" or not containment_of(snapshot, resource.node):
+    if not resource or resource.state != "started" or not CONTAINMENT_REPORT.read(snapshot, resource.node):
         return Progress("", done=False)
     record, lrm = status_of(snapshot).services.get(sid), lrm_of(snapshot, resource.node)
     if record is None or sid in lrm.problems:

@@ -13,12 +13,12 @@ from hacore.api.store_access import StoreConnection, describe_service, read_unch
 from hacore.config.machine import load_config, state_path
 from hacore.config.store_backends import MAKE_TIMEOUT_S, PmxcfsBackend
 from hacore.documents.node_reports import (
+    REPLICAS_REPORT,
     ReplicaRecord,
     ReplicaReport,
     advise_acceptance,
     read_current,
     record_key,
-    reports_of,
 )
 from hacore.documents.redaction import mask_document, refuse_masks
 from hacore.documents.schema import MEMBERS, NOT_RUNNING_STATES, RESOURCES, STATUS, members_of, status_of
@@ -197,7 +197,9 @@ def list_replicas(snapshot: Snapshot) -> Iterator[ReplicaStatus]:
     status = status_of(snapshot)
     for sid, name in sorted((sid, name) for sid, names in status.replicas.items() for name in names):
         current = read_current(snapshot, name)
-        reports = {node: report for node in members_of(snapshot) if (report := reports_of(snapshot, node).get(name))}
+        reports = {
+            node: report for node in members_of(snapshot) if (report := REPLICAS_REPORT.read(snapshot, node).get(name))
+        }
         named = (node for report in reports.values() if isinstance(report, ReplicaReport) for node in report.nodes)
         for node in sorted({*named, *reports, *(current or ())}):
             report = reports.get(node) if status.nodes.get(node) in {"online", "maintenance"} else None

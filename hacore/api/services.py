@@ -22,7 +22,7 @@ from hacore.api.store_access import StoreConnection, describe_service, read, upd
 from hacore.config.machine import load_config, state_path
 from hacore.documents.checks import is_unmonitored
 from hacore.documents.node_reports import (
-    containment_of,
+    CONTAINMENT_REPORT,
     describe_doubtful_start,
     describe_obstacle,
     reports_on_new_service,
@@ -143,7 +143,7 @@ def add(
     follow(cluster, partial(goals.examination_progress, sid), min(check_timeout_s, MAX_EXAMINATION_WAIT_S))
     seen = read(cluster.store)
     warnings += (*risks, *_warn_of_new_service(seen, sid, node))
-    isolation = forecast_reset(seen, node) if containment_of(seen, node) else None
+    isolation = forecast_reset(seen, node) if CONTAINMENT_REPORT.read(seen, node) else None
     goal = partial(goals.request_progress, sid)
     advice = advise_waiting(sid)
     return Addition(cluster, goal, advice, warnings, node=node, requested_state=resource.state, isolation=isolation)

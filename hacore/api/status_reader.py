@@ -24,6 +24,7 @@ from hacore.config.machine import load_config
 from hacore.config.store_backends import EtcdBackend, SqliteBackend
 from hacore.documents.checks import is_unmonitored
 from hacore.documents.node_reports import (
+    COPIES_REPORT,
     describe_failed_check,
     describe_failed_move,
     describe_problem,
@@ -42,7 +43,6 @@ from hacore.documents.schema import (
     ServiceRecord,
     Status,
     commands_of,
-    copies_of,
     lrm_key,
     lrm_of,
     member_key,
@@ -230,7 +230,7 @@ def build_status(unchecked: Snapshot, local: LocalPower | None, *, has_master: b
         second_copies=[
             SecondCopy(sid, node, copy.may_run, copy.problem, copy.state, copy.at_s, copy.count)
             for node in sorted(members)
-            for sid, copy in copies_of(snapshot, node).items()
+            for sid, copy in COPIES_REPORT.read(snapshot, node).items()
         ],
         commands=commands_of(snapshot).queue,
         refusals=manager.refusals,

@@ -10,6 +10,7 @@ from typing import ClassVar
 
 from hacore.daemons.base import Daemon, Evaluators, performs, store_checks
 from hacore.daemons.shutdown import Departure
+from hacore.documents.node_reports import CHECKS_REPORT, PRESENCE_REPORT
 from hacore.documents.schema import STATUS, NodeFailure, dump, members_of, settings_of, status_summary_of
 from hacore.documents.service_facts import get_facts_basis
 from hacore.documents.validation import keep_unread_parts
@@ -118,8 +119,8 @@ class Crm(Daemon):
         "members",
         "commands",
         "lrm/",
-        "presence/",
-        "checks/",
+        PRESENCE_REPORT.prefix,
+        CHECKS_REPORT.prefix,
         "expiry/",
         "replica/record/",
     )

@@ -13,6 +13,7 @@ from hacore.daemons.job_queue import JobQueue
 from hacore.daemons.leases import LeaseExtension, PeerSelection
 from hacore.daemons.second_copies import PresenceChecks, SecondCopies
 from hacore.daemons.shutdown import MAX_GUARD_ATTEMPTS, Drain
+from hacore.documents.node_reports import CHECKS_REPORT, COPIES_REPORT, PRESENCE_REPORT
 from hacore.documents.rules import compile_rules, rules_of
 from hacore.documents.schema import (
     ADMITTED,
@@ -26,14 +27,10 @@ from hacore.documents.schema import (
     DocumentCache,
     LrmStatus,
     admitted_of,
-    checks_key,
-    copies_key,
-    copies_of,
     dump,
     lrm_key,
     lrm_of,
     members_of,
-    presence_key,
     resources_of,
     settings_of,
     status_of,
@@ -173,9 +170,11 @@ class Lrm(Daemon):
             return
         self.outcomes += yield from ask(CollectOutcomes())
         keys = (STATUS, RESOURCES, SETTINGS, MEMBERS, PEERS, lrm_key(""), agent_lock_key(""), heartbeat_key(""))
-        has_checks = self.jobs.node_checks.checks or self.snapshot[checks_key(self.node)].value
-        more = (checks_key(""), machine_key(self.node)) if has_checks else ()
-        answer = yield from ask(Read((*keys, ADMITTED, RULES, presence_key(self.node), copies_key(self.node), *more)))
+        has_checks = self.jobs.node_checks.checks or self.snapshot[CHECKS_REPORT.key(self.node)].value
+        more = (CHECKS_REPORT.prefix, machine_key(self.node)) if has_checks else ()
+        answer = yield from ask(
+            Read((*keys, ADMITTED, RULES, PRESENCE_REPORT.key(self.node), COPIES_REPORT.key(self.node), *more))
+        )
         self.now_s = yield from ask(Clock())
         self.quorate = not isinstance(answer, Unavailable)
         if isinstance(answer, Unavailable):
@@ -514,22 +513,22 @@ class Lrm(Daemon):
         yield from checks.collect_results(self.now_s, self.read_revision)
         yield from checks.begin_runs(self.node, self.snapshot, gate.list_unchecked(), self.now_s)
         reports = checks.make_reports(gate.list_held())
-        return {checks_key(self.node): dump(reports)} if reports != check_reports_of(self.snapshot, self.node) else {}
+        return CHECKS_REPORT.make_writes(self.node, reports, check_reports_of(self.snapshot, self.node))
 
     def _check_copies(self) -> RequestGenerator[dict[str, JSON]]:
-        published = copies_of(self.snapshot, self.node)
+        published = COPIES_REPORT.read(self.snapshot, self.node)
         self.copies.reports = published | self.copies.reports
         is_fresh = self.quorate and self.public_state != "lost_agent_lock"
         yield from self.copies.run_round(self.duties, self.now_s, is_fresh=is_fresh)
-        return {copies_key(self.node): dump(self.copies.reports)} if self.copies.reports != published else {}
+        return COPIES_REPORT.make_writes(self.node, self.copies.reports, published)
 
     def _check_presence(self) -> RequestGenerator[dict[str, JSON]]:
         checks, gate = self.presence_checks, self.jobs.start_gate
         if jobs := checks.select([*self.duties.services_to_find, *gate.searches], self.jobs.running, self.now_s):
             checks.record((yield from ask(FindServices(jobs))), self.now_s)
             gate.record_searches(checks.answers, self.duties)
-        published = self.snapshot[presence_key(self.node)].value or {}
-        return {presence_key(self.node): report} if (report := checks.make_report()) != published else {}
+        published = PRESENCE_REPORT.read(self.snapshot, self.node)
+        return PRESENCE_REPORT.make_writes(self.node, checks.make_report(), published)
 
     @performs(protocol.CHOOSE_JOB)
     def _choose_job(self) -> None:

@@ -1,9 +1,9 @@
 """What the nodes report about themselves and their services, and how to read it.
 
-    containment/NODE       the findings for the forecast of resets. No decision depends on them
-    presence/NODE          whether a new service of another node runs there: it starts only if it runs nowhere else
-    stats/nodes/NODE       the sizes and the usage of the node and its services. Figures that an operator wrote win
-    replica/node/NODE      the node's view of its replicas, for operators
+Each report is one document per node, declared as a :class:`NodeReport`. The LRM writes the reports on presence, copies
+and checks with its heartbeat, because it acts on them itself. :mod:`hacore.reports.collectors` publishes the others.
+Two more documents are read here:
+
     replica/record/NAME    the nodes whose replica is current: see :mod:`hacore.protocol.tables.replica_table`
     lrm/NODE               among other things, why a service does not run or cannot be monitored
 
@@ -15,7 +15,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Annotated, Literal, NamedTuple, TypeAlias
+from dataclasses import dataclass
+from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeAlias, TypeVar, get_origin
 
 import msgspec
 
@@ -24,6 +25,8 @@ from hacore.documents.schema import (
     NOT_RUNNING_STATES,
     STATUS,
     Capacity,
+    CheckReport,
+    CopyReport,
     DynamicStats,
     LrmStatus,
     Resource,
@@ -31,18 +34,47 @@ from hacore.documents.schema import (
     StaticStats,
     Status,
     Usage,
+    dump,
     dynamic_stats_of,
     lrm_of,
     members_of,
     parse,
     parse_memory,
-    presence_of,
     reason_entry,
     settings_of,
     static_stats_of,
 )
-from hacore.protocol.requests import Busy, Health, Snapshot
+from hacore.protocol.requests import JSON, Busy, Health, Snapshot
 from hacore.protocol.timing import Timing, start_pause_s
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class NodeReport(Generic[T]):
+    """A kind of document of which each node writes its own: the prefix of its key, and the type of its content."""
+
+    prefix: str
+    content: Any
+
+    @property
+    def has_entries(self) -> bool:
+        """Whether the content is a mapping, whose entries are valid or invalid one by one."""
+        return get_origin(self.content) is dict
+
+    def key(self, node: str) -> str:
+        """Return the key of the node's document."""
+        return self.prefix + node
+
+    def read(self, snapshot: Snapshot, node: str) -> T:
+        """Return the node's report; without a document, an empty mapping or else None. Raises DocumentError."""
+        absent: Any = {} if self.has_entries else None
+        report: T = parse(snapshot[self.key(node)], self.content, self.key(node), absent)
+        return report
+
+    def make_writes(self, node: str, report: T, published: T) -> dict[str, JSON]:
+        """Return the write that publishes the node's report; none if it is published already."""
+        return {} if report == published else {self.key(node): dump(report)}
 
 
 class ServiceFinding(msgspec.Struct, frozen=True):
@@ -59,63 +91,6 @@ class ContainmentReport(msgspec.Struct, frozen=True):
     storage: list[str]
     """The storage that it has had since it booted, and that is not known to be local."""
     services: dict[str, ServiceFinding]
-
-
-def containment_key(node: str) -> str:
-    """The key of a node's :class:`ContainmentReport`."""
-    return f"containment/{node}"
-
-
-def containment_of(snapshot: Snapshot, node: str) -> ContainmentReport | None:
-    """Return the node's report; None if it has published none. Raises DocumentError."""
-    return parse(snapshot[containment_key(node)], ContainmentReport, containment_key(node), None)
-
-
-def reports_on_new_service(snapshot: Snapshot, status: Status, sid: str) -> dict[str, str]:
-    """Return for each other node in operation whether the service runs there, "" if it has not reported yet.
-
-    Empty if no report is needed, because the service is not new or has arrived by a live move. Raises DocumentError.
-    """
-    record = status.services.get(sid)
-    if record is None or record.state != "new" or record.arrived:
-        return {}
-    unfenced = (node for node, state in status.nodes.items() if state == "fence" and node != record.node)
-    return dict.fromkeys(unfenced, "") | collect_reports(snapshot, status, record.request_id, record.node)
-
-
-def collect_reports(snapshot: Snapshot, status: Status, request_id: str, home: str) -> dict[str, str]:
-    """Return the answer to a request of each node in operation but ``home``; "" if the node has not reported yet."""
-    others = (node for node, state in status.nodes.items() if state in {"online", "maintenance"} and node != home)
-    return {node: presence_of(snapshot, node).get(request_id, "") for node in sorted(others)}
-
-
-def describe_failed_check(snapshot: Snapshot, status: Status, sid: str, record: ServiceRecord) -> str:
-    """Return why a node cannot check whether the new service runs there; "" if no node reports a reason."""
-    reasons = collect_reports(snapshot, status, reason_entry(record.request_id), record.node)
-    return next((f"the check of {sid} fails on {node}: {reason}" for node, reason in reasons.items() if reason), "")
-
-
-def describe_obstacle(sid: str, node: str, reports: Mapping[str, str]) -> str:
-    """Return why the new service is not started on its node, and what to do; "" if no report prevents it."""
-    found = {
-        answer: ", ".join(reporter for reporter in reports if reports[reporter] == answer)
-        for answer in reports.values()
-    }
-    if "running" in found:
-        where = found["running"]
-        return (
-            f"{sid} already runs on {where}, so it is not started on {node}; stop it on {where}, or run "
-            f"`hacore remove {sid}` and add it with --node {where.partition(',')[0]}"
-        )
-    if "unknown" in found:
-        where = found["unknown"]
-        return (
-            f"{sid} is not started on {node}, because it may run on {where}, where the check failed; see the log of "
-            f"hacore there"
-        )
-    if "" in found:
-        return f"{sid} is not started on {node} before {found['']} has reported whether it runs there"
-    return ""
 
 
 SIGNIFICANT_SHARE = 0.05
@@ -151,15 +126,112 @@ class LoadReport(msgspec.Struct, omit_defaults=True):
         return max(shares) >= SIGNIFICANT_SHARE
 
 
-def load_key(node: str) -> str:
-    """The key of a node's :class:`LoadReport`."""
-    return f"stats/nodes/{node}"
+Link: TypeAlias = Literal["connected", "resyncing", "disconnected", "standalone", "split_brain", "down"]
+
+
+class ReplicaReport(msgspec.Struct, frozen=True):
+    """One node's view of replicated data, read from its device."""
+
+    name: str
+    """One of the service's exclusive uses, such as ``drbd:r0``. It must not be secret."""
+    nodes: tuple[str, ...]
+    """The nodes that have a replica, from the device's configuration."""
+    is_primary: bool
+    link: Link
+    is_current: bool
+    """Whether the device regards this node's disk as up to date."""
+    is_peer_current: bool
+    """Whether the peer is connected, and its disk is up to date."""
+    is_suspended: bool = False
+    """Whether reads and writes wait."""
+    synced_percent: int | None = None
+    """The progress of a resynchronisation."""
+    risk: str = ""
+    """How the device's configuration can lose data, and how to fix that."""
+
+
+PRESENCE_REPORT: NodeReport[dict[str, str]] = NodeReport("presence/", dict[str, str])
+"""Whether new services of other nodes run on this one, by request id: ``running``, ``absent`` or ``unknown``.
+
+Only ``absent`` permits the start. The reason for ``unknown`` is in the entry that :func:`reason_entry` names.
+"""
+COPIES_REPORT: NodeReport[dict[str, CopyReport]] = NodeReport("copies/", dict[str, CopyReport])
+"""The second copies of other nodes' services, by service. A search that fails shows no copy."""
+CHECKS_REPORT: NodeReport[Mapping[str, CheckReport]] = NodeReport("checks/", dict[str, CheckReport])
+"""The results of the node checks, by name."""
+CONTAINMENT_REPORT: NodeReport[ContainmentReport | None] = NodeReport("containment/", ContainmentReport)
+"""The findings for the forecast of resets. No decision depends on them."""
+PREREQUISITES_REPORT: NodeReport[dict[str, str]] = NodeReport("prerequisites/", dict[str, str])
+"""What the node lacks for a start, by service."""
+LOAD_REPORT: NodeReport[LoadReport | None] = NodeReport("stats/nodes/", LoadReport)
+"""The sizes and the usage of the node and its services. Figures that an operator wrote take precedence."""
+REPLICAS_REPORT: NodeReport[dict[str, ReplicaReport | str]] = NodeReport(
+    "replica/node/", dict[str, ReplicaReport | str]
+)
+"""For operators, by name: the node's view of a replica, or why it cannot inspect the device."""
+
+NODE_REPORTS: tuple[NodeReport[Any], ...] = (
+    PRESENCE_REPORT,
+    COPIES_REPORT,
+    CHECKS_REPORT,
+    CONTAINMENT_REPORT,
+    PREREQUISITES_REPORT,
+    LOAD_REPORT,
+    REPLICAS_REPORT,
+)
+
+
+def reports_on_new_service(snapshot: Snapshot, status: Status, sid: str) -> dict[str, str]:
+    """Return for each other node in operation whether the service runs there, "" if it has not reported yet.
+
+    Empty if no report is needed, because the service is not new or has arrived by a live move. Raises DocumentError.
+    """
+    record = status.services.get(sid)
+    if record is None or record.state != "new" or record.arrived:
+        return {}
+    unfenced = (node for node, state in status.nodes.items() if state == "fence" and node != record.node)
+    return dict.fromkeys(unfenced, "") | collect_reports(snapshot, status, record.request_id, record.node)
+
+
+def collect_reports(snapshot: Snapshot, status: Status, request_id: str, home: str) -> dict[str, str]:
+    """Return the answer to a request of each node in operation but ``home``; "" if the node has not reported yet."""
+    others = (node for node, state in status.nodes.items() if state in {"online", "maintenance"} and node != home)
+    return {node: PRESENCE_REPORT.read(snapshot, node).get(request_id, "") for node in sorted(others)}
+
+
+def describe_failed_check(snapshot: Snapshot, status: Status, sid: str, record: ServiceRecord) -> str:
+    """Return why a node cannot check whether the new service runs there; "" if no node reports a reason."""
+    reasons = collect_reports(snapshot, status, reason_entry(record.request_id), record.node)
+    return next((f"the check of {sid} fails on {node}: {reason}" for node, reason in reasons.items() if reason), "")
+
+
+def describe_obstacle(sid: str, node: str, reports: Mapping[str, str]) -> str:
+    """Return why the new service is not started on its node, and what to do; "" if no report prevents it."""
+    found = {
+        answer: ", ".join(reporter for reporter in reports if reports[reporter] == answer)
+        for answer in reports.values()
+    }
+    if "running" in found:
+        where = found["running"]
+        return (
+            f"{sid} already runs on {where}, so it is not started on {node}; stop it on {where}, or run "
+            f"`hacore remove {sid}` and add it with --node {where.partition(',')[0]}"
+        )
+    if "unknown" in found:
+        where = found["unknown"]
+        return (
+            f"{sid} is not started on {node}, because it may run on {where}, where the check failed; see the log of "
+            f"hacore there"
+        )
+    if "" in found:
+        return f"{sid} is not started on {node} before {found['']} has reported whether it runs there"
+    return ""
 
 
 def load_reports_of(snapshot: Snapshot) -> dict[str, LoadReport]:
     """Return the reports of the members, the newest last. Raises DocumentError."""
-    nodes = sorted(members_of(snapshot), key=lambda node: snapshot[load_key(node)].revision)
-    return {node: report for node in nodes if (report := parse(snapshot[load_key(node)], LoadReport, node, None))}
+    nodes = sorted(members_of(snapshot), key=lambda node: snapshot[LOAD_REPORT.key(node)].revision)
+    return {node: report for node in nodes if (report := LOAD_REPORT.read(snapshot, node))}
 
 
 def sizes_of(snapshot: Snapshot, resources: Mapping[str, Resource]) -> StaticStats:
@@ -204,47 +276,14 @@ def has_outdated_report(snapshot: Snapshot, records: Mapping[str, ServiceRecord]
     return any(sids != reports[node].service_usages.keys() for node, sids in expected.items())
 
 
-Link: TypeAlias = Literal["connected", "resyncing", "disconnected", "standalone", "split_brain", "down"]
-
-
 class ReplicaRecord(msgspec.Struct):
     """The nodes that have all confirmed writes. Any other is outdated, so a misspelt name cannot defeat the record."""
 
     current: Annotated[list[str], msgspec.Meta(min_length=1)]
 
 
-class ReplicaReport(msgspec.Struct, frozen=True):
-    """One node's view of replicated data, read from its device."""
-
-    name: str
-    """One of the service's exclusive uses, such as ``drbd:r0``. It must not be secret."""
-    nodes: tuple[str, ...]
-    """The nodes that have a replica, from the device's configuration."""
-    is_primary: bool
-    link: Link
-    is_current: bool
-    """Whether the device regards this node's disk as up to date."""
-    is_peer_current: bool
-    """Whether the peer is connected, and its disk is up to date."""
-    is_suspended: bool = False
-    """Whether reads and writes wait."""
-    synced_percent: int | None = None
-    """The progress of a resynchronisation."""
-    risk: str = ""
-    """How the device's configuration can lose data, and how to fix that."""
-
-
 def record_key(name: str) -> str:
     return f"replica/record/{name}"
-
-
-def reports_key(node: str) -> str:
-    return f"replica/node/{node}"
-
-
-def reports_of(snapshot: Snapshot, node: str) -> dict[str, ReplicaReport | str]:
-    """The node's report by name, or why it cannot inspect the device. Raises DocumentError."""
-    return parse(snapshot[reports_key(node)], dict[str, ReplicaReport | str], reports_key(node), {})
 
 
 def read_current(snapshot: Snapshot, name: str) -> list[str] | None:

@@ -665,34 +665,6 @@ def member_key(sid: str, member: str) -> str:
     return f"{sid}/{member}"
 
 
-def presence_key(node: str) -> str:
-    """The key of a node's answers to the question which new services of other nodes run there."""
-    return f"presence/{node}"
-
-
-def copies_key(node: str) -> str:
-    """The key of a node's reports of second copies."""
-    return f"copies/{node}"
-
-
-def checks_key(node: str) -> str:
-    """The key of a node's reports on the node checks."""
-    return f"checks/{node}"
-
-
-def prerequisites_key(node: str) -> str:
-    """The key of what a node lacks for the start of services, by service."""
-    return f"prerequisites/{node}"
-
-
-def prerequisites_of(snapshot: Snapshot, node: str) -> dict[str, str]:
-    return parse(snapshot[prerequisites_key(node)], dict[str, str], prerequisites_key(node), {})
-
-
-def copies_of(snapshot: Snapshot, node: str) -> dict[str, CopyReport]:
-    return parse(snapshot[copies_key(node)], dict[str, CopyReport], copies_key(node), {})
-
-
 def status_of(snapshot: Snapshot) -> Status:
     return parse(snapshot[STATUS], Status, STATUS, Status())
 
@@ -745,11 +717,3 @@ def started_version(snapshot: Snapshot, sid: str, node: str) -> int:
 def reason_entry(request_id: str) -> str:
     """The entry of a presence document that has the reason for a failed check."""
     return f"{request_id} reason"
-
-
-def presence_of(snapshot: Snapshot, node: str) -> dict[str, str]:
-    """Whether new services of other nodes run on this one, by request id: ``running``, ``absent`` or ``unknown``.
-
-    The reason for ``unknown`` is in the entry that :func:`reason_entry` names.
-    """
-    return parse(snapshot[presence_key(node)], dict[str, str], presence_key(node), {})

@@ -23,16 +23,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from hacore.documents.node_reports import (
-    ContainmentReport,
-    LoadReport,
-    ReplicaRecord,
-    ReplicaReport,
-    containment_key,
-    load_key,
-    record_key,
-    reports_key,
-)
+from hacore.documents.node_reports import NODE_REPORTS, NodeReport, ReplicaRecord, record_key
 from hacore.documents.rules import Rule
 from hacore.documents.schema import (
     ADMITTED,
@@ -47,9 +38,7 @@ from hacore.documents.schema import (
     UNREADABLE,
     UPDATE,
     Admitted,
-    CheckReport,
     Commands,
-    CopyReport,
     DocumentError,
     DynamicStats,
     LrmStatus,
@@ -59,12 +48,8 @@ from hacore.documents.schema import (
     StaticStats,
     Status,
     Update,
-    checks_key,
-    copies_key,
     dump,
     lrm_key,
-    prerequisites_key,
-    presence_key,
 )
 from hacore.protocol.locks import expiry_key
 from hacore.protocol.requests import JSON, Document, Snapshot
@@ -175,16 +160,14 @@ _LRM_STATUS = DocumentType(
 )
 
 
+def _describe_report(report: NodeReport[Any]) -> DocumentType:
+    return DocumentType(report.content, _EACH_ENTRY) if report.has_entries else DocumentType(report.content)
+
+
 _TYPES_BY_PREFIX = {
     lrm_key(""): _LRM_STATUS,
-    presence_key(""): DocumentType(dict[str, str], _EACH_ENTRY),
-    prerequisites_key(""): DocumentType(dict[str, str], _EACH_ENTRY),
-    containment_key(""): DocumentType(ContainmentReport),
-    copies_key(""): DocumentType(dict[str, CopyReport], _EACH_ENTRY),
-    load_key(""): DocumentType(LoadReport),
-    checks_key(""): DocumentType(dict[str, CheckReport], _EACH_ENTRY),
+    **{report.prefix: _describe_report(report) for report in NODE_REPORTS},
     record_key(""): DocumentType(ReplicaRecord),
-    reports_key(""): DocumentType(dict[str, ReplicaReport | str], _EACH_ENTRY),
     expiry_key(""): DocumentType(dict[str, int], _EACH_ENTRY),
 }
 

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from hacore.documents.node_reports import containment_of
+from hacore.documents.node_reports import CONTAINMENT_REPORT
 from hacore.documents.schema import NOT_RUNNING_STATES, resources_of, settings_of, status_of
 from hacore.evidence.observations import Unknown
 from hacore.protocol.requests import Job, Snapshot
@@ -112,8 +112,10 @@ def describe_reset(reason: str) -> str:
 
 def forecast_reset(snapshot: Snapshot, node: str) -> ResetForecast:
     """Return the forecast for a node. A service that is moving counts as its last node has found it."""
-    own, declarations = containment_of(snapshot, node), _list_declarations(snapshot, node)
-    reports = [report for name in (*status_of(snapshot).nodes, node) if (report := containment_of(snapshot, name))]
+    own, declarations = CONTAINMENT_REPORT.read(snapshot, node), _list_declarations(snapshot, node)
+    reports = [
+        report for name in (*status_of(snapshot).nodes, node) if (report := CONTAINMENT_REPORT.read(snapshot, name))
+    ]
     findings = {sid: finding for report in reports for sid, finding in report.services.items()}
     survivors = {sid: finding.survivor for sid, finding in findings.items()}
     examined = {sid: finding.survivor for sid, finding in findings.items() if finding.was_running}

@@ -13,7 +13,7 @@ from typing import NamedTuple, TypeAlias
 
 import msgspec
 
-from hacore.documents.node_reports import load_key, sizes_of, usages_of
+from hacore.documents.node_reports import LOAD_REPORT, PRESENCE_REPORT, sizes_of, usages_of
 from hacore.documents.rules import NO_RULES, CompiledRules, compile_rules, rules_of
 from hacore.documents.schema import (
     DYNAMIC_STATS,
@@ -33,8 +33,6 @@ from hacore.documents.schema import (
     lrm_key,
     lrm_of,
     members_of,
-    presence_key,
-    presence_of,
     resources_of,
     settings_of,
     status_of,
@@ -138,7 +136,7 @@ class DecisionCache(DocumentCache):
 
     def presence(self, snapshot: Snapshot, node: str) -> dict[str, str]:
         """The node's answers about new services of other nodes. Raises DocumentError."""
-        return self.read(snapshot, presence_key(node), lambda documents: presence_of(documents, node))
+        return self.read(snapshot, PRESENCE_REPORT.key(node), lambda documents: PRESENCE_REPORT.read(documents, node))
 
     def facts(self, snapshot: Snapshot, describe: Describer) -> dict[str, ServiceFacts]:
         """The facts of all services, for dry runs. A CRM requests them from its host."""
@@ -158,7 +156,7 @@ class DecisionCache(DocumentCache):
         return self._read_figures(snapshot, rules).budget
 
     def _read_figures(self, snapshot: Snapshot, rules: CompiledRules) -> _Figures:
-        keys = (RESOURCES, RULES, SETTINGS, STATIC_STATS, DYNAMIC_STATS, *map(load_key, members_of(snapshot)))
+        keys = (RESOURCES, RULES, SETTINGS, STATIC_STATS, DYNAMIC_STATS, *map(LOAD_REPORT.key, members_of(snapshot)))
         if (basis := {key: snapshot[key].revision for key in keys}) != self._figures[0]:
             resources = self.resources(snapshot)
             static = sizes_of(snapshot, resources)

@@ -16,7 +16,12 @@ from dataclasses import dataclass, field, replace
 
 from msgspec.structs import replace as changed
 
-from hacore.documents.node_reports import collect_reports, describe_doubtful_start
+from hacore.documents.node_reports import (
+    PREREQUISITES_REPORT,
+    PRESENCE_REPORT,
+    collect_reports,
+    describe_doubtful_start,
+)
 from hacore.documents.rules import compile_rules, rules_of
 from hacore.documents.schema import (
     RESOURCES,
@@ -31,9 +36,6 @@ from hacore.documents.schema import (
     lrm_key,
     lrm_of,
     members_of,
-    prerequisites_of,
-    presence_key,
-    presence_of,
     resources_of,
     settings_of,
     started_version,
@@ -239,7 +241,7 @@ def plan(
         doubtful_starts={
             sid: describe_doubtful_start(node, lack)
             for sid, node in starts
-            if (lack := prerequisites_of(after, node).get(sid))
+            if (lack := PREREQUISITES_REPORT.read(after, node).get(sid))
         },
     )
 
@@ -371,12 +373,12 @@ def _answer_requests(snapshot: Snapshot, online: Collection[str]) -> Snapshot:
         new.not_running = sorted({*old.not_running, *(request_ids & unstarted - old.results.keys())})
         if new != old:
             published[lrm_key(node)] = dump(new)
-        found = presence_of(snapshot, node)
+        found = PRESENCE_REPORT.read(snapshot, node)
         new_services = {
             record.request_id for record in status.services.values() if record.state == "new" and record.node != node
         }
         if not new_services <= found.keys():
-            published[presence_key(node)] = {**dict.fromkeys(new_services, "absent"), **found}
+            published[PRESENCE_REPORT.key(node)] = {**dict.fromkeys(new_services, "absent"), **found}
     return with_documents(snapshot, published) if published else snapshot
 
 

@@ -19,29 +19,19 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from hacore.documents.node_reports import advise_acceptance, describe_outdated_replica, read_current
+from hacore.documents.node_reports import CHECKS_REPORT, advise_acceptance, describe_outdated_replica, read_current
 from hacore.documents.rules import NO_RULES, CompiledRules, compile_rules, rules_of
-from hacore.documents.schema import (
-    CheckReport,
-    NodeFailure,
-    Status,
-    checks_key,
-    dump,
-    members_of,
-    parse,
-    status_summary_of,
-)
+from hacore.documents.schema import CheckReport, NodeFailure, Status, dump, members_of, status_summary_of
 from hacore.manager.node_lifecycle import machine_key
 from hacore.protocol.requests import JSON, Snapshot
 
 NO_REPORT = CheckReport("pending")
 
 
-def check_reports_of(snapshot: Snapshot, node: str) -> dict[str, CheckReport]:
+def check_reports_of(snapshot: Snapshot, node: str) -> Mapping[str, CheckReport]:
     """The node's reports by check, unless they are from before its last boot. Raises DocumentError."""
-    key = checks_key(node)
-    is_current = snapshot[key].revision >= snapshot[machine_key(node)].revision
-    return parse(snapshot[key], dict[str, CheckReport], key, {}) if is_current else {}
+    is_current = snapshot[CHECKS_REPORT.key(node)].revision >= snapshot[machine_key(node)].revision
+    return CHECKS_REPORT.read(snapshot, node) if is_current else {}
 
 
 def failure_of_check(name: str) -> str:
@@ -121,4 +111,6 @@ def assume_passing(snapshot: Snapshot) -> dict[str, JSON]:
     """Return the documents to replace in a preview, in which a check passes on each node that has not reported it."""
     passing = dict.fromkeys(read_checks(snapshot).by_check, CheckReport("passing"))
     reports = {node: check_reports_of(snapshot, node) for node in members_of(snapshot)}
-    return {checks_key(node): dump(passing | own) for node, own in reports.items() if passing.keys() - own.keys()}
+    return {
+        CHECKS_REPORT.key(node): dump(passing | own) for node, own in reports.items() if passing.keys() - own.keys()
+    }

@@ -7,8 +7,8 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 from hacore.daemons.assignments import NodeDuties
-from hacore.documents.node_reports import LoadReport, is_active, load_key
-from hacore.documents.schema import Capacity, Usage, dump, prerequisites_key
+from hacore.documents.node_reports import LOAD_REPORT, PREREQUISITES_REPORT, LoadReport, is_active
+from hacore.documents.schema import Capacity, Usage, dump
 from hacore.drivers.services import ServiceError
 from hacore.drivers.services.local_host import open_service
 from hacore.drivers.stores import Store, StoreError
@@ -92,7 +92,7 @@ class LoadReporter:
         if self._published is None or report.differs_from(self._published):
             self._published = None  # a write without an answer may take effect
             with closing(self._open_store()) as store:
-                if isinstance(store.transact({}, {load_key(duties.node): dump(report)}), Committed):
+                if isinstance(store.transact({}, {LOAD_REPORT.key(duties.node): dump(report)}), Committed):
                     self._published = report
 
     def _find_sizes(self, duties: NodeDuties) -> dict[str, Capacity]:
@@ -173,4 +173,4 @@ class PrerequisiteReporter:
         missing = find_missing(self._home, self._node, configs)
         pause_s = min(max(MIN_PAUSE_S, PAUSE_FACTOR * (now_s() - began_s)), MAX_PAUSE_S)
         self._checked, self._due_s = configs, now_s() + pause_s
-        self._writer.publish(prerequisites_key(self._node), dump(missing))
+        self._writer.publish(PREREQUISITES_REPORT.key(self._node), dump(missing))

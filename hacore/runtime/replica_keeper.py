@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from hacore.daemons import replica_runs
 from hacore.daemons.assignments import NodeDuties
-from hacore.documents.node_reports import ReplicaReport, reports_key
+from hacore.documents.node_reports import REPLICAS_REPORT, ReplicaReport
 from hacore.drivers.services import NotInstalledError, StartRefusedError
 from hacore.drivers.services.execution import pause
 from hacore.drivers.services.local_host import open_service
@@ -71,7 +71,9 @@ class ReplicaKeeper:
             for name in names
         }
         reports = {name: report for name, report in found.items() if report}
-        self._writer.publish(reports_key(self._node), json.decode(json.encode(reports)))  # stores accept no tuples
+        self._writer.publish(
+            REPLICAS_REPORT.key(self._node), json.decode(json.encode(reports))
+        )  # stores accept no tuples
 
     def _check(self, name: str, service: Member) -> ReplicaReport | str | None:
         """Return the report to publish, or why there is none; None if this node has no replica."""

@@ -15,7 +15,7 @@ from functools import partial
 from pathlib import Path
 
 from hacore.daemons.assignments import NodeDuties
-from hacore.documents.node_reports import ContainmentReport, ServiceFinding, containment_key
+from hacore.documents.node_reports import CONTAINMENT_REPORT, ContainmentReport, ServiceFinding
 from hacore.documents.schema import dump
 from hacore.drivers.services import Config, ServiceError
 from hacore.drivers.services.execution import OperationThread
@@ -125,7 +125,7 @@ class ContainmentReporter:
         findings = {sid: examination.finding for sid, examination in self._examinations.items()}
         storage = self._examiner.find_storage()
         report = ContainmentReport([storage.text] if isinstance(storage, Unknown) else storage, findings)
-        self._writer.publish(containment_key(duties.node), dump(report))
+        self._writer.publish(CONTAINMENT_REPORT.key(duties.node), dump(report))
 
     def _examine(self, services: Mapping[str, tuple[Job, bool]]) -> None:
         """Repeat the examinations that are due. ``services`` has the job of each, and whether it is running."""

@@ -9,8 +9,9 @@ import pytest
 
 from hacore.api.planner import Planner
 from hacore.api.status_reader import build_status
+from hacore.documents.node_reports import CHECKS_REPORT
 from hacore.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, ResourceAffinity, Rule
-from hacore.documents.schema import RULES, Resource, checks_key, dump
+from hacore.documents.schema import RULES, Resource, dump
 from hacore.explain.cluster_status import ClusterStatus, LocalPower
 from hacore.lab.sim.faults.fault_injection import FaultRun
 from hacore.lab.sim.node_state import SimProcess
@@ -154,7 +155,7 @@ def test_no_failback_to_a_node_that_has_booted_and_has_no_result() -> None:
     cluster.sim.write(machine_key("n1"), {"instance": "next boot"})
     cluster.fail("n1", fault="hangs")
     cluster.operator.give_command("disable-node-maintenance n1")
-    assert cluster.sim.store[checks_key("n1")].value["gateway"]["state"] == "passing"
+    assert cluster.sim.store[CHECKS_REPORT.key("n1")].value["gateway"]["state"] == "passing"
     assert cluster.read_status().nodes["n1"].checks["gateway"].state == "pending"
     cluster.sim.boot("n1")
     cluster.assert_left_alone(150)
@@ -268,10 +269,10 @@ def test_reports_are_written_on_change_only_and_removed_with_the_rule() -> None:
     cluster = CheckedCluster()
     cluster.fail("n2")
     cluster.sim.run(30)
-    written = [cluster.sim.store[checks_key(node)] for node in NODES]
-    cluster.assert_never(100, lambda: [cluster.sim.store[checks_key(node)] for node in NODES] != written)
+    written = [cluster.sim.store[CHECKS_REPORT.key(node)] for node in NODES]
+    cluster.assert_never(100, lambda: [cluster.sim.store[CHECKS_REPORT.key(node)] for node in NODES] != written)
     cluster.sim.write(RULES, {})
-    cluster.wait_until(10, lambda: not any(cluster.sim.store[checks_key(node)].value for node in NODES))
+    cluster.wait_until(10, lambda: not any(cluster.sim.store[CHECKS_REPORT.key(node)].value for node in NODES))
 
 
 def test_plan_assumes_that_a_new_check_passes() -> None:

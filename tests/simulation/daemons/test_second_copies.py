@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from hacore.documents.schema import copies_key
+from hacore.documents.node_reports import COPIES_REPORT
 from hacore.lab.sim.faults.fault_injection import FaultRun
 from hacore.lab.sim.node_state import SimProcess
 from hacore.lab.sim.state_checker import ViolationError
@@ -37,7 +37,7 @@ class Cluster(SimulatedCluster):
         return self.sim.nodes["n3"].copies
 
     def report(self) -> tuple[str, int] | None:
-        report = (self.sim.store[copies_key("n3")].value or {}).get(SID)
+        report = (self.sim.store[COPIES_REPORT.key("n3")].value or {}).get(SID)
         return (report["state"], report["count"]) if report else None
 
     def find_trace_problems(self) -> str:
@@ -74,8 +74,8 @@ def test_stuck_copy_is_reported_once_until_it_is_gone(cluster: Cluster) -> None:
     cluster.copies.add(SID)
     cluster.sim.services.stuck.add(SID)
     cluster.wait_until(SEARCH_S, lambda: cluster.report() == ("stuck", 1))
-    written = cluster.sim.store[copies_key("n3")]
-    cluster.assert_never(SEARCH_S, lambda: cluster.sim.store[copies_key("n3")] != written)
+    written = cluster.sim.store[COPIES_REPORT.key("n3")]
+    cluster.assert_never(SEARCH_S, lambda: cluster.sim.store[COPIES_REPORT.key("n3")] != written)
     cluster.copies.clear()
     cluster.wait_until(SEARCH_S, lambda: cluster.report() == ("gone", 1))
 
@@ -84,7 +84,7 @@ def test_ignored_service_may_run_anywhere(cluster: Cluster) -> None:
     cluster.operator.request(SID, "ignored")
     cluster.copies.add(SID)
     cluster.assert_never(SEARCH_S, lambda: not cluster.copies)
-    assert cluster.sim.store[copies_key("n3")].revision == 0
+    assert cluster.sim.store[COPIES_REPORT.key("n3")].revision == 0
 
 
 def pause_before_search(cluster: Cluster, command: str) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from hacore.api.store_access import update
-from hacore.documents.node_reports import LoadReport, load_key, load_reports_of
+from hacore.documents.node_reports import LOAD_REPORT, LoadReport, load_reports_of
 from hacore.documents.schema import RESOURCES, Resource
 from hacore.linux.control_group import find_root
 from hacore.linux.hardware import read_machine, read_size
@@ -48,11 +48,11 @@ def test_reported_sizes_limit_a_start_and_reported_usage_causes_one_move(cluster
 
     cluster.wait_for("the sizes", lambda: len(read_reports()) == 3)
     cluster.wait_for("the services", lambda: sum(record.running for record in cluster.status().services.values()) == 2)
-    written, size = cluster.read()[load_key("node1")], read_reports()["node1"].size
+    written, size = cluster.read()[LOAD_REPORT.key("node1")], read_reports()["node1"].size
     assert (size.maxcpu, size.maxmem) == read_size(find_root())
     cluster.run_ok("add", "proc:huge", "--command", "sleep 1000", "--memory", f"{size.maxmem // 1024 + 1}K")
     cluster.wait_for("the warning", lambda: "proc:huge cannot start: it needs" in cluster.run_hacore("status").stdout)
-    assert cluster.read()[load_key("node1")] == written
+    assert cluster.read()[LOAD_REPORT.key("node1")] == written
 
     cluster.run_ok("settings", "set", "scheduler=dynamic")
     cluster.wait_for("the usage", lambda: has_measured(1))

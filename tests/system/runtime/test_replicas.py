@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from hacore.api.store_access import update
-from hacore.documents.node_reports import read_current, reports_of
+from hacore.documents.node_reports import REPLICAS_REPORT, read_current
 from hacore.documents.schema import RESOURCES, Resource
 from tests.support.clusters.process_cluster import PATIENT_TIMING, ProcessCluster
 from tests.support.plugins import write_metadata
@@ -65,7 +65,7 @@ def test_outdated_node_is_used_only_after_its_resynchronisation(cluster: Process
     cluster.bring_up()
     cluster.wait_for("the start", lambda: cluster.is_running(SID))
     assert (tmp_path / "site/promotions").read_text() == "node1\n"
-    cluster.wait_for("the report", lambda: "synced_percent=40" in str(reports_of(cluster.read(), "node2")))
+    cluster.wait_for("the report", lambda: "synced_percent=40" in str(REPLICAS_REPORT.read(cluster.read(), "node2")))
 
     set_device("node2", "connected", True, True)
     set_device("node1", "connected", True, True)

@@ -6,8 +6,8 @@ import pytest
 
 from hacore import Cluster
 from hacore.api import config_proposal
+from hacore.documents.node_reports import PRESENCE_REPORT
 from hacore.documents.redaction import hide_document
-from hacore.documents.schema import presence_key
 from hacore.errors import RefusedError
 from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster
 
@@ -24,7 +24,7 @@ def reports(populated_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> 
 
     def report(*_: Any) -> None:
         for node, answer in answers.items():
-            cluster.put(presence_key(node), {cluster.value(RESOURCES)[SID]["proposal_id"]: answer})
+            cluster.put(PRESENCE_REPORT.key(node), {cluster.value(RESOURCES)[SID]["proposal_id"]: answer})
 
     cluster.put(RESOURCES, OLD)
     for _ in range(5):

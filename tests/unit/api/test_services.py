@@ -13,8 +13,8 @@ from hacore import Cluster
 from hacore.api.goals import Progress
 from hacore.api.operation import Operation
 from hacore.api.services import Removal
-from hacore.documents.node_reports import containment_key
-from hacore.documents.schema import COMMANDS, RULES, lrm_key, prerequisites_key, presence_key
+from hacore.documents.node_reports import CONTAINMENT_REPORT, PREREQUISITES_REPORT, PRESENCE_REPORT
+from hacore.documents.schema import COMMANDS, RULES, lrm_key
 from hacore.drivers.services.local_host import StartedConfigs
 from hacore.errors import (
     ArgumentError,
@@ -134,7 +134,7 @@ def test_wait_can_be_repeated_after_a_timeout(populated_cluster: FakeCluster) ->
 def test_service_that_runs_elsewhere_is_not_added(api: Cluster, cluster: FakeCluster) -> None:
     def report_running() -> None:
         cluster.run_round({}, frozenset(NODES))
-        cluster.put(presence_key("node2"), {cluster.value(STATUS)["services"][NEW]["request_id"]: "running"})
+        cluster.put(PRESENCE_REPORT.key("node2"), {cluster.value(STATUS)["services"][NEW]["request_id"]: "running"})
 
     cluster.put(heartbeat_key("node1"), {})
     with cluster.run_master(), cluster.replace_sleep(report_running), pytest.raises(RefusedError, match="on node2"):
@@ -152,7 +152,7 @@ def test_running_service_is_removed_only_on_request(api: Cluster, cluster: FakeC
 def test_warnings_of_add(api: Cluster, cluster: FakeCluster) -> None:
     StartedConfigs(cluster.directory / "nodes/node1").write(NEW, {"command": "exec ./old"})
     cluster.put(heartbeat_key("node1"), {})
-    cluster.put(containment_key("node1"), {"storage": ["/srv (nfs4)"], "services": {}})
+    cluster.put(CONTAINMENT_REPORT.key("node1"), {"storage": ["/srv (nfs4)"], "services": {}})
     with cluster.run_master(online=frozenset({"node1", "node2"})):
         addition = api.add(NEW, "node1", command="exec ./new", if_isolated="kill", check_timeout_s=1)
     assert codes(addition) == ["restart_needed", "nodes_unchecked", "reset_if_isolated"]
@@ -168,7 +168,7 @@ def test_warnings_of_a_start_without_effect(api: Cluster, cluster: FakeCluster) 
 
 
 def test_warning_of_a_target_without_prerequisites(api: Cluster, cluster: FakeCluster) -> None:
-    cluster.put(prerequisites_key("node2"), {WEB: "no image"})
+    cluster.put(PREREQUISITES_REPORT.key("node2"), {WEB: "no image"})
     assert api.plan().relocate(WEB, "node2").doubtful_starts == {WEB: "the start on node2 may fail: no image"}
     assert api.plan().relocate(WEB, "node3").doubtful_starts == {}
     assert "the start on node2 may fail" in cluster.run("plan", "node-down", "node1").stdout

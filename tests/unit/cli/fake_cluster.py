@@ -14,17 +14,8 @@ from unittest.mock import patch
 from click.testing import CliRunner, Result
 
 from hacore.cli import main
-from hacore.documents.schema import (
-    MEMBERS,
-    RESOURCES,
-    SETTINGS,
-    STATUS,
-    LrmStatus,
-    dump,
-    lrm_key,
-    presence_key,
-    status_of,
-)
+from hacore.documents.node_reports import PRESENCE_REPORT
+from hacore.documents.schema import MEMBERS, RESOURCES, SETTINGS, STATUS, LrmStatus, dump, lrm_key, status_of
 from hacore.drivers.stores.sqlite import SqliteStore
 from hacore.manager.round_state import NodeObservations
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
@@ -119,8 +110,8 @@ class FakeCluster:
                 for record in status.services.values()
                 if record.state == "new" and record.node != node
             }
-            if new and seen[presence_key(node)].value != new:
-                writes[presence_key(node)] = new
+            if new and seen[PRESENCE_REPORT.key(node)].value != new:
+                writes[PRESENCE_REPORT.key(node)] = new
         if writes:
             self.store.transact(decision.basis, writes)
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from hacore.api.goals import evacuation_progress
-from hacore.documents.node_reports import load_key
+from hacore.documents.node_reports import LOAD_REPORT
 from hacore.documents.schema import RULES
 from tests.unit.cli.fake_cluster import NODES, RESOURCES, FakeCluster, resource
 
@@ -17,7 +17,7 @@ SHORTAGE = "it needs 48G of memory, but only 16G is free on node2"
 def full(cluster: FakeCluster) -> FakeCluster:
     """Three nodes of 64 GiB, each with a service of 48 GiB."""
     for node in NODES:
-        cluster.put(load_key(node), {"size": {"maxcpu": 16, "maxmem": 64 << 30}})
+        cluster.put(LOAD_REPORT.key(node), {"size": {"maxcpu": 16, "maxmem": 64 << 30}})
     cluster.put(RESOURCES, {f"proc:{node}": resource(node, memory="48G") for node in NODES})
     return cluster
 

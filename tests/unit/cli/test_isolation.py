@@ -7,7 +7,7 @@ import jsonschema
 import pytest
 
 from hacore.api.cluster_file import make_schema
-from hacore.documents.node_reports import containment_key
+from hacore.documents.node_reports import CONTAINMENT_REPORT
 from hacore.documents.schema import resources_of, settings_of
 from hacore.evidence.reset import forecast_reset
 from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster, resource
@@ -65,7 +65,7 @@ def test_declared_service_is_unchecked_until_it_was_examined_while_it_ran(cluste
     assert forecast_reset(cluster.snapshot(), "node1").unchecked == [WEB]
     for was_running in (False, True):
         finding = CONTAINED | {"was_running": was_running}
-        cluster.put(containment_key("node1"), {"storage": [], "services": {WEB: finding}})
+        cluster.put(CONTAINMENT_REPORT.key("node1"), {"storage": [], "services": {WEB: finding}})
         forecast = forecast_reset(cluster.snapshot(), "node1")
         assert (forecast.reasons, forecast.unchecked) == ({}, [] if was_running else [WEB])
 
@@ -83,7 +83,7 @@ def test_doctor_suggests_declarations_only_if_the_node_would_stay_up(
     host: HealthyHost, storage: list[str], db: dict[str, object], is_suggested: bool
 ) -> None:
     host.cluster.put(RESOURCES, {WEB: resource("node1"), DB: resource("node1")})
-    host.cluster.put(containment_key("node1"), {"storage": storage, "services": {WEB: CONTAINED, DB: db}})
+    host.cluster.put(CONTAINMENT_REPORT.key("node1"), {"storage": storage, "services": {WEB: CONTAINED, DB: db}})
     output = host.run_doctor().stdout
     assert "node1 is reset if it is isolated, because proc:db and 1 more are not declared" in output
     assert (f"hacore set {WEB} --if-isolated kill" in output) == is_suggested

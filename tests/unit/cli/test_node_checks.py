@@ -2,7 +2,8 @@
 
 import pytest
 
-from hacore.documents.schema import RULES, checks_key
+from hacore.documents.node_reports import CHECKS_REPORT
+from hacore.documents.schema import RULES
 from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster, resource
 
 FAILURE = "the check gateway fails on node2: exit code 1"
@@ -16,7 +17,7 @@ def failing(cluster: FakeCluster) -> FakeCluster:
     cluster.put(STATUS, {"nodes": dict.fromkeys(NODES, "online"), "services": {"proc:web": record}})
     cluster.put(RULES, {"gateway": {"type": "node-check", "resources": ["proc:web"], "check": {"command": "false"}}})
     for node in NODES:
-        cluster.put(checks_key(node), {"gateway": {"state": "failing", "reason": "exit code 1"}})
+        cluster.put(CHECKS_REPORT.key(node), {"gateway": {"state": "failing", "reason": "exit code 1"}})
     return cluster
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from hacore.documents.node_reports import record_key, reports_key
+from hacore.documents.node_reports import REPLICAS_REPORT, record_key
 from hacore.protocol.requests import JSON
 from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster
 
@@ -21,7 +21,7 @@ def place(cluster: FakeCluster, state: str, node1: str = "online") -> None:
 
 def report(cluster: FakeCluster, node: str, **changes: JSON) -> None:
     healthy = {"is_primary": False, "link": "connected", "is_current": True, "is_peer_current": True}
-    cluster.put(reports_key(node), {NAME: {"name": NAME, "nodes": NODES[:2], **healthy, **changes}})
+    cluster.put(REPLICAS_REPORT.key(node), {NAME: {"name": NAME, "nodes": NODES[:2], **healthy, **changes}})
 
 
 def list_warnings(cluster: FakeCluster) -> dict[str, str]:
@@ -71,7 +71,7 @@ def test_status_warns_of_each_state(degraded: FakeCluster, changes: dict[str, JS
 def test_current_replicas_cause_no_warning(degraded: FakeCluster) -> None:
     degraded.put(KEY, {"current": NODES[:2]})
     assert list_warnings(degraded) == {}
-    degraded.put(reports_key("node2"), {NAME: "no module"})
+    degraded.put(REPLICAS_REPORT.key("node2"), {NAME: "no module"})
     assert "cannot be inspected: no module" in list_warnings(degraded)["replica_disconnected"]
 
 

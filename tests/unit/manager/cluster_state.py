@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import Any
 from unittest.mock import patch
 
+from hacore.documents.node_reports import PRESENCE_REPORT
 from hacore.documents.rules import Rule
 from hacore.documents.schema import (
     COMMANDS,
@@ -24,7 +25,6 @@ from hacore.documents.schema import (
     Status,
     dump,
     lrm_key,
-    presence_key,
 )
 from hacore.documents.service_facts import collect_facts
 from hacore.drivers.services import describe_service
@@ -102,7 +102,7 @@ class ClusterState:
             MEMBERS: list(self.members),
             COMMANDS: dump(self.commands),
             **{lrm_key(node): dump(lrm) for node, lrm in self.lrms.items()},
-            **{presence_key(node): {REQUEST_ID: answer} for node, answer in self.presence.items() if answer},
+            **{PRESENCE_REPORT.key(node): {REQUEST_ID: answer} for node, answer in self.presence.items() if answer},
             **{agent_lock_key(node): lock.to_document() for node, lock in self.locks.items()},
         }
         documents = {key: Document(value, number) for number, (key, value) in enumerate(values.items(), 1)}

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from hacore.documents.node_reports import LoadReport, load_key, sizes_of
+from hacore.documents.node_reports import LOAD_REPORT, LoadReport, sizes_of
 from hacore.documents.schema import Capacity, Resource, ServiceRecord, Usage, dump
 from hacore.documents.validation import leave_out_invalid
 from hacore.manager.dry_run import with_documents
@@ -17,7 +17,7 @@ SIZE = Capacity(10, 100 * GIB)
 
 
 def add_reports(cluster: ClusterState, **reports: LoadReport) -> Snapshot:
-    return with_documents(cluster.snapshot(), {load_key(node): dump(report) for node, report in reports.items()})
+    return with_documents(cluster.snapshot(), {LOAD_REPORT.key(node): dump(report) for node, report in reports.items()})
 
 
 def measure(*sids: str) -> LoadReport:
@@ -58,7 +58,7 @@ def test_options_override_written_sizes_and_these_override_reports() -> None:
 
 def test_invalid_report_counts_as_none() -> None:
     snapshot = add_reports(ClusterState(), n1=LoadReport(SIZE))
-    snapshot = with_documents(snapshot, {load_key("n2"): {"size": {"maxcpu": 0, "maxmem": 1}}})
+    snapshot = with_documents(snapshot, {LOAD_REPORT.key("n2"): {"size": {"maxcpu": 0, "maxmem": 1}}})
     assert sizes_of(leave_out_invalid(snapshot), {}).nodes == {"n1": SIZE}
 
 
