@@ -18,7 +18,7 @@ from hacore.drivers.services.registry import SERVICE_TYPES
 from hacore.explain.codes import Finding, fail, ok, warn
 from hacore.explain.codes import FindingCode as Code
 from hacore.linux.clock import now_s
-from hacore.linux.control_group import find_group, unavailable_reason
+from hacore.linux.control_group import find_cgroup, unavailable_reason
 from hacore.linux.file_locks import lock_holder_pid
 from hacore.protocol.timing import Timing
 
@@ -135,7 +135,7 @@ def check_control_groups(directory: Path, node: str) -> Finding:
     if reason := unavailable_reason(pid):
         text = f"{reason}, so a service may leave processes that hacore does not find"
         as_root = "run `hacore node` as root; in a container, make /sys/fs/cgroup writable"
-        return warn(Code.GROUPS_UNAVAILABLE, text, as_root if find_group(pid) else MOUNT_COMMAND)
+        return warn(Code.GROUPS_UNAVAILABLE, text, as_root if find_cgroup(pid) else MOUNT_COMMAND)
     return ok("groups", "each service has a control group of its own")
 
 

@@ -180,7 +180,7 @@ def repair_store(directory: Path, off: Collection[str] = ()) -> list[StoreRepair
     if not isinstance(config.store, PmxcfsBackend):
         raise RefusedError("only a store on pmxcfs is repaired in this way; run `hacore doctor`")
     path, repairs = Path(config.store.path), []
-    if absent := sorted({*PmxcfsStore.read_group(path, MAKE_TIMEOUT_S).absent}.difference(off)):
+    if absent := sorted({*PmxcfsStore.read_process_group(path, MAKE_TIMEOUT_S).absent}.difference(off)):
         raise RefusedError(
             f"pmxcfs is stopped or unreachable on {', '.join(absent)}, where services may run; start it there, or "
             f"switch the node off and add `--off {absent[0]}`"

@@ -26,7 +26,7 @@ from hacore.config.store_backends import (
 from hacore.documents.schema import Settings
 from hacore.drivers.stores import StoreError
 from hacore.drivers.stores.etcd import EtcdStore, find_version_risk
-from hacore.drivers.stores.etcd_admin import MemberSpace
+from hacore.drivers.stores.etcd_admin import EtcdMemberSpace
 from hacore.drivers.stores.etcd_connection import read_expiry_s
 from hacore.drivers.stores.pmxcfs import PmxcfsStore
 from hacore.explain.codes import Finding, fail, ok, warn
@@ -128,11 +128,11 @@ def check_etcd_space(directory: Path) -> Iterator[Finding]:
         text = f"{url} uses {member.size_bytes / 2**20:.1f} MiB of {quota}"
         yield warn(Code.QUOTA_NEAR, text, MAKE_ROOM_ADVICE) if member.is_near_quota() else ok("quota", text)
     if space.members:
-        yield _check_compaction(max(space.members.values(), key=lambda member: member.history_revisions))
+        yield _check_compaction(max(space.members.values(), key=lambda member: member.kept_revisions))
 
 
-def _check_compaction(member: MemberSpace) -> Finding:
-    text = f"etcd keeps {member.history_revisions} revisions"
+def _check_compaction(member: EtcdMemberSpace) -> Finding:
+    text = f"etcd keeps {member.kept_revisions} revisions"
     if member.is_compaction_overdue():
         fix = "set ETCD_AUTO_COMPACTION_MODE=periodic and ETCD_AUTO_COMPACTION_RETENTION=10m on all members"
         return warn(
@@ -177,7 +177,7 @@ def check_pmxcfs_group(directory: Path) -> Iterator[Finding]:
     if not isinstance(backend, PmxcfsBackend):
         return
     try:
-        group = PmxcfsStore.read_group(Path(backend.path), MAKE_TIMEOUT_S)
+        group = PmxcfsStore.read_process_group(Path(backend.path), MAKE_TIMEOUT_S)
     except StoreError as problem:
         yield fail(Code.PMXCFS_UNCHECKED, str(problem), "run `hacore doctor` again")
         return

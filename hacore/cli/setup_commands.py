@@ -98,13 +98,13 @@ def print_step(step: str) -> None:
 
 
 def print_setup(setup: Setup, as_json: bool) -> None:
-    from hacore.api.setup import FAULT_TOLERANT_MEMBERS
+    from hacore.api.setup import FAULT_TOLERANT_ETCD_MEMBERS
 
     print_warnings(() if as_json else setup.warnings)
     lines = [f"{setup.node} is online" if setup.node else "this machine is a witness"]
     if setup.etcd_members:
         lines.append(f"etcd runs on {', '.join(setup.etcd_members)}")
-    if 0 < len(setup.etcd_members) < FAULT_TOLERANT_MEMBERS:
+    if 0 < len(setup.etcd_members) < FAULT_TOLERANT_ETCD_MEMBERS:
         lines.append("the cluster cannot survive the loss of a machine yet; run `hacore join` on the next one")
     print_answer(setup._asdict() | {"warnings": [asdict(warning) for warning in setup.warnings]}, lines, as_json)
 

@@ -75,7 +75,8 @@ def _kill_session(session: int) -> list[procfs.Process]:
 
 def _run_request(check: Check) -> CheckResult:
     # In a thread, because a socket's timeout limits neither the lookup of a name nor an answer that trickles in.
-    if not BackgroundTask(lambda: _get(check) if check.http else _connect(check)).finish(now_s() + check.timeout_s):
+    request = _get if check.http else _connect
+    if not BackgroundTask(lambda: request(check)).finish(now_s() + check.timeout_s):
         raise TimeoutError
     return _PASSED
 
@@ -90,15 +91,19 @@ def _connect(check: Check) -> None:
 
 
 def _get(check: Check) -> None:
-    """Like Kubernetes, verify no certificate: it rarely names the local address. Use no proxy, follow no redirect."""
+    """Request the check's URL, without a proxy, and follow no redirect. Raises _StatusError for an error's status."""
     url = urlsplit(check.http)
     connection = http.client.HTTPConnection(url.netloc, timeout=check.timeout_s)
     if url.scheme == "https":
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        # Like Kubernetes, verify no certificate: it rarely names the local address.
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         connection = http.client.HTTPSConnection(url.netloc, timeout=check.timeout_s, context=context)
+    target = url.path or "/"
+    if url.query:
+        target += f"?{url.query}"
     with closing(connection):
-        connection.request("GET", (url.path or "/") + (url.query and f"?{url.query}"))
+        connection.request("GET", target)
         with connection.getresponse() as answer:
             if not http.client.OK <= answer.status < http.client.BAD_REQUEST:
                 raise _StatusError(f"HTTP status {answer.status}")

@@ -186,11 +186,10 @@ def find_parameter_errors(metadata: AgentMetadata, values: Mapping[str, str | No
             yield f"'{name}' {problem}"
         elif parameter.name == "plug" and "port_as_ip" in metadata.parameters and (value or "").isdecimal():
             yield f"'{name}' is not the network port of the device; that is 'ipport'"
-    for parameter in {
-        known.name: known for known in metadata.parameters.values() if known.is_required and not known.default
-    }.values():
-        if parameter.name not in given.keys() | CHECKED_BY_AGENT:
-            yield f"'{parameter.name}' is missing"
+    required = (known.name for known in metadata.parameters.values() if known.is_required and not known.default)
+    for name in dict.fromkeys(required):
+        if name not in given.keys() | CHECKED_BY_AGENT:
+            yield f"'{name}' is missing"
 
 
 def _suggest_name(metadata: AgentMetadata, name: str) -> str:
@@ -428,8 +427,11 @@ def _failure_message(outlet: _Outlet, action: str, result: subprocess.CompletedP
     lines = [line.strip() for line in (result.stdout + "\n" + result.stderr).splitlines()]
     lines = [line for line in lines if line and not line.endswith(_USAGE_HINT)]
     errors = [line for mark in ("Failed:", "ERROR:") for line in lines if mark in line]
-    reason = "".join(f": {_LOG_PREFIX.sub('', line, count=1)}" for line in (errors[:1] or lines[-1:]))
-    return f"{outlet.agent} {action} exited with {result.returncode}{reason}"
+    text = f"{outlet.agent} {action} exited with {result.returncode}"
+    if not lines:
+        return text
+    reason = errors[0] if errors else lines[-1]
+    return f"{text}: {_LOG_PREFIX.sub('', reason, count=1)}"
 
 
 def _search_path() -> str:
@@ -470,7 +472,7 @@ def _run_agent(outlet: _Outlet, action: str, until_s: float) -> subprocess.Compl
         try:
             output, errors = process.communicate(lines, left_s)
         except subprocess.TimeoutExpired:
-            os.killpg(process.pid, signal.SIGKILL)  # not reaped yet, so the group is still its own
+            os.killpg(process.pid, signal.SIGKILL)  # not reaped yet, so the process group is still its own
             raise PowerError(f"{outlet.agent} {action} timed out") from None
         return subprocess.CompletedProcess(command, process.returncode, output, errors)
 

@@ -21,14 +21,14 @@ class PluginError(HacoreError):
 
 
 class Plugins(Generic[T]):
-    """The subclasses of ``base`` in one group of entry points; ``noun`` is what messages call their names.
+    """The subclasses of ``base`` among the entry points in ``namespace``; messages call each name a ``noun``.
 
     Each is imported on first use. The outcome lasts until the process ends, so that its answers do not change. Daemons
     call :meth:`load_all` at their start, because pip may replace the files later, and a kill has no time for imports.
     """
 
-    def __init__(self, group: str, base: type[T], noun: str) -> None:
-        self._group, self._base, self._noun = group, base, noun
+    def __init__(self, namespace: str, base: type[T], noun: str) -> None:
+        self._namespace, self._base, self._noun = namespace, base, noun
         self._outcomes: dict[str, type[T] | str] = {}
 
     @cached_property
@@ -36,7 +36,7 @@ class Plugins(Generic[T]):
         from importlib.metadata import entry_points  # noqa: PLC0415 - slow to import, and not every command needs it
 
         try:
-            return entry_points(group=self._group)
+            return entry_points(group=self._namespace)
         except Exception as problem:
             raise PluginError(f"an installed package has a damaged entry_points.txt ({problem!r}); remove it") from None
 
@@ -61,7 +61,9 @@ class Plugins(Generic[T]):
             names = self.list_names()
         except PluginError as problem:
             return {}, [str(problem)]
-        loaded, problems = {}, [] if names else [f"no {self._noun} is registered; install hacore with pip {RELOAD}"]
+        if not names:
+            return {}, [f"no {self._noun} is registered; install hacore with pip {RELOAD}"]
+        loaded, problems = {}, []
         for name in names:
             try:
                 loaded[name] = self.load(name)

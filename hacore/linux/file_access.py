@@ -28,8 +28,10 @@ def read_secret(path: str) -> str:
     """Return the only line of the file. Raises SecretFileError."""
     try:
         text = Path(path).read_text().removesuffix("\n")
-    except (OSError, ValueError) as problem:
-        raise SecretFileError(f"{path}: {getattr(problem, 'strerror', '') or 'not text'}") from None
+    except OSError as problem:
+        raise SecretFileError(f"{path}: {problem.strerror}") from None
+    except ValueError:
+        raise SecretFileError(f"{path}: not text") from None
     if "\n" in text or "\0" in text:
         raise SecretFileError(f"{path}: more than one line")
     return text
@@ -38,8 +40,8 @@ def read_secret(path: str) -> str:
 def open_private(path: Path | str, flags: int, *, dir_fd: int | None = None) -> int:
     """Open a file that only this user may access, and create it if it does not exist. Raises OSError.
 
-    Any user who may open a lock file may also hold its lock (man 2 flock). A file that an earlier version left
-    accessible is therefore closed to other users.
+    Any user who may open a lock file may also hold its lock (man 2 flock). So a file that others can access,
+    as after a careless copy, is closed to them.
     """
     try:
         if flags & os.O_EXCL:
@@ -73,7 +75,7 @@ def replace_private(path: Path, content: bytes) -> None:
 def replace_file(path: Path, content: bytes, mode: int, owner: tuple[int, int] | None = None) -> None:
     """Write a file, which has either its old or its new content, also after a power failure. Raises OSError.
 
-    ``owner`` has the ids of its user and its group.
+    ``owner`` has the ids of its user and its user group.
     """
     new = path.with_name(f"{path.name}.new")
     new.unlink(missing_ok=True)
@@ -121,6 +123,7 @@ def is_shared(path: Path) -> bool:
 
 
 def _is_writable_by_others(status: os.stat_result) -> bool:
-    """Whether users other than root and this one may write; a group counts if it is not root's or this user's own."""
-    has_other_group = status.st_gid not in {0, os.getegid()}
-    return bool(status.st_mode & (stat.S_IWOTH | (stat.S_IWGRP if has_other_group else 0)))
+    """Whether users other than root and this one may write, also through a user group of neither."""
+    if status.st_mode & stat.S_IWOTH:
+        return True
+    return bool(status.st_mode & stat.S_IWGRP) and status.st_gid not in {0, os.getegid()}

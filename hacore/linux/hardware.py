@@ -56,35 +56,38 @@ class Reading(NamedTuple):
 
 
 def read_size(root: Path | None) -> tuple[float, int]:
-    """Return processors and bytes of memory, within the limits of the group ``root`` and those above it."""
-    cpus, memory = float(len(os.sched_getaffinity(1))), _read_numbers(Path("/proc/meminfo"))["MemTotal:"] * 1024
-    for group in (root, *root.parents) if root else ():
+    """Return processors and bytes of memory, within the limits of the cgroup ``root`` and those above it."""
+    cpus = float(len(os.sched_getaffinity(1)))
+    memory = _read_numbers(Path("/proc/meminfo"))["MemTotal:"] * 1024
+    if root is None:
+        return cpus, memory
+    for cgroup in (root, *root.parents):
         with suppress(OSError, ValueError):  # no such controller, or "max"
-            quota, period = map(int, (group / "cpu.max").read_text().split())
+            quota, period = map(int, (cgroup / "cpu.max").read_text().split())
             cpus = min(cpus, quota / period)
         with suppress(OSError, ValueError):
-            memory = min(memory, int((group / "memory.max").read_text()))
+            memory = min(memory, int((cgroup / "memory.max").read_text()))
     return cpus, memory
 
 
 def read_machine(root: Path | None) -> Reading:
-    """Return the usage of the machine whose processes are in the group ``root``. Raises OSError."""
+    """Return the usage of the machine whose processes are in the cgroup ``root``. Raises OSError."""
     if root and (root / "cgroup.events").exists():  # a container: the kernel's own root lacks this file
-        return read_group(root)
+        return read_cgroup(root)
     user, nice, system, _, _, interrupts, soft = map(int, Path("/proc/stat").read_text().split()[1:8])
     kib = _read_numbers(Path("/proc/meminfo"))
     ticks = user + nice + system + interrupts + soft
     return Reading(ticks / os.sysconf("SC_CLK_TCK"), (kib["MemTotal:"] - kib["MemAvailable:"]) * 1024)
 
 
-def read_group(group: Path) -> Reading:
+def read_cgroup(cgroup: Path) -> Reading:
     """Return the usage of a control group. Raises OSError.
 
-    Memory is added up by process, because the memory controller is not enabled for the groups that hacore creates.
+    Memory is added up by process, because the memory controller is not enabled for the cgroups that hacore creates.
     """
-    counts = (procfs.read_file(f"/proc/{pid}/statm") for pid in ControlGroup(group).pids())
+    counts = (procfs.read_file(f"/proc/{pid}/statm") for pid in ControlGroup(cgroup).pids())
     pages = sum(int(resident) - int(shared) for _, resident, shared, *_ in map(bytes.split, filter(None, counts)))
-    return Reading(_read_numbers(group / "cpu.stat")["usage_usec"] / 1e6, pages * os.sysconf("SC_PAGE_SIZE"))
+    return Reading(_read_numbers(cgroup / "cpu.stat")["usage_usec"] / 1e6, pages * os.sysconf("SC_PAGE_SIZE"))
 
 
 def _read_numbers(path: Path) -> dict[str, int]:

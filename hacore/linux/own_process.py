@@ -32,7 +32,8 @@ def set_realtime_priority(*, reset_on_fork: bool = False) -> None:
 
     With ``reset_on_fork``, children and new threads do not inherit that. Raises OSError if it is not permitted.
     """
-    os.sched_setscheduler(0, os.SCHED_RR | (os.SCHED_RESET_ON_FORK if reset_on_fork else 0), os.sched_param(1))
+    flags = os.SCHED_RESET_ON_FORK if reset_on_fork else 0
+    os.sched_setscheduler(0, os.SCHED_RR | flags, os.sched_param(1))
 
 
 def raise_priority() -> None:

@@ -173,7 +173,7 @@ def describe(pid: int) -> str:
 def in_cgroup(processes: Iterable[Process], path: str) -> set[int]:
     """Return the pids of the processes in the control group ``path`` or below it. Paths are relative to systemd's
     root."""
-    roots = {group.removesuffix("/init.scope").rstrip("/") for group in _cgroups(1)}
+    roots = {cgroup.removesuffix("/init.scope").rstrip("/") for cgroup in _cgroups(1)}
     if not roots:
         raise PermissionError("cannot read the control groups of processes (/proc/1/cgroup); run hacore as root")
     wanted = {top + path for top in roots}
@@ -181,8 +181,8 @@ def in_cgroup(processes: Iterable[Process], path: str) -> set[int]:
         process.pid
         for process in processes
         if any(
-            group in wanted or group.startswith(tuple(f"{parent}/" for parent in wanted))
-            for group in _cgroups(process.pid)
+            cgroup in wanted or cgroup.startswith(tuple(f"{parent}/" for parent in wanted))
+            for cgroup in _cgroups(process.pid)
         )
     }
 

@@ -37,7 +37,7 @@ KERNEL_INTERFACES = ("/proc/", "/sys/", "/dev/watchdog")
 DERIVED_DISK = re.compile(r"(loop|ram|zd|zram)\d+")
 """Block devices that write only to memory, or to files and pools."""
 ASSEMBLED_DISK = re.compile(r"(bcache|dm-|md)\d+")
-"""Block devices that write to their members, which sysfs lists as slaves."""
+"""Block devices that write to other devices, which sysfs lists as slaves."""
 
 
 class Storage(NamedTuple):
@@ -77,11 +77,11 @@ class SharedStorage:
                 yield Storage(f"the unmounted file system {target.name}", "")
 
 
-class StorageHistory:
+class SeenStorage:
     """The shared storage that was seen since the machine booted. A fault can hide storage that has a write queued."""
 
     def __init__(self, path: Path) -> None:
-        """``path``: the file that passes the history on to later processes."""
+        """``path``: the file that passes the list on to later processes."""
         self._path, self._lock = path, threading.Lock()
         self._seen: dict[str, None] = {}
 
@@ -141,7 +141,7 @@ def find_disks(mounts: Sequence[Mount]) -> list[Storage]:
     system = {disk for mount in mounts if mount.point == "/" for disk in _find_disks_of(mount)}
     if _is_container() and len(disks) == 1:  # it holds the host's system, which a container cannot see
         system.update(disks)
-    shared = {*maps, *filter(_has_lost_members, assembled), *(disk for disk in disks if disk not in system)}
+    shared = {*maps, *filter(_has_lost_devices, assembled), *(disk for disk in disks if disk not in system)}
     return [Storage(f"the disk /dev/{disk.name}", f"/dev/{disk.name}") for disk in devices if disk in shared]
 
 
@@ -156,10 +156,10 @@ def _is_multipath(disk: Path) -> bool:
     return _read(disk / "dm/uuid").startswith("mpath-")
 
 
-def _has_lost_members(disk: Path) -> bool:
-    """Whether a member has vanished, so that sysfs no longer shows where the disk's writes go."""
-    members = list((disk / "slaves").iterdir()) if (disk / "slaves").is_dir() else []
-    return not members or not all(member.exists() for member in members)
+def _has_lost_devices(disk: Path) -> bool:
+    """Whether a device below it has vanished, so that sysfs no longer shows where the disk's writes go."""
+    devices = list((disk / "slaves").iterdir()) if (disk / "slaves").is_dir() else []
+    return not devices or not all(device.exists() for device in devices)
 
 
 def _find_disks_of(mount: Mount) -> Iterator[Path]:
@@ -197,7 +197,8 @@ class RawDisk(NamedTuple):
 
     def is_writing(self) -> bool:
         """Whether its driver has a write in flight. A write that is still queued does not count."""
-        return _read_if_present(self.directory / "inflight").split()[1:] not in ([], ["0"])
+        writes = _read_if_present(self.directory / "inflight").split()[1:]
+        return writes not in ([], ["0"])
 
 
 def list_raw_disks(mounts: Sequence[Mount]) -> list[RawDisk]:
@@ -228,7 +229,7 @@ def _find_loops(blocks: Path) -> Iterator[Path]:
 
 
 def _is_redundant(device: Path) -> bool:
-    """Whether it is a path of a multipath map or a member of an array, which may hang while the whole works."""
+    """Whether it is a path of a multipath map or a disk of an array, which may hang while the whole works."""
     holders = device.glob("holders/*")
     return any(
         _read_if_present(holder / "dm/uuid").startswith("mpath-") or (holder / "md").exists() for holder in holders

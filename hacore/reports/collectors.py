@@ -14,7 +14,7 @@ from hacore.drivers.services.local_host import open_service
 from hacore.drivers.stores import Store, StoreError
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.control_group import find_root
-from hacore.linux.hardware import Reading, read_group, read_machine, read_size
+from hacore.linux.hardware import Reading, read_cgroup, read_machine, read_size
 from hacore.linux.tasks import BackgroundTask
 from hacore.operations.driver import Config, Inspectable
 from hacore.protocol.requests import JSON, Committed, Problem
@@ -129,7 +129,7 @@ class LoadReporter:
             for driver, member in service.select(Inspectable):
                 group = driver.find_control_group(*member)
                 if group and group.exists():
-                    readings.append(read_group(group))
+                    readings.append(read_cgroup(group))
         return _add(readings)
 
 

@@ -27,7 +27,7 @@ from hacore.evidence.reset import find_reset_reasons, list_declarations
 from hacore.linux import procfs
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.file_access import replace_private
-from hacore.linux.shared_storage import StorageHistory
+from hacore.linux.shared_storage import SeenStorage
 from hacore.linux.tasks import gather_threads
 from hacore.operations.service import find_survivor, is_kill_complete, kill_instances, kill_service
 from hacore.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Start
@@ -45,7 +45,7 @@ class Examiner:
     """Examines the services and the storage of a node. Every error gives :class:`Unknown`."""
 
     def __init__(self, home: Path, node: str) -> None:
-        self._host, self._storage = LocalHost(home, node), StorageHistory(home / "shared-storage")
+        self._host, self._storage = LocalHost(home, node), SeenStorage(home / "shared-storage")
 
     def find_storage(self) -> list[str] | Unknown:
         """Return the storage that is not known to be local, or was not at some time since the boot."""

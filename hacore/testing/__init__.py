@@ -30,8 +30,10 @@ class ServiceCalls:
     def probe(self, sid: str, config: Config) -> bool:
         """True if the service runs, False if it has ended. Raises :class:`ServiceBrokenError`, or else if unknown."""
         found = Service(self._host, sid, config).observe(Context())
-        if found.state in {"broken", "unknown"}:
-            raise (ServiceBrokenError if found.state == "broken" else ServiceError)(found.decisive.explain())
+        if found.state == "broken":
+            raise ServiceBrokenError(found.decisive.explain())
+        if found.state == "unknown":
+            raise ServiceError(found.decisive.explain())
         return found.state == "running"
 
     def probe_copy(self, sid: str, config: Config) -> bool:

@@ -1,7 +1,7 @@
 """Sets up an empty machine: as the first node of a cluster, as a further node, or as a witness.
 
 This module has the steps that ``hacore create`` and ``hacore join`` share: the machine's units, its watchdog, its etcd
-member, and the start of its node. Debian's package etcd-server runs etcd; docs/etcd.md explains the settings.
+etcd member, and the start of its node. Debian's package etcd-server runs etcd; docs/etcd.md explains the settings.
 """
 
 from __future__ import annotations
@@ -66,7 +66,8 @@ def is_active(unit: str) -> bool:
 
 def start_unit(unit: str, *, restart: bool = False) -> None:
     """Start a unit now and at every boot. Raises OperationFailedError."""
-    for words in (("daemon-reload",), ("enable", unit), ("restart" if restart else "start", unit)):
+    verb = "restart" if restart else "start"
+    for words in (("daemon-reload",), ("enable", unit), (verb, unit)):
         if not run_systemctl(*words):
             raise OperationFailedError(
                 f"`systemctl {' '.join(words)}` failed; see `journalctl -u {unit}`, then repeat this command"
@@ -159,12 +160,12 @@ def is_etcd_configured() -> bool:
 
 
 def has_etcd_data() -> bool:
-    """Whether the member has started before. etcd creates its log last, and atomically."""
+    """Whether the etcd member has started before. etcd creates its log last, and atomically."""
     return (DATA_DIRECTORY / "member" / "wal").exists()
 
 
 def has_etcd_authority_of(directory: Path) -> bool:
-    """Whether the member trusts the same authorities as the client in ``directory``."""
+    """Whether the etcd member trusts the same authorities as the client in ``directory``."""
     path = ETCD_DIRECTORY / "ca.pem"
     return path.exists() and path.read_bytes() == (directory / "ca.pem").read_bytes()
 
@@ -187,7 +188,7 @@ def check_etcd_unused() -> None:
 
 
 def start_etcd_member(name: str, address: str, peer_urls: Mapping[str, str]) -> None:
-    """Start the member of the cluster with these members, by name. If it is the only one, it creates the cluster.
+    """Start this machine's etcd member among ``peer_urls``, by name. If it is the only one, it creates the cluster.
 
     Raises OperationFailedError.
     """
@@ -198,7 +199,7 @@ def start_etcd_member(name: str, address: str, peer_urls: Mapping[str, str]) -> 
             data=DATA_DIRECTORY,
             client_url=format_url(address, CLIENT_PORT),
             peer_url=format_url(address, PEER_PORT),
-            cluster=",".join(f"{member}={url}" for member, url in peer_urls.items()),
+            cluster=",".join(f"{peer}={url}" for peer, url in peer_urls.items()),
             state="new" if len(peer_urls) == 1 else "existing",
             files=ETCD_DIRECTORY,
             member_name=MEMBER_NAME,
@@ -207,12 +208,12 @@ def start_etcd_member(name: str, address: str, peer_urls: Mapping[str, str]) -> 
     UNIT_FILE.parent.mkdir(parents=True, exist_ok=True)
     replace_file(UNIT_FILE, UNIT_SETTINGS, 0o644)
     start_unit("etcd", restart=is_new)
-    if not has_etcd_joined():  # otherwise the first member would create an empty cluster if it ever lost its data
+    if not has_etcd_joined():  # otherwise the first etcd member would create an empty cluster if it ever lost its data
         replace_file(SETTINGS_FILE, _read_settings().replace("_STATE=new", "_STATE=existing").encode(), 0o644)
 
 
 def has_etcd_joined() -> bool:
-    """Whether the settings are those of a member of an existing cluster."""
+    """Whether the settings are those of an etcd member of an existing cluster."""
     return "_STATE=existing" in _read_settings()
 
 
@@ -235,7 +236,7 @@ def _has_never_written() -> bool:
 Report: TypeAlias = Callable[[str], object]
 
 START_TIMEOUT_S = 120.0
-FAULT_TOLERANT_MEMBERS = 3
+FAULT_TOLERANT_ETCD_MEMBERS = 3
 """The fewest members of etcd that keep their quorum without one of them."""
 ABOUT_OTHER_MACHINES = {FindingCode.ETCD_MEMBER_DOWN, FindingCode.PEERS_NO_ADDRESS}
 """Warnings that are expected until all machines have joined."""

@@ -46,9 +46,9 @@ def invite(directory: Path, name: str, addresses: Sequence[str]) -> Invitation:
             "use the machine on which `hacore create` was run, or restore that directory from its backup"
         )
     nodes = read_members(directory)
-    member_addresses = {urlsplit(url).hostname for url in store.endpoints} & set(addresses)
+    etcd_addresses = {urlsplit(url).hostname for url in store.endpoints} & set(addresses)
     for other in nodes:
-        if other != name and (shared := member_addresses & set(read_addresses(directory, other))):
+        if other != name and (shared := etcd_addresses & set(read_addresses(directory, other))):
             raise RefusedError(f"{shared.pop()} is the address of {other}, not of {name}; join with --name {other}")
     # Renewals copy the addresses from here, so a machine with a wrong name must not displace those of the right one.
     known = [*dict.fromkeys([*addresses, *read_addresses(directory, check_node(name))])]

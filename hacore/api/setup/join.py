@@ -11,7 +11,7 @@ from hacore.api.doctor import check_registration
 from hacore.api.setup import (
     CLIENT_PORT,
     DATA_DIRECTORY,
-    FAULT_TOLERANT_MEMBERS,
+    FAULT_TOLERANT_ETCD_MEMBERS,
     PEER_PORT,
     Report,
     Setup,
@@ -49,9 +49,9 @@ def join_cluster(
 ) -> Setup:
     """Set this machine up as a node, or as a witness, which runs only a member of etcd. Needs root and systemd.
 
-    A node also runs a member if `hacore create` was given its address, or if etcd has fewer than three. Without an
-    invitation, hacore.toml must name the store, and etcd is left alone. ``replaces`` confirms that an earlier machine
-    with this name is off; otherwise its services run twice. ``report`` is called at each step.
+    A node also runs an etcd member if `hacore create` was given its address, or if etcd has fewer than three. Without
+    an invitation, hacore.toml must name the store, and etcd is left alone. ``replaces`` confirms that an earlier
+    machine with this name is off; otherwise its services run twice. ``report`` is called at each step.
 
     Raises InvalidInputError, NotFoundError, RefusedError, StoreError and OperationFailedError; it can then be repeated.
     """
@@ -66,12 +66,12 @@ def join_cluster(
     report("installing certificates and passwords")
     install_archive(directory, invitation.archive, with_etcd=False)
     admin = open_admin(directory, invitation.endpoints, invitation.root_password)
-    members = admin.list_members()
-    address = _choose_address(invitation, members, is_witness)
+    etcd_members = admin.list_members()
+    address = _choose_address(invitation, etcd_members, is_witness)
     if address:
-        _check_member(directory, address, members, replaces)
+        _check_etcd_member(directory, address, etcd_members, replaces)
     if is_new := not (directory / CONFIG_NAME).exists():
-        _write_config(directory, invitation, members, address, is_witness)
+        _write_config(directory, invitation, etcd_members, address, is_witness)
     try:
         if not is_witness:
             _add_node(directory, replaces, report)
@@ -82,8 +82,12 @@ def join_cluster(
     if address:
         report(f"starting a member of etcd on {address}")
         install_archive(directory, invitation.archive, with_etcd=True)
-        _add_member(admin, invitation.name, address)
-    names = [member.name for member in admin.list_members() if not member.is_learner or member.name == invitation.name]
+        _add_etcd_member(admin, invitation.name, address)
+    names = [
+        etcd_member.name
+        for etcd_member in admin.list_members()
+        if not etcd_member.is_learner or etcd_member.name == invitation.name
+    ]
     return summarise(directory, names) if is_witness else start_node(directory, names, report)
 
 
@@ -97,16 +101,21 @@ def _check_invitation(directory: Path, invitation: Invitation, is_witness: bool)
         return
     if not has_same_passwords(directory, invitation.archive):
         raise RefusedError(f"{path} belongs to another cluster; see Removal in docs/deploy.md")
-    if (node := load_config(directory).node) != ("" if is_witness else invitation.name):
+    invited_node = "" if is_witness else invitation.name
+    if (node := load_config(directory).node) != invited_node:
+        role = node or "a witness"
         fix = f"use --name {node}, without --witness" if node else "add --witness"
-        raise RefusedError(f"this machine has joined as {node or 'a witness'}; {fix}, or stop hacore and delete {path}")
+        raise RefusedError(f"this machine has joined as {role}; {fix}, or stop hacore and delete {path}")
 
 
-def _choose_address(invitation: Invitation, members: list[EtcdMember], is_witness: bool) -> str:
+def _choose_address(invitation: Invitation, etcd_members: list[EtcdMember], is_witness: bool) -> str:
     """Return the address of this machine's etcd member; "" if it has none."""
-    hosts = [urlsplit(url).hostname or "" for url in (*(member.peer_url for member in members), *invitation.endpoints)]
+    hosts = [
+        urlsplit(url).hostname or ""
+        for url in (*(etcd_member.peer_url for etcd_member in etcd_members), *invitation.endpoints)
+    ]
     address = next((host for host in hosts if host in find_addresses()), "")
-    if not address and (is_witness or len(members) < FAULT_TOLERANT_MEMBERS):
+    if not address and (is_witness or len(etcd_members) < FAULT_TOLERANT_ETCD_MEMBERS):
         with socket.socket(socket.AF_INET6 if ":" in hosts[0] else socket.AF_INET, socket.SOCK_DGRAM) as probe:
             probe.connect((hosts[0], PEER_PORT))  # sends nothing, but selects the route
             address = probe.getsockname()[0]
@@ -115,12 +124,12 @@ def _choose_address(invitation: Invitation, members: list[EtcdMember], is_witnes
     return address
 
 
-def _check_member(directory: Path, address: str, members: list[EtcdMember], replaces: bool) -> None:
-    """Raise RefusedError if the member would take the place of another etcd, or of other data."""
+def _check_etcd_member(directory: Path, address: str, etcd_members: list[EtcdMember], replaces: bool) -> None:
+    """Raise RefusedError if the etcd member would take the place of another etcd, or of other data."""
     is_same_cluster = (directory / CONFIG_NAME).exists() or has_etcd_authority_of(directory)
     if not (is_same_cluster and is_etcd_configured()):
         check_etcd_unused()
-    listed = _find_member(members, address)
+    listed = _find_etcd_member(etcd_members, address)
     if has_etcd_data() and not listed:
         raise RefusedError(f"{DATA_DIRECTORY} has the data of a removed member; stop etcd, and move the directory away")
     if not has_etcd_data() and listed and listed.name and not replaces:
@@ -128,10 +137,16 @@ def _check_member(directory: Path, address: str, members: list[EtcdMember], repl
 
 
 def _write_config(
-    directory: Path, invitation: Invitation, members: list[EtcdMember], address: str, is_witness: bool
+    directory: Path, invitation: Invitation, etcd_members: list[EtcdMember], address: str, is_witness: bool
 ) -> None:
     own = [format_url(address, CLIENT_PORT)] if address else []
-    endpoints = sorted({*invitation.endpoints, *own, *(member.client_url for member in members if member.client_url)})
+    endpoints = sorted(
+        {
+            *invitation.endpoints,
+            *own,
+            *(etcd_member.client_url for etcd_member in etcd_members if etcd_member.client_url),
+        }
+    )
     if is_witness:
         write_config(directory, format_witness_config(endpoints))
     else:
@@ -149,15 +164,18 @@ def _add_node(directory: Path, replaces: bool, report: Report) -> None:
         refuse_failures(check_registration(directory, node, read(cluster.store)))
 
 
-def _add_member(admin: EtcdAdmin, name: str, address: str) -> None:
-    """A member that has lost its data must get a new id: under the old one, it could vote twice in an election."""
+def _add_etcd_member(admin: EtcdAdmin, name: str, address: str) -> None:
+    """Add this machine's etcd member as a learner, start it, and promote it."""
+    # An etcd member that has lost its data must get a new id: under the old one, it could vote twice in an election.
     peer_url = format_url(address, PEER_PORT)
-    if not has_etcd_data() and (old := _find_member(admin.list_members(), address)) and old.name:
+    if not has_etcd_data() and (old := _find_etcd_member(admin.list_members(), address)) and old.name:
         admin.remove(old.id)
-    others = [member for member in admin.add_learner(peer_url) if member.peer_url != peer_url]
+    others = [etcd_member for etcd_member in admin.add_learner(peer_url) if etcd_member.peer_url != peer_url]
     start_etcd_member(name, address, {other.name or other.id: other.peer_url for other in others} | {name: peer_url})
     admin.promote(peer_url)
 
 
-def _find_member(members: list[EtcdMember], address: str) -> EtcdMember | None:
-    return next((member for member in members if member.peer_url == format_url(address, PEER_PORT)), None)
+def _find_etcd_member(etcd_members: list[EtcdMember], address: str) -> EtcdMember | None:
+    return next(
+        (etcd_member for etcd_member in etcd_members if etcd_member.peer_url == format_url(address, PEER_PORT)), None
+    )

@@ -94,7 +94,8 @@ class DrbdDriver(Inspectable, Lockable, Replicated):
         if not MODULE_STATUS.exists() or not MODULE_STATUS.read_text().startswith("version: 8.4."):
             raise StartRefusedError(f"{sid}: DRBD 8.4 is not loaded; run `apt-get install drbd-utils; modprobe drbd`")
         files = _read_files(sid)
-        if self.node not in (nodes := self._list_nodes(files)) or len({*nodes} - {self.node}) != 1:
+        nodes = self._list_nodes(files)
+        if self.node not in nodes or len({*nodes} - {self.node}) != 1:
             sections = f"`on {self.node}`, `on PEER`; the host names must be the names of the nodes"
             raise StartRefusedError(f"{sid}: define {_name(sid)} in /etc/drbd.d, with two sections: {sections}")
         _require_safe(sid, files, _read_state(sid))
@@ -112,7 +113,7 @@ class DrbdDriver(Inspectable, Lockable, Replicated):
         return [_report_role(sid, _read_state(sid))]
 
     def find_lock(self, sid: str, config: Config, released_by: Collection[str]) -> Busy | None:
-        """Return a suspension of I/O. The later members of the group hang then, but so would their restart."""
+        """Return a suspension of I/O. The later parts of the group hang then, but so would their restart."""
         state = _read_state(sid)
         if "Primary" in state["resource role"] and state["resource suspended"] != ["no"]:
             return Busy("suspended I/O", False, "restore the link to its peer or to the store", is_paused=True)
@@ -199,7 +200,8 @@ def _report_role(sid: str, state: State) -> Report:
 def _run(sid: str, *command: str) -> str:
     result = run(sid, command, COMMAND_TIMEOUT_S)
     if result.code != 0:  # the last line of the output only names the command
-        raise ServiceError(f"{sid}: `{' '.join(command)}` failed: {' '.join(result.errors.split()) or result.reason}")
+        reason = " ".join(result.errors.split()) or result.reason
+        raise ServiceError(f"{sid}: `{' '.join(command)}` failed: {reason}")
     return result.output
 
 
@@ -245,7 +247,8 @@ def _explain_risk(sid: str, files: str, state: State) -> str:
     fixes = [f"set {line}" for line in _list_missing_lines(files)]
     handler = re.fullmatch(rf"(/\S+)(?: -C (/\S+))?{re.escape(HANDLER)}", "".join(_find_values(files, "fence-peer")))
     if not handler or not shutil.which(handler[1]):
-        fixes.append(f'set handlers {{ fence-peer "{shutil.which("hacore") or "/usr/bin/hacore"}{HANDLER}"; }}')
+        program = shutil.which("hacore") or "/usr/bin/hacore"
+        fixes.append(f'set handlers {{ fence-peer "{program}{HANDLER}"; }}')
     elif not Path(handler[2] or HANDLER_DIR, "hacore.toml").exists():
         fixes.append(f"give the fence-peer handler the directory of hacore.toml, as in `{handler[1]} -C DIR replica`")
     if _find_values(files, "become-primary-on"):

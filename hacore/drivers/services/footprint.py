@@ -22,7 +22,7 @@ from hacore.evidence.observations import Leftover
 from hacore.evidence.side_effects import Record, Scene, SideEffect, StopBeginning, Survey, Suspicion, Words, split_words
 from hacore.linux import netlink, process_search, procfs
 from hacore.linux.clock import boot_id, now_s
-from hacore.linux.control_group import ControlGroup, find_group, find_root
+from hacore.linux.control_group import ControlGroup, find_cgroup, find_root
 from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.linux.netlink import UnixServer
 from hacore.linux.tasks import share_calls
@@ -108,8 +108,7 @@ class Footprint:
 
     def check_containment(self, pids: Collection[int], *managed: str) -> Containment:
         """Return whether the end of these processes, and of the units ``managed``, is the end of the service."""
-        started_s = find_start_s(pids)
-        record = self._record or (None if started_s is None else self._reconstruct(started_s, *managed))
+        record = self._record or self._reconstruct_from(pids, *managed)
         if record is None:
             return Containment(True, "nothing of it is on this node; its side effects show only while it runs")
         if path := record.engine or next((server.path for server in find_servers(pids)), ""):
@@ -122,11 +121,11 @@ class Footprint:
 
     def begin_stop(self, pids: Collection[int], *managed: str) -> None:
         """Record what can be seen only while the service's processes exist."""
-        started_s = find_start_s(pids)
-        record = self._record = self._record or (None if started_s is None else self._reconstruct(started_s))
+        record = self._record = self._record or self._reconstruct_from(pids)
         if record is None:
             return
-        record.managed, record.is_stopping = record.managed or [*managed], True
+        record.managed = record.managed or [*managed]
+        record.is_stopping = True
         is_attached = self.observe(pids) and bool(record.engine)
         self._stop = evidence.begin_stop(self._observe_scene(record), has_processes=bool(pids), is_attached=is_attached)
         with suppress(OSError):  # a full disk must not prevent a stop
@@ -186,6 +185,11 @@ class Footprint:
         return evidence.find_remains(self._observe_scene(self._record), self._stop) if self._record else set()
 
     # ----------------------------------------------------------------------------------------------------- records
+
+    def _reconstruct_from(self, pids: Collection[int], *managed: str) -> Record | None:
+        """Return a record that begins with the oldest of these processes; None if none exists."""
+        started_s = find_start_s(pids)
+        return None if started_s is None else self._reconstruct(started_s, *managed)
 
     def _reconstruct(self, began_s: float, *managed: str) -> Record:
         """Return a record for an adopted service. Mounts and addresses have no age, so only named ones count."""
@@ -277,11 +281,11 @@ def list_addresses(interfaces: Collection[int]) -> dict[SideEffect, bool]:
 def list_workloads() -> dict[SideEffect, float]:
     """Return the workloads that have processes, each with the start time of its oldest one."""
     workloads = {}
-    for group in _find_workload_groups():
-        pids = ControlGroup(group).pids()
+    for cgroup in _find_workload_cgroups():
+        pids = ControlGroup(cgroup).pids()
         started_s = find_start_s(pids)
         if started_s is not None and any(procfs.read_file(f"/proc/{pid}/comm") != _SHARED_HELPER for pid in pids):
-            workloads[SideEffect("control group", _printable(str(group)))] = started_s
+            workloads[SideEffect("control group", _printable(str(cgroup)))] = started_s
     return workloads
 
 
@@ -300,29 +304,29 @@ def find_servers(pids: Collection[int]) -> list[UnixServer]:
 
 def is_engine(server: UnixServer) -> bool:
     """Whether the server is a unit that manages control groups (``Delegate=yes``), as container engines do."""
-    for group in _find_workload_groups():
+    for cgroup in _find_workload_cgroups():
         with suppress(OSError):  # it has no such attribute, or has just ended
-            if group.suffix == ".service" and os.getxattr(group, "trusted.delegate"):
-                pids = [int(pid) for pid in (group / "cgroup.procs").read_text().split()]
+            if cgroup.suffix == ".service" and os.getxattr(cgroup, "trusted.delegate"):
+                pids = [int(pid) for pid in (cgroup / "cgroup.procs").read_text().split()]
                 if server.inode in process_search.list_sockets(pids):
                     return True
     return False
 
 
-def _find_workload_groups() -> Iterator[Path]:
-    root, own = find_root(), find_group("self")
+def _find_workload_cgroups() -> Iterator[Path]:
+    root, own = find_root(), find_cgroup("self")
     if root is None:
         return
     for directory, below, _ in os.walk(root):
-        group = Path(directory)
+        cgroup = Path(directory)
         below[:] = [name for name in below if not _NO_WORKLOAD.fullmatch(name) or (own and name in own.parts)]
-        if group == root or (own and own.is_relative_to(group)) or _USER_MANAGER.fullmatch(group.name):
+        if cgroup == root or (own and own.is_relative_to(cgroup)) or _USER_MANAGER.fullmatch(cgroup.name):
             continue
-        if _NO_WORKLOAD.fullmatch(group.name) or _LOGIN.fullmatch(group.name):
+        if _NO_WORKLOAD.fullmatch(cgroup.name) or _LOGIN.fullmatch(cgroup.name):
             below.clear()
-        elif group.suffix in {".service", ".scope"} or ControlGroup(group).has_own_processes():
+        elif cgroup.suffix in {".service", ".scope"} or ControlGroup(cgroup).has_own_processes():
             below.clear()
-            yield group
+            yield cgroup
 
 
 def _printable(path: str) -> str:

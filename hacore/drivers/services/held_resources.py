@@ -135,7 +135,8 @@ def has_link(sid: str, parameters: Parameters, interface: str) -> bool:
 
 def _run_ip(sid: str, parameters: Parameters, *arguments: str) -> str:
     namespace = parameters.get("network_namespace")
-    command = ("ip", *(("-netns", namespace) if namespace else ()), *arguments)
+    options = ("-netns", namespace) if namespace else ()
+    command = ("ip", *options, *arguments)
     result = run(sid, command, CALL_TIMEOUT_S)
     if result.code != 0:
         raise ServiceError(f"{sid}: {' '.join(command)}: {result.reason}")
@@ -212,4 +213,5 @@ def locate(path: str, mounts: list[Mount]) -> tuple[str, str]:
 def _mount_tables() -> Iterator[tuple[str, list[Mount]]]:
     """Yield the mount table of each namespace, this process's first, with a text that names the namespace."""
     for pid, mounts in procfs.read_mount_tables():
-        yield "" if pid == os.getpid() else f" in the mount namespace of process {process_search.describe(pid)}", mounts
+        owner = "" if pid == os.getpid() else f" in the mount namespace of process {process_search.describe(pid)}"
+        yield owner, mounts

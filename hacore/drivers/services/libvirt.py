@@ -35,7 +35,7 @@ from hacore.evidence.observations import MainProcess, Observations, Processes, R
 from hacore.evidence.verdicts import judge
 from hacore.linux import process_search, procfs
 from hacore.linux.clock import boot_id
-from hacore.linux.control_group import ControlGroup, find_group, find_root
+from hacore.linux.control_group import ControlGroup, find_cgroup, find_root
 from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.linux.procfs import Process
 from hacore.linux.shared_storage import is_local
@@ -81,7 +81,8 @@ def _name_source(source: Element) -> Iterator[str]:
         yield f"the volume {volume} of the pool {source.get('pool')}"
     elif protocol == "iscsi":
         target, _, lun = name.lower().partition("/")
-        yield f"iscsi:{target}/{re.sub('^0+', '', lun) or 0}"
+        number = lun.lstrip("0") or "0"
+        yield f"iscsi:{target}/{number}"
     elif protocol in _NAMED_GLOBALLY:
         yield f"{protocol}:{name}"
     elif protocol:
@@ -170,8 +171,8 @@ class LibvirtDriver(Inspectable, Lockable, Migratable):
 
     def find_control_group(self, sid: str, config: Config) -> Path | None:
         """Return the guest's scope, if libvirt has made one."""
-        groups = filter(None, (find_group(process.pid) for process in _find_processes(sid, config)))
-        return next((path for group in groups for path in (group, *group.parents) if path.suffix == ".scope"), None)
+        cgroups = filter(None, (find_cgroup(process.pid) for process in _find_processes(sid, config)))
+        return next((path for cgroup in cgroups for path in (cgroup, *cgroup.parents) if path.suffix == ".scope"), None)
 
     def find_output(self, sid: str, config: Config) -> Path:
         return LOG_DIR / f"{_get_name(sid, config)}.log"
@@ -183,7 +184,8 @@ class LibvirtDriver(Inspectable, Lockable, Migratable):
             domain = _read_file(sid, config)
         unit = next((memory.get("unit", "k") for memory in domain.findall("memory")), "k").lower()
         try:
-            factor = (1000 if unit[1:] == "b" else 1024) ** "bkmgtpe".index(unit[:1])
+            base = 1000 if unit[1:] == "b" else 1024
+            factor = base ** "bkmgtpe".index(unit[:1])
             return int(domain.findtext("vcpu", "1")), int(domain.findtext("memory", "")) * factor
         except ValueError:
             raise ServiceError(f"{sid}: {config['file']} has no valid <memory> or <vcpu>") from None
@@ -195,7 +197,8 @@ class LibvirtDriver(Inspectable, Lockable, Migratable):
         return Containment(True, "it consists of a QEMU process that hacore can kill")
 
     def check_starters(self, sid: str, config: Config) -> Starters:
-        """Only a defined guest can have autostart or a managed save, or be started by libvirt-guests."""
+        """Search for a definition of the guest in libvirt."""
+        # Only a defined guest can have autostart or a managed save, or be started by libvirt-guests.
         name = _get_name(sid, config)
         with as_service_error(sid):
             is_defined = (LIBVIRT_DIR / "qemu" / f"{name}.xml").exists()
@@ -224,8 +227,9 @@ class LibvirtDriver(Inspectable, Lockable, Migratable):
             if is_writable and (path := _find_image(sid, disk)) and is_local(path):
                 return f"{sid} has the local disk {path}, so it cannot be recovered unless its group mounts that"
         has_uefi = domain.findall("os[@firmware='efi']") or domain.findall("os/loader[@type='pflash']")
-        if has_uefi and is_local(path := (domain.findtext("os/nvram") or "").strip() or NVRAM_DIR):
-            return f"{sid} has its UEFI variables in {path}, so a recovery lacks them unless nodes share that"
+        nvram = domain.findtext("os/nvram", "").strip() or NVRAM_DIR
+        if has_uefi and is_local(nvram):
+            return f"{sid} has its UEFI variables in {nvram}, so a recovery lacks them unless nodes share that"
         risk = _explain_tpm_loss(sid, domain if live is None else live)
         if not risk and domain.findall(EMULATED_TPM) and is_local(TPM_DIR):
             return f"{sid} has a TPM whose keys are in {TPM_DIR}, so a recovery lacks them unless nodes share that"
@@ -246,7 +250,7 @@ class LibvirtDriver(Inspectable, Lockable, Migratable):
         self._is_stopped(sid, config)  # notes the new process
 
     def _is_stopped(self, sid: str, config: Config) -> bool:
-        """Raises :class:`ServiceError` if the guest neither runs nor has ended."""
+        """Whether the guest has ended. Raises :class:`ServiceError` if it neither runs nor has ended."""
         found = judge(sid, self.observe(sid, config))
         if found.state not in {"running", "stopped"}:
             raise ServiceError(found.explain())
@@ -286,7 +290,8 @@ class LibvirtDriver(Inspectable, Lockable, Migratable):
         _virsh(sid, "domjobabort", _get_name(sid, config))
 
     def migrate(self, sid: str, config: Config, target: str) -> bool:
-        """A failure is always certain, because the target's QEMU stays paused unless this method returns True."""
+        """Migrate the guest live, and resume it on ``target``. Raises :class:`MoveFailedError` if it stays here."""
+        # A failure is always certain, because the target's QEMU stays paused unless this method returns True.
         name, uri = _get_name(sid, config), str(config.get("migrate_uri", MIGRATE_URI)).replace("{node}", target)
         try:
             uuid = _virsh(sid, "domuuid", name)  # a daemon that hangs must not take the migration's whole timeout
@@ -335,7 +340,8 @@ class LibvirtDriver(Inspectable, Lockable, Migratable):
         return self._read_note(sid) == _identify(sid, config)
 
     def _write_note(self, sid: str, config: Config) -> None:
-        """Also claim the guest's scope, which would count as a side effect of other services."""
+        """Note the running process, and claim the guest's scope."""
+        # Otherwise the scope would count as a side effect of other services.
         with suppress(OSError, ServiceError):  # a full disk must not affect the guest
             if scope := self.find_control_group(sid, config):
                 Footprint(self.home, sid, "").claim(scope.name)
@@ -389,7 +395,8 @@ def _read_file(sid: str, config: Config) -> ElementTree.Element:
     try:
         domain = ElementTree.fromstring(result.output)  # noqa: S314 - a file of root
     except ElementTree.ParseError as problem:
-        raise ServiceError(f"{sid}: cannot read {path}: {result.reason if result.code else problem}") from None
+        reason = result.reason if result.code else problem
+        raise ServiceError(f"{sid}: cannot read {path}: {reason}") from None
     if (name := domain.findtext("name")) != _get_name(sid, config):
         raise NoSuchServiceError(f"{sid}: {path} describes the guest {name}; use --set domain={name}")
     return domain
@@ -420,7 +427,8 @@ def _virsh(sid: str, *arguments: str, uri: str = LOCAL_URI, timeout_s: float = C
     result = run(sid, ("virsh", "--connect", uri, *arguments), timeout_s, {"LC_ALL": "C.UTF-8"})
     if result.code != 0:
         errors = " ".join(result.errors.replace("error: ", "").split())  # the cause may be on any line
-        raise ServiceError(f"{sid}: virsh {arguments[0]}: {errors or result.reason}")
+        reason = errors or result.reason
+        raise ServiceError(f"{sid}: virsh {arguments[0]}: {reason}")
     return result.output.strip()
 
 
@@ -457,14 +465,16 @@ def find_processes(name: str) -> list[Process]:
 
 
 def _is_named_after(scope: str, name: str) -> bool:
-    """libvirt makes a host name of ``qemu-ID-NAME``: it drops some punctuation, and cuts off the end."""
+    """Whether the scope may be that of the guest."""
+    # libvirt makes a host name of qemu-ID-NAME: it drops some punctuation, and cuts off the end.
     machine = scope.removeprefix("machine-").replace(r"\x2d", "-")
     found, wanted = (re.sub("[^a-zA-Z0-9]", "", text) for text in (machine.split("-", 2)[-1], name))
     return found == wanted or (len(machine) >= MAX_HOST_NAME - 1 and wanted.startswith(found))
 
 
 def _is_qemu(name: str, process: Process) -> bool:
-    """A process that is exiting has no command line any more, but may still write."""
+    """Whether the process may be the guest's QEMU."""
+    # A process that is exiting has no command line any more, but may still write.
     words = process_search.command_line(process)
     return words == [""] or any(word.startswith(f"guest={name},") for word in words)
 

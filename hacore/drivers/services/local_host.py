@@ -81,7 +81,8 @@ class StartedConfigs(StartRecords):
         self._unsaved.pop(sid, None)
 
     def remove(self, sid: str) -> None:
-        """A file that cannot be removed only causes another stop later."""
+        """Remove the record, at least for this process."""
+        # A file that cannot be removed only causes another stop later.
         try:
             self.path(sid).unlink(missing_ok=True)
             self._unsaved.pop(sid, None)

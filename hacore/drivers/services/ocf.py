@@ -13,11 +13,11 @@ is stopped. With any other code the state is unknown. Agents are less strict abo
 0), so they are called as for a recurring monitor.
 
 Many agents report "not running" or "stopped" also when they cannot find out: the configuration is gone, or no process
-can be started. IPv6addr reports "running" if another node has the address. So the kernel has the last word.
-Agents run in the service's control group, and "not running" counts
-only if no process is left there, and if the kernel has released the service's disk or address. Otherwise the service
-has failed: it is stopped by its agent, then by force, and counts as stopped once nothing is left. That includes the
-containers and guests that appeared with its start (:mod:`hacore.drivers.services.footprint`).
+can be started. IPv6addr reports "running" if another node has the address. So the kernel has the last word. Agents run
+in the service's control group, and "not running" counts only if no process is left there, and if the kernel has
+released the service's disk or address. Otherwise the service has failed: it is stopped by its agent, then by force, and
+counts as stopped once nothing is left. That includes the containers and guests that appeared with its start
+(:mod:`hacore.drivers.services.footprint`).
 """
 
 from __future__ import annotations
@@ -132,7 +132,7 @@ def list_agent_uses(agent: str, instance: str, parameters: Mapping[str, str]) ->
     values = {"name": instance, **_DEFAULTS, **given}
     exclusive = {**_PARAMETERS_OF_ANY_AGENT, **_PARAMETERS.get(name, {})}
     uses = [spell(values[key]) for key, spell in exclusive.items() if key in values]
-    if uses and "lvname" in given:  # distinguishes the members of a group that activate one volume each
+    if uses and "lvname" in given:  # distinguishes the parts of a group that activate one volume each
         uses.append(f"{given['lvname']} in {uses[0]}")
     if uses or not given:
         return uses
@@ -243,7 +243,7 @@ class OcfDriver(Inspectable):
             return self._footprint(sid, config).check_containment(ServiceProcesses(self.home, sid).find_pids())
 
     def find_control_group(self, sid: str, config: Config) -> Path | None:
-        return ServiceProcesses(self.home, sid).group.path
+        return ServiceProcesses(self.home, sid).cgroup.path
 
     def check_starters(self, sid: str, config: Config) -> Starters:
         """Search the container or guest that the parameters name, and those that the agent has started."""
@@ -277,7 +277,7 @@ class OcfDriver(Inspectable):
             return [report, Unknown(str(problem).removeprefix(f"{sid}: "))]
 
     def glance(self, sid: str, config: Config) -> Observations:
-        """Leave out the kernel's searches for remains, which scan all processes."""
+        """Return the answer of ``monitor``, without the searches for remains, which scan all processes."""
         report = self._monitor(sid, config)
         return [report, *_observe_pinged_address(sid, config)] if report.state == "running" else [report]
 
@@ -326,7 +326,7 @@ class OcfDriver(Inspectable):
         stop_s = stop_s if timeout_s is None else max(timeout_s, MIN_STOP_TIMEOUT_S)
         processes, footprint = ServiceProcesses(self.home, sid), self._footprint(sid, config)
         with as_service_error(sid):
-            footprint.begin_stop(processes.group.pids())
+            footprint.begin_stop(processes.cgroup.pids())
             until_s = now_s() + stop_s
             failure = self._try_to_stop(sid, config, stop_s)
             if processes.wait_for_end(LEFTOVER_S) is not None:
@@ -364,7 +364,7 @@ class OcfDriver(Inspectable):
         else:
             with footprint.watch_start(hands_over=agent not in PROCESS_AGENTS):
                 yield
-                footprint.settle(ServiceProcesses(self.home, sid).group.pids, 0)
+                footprint.settle(ServiceProcesses(self.home, sid).cgroup.pids, 0)
 
     def _is_being_started(self, sid: str, config: Config) -> bool:
         with as_service_error(sid):
@@ -416,8 +416,8 @@ class OcfDriver(Inspectable):
                 variables["OCF_CHECK_LEVEL"] = str(config["check_level"])
         with as_service_error(sid):
             variables |= processes.create_mark() if action == "start" else processes.read_mark()
-            group = processes.create_group() if action == "start" else processes.group.entrance
-        return run(sid, (str(agent), action), timeout_s, variables, group, leaves_daemons=action == "start")
+            cgroup = processes.create_cgroup() if action == "start" else processes.cgroup.entrance
+        return run(sid, (str(agent), action), timeout_s, variables, cgroup, leaves_daemons=action == "start")
 
 
 def _observe_resource(sid: str, config: Config) -> list[HeldResource]:

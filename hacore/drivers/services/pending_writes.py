@@ -55,10 +55,12 @@ def observe_storage(
 
 
 def _pass_barriers(sid: str, server_ports: Collection[int], *, is_urgent: bool) -> Barriers:
-    """The order follows a write: a ring holds files and sockets open, and a disk may write to either of them."""
+    """Wait for rings, disks, file systems and connections, and return what is still pending."""
+    # The order follows a write: a ring holds files and sockets open, and a disk may write to either of them.
     until_s = now_s() + TIMEOUT_S
     mounts = procfs.read_mounts("self")
-    disks, can_see_rings = list_raw_disks(mounts), shared_storage.can_see_rings()
+    disks = list_raw_disks(mounts)
+    can_see_rings = shared_storage.can_see_rings()
     have_rings_ended = wait_until(lambda: not shared_storage.is_any_ring_ending(), TIMEOUT_S, POLL_INTERVAL_S)
     silent = [*_flush_disks(sid, disks, until_s), *_flush_file_systems(sid, mounts, until_s)]
     writing = _await_writes(disks, 0 if can_see_rings else until_s - now_s())

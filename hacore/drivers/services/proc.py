@@ -105,7 +105,7 @@ class ProcessDriver(Inspectable):
             return self._footprint(sid, config).check_containment(ServiceProcesses(self.home, sid).find_pids())
 
     def find_control_group(self, sid: str, config: Config) -> Path | None:
-        return ServiceProcesses(self.home, sid).group.path
+        return ServiceProcesses(self.home, sid).cgroup.path
 
     def check_starters(self, sid: str, config: Config) -> Starters:
         """Search the containers and guests that the command names, and those that it has started."""
@@ -129,7 +129,8 @@ class ProcessDriver(Inspectable):
         return [MainProcess(is_alive=False), *remains] if main else remains
 
     def glance(self, sid: str, config: Config) -> Observations:
-        """Only what hacore has left running here can be found. Without a mark, the scan of all processes is saved."""
+        """Return what hacore has left running here."""
+        # Without a mark, the scan of all processes is saved.
         return self.observe(sid, config) if self._file(sid, ".mark").exists() else []
 
     def _has_processes(self, sid: str) -> bool:
@@ -154,7 +155,7 @@ class ProcessDriver(Inspectable):
                     if file_locks.try_lock(launch_fd, LAUNCH_BYTE):
                         self._launch(sid, settings, launch_fd)
                 processes = ServiceProcesses(self.home, sid)
-                footprint.settle(lambda: processes.group.pids() or processes.find_pids(), MIN_UPTIME_S)
+                footprint.settle(lambda: processes.cgroup.pids() or processes.find_pids(), MIN_UPTIME_S)
             if not processes.is_main_alive():
                 advice = "its command must stay in the foreground" if self._has_processes(sid) else f"see {log}"
                 raise ServiceError(f"{sid}: exited right after its start{_last_log_line(log, log_start)}; {advice}")
@@ -258,7 +259,7 @@ class ProcessDriver(Inspectable):
         processes = ServiceProcesses(self.home, sid)
         environment = self._variables(sid, settings) | processes.create_mark()
         launcher = [sys.executable, "-I", "-S", launch.__file__, str(launch_fd), str(report)]
-        launcher += [os.fspath(processes.create_group() or ""), settings.directory]
+        launcher += [os.fspath(processes.create_cgroup() or ""), settings.directory]
         # Ignored and blocked signals stay so across exec: the service must not inherit this daemon's settings.
         defaults = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
         return os.posix_spawn(

@@ -78,7 +78,9 @@ class Task(NamedTuple):
 
 def name_operation(task_type: str) -> str:
     """Return what a type of task does to a guest; "" for those that leave it alone, such as consoles."""
-    return _OPERATIONS.get(task_type) or (task_type[2:] if task_type.startswith(("qm", "vz")) else "")
+    if task_type in _OPERATIONS:
+        return _OPERATIONS[task_type]
+    return task_type[2:] if task_type.startswith(("qm", "vz")) else ""
 
 
 def find_tasks(number: str) -> list[Task]:
@@ -88,8 +90,11 @@ def find_tasks(number: str) -> list[Task]:
     for process in process_search.processes_newest_first():
         title = _TITLE.match(process_search.command_line(process)[0])
         if title and (operation := name_operation(title[1])) and process_search.is_from_trusted_user(process):
-            is_backup = operation == "backup"
-            if logs & process_search.list_open_files(process.pid) if is_backup else title[2] == number:
+            if operation == "backup":
+                is_about_guest = bool(logs & process_search.list_open_files(process.pid))
+            else:
+                is_about_guest = title[2] == number
+            if is_about_guest:
                 tasks.append(Task(operation, process))
     return tasks
 
@@ -97,7 +102,9 @@ def find_tasks(number: str) -> list[Task]:
 def signal_tasks(tasks: Collection[Task], number: signal.Signals) -> None:
     """Signal the tasks. After SIGTERM a task cleans up; SIGKILL goes to its commands, too. Raises OSError."""
     pids = {task.process.pid for task in tasks}
-    for process in process_search.running_processes().values() if pids else ():
+    if not pids:
+        return
+    for process in process_search.running_processes().values():
         if process.pid in pids or (number == signal.SIGKILL and process.session in pids):
             send_signal(process, number)
 
@@ -193,10 +200,12 @@ class _Guest(Inspectable, Lockable, Migratable, Registered):
         return judge_end(self.observe(sid, config)).answer is YES
 
     def find_control_group(self, sid: str, config: Config) -> Path | None:
-        return (root := find_root()) and root / self.cgroup.format(_guest_id(sid)).removeprefix("/")
+        root = find_root()
+        return root and root / self.cgroup.format(_guest_id(sid)).removeprefix("/")
 
     def read_size(self, sid: str, config: Config) -> tuple[float, int] | None:
-        """Read the guest's file, because Proxmox's tools take a second to start."""
+        """Return the size in the guest's file."""
+        # Proxmox's tools would take a second to start.
         current = self._read_config(sid, self.node)
         found = re.findall(r"^(memory|cores|sockets): (?:current=)?(\d+)", current, re.MULTILINE)
         numbers = {"memory": 512, "cores": self.default_cores, "sockets": 1} | {key: int(text) for key, text in found}
@@ -271,10 +280,12 @@ class _Guest(Inspectable, Lockable, Migratable, Registered):
     def find_lock(self, sid: str, config: Config, released_by: Collection[str]) -> Busy | None:
         """See :meth:`Lockable.find_lock`."""
         owner = self._find_node(sid) if released_by else ""
-        node, lock = owner if owner in released_by else self.node, ""
+        node = owner if owner in released_by else self.node
+        lock = ""
         with suppress(ServiceError):  # the file may be elsewhere, and tasks are found without it
             lock = self._read_settings(sid, node).get("lock", "")
-        if operation := self._find_operation(sid, node) if lock or node == self.node else "":
+        may_have_task = bool(lock) or node == self.node
+        if may_have_task and (operation := self._find_operation(sid, node)):
             with suppress(ServiceError):
                 return Busy(operation, is_paused=self._status(sid) != "running")
             return Busy(operation, is_paused=True)
@@ -495,14 +506,15 @@ def _run_json(sid: str, kind: type, *command: str) -> Any:
     except json.JSONDecodeError:
         answer = None
     if not isinstance(answer, kind):
-        raise ServiceError(f"{sid}: {' '.join(command)} did not print a JSON {'object' if kind is dict else 'array'}")
+        expected = "object" if kind is dict else "array"
+        raise ServiceError(f"{sid}: {' '.join(command)} did not print a JSON {expected}")
     return answer
 
 
 def _is_online(sid: str, node: str) -> bool:
     """Whether the node is online in the quorate part of the cluster. Raises :class:`ServiceError` without quorum."""
-    members = _run_json(sid, dict, "cat", os.fspath(PVE_ROOT / ".members"))
-    cluster, nodes = members.get("cluster"), members.get("nodelist")
+    membership = _run_json(sid, dict, "cat", os.fspath(PVE_ROOT / ".members"))
+    cluster, nodes = membership.get("cluster"), membership.get("nodelist")
     if not isinstance(cluster, dict) or cluster.get("quorate") != 1 or not isinstance(nodes, dict):
         raise ServiceError(f"{sid}: this node has no quorum in the Proxmox cluster; see pvecm status")
     return node in nodes and nodes[node].get("online") == 1

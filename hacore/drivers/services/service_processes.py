@@ -3,14 +3,14 @@
 The processes in the service's *control group* belong to it, see :mod:`hacore.linux.control_group`. So do
 processes that have the service's *mark*: the environment variable ``HACORE_SERVICE``, which ends with a random word.
 Both are set before a process becomes the service, and the kernel passes them on in the fork itself. The mark finds
-processes of root that have moved to another group. Where control groups are unavailable, it is all there is, and counts
-for processes of any user.
+processes of root that have moved to another cgroup. Where control groups are unavailable, it is all there is, and
+counts for processes of any user.
 
 The main process of a ``proc`` service, its session, and all descendants count as well: under systemd, ``su`` moves its
 process to another control group.
 
 No other user can make a process count, and no service can make another process count. Only this user can enter the
-group, and read or write the files that contain the word (``SID.mark``) and the main process (``SID.lock``). Services
+cgroup, and read or write the files that contain the word (``SID.mark``) and the main process (``SID.lock``). Services
 inherit neither of them.
 """
 
@@ -30,7 +30,7 @@ from hacore.drivers.services.execution import pause
 from hacore.evidence.observations import Processes
 from hacore.linux import file_locks, process_search, procfs
 from hacore.linux.clock import boot_id, now_s
-from hacore.linux.control_group import create_group, find_linked_group
+from hacore.linux.control_group import create_cgroup, find_linked_cgroup
 from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.linux.process_search import ProcessTable
 from hacore.linux.procfs import Process
@@ -60,7 +60,7 @@ class ServiceProcesses:
 
     def __init__(self, home: Path, sid: str) -> None:
         self.home, self.sid = home, sid
-        self.group = find_linked_group(self.file(".group"), f"hacore-{sid}")
+        self.cgroup = find_linked_cgroup(self.file(".group"), f"hacore-{sid}")
 
     def file(self, suffix: str) -> Path:
         """Return the path of one of the service's files: ``.lock``, ``.log``, ``.group`` or ``.mark``."""
@@ -96,23 +96,23 @@ class ServiceProcesses:
                 replace_private(self.file(".mark"), value.removeprefix(beginning))
                 return
 
-    def create_group(self) -> Path | None:
-        """Create the service's control group; see :func:`control_group.create_group`."""
-        return create_group(self.file(".group"), f"hacore-{self.sid}")
+    def create_cgroup(self) -> Path | None:
+        """Create the service's control group; see :func:`control_group.create_cgroup`."""
+        return create_cgroup(self.file(".group"), f"hacore-{self.sid}")
 
     def forget(self) -> None:
-        """Remove the group and the mark. No process may be left; the next start makes new ones."""
-        self.group.remove()
+        """Remove the cgroup and the mark. No process may be left; the next start makes new ones."""
+        self.cgroup.remove()
         with suppress(OSError):  # on a disk that fails, it remains valid
             self.file(".mark").unlink(missing_ok=True)
 
-    def _find_members(self, table: ProcessTable) -> set[int]:
-        """Return the pids of those processes that are in the group, or that have left it with the mark; if there is no
-        group, of all that are marked."""
+    def _find_own_pids(self, table: ProcessTable) -> set[int]:
+        """Return the pids of those processes that are in the cgroup, or that have left it with the mark; if there is no
+        cgroup, of all that are marked."""
         marked = self._find_marked(table)
-        if not self.group.exists():
+        if not self.cgroup.exists():
             return set(marked)
-        return {pid for pid, is_trusted in marked.items() if is_trusted} | (table.by_pid.keys() & self.group.pids())
+        return {pid for pid, is_trusted in marked.items() if is_trusted} | (table.by_pid.keys() & self.cgroup.pids())
 
     def _find_marked(self, table: ProcessTable) -> dict[int, bool]:
         mark = self.read_mark().get(MARK_VARIABLE)
@@ -124,16 +124,16 @@ class ServiceProcesses:
 
     def find(self) -> list[Process]:
         """Return all processes of the service."""
-        if not (self.file(".mark").exists() or self.group.exists() or self.is_main_alive()):
+        if not (self.file(".mark").exists() or self.cgroup.exists() or self.is_main_alive()):
             return []  # nothing could match, so the scan is saved
         table = process_search.scan_processes(MARK_VARIABLE)
-        found = self._find_members(table)
+        found = self._find_own_pids(table)
         pid, start_ticks = _main_process(self.file(".lock"))
         if pid in table.by_pid and table.by_pid[pid].start_ticks == start_ticks:
             found.add(pid)
         # A session's number is not reused while any process is in it. So if a process known to belong to the service is
         # in the session of its main process, the whole session belongs to the service.
-        if any(table.by_pid[member].session == pid for member in found):
+        if any(table.by_pid[own].session == pid for own in found):
             found.update(table.by_session[pid])
         return table.with_descendants(found)
 
@@ -156,16 +156,16 @@ class ServiceProcesses:
         return {process.pid for process in self.find()}
 
     def find_remaining(self) -> list[Process] | None:
-        """Return the service's processes, or None if there are none left: its group is empty, and no launch is in
+        """Return the service's processes, or None if there are none left: its cgroup is empty, and no launch is in
         progress.
 
         The list is empty if the remaining processes are not visible to this user.
         """
         for _ in range(2):  # a process may have forked and ended while /proc was read
-            if members := self.find():
-                return members
-            # In this order, because a launcher enters the group before it drops the lock.
-            if file_locks.is_locked(self.file(".lock"), LAUNCH_BYTE) or self.group.is_populated():
+            if processes := self.find():
+                return processes
+            # In this order, because a launcher enters the cgroup before it drops the lock.
+            if file_locks.is_locked(self.file(".lock"), LAUNCH_BYTE) or self.cgroup.is_populated():
                 return []
         return None
 
@@ -188,11 +188,11 @@ class ServiceProcesses:
 
     def kill(self) -> Processes:
         """Send SIGKILL to all processes at once, and return those that have survived it."""
-        members = self.find()  # first, because some are found only through their parents
-        if {process.pid for process in members} <= self.group.pids():  # much faster than freezing them one by one
-            self.group.kill()
-            if members:
-                _wait_for_exit(members, now_s() + KILL_WAIT_S)
+        processes = self.find()  # first, because some are found only through their parents
+        if {process.pid for process in processes} <= self.cgroup.pids():  # much faster than freezing them one by one
+            self.cgroup.kill()
+            if processes:
+                _wait_for_exit(processes, now_s() + KILL_WAIT_S)
         if (survivors := self._kill()) is None:
             self.forget()
             return Processes("")
@@ -201,9 +201,8 @@ class ServiceProcesses:
     def _kill_containers(self) -> None:
         """Kill the processes in other PID namespaces first. Podman would keep their names if it died with them."""
         outside = {procfs.read_link("/proc/self/ns/pid"), ""}
-        if inside := [
-            member for member in self.find() if procfs.read_link(f"/proc/{member.pid}/ns/pid") not in outside
-        ]:
+        inside = [process for process in self.find() if procfs.read_link(f"/proc/{process.pid}/ns/pid") not in outside]
+        if inside:
             for process in inside:
                 procfs.send_signal(process, signal.SIGKILL)
             self.wait_for_end(CLEANUP_S)
@@ -211,29 +210,29 @@ class ServiceProcesses:
     def _kill(self) -> list[Process] | None:
         give_up_s = now_s() + KILL_WAIT_S
         while (remaining := self.find_remaining()) is not None and now_s() < give_up_s:
-            self.group.kill()
+            self.cgroup.kill()
             frozen = self._freeze(remaining)
             for process in frozen:
                 procfs.send_signal(process, signal.SIGKILL)
             _wait_for_exit(frozen, min(give_up_s, now_s() + 0.5))
         return remaining
 
-    def _freeze(self, members: list[Process]) -> list[Process]:
-        """Send SIGSTOP to the members until no new ones appear, because one may fork between two scans."""
+    def _freeze(self, processes: list[Process]) -> list[Process]:
+        """Send SIGSTOP to the processes until no new ones appear, because one may fork between two scans."""
         for process in islice(process_search.processes_newest_first(), NEWEST_PROCESSES):
             # A process that keeps forking and exiting is gone before a scan has finished: stop it as soon as it is
             # found. It is among the newest.
-            if self._find_members(ProcessTable(MARK_VARIABLE, [process])):
+            if self._find_own_pids(ProcessTable(MARK_VARIABLE, [process])):
                 procfs.send_signal(process, signal.SIGSTOP)
         stopped: set[Process] = set()
         for _ in range(20):
-            unstopped = set(members) - stopped
+            unstopped = set(processes) - stopped
             if not unstopped:
                 break
             for process in unstopped:
                 procfs.send_signal(process, signal.SIGSTOP)
             stopped |= unstopped
-            members = self.find()
+            processes = self.find()
         return list(stopped)
 
 
@@ -242,7 +241,9 @@ def describe(processes: Collection[Process]) -> str:
     if not processes:
         return "unknown, not visible to this user"
     names = [process_search.describe(process.pid) for process in sorted(processes)[:5]]
-    return ", ".join([*names, *(["..."] if len(processes) > len(names) else [])])
+    if len(processes) > len(names):
+        names.append("...")
+    return ", ".join(names)
 
 
 def _main_process(path: Path) -> tuple[int, int]:

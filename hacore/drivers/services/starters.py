@@ -63,9 +63,9 @@ def check_agent(agent: str, instance: str, parameters: Mapping[str, str]) -> Sta
     return Starters((), ())
 
 
-def check_workloads(groups: Sequence[str]) -> Starters:
+def check_workloads(cgroups: Sequence[str]) -> Starters:
     """Search the containers and guests that run in the control groups with these names."""
-    names = "\n".join(groups).replace("\\x2d", "-")
+    names = "\n".join(cgroups).replace("\\x2d", "-")
     docker = _check_containers("docker", re.findall(r"^(?:docker-)?([0-9a-f]{64})", names, re.MULTILINE))
     podman = _check_containers("podman", re.findall(r"libpod-([0-9a-f]{64})", names))
     return Starters.join([docker, podman, _check_guests(re.findall(r"machine-\w+-\d+-(.*)\.scope", names))])
@@ -119,7 +119,8 @@ class _CommandSearch:
                 yield from self._follow([word for word in command.split() if not _BEFORE_PROGRAM.fullmatch(word)])
 
     def _check_clients(self, words: Sequence[str]) -> Iterator[Starters]:
-        """Clients run by their bare names, because the script's owner may control other paths."""
+        """Search what the command starts with Compose, an engine or virsh."""
+        # Clients run by their bare names, because the script's owner may control other paths.
         for position, word in enumerate(words, 1):
             client, arguments = Path(word).name, words[position:]
             verb = next((verb for verb in arguments if verb in {"up", "start", "restart", "create", "autostart"}), "")
@@ -146,7 +147,10 @@ class _CommandSearch:
         if words[:1] == ["cd"]:
             self._directory = self._directory.joinpath(*words[1:2])
         elif words and self._scripts_left:
-            path = self._directory / (words[0] if "/" in words[0] else shutil.which(words[0]) or words[0])
+            program = words[0]
+            if "/" not in program:
+                program = shutil.which(program) or program
+            path = self._directory / program
             text = read_head(path)
             if text and re.match(r"#!.*sh\b|(?!#!)", text):
                 self._scripts_left -= 1

@@ -21,9 +21,8 @@ class UnstorableValueError(ArgumentError):
     """A value that cannot be stored; the message shows where it is and why."""
 
     def __init__(self, place: Iterable[object], reason: str, text: str = "") -> None:
-        super().__init__(
-            f"{' '.join(ascii(step)[1:-1] if isinstance(step, str) else str(step) for step in place)}: {reason}"
-        )
+        steps = (ascii(step)[1:-1] if isinstance(step, str) else str(step) for step in place)
+        super().__init__(f"{' '.join(steps)}: {reason}")
         self.text = text
         """The text that cannot be stored, if it is one."""
 
@@ -152,4 +151,6 @@ def leave_out_key(keys: tuple[bytes, bytes], key: bytes) -> list[tuple[bytes, by
 def prefix_range(prefix: str, root: bytes = b"") -> tuple[bytes, bytes]:
     """Return the half-open range of the keys that ``prefix`` selects, below ``root``. UTF-8 has no byte ff."""
     start = root + prefix.encode()
-    return start, (start[:-1] + bytes([start[-1] + 1]) if prefix else root + HIDDEN.encode())
+    if not prefix:
+        return start, root + HIDDEN.encode()
+    return start, start[:-1] + bytes([start[-1] + 1])

@@ -2,14 +2,14 @@
 
 1. **etcd features used**: linearizable transactions (``/v3/kv/txn``), and nothing else that correctness depends on. No
    lease, time to live or keep-alive: a deposed leader that does not know it yet still acknowledges those. No
-   serializable read: a partitioned member answers it with old data.
+   serializable read: a partitioned etcd member answers it with old data.
 2. **A read is a transaction that writes nothing**, and always contains a range that is not serializable: etcd treats a
    transaction without any range as serializable. All of its ranges show the same moment.
 3. **Revisions are etcd's own**: a document's is its ``mod_revision``, a snapshot's is the header's. Other clients that
    write to the same etcd make them grow in larger steps. A transaction that changes nothing gets no revision of its
    own.
-4. **A transaction whose answer is lost is Unavailable**, and is never sent again. A read is retried on another member.
-   A transaction that etcd rejects for its quota is Unavailable, too, because it may have been carried out.
+4. **A transaction whose answer is lost is Unavailable**, and is never sent again. A read is retried on another etcd
+   member. A transaction that etcd rejects for its quota is Unavailable, too, because it may have been carried out.
 5. Every key begins with ``prefix``; keys outside it are never read. Values are JSON in ASCII. Hidden
    documents are read and watched only on request, so a user needs no permission for the others among them.
 6. **A revision that decreases shows that etcd has lost writes**, as after a restore. Revisions are then used a second
@@ -69,10 +69,10 @@ class EtcdWatch:
         return any(answers)
 
     def follow_call(self, *, is_answered: bool) -> None:
-        """Reconnect unless the member of the watch has just answered a call."""
-        member = self._gateway.rank_members()[0] if is_answered else None
+        """Reconnect unless the etcd member of the watch has just answered a call."""
+        endpoint = self._gateway.rank_endpoints()[0] if is_answered else None
         for watch in (*self._ranges, self._hidden):
-            if (connection := watch.connection) and connection.member is not member:
+            if (connection := watch.connection) and connection.endpoint is not endpoint:
                 watch.connection = None
                 connection.abort()
 
@@ -124,11 +124,11 @@ class _RangeWatch:
             with suppress(NoAnswerError, StoreError):  # the next read or transaction reports the error
                 self._listen()
             self.closed.wait(self._gateway.timeout_s)
-            if 0 < self._last_revision < self._read_revision:  # spares etcd a search through its history
+            if 0 < self._last_revision < self._read_revision:  # spares etcd a search through old revisions
                 self._first_revision = self._last_revision = self._read_revision
 
     def _listen(self) -> None:
-        """Receive changes from one member until the connection ends."""
+        """Receive changes from one etcd member until the connection ends."""
         if not self._last_revision:
             self._last_revision = self._current_revision()
             self._first_revision = 0
@@ -137,8 +137,8 @@ class _RangeWatch:
             "range_end": b64encode(self._high).decode(),
             "start_revision": str(self._last_revision + 1),
         }
-        member = self._gateway.rank_members()[0]
-        with self._gateway.stream(member, "/v3/watch", {"create_request": request}, SILENCE_LIMIT_S) as (
+        endpoint = self._gateway.rank_endpoints()[0]
+        with self._gateway.stream(endpoint, "/v3/watch", {"create_request": request}, SILENCE_LIMIT_S) as (
             self.connection,
             answers,
         ):
@@ -154,7 +154,7 @@ class _RangeWatch:
         return int(answer["header"]["revision"])
 
     def _apply(self, result: dict[str, Any]) -> bool:
-        """Apply a message; False if the member has ended the watch. After a compaction or a refusal, all counts as
+        """Apply a message; False if the etcd member has ended the watch. After a compaction or a refusal, all counts as
         changed."""
         if result.get("canceled"):
             self._last_revision = 0
@@ -172,8 +172,8 @@ _NOTHING = Snapshot({}, 0)
 MAX_BASIS_AGE_S = 5.0
 """Longer than the time between the rounds of a daemon, and shorter than a restore."""
 FIRST_CONSISTENT = {(3, 4): 22, (3, 5): 6}
-"""The first release of each series in which members do not come to disagree after crashes or when members join.
-Source: https://github.com/kubernetes/website/pull/40816, by a maintainer of etcd."""
+"""The first release of each series in which etcd members do not come to disagree after crashes or when others
+join. Source: https://github.com/kubernetes/website/pull/40816, by a maintainer of etcd."""
 
 
 def find_version_risk(version: str) -> str:
@@ -185,7 +185,7 @@ def find_version_risk(version: str) -> str:
 
 
 class EtcdStore:
-    """A :class:`hacore.drivers.stores.Store` in the etcd cluster with the members ``endpoints``.
+    """A :class:`hacore.drivers.stores.Store` in the etcd cluster with the etcd members ``endpoints``.
 
     ``tls`` is for https endpoints; ``login`` is a user and a password. With ``adaptive``, calls may take
     longer than ``timeout_s`` while etcd is slow. A thread calls ``on_change`` whenever :meth:`has_changed` may have
@@ -243,10 +243,13 @@ class EtcdStore:
             return answer, True
         documents = {**basis.documents, **dict(map(self._decode, _found_keys(answer)))}
         counts = [int(response["response_range"].get("count", 0)) for response in answer.get("responses", [])[1:]]
-        is_complete = not basis.documents or counts == [
-            sum(start <= self._prefix + key.encode() < end for key in documents) for start, end in ranges
-        ]
+        is_complete = not basis.documents or counts == [self._count_keys(documents, keys) for keys in ranges]
         return Snapshot(dict(sorted(documents.items())), int(answer["header"]["revision"])), is_complete
+
+    def _count_keys(self, names: Iterable[str], keys: tuple[bytes, bytes]) -> int:
+        """Return how many of the documents are in the range ``keys``."""
+        start, end = keys
+        return sum(1 for name in names if start <= self._prefix + name.encode() < end)
 
     def transact(self, checks: Mapping[str, int], writes: Mapping[str, JSON]) -> Committed | Conflict | Unavailable:
         """See :meth:`hacore.drivers.stores.Store.transact`."""
@@ -276,21 +279,21 @@ class EtcdStore:
         return self._watch.has_changed(since, tuple(prefix.encode() for prefix in prefixes))
 
     def version(self) -> str:
-        """Return the version of the first member. Raises NoAnswerError or StoreError.
+        """Return the version of the first etcd member. Raises NoAnswerError or StoreError.
 
-        The member's status has the version, too, but some releases of 3.5 and 3.6 show the status to root only:
+        The etcd member's status has the version, too, but some releases of 3.5 and 3.6 show the status to root only:
         https://github.com/etcd-io/etcd/issues/21663.
         """
-        member = self._gateway.members[0]
-        with as_no_answer(member, sent=True):
-            return str(json.loads(self._gateway.fetch(member, "/version").text)["etcdserver"])
+        endpoint = self._gateway.endpoints[0]
+        with as_no_answer(endpoint, sent=True):
+            return str(json.loads(self._gateway.fetch(endpoint, "/version").text)["etcdserver"])
 
     def read_space(self) -> SpaceReport:
-        """Return how much space the members use; works without a quorum, too."""
+        """Return how much space the etcd members use; works without a quorum, too."""
         return read_space(self._gateway)
 
     def read_health(self) -> EtcdHealth:
-        """Return which members work, and when the certificates expire."""
+        """Return which etcd members work, and when the certificates expire."""
         return read_health(self._gateway, self._tls)
 
     def close(self) -> None:

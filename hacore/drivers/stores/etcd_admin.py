@@ -19,7 +19,7 @@ from itertools import cycle
 from typing import Any, Literal, NamedTuple, TypeAlias, TypeVar
 
 from hacore.drivers.stores import StoreError
-from hacore.drivers.stores.etcd_connection import MemberAddress, Message, NoAnswerError, TlsFiles
+from hacore.drivers.stores.etcd_connection import EtcdEndpoint, Message, NoAnswerError, TlsFiles
 from hacore.drivers.stores.etcd_gateway import Gateway
 from hacore.linux.clock import now_s
 
@@ -43,7 +43,7 @@ class EtcdUser(NamedTuple):
 
 
 class EtcdMember(NamedTuple):
-    """A member. Until its first start, it has neither a name nor a client URL."""
+    """An etcd member. Until its first start, it has neither a name nor a client URL."""
 
     id: str
     name: str
@@ -75,23 +75,23 @@ class EtcdAdmin:
         self._retry("create etcd's users", set_up, logs_in=False)
 
     def list_members(self) -> list[EtcdMember]:
-        return self._retry("list etcd's members", _list_members)
+        return self._retry("list etcd's members", _list_etcd_members)
 
     def add_learner(self, peer_url: str) -> list[EtcdMember]:
-        """Add a member that does not vote yet, so that it cannot cost the quorum if it fails to start. Returns all.
+        """Add a learner, which does not vote yet, so that its failure cannot cost the quorum. Returns the new list.
 
-        etcd allows only one such member, so an abandoned one is removed.
+        etcd allows only one learner, so an abandoned one is removed.
         """
         began_s = now_s()
 
         def add(call: Call) -> list[EtcdMember]:
-            members = _list_members(call)
-            if peer_url in {member.peer_url for member in members}:
+            members = _list_etcd_members(call)
+            if peer_url in {etcd_member.peer_url for etcd_member in members}:
                 return members
-            for member in members:
-                if member.is_learner and now_s() - began_s > ABANDONED_S:
-                    call("cluster/member/remove", {"ID": member.id})
-            return parse_members(call("cluster/member/add", {"peerURLs": [peer_url], "isLearner": True}))
+            for etcd_member in members:
+                if etcd_member.is_learner and now_s() - began_s > ABANDONED_S:
+                    call("cluster/member/remove", {"ID": etcd_member.id})
+            return parse_etcd_members(call("cluster/member/add", {"peerURLs": [peer_url], "isLearner": True}))
 
         return self._retry("add the etcd member", add)
 
@@ -99,38 +99,46 @@ class EtcdAdmin:
         """Let a learner vote, once it has all data."""
 
         def promote(call: Call) -> None:
-            member = next((member for member in _list_members(call) if member.peer_url == peer_url), None)
-            if member is None:
+            etcd_member = next(
+                (etcd_member for etcd_member in _list_etcd_members(call) if etcd_member.peer_url == peer_url), None
+            )
+            if etcd_member is None:
                 raise StoreError(f"etcd has no member at {peer_url}")
-            if member.is_learner:
-                call("cluster/member/promote", {"ID": member.id})
+            if etcd_member.is_learner:
+                call("cluster/member/promote", {"ID": etcd_member.id})
 
         # Only the leader can do that: findings/etcd-follower-cannot-promote-with-authentication.sh.
-        voters = [member.client_url for member in self.list_members() if member.client_url and not member.is_learner]
+        voters = [
+            etcd_member.client_url
+            for etcd_member in self.list_members()
+            if etcd_member.client_url and not etcd_member.is_learner
+        ]
         self._retry("promote the etcd member", promote, voters)
 
-    def remove(self, member_id: str) -> None:
+    def remove(self, etcd_member_id: str) -> None:
         def remove(call: Call) -> None:
-            if member_id in {member.id for member in _list_members(call)}:
-                call("cluster/member/remove", {"ID": member_id})
+            if etcd_member_id in {etcd_member.id for etcd_member in _list_etcd_members(call)}:
+                call("cluster/member/remove", {"ID": etcd_member_id})
 
         self._retry("remove the etcd member", remove)
 
     def _retry(self, what: str, work: Callable[[Call], A], urls: Sequence[str] = (), *, logs_in: bool = True) -> A:
-        """Try ``work`` on one member after the other. A refusal explains more than a member that does not answer."""
+        """Try ``work`` on one endpoint after the other. The error prefers a refusal to a timeout."""
         give_up_s, refusal = now_s() + GIVE_UP_S, ""
-        endpoints, login = cycle(urls or self._endpoints), ("root", self._root_password) if logs_in else None
+        endpoints = cycle(urls or self._endpoints)
+        login = ("root", self._root_password) if logs_in else None
         while True:
             try:
-                return self._call_member(next(endpoints), login, work)
+                return self._call_endpoint(next(endpoints), login, work)
             except (NoAnswerError, StoreError) as problem:
                 if isinstance(problem, StoreError) or "etcdserver" in str(problem):
                     refusal = str(problem)
                 if now_s() >= give_up_s:
-                    raise StoreError(f"cannot {what}: {refusal or problem}") from None
+                    reason = refusal or problem
+                    raise StoreError(f"cannot {what}: {reason}") from None
             time.sleep(RETRY_INTERVAL_S)
 
-    def _call_member(self, url: str, login: tuple[str, str] | None, work: Callable[[Call], A]) -> A:
+    def _call_endpoint(self, url: str, login: tuple[str, str] | None, work: Callable[[Call], A]) -> A:
         with closing(Gateway((url,), CALL_TIMEOUT_S, tls=self._tls, login=login, probe={}, adaptive=None)) as gateway:
             return work(lambda path, message: gateway.call(f"/v3/{path}", message, idempotent=False))
 
@@ -146,46 +154,46 @@ def _add_user(call: Call, name: str, user: EtcdUser) -> None:
     call("auth/user/grant", {"user": name, "role": name})
 
 
-def _list_members(call: Call) -> list[EtcdMember]:
-    return parse_members(call("cluster/member/list", {}))
+def _list_etcd_members(call: Call) -> list[EtcdMember]:
+    return parse_etcd_members(call("cluster/member/list", {}))
 
 
-def parse_members(answer: Message) -> list[EtcdMember]:
-    """Return the members in an answer of etcd."""
+def parse_etcd_members(answer: Message) -> list[EtcdMember]:
+    """Return the etcd members in an answer of etcd."""
     return [
         EtcdMember(
-            member["ID"],
-            member.get("name", ""),
-            member["peerURLs"][0],
-            next(iter(member.get("clientURLs", ())), ""),
-            member.get("isLearner", False),
+            etcd_member["ID"],
+            etcd_member.get("name", ""),
+            etcd_member["peerURLs"][0],
+            next(iter(etcd_member.get("clientURLs", ())), ""),
+            etcd_member.get("isLearner", False),
         )
-        for member in answer["members"]
+        for etcd_member in answer["members"]
     ]
 
 
 QUOTA_WARNING_RATIO = 0.8
 FIRST_COMPACTION_REVISIONS = 100_000
 """The revision by which the first compaction is due. At ten revisions per second, it is reached after three hours."""
-MAX_HISTORY_REVISIONS = 1_000_000
-"""The longest history that a retention period explains: more than a day at ten revisions per second."""
+MAX_KEPT_REVISIONS = 1_000_000
+"""The most revisions that a retention period explains: more than a day at ten revisions per second."""
 
 
 @dataclass(frozen=True, slots=True)
-class MemberSpace:
-    """The database of one member."""
+class EtcdMemberSpace:
+    """The database of one etcd member."""
 
     size_bytes: int
     """The size of its file, which is what counts against the quota; only defragmentation reduces it."""
     quota_bytes: int
-    """0 if the member has no quota."""
+    """0 if the etcd member has no quota."""
     revision: int
     compacted_revision: int
     """0 if there was no compaction yet."""
 
     @property
-    def history_revisions(self) -> int:
-        """The number of revisions that the member keeps."""
+    def kept_revisions(self) -> int:
+        """The number of revisions that the etcd member keeps."""
         return self.revision - self.compacted_revision
 
     def is_near_quota(self) -> bool:
@@ -193,27 +201,27 @@ class MemberSpace:
         return 0 < QUOTA_WARNING_RATIO * self.quota_bytes <= self.size_bytes
 
     def is_compaction_overdue(self) -> bool:
-        """Whether compaction seems to be off, judged by the history, because etcd does not report the setting."""
-        limit = MAX_HISTORY_REVISIONS if self.compacted_revision else FIRST_COMPACTION_REVISIONS
-        return self.history_revisions > limit
+        """Whether compaction seems to be off, judged by the revisions, because etcd does not report the setting."""
+        limit = MAX_KEPT_REVISIONS if self.compacted_revision else FIRST_COMPACTION_REVISIONS
+        return self.kept_revisions > limit
 
 
 @dataclass(frozen=True, slots=True)
 class SpaceReport:
     """The space of the etcd members that answer. When one reaches its quota, the whole cluster rejects writes."""
 
-    members: Mapping[str, MemberSpace]
+    members: Mapping[str, EtcdMemberSpace]
     """By URL."""
     problems: Mapping[str, str]
-    """By URL, why the answer of a member has no figures."""
+    """By URL, why the answer of an etcd member has no figures."""
     has_alarm: bool | None
     """Whether the alarm NOSPACE is raised, which lasts until an operator disarms it; None if unknown."""
 
 
 def read_space(gateway: Gateway) -> SpaceReport:
-    """Ask all members at once, so that the report takes at most the gateway's timeout."""
-    with ThreadPoolExecutor(len(gateway.members)) as pool:
-        answers = {member.url: pool.submit(_read_member, gateway, member) for member in gateway.members}
+    """Return the space of all etcd members. They are asked at once, so that takes at most the gateway's timeout."""
+    with ThreadPoolExecutor(len(gateway.endpoints)) as pool:
+        answers = {endpoint.url: pool.submit(_read_space_of, gateway, endpoint) for endpoint in gateway.endpoints}
         has_alarm = _read_alarm(gateway)
     members, problems = {}, {}
     for url, answer in answers.items():
@@ -226,16 +234,16 @@ def read_space(gateway: Gateway) -> SpaceReport:
     return SpaceReport(members, problems, has_alarm)
 
 
-def _read_member(gateway: Gateway, member: MemberAddress) -> MemberSpace:
-    values = dict(line.partition(" ")[::2] for line in gateway.fetch(member, "/metrics").text.splitlines())
+def _read_space_of(gateway: Gateway, endpoint: EtcdEndpoint) -> EtcdMemberSpace:
+    values = dict(line.partition(" ")[::2] for line in gateway.fetch(endpoint, "/metrics").text.splitlines())
 
     def parse(name: str) -> int:
         try:
             return max(int(float(values[name])), 0)
         except (KeyError, ValueError):
-            raise StoreError(f"{member.url}/metrics has no value for {name}") from None
+            raise StoreError(f"{endpoint.url}/metrics has no value for {name}") from None
 
-    return MemberSpace(
+    return EtcdMemberSpace(
         size_bytes=parse("etcd_mvcc_db_total_size_in_bytes"),
         quota_bytes=parse("etcd_server_quota_backend_bytes"),
         revision=parse("etcd_debugging_mvcc_current_revision"),
@@ -252,8 +260,8 @@ def _read_alarm(gateway: Gateway) -> bool | None:
 
 
 @dataclass(frozen=True, slots=True)
-class MemberHealth:
-    """A member with a vote."""
+class EtcdMemberHealth:
+    """An etcd member with a vote."""
 
     name: str
     url: str
@@ -265,13 +273,14 @@ class MemberHealth:
 class EtcdHealth:
     """An etcd cluster as this machine sees it."""
 
-    members: Sequence[MemberHealth]
+    members: Sequence[EtcdMemberHealth]
     """Empty if etcd does not list them."""
     expiry_s: Mapping[str, float]
-    """When each certificate expires, in seconds since 1970; by the name of its member, or by the file of the client."""
+    """When each certificate expires, in seconds since 1970; by the name of its etcd member, or the client's file."""
 
     def has_quorum_without(self, names: Collection[str]) -> bool:
-        return 2 * sum(not member.problem and member.name not in names for member in self.members) > len(self.members)
+        left = [voter for voter in self.members if not voter.problem and voter.name not in names]
+        return 2 * len(left) > len(self.members)
 
 
 def read_health(gateway: Gateway, tls: TlsFiles | None) -> EtcdHealth:
@@ -281,23 +290,27 @@ def read_health(gateway: Gateway, tls: TlsFiles | None) -> EtcdHealth:
     """
     voters, expiry_s = [], {}
     with suppress(NoAnswerError, StoreError):
-        listed = parse_members(gateway.call("/v3/cluster/member/list", {}, idempotent=True))
-        voters = sorted((member for member in listed if not member.is_learner), key=lambda member: member.name)
+        listed = parse_etcd_members(gateway.call("/v3/cluster/member/list", {}, idempotent=True))
+        voters = sorted(
+            (etcd_member for etcd_member in listed if not etcd_member.is_learner),
+            key=lambda etcd_member: etcd_member.name,
+        )
     with suppress(StoreError):  # then no call works
         expiry_s.update(tls.read_expiry_s() if tls else {})
     with ThreadPoolExecutor(max(1, len(voters))) as pool:
         answers = list(pool.map(partial(_ask, gateway), voters))
-    expiry_s.update({member.name: at_s for member, at_s in answers if at_s})
-    return EtcdHealth([member for member, _ in answers], expiry_s)
+    expiry_s.update({etcd_member.name: at_s for etcd_member, at_s in answers if at_s})
+    return EtcdHealth([etcd_member for etcd_member, _ in answers], expiry_s)
 
 
-def _ask(gateway: Gateway, member: EtcdMember) -> tuple[MemberHealth, float | None]:
-    """/health would also fail for an alarm, which is reported separately."""
-    health = partial(MemberHealth, member.name or member.peer_url, member.client_url)
-    if not member.client_url:
+def _ask(gateway: Gateway, etcd_member: EtcdMember) -> tuple[EtcdMemberHealth, float | None]:
+    """Return the etcd member's health, and when its certificate expires."""
+    # /health would also fail for an alarm, which is reported separately.
+    health = partial(EtcdMemberHealth, etcd_member.name or etcd_member.peer_url, etcd_member.client_url)
+    if not etcd_member.client_url:
         return health("it has never started"), None
     try:
-        page = gateway.fetch(MemberAddress(member.client_url), "/metrics")
+        page = gateway.fetch(EtcdEndpoint(etcd_member.client_url), "/metrics")
     except (NoAnswerError, StoreError, ValueError) as problem:
         return health(str(problem)), None
     has_leader = "etcd_server_has_leader 0" not in page.text.splitlines()

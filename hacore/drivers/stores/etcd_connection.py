@@ -1,9 +1,9 @@
 """Connections to the members of an etcd cluster: their certificates, their pools, and a deadline for every call.
 
-Every call ends at its deadline, whatever a member, the network or the system's resolver does: a stopped member accepts
-connections and answers nothing, a partitioned one drops packets, an overloaded one sends its answer byte by byte. HTTP
-libraries do not guarantee that (they limit each step, or nothing, but not the whole call), so this is the standard
-library's ``http.client`` on a socket that enforces the deadline. Nothing else has to be installed.
+Every call ends at its deadline, whatever an etcd member, the network or the system's resolver does: a stopped etcd
+member accepts connections and answers nothing, a partitioned one drops packets, an overloaded one sends its answer byte
+by byte. HTTP libraries do not guarantee that (they limit each step, or nothing, but not the whole call), so this is the
+standard library's ``http.client`` on a socket that enforces the deadline. Nothing else has to be installed.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class TlsFiles:
         self._reading = BackgroundTask(self._read_again)
 
     def wrap_socket(self, sock: socket.socket, host: str) -> ssl.SSLSocket:
-        """Return an encrypted connection to the member at ``host``. Raises OSError."""
+        """Return an encrypted connection to the etcd member at ``host``. Raises OSError."""
         self._reading.start()
         return self._context.wrap_socket(sock, server_hostname=host)
 
@@ -97,15 +97,15 @@ DEFAULT_PORT = 2379
 
 
 class NoAnswerError(HacoreError):
-    """No member has answered in time. ``sent``: a member may have received the request."""
+    """No etcd member has answered in time. ``sent``: an etcd member may have received the request."""
 
     def __init__(self, reason: str, *, sent: bool) -> None:
         super().__init__(reason)
         self.sent = sent
 
 
-class MemberAddress:
-    """A member's address. Raises ValueError for an invalid one.
+class EtcdEndpoint:
+    """An etcd member's address. Raises ValueError for an invalid one.
 
     Names are resolved in a separate thread, because the system's resolver has no deadline. Meanwhile the addresses
     found last are used, so that a cluster does not depend on its name servers.
@@ -120,7 +120,7 @@ class MemberAddress:
         self.url, self.secure = url, parts.scheme == "https"
         self.host, self.port = parts.hostname, parts.port or DEFAULT_PORT
         self.is_local = False
-        """Whether the member is known to run on this machine."""
+        """Whether the etcd member is known to run on this machine."""
         self._addresses: list[Any] = []
         self._lookup = BackgroundTask(partial(self._resolve, 0))
         with suppress(OSError):  # an IP address needs no lookup
@@ -181,19 +181,21 @@ class _DeadlineSocket(io.RawIOBase):
 
 
 class EtcdConnection:
-    """A connection to a member. Raises OSError, or HTTPException for invalid HTTP, at ``until_s`` at the latest."""
+    """A connection to an endpoint. Raises OSError, or HTTPException for invalid HTTP, at ``until_s`` at the latest."""
 
-    def __init__(self, member: MemberAddress, tls: TlsFiles | None, until_s: float) -> None:
-        self.member, self.reusable = member, True
-        self._sock = _DeadlineSocket(_connect(member, tls if member.secure else None, until_s))
-        self._http = http.client.HTTPConnection(member.host, member.port)
+    def __init__(self, endpoint: EtcdEndpoint, tls: TlsFiles | None, until_s: float) -> None:
+        self.endpoint, self.reusable = endpoint, True
+        self._sock = _DeadlineSocket(_connect(endpoint, tls if endpoint.secure else None, until_s))
+        self._http = http.client.HTTPConnection(endpoint.host, endpoint.port)
         self._http.auto_open = 0
         self._http.sock = self._sock
 
     def ask(self, path: str, message: Message, token: str, until_s: float) -> http.client.HTTPResponse:
         """Send a request and return the response, of which only the headers have been read."""
         self._sock.until_s = until_s
-        headers = {"Content-Type": "application/json", **({"Authorization": token} if token else {})}
+        headers = {"Content-Type": "application/json"}
+        if token:
+            headers["Authorization"] = token
         self._http.request("POST", path, json.dumps(message).encode(), headers)
         answer = self._http.getresponse()
         self.reusable = not answer.will_close
@@ -206,7 +208,7 @@ class EtcdConnection:
         return self._http.getresponse()
 
     def certificate_expiry_s(self) -> float | None:
-        """Return when the member's certificate expires, in seconds since 1970; None without TLS."""
+        """Return when the etcd member's certificate expires, in seconds since 1970; None without TLS."""
         certificate = self._sock.sock.getpeercert() if isinstance(self._sock.sock, ssl.SSLSocket) else None
         return ssl.cert_time_to_seconds(str(certificate["notAfter"])) if certificate else None
 
@@ -215,7 +217,7 @@ class EtcdConnection:
         self._sock.until_s = until_s
 
     def is_disconnected(self) -> bool:
-        """Whether the member has closed the connection: an idle one has no data to read.
+        """Whether the etcd member has closed the connection: an idle one has no data to read.
 
         Polling would not show that, because with TLS 1.3 session tickets arrive after the handshake.
         """
@@ -235,10 +237,10 @@ class EtcdConnection:
         self._sock.sock.close()
 
 
-def _connect(member: MemberAddress, tls: TlsFiles | None, until_s: float) -> socket.socket:
-    """Connect to one of the member's addresses; each gets an equal share of the remaining time."""
+def _connect(endpoint: EtcdEndpoint, tls: TlsFiles | None, until_s: float) -> socket.socket:
+    """Connect to one of the etcd member's addresses; each gets an equal share of the remaining time."""
     problem: OSError = OSError("no address")
-    addresses = member.addresses(until_s)
+    addresses = endpoint.addresses(until_s)
     for number, (family, kind, protocol, _, address) in enumerate(addresses):
         sock = socket.socket(family, kind, protocol)
         try:
@@ -247,7 +249,7 @@ def _connect(member: MemberAddress, tls: TlsFiles | None, until_s: float) -> soc
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if tls:
                 sock.settimeout(max(until_s - now_s(), 0.001))
-                sock = tls.wrap_socket(sock, member.host)
+                sock = tls.wrap_socket(sock, endpoint.host)
         except OSError as error:
             problem = error
             sock.close()
@@ -260,12 +262,13 @@ def _connect(member: MemberAddress, tls: TlsFiles | None, until_s: float) -> soc
 
 
 @contextmanager
-def as_no_answer(member: MemberAddress, *, sent: bool) -> Iterator[None]:
+def as_no_answer(endpoint: EtcdEndpoint, *, sent: bool) -> Iterator[None]:
     """Turn any connection or protocol error into a :class:`NoAnswerError`."""
     try:
         yield
     except (OSError, http.client.HTTPException, ValueError, KeyError) as problem:
-        raise NoAnswerError(f"{member.url}: {str(problem) or type(problem).__name__}", sent=sent) from problem
+        reason = str(problem) or type(problem).__name__
+        raise NoAnswerError(f"{endpoint.url}: {reason}", sent=sent) from problem
 
 
 CONNECT_TIMEOUT_S = 2.0
@@ -279,8 +282,8 @@ class ConnectionPool:
     it might never complete.
     """
 
-    def __init__(self, member: MemberAddress, tls: TlsFiles | None) -> None:
-        self._member, self._tls = member, tls
+    def __init__(self, endpoint: EtcdEndpoint, tls: TlsFiles | None) -> None:
+        self._endpoint, self._tls = endpoint, tls
         self._idle: list[EtcdConnection] = []
         self._is_closed = False
         self._connecting = BackgroundTask(self._connect)
@@ -291,7 +294,7 @@ class ConnectionPool:
         connection = self._take(until_s)
         try:
             yield connection
-        except StoreError:  # the member has answered: the connection is fine
+        except StoreError:  # the etcd member has answered: the connection is fine
             self._keep(connection)
             raise
         except BaseException:
@@ -311,7 +314,7 @@ class ConnectionPool:
                 if not connection.is_disconnected():
                     return connection
                 connection.close()
-            with as_no_answer(self._member, sent=False):
+            with as_no_answer(self._endpoint, sent=False):
                 if now_s() >= until_s or not self._connecting.finish(until_s):
                     raise TimeoutError("timed out while connecting")
             if connection := self._pop():  # unless another thread was faster
@@ -319,7 +322,7 @@ class ConnectionPool:
         raise NoAnswerError("this process has closed the store", sent=False)
 
     def _connect(self) -> None:
-        self._keep(EtcdConnection(self._member, self._tls, now_s() + CONNECT_TIMEOUT_S))
+        self._keep(EtcdConnection(self._endpoint, self._tls, now_s() + CONNECT_TIMEOUT_S))
 
     def _pop(self) -> EtcdConnection | None:
         with suppress(IndexError):

@@ -1,8 +1,8 @@
 """Calls to an etcd cluster, over the JSON gateway of its members (``/v3/...``, HTTP/1.1).
 
-A member on this machine is asked first. If a member fails, the next one is used. Within one call that happens only if
-it is safe: a request that may have been received is sent again only if the caller has marked it as idempotent. A member
-that has failed is asked last, until it has answered a probe in the background quickly.
+An etcd member on this machine is asked first. If one fails, the next one is used. Within one call that
+happens only if it is safe: a request that may have been received is sent again only if the caller has marked it as
+idempotent. An etcd member that has failed is asked last, until it has answered a probe in the background quickly.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from hacore.drivers.stores import StoreError
 from hacore.drivers.stores.etcd_connection import (
     ConnectionPool,
     EtcdConnection,
-    MemberAddress,
+    EtcdEndpoint,
     Message,
     NoAnswerError,
     TlsFiles,
@@ -45,7 +45,7 @@ _NO_SPACE = "space exceeded"
 findings/etcd-applies-writes-that-it-rejects-for-quota.sh."""
 
 _LEARNER = "not supported for learner"
-"""A part of the error with which a member that does not vote yet refuses a request, before it is carried out."""
+"""A part of the error with which an etcd member that does not vote yet refuses a request, before it is carried out."""
 
 _ADVICE = {
     "too large": "raise --max-request-bytes on all members",
@@ -62,7 +62,7 @@ _ADVICE = {
 
 
 class Page(NamedTuple):
-    """A page of a member, and when the member's certificate expires, in seconds since 1970; None without TLS."""
+    """A page of an etcd member, and when its certificate expires, in seconds since 1970; None without TLS."""
 
     text: str
     certificate_expiry_s: float | None
@@ -71,13 +71,13 @@ class Page(NamedTuple):
 class Gateway:
     """Sends requests to whichever member of an etcd cluster answers. Its methods may be called from any thread.
 
-    ``login`` is a user and a password, or None. ``probe`` is a transaction that writes nothing, and that only a member
-    of the quorum answers. With ``adaptive``, calls have its timeout instead of ``timeout_s``.
+    ``login`` is a user and a password, or None. ``probe`` is a transaction that writes nothing, and that only an etcd
+    member of the quorum answers. With ``adaptive``, calls have its timeout instead of ``timeout_s``.
     """
 
     def __init__(
         self,
-        endpoints: tuple[str, ...],
+        urls: tuple[str, ...],
         timeout_s: float,
         *,
         tls: TlsFiles | None,
@@ -86,25 +86,25 @@ class Gateway:
         adaptive: CallTimeout | None,
     ) -> None:
         """Raises ValueError for an invalid endpoint."""
-        self.members = [MemberAddress(url) for url in endpoints]
+        self.endpoints = [EtcdEndpoint(url) for url in urls]
         self.timeout_s = timeout_s
         self._tls, self._login, self._adaptive = tls, login, adaptive
         self._token = ""
-        self._pools = {member: ConnectionPool(member, tls) for member in self.members}
-        self._logins = {member: BackgroundTask(partial(self._log_in, member)) for member in self.members}
-        self._probes = {member: BackgroundTask(partial(self._probe, member, probe)) for member in self.members}
-        self._next_probe_s = now_s() + PROBE_INTERVAL_S  # so a short command connects to one member only
-        self._failed_s = dict.fromkeys(self.members, 0.0)
-        """When each member has last failed; 0 if it has answered since."""
-        self._unproven = set(self.members)
-        """The members that have not answered yet, or not since they failed."""
+        self._pools = {endpoint: ConnectionPool(endpoint, tls) for endpoint in self.endpoints}
+        self._logins = {endpoint: BackgroundTask(partial(self._log_in, endpoint)) for endpoint in self.endpoints}
+        self._probes = {endpoint: BackgroundTask(partial(self._probe, endpoint, probe)) for endpoint in self.endpoints}
+        self._next_probe_s = now_s() + PROBE_INTERVAL_S  # so a short command connects to one etcd member only
+        self._failed_s = dict.fromkeys(self.endpoints, 0.0)
+        """When each etcd member has last failed; 0 if it has answered since."""
+        self._unproven = set(self.endpoints)
+        """The etcd members that have not answered yet, or not since they failed."""
 
-    def rank_members(self) -> list[MemberAddress]:
-        """Return the members in the order in which they are asked. Those that have failed take turns."""
-        return sorted(self.members, key=lambda member: (self._failed_s[member], not member.is_local))
+    def rank_endpoints(self) -> list[EtcdEndpoint]:
+        """Return the etcd members in the order in which they are asked. Those that have failed take turns."""
+        return sorted(self.endpoints, key=lambda endpoint: (self._failed_s[endpoint], not endpoint.is_local))
 
     def call(self, path: str, message: Message, *, idempotent: bool) -> dict[str, Any]:
-        """Return the answer to ``message``. An ``idempotent`` request may be sent to several members.
+        """Return the answer to ``message``. An ``idempotent`` request may be sent to several etcd members.
 
         Raises NoAnswerError, at the latest when the timeout has passed, or StoreError if the request was rejected.
         """
@@ -112,53 +112,54 @@ class Gateway:
         began_s, is_answered = now_s(), False
         timeout_s = self._adaptive.choose_s(began_s) if self._adaptive else self.timeout_s
         try:
-            answer, is_answered = self._ask_in_turn(path, message, began_s + timeout_s, idempotent=idempotent), True
+            answer = self._ask_in_turn(path, message, began_s + timeout_s, idempotent=idempotent)
+            is_answered = True
         finally:
             self._record_duration(began_s, is_answered=is_answered)
         return answer
 
     def _ask_in_turn(self, path: str, message: Message, until_s: float, *, idempotent: bool) -> dict[str, Any]:
-        """Each member but the last may use half of the remaining time, so that all are tried."""
-        members, problem = self.rank_members(), NoAnswerError("timed out", sent=False)
-        for member in members:
+        """Return the first answer. Each endpoint but the last gets half of the time left, so that all are tried."""
+        endpoints, problem = self.rank_endpoints(), NoAnswerError("timed out", sent=False)
+        for endpoint in endpoints:
             began_s = now_s()
             if began_s >= until_s:
                 break
-            share_s = until_s if member is members[-1] else (began_s + until_s) / 2
+            share_s = until_s if endpoint is endpoints[-1] else (began_s + until_s) / 2
             try:
-                answer = self._ask(member, path, message, share_s, share_s if idempotent else until_s)
+                answer = self._ask(endpoint, path, message, share_s, share_s if idempotent else until_s)
             except NoAnswerError as error:
                 problem = error
-                self._mark_failed(member)
+                self._mark_failed(endpoint)
                 if error.sent and not idempotent:
                     break
             else:
-                self._mark_working(member)
+                self._mark_working(endpoint)
                 return answer
         raise problem
 
-    def fetch(self, member: MemberAddress, path: str) -> Page:
-        """Return a page of one member that needs no login. Raises NoAnswerError or StoreError, like :meth:`call`."""
+    def fetch(self, endpoint: EtcdEndpoint, path: str) -> Page:
+        """Return a page of one endpoint that needs no login. Raises NoAnswerError or StoreError, like :meth:`call`."""
         until_s = now_s() + self.timeout_s
-        with as_no_answer(member, sent=True), closing(EtcdConnection(member, self._tls, until_s)) as connection:
+        with as_no_answer(endpoint, sent=True), closing(EtcdConnection(endpoint, self._tls, until_s)) as connection:
             response = connection.get(path, until_s)
             if response.status != http.client.OK:
-                raise StoreError(f"{member.url}{path} answers with HTTP {response.status}")
+                raise StoreError(f"{endpoint.url}{path} answers with HTTP {response.status}")
             return Page(response.read().decode(), connection.certificate_expiry_s())
 
     @contextmanager
     def stream(
-        self, member: MemberAddress, path: str, message: Message, silence_limit_s: float
+        self, endpoint: EtcdEndpoint, path: str, message: Message, silence_limit_s: float
     ) -> Iterator[tuple[EtcdConnection, Any]]:
         """Yield a new connection and an iterator over the messages of its response.
 
         Raises StoreError, and NoAnswerError: the iterator does after ``silence_limit_s`` without a message.
         """
         until_s = now_s() + PROBE_TIMEOUT_S
-        with as_no_answer(member, sent=True), closing(EtcdConnection(member, self._tls, until_s)) as connection:
+        with as_no_answer(endpoint, sent=True), closing(EtcdConnection(endpoint, self._tls, until_s)) as connection:
             response = connection.ask(path, message, self._token, until_s)
             if response.status != http.client.OK:
-                raise _refusal_error(member, response.status, response.read())
+                raise _refusal_error(endpoint, response.status, response.read())
             yield connection, _read_messages(connection, response, silence_limit_s)
 
     def close(self) -> None:
@@ -171,58 +172,60 @@ class Gateway:
             self._adaptive.record(began_s, now_s(), is_answered=is_answered)
 
     def _start_probes(self) -> None:
-        """Each answered probe leaves a connection, so that a change of the member costs no time."""
+        """Probe the unproven endpoints in the background, if that is due."""
+        # Each answered probe leaves a connection, so that a change of the endpoint costs no time.
         if self._unproven and now_s() >= self._next_probe_s:
             self._next_probe_s = now_s() + PROBE_INTERVAL_S
-            for member in self._unproven.copy():
-                self._probes[member].start()
+            for endpoint in self._unproven.copy():
+                self._probes[endpoint].start()
 
-    def _probe(self, member: MemberAddress, request: Message) -> None:
-        """A slow answer counts only if no member works: then the store is slow, and not down."""
+    def _probe(self, endpoint: EtcdEndpoint, request: Message) -> None:
+        """Mark the endpoint as working or failed."""
+        # A slow answer counts only if no endpoint works: then the store is slow, and not down.
         began_s = now_s()
         try:
-            self._ask(member, TRANSACTION_PATH, request, began_s + PROBE_TIMEOUT_S, began_s + PROBE_TIMEOUT_S)
+            self._ask(endpoint, TRANSACTION_PATH, request, began_s + PROBE_TIMEOUT_S, began_s + PROBE_TIMEOUT_S)
         except NoAnswerError:
-            self._mark_failed(member)
+            self._mark_failed(endpoint)
             return
-        if len(self._unproven) == len(self.members):
+        if len(self._unproven) == len(self.endpoints):
             self._record_duration(began_s, is_answered=True)
-        elif self._failed_s[member] and now_s() - began_s > self.timeout_s / 2:
+        elif self._failed_s[endpoint] and now_s() - began_s > self.timeout_s / 2:
             return
-        self._mark_working(member)
+        self._mark_working(endpoint)
 
-    def _mark_failed(self, member: MemberAddress) -> None:
-        self._failed_s[member] = now_s()
-        self._unproven.add(member)
+    def _mark_failed(self, endpoint: EtcdEndpoint) -> None:
+        self._failed_s[endpoint] = now_s()
+        self._unproven.add(endpoint)
 
-    def _mark_working(self, member: MemberAddress) -> None:
-        self._failed_s[member] = 0.0
-        self._unproven.discard(member)
+    def _mark_working(self, endpoint: EtcdEndpoint) -> None:
+        self._failed_s[endpoint] = 0.0
+        self._unproven.discard(endpoint)
 
     def _ask(
-        self, member: MemberAddress, path: str, message: Message, connect_s: float, until_s: float
+        self, endpoint: EtcdEndpoint, path: str, message: Message, connect_s: float, until_s: float
     ) -> dict[str, Any]:
-        with self._pools[member].lend(connect_s) as connection:
-            token = self._get_token(member, "", until_s)
+        with self._pools[endpoint].lend(connect_s) as connection:
+            token = self._get_token(endpoint, "", until_s)
             status, body = self._exchange(connection, path, message, token, until_s)
             if status == UNAUTHENTICATED and self._login:  # the token has expired, and the request was not carried out
-                token = self._get_token(member, token, until_s)
+                token = self._get_token(endpoint, token, until_s)
                 status, body = self._exchange(connection, path, message, token, until_s)
             if status != http.client.OK:
-                raise _refusal_error(member, status, body)
-            with as_no_answer(member, sent=True):
+                raise _refusal_error(endpoint, status, body)
+            with as_no_answer(endpoint, sent=True):
                 answer: dict[str, Any] = json.loads(body)
                 return answer
 
     def _exchange(
         self, connection: EtcdConnection, path: str, message: Message, token: str, until_s: float
     ) -> tuple[int, bytes]:
-        with as_no_answer(connection.member, sent=True):
+        with as_no_answer(connection.endpoint, sent=True):
             response = connection.ask(path, message, token, until_s)
             return response.status, response.read()
 
-    def _get_token(self, member: MemberAddress, old_token: str, until_s: float) -> str:
-        """Return a token other than ``old_token``; log in at ``member`` if there is none.
+    def _get_token(self, endpoint: EtcdEndpoint, old_token: str, until_s: float) -> str:
+        """Return a token other than ``old_token``; log in at ``endpoint`` if there is none.
 
         etcd checks passwords slowly on purpose, and on a busy machine that can exceed the timeout of a call. So the
         login continues in the background after the timeout, for later calls.
@@ -230,43 +233,43 @@ class Gateway:
         if not self._login:
             return ""
         if self._token == old_token:
-            with as_no_answer(member, sent=False):
-                self._logins[member].finish(until_s)
+            with as_no_answer(endpoint, sent=False):
+                self._logins[endpoint].finish(until_s)
         if self._token == old_token:
-            raise NoAnswerError(f"{member.url}: the login is still in progress", sent=False)
+            raise NoAnswerError(f"{endpoint.url}: the login is still in progress", sent=False)
         return self._token
 
-    def _log_in(self, member: MemberAddress) -> None:
+    def _log_in(self, endpoint: EtcdEndpoint) -> None:
         assert self._login
         until_s, credentials = now_s() + LOGIN_TIMEOUT_S, dict(zip(("name", "password"), self._login, strict=True))
         try:
-            with self._pools[member].lend(until_s) as connection, as_no_answer(member, sent=False):
+            with self._pools[endpoint].lend(until_s) as connection, as_no_answer(endpoint, sent=False):
                 status, body = self._exchange(connection, "/v3/auth/authenticate", credentials, "", until_s)
                 if status != http.client.OK:
-                    raise _refusal_error(member, status, body)
+                    raise _refusal_error(endpoint, status, body)
                 self._token = json.loads(body)["token"]
         except NoAnswerError as problem:  # the caller's own request was not sent
             raise NoAnswerError(str(problem), sent=False) from problem
 
 
-def _refusal_error(member: MemberAddress, status: int, body: bytes) -> NoAnswerError | StoreError:
+def _refusal_error(endpoint: EtcdEndpoint, status: int, body: bytes) -> NoAnswerError | StoreError:
     """Return the exception for a response that reports a failure."""
     try:
         error = json.loads(body)
         message, code = str(error["message"]), int(error["code"])
     except (ValueError, KeyError, AttributeError, TypeError):
         if status >= http.client.INTERNAL_SERVER_ERROR:  # from a proxy in between
-            return NoAnswerError(f"{member.url}: HTTP {status}", sent=True)
+            return NoAnswerError(f"{endpoint.url}: HTTP {status}", sent=True)
         return StoreError(
-            f"{member.url} does not answer like etcd's gateway (HTTP {status}); "
+            f"{endpoint.url} does not answer like etcd's gateway (HTTP {status}); "
             "check that this is the client port, and that etcd runs with --enable-grpc-gateway"
         )
     if _LEARNER in message:
-        return NoAnswerError(f"{member.url}: {message}", sent=False)
+        return NoAnswerError(f"{endpoint.url}: {message}", sent=False)
     if code in _TRANSIENT_CODES or "too many requests" in message:
-        return NoAnswerError(f"{member.url}: {message}", sent=True)
+        return NoAnswerError(f"{endpoint.url}: {message}", sent=True)
     advice = next((advice for part, advice in _ADVICE.items() if part in message), "see etcd's log")
-    text = f"etcd at {member.url} reports '{message}'; {advice}"
+    text = f"etcd at {endpoint.url} reports '{message}'; {advice}"
     return NoAnswerError(text, sent=True) if _NO_SPACE in message else StoreError(text)
 
 
@@ -275,7 +278,7 @@ def _read_messages(
 ) -> Iterator[dict[str, Any]]:
     while True:
         connection.extend_deadline(now_s() + silence_limit_s)
-        with as_no_answer(connection.member, sent=True):
+        with as_no_answer(connection.endpoint, sent=True):
             line = answer.readline()
             if not line:
                 return

@@ -19,11 +19,12 @@
 5. **Majority.** pmxcfs accepts writes whenever corosync has quorum, even if no other pmxcfs runs. So a call counts only
    if the same pmxcfs processes were in corosync's process group before and after it, and have most of the votes.
 6. **Recovery.** When a pmxcfs joins, the database with the most changes replaces all others, even if other programs
-   made those changes on a minority. So the directory records the group's processes. Unless a majority of them is left,
+   made those changes on a minority. So the directory records the process group. Unless a majority of it is left,
    no call counts for ``RECOVERY_S``, and each process that has confirmed a newer revision restores it. A process that
    finds a loss at any other time stops using the store.
-7. **Limits.** A member of the group is assumed to store the writes that it receives. Root on any node can remove the
-   files. All documents together may have 1 MiB. The last transactions may be lost if all nodes lose power at once.
+7. **Limits.** A pmxcfs in the process group is assumed to store the writes that it receives. Root on any node can
+   remove the files. All documents together may have 1 MiB. The last transactions may be lost if all nodes lose power at
+   once.
 8. **Proxmox's own HA manager must not run**: it would start and stop the same guests, and move their files. Every
    worker process checks that before its first answer.
 9. **The history is a store of its own**, in a subdirectory. Otherwise it would count towards the limit of rule 7, and
@@ -328,7 +329,7 @@ class PmxcfsStore:
         self._closed = False
         self._client, self._watch = PmxcfsClient(path), PmxcfsWatch(path)
         self._head = self._base_text = ""
-        self._may_patch = self._has_lost_writes = False
+        self._has_lost_writes = False
         self._history = None if is_history else PmxcfsStore(path / HISTORY_DIRECTORY, timeout_s, is_history=True)
 
     @staticmethod
@@ -366,7 +367,7 @@ class PmxcfsStore:
             raise StoreError(f"cannot repair the store {path}: {problem}; fix that and try again") from None
 
     @staticmethod
-    def read_group(path: Path, timeout_s: float) -> ProcessGroup:
+    def read_process_group(path: Path, timeout_s: float) -> ProcessGroup:
         """Return the pmxcfs processes that this node reaches. Raises StoreError."""
         with closing(PmxcfsClient(path)) as client:
             try:
@@ -440,14 +441,15 @@ class PmxcfsStore:
         while not self._has_lost_writes:
             answer = self._client.ask({"do": "read", "known": self._head}, until_s)
             head = answer["head"]
-            content = self._parse(head, self._base_text if answer["content"] is None else answer["content"])
+            base_text = self._base_text if answer["content"] is None else answer["content"]
+            content = self._parse(head, base_text)
             is_complete = self._is_complete(head, content)
             if "recovery" in answer:
-                if is_complete or revision_of(head) > revision_of(self._head) or self._restore(head, until_s):
+                needs_restore = not is_complete and revision_of(head) <= revision_of(self._head)
+                if not needs_restore or self._restore(head, until_s):
                     raise PmxcfsNoAnswerError(answer["recovery"])
             elif is_complete:
                 self._move_to(head, answer["content"])
-                self._may_patch = answer["patches"]
                 return content
             else:
                 self._has_lost_writes = True
@@ -478,7 +480,7 @@ class PmxcfsStore:
     def _commit(self, content: Content, until_s: float) -> bool:
         """Make ``content`` the store's next revision; False if another transaction was committed since it was read."""
         name = _name_head(revision_of(self._head) + 1)
-        patched = self._may_patch and content.patched_head(name, base_of(self._head), self._base_text)
+        patched = content.patched_head(name, base_of(self._head), self._base_text)
         next_head, text = (patched, None) if patched else (name, content.to_json())
         request = {"do": "commit", "head": self._head, "next": next_head, "content": text}
         if not self._client.ask(request, until_s)["done"]:

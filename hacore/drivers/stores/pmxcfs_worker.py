@@ -4,10 +4,12 @@ Run as a plain file by :mod:`hacore.drivers.stores.pmxcfs`, so it imports the st
 
     python -I -S pmxcfs_worker.py answer|watch|nudge DIRECTORY
 
+After an upgrade of the package, running daemons of the previous release start this file: keep its path and messages.
+
 ``answer`` answers requests, one JSON line each, until standard input ends:
 
     {"do": "create", "head": HEAD, "content": TEXT}                 -> {"done": whether there was no store yet}
-    {"do": "read", "known": HEAD}                                   -> {"head": HEAD, "content": TEXT, "patches": BOOL}
+    {"do": "read", "known": HEAD}                                   -> {"head": HEAD, "content": TEXT}
     {"do": "commit", "head": HEAD, "next": HEAD, "content": TEXT}   -> {"done": whether HEAD was still current}
     {"do": "restore", ...}                                          -> like a commit, but only during a recovery
     {"do": "files"}                                                 -> {"files": {NAME: TEXT}}
@@ -42,8 +44,6 @@ from typing import Any, NamedTuple
 BARRIER_FILE = "barrier"
 BARRIER_OFFSET = 1 << 30
 """Far beyond the size limit of 1 MiB, which Proxmox has raised before."""
-PATCHES_FILE = "patches"
-"""Exists if all nodes can read heads with patches. An older version of hacore cannot."""
 MIN_REJOIN_S = 1.0
 """No node is excluded and admitted again within this time: corosync's token timeout alone is 3 s by default."""
 RECOVERY_S = 10.0
@@ -56,9 +56,9 @@ SYSTEMCTL_TIMEOUT_S = 5.0
 MAX_STATUS_AGE_S = 120
 """If the status file of Proxmox's HA manager is younger than this, that manager is active on some node."""
 
-GROUP_NAME = b"pve_dcdb_v1\0"
+PROCESS_GROUP_NAME = b"pve_dcdb_v1\0"
 """The process group that replicates the files. `.members` shows another, in which a pmxcfs stays after a disk error."""
-CPG_NAME = struct.pack("I128s", len(GROUP_NAME), GROUP_NAME)
+CPG_NAME = struct.pack("I128s", len(PROCESS_GROUP_NAME), PROCESS_GROUP_NAME)
 CPG_MEMBERS_MAX = 128
 CS_OK, CS_ERR_TRY_AGAIN, CS_ERR_NOT_EXIST = 1, 6, 12
 COROSYNC_RETRY_S = 0.02
@@ -118,40 +118,41 @@ def _read_node_setting(index: int, key: str) -> bytes:
     return value.raw[: size.value]
 
 
-def read_group() -> ProcessGroup:
-    """Return the group of this node's pmxcfs, without joining it. Raises OSError if there is none."""
+def read_process_group() -> ProcessGroup:
+    """Return the process group of this node's pmxcfs, without joining it. Raises OSError if there is none."""
     local_id, size = ctypes.c_uint32(), ctypes.c_int(CPG_MEMBERS_MAX)
-    members = (ctypes.c_uint32 * 3 * CPG_MEMBERS_MAX)()
+    addresses = (ctypes.c_uint32 * 3 * CPG_MEMBERS_MAX)()
     _require_ok(_call("cpg", "local_get", ctypes.byref(local_id)))
-    _require_ok(_call("cpg", "membership_get", CPG_NAME, members, ctypes.byref(size)))
-    pids = {node_id: pid for node_id, pid, _ in members[: size.value]}
+    _require_ok(_call("cpg", "membership_get", CPG_NAME, addresses, ctypes.byref(size)))
+    pids = {node_id: pid for node_id, pid, _ in addresses[: size.value]}
     if local_id.value not in pids:
         raise OSError(errno.EAGAIN, "this node's pmxcfs has not joined the others; run `systemctl status pve-cluster`")
-    group, index = ProcessGroup({}, {}), 0
+    process_group, index = ProcessGroup({}, {}), 0
     while node_id := int.from_bytes(_read_node_setting(index, "nodeid"), sys.byteorder):
         name = _read_node_setting(index, "name").rstrip(b"\0").decode() or str(node_id)
-        group.votes[name] = int.from_bytes(_read_node_setting(index, "quorum_votes") or b"\1", sys.byteorder)
+        process_group.votes[name] = int.from_bytes(_read_node_setting(index, "quorum_votes") or b"\1", sys.byteorder)
         if node_id in pids:
-            group.pids[name] = pids[node_id]
+            process_group.pids[name] = pids[node_id]
         index += 1
-    return group
+    return process_group
 
 
 def read_majority() -> ProcessGroup:
-    """Return the group. Raises OSError unless it is a majority: pmxcfs itself only requires corosync's quorum."""
-    group = read_group()
-    if not group.is_majority(group.pids):
+    """Return the process group. Raises OSError unless it is a majority: pmxcfs only requires corosync's quorum."""
+    process_group = read_process_group()
+    if not process_group.is_majority(process_group.pids):
+        absent = ", ".join(process_group.absent)
         raise OSError(
             errno.EAGAIN,
-            f"no majority of pmxcfs processes, because pmxcfs is stopped or unreachable on {', '.join(group.absent)}; "
+            f"no majority of pmxcfs processes, because pmxcfs is stopped or unreachable on {absent}; "
             "run `systemctl status pve-cluster corosync` there",
         )
-    return group
+    return process_group
 
 
-def require_unchanged(group: ProcessGroup) -> None:
+def require_unchanged(process_group: ProcessGroup) -> None:
     """Raise OSError if a process has left, and may lack a write, or has joined, and may have replaced the files."""
-    if read_majority() != group:
+    if read_majority() != process_group:
         raise OSError(errno.EAGAIN, "a pmxcfs process has joined or left during the call; try again")
 
 
@@ -251,35 +252,38 @@ class StoreDirectory:
 
     def read_latest(self, known: str) -> dict[str, Any]:
         """Return the newest head, confirmed. ``known`` is a head that was confirmed before."""
-        group = read_majority()
+        process_group = read_majority()
         while True:
             since_s = _now_s()
             self.pass_barrier()
             names = os.listdir(self.fd)  # before the head, which may be restored until the recovery ends
-            left_s = self._measure_recovery_left_s(group, names) if needs_recovery(group, names) else 0.0
+            left_s = (
+                self._measure_recovery_left_s(process_group, names) if needs_recovery(process_group, names) else 0.0
+            )
             answer = self.read_local(known)
             if answer["head"] == known or self.confirm(answer["head"], since_s):
                 break
-        require_unchanged(group)
+        require_unchanged(process_group)
         if left_s > 0:
             reason = f"pmxcfs has restarted or rejoined on too many nodes to trust its files; wait {left_s:.1f} s"
             return {**answer, "recovery": f"{self.path}: {reason}"}
-        self.record_members(group, names)
-        return {**answer, "patches": PATCHES_FILE in names}
+        self.record_processes(process_group, names)
+        return {**answer, "patches": True}  # a running daemon of 0.1.0 needs this key
 
-    def _measure_recovery_left_s(self, group: ProcessGroup, names: list[str]) -> float:
-        """Return the rest of this group's recovery. A file has its start, because processes may be short-lived."""
+    def _measure_recovery_left_s(self, process_group: ProcessGroup, names: list[str]) -> float:
+        """Return the rest of this process group's recovery."""
+        # A file has the start of the recovery, because processes may be short-lived.
         self.read_local("")  # nothing can be restored while the store is damaged, so that time must not count
         with open("/proc/sys/kernel/random/boot_id") as boot_id:  # identifies the clock
-            prefix = f"recovery.{boot_id.read().strip()}.{zlib.crc32(repr(group).encode())}."
+            prefix = f"recovery.{boot_id.read().strip()}.{zlib.crc32(repr(process_group).encode())}."
         starts_s = [float(name.removeprefix(prefix)) for name in names if name.startswith(prefix)]
         if not starts_s:
             self.write(f"{prefix}{_now_s()}", "")
         return min(starts_s, default=_now_s()) + RECOVERY_S - _now_s()
 
-    def record_members(self, group: ProcessGroup, names: list[str]) -> None:
+    def record_processes(self, process_group: ProcessGroup, names: list[str]) -> None:
         """Record that these processes have all transactions. ``names`` are the directory's files."""
-        wanted = _name_member_files(group).keys()
+        wanted = _name_process_files(process_group).keys()
         found = {name for name in names if name.startswith(("member.", "recovery."))}
         with suppress(FileExistsError, FileNotFoundError):  # another process is doing the same
             for name in sorted(wanted - found):
@@ -302,12 +306,12 @@ class StoreDirectory:
 
     def commit(self, head: str, next_head: str, content: str | None, *, is_restore: bool = False) -> dict[str, Any]:
         """Make ``next_head`` the head if ``head`` still is. ``content`` is that of a new base."""
-        group, since_s = read_majority(), _now_s()
+        process_group, since_s = read_majority(), _now_s()
         try:
             if content is not None:  # the winner of a race may remove this file while it is being written
                 self.write(f"documents.{next_head}", content)
             self.pass_barrier()
-            if needs_recovery(group, os.listdir(self.fd)) != is_restore:
+            if needs_recovery(process_group, os.listdir(self.fd)) != is_restore:
                 return {"done": False}
             if content is not None and self._read(f"documents.{next_head}") != content:
                 return {"done": False}  # a part was lost, and the node has rejoined
@@ -317,7 +321,7 @@ class StoreDirectory:
             done = self.read_head() == next_head  # pmxcfs may repeat a message that it may not have sent
         if done and not self.confirm(next_head, since_s):
             return {"error": f"{self.path}: the other nodes may not have received the write"}
-        require_unchanged(group)
+        require_unchanged(process_group)
         if not is_restore:
             self._remove_old_documents(next_head if done else head)
         return {"done": done}
@@ -349,7 +353,7 @@ class StoreDirectory:
 
         A repair that is late or runs twice removes no head but those that it has seen. At worst it adds a second one.
         """
-        self.record_members(ProcessGroup({}, {"repair": 0}), os.listdir(self.fd))
+        self.record_processes(ProcessGroup({}, {"repair": 0}), os.listdir(self.fd))
         if not needs_recovery(read_majority(), os.listdir(self.fd)):
             raise OSError(errno.EAGAIN, "another process has changed the directory")
         if content is not None:
@@ -369,15 +373,15 @@ class StoreDirectory:
             file.write(content.encode("ascii"))
 
 
-def _name_member_files(group: ProcessGroup) -> dict[str, str]:
-    return {f"member.{node}.{pid}": node for node, pid in group.pids.items()}
+def _name_process_files(process_group: ProcessGroup) -> dict[str, str]:
+    return {f"member.{node}.{pid}": node for node, pid in process_group.pids.items()}
 
 
-def needs_recovery(group: ProcessGroup, names: list[str]) -> bool:
-    """Whether the files may be those of a minority: too few of the processes that they record are still members."""
-    if not any(name.startswith("member.") for name in names):  # written by an older version of hacore
-        return False
-    return not group.is_majority([node for name, node in _name_member_files(group).items() if name in names])
+def needs_recovery(process_group: ProcessGroup, names: list[str]) -> bool:
+    """Whether the files may be those of a minority: too few of the processes that they record still take part."""
+    return not process_group.is_majority(
+        [node for name, node in _name_process_files(process_group).items() if name in names]
+    )
 
 
 def revision_of(head: str) -> int:
@@ -398,15 +402,14 @@ def create(path: str, head: str, content: str) -> bool:
     """Create a store with this head and content; False if ``path`` exists already."""
     parent, name = os.path.split(path)
     with open_directory(parent) as directory:
-        group = read_majority()
+        process_group = read_majority()
         try:
             os.mkdir(name, 0o700, dir_fd=directory.fd)
         except FileExistsError:
             return False
     with open_directory(path) as directory:
         directory.pass_barrier()
-        directory.record_members(group, [])
-        directory.write(PATCHES_FILE, "")
+        directory.record_processes(process_group, [])
         directory.write(f"documents.{head}", content)
         directory.write(f"head.{head}", "")
     return True
@@ -414,7 +417,7 @@ def create(path: str, head: str, content: str) -> bool:
 
 def _answer(path: str, request: dict[str, Any], *, is_first: bool) -> dict[str, Any]:
     if request["do"] == "group":
-        return read_group()._asdict()
+        return read_process_group()._asdict()
     if request["do"] == "create":
         return {"done": create(path, request["head"], request["content"])}
     with open_directory(path) as directory:

@@ -311,19 +311,19 @@ def describe(path: Path) -> WatchdogInfo:
 
 def find_watchdogs(root: Path) -> list[WatchdogInfo]:
     """Return all watchdogs by number. /dev/watchdog is one of its own only if there is no watchdog0."""
-    numbered = sorted((root / "dev").glob("watchdog[0-9]*"), key=lambda path: (len(path.name), path.name))
+    paths = sorted((root / "dev").glob("watchdog[0-9]*"), key=lambda path: (len(path.name), path.name))
     legacy = root / "dev" / "watchdog"
-    return [
-        describe(path) for path in dict.fromkeys(map(find_device, [*([legacy] if legacy.exists() else []), *numbered]))
-    ]
+    if legacy.exists():
+        paths.insert(0, legacy)
+    return [describe(path) for path in dict.fromkeys(map(find_device, paths))]
 
 
 def holder_pids(path: Path) -> list[int]:
     """Return the pids of the processes that have the watchdog open, as far as this user may see them."""
     real_path = find_device(path)
-    names = (
-        {str(real_path), str(real_path.with_name("watchdog"))} if real_path.name == "watchdog0" else {str(real_path)}
-    )
+    names = {str(real_path)}
+    if real_path.name == "watchdog0":
+        names.add(str(real_path.with_name("watchdog")))
     return [pid for pid in procfs.pids() if names & _open_files(pid)]
 
 

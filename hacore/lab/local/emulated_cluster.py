@@ -35,7 +35,7 @@ from hacore.api.node_queries import LocalClusterError
 from hacore.config.directory import create, read_members, read_settings, timing_of
 from hacore.drivers.watchdogs.emulated import EmulatedWatchdog
 from hacore.linux.clock import now_s
-from hacore.linux.control_group import remove_empty_groups
+from hacore.linux.control_group import remove_empty_cgroups
 from hacore.linux.file_access import make_private_directory, open_private
 from hacore.linux.file_locks import AlreadyRunningError, ProcessLock, lock_holder_pid
 from hacore.linux.own_process import own_command, set_realtime_priority
@@ -242,7 +242,7 @@ class LocalCluster:
         for client in host.waiters[:]:
             client.send({"ok": True})
         host.waiters.clear()
-        remove_empty_groups(host.path / "services")  # nothing has stopped the services, and they are gone
+        remove_empty_cgroups(host.path / "services")  # nothing has stopped the services, and they are gone
         if self._stop_by_s is not None:
             host.boot_at_s = None
         if host.boot_at_s is not None and host.boot_at_s <= now_s():

@@ -77,4 +77,4 @@ def resource(tmp_path: Path) -> Iterator[ServiceCalls]:
 def search(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     """Find services with control groups, if these are available, and without."""
     if request.param == "process search":
-        monkeypatch.setattr(service_processes, "create_group", lambda *_: None)
+        monkeypatch.setattr(service_processes, "create_cgroup", lambda *_: None)

@@ -51,7 +51,7 @@ def sleepers() -> set[int]:
 def test_process_without_any_other_mark_is_found_and_stopped(resource: ServiceCalls) -> None:
     leave_daemon(resource, DROPS_ALL_MARKS)
     wait_until(sleepers)
-    group = ServiceProcesses(resource.home, SID).group
+    group = ServiceProcesses(resource.home, SID).cgroup
     directory = group.path.resolve()
     assert group.pids() == sleepers()
     assert_broken(resource)
@@ -75,7 +75,7 @@ def test_group_is_found_by_a_daemon_in_another_group(resource: ServiceCalls, mon
     """As after an upgrade that moves the daemons."""
     leave_daemon(resource, DROPS_ALL_MARKS)
     wait_until(sleepers)
-    monkeypatch.setattr(control_group, "find_group", lambda _: None)
+    monkeypatch.setattr(control_group, "find_cgroup", lambda _: None)
     assert_broken(resource)
     resource.stop(SID, {}, 0)
     assert not sleepers()
@@ -84,12 +84,12 @@ def test_group_is_found_by_a_daemon_in_another_group(resource: ServiceCalls, mon
 @needs_root
 def test_daemon_that_was_moved_to_another_group_is_found_and_stopped(resource: ServiceCalls) -> None:
     """As by ``systemd-run --scope``."""
-    daemon = f"echo 0 > {control_group.find_group('self')}/cgroup.procs; exec sleep {TOKEN}"
+    daemon = f"echo 0 > {control_group.find_cgroup('self')}/cgroup.procs; exec sleep {TOKEN}"
     resource.start(SID, {"command": f"setsid -f sh -c '{daemon}'; exec sleep 3{TOKEN}"})
     wait_until(sleepers)
     (main,) = find_pids(f"sleep\0003{TOKEN}", "cmdline")
     os.kill(main, signal.SIGKILL)
-    wait_until(lambda: not ServiceProcesses(resource.home, SID).group.is_populated())
+    wait_until(lambda: not ServiceProcesses(resource.home, SID).cgroup.is_populated())
     assert_broken(resource)
     resource.stop(SID, {}, 1)
     assert not sleepers()
@@ -110,10 +110,10 @@ def test_service_is_found_though_its_files_were_deleted(resource: ServiceCalls) 
 
 def test_main_process_that_was_moved_to_another_group_is_found_and_stopped(resource: ServiceCalls) -> None:
     """As ``su -`` does under systemd: PAM moves its process to a session."""
-    leave = f"echo 0 > {control_group.find_group('self')}/cgroup.procs; exec env -i sleep {TOKEN}"
+    leave = f"echo 0 > {control_group.find_cgroup('self')}/cgroup.procs; exec env -i sleep {TOKEN}"
     resource.start(SID, {"command": leave})
     wait_until(sleepers)
-    assert not ServiceProcesses(resource.home, SID).group.is_populated()
+    assert not ServiceProcesses(resource.home, SID).cgroup.is_populated()
     assert resource.probe(SID, {})
     resource.stop(SID, {}, 1)
     assert not sleepers()
@@ -123,12 +123,12 @@ def test_service_that_cannot_enter_its_group_is_found_by_its_environment(
     resource: ServiceCalls, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The kernel refuses to let processes enter a group below a threaded one."""
-    parent = control_group.find_group("self")
+    parent = control_group.find_cgroup("self")
     assert parent
     threaded = parent / f"hacore-test-{TOKEN}"
     group = threaded / "it"
 
-    def create_group(link: Path, _: str) -> Path:
+    def create_cgroup(link: Path, _: str) -> Path:
         group.mkdir()
         link.symlink_to(group)
         return group / "cgroup.procs"
@@ -136,7 +136,7 @@ def test_service_that_cannot_enter_its_group_is_found_by_its_environment(
     threaded.mkdir()
     try:
         (threaded / "cgroup.type").write_text("threaded")
-        monkeypatch.setattr(service_processes, "create_group", create_group)
+        monkeypatch.setattr(service_processes, "create_cgroup", create_cgroup)
         leave_daemon(resource, DAEMON)
         wait_until(lambda: "ready" in read_log(resource))
         assert_broken(resource)
@@ -169,7 +169,7 @@ def test_whole_group_is_killed_with_the_groups_below_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, prepare: Callable[[pytest.MonkeyPatch], None]
 ) -> None:
     group = ControlGroup(tmp_path / "it.group")
-    assert control_group.create_group(group.path, "hacore-test")
+    assert control_group.create_cgroup(group.path, "hacore-test")
     assert not group.is_populated()
     below = ControlGroup(group.path / "below")
     below.path.mkdir()
@@ -194,7 +194,7 @@ def test_whole_group_is_killed_with_the_groups_below_it(
 def test_group_that_is_removed_meanwhile_is_empty(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """As systemd does once the last process of a unit has ended."""
     group = ControlGroup(tmp_path / "it.group")
-    assert control_group.create_group(group.path, "hacore-test")
+    assert control_group.create_cgroup(group.path, "hacore-test")
     open_file = Path.open
 
     def open_and_remove(path: Path, mode: str = "r") -> object:

@@ -28,7 +28,7 @@ SID = "ocf:it"
 @pytest.fixture
 def resource(tmp_path: Path) -> Iterator[ServiceCalls]:
     yield ServiceCalls(tmp_path, "node1")
-    ServiceProcesses(tmp_path, SID).group.remove()
+    ServiceProcesses(tmp_path, SID).cgroup.remove()
 
 
 # ------------------------------------------------------------------------------------------------- addresses

@@ -17,7 +17,7 @@ from hacore.drivers.services.execution import helper_process
 from hacore.drivers.services.footprint import Footprint
 from hacore.drivers.services.service_processes import ServiceProcesses
 from hacore.linux import process_search
-from hacore.linux.control_group import find_group
+from hacore.linux.control_group import find_cgroup
 from hacore.testing import ServiceBrokenError, ServiceCalls
 from tests.support.needs import needs, needs_control_groups
 from tests.support.other_user import NOBODY_UID, needs_root
@@ -32,7 +32,7 @@ SID = "ocf:it"
 @pytest.fixture
 def resource(tmp_path: Path) -> Iterator[ServiceCalls]:
     yield ServiceCalls(tmp_path, "node1")
-    ServiceProcesses(tmp_path, SID).group.remove()
+    ServiceProcesses(tmp_path, SID).cgroup.remove()
 
 
 # -------------------------------------------------------------------------------------------------- with real agents
@@ -276,7 +276,7 @@ def test_daemon_that_was_moved_to_another_group_is_moved_back(
     resource: ServiceCalls, agent: FakeAgent, tmp_path: Path
 ) -> None:
     """As ``su -`` does under systemd: PAM moves the daemon to a session, and its environment is cleared."""
-    leave = f"echo 0 > {find_group('self')}/cgroup.procs; echo $$ > {tmp_path}/pid; exec env -i sleep 1000"
+    leave = f"echo 0 > {find_cgroup('self')}/cgroup.procs; echo $$ > {tmp_path}/pid; exec env -i sleep 1000"
     agent.write(
         f"""case $1 in
 start) setsid sh -c '{leave}' > /dev/null 2>&1 &

@@ -184,15 +184,6 @@ def test_read_stores_nothing_and_a_small_transaction_one_change(cluster: PmxcfsC
     assert cluster.read_version() == version + 1
 
 
-def test_store_of_an_older_version_keeps_its_format(cluster: PmxcfsCluster, open_store: Opener, name: str) -> None:
-    directory = cluster.path("pve1", name)
-    for file in (directory / "patches", directory / "barrier", *directory.glob("member.*")):
-        file.unlink()
-    committed_revision(open_store("pve1").transact({}, {"a": 1}))
-    (head,) = directory.glob("head.*")
-    assert '"a":[1,1]' in (directory / head.name.replace("head", "documents")).read_text()
-
-
 # ------------------------------------------------------------------------------------------------- quorum lost
 
 
@@ -593,7 +584,7 @@ def test_concurrent_creates_make_one_store(cluster: PmxcfsCluster) -> None:
         thread.start()
     for thread in threads:
         thread.join()
-    expected = ["barrier", "documents.0.new", "head.0.new", "history", "patches"]
+    expected = ["barrier", "documents.0.new", "head.0.new", "history"]
     expected += [f"member.{node}.{server.pid}" for node, server in cluster.servers.items()]
     assert becomes_true(lambda: {file.name for file in paths[0].iterdir()} == set(expected))
     with closing(PmxcfsStore(paths[0], MAX_WAIT_S)) as store:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from hacore.linux import procfs, shared_storage
-from hacore.linux.shared_storage import SharedStorage, StorageHistory
+from hacore.linux.shared_storage import SeenStorage, SharedStorage
 from tests.support.file_server import mount_file_server
 from tests.support.needs import needs_fuse
 from tests.support.own_namespaces import in_own_namespaces, run_shell
@@ -28,14 +28,14 @@ def test_unknown_file_system_counts_wherever_it_is_still_in_use(tmp_path: Path) 
     assert search.find() == [(f"{share} (fuse.server)", str(share))]
 
     pipe = subprocess.PIPE
-    history = StorageHistory(tmp_path / "history")
+    seen = SeenStorage(tmp_path / "history")
     with subprocess.Popen(["unshare", "--mount", "sh", "-c", "echo; cat"], stdin=pipe, stdout=pipe) as container:
         assert container.stdout
         container.stdout.readline()
         run_shell(f"umount --lazy {share}")
         assert search.find() == [(f"{share} (fuse.server)", "")]
-        assert history.update() == [f"{share} (fuse.server)"]
-    assert history.update() == [f"{share} (fuse.server), seen since the boot"]
+        assert seen.update() == [f"{share} (fuse.server)"]
+    assert seen.update() == [f"{share} (fuse.server), seen since the boot"]
 
 
 @pytest.fixture
@@ -120,18 +120,18 @@ def test_disk_is_remembered_by_later_processes_until_the_next_boot(
     sysfs: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     disk = add_disk(sysfs, "platform/host2/block/sdb", {})
-    assert StorageHistory(sysfs / "history").update() == ["the disk /dev/sdb"]
+    assert SeenStorage(sysfs / "history").update() == ["the disk /dev/sdb"]
     remove_disk(sysfs, disk)
-    assert StorageHistory(sysfs / "history").update() == ["the disk /dev/sdb, seen since the boot"]
+    assert SeenStorage(sysfs / "history").update() == ["the disk /dev/sdb, seen since the boot"]
     monkeypatch.setattr(shared_storage, "boot_id", lambda: "another boot")
-    assert StorageHistory(sysfs / "history").update() == []
+    assert SeenStorage(sysfs / "history").update() == []
 
 
 def test_disk_is_remembered_although_the_history_cannot_be_saved(sysfs: Path) -> None:
-    history, disk = StorageHistory(sysfs / "missing/history"), add_disk(sysfs, "platform/host2/block/sdb", {})
-    history.update()
+    seen, disk = SeenStorage(sysfs / "missing/history"), add_disk(sysfs, "platform/host2/block/sdb", {})
+    seen.update()
     remove_disk(sysfs, disk)
-    assert history.update() == ["the disk /dev/sdb, seen since the boot"]
+    assert seen.update() == ["the disk /dev/sdb, seen since the boot"]
 
 
 @pytest.mark.parametrize("target", ["0:57", "cifs-1", "9p-2"])

@@ -97,7 +97,7 @@ def test_writes_are_unavailable_from_the_quota_until_the_alarm_is_disarmed(etcd:
 def test_missing_compaction_is_a_warning(etcd: SmallEtcd, monkeypatch: pytest.MonkeyPatch) -> None:
     """First compaction has never run, then it has run once and stopped."""
     monkeypatch.setattr(etcd_admin, "FIRST_COMPACTION_REVISIONS", 15)
-    monkeypatch.setattr(etcd_admin, "MAX_HISTORY_REVISIONS", 40)
+    monkeypatch.setattr(etcd_admin, "MAX_KEPT_REVISIONS", 40)
     for writes, level in ((0, "ok"), (5, "warn"), (20, "ok"), (10, "warn")):
         etcd.write(writes)  # the doctor writes ten revisions more
         assert etcd.read_levels("compaction") == [level]

@@ -19,7 +19,7 @@ from pathlib import Path
 from hacore.documents.schema import lrm_of, resources_of, status_of
 from hacore.linux import procfs
 from hacore.linux.clock import now_s
-from hacore.linux.control_group import remove_empty_groups
+from hacore.linux.control_group import remove_empty_cgroups
 from hacore.protocol.requests import Snapshot
 from tests.support.clusters.namespace_cluster import NamespaceCluster
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT
@@ -75,7 +75,7 @@ class GuideCluster(NamespaceCluster):
             subprocess.run(["losetup", "--detach", *self.disks.values()], check=True)
             (self.path / "disk").unlink()
             for node in self.nodes:
-                remove_empty_groups(self.home(node) / "services")
+                remove_empty_cgroups(self.home(node) / "services")
 
     def _boot_prefix(self, node: str) -> list[str]:
         cgroups = next(mount.point for mount in procfs.read_mounts("self") if mount.filesystem == "cgroup2")

@@ -11,7 +11,7 @@ import pytest
 
 from hacore.drivers.services import Config, join_config, split_config
 from hacore.linux.clock import now_s
-from hacore.linux.control_group import remove_empty_groups
+from hacore.linux.control_group import remove_empty_cgroups
 from hacore.operations import jobs
 from hacore.protocol.requests import CollectOutcomes, FindServices, Job, KillServices, Outcome, Spawn
 from hacore.runtime import workers
@@ -102,7 +102,7 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
     monkeypatch.setenv("OCF_ROOT", str(tmp_path))
     monkeypatch.setattr(jobs, "PROBE_RETRY_DELAY_S", 0.01)
     yield Node(tmp_path)
-    remove_empty_groups(tmp_path / "services")
+    remove_empty_cgroups(tmp_path / "services")
 
 
 def test_order_of_start_restart_and_stop_with_a_changed_member_list(node: Node) -> None:

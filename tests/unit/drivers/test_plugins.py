@@ -6,6 +6,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable, Iterator
+from importlib.metadata import entry_points
 from pathlib import Path
 from typing import TypeAlias
 
@@ -87,7 +88,8 @@ def install(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Install
 def test_process_imports_only_the_drivers_that_it_uses() -> None:
     script = "import sys, hacore.runtime.daemon_host as it; it.describe_service('proc:a', {}); print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", script], text=True)
-    assert re.findall(r"services\.types\.(\w+)", loaded) == ["process"]
+    types = {entry.module for entry in entry_points(group="hacore.services")}
+    assert types & set(loaded.split()) == {"hacore.drivers.services.proc"}
     assert not re.findall(r"stores\.(?:etcd|pmxcfs|sqlite)", loaded)
 
 

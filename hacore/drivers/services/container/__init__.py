@@ -127,9 +127,11 @@ class ContainerDriver(Inspectable, Lockable, SelfChecking):
     def check_containment(self, sid: str, config: Config) -> Containment:
         """See :meth:`ServiceDriver.check_containment`."""
         service = _Service(sid, config)
-        if (record := service.read()) and not record.containers:
+        record = service.read()
+        if record and not record.containers:
             return Containment(False, "its start is not complete")
-        if names := [it.name for it in (record.containers if record else ()) if it.controls_node]:
+        containers = record.containers if record else []
+        if names := [container.name for container in containers if container.controls_node]:
             return Containment(False, f"the container {names[0]} is privileged, or can reach the node's daemons")
         if service.strangers_file.exists():
             return Containment(False, "it has a container that hacore has not created")
@@ -183,17 +185,20 @@ class ContainerDriver(Inspectable, Lockable, SelfChecking):
             engine.call("stop", *names)
 
     def glance(self, sid: str, config: Config) -> Observations:
-        """Also find a copy from outside hacore. Podman's monitor, conmon, outlives its container."""
+        """Return the containers that run, also those from outside hacore."""
+        # Podman's monitor, conmon, outlives its container.
         service = _Service(sid, config)
-        scopes = (it for it in service.group.path.glob("*.scope") if "conmon" not in it.name)
+        scopes = (it for it in service.cgroup.path.glob("*.scope") if "conmon" not in it.name)
         names = [it.name for it in scopes if ControlGroup(it).is_populated()]
-        return [Processes(", ".join(names or (it.name for it in service.engine.list_strangers() if it.is_running)))]
+        if not names:
+            names = [stranger.name for stranger in service.engine.list_strangers() if stranger.is_running]
+        return [Processes(", ".join(names))]
 
     def find_health_check(self, sid: str, config: Config) -> Config:
         return (_Service(sid, config).read() or _Record()).health_check
 
     def find_control_group(self, sid: str, config: Config) -> Path:
-        return _Service(sid, config).group.path
+        return _Service(sid, config).cgroup.path
 
     def find_output(self, sid: str, config: Config) -> str:
         return f"SYSLOG_IDENTIFIER={sid}"
@@ -234,7 +239,7 @@ class ContainerDriver(Inspectable, Lockable, SelfChecking):
             return [service.observe_slice(), *service.observe_strangers()]
 
     def kill(self, sid: str, config: Config) -> Observations:
-        """Do not wait for the engine, which removes the containers and the rules for their ports afterwards."""
+        """Kill the slice. The engine removes the containers and the rules for their ports in the background."""
         service = _Service(sid, config)
         with as_service_error(sid):
             if ids := [container.id for container in service.end()]:
@@ -247,7 +252,7 @@ class _Service:
 
     def __init__(self, sid: str, config: Config) -> None:
         self.sid, self.engine = sid, Engine(sid, config)
-        self.group = ControlGroup(CGROUP_DIR / "hacore.slice" / self.engine.slice)
+        self.cgroup = ControlGroup(CGROUP_DIR / "hacore.slice" / self.engine.slice)
         self.directory, self.strangers_file = RUN_DIR / sid, RUN_DIR / f"{sid}@strangers"
 
     def read(self) -> _Record | None:
@@ -262,11 +267,10 @@ class _Service:
         return str(self.directory / name)
 
     def create(self, config: Config, project: dict[str, Any]) -> None:
-        engine, pull = self.engine, "--pull=missing" if config.get("pull") else "--pull=never"
-        variables, timeout_s = (
-            _read_variables(self.sid, config),
-            get_duration_s(config, "start_timeout_s", START_TIMEOUT_S),
-        )
+        engine = self.engine
+        pull = "--pull=missing" if config.get("pull") else "--pull=never"
+        variables = _read_variables(self.sid, config)
+        timeout_s = get_duration_s(config, "start_timeout_s", START_TIMEOUT_S)
         if project:
             file = self._write("compose.json", json.dumps(project).encode())
             command = ["compose", "--project-name", engine.name, "--file", file]
@@ -281,7 +285,7 @@ class _Service:
             systemctl.start_slice(self.sid, "hacore.slice")
         systemctl.start_slice(self.sid, engine.slice)
         self._write("record", msgspec.json.encode(_Record()))
-        self.group.unseal()
+        self.cgroup.unseal()
         try:  # Compose reads its secrets from the variables
             engine.call(*command, timeout_s=timeout_s, variables=variables if project else None)
             self._record_containers()
@@ -292,7 +296,7 @@ class _Service:
     def _record_containers(self) -> None:
         engine = self.engine
         pause(MIN_UPTIME_S)
-        containers, pids = engine.inspect(), self.group.pids()
+        containers, pids = engine.inspect(), self.cgroup.pids()
         if names := [it.name for it in containers if it.main and it.main.pid not in pids and it.is_alive()]:
             raise ServiceError(f"{self.sid}: {names[0]} runs outside {engine.slice}; check the engine's configuration")
         check = engine.describe_health_check(containers, self.directory / "was-healthy")
@@ -319,7 +323,7 @@ class _Service:
         return msgspec.json.decode(procfs.read_file(str(self.strangers_file)) or b"[]", type=list[Stranger])
 
     def observe_slice(self) -> Processes:
-        return Processes(f"those in {self.engine.slice}" if self.group.is_populated() else "")
+        return Processes(f"those in {self.engine.slice}" if self.cgroup.is_populated() else "")
 
     def observe_strangers(self) -> list[Leftover]:
         """Return the containers of the service that run here outside hacore."""
@@ -330,10 +334,10 @@ class _Service:
         """Kill all processes, remove all addresses, and verify both; return the containers that have ended."""
 
         def kill() -> bool:
-            self.group.kill()
-            return not self.group.is_populated()
+            self.cgroup.kill()
+            return not self.cgroup.is_populated()
 
-        self.group.seal()
+        self.cgroup.seal()
         if not wait_until(kill, KILL_WAIT_S, POLL_INTERVAL_S):
             raise ServiceError(
                 f"{self.sid}: processes have survived SIGKILL; see `systemctl status '{self.engine.slice}'`"
@@ -363,8 +367,10 @@ def _prepare(engine: Engine, config: Config) -> dict[str, Any]:
         raise ServiceError(f"{sid}: set native.cgroupdriver=systemd in the exec-opts of /etc/docker/daemon.json")
     if program == "podman" and engine.compose_file and not PODMAN_SOCKET.exists():
         raise ServiceError(f"{sid}: Compose needs Podman's socket; run `systemctl enable --now podman.socket`")
-    layouts = _list_layouts(engine, config, project := _read_project(engine, config))
-    for image in () if config.get("pull") else sorted({layout.image for layout in layouts}):
+    project = _read_project(engine, config)
+    layouts = _list_layouts(engine, config, project)
+    required_images = [] if config.get("pull") else sorted({layout.image for layout in layouts})
+    for image in required_images:
         try:
             engine.call("image", "inspect", "--format={{.Id}}", image)
         except ServiceError as problem:

@@ -80,6 +80,7 @@ class Container(msgspec.Struct, frozen=True):
         is_privileged = host["Privileged"] or host["PidMode"] == "host" or re.search(powers, str(host["CapAdd"]))
         check = config.get("Healthcheck") or {}
         attempt_ns = (check.get("Interval") or 30e9) + (check.get("Timeout") or 30e9)
+        has_check = (check.get("Test") or ["NONE"]) != ["NONE"]
         unhealthy_after_ns = check.get("StartPeriod", 0) + (check.get("Retries") or 3) * attempt_ns
         return cls(
             id=found["Id"],
@@ -91,7 +92,7 @@ class Container(msgspec.Struct, frozen=True):
             network=found["NetworkSettings"]["SandboxKey"] if has_network else "",
             volumes=[mount["Source"] for mount in mounts if mount["Type"] == "volume"],
             controls_node=bool(is_privileged) or any(_CONTROLS_NODE.fullmatch(mount["Source"]) for mount in mounts),
-            unhealthy_after_s=unhealthy_after_ns / 1e9 if (check.get("Test") or ["NONE"]) != ["NONE"] else 0,
+            unhealthy_after_s=unhealthy_after_ns / 1e9 if has_check else 0,
         )
 
     def is_alive(self) -> bool:
@@ -148,7 +149,8 @@ class Engine:
         if result.code != 0:
             errors = re.sub("\x1b\\[[0-9;]*m", "", result.errors)
             lines = [line for line in errors.splitlines() if not re.match("$|Error: executing |See '", line)]
-            raise ServiceError(f"{self.sid}: {self.program} {words[0]}: {''.join(lines[-1:]).strip() or result.reason}")
+            reason = "".join(lines[-1:]).strip() or result.reason
+            raise ServiceError(f"{self.sid}: {self.program} {words[0]}: {reason}")
         return result.output
 
     def list_options(self) -> list[str]:
@@ -188,7 +190,8 @@ class Engine:
         return project
 
     def _list_files(self) -> list[str]:
-        """With ``--file``, Compose adds no override file by itself. A helper looks for one, because NFS may hang."""
+        """Return the Compose file, and its override file if there is one."""
+        # With --file, Compose adds no override file by itself. A helper looks for one, because NFS may hang.
         main = re.fullmatch(r"(.*/)(docker-)?compose\.ya?ml", self.compose_file)
         overrides = (main[1] + name for name in _OVERRIDES) if main else ()
         found = (path for path in overrides if not run(self.sid, ("test", "-e", path), CALL_TIMEOUT_S).code)
@@ -218,7 +221,8 @@ class Engine:
 
     def remove(self, ids: Sequence[str]) -> None:
         """Remove these containers, but not their volumes."""
-        command = "rm", "--force", *["--time=0"] * (self.program == "podman"), *ids
+        options = ["--time=0"] if self.program == "podman" else []
+        command = "rm", "--force", *options, *ids
         try:
             self.call(*command)
         except ServiceError:  # after a kill, Podman's first attempt only corrects its own state
@@ -293,8 +297,10 @@ class Layout(NamedTuple):
         """Read a service of the output of ``compose config``. A volume with a driver or a device counts as shared."""
         volumes = [Volume("", target.partition(":")[0], holds_data=False) for target in service.get("tmpfs", ())]
         for mount in service.get("volumes", ()):
-            declared = project.get("volumes", {}).get(source := mount.get("source", ""), {})
-            directory = _get_bound_directory(options := declared.get("driver_opts", {}))
+            source = mount.get("source", "")
+            declared = project.get("volumes", {}).get(source, {})
+            options = declared.get("driver_opts", {})
+            directory = _get_bound_directory(options)
             is_shared = declared.get("driver", "local") != "local" or (options and not directory)
             holds_data = not (is_shared or mount.get("read_only") or mount["type"] == "tmpfs")
             volumes.append(Volume(directory or declared.get("name", source), mount["target"], holds_data))

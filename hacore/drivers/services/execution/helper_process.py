@@ -61,7 +61,7 @@ def kill_command(pid: int) -> None:
     tree = TreeKill.of_tree(pid)
     while not tree.step():
         time.sleep(POLL_INTERVAL_S)
-    while _find_members({pid}):
+    while _list_process_groups({pid}):
         os.killpg(pid, signal.SIGKILL)
         time.sleep(POLL_INTERVAL_S)
 
@@ -79,27 +79,27 @@ class Orphans:
         found = [command for command in find_commands(self._home) if command.parent != os.getpid()]
         if process_search.with_environment(found, f"{MUST_FINISH_VARIABLE}=1".encode()):
             return False
-        groups = {process.session for process in (*found, *filter(procfs.is_alive, self._left))}
-        self._left = _find_members(groups) if groups else []
+        sessions = {process.session for process in (*found, *filter(procfs.is_alive, self._left))}
+        self._left = _list_process_groups(sessions) if sessions else []
         for number in (signal.SIGTERM, signal.SIGKILL):
-            for group in {process.session for process in self._left}:
+            for session in {process.session for process in self._left}:
                 with suppress(ProcessLookupError):
-                    os.killpg(group, number)
+                    os.killpg(session, number)
             until_s = now_s() + SIGNAL_WAIT_S
             while self._left and now_s() < until_s:
                 time.sleep(POLL_INTERVAL_S)
-                self._left = _find_members(groups)
+                self._left = _list_process_groups(sessions)
         return not self._left
 
 
-def _find_members(groups: Collection[int]) -> list[Process]:
-    """Return the processes in the process groups of commands. Each group has the same number as its session."""
-    members = []
+def _list_process_groups(sessions: Collection[int]) -> list[Process]:
+    """Return the processes in the process groups of commands. Each has the same number as its session."""
+    found = []
     for process in process_search.processes_newest_first():
         with suppress(ProcessLookupError):
-            if process.session in groups and os.getpgid(process.pid) == process.session:
-                members.append(process)
-    return members
+            if process.session in sessions and os.getpgid(process.pid) == process.session:
+                found.append(process)
+    return found
 
 
 GRACE_S = 2.0
@@ -112,8 +112,8 @@ OUTPUT_CAP_BYTES = 1024 * 1024
 OOM_SCORE_PATH = Path("/proc/self/oom_score_adj")
 
 _CHOOM_COMMAND = ["choom", "-n", "0", "--"]
-# If the kernel refuses, the group is removed: without one, processes are found by their environment.
-_ENTER_GROUP_COMMAND = ["/bin/sh", "-c", '{ echo 0 > "$0" || rmdir "${0%/*}"; } 2> /dev/null; exec "$@"']
+# If the kernel refuses, the cgroup is removed: without one, processes are found by their environment.
+_ENTER_CGROUP_COMMAND = ["/bin/sh", "-c", '{ echo 0 > "$0" || rmdir "${0%/*}"; } 2> /dev/null; exec "$@"']
 
 # Variables that systemd sets for this daemon alone (systemd.exec(5), sd_notify(3)).
 _OWN_VARIABLES = {
@@ -156,17 +156,17 @@ def run(
     command: Sequence[str],
     timeout_s: float,
     variables: Mapping[str, str] | None = None,
-    group: Path | None = None,
+    cgroup: Path | None = None,
     *,
     leaves_daemons: bool = False,
     kills_rest: bool = False,
 ) -> ProcessResult:
     """Run a helper until it exits, with ``variables`` added to the environment, in the control group whose file
-    cgroup.procs is ``group``. Daemons that the helper leaves are kept in the group if ``leaves_daemons`` is set.
+    cgroup.procs is ``cgroup``. Daemons that the helper leaves are kept in the cgroup if ``leaves_daemons`` is set.
     With ``kills_rest``, what the helper leaves in its process group is killed.
 
     Raises :class:`ServiceError`, about ``sid``, if it cannot be run or has not exited within ``timeout_s``. Its task
-    may have been done all the same. No process of its group is left, unless the kernel cannot kill it.
+    may have been done all the same. Nothing of its process group is left, unless the kernel cannot kill it.
     """
     raise_if_cancelled()
     operation = current_operation()
@@ -174,7 +174,7 @@ def run(
     try:
         reset_prefix = [*_oom_prefix(), *ordinary_priority_prefix()]
         child = subprocess.Popen(
-            [*mark_prefix, *reset_prefix, *_group_prefix(group, leaves_daemons=leaves_daemons), *command],
+            [*mark_prefix, *reset_prefix, *_cgroup_prefix(cgroup, leaves_daemons=leaves_daemons), *command],
             env=clean_environment() | dict(variables or {}) | mark,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
@@ -219,12 +219,12 @@ def _oom_prefix() -> list[str]:
     return _CHOOM_COMMAND if int(OOM_SCORE_PATH.read_text()) < 0 else []
 
 
-def _group_prefix(group: Path | None, *, leaves_daemons: bool) -> list[str]:
+def _cgroup_prefix(cgroup: Path | None, *, leaves_daemons: bool) -> list[str]:
     """Return the command prefix that puts a helper into a control group."""
-    if group is None:
+    if cgroup is None:
         return []
-    keep_daemons = [sys.executable, "-P", "-m", cgroup_exec.__name__, str(group)] if leaves_daemons else []
-    return [*_ENTER_GROUP_COMMAND, str(group), *keep_daemons]
+    keep_daemons = [sys.executable, "-P", "-m", cgroup_exec.__name__, str(cgroup)] if leaves_daemons else []
+    return [*_ENTER_CGROUP_COMMAND, str(cgroup), *keep_daemons]
 
 
 def _read_until_exit(pidfd: int, output: dict[IO[bytes], bytes], within_s: float) -> bool:
@@ -258,9 +258,9 @@ def _read_available(file: IO[bytes], output: dict[IO[bytes], bytes]) -> bool:
     return True
 
 
-def _terminate(group: int, pidfd: int, output: dict[IO[bytes], bytes]) -> None:
-    """End the helper's process group. It is reaped only afterwards, so the group's number cannot have been reused."""
+def _terminate(pid: int, pidfd: int, output: dict[IO[bytes], bytes]) -> None:
+    """End the helper's process group. It is reaped only afterwards, so its number cannot have been reused."""
     for number, wait_s in ((signal.SIGTERM, GRACE_S), (signal.SIGKILL, KILL_WAIT_S)):
         with suppress(ProcessLookupError):
-            os.killpg(group, number)
+            os.killpg(pid, number)
         _read_until_exit(pidfd, output, wait_s)

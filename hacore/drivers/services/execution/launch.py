@@ -2,13 +2,15 @@
 
 Run as a plain file by :mod:`hacore.drivers.services.proc`, so it imports the standard library only:
 
-    python -I -S launch.py LOCK REPORT GROUP DIRECTORY COMMAND [ARGUMENT ...]
+    python -I -S launch.py LOCK REPORT CGROUP DIRECTORY COMMAND [ARGUMENT ...]
 
 LOCK is the descriptor of the service's lock file. Its lock shows that a launch is in progress, and this program writes
 into the file which process is the service's main process. The exec closes it: with it, a service could name any other
-process. GROUP is the file cgroup.procs of the service's control group, or empty. REPORT is a pipe to the starter. If it
-gets a dot before it is closed, COMMAND runs. ``STEP ERRNO`` says at which step the launch failed, and why. If the pipe
-is closed without either, this program died earlier.
+process. CGROUP is the file cgroup.procs of the service's control group, or empty. REPORT is a pipe to the starter. If
+it gets a dot before it is closed, COMMAND runs. ``STEP ERRNO`` says at which step the launch failed, and why. If the
+pipe is closed without either, this program died earlier.
+
+After an upgrade of the package, running daemons of the previous release start this file: keep its path and arguments.
 """
 
 # ruff: noqa: PTH106, PTH120, PTH123, SIM105 -- every start waits for this program; pathlib doubles its time
@@ -32,17 +34,17 @@ def write_pid_record(lock: int) -> None:
     os.ftruncate(lock, len(line))
 
 
-def enter_group(group: str) -> None:
-    """Move this process into the service's control group. If the kernel refuses, remove the group: without one, the
+def enter_cgroup(cgroup: str) -> None:
+    """Move this process into the service's control group. If the kernel refuses, remove the cgroup: without one, the
     service is found by its environment."""
-    if not group:
+    if not cgroup:
         return
     try:
-        with open(group, "r+") as file:
+        with open(cgroup, "r+") as file:
             file.write("0")
     except OSError:
         try:
-            os.rmdir(os.path.dirname(group))
+            os.rmdir(os.path.dirname(cgroup))
         except FileNotFoundError:
             pass
 
@@ -61,7 +63,7 @@ def reset_process_settings() -> None:
             file.write("0")
 
 
-def main(lock: int, report: int, group: str, directory: str, command: list[str]) -> int:
+def main(lock: int, report: int, cgroup: str, directory: str, command: list[str]) -> int:
     """Become the service. Returns only if that fails, after the report."""
     step = "prepare"
     try:
@@ -71,7 +73,7 @@ def main(lock: int, report: int, group: str, directory: str, command: list[str])
             os.closerange(below + 1, above)
         os.set_inheritable(report, False)
         os.set_inheritable(lock, False)
-        enter_group(group)
+        enter_cgroup(cgroup)
         reset_process_settings()
         write_pid_record(lock)
         # From /proc, not from os.environ: Python adds LC_CTYPE to its own environment in the C locale (PEP 538).

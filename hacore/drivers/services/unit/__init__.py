@@ -126,7 +126,9 @@ class SystemdDriver(Adoptable, Coupled, Inspectable):
         """Return the unit and its parts, and once they are down, their side effects."""
         reader = self._open(sid, config)
         units = reader.remember(reader.read(), update_history)
-        return [Units(units), *(self._footprint(reader).list_leftovers() if all(map(is_down, units)) else ())]
+        if not all(map(is_down, units)):
+            return [Units(units)]
+        return [Units(units), *self._footprint(reader).list_leftovers()]
 
     def check_containment(self, sid: str, config: Config) -> Containment:
         """See :meth:`ServiceDriver.check_containment`."""
@@ -163,7 +165,7 @@ class SystemdDriver(Adoptable, Coupled, Inspectable):
         return names | {name for unit in units for name in unit.links.pulls_in}
 
     def find_control_group(self, sid: str, config: Config) -> Path | None:
-        """Return the first group that exists: for a wrapper, that of its instance."""
+        """Return the first cgroup that exists: for a wrapper, that of its instance."""
         reader, root = self._open(sid, config), find_root()
         with as_service_error(sid):
             populated = [unit.name for unit in reader.read() if unit.pids]
@@ -234,7 +236,7 @@ class SystemdDriver(Adoptable, Coupled, Inspectable):
                 unit_hold.stop_at_once(sid, [unit.name for unit in units if unit.state == "active"])
             for unit in units:
                 if now_s() >= kill_s or is_abandoned(unit):
-                    _kill_group(reader.properties[unit.name], unit)
+                    _kill_cgroup(reader.properties[unit.name], unit)
             pause(POLL_INTERVAL_S)
         return _finish_stop(reader, units, footprint, kill_s)
 
@@ -369,7 +371,7 @@ def _read_processes(units: Iterable[Unit]) -> dict[str, list[procfs.Process]]:
     return {unit.name: [*filter(None, map(procfs.read_process, unit.pids))] for unit in units}
 
 
-def _kill_group(properties: UnitProperties, unit: Unit) -> None:
+def _kill_cgroup(properties: UnitProperties, unit: Unit) -> None:
     """Kill the unit's control group; without cgroups v2, its processes one by one."""
     if root := find_root():
         for path in list_cgroup_paths(properties):
