@@ -9,15 +9,6 @@ from pathlib import Path
 from typing import TypeVar
 
 from hacore.api.arguments import check_arguments
-from hacore.api.events.recorded import (
-    RecordedAnswer,
-    add_traces,
-    covers,
-    describe_missing_traces,
-    explain_last_fencing,
-    explain_last_move,
-    explain_last_outage,
-)
 from hacore.api.events.waiting import add_present_traces, explain_waiting
 from hacore.api.status_reader import StatusReader
 from hacore.api.store_access import connect_store, has_cluster, read_unchecked
@@ -28,7 +19,18 @@ from hacore.errors import NotFoundError, StoreError
 from hacore.explain.cluster_history import ClusterHistory, read_history
 from hacore.explain.pending import explain_pending
 from hacore.explain.timeline import Timeline
-from hacore.explain.why import LOOKBACK_S, Answer, NotInTraceError, explain_fencing, explain_move, explain_outage
+from hacore.explain.trace_evidence import LOOKBACK_S, NotInTraceError
+from hacore.explain.why import (
+    Answer,
+    Incident,
+    Question,
+    describe_missing_traces,
+    explain,
+    explain_traced,
+    find_in_history,
+    find_in_traces,
+)
+from hacore.linux.clock import time_of_day_s
 from hacore.protocol.requests import Snapshot
 from hacore.trace.incident_files import find_copies
 from hacore.trace.reader import TraceError, merge_traces, read_traces
@@ -55,15 +57,15 @@ class Explainer:
 
     def fenced(self, node: str) -> Answer:
         """Explain why the node was fenced last: what failed first, and what followed."""
-        return self._explain(node, explain_last_fencing, explain_fencing)
+        return self._explain(Question.FENCED, node)
 
     def outage(self, node: str) -> Answer:
         """Explain the last time that the node's LRM had its lease extended, killed its services, or resumed."""
-        return self._explain(node, explain_last_outage, explain_outage)
+        return self._explain(Question.OUTAGE, node)
 
     def moved(self, sid: str) -> Answer:
         """Explain why the service moved to another node last."""
-        return self._explain(sid, explain_last_move, explain_move)
+        return self._explain(Question.MOVED, sid)
 
     def waiting(self, sid: str = "") -> Answer:
         """Explain what the service, or else the whole cluster, waits for; with ``places``, at the end of the traces."""
@@ -75,35 +77,35 @@ class Explainer:
                 history = read_history(store)
             return explain_waiting(history, unchecked, sid, has_master=has_master), unchecked
 
+        def explain_end(timeline: Timeline) -> Answer:
+            return replace(explain_pending(timeline, sid), missing=describe_missing_traces(timeline.missing_nodes))
+
         found = None if self._places else self._ask_store(read)
         if isinstance(found, NotFoundError):
             raise found
         if not isinstance(found, tuple):
-            return self._answer_from_traces(sid, explain_pending, found)
+            return self._answer_from_traces(explain_end, found)
         return add_present_traces(found[0], self._read_optional_traces(), sid, found[1])
 
-    def _explain(
-        self,
-        subject: str,
-        from_store: Callable[[ClusterHistory, Snapshot, str], RecordedAnswer],
-        from_traces: Callable[[Timeline, str], Answer],
-    ) -> Answer:
-        recorded = self._ask_store(
-            lambda store: from_store(read_history(store), DocumentFilter().apply(read_unchecked(store)), subject)
-        )
-        if not isinstance(recorded, RecordedAnswer):
-            return self._answer_from_traces(subject, from_traces, recorded)
-        traces, candidates = self._read_traces_around(recorded), []
-        with suppress(NotInTraceError):
-            candidates = [from_traces(traces, subject)] if traces else []
-        if (
-            traces
-            and candidates
-            and self._places
-            and not covers(candidates[0], traces.from_time_of_day(recorded.answer.at))
-        ):
-            return _name_missing_evidence(candidates[0], traces, None)
-        return add_traces(recorded, traces, candidates)
+    def _explain(self, question: Question, subject: str) -> Answer:
+        def read(store: Store) -> tuple[ClusterHistory, Incident]:
+            history, documents = read_history(store), DocumentFilter().apply(read_unchecked(store))
+            return history, find_in_history(history, documents, question, subject, time_of_day_s())
+
+        def explain_last_traced(timeline: Timeline) -> Answer:
+            return explain_traced(timeline, find_in_traces(timeline, question, subject))
+
+        found = self._ask_store(read)
+        if not isinstance(found, tuple):
+            return self._answer_from_traces(explain_last_traced, found)
+        history, incident = found
+        timeline = self._read_traces_since(incident.span_s[0])
+        if timeline and self._places:
+            with suppress(NotInTraceError):
+                traced = find_in_traces(timeline, question, subject)
+                if not (incident.covers(traced.entry.at_s) or traced.covers(incident.entry.at_s)):
+                    return explain_traced(timeline, traced)
+        return explain(history, incident, timeline)
 
     def _ask_store(self, ask: Callable[[Store], A]) -> A | Exception | None:
         """Return the answer, or why there is none; None if the directory has no cluster."""
@@ -115,23 +117,23 @@ class Explainer:
         except (NotFoundError, StoreError, ConfigError) as problem:
             return problem
 
-    def _answer_from_traces(
-        self, subject: str, from_traces: Callable[[Timeline, str], Answer], problem: Exception | None
-    ) -> Answer:
+    def _answer_from_traces(self, from_traces: Callable[[Timeline], Answer], problem: Exception | None) -> Answer:
         """Answer from the traces alone. ``problem`` is why the store has no answer."""
         try:
-            traces = self._read_traces(self._places or [find_traces(self._directory)])
-            return _name_missing_evidence(from_traces(traces, subject), traces, None if self._places else problem)
+            answer = from_traces(self._read_traces(self._places or [find_traces(self._directory)]))
         except (TraceError, NotInTraceError) as failure:
             if problem is None or self._places:
                 raise
             if isinstance(problem, NotFoundError):
                 raise problem from None
             raise type(failure)(f"{failure}; the history cannot be read either: {problem}") from None
+        if problem is None or self._places:
+            return answer
+        reason = "which lacks this event" if isinstance(problem, NotFoundError) else f"which cannot be read ({problem})"
+        return replace(answer, missing=(f"the history in the store, {reason}", *answer.missing))
 
-    def _read_traces_around(self, recorded: RecordedAnswer) -> Timeline | None:
-        """Return the current traces; if they were rotated since the event, the copies that were kept after it."""
-        at_s = (recorded.mark.since_s if recorded.mark else 0.0) or recorded.answer.at
+    def _read_traces_since(self, at_s: float) -> Timeline | None:
+        """Return the current traces; if they were rotated since a time of day, the copies that were kept after it."""
         traces = self._read_optional_traces()
         if traces and not traces.reaches_back_to(traces.from_time_of_day(at_s - LOOKBACK_S)):
             places = self._places or [find_traces(self._directory)]
@@ -154,10 +156,3 @@ class Explainer:
         except OSError as problem:
             raise TraceError(f"{problem.filename}: {problem.strerror}") from None
         return Timeline.of(traces, merge_traces(traces))
-
-
-def _name_missing_evidence(answer: Answer, traces: Timeline, problem: Exception | None) -> Answer:
-    """Return an answer from traces alone with what it lacks. ``problem`` is why the store has no answer."""
-    reason = "which lacks this event" if isinstance(problem, NotFoundError) else f"which cannot be read ({problem})"
-    history = [f"the history in the store, {reason}"] if problem else []
-    return replace(answer, missing=(*history, *describe_missing_traces(traces.missing_nodes)))

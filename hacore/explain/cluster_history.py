@@ -7,7 +7,7 @@ rare ones. An invalid entry is left out, and is gone after the next write.
 from __future__ import annotations
 
 from collections import Counter, defaultdict, deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -164,10 +164,12 @@ def read_history(store: Store) -> ClusterHistory:
     snapshot = _read(store, HISTORY)
     documents = {key: _parse(snapshot[key].value) for key in MAX_BYTES}
     found = (entry for entries, _ in documents.values() for entry in entries)
-    return ClusterHistory(
-        sorted(found, key=lambda entry: (entry.at_s, entry.event != "master_changed")),  # that precedes its decisions
-        {key: until_s for key, (_, until_s) in documents.items() if until_s},
-    )
+    return ClusterHistory(sort_entries(found), {key: until_s for key, (_, until_s) in documents.items() if until_s})
+
+
+def sort_entries(entries: Iterable[Entry]) -> list[Entry]:
+    """Return entries by time; the election of a master before its first decisions."""
+    return sorted(entries, key=lambda entry: (entry.at_s, entry.event != "master_changed"))
 
 
 def append(store: Store, key: str, new: Sequence[Entry]) -> None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
+from enum import StrEnum, auto
 from itertools import pairwise
 
 from hacore.documents.validation import DocumentFilter
@@ -46,16 +47,16 @@ class ClockDrift:
     shorter_s: float
 
 
-def find_clock_drift(history: Timeline, node: str, begin: float, end: float) -> Evidence | None:
+def find_clock_drift(timeline: Timeline, node: str, begin: float, end: float) -> Evidence | None:
     """Return how far the node's clock drifted from the others between two times; None if it did not.
 
     Take two operations of the store, and two others that enclose them. A node's clock cannot measure much more time
     between the inner two than another node's clock measures between the outer two. If it does, one of the two clocks is
     wrong: the one that disagrees with most others.
     """
-    own, drift = list(_clock_bounds(history, node, begin, end)), _allowed_drift(history)
+    own, drift = list(_clock_bounds(timeline, node, begin, end)), _allowed_drift(timeline)
     bounds_of_others = {
-        other: list(_clock_bounds(history, other, begin, end)) for other in history.nodes if other != node
+        other: list(_clock_bounds(timeline, other, begin, end)) for other in timeline.nodes if other != node
     }
     for fast in (True, False):
         found = {
@@ -66,24 +67,24 @@ def find_clock_drift(history: Timeline, node: str, begin: float, end: float) -> 
         if 2 * len(found) > len([bounds for bounds in bounds_of_others.values() if bounds]):
             earliest = min(found.values(), key=lambda each: each.first.at)
             ours, theirs = (earliest.longer_s, earliest.shorter_s) if fast else (earliest.shorter_s, earliest.longer_s)
-            than = "at most" if fast else "at least"
+            speed, than = ("fast", "at most") if fast else ("slow", "at least")
             measured = (
                 f"it measured {ours:.2f} s, but {than} {theirs:.2f} s passed on the clock of {join_names(list(found))}"
             )
-            text = f"the clock of {node} ran too {'fast' if fast else 'slow'}: {measured}"
+            text = f"the clock of {node} ran too {speed}: {measured}"
             return Evidence(earliest.first.at, text, (earliest.first.place, earliest.last.place))
     return None
 
 
-def _allowed_drift(history: Timeline) -> float:
-    return max((run.timing.drift for run in history.traces.process_runs if run.timing), default=0.0)
+def _allowed_drift(timeline: Timeline) -> float:
+    return max((run.timing.drift for run in timeline.traces.process_runs if run.timing), default=0.0)
 
 
-def _clock_bounds(history: Timeline, node: str, begin: float, end: float) -> Iterator[ClockBound]:
+def _clock_bounds(timeline: Timeline, node: str, begin: float, end: float) -> Iterator[ClockBound]:
     """Yield the bounds of the node's last boot between two times, in the store's order."""
     found = []
     for daemon in ("lrm", "crm"):
-        moments = history.between(node, daemon, begin, end)
+        moments = timeline.between(node, daemon, begin, end)
         for one, other in pairwise(moment for moment in moments if moment.line.worker is None):
             key = revision_key(other.line)
             if key and one.line.boot == other.line.boot:
@@ -116,56 +117,78 @@ SLOW_CALL_FRACTION = 0.5
 """A call that takes more than this part of its timeout counts as slow."""
 
 
+class FailureKind(StrEnum):
+    """What may fail on a node. The values are stable."""
+
+    QUORUM = auto()
+    STORE = auto()
+    LATENCY = auto()
+    SLOW = auto()
+    PAUSE = auto()
+    KILLED = auto()
+    SILENT = auto()
+    MULTIPLEXER = auto()
+    DOCUMENT = auto()
+    CLOCK = auto()
+    POWER = auto()
+    MACHINE = auto()
+    SHUTDOWN = auto()
+    OPERATOR = auto()
+
+
 ASSUMPTIONS = {
-    "quorum": "the store, which answered no node: it had no quorum",
-    "store": "the connection to the store",
-    "latency": "the store's latency",
-    "slow": "the store's latency, although it answered in time",
-    "pause": "a process that was paused",
-    "killed": "a process that was killed or crashed",
-    "silent": "a process that stopped responding",
-    "multiplexer": "the watchdog multiplexer",
-    "document": "an invalid document in the store",
-    "clock": "a clock",
-    "power": "the node's power",
-    "machine": "the whole machine",
-    "shutdown": "nothing: the node was shut down",
-    "operator": "nothing that hacore noticed: an operator requested the fencing",
+    FailureKind.QUORUM: "the store, which answered no node: it had no quorum",
+    FailureKind.STORE: "the connection to the store",
+    FailureKind.LATENCY: "the store's latency",
+    FailureKind.SLOW: "the store's latency, although it answered in time",
+    FailureKind.PAUSE: "a process that was paused",
+    FailureKind.KILLED: "a process that was killed or crashed",
+    FailureKind.SILENT: "a process that stopped responding",
+    FailureKind.MULTIPLEXER: "the watchdog multiplexer",
+    FailureKind.DOCUMENT: "an invalid document in the store",
+    FailureKind.CLOCK: "a clock",
+    FailureKind.POWER: "the node's power",
+    FailureKind.MACHINE: "the whole machine",
+    FailureKind.SHUTDOWN: "nothing: the node was shut down",
+    FailureKind.OPERATOR: "nothing that hacore noticed: an operator requested the fencing",
 }
-"""What may fail on a node: by kind, the text that follows "What failed first:"."""
-HARMLESS_KINDS = frozenset({"slow"})
+"""By kind: the text that follows "What failed first:"."""
+HARMLESS_KINDS = frozenset({FailureKind.SLOW})
 
 
 @dataclass(frozen=True, slots=True)
 class FailedAssumption:
     """An assumption that failed: its kind, when it began to fail, a description, and the lines that show it."""
 
-    kind: str
-    """A key of :data:`ASSUMPTIONS`."""
+    kind: FailureKind
     at: float
     text: str
     lines: tuple[str, ...]
 
 
-def find_failed_assumptions(history: Timeline, node: str, begin: float, end: float) -> list[FailedAssumption]:
+def find_failed_assumptions(timeline: Timeline, node: str, begin: float, end: float) -> list[FailedAssumption]:
     """Return all failures on a node between two times, in order. Clocks are not checked: see :func:`check_clock`."""
     pairs = {
         daemon: [(one, other) for one, other in pairwise(moments) if other.at > begin and one.at < end]
         for daemon in ("lrm", "crm")
-        if (moments := [moment for moment in history.by_daemon.get((node, daemon), []) if moment.line.worker is None])
+        if (moments := [moment for moment in timeline.by_daemon.get((node, daemon), []) if moment.line.worker is None])
     }
-    found = [*_silences(history, node, begin, end), *_power_losses(history, node, begin, end), *_refusals(node, pairs)]
+    found = [
+        *_silences(timeline, node, begin, end),
+        *_power_losses(timeline, node, begin, end),
+        *_refusals(node, pairs),
+    ]
     found += [
-        *_pauses(history, node, pairs),
-        *_failed_calls(history, node, [moment for each in pairs.values() for moment in each]),
+        *_pauses(timeline, node, pairs),
+        *_failed_calls(timeline, node, [moment for each in pairs.values() for moment in each]),
     ]
     return sorted(found, key=lambda failure: failure.at)
 
 
-def find_invalid_documents(history: Timeline, node: str, begin: float, end: float) -> list[FailedAssumption]:
+def find_invalid_documents(timeline: Timeline, node: str, begin: float, end: float) -> list[FailedAssumption]:
     """Return the invalid documents that the node's LRM read between two times, and cannot work without."""
     documents, lock_key, found = DocumentFilter(), agent_lock_key(node), dict[str, FailedAssumption]()
-    for moment in history.by_daemon.get((node, "lrm"), []):
+    for moment in timeline.by_daemon.get((node, "lrm"), []):
         line = moment.line
         if line.read_revision < 0 or not begin <= moment.at <= end:
             continue
@@ -176,14 +199,14 @@ def find_invalid_documents(history: Timeline, node: str, begin: float, end: floa
             reasons[lock_key] = "it names no owner"
         for key, reason in reasons.items():
             text = f"the document {key} was invalid ({reason})"
-            found.setdefault(key, FailedAssumption("document", moment.at, text, (line.place,)))
+            found.setdefault(key, FailedAssumption(FailureKind.DOCUMENT, moment.at, text, (line.place,)))
     return list(found.values())
 
 
-def check_clock(history: Timeline, node: str, begin: float, end: float) -> Iterator[FailedAssumption]:
+def check_clock(timeline: Timeline, node: str, begin: float, end: float) -> Iterator[FailedAssumption]:
     """Yield a failure if the node's clock ran too fast or too slow."""
-    if found := find_clock_drift(history, node, begin, end):
-        yield FailedAssumption("clock", found.at, found.text, found.lines)
+    if found := find_clock_drift(timeline, node, begin, end):
+        yield FailedAssumption(FailureKind.CLOCK, found.at, found.text, found.lines)
 
 
 # ----------------------------------------------------------------------------------------------- the store's answers
@@ -207,7 +230,9 @@ class _Call:
         return self.end.line.request
 
 
-def _failed_calls(history: Timeline, node: str, pairs: list[tuple[TimedLine, TimedLine]]) -> Iterator[FailedAssumption]:
+def _failed_calls(
+    timeline: Timeline, node: str, pairs: list[tuple[TimedLine, TimedLine]]
+) -> Iterator[FailedAssumption]:
     """Yield one failure for each series of failed or slow calls to the store.
 
     A read that succeeds does not end a series of failed writes, because a store may answer reads but refuse writes.
@@ -215,53 +240,57 @@ def _failed_calls(history: Timeline, node: str, pairs: list[tuple[TimedLine, Tim
     run: list[_Call] = []
     for one, other in sorted(pairs, key=lambda pair: pair[1].at):
         if other.line.request in {"Read", "Transact"}:
-            timing = _timing_at(history, other)
+            timing = _timing_at(timeline, other)
             timeout_s, longest_s = timing.call_timeout_s, timing.max_call_s + timing.call_timeout_s
             refused = other.line.answer("Unavailable")
             call = _Call(one, other, "" if refused is None else refused["reason"] or "for no reason")
             if call.error or SLOW_CALL_FRACTION * timeout_s < call.took_s <= longest_s:
                 run.append(call)
             elif call.took_s <= timeout_s and call.request in {earlier.request for earlier in run}:
-                yield _describe_calls(history, node, run)
+                yield _describe_calls(timeline, node, run)
                 run = []
     if run:
-        yield _describe_calls(history, node, run)
+        yield _describe_calls(timeline, node, run)
 
 
-def _describe_calls(history: Timeline, node: str, run: list[_Call]) -> FailedAssumption:
+def _describe_calls(timeline: Timeline, node: str, run: list[_Call]) -> FailedAssumption:
     failed, answered = [call for call in run if call.error], [call for call in run if not call.error]
     begin, end = run[0].begin.at, run[-1].end.at
     lines = tuple(dict.fromkeys(call.end.line.place for call in (run[0], run[-1])))
     slowest_s = max((call.took_s for call in answered), default=0.0)
     if not failed:
         text = f"the store answered {node} late: after up to {slowest_s:.2f} s"
-        return FailedAssumption("slow", begin, text, lines)
+        return FailedAssumption(FailureKind.SLOW, begin, text, lines)
     asks = {call.request for call in failed}
     noun = "write" if asks == {"Transact"} else "call"
-    calls = f"{len(failed)} {noun}{'s' * (len(failed) > 1)} failed within {end - begin:.2f} s ({failed[0].error})"
+    count = f"1 {noun}" if len(failed) == 1 else f"{len(failed)} {noun}s"
+    calls = f"{count} failed within {end - begin:.2f} s ({failed[0].error})"
     if answered:
         text = f"the store answered {node} late or not at all: {calls}, others after up to {slowest_s:.2f} s"
-        return FailedAssumption("latency", begin, text, lines)
+        return FailedAssumption(FailureKind.LATENCY, begin, text, lines)
     answered_nodes, failed_nodes = _compare_other_nodes(
-        history, node, asks, (begin, failed[0].end.at if len(failed) > 1 else begin, end)
+        timeline, node, asks, (begin, failed[0].end.at if len(failed) > 1 else begin, end)
     )
     if answered_nodes or not failed_nodes:
         meanwhile = f", while it answered {join_names(answered_nodes)}" if answered_nodes else ""
-        return FailedAssumption("store", begin, f"the store did not answer {node}: {calls}{meanwhile}", lines)
+        return FailedAssumption(FailureKind.STORE, begin, f"the store did not answer {node}: {calls}{meanwhile}", lines)
     return FailedAssumption(
-        "quorum", begin, f"the store answered no node: on {node}, {calls}, as on {join_names(failed_nodes)}", lines
+        FailureKind.QUORUM,
+        begin,
+        f"the store answered no node: on {node}, {calls}, as on {join_names(failed_nodes)}",
+        lines,
     )
 
 
 def _compare_other_nodes(
-    history: Timeline, node: str, asks: Collection[str], times: tuple[float, float, float]
+    timeline: Timeline, node: str, asks: Collection[str], times: tuple[float, float, float]
 ) -> tuple[list[str], list[str]]:
     """Return the other nodes that got answers to such calls after the first failure, and those that got none."""
     answered_nodes, failed_nodes = set[str](), set[str]()
     begin, failed, end = times
-    for other, daemon in history.by_daemon:
+    for other, daemon in timeline.by_daemon:
         if other != node and daemon in {"lrm", "crm"}:
-            for moment in history.between(other, daemon, begin, end):
+            for moment in timeline.between(other, daemon, begin, end):
                 if begin < moment.at and moment.line.request in asks:
                     if moment.line.answer("Unavailable") is not None:
                         failed_nodes.add(other)
@@ -270,9 +299,9 @@ def _compare_other_nodes(
     return sorted(answered_nodes), sorted(failed_nodes - answered_nodes)
 
 
-def _timing_at(history: Timeline, moment: TimedLine) -> Timing:
+def _timing_at(timeline: Timeline, moment: TimedLine) -> Timing:
     """Return the timing of the line's process, or that of another one if the process's first line is missing."""
-    runs = (history.run_by_line[moment.line.place], *history.traces.process_runs)
+    runs = (timeline.run_by_line[moment.line.place], *timeline.traces.process_runs)
     return next((run.timing for run in runs if run.timing), Timing())
 
 
@@ -291,16 +320,19 @@ def _refusals(node: str, pairs: dict[str, list[tuple[TimedLine, TimedLine]]]) ->
             reason, often = run[0].line.answer("Refused")["reason"], f", {len(run)} times" if len(run) > 1 else ""
             lines = tuple(dict.fromkeys(moment.line.place for moment in (run[0], run[-1])))
             yield FailedAssumption(
-                "multiplexer", run[0].at, f"the multiplexer refused the LRM of {node} ({reason}){often}", lines
+                FailureKind.MULTIPLEXER,
+                run[0].at,
+                f"the multiplexer refused the LRM of {node} ({reason}){often}",
+                lines,
             )
             run = []
 
 
 def _pauses(
-    history: Timeline, node: str, pairs: dict[str, list[tuple[TimedLine, TimedLine]]]
+    timeline: Timeline, node: str, pairs: dict[str, list[tuple[TimedLine, TimedLine]]]
 ) -> Iterator[FailedAssumption]:
     """Yield the pauses of the LRM and the CRM; one failure if both were paused at the same time."""
-    gaps = {daemon: [pair for pair in found if _is_gap(history, *pair)] for daemon, found in pairs.items()}
+    gaps = {daemon: [pair for pair in found if _is_gap(timeline, *pair)] for daemon, found in pairs.items()}
     for one, other in gaps.get("lrm", []):
         simultaneous = [pair for pair in gaps.get("crm", []) if abs(pair[1].at - other.at) < SIMULTANEOUS_S]
         subject = f"everything on {node}" if simultaneous else f"the LRM of {node}"
@@ -314,16 +346,16 @@ def _make_pause(subject: str, pairs: list[tuple[TimedLine, TimedLine]]) -> Faile
     one, other = pairs[0]
     lines = tuple(moment.line.place for pair in pairs for moment in pair)
     return FailedAssumption(
-        "pause", one.at, f"{subject} was paused: it did nothing for {other.at - one.at:.2f} s", lines
+        FailureKind.PAUSE, one.at, f"{subject} was paused: it did nothing for {other.at - one.at:.2f} s", lines
     )
 
 
-def _is_gap(history: Timeline, one: TimedLine, other: TimedLine) -> bool:
-    if history.run_by_line[other.line.place] is not history.run_by_line[one.line.place]:
+def _is_gap(timeline: Timeline, one: TimedLine, other: TimedLine) -> bool:
+    if timeline.run_by_line[other.line.place] is not timeline.run_by_line[one.line.place]:
         return False
     if other.line.request in {"FindResetReasons", "KillServices", "EndOrphans"}:  # they wait for other processes
         return False
-    timing = _timing_at(history, other)
+    timing = _timing_at(timeline, other)
     waits_s = {"PendingSignals": timing.heartbeat_s, "Read": timing.max_call_s, "Transact": timing.max_call_s}
     max_wait_s = waits_s.get(other.line.request, timing.call_timeout_s) if other.line.request else 0.0
     return other.at - one.at - max_wait_s > timing.call_timeout_s
@@ -332,37 +364,37 @@ def _is_gap(history: Timeline, one: TimedLine, other: TimedLine) -> bool:
 # ---------------------------------------------------------------------------------------------------------- silence
 
 
-def _silences(history: Timeline, node: str, begin: float, end: float) -> Iterator[FailedAssumption]:
+def _silences(timeline: Timeline, node: str, begin: float, end: float) -> Iterator[FailedAssumption]:
     """Yield the processes that were killed or stopped responding; one failure for those that did so simultaneously."""
-    silent = sorted(_silent_processes(history, node, begin, end), key=lambda entry: entry[0].at)
-    if _has_machine_ended(history, node, silent):
+    silent = sorted(_silent_processes(timeline, node, begin, end), key=lambda entry: entry[0].at)
+    if _has_machine_ended(timeline, node, silent):
         lasts = [last for last, _ in silent]
         places = tuple(moment.line.place for pair in silent for moment in pair if moment)
-        yield FailedAssumption("machine", max(last.at for last in lasts), describe_reboot(node), places)
+        yield FailedAssumption(FailureKind.MACHINE, max(last.at for last in lasts), describe_reboot(node), places)
         return
     while silent:
-        group = [entry for entry in silent if entry[0].at - silent[0][0].at < SIMULTANEOUS_S]
-        silent = silent[len(group) :]
-        restarts = [next_ for _, next_ in group if next_ is not None and next_.at < end]
-        lasts = [last for last, _ in group]
+        together = [entry for entry in silent if entry[0].at - silent[0][0].at < SIMULTANEOUS_S]
+        silent = silent[len(together) :]
+        restarts = [next_ for _, next_ in together if next_ is not None and next_.at < end]
+        lasts = [last for last, _ in together]
         places = tuple(moment.line.place for moment in (*lasts, *restarts))
-        yield FailedAssumption(
-            "killed" if restarts else "silent", lasts[0].at, _describe_silence(node, lasts, restarts), places
-        )
+        kind = FailureKind.KILLED if restarts else FailureKind.SILENT
+        yield FailedAssumption(kind, lasts[0].at, _describe_silence(node, lasts, restarts), places)
 
 
-def _has_machine_ended(history: Timeline, node: str, silent: list[tuple[TimedLine, TimedLine | None]]) -> bool:
+def _has_machine_ended(timeline: Timeline, node: str, silent: list[tuple[TimedLine, TimedLine | None]]) -> bool:
     """Return whether LRM and CRM ended together with their boot, and no emulated hardware shows more."""
     ended = [last for last, following in silent if following and following.line.boot != last.line.boot]
-    if not {"lrm", "crm"} <= {last.line.daemon for last in ended} or history.node_ends(node):
+    if not {"lrm", "crm"} <= {last.line.daemon for last in ended} or timeline.node_ends(node):
         return False
     first = ended[0]
-    moments = (moment for daemon in DAEMON_LABELS for moment in history.by_daemon.get((node, daemon), []))
+    moments = (moment for daemon in DAEMON_LABELS for moment in timeline.by_daemon.get((node, daemon), []))
     last_at = max(moment.at for moment in moments if moment.line.boot == first.line.boot)
-    return last_at - silent[0][0].at < _timing_at(history, first).heartbeat_s + SIMULTANEOUS_S
+    return last_at - silent[0][0].at < _timing_at(timeline, first).heartbeat_s + SIMULTANEOUS_S
 
 
 def describe_reboot(node: str) -> str:
+    """Describe what a new boot id shows."""
     return f"the whole machine went down (power loss, crash or reset): {node} came back with a new boot id"
 
 
@@ -381,53 +413,55 @@ def describe_silent_node(node: str) -> str:
 
 
 def _silent_processes(
-    history: Timeline, node: str, begin: float, end: float
+    timeline: Timeline, node: str, begin: float, end: float
 ) -> Iterator[tuple[TimedLine, TimedLine | None]]:
     """Yield the last line of each process that did not exit cleanly, and the first line of its successor, if any."""
     for daemon in DAEMON_LABELS:
-        moments = history.by_daemon.get((node, daemon), [])
+        moments = timeline.by_daemon.get((node, daemon), [])
         for one, other in pairwise([*moments, None]):
-            if one is not None and begin <= one.at < end and _has_stopped_responding(history, one, other, end):
+            if one is not None and begin <= one.at < end and _has_stopped_responding(timeline, one, other, end):
                 yield one, other
 
 
-def _has_stopped_responding(history: Timeline, one: TimedLine, other: TimedLine | None, end: float) -> bool:
-    run = history.run_by_line[one.line.place]
-    if (other is not None and history.run_by_line[other.line.place] is run) or has_exited_cleanly(history, one.line):
+def _has_stopped_responding(timeline: Timeline, one: TimedLine, other: TimedLine | None, end: float) -> bool:
+    run = timeline.run_by_line[one.line.place]
+    if (other is not None and timeline.run_by_line[other.line.place] is run) or has_exited_cleanly(timeline, one.line):
         return False
     if other is not None and other.at < end:
         return True
     if one.line.daemon == "watchdog":  # without requests it writes no lines
-        others = [history.by_daemon.get((one.line.node, daemon), []) for daemon in ("lrm", "crm")]
+        others = [timeline.by_daemon.get((one.line.node, daemon), []) for daemon in ("lrm", "crm")]
         if any(one.at + SIMULTANEOUS_S < moment.at < end for moments in others for moment in moments):
             return False
-    return end - one.at > silence_limit_s(history, one)
+    return end - one.at > silence_limit_s(timeline, one)
 
 
-def silence_limit_s(history: Timeline, moment: TimedLine) -> float:
+def silence_limit_s(timeline: Timeline, moment: TimedLine) -> float:
     """Return how long a healthy process may write no line."""
-    timing = _timing_at(history, moment)
+    timing = _timing_at(timeline, moment)
     return 2 * timing.heartbeat_s + timing.call_timeout_s + timing.max_call_s
 
 
-def has_exited_cleanly(history: Timeline, line: Line) -> bool:
+def has_exited_cleanly(timeline: Timeline, line: Line) -> bool:
     """Return whether the process exited in a final state, or, as a multiplexer, without clients."""
-    lines = [other for other in history.run_by_line[line.place].lines if other.row.startswith(f"{line.daemon}.")]
+    lines = [other for other in timeline.run_by_line[line.place].lines if other.row.startswith(f"{line.daemon}.")]
     if not lines:
         return line.daemon == "watchdog"
     state = TABLES[line.daemon].states_by_name.get(lines[-1].fields["to"])
     return bool(state and (state.final or (line.daemon == "watchdog" and state.name == "closed")))
 
 
-def _power_losses(history: Timeline, node: str, begin: float, end: float) -> Iterator[FailedAssumption]:
-    for moment in history.node_ends(node):
+def _power_losses(timeline: Timeline, node: str, begin: float, end: float) -> Iterator[FailedAssumption]:
+    for moment in timeline.node_ends(node):
         event = moment.line.fields["event"]
         if begin <= moment.at <= end and event != "watchdog_reset":
-            by_daemon = [history.by_daemon.get((node, daemon), []) for daemon in ("lrm", "crm")]
-            lasts = [last for moments in by_daemon if (last := history.last_before(moments, moment.at))]
-            if lasts and all(has_exited_cleanly(history, last.line) for last in lasts):
-                yield FailedAssumption("shutdown", moment.at, f"{node} was shut down cleanly", (moment.line.place,))
+            by_daemon = [timeline.by_daemon.get((node, daemon), []) for daemon in ("lrm", "crm")]
+            lasts = [last for moments in by_daemon if (last := timeline.last_before(moments, moment.at))]
+            if lasts and all(has_exited_cleanly(timeline, last.line) for last in lasts):
+                yield FailedAssumption(
+                    FailureKind.SHUTDOWN, moment.at, f"{node} was shut down cleanly", (moment.line.place,)
+                )
             else:
                 alternative = ", or its init process died" if event == "node_died" else " or was switched off"
                 text = f"{node} lost its power{alternative} ({event})"
-                yield FailedAssumption("power", moment.at, text, (moment.line.place,))
+                yield FailedAssumption(FailureKind.POWER, moment.at, text, (moment.line.place,))

@@ -33,6 +33,7 @@ from hacore.protocol.table import Row
 
 MAX_SERVICES = 100
 """How many services with the same decision share an entry."""
+MOVE_REQUEST_FACTS = frozenset({"MIGRATE_REQUESTED", "RELOCATE_REQUESTED"})
 
 FiredRows = Sequence[tuple[Row, frozenset[str]]]
 """Rows, each with the recorded facts that held."""
@@ -173,7 +174,7 @@ def _explain_move(change: SubjectChange, snapshot: Snapshot) -> str:
     if not (target := change.after.get("target")) or row.target not in MOVING_STATES - {"fence"}:
         return ""
     sid, source = change.subject, change.after["node"]
-    if not facts.isdisjoint({"MIGRATE_REQUESTED", "RELOCATE_REQUESTED"}):
+    if not facts.isdisjoint(MOVE_REQUEST_FACTS):
         return _explain_command(sid, target, commands_of(snapshot).queue)
     if "START_FAILED" in facts:
         reason = find_last_reason(snapshot, sid, source).removeprefix(f"{sid}: ")
@@ -208,7 +209,7 @@ KILL_EVENTS = ("services_killed", "reset_needed", "kill_failed")
 OUTAGE_EVENTS = frozenset({*KILL_EVENTS, "lease_extended", "lrm_resumed"})
 RENEWED_ROWS = frozenset({"lrm.active.guarded", "lrm.maintenance.guarded"})
 """After these rows, the deadline rests on a confirmed lock."""
-DECISION_EVENTS = frozenset({"node_state", "service_state"})
+TRANSACTION_EVENTS = frozenset({"node_state", "service_state", "master_changed"})
 """These entries are derived from the master's transactions, because its events lack the reasons."""
 
 
@@ -265,7 +266,7 @@ class DaemonObserver:
 
     def _observe_event(self, emitted: EmitEvent, at_s: float) -> list[Entry]:
         event, about = emitted.event, {name: shorten(value) for name, value in emitted.fields.items()}
-        if event not in DOCUMENT_BY_EVENT or event in DECISION_EVENTS or event in self._outage_events:
+        if event not in DOCUMENT_BY_EVENT or event in TRANSACTION_EVENTS or event in self._outage_events:
             return []
         if event in OUTAGE_EVENTS:
             self._outage_events.add(event)

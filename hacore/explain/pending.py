@@ -14,17 +14,21 @@ from hacore.documents.schema import RESOURCES, RULES, STATUS, DocumentError, lrm
 from hacore.documents.validation import DocumentFilter
 from hacore.explain.failures import find_failed_assumptions, has_exited_cleanly, silence_limit_s
 from hacore.explain.timeline import Timeline
-from hacore.explain.trace_evidence import describe_event, find_kill, is_agreement, lease_answers, outage_events
-from hacore.explain.why import (
+from hacore.explain.trace_evidence import (
     JUST_BEFORE_S,
     LOOKBACK_S,
-    Answer,
     NotInTraceError,
+    describe_event,
+    find_kill,
+    is_agreement,
     last_member_failure,
     last_service_failure,
+    lease_answers,
     member_events,
-    refuse_group_member,
+    outage_events,
+    refuse_traced_part,
 )
+from hacore.explain.why import Answer
 from hacore.explain.wording import Evidence, describe_decisions, evidence, explain_row, join_names, lower_first
 from hacore.manager.dry_run import describe_delayed_starts, describe_held_starts
 from hacore.manager.round_state import NodeObservations, RoundState
@@ -51,7 +55,7 @@ def explain_pending(history: Timeline, sid: str = "") -> Answer:
     services, resources = history.document(STATUS).get("services", {}), history.document(RESOURCES)
     names = sorted({*services, *resources})
     if sid and sid not in names:
-        refuse_group_member(history, sid)
+        refuse_traced_part(history, sid)
         raise NotInTraceError(f"{sid} is not managed at the end of the trace, only {', '.join(names) or 'nothing'}")
     away = {node: absence for node in history.nodes if (absence := _explain_absence(history, node))}
     if away and away.keys() == {*history.nodes} and not history.missing_nodes:

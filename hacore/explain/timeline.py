@@ -1,4 +1,8 @@
-"""The history of nodes, services and documents, collected from a merged trace. Explanations are based on it."""
+"""An index of merged traces, and the entries that the history's observer derives from their lines.
+
+A trace is a list of requests with their answers, which is what the observer gets in a running daemon. So traces and the
+history in the store have the same entries, and one explainer serves both.
+"""
 
 from __future__ import annotations
 
@@ -11,14 +15,27 @@ from typing import Any
 
 from hacore.documents.schema import MEMBERS, STATUS
 from hacore.documents.validation import valid_value
-from hacore.explain.observer import FiredRows, list_changes
+from hacore.explain.cluster_history import ClusterHistory, Entry, sort_entries
+from hacore.explain.observer import TRANSACTION_EVENTS, DaemonObserver, FiredRows, list_changes
 from hacore.protocol.locks import FENCING_OWNER, agent_lock_key
-from hacore.protocol.requests import RowDecision, Snapshot
-from hacore.trace.format import as_recorded
+from hacore.protocol.requests import Document, EmitEvent, Read, Request, RowDecision, RowFired, Snapshot, Transact
+from hacore.trace.format import as_recorded, decode_answer
 from hacore.trace.reader import NODE_DOWN_EVENTS, Line, MergedTrace, ProcessRun, TimedLine, Traces
 
 LAST_LINES_S = 1.5
 """How much of its end a trace may lack, and still show what failed."""
+EMIT_DELAY_S = 0.5
+"""How far the time of an entry may be from that of the line that shows the same event."""
+RESET_EVENT = "watchdog_reset"
+"""The event of the emulated hardware for a reset. No daemon can record it, so only traces have such entries."""
+
+
+class TracedEntry(TimedLine, frozen=True):
+    """An entry, with the line and the time at which it took effect."""
+
+    entry: Entry
+    lines: tuple[str, ...]
+    """The places of the lines that show it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +44,7 @@ class StateChange:
 
     moment: TimedLine
     """When it was committed."""
+    table: str
     subject: str
     """The service or the node; "" for the disarm request."""
     rows: FiredRows
@@ -56,28 +74,28 @@ class Timeline:
 
     @classmethod
     def of(cls, traces: Traces, merged: MergedTrace) -> Timeline:
-        history = cls(traces, merged.moments)
-        history.run_by_line = {line.place: run for run in traces.process_runs for line in run.lines}
+        timeline = cls(traces, merged.moments)
+        timeline.run_by_line = {line.place: run for run in traces.process_runs for line in run.lines}
         decisions: dict[str, Line] = {}
         for moment in merged.moments:
             line = moment.line
-            history.by_daemon.setdefault((line.node, line.daemon), []).append(moment)
+            timeline.by_daemon.setdefault((line.node, line.daemon), []).append(moment)
             if line.row and line.fields.get("decided"):
                 decisions[line.node] = line
             if line.read_revision >= 0:
                 for key, document in line.answer("Snapshot")["documents"].items():
-                    history.documents[key] = document["value"], moment
+                    timeline.documents[key] = document["value"], moment
             elif line.commit_revision:
                 if STATUS in line.fields["writes"] and line.node in decisions:
-                    history.changes += history._state_changes(moment, decisions.pop(line.node))
+                    timeline.changes += timeline._state_changes(moment, decisions.pop(line.node))
                 for key, value in line.fields["writes"].items():
-                    history.documents[key] = value, moment
-                    history.by_document.setdefault(key, []).append(moment)
-        return history
+                    timeline.documents[key] = value, moment
+                    timeline.by_document.setdefault(key, []).append(moment)
+        return timeline
 
     @classmethod
     def of_snapshot(cls, snapshot: Snapshot, at: float) -> Timeline:
-        """Return the history of no trace, but of one read of the store, whose line has no place."""
+        """Return the timeline of no trace, but of one read of the store, whose line has no place."""
         fields = {"t": at, "node": "", "request": "Read", "answer": {"Snapshot": as_recorded(snapshot)}}
         return cls.of(Traces(), MergedTrace((TimedLine(at, Line.of("", "", fields, "")),), {}, ()))
 
@@ -115,6 +133,49 @@ class Timeline:
         readings_s = (moment.line.fields["answer"] for moment in self._clock_readings if moment.line.node == node)
         return any(abs(reading_s - time_of_day_s) < LAST_LINES_S for reading_s in readings_s)
 
+    @cached_property
+    def entries(self) -> list[TracedEntry]:
+        """The entries that the daemons have derived from these lines, and the resets of emulated hardware."""
+        observers: dict[ProcessRun, _RunObserver] = {}
+        # By boot: the time of day at which it began, by its latest clock reading. The first one serves earlier lines.
+        began_s = {moment.line.boot: _find_boot_time_s(moment.line) for moment in reversed(self._clock_readings)}
+        found: list[TracedEntry] = []
+        for moment in self.moments:
+            line = moment.line
+            if line.request == "WallClock":
+                began_s[line.boot] = _find_boot_time_s(line)
+            elif line.boot not in began_s:
+                began_s[line.boot] = self.to_time_of_day_s(moment.at) - line.t
+            at_s = began_s[line.boot] + line.t
+            if line.daemon in {"crm", "lrm"}:
+                run = self.run_by_line[line.place]
+                if run not in observers:
+                    observers[run] = _RunObserver(run)
+                found += observers[run].observe(moment, at_s)
+            elif line.daemon == "hardware" and line.fields["event"] == RESET_EVENT:
+                reset = Entry(round(at_s, 3), line.node, RESET_EVENT, node=line.node)
+                found.append(TracedEntry(moment.at, line, reset, (line.place,)))
+        return found
+
+    @cached_property
+    def history(self) -> ClusterHistory:
+        """The part of the history that these daemons have recorded, or would have recorded with a store."""
+        return ClusterHistory(sort_entries(each.entry for each in self.entries if each.entry.event != RESET_EVENT))
+
+    def find_entry(self, entry: Entry) -> TracedEntry | None:
+        """Return an entry, which may be from the store, with its lines; None if the traces lack it."""
+        same = (each for each in self.entries if _is_same_event(each.entry, entry))
+        return min(same, key=lambda each: abs(each.entry.at_s - entry.at_s), default=None)
+
+    def locate(self, entry: Entry) -> float:
+        """Return the time of the traces at an entry; -inf if they begin later."""
+        traced = self.find_entry(entry)
+        return traced.at if traced else self.from_time_of_day(entry.at_s)
+
+    def snapshot(self) -> Snapshot:
+        """Return the last known values of all documents, with invalid parts."""
+        return Snapshot({key: Document(value, 1) for key, (value, _) in self.documents.items()}, 1)
+
     def reaches_back_to(self, at: float) -> bool:
         """Return whether no daemon's lines since this time were rotated away."""
         heads = [moments[:2] for moments in self.by_daemon.values() if moments[0].line.fields.get("again")]
@@ -127,8 +188,8 @@ class Timeline:
     def _state_changes(self, moment: TimedLine, decision_line: Line) -> Iterator[StateChange]:
         before, after = self.document(STATUS), valid_value(STATUS, moment.line.fields["writes"][STATUS])
         decisions = (RowDecision(**decided) for decided in decision_line.fields["decided"])
-        for _, subject, rows, old, new in list_changes(decisions, before, after):
-            yield StateChange(moment, subject, rows, old, new, decision_line)
+        for table, subject, rows, old, new in list_changes(decisions, before, after):
+            yield StateChange(moment, table, subject, rows, old, new, decision_line)
 
     # ------------------------------------------------------------------------------------------------- questions
 
@@ -147,10 +208,11 @@ class Timeline:
 
     def node_changes(self, node: str) -> list[StateChange]:
         """Return the changes of the node's state, in order."""
-        return [step for step in self.changes if step.rows[0][0].id.startswith("node.") and step.subject == node]
+        return [step for step in self.changes if (step.table, step.subject) == ("node", node)]
 
     def service_changes(self, sid: str) -> list[StateChange]:
-        return [step for step in self.changes if step.rows[0][0].id.startswith("service.") and step.subject == sid]
+        """Return the changes of the service's record, in order."""
+        return [step for step in self.changes if (step.table, step.subject) == ("service", sid)]
 
     def node_ends(self, node: str) -> list[TimedLine]:
         """Return the events after which nothing runs on the node, from the log of the emulated hardware."""
@@ -176,3 +238,64 @@ class Timeline:
     def last_before(self, moments: Iterable[TimedLine], before: float) -> TimedLine | None:
         """Return the last line that is not later than a time; None if there is none."""
         return max((moment for moment in moments if moment.at <= before), key=lambda moment: moment.at, default=None)
+
+
+def _find_boot_time_s(reading: Line) -> float:
+    return float(reading.fields["answer"] - reading.t)
+
+
+def _is_same_event(one: Entry, other: Entry) -> bool:
+    """Return whether two entries record the same event. A daemon reads the clock once for each of its records."""
+    if (one.host, one.event, one.node, one.services) != (other.host, other.event, other.node, other.services):
+        return False
+    if one.rows and one.revision != other.revision:
+        return False
+    return abs(one.at_s - other.at_s) < EMIT_DELAY_S
+
+
+class _RunObserver:
+    """Passes the lines of one process run of a CRM or an LRM to an observer, as the process has passed its requests."""
+
+    def __init__(self, run: ProcessRun) -> None:
+        records_start = run.daemon == "crm" and run.has_start
+        self._observer = DaemonObserver(run.node, run.boot if records_start else "")
+        self._has_read = False
+        self._decided = ""
+        """The place of the last line with the rows of a decision."""
+        self._written: tuple[TimedLine, tuple[str, ...]] | None = None
+        """The last write of the manager status, and the places that show the decision."""
+
+    def observe(self, moment: TimedLine, at_s: float) -> Iterator[TracedEntry]:
+        """Yield the entries for a line. ``at_s`` is its time of day."""
+        line, request = moment.line, _decode_request(moment.line)
+        if request is None:
+            return
+        if isinstance(request, RowFired) and request.decisions:
+            self._decided = line.place
+        if isinstance(request, Transact):
+            if not self._has_read:  # the documents behind this decision were rotated away
+                return
+            self._written = moment, tuple(filter(None, (self._decided, line.place)))
+            self._decided = ""
+        self._has_read = self._has_read or line.read_revision >= 0
+        answer = decode_answer(line.request, line.fields.get("answer"))
+        for entry in self._observer.observe(request, answer, at_s):
+            # The entries of a write without an answer follow only when a read confirms it.
+            written = self._written if entry.event in TRANSACTION_EVENTS else None
+            source, places = written or (moment, (line.place,))
+            yield TracedEntry(source.at, source.line, entry, places)
+
+
+def _decode_request(line: Line) -> Request[Any] | None:
+    """Return the request of a line, as far as the observer uses it; None if it does not."""
+    fields = line.fields
+    if line.row:
+        decisions = tuple(RowDecision(**decided) for decided in fields.get("decided", ()))
+        return RowFired(line.row, fields["from"], fields["to"], tuple(fields["facts"]), decisions)
+    if "event" in fields:
+        return EmitEvent(fields["event"], fields["about"])
+    if line.read_revision >= 0:
+        return Read(())
+    if line.request == "Transact" and STATUS in fields["writes"]:
+        return Transact(fields["checks"], fields["writes"])
+    return None

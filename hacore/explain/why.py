@@ -1,50 +1,82 @@
-"""Explain from traces why a node was fenced or a service moved, with the trace lines as evidence."""
+"""Explain why a node was fenced, how it got through an outage, or why a service moved.
+
+An explanation has two steps. First the :class:`Incident` is found among entries, which are from the history in the
+store or else from traces. It has the summary and the course of events, so these are the same from both. Then
+:func:`explain` adds what only traces have: the lines that show each step, and what failed first.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from itertools import chain
+from enum import StrEnum, auto
 from math import inf
 
-from hacore.documents.schema import STATUS
+import msgspec
+
+from hacore.documents.schema import members_of, resources_of, status_of
 from hacore.documents.validation import DocumentFilter
 from hacore.errors import NotFoundError
-from hacore.explain.cluster_history import MOVING_STATES
-from hacore.explain.failures import (
-    HARMLESS_KINDS,
-    FailedAssumption,
-    check_clock,
-    describe_silent_node,
-    find_failed_assumptions,
-    find_invalid_documents,
-)
-from hacore.explain.observer import KILL_EVENTS, OUTAGE_EVENTS, RENEWED_ROWS, list_placement_reasons
-from hacore.explain.timeline import StateChange, Timeline
+from hacore.explain.cluster_history import FAILOVERS, FENCING_STATES, MOVES, NODES, SERVICES, ClusterHistory, Entry
+from hacore.explain.failures import FailedAssumption, describe_reboot
+from hacore.explain.observer import KILL_EVENTS, MOVE_REQUEST_FACTS, OUTAGE_EVENTS
+from hacore.explain.timeline import EMIT_DELAY_S, RESET_EVENT, Timeline
 from hacore.explain.trace_evidence import (
-    describe_event,
-    explain_reset,
-    find_kill,
-    has_closed_watchdog,
-    lrm_lines,
-    outage_events,
+    LOOKBACK_S,
+    NotInTraceError,
+    TraceFindings,
+    describe_downtime,
+    examine_fencing,
+    examine_outage,
+    find_first_run,
+    list_unmarked_resets,
+    member_events,
+    refuse_traced_part,
 )
-from hacore.explain.wording import Evidence, describe_decisions, evidence, explain_row, join_names
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.locks import agent_lock_key, heartbeat_key
-from hacore.protocol.properties import NO_NEEDLESS_RESET
-from hacore.protocol.requests import Document, Snapshot
-from hacore.trace.reader import TimedLine, TraceProblem
+from hacore.explain.wording import (
+    Evidence,
+    describe_entry,
+    describe_fencing,
+    describe_gaps,
+    describe_move,
+    describe_step,
+    explain_chain,
+    find_chain,
+    find_mark,
+    format_time,
+    has_beginning,
+    is_failover,
+    join_names,
+    list_fencing_steps,
+)
+from hacore.protocol.requests import Snapshot
 
-LOOKBACK_S = 60.0
-"""Earlier events are not considered as causes."""
-JUST_BEFORE_S = 0.05
-FAILURE_EVENTS = frozenset({"operation_failed", "start_failed", "stop_failed", "move_failed"})
-"""Events that report a failed action on a service."""
+START_DELAY_S = 10.0
+"""How long after the first heartbeat of a node's LRM its CRM may record the start."""
+FAILURE_EVENTS = ("service_exited", "start_failed", "stop_failed", "move_failed", "operation_failed", "member_failed")
+FENCING_EVENTS = ("fencing_requested", "powered_off", "power_off_failed", "store_unavailable", *OUTAGE_EVENTS)
+RESULT_BY_KILL = {
+    "services_killed": "gave up its services, and needed no reset",
+    "reset_needed": "needed a reset",
+    "kill_failed": "needed a reset",
+}
 
 
-class NotInTraceError(NotFoundError):
-    """The trace does not contain what was asked for."""
+class Question(StrEnum):
+    """What can be explained, by the word after ``hacore why``."""
+
+    FENCED = auto()
+    MOVED = auto()
+    OUTAGE = auto()
+
+
+NOUNS = {Question.FENCED: "fencing", Question.MOVED: "move", Question.OUTAGE: "outage"}
+DOCUMENTS_BY_QUESTION = {
+    Question.FENCED: (FAILOVERS,),
+    Question.MOVED: (FAILOVERS, MOVES),
+    Question.OUTAGE: (FAILOVERS, NODES),
+}
+"""The documents of the history that have such incidents."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,497 +89,427 @@ class Answer:
     first: FailedAssumption | None
     then: tuple[Evidence, ...]
     date: str = ""
-    """When the event happened, in UTC; "" unless the answer is from the store, and ``at`` is a time of day."""
+    """When the event happened, in UTC; "" unless ``at`` is a time of day."""
     detail: str = ""
-    """The summary of the traces, if ``short`` is from the store and they add to it."""
+    """What traces add to the summary."""
     missing: tuple[str, ...] = ()
     """The evidence that the answer lacks."""
 
-
-# --------------------------------------------------------------------------------------------------------- fenced
-
-
-@dataclass(frozen=True, slots=True)
-class FencingEvent:
-    """One fencing of a node, as far as the trace shows it."""
-
-    last_renewal: TimedLine | None
-    """The last renewal of the node's lock before it."""
-    node_end: TimedLine | None
-    """When the node went down, by the log of the emulated hardware."""
-    mark: StateChange | None
-    lock_taken: TimedLine | None
-    """When a master took the node's lock for fencing."""
-    known_at: float = inf
-    """When a master marked the node, if only the cluster's history shows that."""
-
-    @property
-    def at(self) -> float:
-        moments = (self.node_end, self.mark.moment if self.mark else None, self.lock_taken)
-        return min([self.known_at, *(moment.at for moment in moments if moment)])
-
-    @property
-    def span(self) -> tuple[float, float]:
-        """The time from the last renewal until the node's services had ended, in which its LRM may have reacted."""
-        end = self.node_end or self.lock_taken
-        begin = self.last_renewal.at if self.last_renewal else self.at - LOOKBACK_S
-        return begin, end.at if end else self.known_at + LOOKBACK_S
-
-    @property
-    def is_reset(self) -> bool:
-        """Whether the node's watchdog reset it."""
-        return self.node_end is not None and self.node_end.line.fields["event"] == "watchdog_reset"
+    def shift(self, offset_s: float) -> Answer:
+        """Return the answer with its times on a clock that is ``offset_s`` ahead."""
+        first = self.first and replace(self.first, at=self.first.at + offset_s)
+        then = tuple(replace(step, at=step.at + offset_s) for step in self.then)
+        return replace(self, at=self.at + offset_s, first=first, then=then)
 
 
-def fencing_events(history: Timeline, node: str) -> list[FencingEvent]:
-    """Return each time that a master marked the node for fencing, or that its watchdog reset it, in order."""
-    marks = _fence_marks(history, node)
-    resets = [moment for moment in history.node_ends(node) if moment.line.fields["event"] == "watchdog_reset"]
-    found = [_fencing_event(history, node, mark.moment.at, mark) for mark in marks]
-    known = {fence.node_end.line.place for fence in found if fence.node_end}
-    found += [_fencing_event(history, node, reset.at, None) for reset in resets if reset.line.place not in known]
-    return sorted(found, key=lambda fence: fence.at)
+@dataclass(frozen=True)
+class Incident:
+    """A fencing, a move or an outage, as entries show it."""
+
+    question: Question
+    subject: str
+    short: str
+    entry: Entry
+    """The explained entry."""
+    course: Sequence[Entry]
+    span_s: tuple[float, float]
+    """From the last sign of a healthy node, or the first decision, to the last step; as times of day."""
+    missing: Sequence[str] = ()
+    witness: str = ""
+    """The node whose own trace would show what failed first; "" if nothing has failed."""
+    mark: Entry | None = None
+    """The decision that has marked ``witness`` for fencing."""
+    start: Entry | None = None
+    """The start of the service after its move."""
+
+    def covers(self, at_s: float) -> bool:
+        """Return whether the incident was in progress at a time of day."""
+        return self.span_s[0] - EMIT_DELAY_S <= at_s <= self.span_s[1] + EMIT_DELAY_S
 
 
-def _fence_marks(history: Timeline, node: str) -> list[StateChange]:
-    return [step for step in history.node_changes(node) if step.after["state"] == "fence" != step.before["state"]]
+def _find_span_s(entries: Iterable[Entry | None]) -> tuple[float, float]:
+    times_s = [at_s for entry in entries if entry for at_s in (entry.at_s, entry.since_s or entry.at_s)]
+    return min(times_s), max(times_s)
 
 
-def _fencing_event(history: Timeline, node: str, at: float, mark: StateChange | None) -> FencingEvent:
-    taken = (
-        min(
-            (moment for moment in history.fencing_commits(node) if moment.at >= at),
-            key=lambda moment: moment.at,
-            default=None,
-        )
-        if mark
-        else None
-    )
-    # An end before the previous fencing belongs to that fencing.
-    since = max([at - LOOKBACK_S, *(moment.at for moment in history.fencing_commits(node) if moment.at < at)])
-    ends = [moment for moment in history.node_ends(node) if moment.at > since]
-    ended = history.last_before(ends, taken.at if taken else at)
-    kept = [moment for moment in history.commits(agent_lock_key(node), node) if moment.line.daemon == "lrm"]
-    if taken and not ended:  # with a wrong clock, the lock is taken before the reset that the mark has caused
-        limit = min([taken.at + LOOKBACK_S, *(moment.at for moment in kept if moment.at > taken.at)])
-        resets = (end for end in ends if end.line.fields["event"] == "watchdog_reset")
-        ended = next((reset for reset in resets if reset.at < limit), None)
-    first = min([at, *(moment.at for moment in [ended] if moment)])
-    return FencingEvent(history.last_before(kept, first), ended, mark, taken)
+# --------------------------------------------------------------------------------------------------- the last incident
 
 
-def needless_resets(history: Timeline) -> Iterator[TraceProblem]:
-    """Check NoNeedlessReset: yield resets of nodes on which nothing had failed, and which no master had marked."""
-    for node in history.nodes:
-        for fence in fencing_events(history, node):
-            reset = fence.node_end if fence.is_reset else None
-            if reset and not _has_been_marked(history, node, reset.at) and root_cause(history, node, fence) is None:
-                yield TraceProblem.at(
-                    NO_NEEDLESS_RESET, f"{node} was reset, although nothing on it had failed", reset.line
-                )
-
-
-def _has_been_marked(history: Timeline, node: str, at: float) -> bool:
-    """Return whether a master had marked the node since it booted."""
-    boot = max((moment.at for moment in history.node_ends(node) if moment.at < at), default=-inf)
-    return any(boot < mark.moment.at < at for mark in _fence_marks(history, node))
-
-
-def explain_fencing(history: Timeline, node: str) -> Answer:
-    """Explain the last fencing of a node. Raises NotInTraceError."""
-    found = fencing_events(history, node)
-    if node not in (*history.nodes, *history.missing_nodes) and not history.node_changes(node):
-        raise NotInTraceError(f"the trace has no node {node}, only {', '.join(history.nodes)}")
-    if not found:
-        advice = f"; run `hacore why outage {node}`" if outage_events(history, node, -inf, inf) else ""
-        raise _deny(history, f"{node} was not fenced", f"fencing of {node}", advice)
-    count = f" (the last of {len(found)} times)" if len(found) > 1 else ""
-    return _explain_fencing(history, node, found[-1], count)
-
-
-def _deny(history: Timeline, denial: str, event: str, advice: str) -> NotInTraceError:
-    """Return the error for an event that the traces lack. Only the traces of all nodes show that it did not happen."""
-    if missing := history.missing_nodes:
-        return NotInTraceError(f"the traces show no {event}, but those of {join_names(missing)} are missing")
-    return NotInTraceError(f"{denial} during the trace{advice}")
-
-
-def explain_fencing_at(history: Timeline, node: str, marked_at: float) -> Answer:
-    """Explain from a node's own trace what failed before a mark of which the traces have no line."""
-    return _explain_fencing(
-        history, node, replace(_fencing_event(history, node, marked_at, None), known_at=marked_at), ""
+def find_in_history(
+    history: ClusterHistory, documents: Snapshot, question: Question, subject: str, now_s: float
+) -> Incident:
+    """Return the last such incident in the store. ``documents`` are the current valid ones. Raises NotFoundError."""
+    if incident := _find_last(history, documents, question, subject, now_s):
+        return incident
+    if question is Question.MOVED:
+        require_service(documents, subject)
+    elif subject not in members_of(documents):
+        raise NotFoundError(f"the cluster has no node {subject}, only {', '.join(members_of(documents))}")
+    gaps = describe_gaps(history, 0.0, *DOCUMENTS_BY_QUESTION[question])
+    lacks = "".join(f"; it lacks {gap}" for gap in gaps)
+    raise NotFoundError(
+        f"the history has no {NOUNS[question]} of {subject}{lacks}{_advise(history, question, subject)}"
     )
 
 
-def explain_all_fencings(history: Timeline, node: str) -> Iterator[Answer]:
-    """Explain each fencing of a node, the last one first."""
-    return (_explain_fencing(history, node, fence, "") for fence in reversed(fencing_events(history, node)))
-
-
-def _explain_fencing(history: Timeline, node: str, fence: FencingEvent, count: str) -> Answer:
-    first = _find_cause(history, node, fence)
-    unknown = "the trace does not show why" if node in history.nodes else "its trace, which could show why, is missing"
-    because = f", because {first.text}" if first else f", and {unknown}"
-    if stuck := _find_stuck_services(history, node, fence):
-        because = f", because {', '.join(stuck)} could not be stopped there (--fence-if-stuck)"
-    how = (
-        first.text
-        if first and first.kind in {"power", "shutdown", "machine"}
-        else _describe_end(history, node, fence, because)
-    )
-    short = f"{node} was fenced{count}: {how}."
-    return Answer(
-        short, fence.at, first, tuple(sorted(_describe_course(history, node, fence), key=lambda evidence: evidence.at))
-    )
-
-
-def _describe_end(history: Timeline, node: str, fence: FencingEvent, because: str) -> str:
-    """Describe how the node's services ended. ``because``: the clause that names the cause."""
-    if fence.is_reset:
-        obstacle = explain_reset(history, node, *fence.span)
-        return f"its watchdog reset it{because}" + (f"; {obstacle}" if obstacle else "")
-    events = outage_events(history, node, *fence.span)
-    kill = find_kill(events)
-    how = "it gave up its services without a reset" if has_closed_watchdog(history, kill) else "it was lost"
-    return f"{how}{because}" + (f"; {describe_event(history, kill).text}" if kill else "")
-
-
-def _find_stuck_services(history: Timeline, node: str, fence: FencingEvent) -> list[str]:
-    """Return the services whose failed stop made the master mark the node."""
-    return [
-        change.subject
-        for change in history.changes
-        if fence.mark and change.moment == fence.mark.moment and change.after.get("node") == node
-        if any(row.target == "fence" and "FENCE_IF_STUCK" in facts for row, facts in change.rows)
-    ]
-
-
-def root_cause(history: Timeline, node: str, fence: FencingEvent) -> FailedAssumption | None:
-    """Return what failed first on the node before it was fenced; None if nothing did."""
-    found = _failures_before(history, node, fence)
-    return next(iter([failure for failure in found if failure.kind not in HARMLESS_KINDS] or found), None)
-
-
-def _find_cause(history: Timeline, node: str, fence: FencingEvent) -> FailedAssumption | None:
-    """Return the root cause, or else what explains a fencing but justifies no reset: an invalid document, or a
-    shutdown during which the machine still ran."""
-    shutdowns = (
-        FailedAssumption("shutdown", moment.at, f"{node} was shut down cleanly", (moment.line.place,))
-        for moment in history.between(node, "lrm", fence.span[0] - JUST_BEFORE_S, fence.at)
-        if moment.line.row == "lrm.active.exit_stopped"
-    )
-    return root_cause(history, node, fence) or next(
-        chain(find_invalid_documents(history, node, *fence.span), shutdowns), None
-    )
-
-
-def _failures_before(history: Timeline, node: str, fence: FencingEvent) -> list[FailedAssumption]:
-    """Return what failed on the node since it was last healthy: since its last lock renewal, heartbeat or keepalive."""
-    beat = history.last_before(history.commits(heartbeat_key(node), node), fence.at)
-    fed = _last_feed(history, node, fence)
-    healthy = [moment.at for moment in (fence.last_renewal, beat, fed) if moment]
-    earliest = fence.at - LOOKBACK_S
-    begin = earliest if fence.is_reset and not fed else max(min(healthy, default=fence.at), earliest)
-    found = find_failed_assumptions(history, node, begin - JUST_BEFORE_S, fence.at)
-    found += _fencing_commands(history, node, begin, fence.at + JUST_BEFORE_S)  # reported after the node was marked
-    starved = list(_unfed_watchdog(history, node, fence))
-    if starved or any(failure.kind in {"power", "shutdown"} for failure in found):  # the silence is a consequence
-        found = [failure for failure in found if failure.kind != "silent"]
-    deciding = {node, *([fence.mark.moment.line.node] if fence.mark else [])}
-    clocks = [
-        evidence
-        for each in sorted(deciding)
-        for evidence in check_clock(history, each, fence.at - LOOKBACK_S, fence.at)
-    ]
-    return sorted([*found, *starved, *clocks], key=lambda failure: failure.at)
-
-
-def _fencing_commands(history: Timeline, node: str, begin: float, end: float) -> Iterator[FailedAssumption]:
-    """Yield the commands of operators to fence the node, which the masters have reported."""
-    for master in history.nodes:
-        for moment in history.between(master, "crm", begin, end):
-            is_request = moment.line.fields.get("event") == "fencing_requested"
-            if is_request and moment.line.fields["about"]["node"] == node:
-                text = f"an operator requested that {node} be fenced"
-                yield FailedAssumption("operator", moment.at, text, (moment.line.place,))
-
-
-def _unfed_watchdog(history: Timeline, node: str, fence: FencingEvent) -> Iterator[FailedAssumption]:
-    """Detect a watchdog that fired before the LRM's deadline: the multiplexer had stopped feeding it.
-
-    If the LRM and the CRM were silent as well, the whole node had stopped responding.
-    """
-    until, mux_lines = last_deadline(history, node, fence), history.by_daemon.get((node, "watchdog"), [])
-    if not (until and fence.node_end and fence.is_reset and fence.node_end.at < until.at):
-        return
-    lasts = [
-        history.last_before(history.by_daemon.get((node, daemon), []), fence.node_end.at) for daemon in ("lrm", "crm")
-    ]
-    last_seen = max((moment.at for moment in lasts if moment), default=fence.node_end.at)
-    timing = history.run_by_line[until.line.place].timing
-    last = history.last_before(mux_lines, fence.node_end.at)
-    lines = tuple(moment.line.place for moment in (last, *lasts, fence.node_end, until) if moment)
-    early = f"the watchdog fired {until.at - fence.node_end.at:.2f} s before the LRM's deadline"
-    if timing and fence.node_end.at - last_seen > timing.heartbeat_s:
-        yield FailedAssumption("silent", last_seen, f"{describe_silent_node(node)}; {early}", lines)
-    else:
-        text = f"the multiplexer of {node} stopped feeding the watchdog: killed, crashed or paused; {early}"
-        yield FailedAssumption("multiplexer", last.at if last else fence.at, text, lines)
-
-
-def _describe_course(history: Timeline, node: str, fence: FencingEvent) -> Iterator[Evidence]:
-    if fence.last_renewal:
-        yield evidence(fence.last_renewal, f"the LRM of {node} renewed its lock for the last time")
-    until = last_deadline(history, node, fence)
-    events = outage_events(history, node, *fence.span)
-    yield from (describe_event(history, moment) for moment in events.values())
-    if until and until.at <= fence.at and not has_closed_watchdog(history, events.get("services_killed")):
-        yield evidence(until, f"the watchdog deadline of the LRM of {node} passed: the watchdog is no longer fed")
-    for failure in _failures_before(history, node, fence):
-        yield Evidence(failure.at, failure.text, failure.lines)
-    yield from _lost_lock_rows(history, node, fence)
-    beat = history.last_before(
-        history.commits(heartbeat_key(node), node), fence.mark.moment.at if fence.mark else fence.at
-    )
-    if beat:
-        yield evidence(beat, f"{node} wrote its heartbeat for the last time")
-    if fence.node_end and fence.is_reset:  # any other end is among the failures
-        yield evidence(fence.node_end, f"the watchdog reset {node}: everything on it ended")
-    if fence.mark:
-        yield from describe_decisions([fence.mark])
-        changes = [
-            step for sid in history.document(STATUS).get("services", {}) for step in history.service_changes(sid)
-        ]
-        yield from describe_decisions(
-            step for step in changes if step.before.get("node") == node and _is_related(step, fence)
-        )
-    if fence.lock_taken:
-        yield evidence(
-            fence.lock_taken, f"the master on {fence.lock_taken.line.node} took the lock of {node} for fencing"
-        )
-
-
-def _is_related(step: StateChange, fence: FencingEvent) -> bool:
-    end = fence.lock_taken.at + 5.0 if fence.lock_taken else fence.at + LOOKBACK_S
-    begin = fence.mark.moment.at if fence.mark else fence.at
-    return begin <= step.moment.at <= end and step.before.get("state") != step.after.get("state")
-
-
-def _last_feed(history: Timeline, node: str, fence: FencingEvent) -> TimedLine | None:
-    """Return when the LRM last gave the multiplexer a new deadline."""
-    accepted = (
-        moment
-        for moment in history.by_daemon.get((node, "lrm"), [])
-        if moment.line.request in {"KeepAlive", "OpenWatchdog"} and moment.line.answer("Accepted") is not None
-    )
-    return history.last_before(accepted, fence.node_end.at if fence.node_end else fence.at)
-
-
-def last_deadline(history: Timeline, node: str, fence: FencingEvent) -> TimedLine | None:
-    """Return the last deadline that the LRM gave the multiplexer, with the line that shows it."""
-    fed = _last_feed(history, node, fence)
-    return TimedLine(fed.at + fed.line.fields["deadline_s"] - fed.line.t, fed.line) if fed else None
-
-
-def _lost_lock_rows(history: Timeline, node: str, fence: FencingEvent) -> Iterator[Evidence]:
-    """Yield the rows by which the node's LRM lost its lock."""
-    begin = fence.last_renewal.at if fence.last_renewal else fence.at - LOOKBACK_S
-    for moment in history.by_daemon.get((node, "lrm"), []):
-        row = TABLES["lrm"].by_id.get(moment.line.row)
-        if (
-            row
-            and begin <= moment.at <= fence.at
-            and _public_state(row.target) == "lost_agent_lock" != _public_state(row.state)
-        ):
-            yield evidence(
-                moment, f"the LRM of {node} considered its lock lost: {explain_row(row, moment.line.fields['facts'])}"
-            )
-
-
-def _public_state(state: str) -> str:
-    return TABLES["lrm"].states_by_name[state].public_name
-
-
-# ----------------------------------------------------------------------------------------------------------- moved
-
-
-def explain_move(history: Timeline, sid: str) -> Answer:
-    """Explain the last move of a service to another node. Raises NotInTraceError."""
-    steps = history.service_changes(sid)
-    moves = _find_moves(steps)
-    if not moves:
-        if not steps and sid not in history.document(STATUS).get("services", {}):
-            refuse_group_member(history, sid)
-            raise NotInTraceError(f"the trace has no service {sid}; `hacore status` lists the services")
-        raise _deny(history, f"{sid} did not move", f"move of {sid}", f"; if it should, run `hacore why waiting {sid}`")
-    count = f" (the last of {len(moves)} times)" if len(moves) > 1 else ""
-    return _explain_move(history, steps, moves[-1], count)
-
-
-def explain_all_moves(history: Timeline, sid: str) -> Iterator[Answer]:
-    """Explain each move of a service, the last one first."""
-    steps = history.service_changes(sid)
-    return (_explain_move(history, steps, move, "") for move in reversed(_find_moves(steps)))
-
-
-def _find_moves(steps: list[StateChange]) -> list[int]:
-    """Return the indices of the steps that change the service's node."""
-    nodes = [(step.before.get("node"), step.after.get("node")) for step in steps]
-    return [number for number, (before, after) in enumerate(nodes) if before and after and before != after]
-
-
-def _explain_move(history: Timeline, steps: list[StateChange], last: int, count: str) -> Answer:
-    sid, start = steps[last].subject, last
-    while start and steps[start].before.get("state") in MOVING_STATES:
-        start -= 1
-    chain = steps[start : last + 1]
-    source, target = chain[-1].before["node"], chain[-1].after["node"]
-    row, facts = next((step for step in reversed(chain[0].rows) if step[0].target in MOVING_STATES), chain[0].rows[0])
-    fence = next(
-        (event for event in reversed(fencing_events(history, source)) if event.at <= chain[-1].moment.at), None
-    )
-    first, reasons = None, list(_move_reasons(history, chain[0], facts, target))
-    because = "; ".join(reason.text for reason in reasons) or explain_row(row, facts)
-    if any(step.after.get("state") == "recovery" or step.before.get("state") == "fence" for step in chain) and fence:
-        first = _find_cause(history, source, fence)
-        because = f"{source} was fenced" + (f", because {first.text}" if first else "")
-        because += "" if first or source in history.nodes else "; its trace, which could show why, is missing"
-    then = [*reasons, *describe_decisions(chain)]
-    if fence and first:
-        then.append(Evidence(first.at, first.text, first.lines))
-        then += (describe_event(history, moment) for moment in outage_events(history, source, *fence.span).values())
-        if fence.node_end and fence.is_reset:
-            then.append(evidence(fence.node_end, f"the watchdog reset {source}: everything on it ended"))
-    short = f"{sid} moved from {source} to {target}{count}: {because}."
-    for started in _first_start(history, sid, target, chain[-1].moment.at):
-        then += [started, *member_events(history, sid, chain[0].moment.at, started.at)]
-        short += _describe_downtime(history, chain[-1], first, started.at) if first else ""
-    return Answer(short, chain[-1].moment.at, first, tuple(sorted(then, key=lambda evidence: evidence.at)))
-
-
-def _describe_downtime(history: Timeline, move: StateChange, failure: FailedAssumption, started_at: float) -> str:
-    """Describe how long a recovery took. Only a power loss ends a service at the moment of the failure."""
-    took_s, timing = started_at - failure.at, history.run_by_line[move.moment.line.place].timing
-    if failure.kind != "power" or timing is None:
-        return f" It ran again {took_s:.1f} s after the first failure."
-    limit_s = timing.failover_with_master_s
-    return f" It was down for {took_s:.1f} s; a failover takes up to {limit_s:.1f} s plus the start (`hacore timing`)."
-
-
-def _move_reasons(history: Timeline, begin: StateChange, facts: Collection[str], target: str) -> Iterator[Evidence]:
-    """Yield the reasons for a move that the row itself does not show.
-
-    These are a failed start, the end of a maintenance, and the service's rules as the master had read them.
-    """
-    sid, source = begin.subject, begin.before["node"]
-    if "START_FAILED" in facts:
-        yield from last_service_failure(history, sid, source, begin.moment.at)
-    elif "BETTER_NODE_FOUND" in facts and "IN_MAINTENANCE" not in facts:
-        reads = [
-            moment for moment in history.by_daemon[begin.moment.line.node, "crm"] if moment.line.read_revision >= 0
-        ]
-        read = max((moment for moment in reads if moment.at <= begin.moment.at), key=lambda moment: moment.at)
-        documents = read.line.answer("Snapshot")["documents"]
-        seen = DocumentFilter().apply(Snapshot({key: Document(**raw) for key, raw in documents.items()}, 0))
-        yield from (evidence(read, text) for text in list_placement_reasons(sid, begin.before, target, seen))
-
-
-def last_service_failure(history: Timeline, sid: str, node: str, before: float) -> Iterator[Evidence]:
-    """Yield the last failed action on a service on a node, with the error message reported just before."""
-    found = [
-        moment
-        for moment in history.by_daemon.get((node, "lrm"), [])
-        if moment.at <= before
-        and moment.line.fields.get("event") in FAILURE_EVENTS
-        and moment.line.fields["about"]["sid"] == sid
-    ]
-    for moment in found[-1:]:
-        problems = [
-            moment.line.fields["about"]["problem"] for moment in found[-2:] if "problem" in moment.line.fields["about"]
-        ]
-        text = f"{moment.line.fields['event'].replace('_', ' ')}: {sid} on {node}"
-        yield evidence(moment, ": ".join([text, *(problem.removeprefix(f"{sid}: ") for problem in problems[-1:])]))
-
-
-def member_events(history: Timeline, sid: str, since: float, until: float) -> Iterator[Evidence]:
-    """Yield the starts, stops and failures of a group's members in this time."""
-    for moment in history.moments:
-        event, about = moment.line.fields.get("event", ""), moment.line.fields.get("about", {})
-        if since <= moment.at <= until and event.startswith("member_") and about["sid"] == sid:
-            yield evidence(moment, f"{event.replace('_', ' ')}: {about['member']} on {moment.line.node}")
-
-
-def last_member_failure(history: Timeline, sid: str) -> Iterator[Evidence]:
-    """Yield the last failure of a member of this group, and the stops and starts since."""
-    failures = (moment for moment in history.moments if moment.line.fields.get("event") == "member_failed")
-    if last := history.last_before((moment for moment in failures if moment.line.fields["about"]["sid"] == sid), inf):
-        yield from member_events(history, sid, last.at, history.end)
-
-
-def refuse_group_member(history: Timeline, sid: str) -> None:
-    """Raise NotInTraceError if an event names ``sid`` as the member of a group; traces hide the configuration."""
-    for moment in reversed(history.moments):
-        about = moment.line.fields.get("about", {})
-        if about.get("member") == sid:
-            raise NotInTraceError(f"{sid} is a member of {about['sid']}; name the group instead")
-
-
-def _first_start(history: Timeline, sid: str, node: str, after: float) -> Iterator[Evidence]:
-    """Yield when the service was first found running on its new node."""
-    for moment in history.by_daemon.get((node, "lrm"), []):
-        line = moment.line
-        if moment.at >= after and line.worker and line.worker[0] == sid and line.observed_state == "running":
-            yield evidence(moment, f"{sid} runs on {node}")
-            return
-
-
-def explain_outage(history: Timeline, node: str) -> Answer:
-    """Explain the last extension of the node's lease, kill of its services, or resumed LRM. Raises NotInTraceError."""
-    if node in history.missing_nodes:
-        raise NotInTraceError(f"the trace of {node} is missing; run this command there, or add that trace with --trace")
-    if node not in history.nodes:
-        raise NotInTraceError(f"the trace has no node {node}, only {', '.join(history.nodes)}")
-    moments = lrm_lines(history, node, -inf, inf)
-    last = history.last_before((moment for moment in moments if moment.line.fields.get("event") in OUTAGE_EVENTS), inf)
-    if last is None:
+def find_in_traces(timeline: Timeline, question: Question, subject: str) -> Incident:
+    """Return the last such incident in traces. Raises NotInTraceError."""
+    history, documents = timeline.history, DocumentFilter().apply(timeline.snapshot())
+    found = [_find_last(history, documents, question, subject, timeline.to_time_of_day_s(timeline.end))]
+    if question is Question.FENCED:
+        found += list_resets(timeline, subject)
+    if last := max(filter(None, found), key=lambda incident: incident.entry.at_s, default=None):
+        return last
+    missing, nodes = timeline.missing_nodes, timeline.nodes
+    if question is Question.MOVED:
+        if subject not in status_of(documents).services and not history.find(subject, "service_state"):
+            refuse_traced_part(timeline, subject)
+            raise NotInTraceError(f"the trace has no service {subject}; `hacore status` lists the services")
+    elif subject not in (*nodes, *missing):
+        raise NotInTraceError(f"the trace has no node {subject}, only {', '.join(nodes)}")
+    if question is Question.OUTAGE:
+        if subject in missing:
+            raise NotInTraceError(f"the trace of {subject} is missing; run this command there, or add it with --trace")
+    elif missing:  # any node may have been master
         raise NotInTraceError(
-            f"the LRM of {node} had no lease extended, killed no services and did not resume during the trace; "
-            f"for a reset, run `hacore why fenced {node}`"
+            f"the traces show no {NOUNS[question]} of {subject}, but those of {join_names(missing)} are missing"
         )
-    renewals = [moment for moment in moments if moment.line.row in RENEWED_ROWS]
-    before = history.last_before(renewals, last.at)
-    begin = (before or moments[0]).at
-    ends = [*renewals, *history.node_ends(node), *(moment for moment in moments if moment.line.boot != last.line.boot)]
-    ends += [
-        moment
-        for moment in moments
-        if moment.line.request == "CloseWatchdog" and moment.line.answer("Accepted") is not None
+    raise NotInTraceError(f"the traces show no {NOUNS[question]} of {subject}{_advise(history, question, subject)}")
+
+
+def _find_last(
+    history: ClusterHistory, documents: Snapshot, question: Question, subject: str, now_s: float
+) -> Incident | None:
+    match question:
+        case Question.FENCED:
+            return _find_last_fencing(history, documents, subject, now_s)
+        case Question.MOVED:
+            return _find_last_move(history, documents, subject)
+        case Question.OUTAGE:
+            return _find_last_outage(history, subject)
+
+
+def _advise(history: ClusterHistory, question: Question, subject: str) -> str:
+    """Return which question to ask in place of one without an incident, as the end of a sentence."""
+    match question:
+        case Question.FENCED:
+            return f"; run `hacore why outage {subject}`" if history.find(subject, *OUTAGE_EVENTS) else ""
+        case Question.MOVED:
+            return f"; if it should move, run `hacore why waiting {subject}`"
+        case Question.OUTAGE:
+            return f"; an outage that ends in a reset may not be recorded, so run `hacore why fenced {subject}`"
+
+
+def require_service(documents: Snapshot, sid: str) -> None:
+    """Raise NotFoundError unless the service is configured, or the master still has its record."""
+    resources = resources_of(documents)
+    if sid not in {*resources, *status_of(documents).services}:
+        for group in (name for name, resource in resources.items() if sid in resource.member_ids()):
+            raise NotFoundError(f"{sid} is a member of {group}; name the group instead")
+        raise NotFoundError(f"the cluster has no service {sid}; `hacore status` lists the services")
+
+
+def list_incidents(history: ClusterHistory, event: str, sid: str, node: str) -> Iterator[Incident]:
+    """Yield the incidents to which an event of a service or a node may belong: the most specific and latest first."""
+    if event in OUTAGE_EVENTS:
+        yield from (_build_outage(history, entry) for entry in reversed(_list_outage_events(history, node)))
+    yield from (_build_move(history, sid, move) for move in reversed(_list_moves(history, sid)))
+    yield from (_build_fencing(history, step) for step in reversed(list_fencing_steps(history, node)))
+
+
+# ------------------------------------------------------------------------------------------------------------ fencings
+
+
+def _find_last_fencing(history: ClusterHistory, documents: Snapshot, node: str, now_s: float) -> Incident | None:
+    steps, is_marked = list_fencing_steps(history, node), status_of(documents).nodes.get(node) == "fence"
+    if is_marked and not (steps and steps[-1].states[-1] == "fence"):
+        short, present = f"{describe_fencing(node, None, 'is being')}.", Entry(now_s, "", "node_state", node=node)
+        return Incident(Question.FENCED, node, short, present, (), (now_s, now_s), [_describe_lost_mark(node)], node)
+    return _build_fencing(history, steps[-1], "is being" if is_marked else "was") if steps else None
+
+
+def _build_fencing(history: ClusterHistory, step: Entry, verb: str = "was") -> Incident:
+    """Return the fencing that begins or ends with a decision."""
+    node, mark = step.node, find_mark(history, step.node, step.revision)
+    first = mark or step
+    later = [entry.revision for entry in list_fencing_steps(history, node) if entry.revision > first.revision]
+    next_mark = min((revision for revision in later if find_mark(history, node, revision) != mark), default=inf)
+    decisions = [
+        entry
+        for entry in history.find(node, "node_state", "service_state")
+        if first.revision <= entry.revision < next_mark and not FENCING_STATES.isdisjoint(entry.states)
     ]
-    end = min((moment for moment in ends if moment.at >= last.at), key=lambda moment: moment.at, default=None)
-    failures = find_failed_assumptions(history, node, begin - JUST_BEFORE_S, last.at)
-    invalid = find_invalid_documents(history, node, begin - JUST_BEFORE_S, last.at)
-    failures = sorted([*failures, *invalid], key=lambda failure: failure.at)
-    first = next((failure for failure in failures if failure.kind not in HARMLESS_KINDS), None)
-    events = [describe_event(history, moment) for moment in outage_events(history, node, begin, last.at).values()]
-    result = _describe_result(last, end, (end.at if end else history.end) - begin)
-    then = [
-        *([evidence(before, f"the LRM of {node} renewed its lock")] if before else []),
-        *(Evidence(failure.at, failure.text, failure.lines) for failure in failures),
-        *events,
-        *([evidence(end, result)] if end else []),
-    ]
-    short = (
-        f"{result}: {'; '.join(evidence.text for evidence in dict.fromkeys((first, *invalid, *events)) if evidence)}."
+    return Incident(
+        Question.FENCED,
+        node,
+        f"{describe_fencing(node, mark, verb)}.{_describe_fate(history, mark)}",
+        first,
+        [*_list_circumstances(history, mark), *decisions],
+        _find_span_s(decisions),
+        missing=[] if mark else [_describe_lost_mark(node)],
+        witness=node,
+        mark=mark,
     )
-    return Answer(short, last.at, first, tuple(sorted(then, key=lambda evidence: evidence.at)))
 
 
-def _describe_result(last: TimedLine, end: TimedLine | None, duration_s: float) -> str:
-    node, has_killed = last.line.node, last.line.fields["event"] in KILL_EVENTS
-    if end is None:
-        return f"{node} has not renewed its lock for {duration_s:.1f} s"
-    if end.line.daemon == "hardware" or end.line.boot != last.line.boot:
-        return f"{node} was reset" if end.line.fields.get("event") == "watchdog_reset" else f"{node} went down"
-    if has_killed or end.line.row not in RENEWED_ROWS:
-        return f"{node} stayed up without a reset"
-    return f"{node} kept its services, and renewed its lock again after {duration_s:.1f} s"
+def list_resets(timeline: Timeline, node: str) -> Iterator[Incident]:
+    """Yield the fencings that only emulated hardware has recorded, because the node was back before its mark."""
+    for traced in list_unmarked_resets(timeline, node):
+        short = f"{node} was fenced: its watchdog reset it."
+        yield Incident(Question.FENCED, node, short, traced.entry, (), _find_span_s([traced.entry]), witness=node)
+
+
+def _describe_lost_mark(node: str) -> str:
+    return f"the decision that marked {node} for fencing, of which there is no record"
+
+
+def _list_own_events(history: ClusterHistory, mark: Entry) -> list[Entry]:
+    """Return what was recorded about a marked node from its last heartbeat to its return."""
+    begin_s, back = (mark.since_s or mark.at_s) - EMIT_DELAY_S, _find_return(history, mark)
+    end_s = min(mark.at_s + LOOKBACK_S, back.at_s + EMIT_DELAY_S if back else inf)
+    return [entry for entry in history.find(mark.node, *FENCING_EVENTS) if begin_s <= entry.at_s <= end_s]
+
+
+def _find_return(history: ClusterHistory, mark: Entry) -> Entry | None:
+    """Return the first sign of the node after its mark: a start of hacore, or else its heartbeat."""
+    later = [
+        entry for entry in history.find(mark.node, "node_started", "node_state") if entry.revision >= mark.revision
+    ]
+    online = next((entry for entry in later if entry.states[-1:] == ["online"]), None)
+    start = next((entry for entry in later if entry.event == "node_started"), None)
+    if start and online and start.revision > online.revision and start.at_s > online.at_s + START_DELAY_S:
+        return online
+    return start or online
+
+
+def _describe_fate(history: ClusterHistory, mark: Entry | None) -> str:
+    """Return the sentences that the node's own entries add: how its services ended, and whether it has booted."""
+    if mark is None:
+        return ""
+    texts = [describe_entry(history, entry) for entry in _list_own_events(history, mark) if entry.event in KILL_EVENTS]
+    back, boot = _find_return(history, mark), mark.about.get("boot")
+    if boot and back and back.about.get("boot", boot) != boot:
+        texts.append(describe_reboot(mark.node))
+    return "".join(f" {text[0].upper()}{text[1:]}." for text in texts[-2:])
+
+
+def _list_circumstances(history: ClusterHistory, mark: Entry | None) -> list[Entry]:
+    """Return the election of a new master in place of a marked node, the node's own events, and its return."""
+    if mark is None:
+        return []
+    elections = [
+        entry
+        for entry in history.find(mark.host, "master_changed")
+        if entry.about.get("previous") == mark.node and mark.since_s <= entry.at_s <= mark.at_s
+    ]
+    return [entry for entry in (*elections, *_list_own_events(history, mark), _find_return(history, mark)) if entry]
+
+
+# --------------------------------------------------------------------------------------------------------------- moves
+
+
+def _list_moves(history: ClusterHistory, sid: str) -> list[Entry]:
+    return [
+        entry for entry in history.find(sid, "service_state") if "moved_to" in entry.about and sid in entry.services
+    ]
+
+
+def _find_last_move(history: ClusterHistory, documents: Snapshot, sid: str) -> Incident | None:
+    if not (moves := _list_moves(history, sid)):
+        return None
+    incident, record = _build_move(history, sid, moves[-1]), status_of(documents).services.get(sid)
+    if record is None or record.node == moves[-1].about["moved_to"]:
+        return incident
+    missing = [*incident.missing, f"how {sid} got to {record.node} later, of which there is no record"]
+    return replace(incident, short=f"{incident.short} It is on {record.node} now.", missing=missing)
+
+
+def _build_move(history: ClusterHistory, sid: str, move: Entry) -> Incident:
+    """Return the move of a service that ends with a decision."""
+    chain, source, start = find_chain(history, sid, move), move.node, _find_start(history, sid, move)
+    witness = source if is_failover(chain) else ""
+    mark = find_mark(history, source, move.revision) if witness else None
+    steps = [entry for entry in (_find_trigger(history, sid, chain), mark, *chain, start) if entry]
+    short = f"{describe_move(sid, move, explain_chain(history, chain))}."
+    if mark and start and 0 < mark.since_s < start.at_s:
+        short += f" It ran again {start.at_s - mark.since_s:.1f} s after the last heartbeat of {source}."
+    missing = [] if has_beginning(chain) else ["the decision that began the move, of which there is no record"]
+    if witness and not mark:
+        missing.append(_describe_lost_mark(source))
+    course = [*_list_circumstances(history, mark), *steps]
+    return Incident(Question.MOVED, sid, short, move, course, _find_span_s(steps), missing, witness, mark, start)
+
+
+def _find_trigger(history: ClusterHistory, sid: str, chain: list[Entry]) -> Entry | None:
+    """Return the operator's command or the failed start that began a move; None for any other cause."""
+    facts = {fact for _, held in chain[0].rows for fact in held}
+    if facts & MOVE_REQUEST_FACTS:
+        found = [entry for entry in history.find(sid, "command") if entry.node == chain[-1].about["moved_to"]]
+    elif "START_FAILED" in facts:
+        found = [entry for entry in history.find(sid, "start_failed") if entry.node == chain[0].node]
+    else:
+        return None
+    earlier_moves = (move.revision for move in _list_moves(history, sid) if move.revision < chain[0].revision)
+    since = max(earlier_moves, default=0)
+    return next((entry for entry in reversed(found) if since <= entry.revision < chain[0].revision), None)
+
+
+def _find_start(history: ClusterHistory, sid: str, move: Entry) -> Entry | None:
+    """Return the start of a service that followed its move; None if there was none, or it may have been dropped."""
+    for entry in history.find(sid, "service_started", "service_state"):
+        if entry.revision >= move.revision and entry.states[-1:] != ["started"]:
+            is_first = history.dropped_until_s.get(SERVICES, 0.0) < move.at_s
+            return entry if entry.event == "service_started" and is_first else None
+    return None
+
+
+def describe_last_changes(history: ClusterHistory, sid: str) -> list[Evidence]:
+    """Describe the last decision about a service, and its last failures."""
+    last = [*history.find(sid, "service_state")[-1:], *history.find(sid, *FAILURE_EVENTS)[-2:]]
+    return [Evidence(entry.at_s, describe_step(history, _narrow(entry, sid))) for entry in last]
+
+
+def _narrow(entry: Entry, sid: str) -> Entry:
+    """Return an entry about several services as one about ``sid`` alone."""
+    return msgspec.structs.replace(entry, services=[sid]) if sid in entry.services else entry
+
+
+# ------------------------------------------------------------------------------------------------------------- outages
+
+
+def _list_outage_events(history: ClusterHistory, node: str) -> list[Entry]:
+    return sorted(history.find(node, *OUTAGE_EVENTS), key=lambda entry: entry.at_s)
+
+
+def _find_last_outage(history: ClusterHistory, node: str) -> Incident | None:
+    if not (events := _list_outage_events(history, node)):
+        return None
+    incident = _build_outage(history, events[-1])
+    marks = [entry for entry in list_fencing_steps(history, node) if entry.states[-1] == "fence"]
+    if marks and marks[-1].at_s > events[-1].at_s + LOOKBACK_S:
+        return replace(incident, short=f"{incident.short} It was fenced later; run `hacore why fenced {node}`.")
+    return incident
+
+
+def _build_outage(history: ClusterHistory, event: Entry) -> Incident:
+    """Return the outage to which one of OUTAGE_EVENTS belongs."""
+    node, since_s = event.node, event.since_s
+    course = [  # the entries of one outage have the time of the same renewal
+        entry
+        for entry in sorted(history.find(node, *OUTAGE_EVENTS, "lock_renewed"), key=lambda entry: entry.at_s)
+        if entry.since_s == since_s and (since_s or 0 <= entry.at_s - event.at_s < LOOKBACK_S)
+    ]
+    events = [entry for entry in course if entry.event in OUTAGE_EVENTS]
+    missing, result = [], RESULT_BY_KILL.get(events[-1].event)
+    if not result and course[-1].event == "lock_renewed":
+        duration = f" after {course[-1].at_s - since_s:.1f} s" if since_s else ""
+        result = f"kept its services, and renewed its lock again{duration}"
+    elif not result:
+        result, missing = "did not renew its lock in time", ["the end of the outage, of which there is no record"]
+    short = f"{node} {result}: {'; '.join(describe_entry(history, entry) for entry in events)}."
+    return Incident(Question.OUTAGE, node, short, events[-1], course, _find_span_s(course), missing, node)
+
+
+# ------------------------------------------------------------------------------------------------------------- answers
+
+
+def explain(history: ClusterHistory, incident: Incident, timeline: Timeline | None) -> Answer:
+    """Explain an incident of ``history`` in times of day, with what the traces add, and name what is missing."""
+    at_s, findings, offset_s = incident.entry.at_s, TraceFindings(), 0.0
+    gap = _describe_missing_trace(incident, timeline)
+    if timeline and (at := timeline.locate(incident.entry)) > -inf:
+        offset_s = at_s - at
+        if not gap or incident.witness not in timeline.nodes:  # half of a trace would show a node that fell silent
+            findings = _examine(incident, timeline)
+    steps = list(_describe_last_sign(incident))
+    for entry in incident.course:
+        text = describe_step(history, _narrow(entry, incident.subject))
+        traced = timeline.find_entry(entry) if timeline else None
+        steps.append(Evidence(traced.at + offset_s, text, traced.lines) if traced else Evidence(entry.at_s, text))
+    steps += (replace(step, at=step.at + offset_s) for step in findings.steps)
+    first = findings.first and replace(findings.first, at=findings.first.at + offset_s)
+    then = tuple(sorted(dict.fromkeys(steps), key=lambda step: step.at))
+    missing = (*incident.missing, gap) if gap else tuple(incident.missing)
+    return Answer(incident.short, at_s, first, then, format_time(at_s), findings.summary, missing)
+
+
+def explain_traced(timeline: Timeline, incident: Incident) -> Answer:
+    """Explain an incident of the traces, and name all nodes whose traces are missing."""
+    answer = explain(timeline.history, incident, timeline)
+    others = [node for node in timeline.missing_nodes if node != incident.witness]
+    return replace(answer, missing=(*answer.missing, *describe_missing_traces(others)))
+
+
+def describe_alone(history: ClusterHistory, entry: Entry) -> Answer:
+    """Describe an entry that is part of no incident."""
+    step = Evidence(entry.at_s, describe_step(history, entry))
+    return Answer(f"{describe_entry(history, entry)}.", entry.at_s, None, (step,), format_time(entry.at_s))
+
+
+def describe_missing_traces(nodes: list[str]) -> tuple[str, ...]:
+    """Return the traces of these nodes as missing evidence; nothing without nodes."""
+    return (f"the traces of {join_names(nodes)}, which show what the daemons do there",) if nodes else ()
+
+
+def _describe_last_sign(incident: Incident) -> Iterator[Evidence]:
+    """Yield the last heartbeat before a mark, or the last renewal before an outage."""
+    if incident.mark and incident.mark.since_s:
+        yield Evidence(incident.mark.since_s, f"{incident.witness} wrote its heartbeat for the last time")
+    elif incident.question is Question.OUTAGE and incident.entry.since_s:
+        yield Evidence(incident.entry.since_s, f"the LRM of {incident.witness} renewed its lock")
+
+
+def _describe_missing_trace(incident: Incident, timeline: Timeline | None) -> str:
+    """Return what is missing of the trace of the node that has failed; "" if nothing."""
+    node, mark = incident.witness, incident.mark
+    if not node:
+        return ""
+    if timeline is None or node not in timeline.nodes:
+        return f"the trace of {node}, which shows what failed there; run this command on {node}, or add it with --trace"
+    if mark and mark.since_s:
+        is_complete = timeline.has_heartbeat(node, mark.since_s)
+    else:
+        is_complete = timeline.find_entry(incident.entry) is not None
+    return "" if is_complete else f"the lines of that time in the trace of {node}, which were lost or rotated"
+
+
+def _examine(incident: Incident, timeline: Timeline) -> TraceFindings:
+    """Return what only the traces show about an incident."""
+    match incident.question:
+        case Question.FENCED:
+            return _examine_witness(incident, timeline)
+        case Question.MOVED:
+            return _examine_move(incident, timeline)
+        case Question.OUTAGE:
+            traced = timeline.find_entry(incident.entry)
+            return examine_outage(timeline, traced) if traced else TraceFindings()
+
+
+def _examine_witness(incident: Incident, timeline: Timeline) -> TraceFindings:
+    """Return what failed on the node that was fenced, if there is one."""
+    node, mark = incident.witness, incident.mark
+    if incident.entry.event == RESET_EVENT:
+        return examine_fencing(timeline, node, timeline.locate(incident.entry), None)
+    if node and not mark and timeline.find_entry(incident.entry):  # the store has lost the mark
+        mark = find_mark(timeline.history, node, incident.entry.revision)
+    if mark and (at := timeline.locate(mark)) > -inf:
+        return examine_fencing(timeline, node, at, timeline.find_entry(mark))
+    return TraceFindings()
+
+
+def _examine_move(incident: Incident, timeline: Timeline) -> TraceFindings:
+    """Return what failed on the old node of a service, the time until it ran again, and the steps of a group."""
+    sid, move, start = incident.subject, incident.entry, incident.start
+    findings = _examine_witness(incident, timeline)
+    first, steps = findings.first, findings.steps
+    summary = f"{incident.witness} was fenced, because {first.text}." if first else ""
+    moved_at, started_at = timeline.locate(move), None
+    if start:
+        started_at = timeline.locate(start)
+    elif seen := find_first_run(timeline, sid, move.about["moved_to"], moved_at):  # a live migration has no start
+        started_at, steps = seen.at, (*steps, seen)
+    if started_at is not None:
+        steps += tuple(member_events(timeline, sid, moved_at - (move.at_s - incident.span_s[0]), started_at))
+        if first:
+            summary += f" {describe_downtime(timeline, incident.witness, first, started_at)}"
+    return TraceFindings(first, summary, steps)

@@ -37,16 +37,19 @@ def load_diagrams() -> Diagrams:
 
 def play_failover(summary: TraceSummary, event: RecentEvent) -> Playback:
     """Return the failover in which the event marks a node for fencing, until the node's services have recovered."""
-    node, (history, at, answer) = event.subject_node, load_fencing(summary, event)
+    node, (timeline, at, answer) = event.subject_node, load_fencing(summary, event)
     evidence = answer.then if answer else ()
     # One round earlier, because the LRM may have read the mark first.
     begin = min([at - summary.timing.heartbeat_s, *(cause.at for cause in evidence)])
-    frames = _FailoverRecorder(node, begin).record(history, evidence, at)
-    return Playback(f"Failover of {node}", answer.short if answer else "As this machine read it in the store.", frames)
+    frames = _FailoverRecorder(node, begin).record(timeline, evidence, at)
+    text = answer.short if answer else "As this machine read it in the store."
+    if answer and answer.detail:
+        text += f" From the traces: {answer.detail}"
+    return Playback(f"Failover of {node}", text, frames)
 
 
 class _FailoverRecorder:
-    """Follows the states of all machines through a history, and makes a frame of each change after ``begin``."""
+    """Follows the states of all machines through a timeline, and makes a frame of each change after ``begin``."""
 
     def __init__(self, node: str, begin: float) -> None:
         self._node, self._begin, self._first_at = node, begin, begin
@@ -57,12 +60,12 @@ class _FailoverRecorder:
         """The services that waited for the node to be fenced."""
         self._frames: list[Frame] = []
 
-    def record(self, history: Timeline, evidence: Sequence[Evidence], marked_at: float) -> list[Frame]:
+    def record(self, timeline: Timeline, evidence: Sequence[Evidence], marked_at: float) -> list[Frame]:
         decisions: dict[str, list[StateChange]] = {}
-        for change in history.changes:
+        for change in timeline.changes:
             decisions.setdefault(change.moment.line.place, []).append(change)
         causes = [cause for cause in evidence if decisions.keys().isdisjoint(cause.lines)]
-        streams: list[Sequence[TimedLine | Evidence]] = [history.moments, causes]
+        streams: list[Sequence[TimedLine | Evidence]] = [timeline.moments, causes]
         for item in heapq.merge(*streams, key=lambda entry: entry.at):
             if isinstance(item, Evidence):
                 self._add_frame(item.at, item.text, self._machines.get(("node", self._node)))
@@ -94,9 +97,10 @@ class _FailoverRecorder:
         }
         rows = [(change, row, facts) for change in changes for row, facts in change.rows]
         for change, row, facts in sorted(rows, key=lambda entry: order[entry[0].subject, entry[1].id]):
-            table = row.id.partition(".")[0]
             record = change.before if row.target in {"fence", "recovery"} else change.after
-            machine = Machine(table, change.subject or "the cluster", row.target, record.get("node", change.subject))
+            machine = Machine(
+                change.table, change.subject or "the cluster", row.target, record.get("node", change.subject)
+            )
             if text := self._move(machine):
                 text = f"the master on {change.moment.line.node} changed {machine.name} {text}"
                 self._add_frame(change.moment.at, text, machine, row.id, explain_row(row, facts))

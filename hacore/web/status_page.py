@@ -28,7 +28,6 @@ from starlette.staticfiles import StaticFiles
 
 from hacore.api.events.explanations import Explanation, explain_event, explain_present, explain_stored_present
 from hacore.api.events.index import RecentEvent, TraceIndex, TraceSummary, list_recorded_events
-from hacore.api.history import format_time
 from hacore.api.node_queries import OUTAGE_WARNING, ask_peers
 from hacore.api.status_reader import ClusterMonitor
 from hacore.api.store_access import has_cluster
@@ -38,6 +37,7 @@ from hacore.config.machine import ConfigError, load_config
 from hacore.errors import HacoreError, NotFoundError, StoreError
 from hacore.explain.cluster_history import ClusterHistory
 from hacore.explain.failures import ASSUMPTIONS
+from hacore.explain.wording import format_time
 from hacore.trace.reader import TraceError
 from hacore.web.client_limits import Access, Cached
 from hacore.web.playback import load_diagrams, play_failover

@@ -26,7 +26,7 @@ class _Recorder:
     def on_daemon_started(self, process: SimProcess) -> None:
         node, boot = process.node.name, ""
         if process.kind == "crm":
-            boot = f"boot{process.node.boot_number}"
+            boot = process.node.boot_id
             self.sim.store.transact({}, {machine_key(node): dump(MachineBoot(f"{boot}/1", node, node, [], ""))})
         self._observers[node, process.kind] = DaemonObserver(node, boot)
 

@@ -5,25 +5,18 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
+from itertools import chain
 from math import inf
 from typing import NamedTuple
 
 from hacore.api.events.index import RecentEvent, TraceSummary
-from hacore.api.events.recorded import add_traces, covers, describe_alone, explain_recorded
 from hacore.api.events.waiting import add_present_traces, explain_waiting
 from hacore.api.status_reader import ClusterMonitor
 from hacore.explain.cluster_history import Entry
-from hacore.explain.observer import OUTAGE_EVENTS
 from hacore.explain.pending import explain_pending
 from hacore.explain.timeline import Timeline
-from hacore.explain.why import (
-    LOOKBACK_S,
-    Answer,
-    NotInTraceError,
-    explain_all_fencings,
-    explain_all_moves,
-    explain_outage,
-)
+from hacore.explain.trace_evidence import LOOKBACK_S, NotInTraceError
+from hacore.explain.why import Answer, Incident, Question, describe_alone, explain, list_incidents, list_resets
 from hacore.explain.wording import describe_decisions
 from hacore.trace.reader import TraceError
 
@@ -36,23 +29,23 @@ class Explanation(NamedTuple):
 
 
 class Fencing(NamedTuple):
-    """The history around the event that marks a node for fencing."""
+    """The traces around the event that marks a node for fencing. All times are those of the timeline."""
 
-    history: Timeline
+    timeline: Timeline
     marked_at: float
     answer: Answer | None
     """Why the node was fenced; None without the master's traces."""
 
 
 def _load_around(summary: TraceSummary, event: RecentEvent, *, with_sequel: bool = True) -> tuple[Timeline, float]:
-    """Return the history around an event, and the event's time in it. Raises TraceError or NotInTraceError."""
+    """Return the traces around an event, and the event's time in them. Raises TraceError or NotInTraceError."""
     at_s, span_s = summary.event_date_s(event), LOOKBACK_S + summary.timing.failover_with_master_s
-    history = summary.load_history(at_s - span_s, at_s + span_s if with_sequel else at_s)
-    if event.entry and (at := history.from_time_of_day(at_s)) > -inf:
-        return history, at
-    for moment in history.by_daemon.get((event.node, event.daemon), []):
+    timeline = summary.load_timeline(at_s - span_s, at_s + span_s if with_sequel else at_s)
+    if event.entry and (at := timeline.from_time_of_day(at_s)) > -inf:
+        return timeline, at
+    for moment in timeline.by_daemon.get((event.node, event.daemon), []):
         if moment.line.t == event.t:
-            return history, moment.at
+            return timeline, moment.at
     raise NotInTraceError("the traces no longer contain this event")
 
 
@@ -63,37 +56,49 @@ def explain_event(summary: TraceSummary, event: RecentEvent) -> Explanation:
     """
     if event.entry:
         return _explain_entry(summary, event, event.entry)
-    history, at = _load_around(summary, event)
-    for explanation in _find_explanations(history, event):
-        if covers(explanation.answer, at):
-            return explanation
-    history, at = _load_around(summary, event, with_sequel=False)
-    if event.name in OUTAGE_EVENTS:  # another outage has followed
-        return Explanation(f"why outage {event.node}", explain_outage(history, event.node))
+    timeline, _ = _load_around(summary, event)
+    if incident := next(_find_traced_incidents(summary, event, timeline), None):
+        return Explanation(_format_question(incident), explain(timeline.history, incident, timeline))
+    return _explain_moment(summary, event)
+
+
+def _explain_moment(summary: TraceSummary, event: RecentEvent) -> Explanation:
+    """Explain what the service of an event, or else the cluster, was waiting for at its time."""
+    timeline, _ = _load_around(summary, event, with_sequel=False)
     sid = event.about.get("sid", "")
     try:
-        answer = explain_pending(history, sid)
+        answer = explain_pending(timeline, sid)
     except NotInTraceError:  # the service was removed
-        sid, answer = "", explain_pending(history)
+        sid, answer = "", explain_pending(timeline)
     subject = event.about.get("sid") or event.about.get("node")
-    decisions = describe_decisions([change for change in history.changes if change.subject == subject][-1:])
+    decisions = describe_decisions([change for change in timeline.changes if change.subject == subject][-1:])
     then = tuple(sorted(dict.fromkeys((*answer.then, *decisions)), key=lambda sentence: sentence.at))
     return Explanation(f"why waiting {sid}", replace(answer, short=f"At that moment, {answer.short}", then=then))
 
 
 def _explain_entry(summary: TraceSummary, event: RecentEvent, entry: Entry) -> Explanation:
     """Explain the move, fencing or outage that an entry of the history is part of; otherwise, describe the entry."""
-    recorded = explain_recorded(summary.history, entry)
-    if recorded is None:
-        subject = event.about.get("sid") or event.about.get("node", "")
-        return Explanation(f"history {subject}", describe_alone(summary.history, entry))
-    question, answer = recorded
-    try:
-        traces, _ = _load_around(summary, event)
-    except (TraceError, NotInTraceError, OSError):
-        return Explanation(question, add_traces(answer, None, ()))
-    candidates = (found.answer for found in _find_explanations(traces, event) if found.question == question)
-    return Explanation(question, add_traces(answer, traces, candidates))
+    history, sid = summary.history, event.about.get("sid", "")
+    incidents = list_incidents(history, entry.event, sid, entry.node)
+    incident = next((incident for incident in incidents if entry in incident.course), None)
+    if incident is None:
+        subject = sid or entry.node
+        return Explanation(f"history {subject}", describe_alone(history, entry))
+    timeline = None
+    with suppress(TraceError, NotInTraceError, OSError):
+        timeline, _ = _load_around(summary, RecentEvent.of(history, incident.entry))
+    return Explanation(_format_question(incident), explain(history, incident, timeline))
+
+
+def _find_traced_incidents(summary: TraceSummary, event: RecentEvent, timeline: Timeline) -> Iterator[Incident]:
+    """Yield the incidents in the traces that have the subject of an event and its time, the most specific first."""
+    node, at_s = event.subject_node, summary.event_date_s(event)
+    incidents = list_incidents(timeline.history, event.name, event.about.get("sid", ""), node)
+    return (incident for incident in chain(incidents, list_resets(timeline, node)) if incident.covers(at_s))
+
+
+def _format_question(incident: Incident) -> str:
+    return f"why {incident.question} {incident.subject}"
 
 
 def explain_present(summary: TraceSummary, sid: str) -> Explanation:
@@ -111,22 +116,14 @@ def explain_stored_present(summary: TraceSummary, monitor: ClusterMonitor, sid: 
 
 
 def _load_end(summary: TraceSummary) -> Timeline:
-    return summary.load_history(summary.end_s - LOOKBACK_S - summary.timing.failover_with_master_s, inf)
+    return summary.load_timeline(summary.end_s - LOOKBACK_S - summary.timing.failover_with_master_s, inf)
 
 
 def load_fencing(summary: TraceSummary, event: RecentEvent) -> Fencing:
     """Return the fencing that begins with the event. Raises TraceError or NotInTraceError."""
-    history, at = _load_around(summary, event)
-    answers = explain_all_fencings(history, event.subject_node)
-    return Fencing(history, at, next((answer for answer in answers if covers(answer, at)), None))
-
-
-def _find_explanations(history: Timeline, event: RecentEvent) -> Iterator[Explanation]:
-    """Yield questions about the subject of an event with their answers, the most specific first."""
-    sid, node = event.about.get("sid"), event.subject_node
-    if event.name in OUTAGE_EVENTS:
-        with suppress(NotInTraceError):
-            yield Explanation(f"why outage {node}", explain_outage(history, node))
-    if sid:
-        yield from (Explanation(f"why moved {sid}", answer) for answer in explain_all_moves(history, sid))
-    yield from (Explanation(f"why fenced {node}", answer) for answer in explain_all_fencings(history, node))
+    timeline, at = _load_around(summary, event)
+    for incident in _find_traced_incidents(summary, event, timeline):
+        if incident.question is Question.FENCED:
+            answer = explain(timeline.history, incident, timeline)
+            return Fencing(timeline, at, answer.shift(timeline.locate(incident.entry) - answer.at))
+    return Fencing(timeline, at, None)

@@ -15,13 +15,13 @@ from io import BufferedIOBase
 from pathlib import Path
 from typing import Any
 
-from hacore.api.history import describe_entry
 from hacore.documents.schema import STATUS
 from hacore.documents.validation import valid_value
 from hacore.explain.cluster_history import FENCING_STATES, ClusterHistory, Entry
 from hacore.explain.event_types import ERROR, EVENTS, INFO, NOTICE, WARNING, severity
 from hacore.explain.timeline import Timeline
-from hacore.explain.why import NotInTraceError
+from hacore.explain.trace_evidence import NotInTraceError
+from hacore.explain.wording import describe_entry
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import Machine
@@ -249,7 +249,7 @@ class TraceSummary:
         """Return whether a process whose last line has this time of day still writes its trace."""
         return seen_s > time_of_day_s() - 2 * self.timing.offline_s
 
-    def load_history(self, begin_s: float, end_s: float) -> Timeline:
+    def load_timeline(self, begin_s: float, end_s: float) -> Timeline:
         """Load the lines between two times of day. Raises TraceError if there are none."""
 
         def decode_span(content: bytes) -> Iterator[tuple[int, dict[str, Any]]]:

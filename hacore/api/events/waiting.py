@@ -5,15 +5,14 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import replace
 
-from hacore.api.events.recorded import describe_last_changes, describe_missing_traces, merge_answers, require_service
-from hacore.api.history import format_time
 from hacore.documents.schema import RESOURCES, STATUS, members_of
 from hacore.documents.validation import DocumentFilter
 from hacore.errors import NotFoundError
 from hacore.explain.cluster_history import ClusterHistory
 from hacore.explain.pending import explain_pending
 from hacore.explain.timeline import Timeline
-from hacore.explain.why import Answer
+from hacore.explain.why import Answer, describe_last_changes, describe_missing_traces, require_service
+from hacore.explain.wording import format_time
 from hacore.linux.clock import time_of_day_s
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.protocol.requests import Snapshot
@@ -42,3 +41,12 @@ def add_present_traces(answer: Answer, traces: Timeline | None, sid: str, unchec
             answer = merge_answers(answer, traced, offset_s, "" if traced.short in answer.short else traced.short)
     members = members_of(DocumentFilter().apply(unchecked))
     return replace(answer, missing=describe_missing_traces(sorted({*members} - {*(traces.nodes if traces else ())})))
+
+
+def merge_answers(answer: Answer, traced: Answer, offset_s: float, detail: str) -> Answer:
+    """Add the evidence of ``traced``, whose times are ``offset_s`` before the time of day."""
+    steps = [replace(step, at=step.at + offset_s) for step in traced.then]
+    known = {step.text for step in steps}
+    then = sorted([*steps, *(step for step in answer.then if step.text not in known)], key=lambda step: step.at)
+    first = traced.first and replace(traced.first, at=traced.first.at + offset_s)
+    return replace(answer, first=first, then=tuple(then), detail=detail)

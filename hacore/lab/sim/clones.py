@@ -71,4 +71,4 @@ class Clones:
 
 
 def _identify(host: Node, firmware_id: str) -> MachineBoot:
-    return MachineBoot(f"{host.name}/{host.boot_number}", host.name, firmware_id, [], "/etc/hacore")
+    return MachineBoot(f"{host.boot_id}/1", host.name, firmware_id, [], "/etc/hacore")

@@ -204,6 +204,11 @@ class Node:
     def __post_init__(self) -> None:
         self.engine = ContainerEngine(self.running)
 
+    @property
+    def boot_id(self) -> str:
+        """The name of this boot, in traces and in the registration of the machine."""
+        return f"{self.name}.{self.boot_number}"
+
     def can_reach(self, peer: Node) -> bool:
         """Whether this node's messages reach that one."""
         return peer is self or not (self.cut_off or peer.cut_off or peer.name in self.unreachable_peers)

@@ -75,7 +75,7 @@ class Tracer:
         sim.observers.append(self)
 
     def on_daemon_started(self, process: SimProcess) -> None:
-        self._write(process, process_start(_boot_id(process.node), self.sim.timing))
+        self._write(process, process_start(process.node.boot_id, self.sim.timing))
 
     def on_answer(self, process: SimProcess, request: Request[Any], answer: Any) -> None:
         if process.kind == "worker":
@@ -86,13 +86,9 @@ class Tracer:
 
     def on_node_off(self, node: Node, reason: str) -> None:
         event, t = "watchdog_reset" if reason == "watchdog" else "node_off", round(self.sim.read_clock(node), 6)
-        self._append(HARDWARE_EVENTS_FILE, {"t": t, "event": event, "node": node.name, "boot": _boot_id(node)})
+        self._append(HARDWARE_EVENTS_FILE, {"t": t, "event": event, "node": node.name, "boot": node.boot_id})
 
     def _write(self, process: SimProcess, fields: dict[str, Any]) -> None:
         node, daemon = process.node, process.root.machine.name
         line = {"t": round(self.sim.read_clock(node), 6), "node": node.name, "daemon": daemon, **fields}
         self._append(f"nodes/{node.name}/trace/{daemon}.jsonl", line)
-
-
-def _boot_id(node: Node) -> str:
-    return f"{node.name}/{node.boot_number}"

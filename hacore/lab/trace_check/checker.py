@@ -8,7 +8,7 @@ from itertools import chain
 from pathlib import Path
 
 from hacore.explain.timeline import Timeline
-from hacore.explain.why import needless_resets
+from hacore.explain.trace_evidence import needless_resets
 from hacore.lab.trace_check.conformance import check_steps, check_watchdog_mux
 from hacore.lab.trace_check.replay import replay
 from hacore.lab.trace_check.trace_safety import TraceSafetyChecker, check_leases

@@ -72,7 +72,7 @@ def test_rebooted_machine_rejoins_and_its_clone_does_not(reboot: str) -> None:
     cluster.wait_until(60, lambda: cluster.operator.is_running(*SIDS))
     machine = machine_of(sim.store.read(("",)), "n1")
     assert machine
-    assert machine.instance == "n1/2"
+    assert machine.instance == "n1.2/1"
 
 
 def test_clone_with_the_same_hardware_ids_replaces_a_silent_node() -> None:

@@ -17,7 +17,8 @@ from hacore.documents.rules import parse_rules
 from hacore.documents.schema import RESOURCES, RULES, Resource, dump
 from hacore.explain.pending import explain_pending
 from hacore.explain.timeline import Timeline
-from hacore.explain.why import Answer, NotInTraceError, explain_fencing, explain_move, explain_outage
+from hacore.explain.trace_evidence import NotInTraceError
+from hacore.explain.why import Answer, Question, explain_traced, find_in_traces
 from hacore.lab.sim.operators import Operator
 from hacore.lab.sim.simulator import Simulator
 from hacore.lab.sim.trace_writer import write_traces
@@ -41,6 +42,16 @@ def simulate(directory: Path, action: Action, seconds: float = 25.0) -> Timeline
         sim.run(seconds)
     traces = read_traces([directory])
     return Timeline.of(traces, merge_traces(traces))
+
+
+def ask(timeline: Timeline, question: Question, subject: str) -> Answer:
+    """Return the answer from traces alone."""
+    return explain_traced(timeline, find_in_traces(timeline, question, subject))
+
+
+def summarise(answer: Answer) -> str:
+    """Return the paragraphs that precede the steps."""
+    return f"{answer.short} {answer.detail}"
 
 
 def give_command(text: str) -> Action:
@@ -176,10 +187,10 @@ FENCED_BY_MASTER = {"cut off", "power", "shutdown", "command"}
 @pytest.mark.parametrize("case", FENCING_CASES)
 def test_fencing_is_explained(case: str, tmp_path: Path) -> None:
     action, kind, text = FENCING_CASES[case]
-    answer = explain_fencing(simulate(tmp_path, action), "n2")
+    answer = ask(simulate(tmp_path, action), Question.FENCED, "n2")
     assert answer.first is not None
     assert (answer.first.kind, text in answer.first.text) == (kind, True), answer.first
-    assert answer.first.text in answer.short
+    assert answer.first.text in answer.detail
     assert answer.first.at <= answer.at + 0.1
     assert_lines_exist(answer)
     texts = [sentence.text for sentence in answer.then]
@@ -214,9 +225,9 @@ def assert_lines_exist(answer: Answer) -> None:
     ],
 )
 def test_reset_that_was_not_avoided_is_explained(action: Action, text: str, tmp_path: Path) -> None:
-    short = explain_fencing(simulate(tmp_path, action, 8.0), "n2").short
-    assert "its watchdog reset it" in short
-    assert text in short
+    answer = ask(simulate(tmp_path, action, 8.0), Question.FENCED, "n2")
+    assert answer.detail.startswith("its watchdog reset it")
+    assert text in " ".join(step.text for step in answer.then) + answer.detail
 
 
 # ------------------------------------------------------------------------------------------------------- outages
@@ -231,7 +242,7 @@ OUTAGE_CASES: dict[str, tuple[Action, float, str, str]] = {
     "request lost": (combine(STORE_DOWN, isolate_peers), 5.0, KILLED, "did not reach n3"),
     "reply lost": (
         *(combine(STORE_DOWN, lambda sim: sim.nodes["n1"].unreachable_peers.add("n2")), 5.0, KILLED),
-        "(the agreement of n1 did not arrive in time)",
+        "the agreement of n1 did not arrive in time",
     ),
     "peer down": (combine(STORE_DOWN, lambda sim: sim.power_off("n1", "power")), 5.0, KILLED, "n1 was not running"),
     "refused": (lose_store("n2"), 27.0, KILLED, "refused to extend the lease after isolation_s"),
@@ -245,9 +256,9 @@ OUTAGE_CASES: dict[str, tuple[Action, float, str, str]] = {
 @pytest.mark.parametrize("case", OUTAGE_CASES)
 def test_outage_is_explained(case: str, tmp_path: Path) -> None:
     action, seconds, result, text = OUTAGE_CASES[case]
-    answer = explain_outage(simulate(tmp_path, action, seconds), "n2")
-    assert answer.short.startswith(result)
-    assert text in answer.short
+    answer = ask(simulate(tmp_path, action, seconds), Question.OUTAGE, "n2")
+    assert answer.detail.startswith(result)
+    assert text in summarise(answer)
     assert_lines_exist(answer)
 
 
@@ -282,20 +293,20 @@ MOVE_CASES: dict[str, tuple[Action, str, str]] = {
     "power": (lambda sim: sim.power_off("n2", "power"), "vm:2", "It was down for "),
     "fence": (lambda sim: sim.cut("n2"), "vm:2", "n2 was fenced, because the store did not answer n2"),
     "shutdown": (lambda sim: sim.shut_down("n2", "shutdown"), "vm:2", "n2 was fenced, because n2 was shut down"),
-    "command": (give_command("migrate vm:1 n3"), "vm:1", "the pending command is migrate"),
-    "maintenance": (give_command("enable-node-maintenance n2"), "vm:2", "the service's node is in maintenance"),
+    "command": (give_command("migrate vm:1 n3"), "vm:1", "an operator requested it"),
+    "maintenance": (give_command("enable-node-maintenance n2"), "vm:2", "n2 was in maintenance"),
     "rule": (lambda sim: restrict_nodes(sim, n3=1), "vm:2", "rule only: vm:2 on n3=1 only."),
     "rule, after a disarm": (restrict_while_disarmed, "vm:2", "to n3: rule only: vm:2 on n3=1 only."),
-    "failed start": (fail_start, "vm:2", "start failed: vm:2 on n2."),
+    "failed start": (fail_start, "vm:2", "its start failed on n2"),
 }
 
 
 @pytest.mark.parametrize("case", MOVE_CASES)
 def test_move_is_explained(case: str, tmp_path: Path) -> None:
     action, sid, text = MOVE_CASES[case]
-    answer = explain_move(simulate(tmp_path, action), sid)
+    answer = ask(simulate(tmp_path, action), Question.MOVED, sid)
     assert answer.short.startswith(f"{sid} moved from {SERVICES[sid]} to ")
-    assert text in answer.short
+    assert text in summarise(answer)
     assert any(sentence.text.startswith(f"{sid} runs on") for sentence in answer.then) == (case != "failed start")
     assert (answer.first is None) == (case not in {"power", "fence", "shutdown"})
     assert_lines_exist(answer)
@@ -307,7 +318,7 @@ def test_removal_is_not_a_move(tmp_path: Path) -> None:
         sim.schedule(15.0, lambda: sim.write(RESOURCES, {}))
 
     history = simulate(tmp_path, migrate_and_remove, 20.0)
-    assert explain_move(history, "vm:1").short.startswith("vm:1 moved from n1 to n3: ")
+    assert ask(history, Question.MOVED, "vm:1").short.startswith("vm:1 moved from n1 to n3: ")
 
 
 def test_return_after_maintenance_is_explained(tmp_path: Path) -> None:
@@ -315,10 +326,8 @@ def test_return_after_maintenance_is_explained(tmp_path: Path) -> None:
         give_command("enable-node-maintenance n2")(sim)
         sim.schedule(15.0, lambda: give_command("disable-node-maintenance n2")(sim))
 
-    answer = explain_move(simulate(tmp_path, maintain, 25.0), "vm:2")
-    assert (
-        answer.short == "vm:2 moved from n1 to n2 (the last of 2 times): the maintenance of n2 ended, and vm:2 returns."
-    )
+    answer = ask(simulate(tmp_path, maintain, 25.0), Question.MOVED, "vm:2")
+    assert answer.short == "vm:2 moved from n1 to n2: the maintenance of n2 ended, and vm:2 returns."
     assert_lines_exist(answer)
 
 
@@ -461,11 +470,11 @@ def test_confirmation_ends_the_wait_for_a_listed_node(tmp_path: Path) -> None:
 def test_events_that_did_not_happen_are_refused(tmp_path: Path) -> None:
     history = simulate(tmp_path, lambda _: None, 2.0)
     questions: tuple[tuple[Callable[[], Answer], str], ...] = (
-        (lambda: explain_fencing(history, "n2"), "n2 was not fenced"),
-        (lambda: explain_fencing(history, "n9"), "no node n9, only n1, n2, n3"),
-        (lambda: explain_outage(history, "n2"), "killed no services"),
-        (lambda: explain_move(history, "vm:1"), "vm:1 did not move"),
-        (lambda: explain_move(history, "vm:9"), "the trace has no service vm:9"),
+        (lambda: ask(history, Question.FENCED, "n2"), "no fencing of n2"),
+        (lambda: ask(history, Question.FENCED, "n9"), "no node n9, only n1, n2, n3"),
+        (lambda: ask(history, Question.OUTAGE, "n2"), "no outage of n2"),
+        (lambda: ask(history, Question.MOVED, "vm:1"), "no move of vm:1"),
+        (lambda: ask(history, Question.MOVED, "vm:9"), "the trace has no service vm:9"),
         (
             lambda: explain_pending(history, "vm:9"),
             "vm:9 is not managed at the end of the trace, only ct:3, vm:1, vm:2",
@@ -484,8 +493,9 @@ def test_command_and_exit_codes(tmp_path: Path) -> None:
     simulate(tmp_path, lambda sim: sim.cut("n2"))
     explained = run_why("fenced", "n2", "--trace", tmp_path)
     assert explained.exit_code == 0, explained.output
-    assert explained.output.startswith("n2 was fenced: it gave up its services without a reset, because the store did")
-    assert run_why("outage", "n2", "--trace", tmp_path).output.startswith("n2 stayed up without a reset: ")
+    assert explained.output.startswith("n2 was fenced, after it stopped responding.")
+    assert "From the traces: it gave up its services without a reset, because the store did" in explained.output
+    assert "From the traces: n2 stayed up without a reset: " in run_why("outage", "n2", "--trace", tmp_path).output
     assert "no longer fed" not in explained.output
     assert "What failed first, " in explained.output
     assert "nodes/n2/trace/lrm.jsonl:" in explained.output
@@ -511,4 +521,4 @@ def test_fencing_after_a_failed_stop(tmp_path: Path) -> None:
         Operator(sim).configure("vm:2", Resource("n2", "stopped", fence_if_stuck=True))
 
     history = simulate(tmp_path, request_stop)
-    assert "because vm:2 could not be stopped there" in str(explain_fencing(history, "n2"))
+    assert "because vm:2 could not be stopped there" in str(ask(history, Question.FENCED, "n2"))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 from collections.abc import Callable
 from functools import partial
+from itertools import takewhile
 from pathlib import Path
 
 import pytest
@@ -19,15 +20,19 @@ from hacore.cli import main
 from hacore.documents.schema import STATUS, Resource
 from hacore.errors import NotFoundError
 from hacore.explain.cluster_history import DAY_S, FAILOVERS, MAX_BYTES, ClusterHistory, append, read_history
-from hacore.explain.why import Answer
+from hacore.explain.timeline import Timeline
+from hacore.explain.why import Answer, Question
 from hacore.lab.sim.operators import Operator
 from hacore.lab.sim.simulator import Simulator
 from hacore.trace.incident_files import copy_traces
+from hacore.trace.reader import merge_traces, read_traces
 from tests.simulation.recorded_history import record_history
-from tests.simulation.trace.test_explain import SERVICES, Action, give_command, lose_store
+from tests.simulation.trace.test_explain import SERVICES, Action, ask, give_command, lose_store
 from tests.simulation.tracing import untraced
 
 pytestmark = untraced
+ERROR_S = 0.05
+"""By how much a simulated clock drifts between two readings of the time of day, at most."""
 NODES = ("n1", "n2", "n3")
 SID_BY_NODE = {node: sid for sid, node in SERVICES.items()}
 
@@ -47,6 +52,26 @@ def ask_all(directory: Path, question: Callable[[Explainer], Answer]) -> dict[st
     answers = {node: question(Explainer(directory / "machines" / node)) for node in NODES}
     assert len({(answer.short, answer.date) for answer in answers.values()}) == 1, answers
     return answers
+
+
+def assert_traces_agree(directory: Path, question: Question, subject: str) -> None:
+    """Assert that the traces have the entries of the history, and give the same answer without it."""
+    traces = read_traces([directory])
+    timeline = Timeline.of(traces, merge_traces(traces))
+    with connect_store(directory / "machines/n1") as store:
+        stored = read_history(store).entries
+    assert len(timeline.history.entries) == len(stored)
+    for entry in stored:
+        traced = timeline.find_entry(entry)
+        assert traced, entry
+        assert replace(traced.entry, at_s=entry.at_s, since_s=entry.since_s) == entry
+        assert (traced.entry.at_s, traced.entry.since_s) == pytest.approx((entry.at_s, entry.since_s), abs=ERROR_S)
+    with_history = getattr(Explainer(directory / "machines/n1", [directory]), question)(subject)
+    alone = ask(timeline, question, subject)
+    assert (alone.short, alone.detail, alone.missing) == (with_history.short, with_history.detail, with_history.missing)
+    assert (alone.first and alone.first.kind) == (with_history.first and with_history.first.kind)
+    assert {(step.text, step.lines) for step in alone.then} == {(step.text, step.lines) for step in with_history.then}
+    assert alone.at == pytest.approx(with_history.at, abs=ERROR_S)
 
 
 @pytest.fixture(scope="module")
@@ -95,6 +120,23 @@ def test_given_traces_add_to_the_same_summary(power_cut: tuple[Path, str, str]) 
     alone, complete = (Explainer(directory / "machines" / new, places).fenced(old) for places in ((), [directory]))
     assert (complete.short, complete.missing) == (alone.short, ())
     assert "lost its power" in complete.detail
+
+
+def test_history_and_traces_give_the_same_answers(power_cut: tuple[Path, str, str]) -> None:
+    directory, old, _ = power_cut
+    assert_traces_agree(directory, Question.FENCED, old)
+    assert_traces_agree(directory, Question.MOVED, SID_BY_NODE[old])
+
+
+def test_rotated_trace_invents_no_entries(power_cut: tuple[Path, str, str], tmp_path: Path) -> None:
+    """The trace begins with a decision, without the read on which it rests."""
+    directory, old, _ = power_cut
+    first, *later = (directory / "nodes" / old / "trace/crm.jsonl").read_text().splitlines()
+    lines = list(takewhile(lambda line: '"begin":' not in line, later))
+    last_decision = max(number for number, line in enumerate(lines) if '"decided"' in line)
+    (rotated := tmp_path / "crm.jsonl").write_text("\n".join([f'{first[:-1]},"again":true}}', *lines[last_decision:]]))
+    traces = read_traces([rotated])
+    assert not Timeline.of(traces, merge_traces(traces)).history.entries
 
 
 def test_history_is_the_same_everywhere_and_can_be_filtered(power_cut: tuple[Path, str, str]) -> None:
@@ -175,6 +217,12 @@ def configure_stuck(sim: Simulator) -> None:
     sim.services.stuck.add("vm:2")
 
 
+def lose_answers(sim: Simulator) -> None:
+    after_timeout = partial(sim.schedule, sim.timing.max_call_s + 0.01)
+    sim.defer_write = lambda _, request: after_timeout if STATUS in request.writes else None
+    give_command("relocate vm:2 n3")(sim)
+
+
 @pytest.mark.parametrize(
     ("action", "seconds", "question", "expected"),
     [
@@ -183,23 +231,20 @@ def configure_stuck(sim: Simulator) -> None:
         (give_command("fence n2"), 2, "fenced n2", "n2 is being fenced, because an operator requested it."),
         (configure_stuck, 4, "fenced n2", "fenced, because vm:2 could not be stopped there"),
         (lose_store(*NODES, seconds=5), 8, "outage n2", "n2 kept its services, and renewed its lock again after 5."),
-        (lambda sim: sim.cut("n2"), 5, "outage n2", "n2 stayed up without a reset: the LRM of n2 killed vm:2 (it"),
+        (lambda sim: sim.cut("n2"), 5, "outage n2", "needed no reset: the LRM of n2 killed vm:2 (it"),
     ],
 )
 def test_causes_are_named(tmp_path: Path, action: Action, seconds: float, question: str, expected: str) -> None:
     simulate(tmp_path, action, seconds)
     method, subject = question.split()
     assert expected in ask_all(tmp_path, lambda why: getattr(why, method)(subject))["n1"].short
+    assert_traces_agree(tmp_path, Question(method), subject)
 
 
 def test_decision_whose_answer_was_lost_is_recorded(tmp_path: Path) -> None:
-    def lose_answers(sim: Simulator) -> None:
-        after_timeout = partial(sim.schedule, sim.timing.max_call_s + 0.01)
-        sim.defer_write = lambda _, request: after_timeout if STATUS in request.writes else None
-        give_command("relocate vm:2 n3")(sim)
-
     simulate(tmp_path, lose_answers, 8.0)
     assert ask_all(tmp_path, lambda why: why.moved("vm:2"))["n1"].short.endswith("an operator requested it.")
+    assert_traces_agree(tmp_path, Question.MOVED, "vm:2")
 
 
 def test_waiting_is_explained_from_the_documents(tmp_path: Path) -> None:

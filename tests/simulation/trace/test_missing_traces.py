@@ -8,11 +8,12 @@ import pytest
 
 from hacore.explain.pending import explain_pending
 from hacore.explain.timeline import Timeline
-from hacore.explain.why import NotInTraceError, explain_fencing, explain_move, explain_outage
+from hacore.explain.trace_evidence import NotInTraceError
+from hacore.explain.why import Question
 from hacore.lab.sim.simulator import Simulator
 from hacore.protocol.locks import MANAGER_LOCK_KEY
 from hacore.trace.reader import merge_traces, read_traces
-from tests.simulation.trace.test_explain import SERVICES, simulate
+from tests.simulation.trace.test_explain import SERVICES, ask, simulate
 from tests.simulation.tracing import untraced
 
 pytestmark = untraced
@@ -32,15 +33,17 @@ def test_traces_of_one_node_do_not_deny_what_others_show(tmp_path: Path) -> None
     complete = simulate(tmp_path, lambda sim: sim.power_off("n2", "power"))
     (bystander,) = {"n1", "n3"} - {get_master(complete)}
     history = read_node(tmp_path, bystander)
-    for explain, subject in ((explain_move, "vm:2"), (explain_fencing, "n2")):
+    for question, subject in ((Question.MOVED, "vm:2"), (Question.FENCED, "n2")):
         with pytest.raises(NotInTraceError, match=r"but those of n. and n. are missing"):
-            explain(history, subject)
+            ask(history, question, subject)
     with pytest.raises(NotInTraceError, match="the trace of n2 is missing"):
-        explain_outage(history, "n2")
+        ask(history, Question.OUTAGE, "n2")
     for sid in SERVICES:
         assert explain_pending(history, sid).short.startswith(f"{sid} waits for nothing: it runs on")
     master = read_node(tmp_path, get_master(complete))
-    assert "its trace, which could show why, is missing" in explain_fencing(master, "n2").short
+    answer = ask(master, Question.FENCED, "n2")
+    assert answer.first is None
+    assert answer.missing[0].startswith("the trace of n2,")
 
 
 def test_master_without_a_trace_is_judged_by_its_renewals(tmp_path: Path) -> None:

@@ -12,11 +12,12 @@ from click.testing import CliRunner
 
 from hacore.cli import main
 from hacore.explain.timeline import Timeline
-from hacore.explain.why import explain_fencing, explain_move
+from hacore.explain.why import Question
 from hacore.lab.local import demo, overlap_detector
 from hacore.lab.local.demo import NODES, SERVICES, Demo, FaultResult
 from hacore.lab.local.timeline import narrate
 from hacore.trace.reader import merge_traces, read_traces
+from tests.simulation.trace.test_explain import ask
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT, Event, kill_processes
 
 ACTORS = {
@@ -84,7 +85,10 @@ def check_explanations(directory: Path, events: list[Event]) -> None:
     """Check the explanations of the fencings, derived from the traces."""
     traces = read_traces([directory])
     history = Timeline.of(traces, merge_traces(traces))
-    killed, frozen = explain_fencing(history, node_of(events, 1)), explain_fencing(history, node_of(events, 2))
+    killed, frozen = (
+        ask(history, Question.FENCED, node_of(events, 1)),
+        ask(history, Question.FENCED, node_of(events, 2)),
+    )
     assert killed.first is not None
     assert "all daemons of" in killed.first.text or killed.first.kind == "killed", killed  # if init was quick
     assert frozen.first is not None
@@ -92,7 +96,7 @@ def check_explanations(directory: Path, events: list[Event]) -> None:
     services = [
         sid for sid in SERVICES if any(step.after.get("state") == "fence" for step in history.service_changes(sid))
     ]
-    assert "was fenced, because" in explain_move(history, services[0]).short
+    assert "was fenced, because" in ask(history, Question.MOVED, services[0]).detail
 
 
 def check_story(events: list[Event]) -> None:

@@ -9,9 +9,10 @@ from hacore.api.events.index import RecentEvent, TraceIndex, TraceSummary, list_
 from hacore.api.store_access import connect_store
 from hacore.explain.cluster_history import read_history
 from hacore.explain.timeline import Timeline
-from hacore.explain.why import explain_fencing
+from hacore.explain.why import Question
 from hacore.trace.reader import merge_traces, read_traces
 from hacore.web.playback import play_failover
+from tests.simulation.trace.test_explain import ask
 
 
 def summarise(traces: Path, place: Path) -> TraceSummary:
@@ -31,8 +32,8 @@ def test_each_fencing_and_move_has_its_own_explanation(traces: Path) -> None:
     for events, question in ((find_marks(summary), "fenced n2"), (moves, "moved vm:2")):
         first, second = (explain_event(summary, event) for event in events)
         assert first.question == second.question == f"why {question}"
-        assert "lost its power" in first.answer.short
-        assert "the store" in second.answer.short
+        assert "lost its power" in first.answer.detail
+        assert "the store" in second.answer.detail
 
 
 def test_killed_services_are_explained_by_the_outage(traces: Path) -> None:
@@ -50,9 +51,9 @@ def test_other_events_are_explained_by_what_was_pending(traces: Path) -> None:
 
 def test_part_of_the_traces_gives_the_same_evidence(traces: Path) -> None:
     whole = read_traces([traces])
-    histories = Timeline.of(whole, merge_traces(whole)), TraceIndex([traces]).refresh().load_history(30.0, 100.0)
+    histories = Timeline.of(whole, merge_traces(whole)), TraceIndex([traces]).refresh().load_timeline(30.0, 100.0)
     assert len(histories[1].moments) < len(histories[0].moments)
-    expected, found = ({step.lines[0] for step in explain_fencing(history, "n2").then} for history in histories)
+    expected, found = ({step.lines[:1] for step in ask(history, Question.FENCED, "n2").then} for history in histories)
     assert found == expected
 
 
