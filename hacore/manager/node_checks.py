@@ -112,5 +112,7 @@ def assume_passing(snapshot: Snapshot) -> dict[str, JSON]:
     passing = dict.fromkeys(read_checks(snapshot).by_check, CheckReport("passing"))
     reports = {node: check_reports_of(snapshot, node) for node in members_of(snapshot)}
     return {
-        CHECKS_REPORT.key(node): dump(passing | own) for node, own in reports.items() if passing.keys() - own.keys()
+        CHECKS_REPORT.key(node): dump({**passing, **own})
+        for node, own in reports.items()
+        if passing.keys() - own.keys()
     }
