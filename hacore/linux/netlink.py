@@ -132,7 +132,7 @@ _LISTEN = 10
 
 def list_server_ports() -> set[int]:
     """Return the ports that listen in this network namespace. Raises OSError."""
-    return {it.connection.source_port for it in _list_sockets({_LISTEN})}
+    return {sock.connection.source_port for sock in _list_sockets({_LISTEN})}
 
 
 def find_orphaned_connections(former_ports: Collection[int] = ()) -> set[TcpConnection]:
@@ -146,11 +146,12 @@ def find_orphaned_connections(former_ports: Collection[int] = ()) -> set[TcpConn
     is no write.
     """
     sockets = _list_sockets({_LISTEN, *_CLOSING_STATES})
-    listening = {*former_ports, *(it.connection.source_port for it in sockets if it.state == _LISTEN)}
-    closing = (it for it in sockets if it.state in _CLOSING_STATES and it.unsent_bytes > 1)  # the FIN counts, too
-    writers = [it for it in closing if it.connection.source_port not in listening and _is_remote(it.connection)]
-    open_sockets = list_sockets(procfs.pids()) if any(it.inode for it in writers) else set()
-    return {it.connection for it in writers if it.inode not in open_sockets}
+    listening = {*former_ports, *(sock.connection.source_port for sock in sockets if sock.state == _LISTEN)}
+    # The FIN counts as an unsent byte.
+    closing = (sock for sock in sockets if sock.state in _CLOSING_STATES and sock.unsent_bytes > 1)
+    writers = [sock for sock in closing if sock.connection.source_port not in listening and _is_remote(sock.connection)]
+    open_sockets = list_sockets(procfs.pids()) if any(sock.inode for sock in writers) else set()
+    return {sock.connection for sock in writers if sock.inode not in open_sockets}
 
 
 def describe_peer(connection: TcpConnection) -> str:
@@ -162,7 +163,7 @@ def _list_sockets(states: set[int]) -> list[TcpSocket]:
     try:
         return list(list_tcp_sockets(states))
     except OSError:  # the kernel lacks tcp_diag; its tables take a hundred times as long
-        return [it for it in _read_tables() if it.state in states]
+        return [sock for sock in _read_tables() if sock.state in states]
 
 
 def _read_tables() -> Iterator[TcpSocket]:

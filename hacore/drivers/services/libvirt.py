@@ -64,13 +64,17 @@ def list_written_disks(domain: Element) -> dict[str, bool]:
 
     Image files are left out, because QEMU locks them.
     """
-    disks = [it for it in domain.findall("devices/disk") if it.get("device") != "cdrom" and not it.findall("readonly")]
+    disks = filter(_is_writable, domain.findall("devices/disk"))
     return {
         name: bool(disk.findall("shareable"))
         for disk in disks
         for source in disk.findall("source")
         for name in _name_source(source)
     }
+
+
+def _is_writable(disk: Element) -> bool:
+    return disk.get("device") != "cdrom" and not disk.findall("readonly")
 
 
 def _name_source(source: Element) -> Iterator[str]:
@@ -192,8 +196,9 @@ class LibvirtDriver(Inspectable, Lockable, Migratable):
 
     def check_containment(self, sid: str, config: Config) -> Containment:
         domain = _read_status(sid, config).domain
-        if domain is not None and (found := [it for it in UNCONTAINED_DEVICES if domain.findall(f"devices/{it}")]):
-            return Containment(False, f"its device {found[0]} may work on after the end of QEMU")
+        for device in UNCONTAINED_DEVICES:
+            if domain is not None and domain.findall(f"devices/{device}"):
+                return Containment(False, f"its device {device} may work on after the end of QEMU")
         return Containment(True, "it consists of a QEMU process that hacore can kill")
 
     def check_starters(self, sid: str, config: Config) -> Starters:
@@ -223,8 +228,7 @@ class LibvirtDriver(Inspectable, Lockable, Migratable):
         for disk in domain.findall("devices/disk"):
             if disk.findall("driver[@cache='unsafe']"):
                 return f"{sid} has a disk with cache='unsafe', so a failover loses data"
-            is_writable = disk.get("device") != "cdrom" and not disk.findall("readonly")
-            if is_writable and (path := _find_image(sid, disk)) and is_local(path):
+            if _is_writable(disk) and (path := _find_image(sid, disk)) and is_local(path):
                 return f"{sid} has the local disk {path}, so it cannot be recovered unless its group mounts that"
         has_uefi = domain.findall("os[@firmware='efi']") or domain.findall("os/loader[@type='pflash']")
         nvram = domain.findtext("os/nvram", "").strip() or NVRAM_DIR
@@ -486,9 +490,9 @@ def read_status(name: str) -> GuestStatus:
     except ElementTree.ParseError:
         return GuestStatus()
     job = next((job.get("async", "none") for job in status.findall("job")), "none")
-    return GuestStatus(
-        status.get("state", ""), status.get("reason", ""), job.removeprefix("none"), status.find("domain")
-    )
+    if job == "none":
+        job = ""
+    return GuestStatus(status.get("state", ""), status.get("reason", ""), job, status.find("domain"))
 
 
 def has_migrated(name: str) -> bool:

@@ -165,31 +165,36 @@ class ContainerDriver(Inspectable, Lockable, SelfChecking):
         if not (record and record.containers):
             problem = record.problem.removeprefix(f"{sid}: ") if record else ""
             return [Report("failed", problem or "its start was interrupted")]
-        ended = [it for it in record.containers if not it.is_alive()]
+        ended = [container for container in record.containers if not container.is_alive()]
         # Servers come first, because the result of a job is unknown while the engine is down.
-        servers = ended if ended == record.containers else [it for it in ended if not it.may_complete]
-        if failed := servers or [it for it in ended if not service.has_completed(it)]:
+        servers = [container for container in ended if not container.may_complete]
+        if ended == record.containers:
+            servers = ended
+        failed = servers or [container for container in ended if not service.has_completed(container)]
+        if failed:
             return [Report("failed", f"the container {failed[0].name} has ended; see `hacore logs {sid}`")]
-        return [MainProcess(is_alive=True, pid=it.main.pid) for it in record.containers if it.main and it not in ended]
+        alive = [container for container in record.containers if container not in ended]
+        return [MainProcess(is_alive=True, pid=container.main.pid) for container in alive if container.main]
 
     def find_lock(self, sid: str, config: Config, released_by: Collection[str]) -> Busy | None:
         """Return a container of ``compose run``, such as a backup, that works next to those of hacore."""
         service = _Service(sid, config)
         with as_service_error(sid):
             strangers = service.find_strangers() if service.read() else []
-        return next((Busy(f"container {it.name}") for it in strangers if it.is_one_off), None)
+        return next((Busy(f"container {stranger.name}") for stranger in strangers if stranger.is_one_off), None)
 
     def abort_operation(self, sid: str, config: Config) -> None:
         engine = Engine(sid, config)
-        if names := [it.name for it in engine.list_strangers() if it.is_running and it.is_one_off]:
+        running = [stranger for stranger in engine.list_strangers() if stranger.is_running]
+        if names := [stranger.name for stranger in running if stranger.is_one_off]:
             engine.call("stop", *names)
 
     def glance(self, sid: str, config: Config) -> Observations:
         """Return the containers that run, also those from outside hacore."""
         # Podman's monitor, conmon, outlives its container.
         service = _Service(sid, config)
-        scopes = (it for it in service.cgroup.path.glob("*.scope") if "conmon" not in it.name)
-        names = [it.name for it in scopes if ControlGroup(it).is_populated()]
+        scopes = (scope for scope in service.cgroup.path.glob("*.scope") if "conmon" not in scope.name)
+        names = [scope.name for scope in scopes if ControlGroup(scope).is_populated()]
         if not names:
             names = [stranger.name for stranger in service.engine.list_strangers() if stranger.is_running]
         return [Processes(", ".join(names))]
@@ -228,10 +233,10 @@ class ContainerDriver(Inspectable, Lockable, SelfChecking):
         timeout_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s) if timeout_s is None else timeout_s
         service, until_s = _Service(sid, config), now_s() + timeout_s
         with as_service_error(sid):
-            running = [it for it in (service.read() or _Record()).containers if it.is_alive()]
-            running.sort(key=lambda it: it.main.start_ticks if it.main else 0)
+            running = [container for container in (service.read() or _Record()).containers if container.is_alive()]
+            running.sort(key=lambda container: container.main.start_ticks if container.main else 0)
             while running:
-                share = running[-1].grace_s / sum(it.grace_s for it in running)
+                share = running[-1].grace_s / sum(container.grace_s for container in running)
                 running.pop().stop(share * (until_s - now_s()))
             with suppress(ServiceError):  # otherwise the next start removes them
                 service.engine.remove_all()
@@ -297,7 +302,8 @@ class _Service:
         engine = self.engine
         pause(MIN_UPTIME_S)
         containers, pids = engine.inspect(), self.cgroup.pids()
-        if names := [it.name for it in containers if it.main and it.main.pid not in pids and it.is_alive()]:
+        outside = [container for container in containers if container.main and container.main.pid not in pids]
+        if names := [container.name for container in outside if container.is_alive()]:
             raise ServiceError(f"{self.sid}: {names[0]} runs outside {engine.slice}; check the engine's configuration")
         check = engine.describe_health_check(containers, self.directory / "was-healthy")
         self._write("record", msgspec.json.encode(_Record(containers, check)))
@@ -315,7 +321,7 @@ class _Service:
     def find_strangers(self) -> list[Stranger]:
         """Return what runs here outside hacore; while the engine does not answer, its last answer."""
         with suppress(ServiceError):
-            if running := [it for it in self.engine.list_strangers() if it.is_running]:
+            if running := [stranger for stranger in self.engine.list_strangers() if stranger.is_running]:
                 make_private_directory(RUN_DIR)
                 replace_private(self.strangers_file, msgspec.json.encode(running))
             else:
@@ -387,7 +393,9 @@ def _list_layouts(engine: Engine, config: Config, project: dict[str, Any]) -> li
     if not project:
         return [Layout.of_options(str(config["image"]), _split(engine.sid, config, "options"))]
     services = project["services"].items()
-    return [Layout.of_compose(it.get("image", f"{engine.name}-{name}"), it, project) for name, it in services]
+    return [
+        Layout.of_compose(service.get("image", f"{engine.name}-{name}"), service, project) for name, service in services
+    ]
 
 
 def _split(sid: str, config: Config, key: str) -> list[str]:
@@ -406,15 +414,18 @@ def _read_variables(sid: str, config: Config) -> dict[str, str]:
 
 def _find_mounted(containers: list[Container]) -> str:
     """Return a volume that has a disk of its own. Unlike a file server, a disk must not be mounted on two nodes."""
-    volumes, mounts = {volume for it in containers for volume in it.volumes}, procfs.read_mounts("self")
+    volumes = {volume for container in containers for volume in container.volumes}
+    mounts = procfs.read_mounts("self")
     others = {mount.device for mount in mounts if mount.point not in volumes}
-    return next((it.point for it in mounts if it.source.startswith("/dev/") and it.device not in others), "")
+    return next(
+        (mount.point for mount in mounts if mount.source.startswith("/dev/") and mount.device not in others), ""
+    )
 
 
 def _find_starters(engine: Engine) -> Starters:
-    strangers = [it for it in engine.list_strangers() if it.is_running or not it.is_one_off]
+    strangers = [stranger for stranger in engine.list_strangers() if stranger.is_running or not stranger.is_one_off]
     found = (_describe_strangers(engine, strangers),) if strangers else ()
-    commands = tuple((engine.program, "stop", it.name) for it in strangers if it.is_running)
+    commands = tuple((engine.program, "stop", stranger.name) for stranger in strangers if stranger.is_running)
     return Starters((f"{engine.program}'s containers",), found, commands)
 
 

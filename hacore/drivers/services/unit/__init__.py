@@ -185,7 +185,8 @@ class SystemdDriver(Adoptable, Coupled, Inspectable):
         units = reader.read()
         if not is_down(units[0]):
             return
-        if failed := [it.name for it in units if is_down(it) and _has_failures(reader.properties[it.name])]:
+        failed = [unit.name for unit in units if is_down(unit) and _has_failures(reader.properties[unit.name])]
+        if failed:
             systemctl.call(sid, "reset-failed", "--", *failed)  # hacore counts failures, not systemd
         self._start_unit(reader, units)
         units = reader.remember(reader.read(), update_history)
@@ -251,7 +252,8 @@ class SystemdDriver(Adoptable, Coupled, Inspectable):
         earlier = _read_processes(units)
         _request_stop(reader, units)
         while not all(map(is_down, units := reader.read_with_shared())) and now_s() < give_up_s:
-            unit_hold.stop_at_once(sid, [it.name for it in units if it.state == "active" or lacks_stop_request(it)])
+            unstopped = [unit.name for unit in units if unit.state == "active" or lacks_stop_request(unit)]
+            unit_hold.stop_at_once(sid, unstopped)
             for unit in filter(has_ended_stop_command, units):
                 for process in earlier.get(unit.name, ()):  # found before that state, so none is a later stop command
                     procfs.send_signal(process, signal.SIGKILL)
@@ -332,7 +334,9 @@ def _read_time_s(properties: UnitProperties, event: str) -> float:
 def _find_pulled_in(sid: str, units: Sequence[Unit]) -> list[str]:
     """Return the other units that these start, and that the machine would not run without them."""
     others = {name for unit in _select_relevant(units) for name in unit.links.pulls_in} - {unit.name for unit in units}
-    names = [it for it in sorted(others) if not it.endswith((".slice", ".socket")) and not _MACHINE_TARGET.match(it)]
+    names = [
+        name for name in sorted(others) if not name.endswith((".slice", ".socket")) and not _MACHINE_TARGET.match(name)
+    ]
     return [
         unit["Id"]
         for unit in systemctl.show(sid, names, ("Id", "FragmentPath", "UnitFileState", "WantedBy", "RequiredBy"))
@@ -359,7 +363,7 @@ def _finish_stop(reader: UnitReader, units: Sequence[Unit], footprint: Footprint
     units = reader.remember(units, record_stop_failure)
     if not all(map(is_down, units)) or any(map(explain_failed_stop, units)):
         return [Units(units)]
-    was_orderly = now_s() < until_s and not any(it.result == "timeout" or it.history.was_slow for it in units)
+    was_orderly = now_s() < until_s and not any(unit.result == "timeout" or unit.history.was_slow for unit in units)
     return [Units(units), *footprint.finish_stop(until_s, was_orderly=was_orderly)]
 
 

@@ -86,18 +86,24 @@ class UnitReader:
         earlier = [*self.properties][1:]
         shown = self._show([self.name, *dict.fromkeys([*earlier, *_last_parts.get(self.name, ())])])
         unit = next(iter(shown))
-        parts = _complete(shown, self._show, lambda: list_parts(unit, {it: _parse_links(shown[it]) for it in shown}))
+        parts = _complete(
+            shown, self._show, lambda: list_parts(unit, {name: _parse_links(shown[name]) for name in shown})
+        )
         _last_parts[self.name] = parts[1:]
         self.properties = {name: shown[name] for name in (*parts, *earlier)}
         root = find_root()
-        return [_parse_unit(it, root, self._histories.get(name, UnitHistory())) for name, it in self.properties.items()]
+        return [
+            _parse_unit(properties, root, self._histories.get(name, UnitHistory()))
+            for name, properties in self.properties.items()
+        ]
 
     def remember(self, units: Sequence[Unit], update: Callable[[Unit], UnitHistory]) -> list[Unit]:
         """Record the new history of each service unit, and return the units with it."""
         units = [replace(unit, history=update(unit)) if is_service(unit.name) else unit for unit in units]
-        if changed := {
-            it.name: it.history for it in units if it.history != self._histories.get(it.name, UnitHistory())
-        }:
+        changed = {
+            unit.name: unit.history for unit in units if unit.history != self._histories.get(unit.name, UnitHistory())
+        }
+        if changed:
             self._histories |= changed
             with suppress(OSError):  # a full disk must not prevent a probe or a stop
                 make_private_directory(self._path.parent)
@@ -115,7 +121,7 @@ def read_start_links(sid: str, parts: Sequence[str]) -> dict[str, StartLinks]:
     """Return the links of these units, and of those that may start them. Raises OSError and ServiceError."""
 
     def show(names: Collection[str]) -> dict[str, StartLinks]:
-        return {it["Id"]: _parse_start_links(it) for it in systemctl.show(sid, names, _START_PROPERTIES)}
+        return {unit["Id"]: _parse_start_links(unit) for unit in systemctl.show(sid, names, _START_PROPERTIES)}
 
     links: dict[str, StartLinks] = {}
     _complete(links, show, lambda: list_relevant(parts, links))
@@ -207,7 +213,9 @@ def _parse_unit(properties: UnitProperties, root: Path | None, history: UnitHist
 
 def _list_top_processes(pids: Collection[int]) -> tuple[TopProcess, ...]:
     processes = filter(None, map(procfs.read_process, sorted(pids)))
-    return tuple(TopProcess(it.pid, it.session == it.pid) for it in processes if it.parent not in pids)
+    return tuple(
+        TopProcess(process.pid, process.session == process.pid) for process in processes if process.parent not in pids
+    )
 
 
 def _has_just_restarted(properties: UnitProperties) -> bool:
@@ -219,7 +227,7 @@ def _parse_start_links(properties: UnitProperties) -> StartLinks:
     name, source = properties["Id"], properties["SourcePath"]
     enabled_for = {directory.stem for directory in ENABLED_LINKS.glob("*.*.*") if (directory / name).is_symlink()}
     if source.startswith("/etc/init.d/"):  # a generator makes these links from those in /etc/rc?.d
-        enabled_for |= {it for it in split_names(properties, "WantedBy") if it.endswith(".target")}
+        enabled_for |= {unit for unit in split_names(properties, "WantedBy") if unit.endswith(".target")}
     aliases = split_names(properties, "Names")
     if any(alias.startswith("dbus-") and (ENABLED_LINKS / alias).is_symlink() for alias in aliases):
         enabled_for.add("dbus.service")  # the bus activates it under that alias
