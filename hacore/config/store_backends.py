@@ -73,7 +73,8 @@ def read_timeouts() -> CorosyncTimeouts:
         raise CorosyncError(f"cannot read corosync's timeouts: {problem}") from None
     values_ms = dict(re.findall(r"^runtime\.config\.totem\.(\w+) \(u32\) = (\d+)$", done.stdout, re.MULTILINE))
     if not {"token", "consensus"} <= values_ms.keys():
-        raise CorosyncError(f"cannot read corosync's timeouts: {done.stderr.strip() or 'corosync reports none'}")
+        reason = done.stderr.strip() or "corosync reports none"
+        raise CorosyncError(f"cannot read corosync's timeouts: {reason}")
     return CorosyncTimeouts(int(values_ms["token"]) / 1000, int(values_ms["consensus"]) / 1000)
 
 

@@ -1,4 +1,12 @@
-"""A function that may block for longer than its callers can wait."""
+"""Run functions in threads, because they may block for longer than their callers can wait.
+
+Each such thread is a :class:`Task`, for which a failed start is a failure like any other. The other classes decide
+when a task starts:
+
+    TaskRunner          any number at a time; each has exactly one result, which the caller collects later
+    BackgroundTask      one function, at most once at a time, on demand or at intervals
+    BackgroundWriter    one function after the other, in the order of their submission
+"""
 
 from __future__ import annotations
 
@@ -6,43 +14,145 @@ import errno
 import sys
 import threading
 from collections import deque
-from collections.abc import Callable, Hashable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Hashable, Sequence
+from contextlib import suppress
 from functools import wraps
+from math import inf
 from queue import SimpleQueue
-from typing import ParamSpec, TypeVar
+from typing import Generic, ParamSpec, TypeVar
 
 from hacore.linux.clock import now_s
 
+P = ParamSpec("P")
+A = TypeVar("A")
+T = TypeVar("T", bound="Task")
 
-class _Run(threading.Thread):
-    def __init__(self, function: Callable[[], object]) -> None:
-        super().__init__(daemon=True)
-        self._function = function
-        self.problem: Exception | None = None
+ErrorHandler = Callable[[BaseException], object]
+
+
+class Task(threading.Thread):
+    """Calls a function once, in a thread that does not delay the exit of the process.
+
+    ``on_error`` gets what the function raises, or an OSError if no thread can be started. Without ``on_error``, the
+    function's exception is printed, and :meth:`start` raises RuntimeError.
+    """
+
+    def __init__(self, name: str, function: Callable[[], object], on_error: ErrorHandler | None = None) -> None:
+        super().__init__(name=name, target=function, daemon=True)
+        self._on_error = on_error
+        self._may_begin: threading.Event | None = None
+
+    @staticmethod
+    def start_together(tasks: Sequence[Task]) -> None:
+        """Start the tasks, but call no function before all threads exist, so that they can :func:`share_calls`."""
+        all_started = threading.Event()
+        try:
+            for task in tasks:
+                task._may_begin = all_started
+                task.start()
+        finally:
+            all_started.set()
+
+    @property
+    def has_started(self) -> bool:
+        return self.ident is not None
+
+    def start(self) -> None:
+        try:
+            super().start()
+        except RuntimeError as problem:
+            if self._on_error is None:
+                raise
+            self._on_error(OSError(errno.EAGAIN, str(problem)))
 
     def run(self) -> None:
+        if self._may_begin:
+            self._may_begin.wait()
         try:
-            self._function()
-        except Exception as problem:  # raised in the threads that wait
-            self.problem = problem
+            super().run()
+        except BaseException as problem:
+            if self._on_error is None:
+                raise
+            self._on_error(problem)
+
+    def wait(self, until_s: float | None) -> bool:
+        """Wait for the end of the task, at most until ``until_s`` unless that is None; False if it still runs."""
+        if self.is_alive():
+            self.join(None if until_s is None else max(0.0, until_s - now_s()))
+        return not self.is_alive()
+
+
+class TaskRunner(Generic[A]):
+    """Starts tasks, and keeps their results. Only one thread may call its methods.
+
+    ``wake`` is set after each result for which ``is_urgent`` holds.
+    """
+
+    def __init__(self, wake: threading.Event, is_urgent: Callable[[A], bool] = lambda _: True) -> None:
+        self._wake, self._is_urgent = wake, is_urgent
+        self._pending: list[str] = []
+        self._results: deque[tuple[str, A]] = deque()
+
+    def start(self, name: str, work: Callable[[], A], on_error: Callable[[BaseException], A]) -> None:
+        """Start ``work`` without waiting. If it raises or gets no thread, ``on_error`` returns the result instead."""
+        self.start_as(Task, name, work, on_error)
+
+    def start_as(
+        self,
+        make_task: Callable[[str, Callable[[], None], ErrorHandler], T],
+        name: str,
+        work: Callable[[], A],
+        on_error: Callable[[BaseException], A],
+    ) -> T:
+        """Like :meth:`start`, with a subclass of :class:`Task`. Return the task."""
+
+        def add_result(result: A) -> None:
+            self._results.append((name, result))
+            if self._is_urgent(result):
+                self._wake.set()
+
+        task = make_task(name, lambda: add_result(work()), lambda problem: add_result(on_error(problem)))
+        task.start()
+        self._pending.append(name)
+        return task
+
+    def is_pending(self, name: str) -> bool:
+        """Whether a task of this name was started, and its result is not collected yet."""
+        return name in self._pending
+
+    def collect(self) -> tuple[A, ...]:
+        """Return the results since the last call, each once."""
+        ended = drain(self._results)
+        for name, _ in ended:
+            self._pending.remove(name)
+        return tuple(result for _, result in ended)
 
 
 class BackgroundTask:
     """Runs a function in a thread, at most once at a time. Its methods may be called from any thread."""
 
-    def __init__(self, function: Callable[[], object]) -> None:
-        self._function, self._lock, self._run = function, threading.Lock(), _Run(function)
+    def __init__(self, function: Callable[[], object], name: str = "background") -> None:
+        self._function, self._name = function, name
+        self._lock = threading.Lock()
+        self._task = Task(name, function)
+        self._problems: list[BaseException] = []
+        """What the last task has raised."""
+        self._started_s = -inf
 
     def start(self) -> None:
         """Start the function, unless it is running. Its exceptions are ignored, and so is a lack of threads."""
         with self._lock:
-            if not self._run.is_alive():
-                self._run = _Run(self._function)
-                try:
-                    self._run.start()
-                except RuntimeError as problem:
-                    self._run.problem = OSError(errno.EAGAIN, str(problem))
+            if not self._task.is_alive():
+                self._problems = []
+                self._task = Task(self._name, self._function, self._problems.append)
+                self._task.start()
+                if self._task.has_started:
+                    self._started_s = now_s()
+
+    def start_if_due(self, interval_s: float) -> None:
+        """Call :meth:`start` if the last run began at least ``interval_s`` ago. A failed start is no run."""
+        if now_s() - self._started_s >= interval_s:
+            self.start()
 
     def finish(self, until_s: float) -> bool:
         """Start the function unless it is running, and return whether it has ended by ``until_s``.
@@ -51,13 +161,11 @@ class BackgroundTask:
         """
         self.start()
         with self._lock:
-            run = self._run
-        if run.is_alive():
-            run.join(max(until_s - now_s(), 0.0))
-        if run.is_alive():
+            task, problems = self._task, self._problems
+        if not task.wait(until_s):
             return False
-        if run.problem:
-            raise run.problem
+        if problems:
+            raise problems[0]
         return True
 
 
@@ -74,7 +182,7 @@ class BackgroundWriter:
 
     def __init__(self) -> None:
         self._tasks: SimpleQueue[Callable[[], object] | None] = SimpleQueue()
-        self._thread = threading.Thread(target=self._run, name="background writer", daemon=True)
+        self._thread = Task("background writer", self._run)
         self._thread.start()
 
     def submit(self, task: Callable[[], object]) -> None:
@@ -96,10 +204,6 @@ class BackgroundWriter:
         while task := self._tasks.get():
             with suppress(OSError):
                 task()
-
-
-P = ParamSpec("P")
-A = TypeVar("A")
 
 
 def share_calls(function: Callable[P, A]) -> Callable[P, A]:
@@ -127,16 +231,6 @@ def share_calls(function: Callable[P, A]) -> Callable[P, A]:
         return results[0] if results else function(*arguments, **options)
 
     return call
-
-
-@contextmanager
-def gather_threads() -> Iterator[Callable[[], object]]:
-    """Yield a function with which new threads wait for the end of the block, so that they can share their calls."""
-    all_started = threading.Event()
-    try:
-        yield all_started.wait
-    finally:
-        all_started.set()
 
 
 def drain(queue: deque[A]) -> tuple[A, ...]:

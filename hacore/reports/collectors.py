@@ -1,13 +1,20 @@
-"""Publish the reports of a node: its load, and what it lacks for the start of services."""
+"""Collect a node's reports in the background, and publish them. The collectors of load and prerequisites are here.
+
+A new report needs a :class:`NodeReport`, a :class:`Collector`, and an entry in the list of the LRM's host. Each report
+has its own thread and its own connection to the store, so neither the LRM nor another report waits for it.
+"""
 
 from __future__ import annotations
 
+import json
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing, suppress
 from pathlib import Path
+from typing import Generic, TypeVar
 
 from hacore.daemons.assignments import NodeDuties
-from hacore.documents.node_reports import LOAD_REPORT, PREREQUISITES_REPORT, LoadReport, is_active
+from hacore.documents.node_reports import LOAD_REPORT, PREREQUISITES_REPORT, LoadReport, NodeReport, is_active
 from hacore.documents.schema import Capacity, Usage, dump
 from hacore.drivers.services import ServiceError
 from hacore.drivers.services.local_host import open_service
@@ -17,30 +24,89 @@ from hacore.linux.control_group import find_root
 from hacore.linux.hardware import Reading, read_cgroup, read_machine, read_size
 from hacore.linux.tasks import BackgroundTask
 from hacore.operations.driver import Config, Inspectable
-from hacore.protocol.requests import JSON, Committed, Problem
+from hacore.protocol.requests import Committed, Problem
+
+T = TypeVar("T")
 
 
-class ReportWriter:
-    """Writes one document, with a connection of its own for each write."""
+class Collector(ABC, Generic[T]):
+    """Declares when and how a node collects one of its reports. Only :meth:`collect` may block."""
 
-    def __init__(self, open_store: Callable[[], Store]) -> None:
-        self._open_store = open_store
-        self._published: JSON = None
+    report: NodeReport[T] | NodeReport[T | None]
+    interval_s: float
+    """From the begin of one collection to the next. :meth:`collect` may change it."""
 
-    def publish(self, key: str, report: JSON) -> None:
-        """Write the report, unless the store has confirmed it already. After a failure, the next call tries again."""
-        if report != self._published:
-            self._published = None  # a write without an answer may take effect
-            with suppress(StoreError), closing(self._open_store()) as store:
-                if isinstance(store.transact({}, {key: report}), Committed):
-                    self._published = report
+    @abstractmethod
+    def collect(self, duties: NodeDuties, /) -> T | None:
+        """Return the report; None if there is none yet."""
+
+    def is_needed(self, _duties: NodeDuties, _published: T | None, /) -> bool:
+        """Whether the report is collected at all, given the duties and the published report."""
+        return True
+
+    def is_outdated(self, _collected: NodeDuties, _duties: NodeDuties, /) -> bool:
+        """Whether a collection is due at once, given the duties of the last one and the present duties."""
+        return False
+
+    def is_worth_writing(self, report: T, published: T) -> bool:
+        """Whether the report differs enough from the published one."""
+        return report != published
+
+
+class ReportPublisher(Generic[T]):
+    """Keeps one report of the node up to date. ``warn`` gets each new problem other than those of the store."""
+
+    def __init__(self, collector: Collector[T], open_store: Callable[[], Store], warn: Callable[[str], None]) -> None:
+        self._collector, self._open_store, self._warn = collector, open_store, warn
+        self._task = BackgroundTask(self._update, collector.report.prefix)
+        self._duties: NodeDuties | None = None
+        self._collected: NodeDuties | None = None
+        """The duties with which the last collection began."""
+        self._published: T | None = None
+        """The report that the store has confirmed."""
+        self._last_problem = ""
+
+    def observe(self, duties: NodeDuties) -> None:
+        """Begin an update if one is due. Does not wait."""
+        self._duties = duties
+        if not self._collector.is_needed(duties, self._published):
+            return
+        if self._collected is not None and self._collector.is_outdated(self._collected, duties):
+            self._task.start()
+        else:
+            self._task.start_if_due(self._collector.interval_s)
+
+    def _update(self) -> None:
+        """Collect the report, and write it if it has changed. After a failure, the next update tries again."""
+        duties = self._collected = self._duties
+        assert duties is not None
+        key = self._collector.report.key(duties.node)
+        try:
+            report = self._collector.collect(duties)
+            if report is None:
+                return
+            if self._published is None or self._collector.is_worth_writing(report, self._published):
+                self._write(key, report)
+        except StoreError:
+            pass  # the LRM's own calls report it
+        except Exception as problem:
+            if repr(problem) != self._last_problem:
+                self._last_problem = repr(problem)
+                self._warn(f"cannot update the report {key}: {problem!r}; the daemon continues")
+
+    def _write(self, key: str, report: T) -> None:
+        document = json.loads(json.dumps(dump(report)))  # stores accept no tuples
+        self._published = None  # a write without an answer may take effect
+        with closing(self._open_store()) as store:
+            if isinstance(store.transact({}, {key: document}), Committed):
+                self._published = report
 
 
 MAX_REASON_LENGTH = 300
 """How many characters of a problem are published."""
 
 
-def make_problem(error: Exception) -> Problem:
+def make_problem(error: BaseException) -> Problem:
     """Return an error that has just occurred, as it is published."""
     return Problem(_shorten(str(error) if isinstance(error, ServiceError) else repr(error)), time_of_day_s())
 
@@ -57,46 +123,42 @@ SIZE_INTERVAL_S = 300.0
 _NODE = ""
 
 
-class LoadReporter:
-    """Keeps the node's :class:`LoadReport` up to date, in a thread with its own connection to the store."""
+class LoadCollector(Collector[LoadReport]):
+    """Measures the sizes and the usage of the node and its services."""
 
-    def __init__(self, home: Path, monitor_s: float, open_store: Callable[[], Store], *, shares_machine: bool) -> None:
-        self._home, self._open_store, self._shares_machine = home, open_store, shares_machine
-        self._interval_s = MONITORS_PER_INTERVAL * monitor_s
-        self._task = BackgroundTask(self._update)
-        self._duties: NodeDuties | None = None
-        self._due_s = self._read_s = self._sizes_due_s = 0.0
+    report = LOAD_REPORT
+
+    def __init__(self, home: Path, monitor_s: float, *, shares_machine: bool) -> None:
+        self._home, self._shares_machine = home, shares_machine
+        self.interval_s = MONITORS_PER_INTERVAL * monitor_s
+        self._read_s = self._sizes_due_s = 0.0
         self._readings: dict[str, Reading] = {}
         self._sizes: dict[str, Capacity] = {}
         self._asked: set[str] = set()
-        self._published: LoadReport | None = None
 
-    def observe(self, duties: NodeDuties) -> None:
-        """Begin an update if one is due. Does not wait. With the scheduler ``basic``, one report is enough."""
-        self._duties, last = duties, self._published
-        is_needed = duties.settings.scheduler != "basic" or last is None or last.usage
-        if is_needed and now_s() >= self._due_s:
-            self._due_s = now_s() + self._interval_s
-            self._task.start()
+    def is_needed(self, duties: NodeDuties, published: LoadReport | None) -> bool:
+        # With the scheduler `basic`, one report without usage is enough.
+        return duties.settings.scheduler != "basic" or published is None or published.usage is not None
 
-    def _update(self) -> None:
-        """After an exception, the next update tries again."""
-        if (duties := self._duties) is None:
-            return
+    def is_worth_writing(self, report: LoadReport, published: LoadReport) -> bool:
+        return report.differs_from(published)
+
+    def collect(self, duties: NodeDuties) -> LoadReport | None:
         scheduler = duties.settings.scheduler
-        report = LoadReport(Capacity(*read_size(find_root())), {} if scheduler == "basic" else self._find_sizes(duties))
+        report = LoadReport(Capacity(*read_size(find_root())))
+        if scheduler != "basic":
+            report.service_sizes = self._find_sizes(duties)
         if scheduler == "dynamic":
-            if not (usages := self._measure(duties)):
-                return
-            report.usage, report.service_usages = usages.pop(_NODE), usages
-        if self._published is None or report.differs_from(self._published):
-            self._published = None  # a write without an answer may take effect
-            with closing(self._open_store()) as store:
-                if isinstance(store.transact({}, {LOAD_REPORT.key(duties.node): dump(report)}), Committed):
-                    self._published = report
+            usages = self._measure(duties)
+            if not usages:
+                return None
+            report.usage = usages.pop(_NODE)
+            report.service_usages = usages
+        return report
 
     def _find_sizes(self, duties: NodeDuties) -> dict[str, Capacity]:
-        """Services that have left are kept, because their new node may not have reported them yet."""
+        """Return the sizes that drivers have read, by service."""
+        # Services that have left are kept, because their new node may not have reported them yet.
         if now_s() >= self._sizes_due_s:
             self._asked, self._sizes_due_s = set(), now_s() + SIZE_INTERVAL_S
         local = {sid for sid, _ in duties.local_records}
@@ -114,7 +176,8 @@ class LoadReporter:
         """Return the usage since the last call; nothing if the node had other services then."""
         readings = {sid: self._read(duties, sid) for sid, record in duties.local_records if is_active(record)}
         readings[_NODE] = _add(readings.values()) if self._shares_machine else read_machine(find_root())
-        before, began_s, self._readings, self._read_s = self._readings, self._read_s, readings, now_s()
+        before, began_s = self._readings, self._read_s
+        self._readings, self._read_s = readings, now_s()
         if before.keys() != readings.keys():
             return {}
         return {
@@ -127,9 +190,9 @@ class LoadReporter:
         with suppress(Exception):  # a service that cannot be measured counts as using nothing
             service = open_service(sid, duties.resources[sid].config, self._home, duties.node)
             for driver, member in service.select(Inspectable):
-                group = driver.find_control_group(*member)
-                if group and group.exists():
-                    readings.append(read_cgroup(group))
+                cgroup = driver.find_control_group(*member)
+                if cgroup and cgroup.exists():
+                    readings.append(read_cgroup(cgroup))
         return _add(readings)
 
 
@@ -153,24 +216,29 @@ def find_missing(home: Path, node: str, configs: Mapping[str, Config]) -> dict[s
     return missing
 
 
-class PrerequisiteReporter:
-    """Checks the prerequisites of all services in a thread: regularly, and when a configuration changes."""
+class PrerequisiteCollector(Collector[dict[str, str]]):
+    """Checks the prerequisites of all services: regularly, and when a configuration changes."""
 
-    def __init__(self, home: Path, node: str, open_store: Callable[[], Store]) -> None:
-        self._home, self._node, self._writer = home, node, ReportWriter(open_store)
-        self._task, self._due_s = BackgroundTask(self._update), 0.0
-        self._configs: dict[str, Config] = {}
-        self._checked: dict[str, Config] = {}
+    report = PREREQUISITES_REPORT
 
-    def observe(self, duties: NodeDuties) -> None:
-        """Begin an update if one is due. Does not wait."""
-        self._configs = {sid: resource.config for sid, resource in duties.resources.items()}
-        if self._configs and (now_s() >= self._due_s or self._configs != self._checked):
-            self._task.start()
+    def __init__(self, home: Path) -> None:
+        self._home = home
+        self.interval_s = MIN_PAUSE_S
 
-    def _update(self) -> None:
-        configs, began_s = self._configs, now_s()
-        missing = find_missing(self._home, self._node, configs)
-        pause_s = min(max(MIN_PAUSE_S, PAUSE_FACTOR * (now_s() - began_s)), MAX_PAUSE_S)
-        self._checked, self._due_s = configs, now_s() + pause_s
-        self._writer.publish(PREREQUISITES_REPORT.key(self._node), dump(missing))
+    def is_needed(self, duties: NodeDuties, _published: dict[str, str] | None) -> bool:
+        return bool(duties.resources)
+
+    def is_outdated(self, collected: NodeDuties, duties: NodeDuties) -> bool:
+        return _list_configs(collected) != _list_configs(duties)
+
+    def collect(self, duties: NodeDuties) -> dict[str, str]:
+        began_s = now_s()
+        missing = find_missing(self._home, duties.node, _list_configs(duties))
+        took_s = now_s() - began_s
+        pause_s = min(max(MIN_PAUSE_S, PAUSE_FACTOR * took_s), MAX_PAUSE_S)
+        self.interval_s = took_s + pause_s
+        return missing
+
+
+def _list_configs(duties: NodeDuties) -> dict[str, Config]:
+    return {sid: resource.config for sid, resource in duties.resources.items()}

@@ -22,7 +22,7 @@ from hacore.errors import StoreUnavailableError
 from hacore.explain.cluster_history import MAX_BYTES, Entry, append
 from hacore.explain.observer import OUTAGE_EVENTS, DaemonObserver
 from hacore.linux.clock import now_s, time_of_day_s
-from hacore.linux.tasks import MAX_QUEUED, BackgroundTask
+from hacore.linux.tasks import MAX_QUEUED, BackgroundTask, Task
 from hacore.protocol.requests import EmitEvent, Request, Snapshot
 from hacore.trace import incident_files
 
@@ -44,11 +44,13 @@ class HistoryWriter:
         self._observed = deque[Iterable[Entry]](maxlen=MAX_QUEUED)
         self._pending = {key: deque[Entry](maxlen=MAX_PENDING) for key in MAX_BYTES}
         """Only the thread uses these."""
-        self._rested_s = dict.fromkeys(MAX_BYTES, 0.0)
+        self._full_burst_s = dict.fromkeys(MAX_BYTES, 0.0)
         """By document: from when on a whole burst is allowed again."""
         self._store: Store | None = None
-        self._wake, self._is_finishing, self._last_problem = threading.Event(), False, ""
-        self._thread = threading.Thread(target=self._run, name="history", daemon=True)
+        self._wake = threading.Event()
+        self._is_finishing = False
+        self._last_problem = ""
+        self._thread = Task("history", self._run)
         self._thread.start()
 
     def observe(self, request: Request[Any], answer: object) -> None:
@@ -69,13 +71,13 @@ class HistoryWriter:
     def _run(self) -> None:
         is_last_turn = False
         while not is_last_turn:
-            is_woken = self._wake.wait(
-                RETRY_S if self._store or self._observed or any(self._pending.values()) else None
-            )
+            has_work = self._store or self._observed or any(self._pending.values())
+            is_woken = self._wake.wait(RETRY_S if has_work else None)
             self._wake.clear()
             is_last_turn = self._is_finishing
             try:
-                if not (self._write_due_documents() or is_woken) or is_last_turn:
+                has_written = self._write_due_documents()
+                if is_last_turn or not (has_written or is_woken):
                     self._disconnect()
             except StoreUnavailableError:  # the daemon reports outages
                 time.sleep(0.0 if is_last_turn else RETRY_S)
@@ -92,11 +94,12 @@ class HistoryWriter:
                 self._pending[entry.document].append(entry)
         has_written = False
         for key, pending in self._pending.items():
-            if pending and (self._is_finishing or self._rested_s[key] < now_s() + BURST_WRITES * WRITE_INTERVAL_S):
+            if pending and (self._is_finishing or self._full_burst_s[key] < now_s() + BURST_WRITES * WRITE_INTERVAL_S):
                 self._store = self._store or self._open_store()
                 append(self._store, key, pending)
                 pending.clear()
-                self._rested_s[key], has_written = max(self._rested_s[key], now_s()) + WRITE_INTERVAL_S, True
+                self._full_burst_s[key] = max(self._full_burst_s[key], now_s()) + WRITE_INTERVAL_S
+                has_written = True
         return has_written
 
     def _disconnect(self) -> None:
@@ -123,7 +126,8 @@ class IncidentKeeper:
         self._home, self._delay_s = home, delay_s
         self._states: Mapping[str, str] = {node: "online"}
         self._revision = 0
-        self._is_due, self._copier = False, BackgroundTask(self._copy)
+        self._is_due = False
+        self._copier = BackgroundTask(self._copy, "incident")
 
     def observe(self, request: Request[Any], answer: object) -> None:
         """Schedule a copy if the request shows an incident. Never waits, and raises nothing."""
@@ -142,7 +146,8 @@ class IncidentKeeper:
         self._copier.start()
 
     def _copy(self) -> None:
-        """A process of its own accesses the disk: see :mod:`hacore.trace.trace_file`."""
+        """Copy the traces after the delay, and again if another incident has happened meanwhile."""
+        # A process of its own accesses the disk: see hacore.trace.trace_file.
         while self._is_due:
             self._is_due = False
             time.sleep(self._delay_s)

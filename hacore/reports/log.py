@@ -113,7 +113,8 @@ class Log:
         self.log(format_event(event.event, event.fields), severity(event.event, event.fields))
 
     def log(self, message: str, level: int = INFO) -> None:
-        self._background.print_line(f"{f'<{level}>' if self._to_journal else ''}{self._daemon}: {message}")
+        prefix = f"<{level}>" if self._to_journal else ""
+        self._background.print_line(f"{prefix}{self._daemon}: {message}")
 
 
 def _is_journal() -> bool:

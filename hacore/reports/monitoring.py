@@ -9,11 +9,11 @@ from __future__ import annotations
 import os
 import select
 import threading
-from collections import deque
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 from hacore.documents.checks import CheckResult, parse_check
 from hacore.drivers.check_runner import run_check
@@ -22,7 +22,7 @@ from hacore.drivers.services.execution.helper_process import Orphans
 from hacore.evidence.health import Monitor
 from hacore.linux.clock import now_s
 from hacore.linux.procfs import open_pidfd
-from hacore.linux.tasks import BackgroundTask, drain
+from hacore.linux.tasks import BackgroundTask, Task, TaskRunner
 from hacore.protocol.requests import CollectCheckResults, RunCheck
 
 
@@ -64,7 +64,7 @@ class ExitWatcher:
 
     def _start(self) -> select.epoll:
         poll = select.epoll()
-        threading.Thread(target=self._run, args=(poll,), name="exits", daemon=True).start()
+        Task("exits", partial(self._run, poll)).start()
         return poll
 
     def _run(self, poll: select.epoll) -> None:
@@ -87,7 +87,7 @@ class ExitWatcher:
 
 
 class HealthChecks:
-    """``notify`` gets each service whose health has changed, and must not block."""
+    """Runs health checks. ``notify`` gets each service whose health has changed, and must not block."""
 
     def __init__(self, node: str, home: Path, notify: Callable[[str], None]) -> None:
         # Commands are marked apart from those of workers, so that a kill does not wait for a check that hangs.
@@ -113,24 +113,29 @@ class HealthChecks:
             pause(monitor.counter.interval_s(now_s()))
 
 
+class _CheckRun(NamedTuple):
+    request: RunCheck
+    result: CheckResult
+
+
 class CheckRunner:
     """Runs the checks of one node. ``wake`` is set when a run has ended that is awaited."""
 
     def __init__(self, node: str, wake: threading.Event) -> None:
-        self.node, self.wake = node, wake
-        self._results: deque[tuple[str, CheckResult]] = deque()
+        self._node = node
+        self._tasks = TaskRunner[_CheckRun](wake, lambda run: run.request.is_awaited)
 
     def start(self, request: RunCheck) -> None:
-        threading.Thread(target=self._run, args=(request,), name=f"check {request.name}", daemon=True).start()
+        """See :class:`RunCheck`."""
+        self._tasks.start(f"check {request.name}", partial(self._run, request), partial(self._fail, request))
 
     def collect_results(self, _: CollectCheckResults) -> dict[str, tuple[str, str]]:
-        return {name: (result.outcome, result.reason) for name, result in drain(self._results)}
+        """See :class:`CollectCheckResults`."""
+        return {request.name: (result.outcome, result.reason) for request, result in self._tasks.collect()}
 
-    def _run(self, request: RunCheck) -> None:
-        try:
-            result = run_check(parse_check(request.check, request.name), {"HACORE_NODE_NAME": self.node})
-        except Exception as problem:  # without a result, the check would never run again
-            result = CheckResult("unknown", type(problem).__name__)
-        self._results.append((request.name, result))
-        if request.is_awaited:
-            self.wake.set()
+    def _run(self, request: RunCheck) -> _CheckRun:
+        check = parse_check(request.check, request.name)
+        return _CheckRun(request, run_check(check, {"HACORE_NODE_NAME": self._node}))
+
+    def _fail(self, request: RunCheck, problem: BaseException) -> _CheckRun:
+        return _CheckRun(request, CheckResult("unknown", type(problem).__name__))

@@ -1,7 +1,8 @@
-"""Power fencing on a real node: each power-off runs in a thread of its own, while the CRM's rounds continue.
+"""The CRM's process on a real node: power fencing, the answers to peers, and the restart for a new timing.
 
-Every CRM also monitors the BMCs of the other nodes, because it may become master when one of these nodes fails. A BMC
-that has changed from on to off shows that its node has lost power, so the master need not wait for the node's lock.
+Each power-off runs in a thread of its own, while the CRM's rounds continue. Every CRM also monitors the BMCs of the
+other nodes, because it may become master when one of these nodes fails. A BMC that has changed from on to off shows
+that its node has lost power, so the master need not wait for the node's lock.
 """
 
 from __future__ import annotations
@@ -10,21 +11,27 @@ import os
 import signal
 import subprocess
 import threading
-from collections import deque
 from contextlib import suppress
+from functools import partial
 from math import inf
 from pathlib import Path
 
 from hacore.config.directory import timing_of
+from hacore.daemons.crm import Crm
 from hacore.documents.schema import SETTINGS, dump, settings_of
+from hacore.documents.service_facts import collect_facts
 from hacore.documents.validation import DocumentFilter, leave_out_invalid
 from hacore.drivers.fence_agents import FenceDevice, PowerError, is_bmc, power_off, query_status, read_metadata
-from hacore.linux.clock import now_s
+from hacore.drivers.services import describe_service
+from hacore.explain.observer import DaemonObserver
+from hacore.linux.clock import boot_id, now_s
 from hacore.linux.own_process import own_command
-from hacore.linux.tasks import drain
+from hacore.linux.tasks import BackgroundTask, TaskRunner
 from hacore.manager.node_lifecycle import TimingChange
-from hacore.protocol.requests import CollectPowerOutcomes, PowerOff, PowerOutcome, Snapshot
+from hacore.protocol.requests import CollectPowerOutcomes, DescribeServices, PowerOff, PowerOutcome, Read, Snapshot
 from hacore.protocol.timing import Timing, TimingError
+from hacore.runtime.daemon_host import DaemonHost, become_daemon
+from hacore.runtime.lease_messages import LeaseServer
 
 MONITOR_INTERVAL_S = 60.0
 MONITOR_TIMEOUT_S = 20.0
@@ -32,22 +39,51 @@ MAX_ON_AGE_S = 2 * MONITOR_INTERVAL_S + MONITOR_TIMEOUT_S
 """For how long a report of "on" counts: long enough for one query to fail."""
 
 
+def run_crm(directory: Path, node: str, init_pid: int = 0) -> None:
+    """Run a node's CRM until it exits. It dies with ``init_pid``, unless that is 0."""
+    with become_daemon("crm", directory, node, init_pid) as timing:
+        CrmHost(Crm(node, timing), directory, init_pid).run()
+
+
+class CrmHost(DaemonHost[Crm]):
+    """Runs a CRM on real devices. It exits after an unexpected exception, so that its lock can pass to another CRM."""
+
+    def __init__(self, crm: Crm, directory: Path, init_pid: int) -> None:
+        super().__init__(crm, directory, init_pid, DaemonObserver(crm.node, boot_id()))
+        self.fencing = FencingWorkers(self.wake)
+        self.peers = LeaseServer(
+            crm.node, self.config, self.home, self.store, wake=self.wake, watchdog_s=crm.timing.watchdog_s
+        )
+        self.timing_watch = TimingWatch(directory, crm.node, crm.timing, init_pid) if init_pid else None
+        self.handlers |= self.peers.handlers
+        self.handlers |= {
+            DescribeServices: lambda request: collect_facts(request.snapshot, describe_service),
+            PowerOff: self.fencing.power_off,
+            CollectPowerOutcomes: self.fencing.collect_outcomes,
+        }
+
+    def observe_documents(self, request: Read, snapshot: Snapshot) -> None:
+        self.peers.observe(snapshot)
+        self.incidents.observe(request, snapshot)
+        self.fencing.monitor_devices(self.daemon.node, snapshot)
+        if self.timing_watch:
+            self.timing_watch.observe(snapshot)
+
+
 class DeviceMonitor:
     """Records when one device of the node ``target`` last reported on."""
 
     def __init__(self, target: str, device: FenceDevice) -> None:
         self.target, self.device = target, device
-        self._queried_s = self._on_s = -inf
+        self._on_s = -inf
+        self._task = BackgroundTask(self._query, f"monitor {target}")
 
     def is_recently_on(self) -> bool:
         return now_s() - self._on_s <= MAX_ON_AGE_S
 
     def query_if_due(self) -> None:
         """Query the device in the background, at most once per MONITOR_INTERVAL_S."""
-        if now_s() - self._queried_s >= MONITOR_INTERVAL_S:
-            self._queried_s = now_s()
-            with suppress(RuntimeError):  # no thread can be started; the CRM's rounds must continue
-                threading.Thread(target=self._query, name=f"monitor {self.target}", daemon=True).start()
+        self._task.start_if_due(MONITOR_INTERVAL_S)
 
     def _query(self) -> None:
         begin_s = now_s()
@@ -62,8 +98,7 @@ class FencingWorkers:
     """Starts power-offs and collects their outcomes. ``wake`` is set when one has finished."""
 
     def __init__(self, wake: threading.Event) -> None:
-        self.wake = wake
-        self._outcomes: deque[PowerOutcome] = deque()
+        self._tasks = TaskRunner[PowerOutcome](wake)
         self._monitors: list[DeviceMonitor] = []
         self._settings_revision = 0
 
@@ -89,26 +124,25 @@ class FencingWorkers:
         return next(known, DeviceMonitor(target, device))
 
     def power_off(self, request: PowerOff) -> None:
-        threading.Thread(
-            target=self._run_power_off, args=(request,), name=f"fence {request.target}", daemon=True
-        ).start()
+        """See :class:`PowerOff`."""
+        self._tasks.start(f"fence {request.target}", partial(self._switch_off, request), partial(self._fail, request))
 
     def collect_outcomes(self, _: CollectPowerOutcomes) -> tuple[PowerOutcome, ...]:
-        return drain(self._outcomes)
+        """See :class:`CollectPowerOutcomes`."""
+        return self._tasks.collect()
 
-    def _run_power_off(self, request: PowerOff) -> None:
-        reason = ""
+    def _switch_off(self, request: PowerOff) -> PowerOutcome:
         recently_on = [
             monitor.device
             for monitor in self._monitors
             if monitor.target == request.target and monitor.is_recently_on()
         ]
-        try:
-            power_off(request.levels, request.until_s, recently_on)
-        except Exception as problem:  # after any error the node does not count as off
-            reason = str(problem) if isinstance(problem, PowerError) else repr(problem)
-        self._outcomes.append(PowerOutcome(request.target, request.revision, not reason, reason))
-        self.wake.set()
+        power_off(request.levels, request.until_s, recently_on)
+        return PowerOutcome(request.target, request.revision, off=True)
+
+    def _fail(self, request: PowerOff, problem: BaseException) -> PowerOutcome:
+        reason = str(problem) if isinstance(problem, PowerError) else repr(problem)
+        return PowerOutcome(request.target, request.revision, off=False, reason=reason)
 
 
 CHECK_RETRY_S = 10.0

@@ -132,11 +132,12 @@ class JoiningSupervisor(NodeSupervisor):
 
     @cached_property
     def _registration(self) -> Registration:
-        """Created on first use, because the node's lock file is part of the machine's identity."""
+        # It is created on first use, because the node's lock file is part of the machine's identity.
         return Registration(self.node, identify_machine(self.directory, self.node), is_reload=self._is_reload)
 
     def _start_daemons(self, lock: ProcessLock) -> None:
-        """If the daemons read the timing themselves, the LRM's lock could be too short for the watchdog."""
+        """Register the machine, choose the timing and execute the supervisor; after a failure, schedule a retry."""
+        # If the daemons read the timing themselves, the LRM's lock could be too short for the watchdog.
         if self.is_shutting_down:  # they stop the frozen services, with the timing that they had before the reload
             super()._start_daemons(lock)
             return
@@ -157,7 +158,7 @@ class JoiningSupervisor(NodeSupervisor):
         self.start_at_s = dict.fromkeys(DAEMONS, now_s() + RESTART_INTERVAL_S)
 
     def _end_cluster_shutdown(self) -> None:
-        """Raises StoreError, also if another node is ending the shutdown at the same moment."""
+        """End a shutdown of the cluster. Raises StoreError, also if another node ends it at the same moment."""
         if request := end_shutdown(read_documents(self.directory, "")):
             with closing(open_store(self.directory, OPERATOR_TIMEOUT_S)) as store:
                 if not isinstance(store.transact(request.checks, request.writes), Committed):

@@ -30,7 +30,7 @@ from hacore.drivers.stores import StoreError
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory, replace_file, replace_private
 from hacore.linux.peer_socket import Endpoint, PeerKeys, PeerMessage, PeerSocket, find_addresses
-from hacore.linux.tasks import BackgroundWriter
+from hacore.linux.tasks import BackgroundTask, BackgroundWriter, Task
 from hacore.protocol.requests import (
     AskPeers,
     CollectAgreements,
@@ -109,7 +109,8 @@ class PeerDirectory(msgspec.Struct, frozen=True):
         listener = self.listeners.get(node)
         if listener is None:
             return []
-        return [(address, listener.port) for address in ([LOOPBACK] if node == sender else listener.addresses)]
+        addresses = [LOOPBACK] if node == sender else listener.addresses
+        return [(address, listener.port) for address in addresses]
 
 
 PUBLISH_INTERVAL_S = 2.0
@@ -119,7 +120,8 @@ PING_TIMEOUT_S = 0.5
 
 def _listen(get_keys: Callable[[], PeerKeys], config: Config, port: int, last_port: int = 0) -> PeerSocket:
     """Listen on the port that firewalls know, or else where the last process run did, or else on any port."""
-    for choice in filter(None, (0 if config.is_local else port, last_port)):
+    choices = [last_port] if config.is_local else [port, last_port]
+    for choice in filter(None, choices):
         with suppress(OSError):
             return PeerSocket(get_keys, choice, is_local=config.is_local)
     return PeerSocket(get_keys, is_local=config.is_local)
@@ -133,7 +135,7 @@ def _receive_in_thread(socket: PeerSocket, node: str, handle: Callable[[PeerMess
             if (received := socket.receive()) and received[0].receiver == node:
                 handle(*received)
 
-    threading.Thread(target=receive, name="peers", daemon=True).start()
+    Task("peers", receive).start()
 
 
 class LeaseClient:
@@ -192,9 +194,10 @@ class LeaseServer:
         self._sequences: dict[str, int] = {}
         """By nonce: the sequence of the newest request."""
         self._agreed_s: dict[str, float] = {}
-        self._publish_s = 0.0
+        self._snapshot = Snapshot({}, 0)
         self._lock = threading.Lock()
-        self._disk_writer, self._store_writer = BackgroundWriter(), BackgroundWriter()
+        self._disk_writer = BackgroundWriter()
+        self._publisher = BackgroundTask(self._publish, "listener")
         last = self._directory.listeners.get(node)
         self._socket = _listen(lambda: self._directory.keys, config, config.peers.port, last.port if last else 0)
         self.handlers: Handlers = {CollectLeaseRequests: self.collect, SendAgreement: self.agree}
@@ -205,11 +208,11 @@ class LeaseServer:
         if (directory := PeerDirectory.of(snapshot)) != self._directory:
             self._directory = directory
             self._disk_writer.submit(partial(directory.save, self._home))
-        if now_s() >= self._publish_s:
-            self._publish_s = now_s() + PUBLISH_INTERVAL_S
-            self._store_writer.submit(partial(self._publish, snapshot))
+        self._snapshot = snapshot
+        self._publisher.start_if_due(PUBLISH_INTERVAL_S)
 
-    def _publish(self, snapshot: Snapshot) -> None:
+    def _publish(self) -> None:
+        snapshot = self._snapshot
         addresses = [LOOPBACK] if self._config.is_local else [*self._config.peers.addresses] or find_addresses()
         documents = {listener_key(self._node): dump(Listener(addresses[:MAX_ADDRESSES], self._socket.port))}
         if not PeerDirectory.of(snapshot).keys.lease:

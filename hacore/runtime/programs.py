@@ -17,7 +17,7 @@ from types import ModuleType
 
 from hacore.errors import HacoreError
 
-PROGRAMS = ("supervisor", "daemon_host", "multiplexer_host")
+PROGRAMS = ("supervisor", "crm_host", "lrm_host", "multiplexer_host")
 """The modules of this package that the processes run."""
 
 
@@ -32,10 +32,10 @@ def run_program(words: list[str]) -> bool:
         match words:
             case ["-C", directory, "node", node, "--joined", lock, home]:
                 load_program("supervisor").NodeSupervisor(Path(directory), node, Path(home)).run(int(lock))
-            case ["-C", directory, "daemon", "crm" | "lrm" as kind, node, *options]:
-                load_program("daemon_host").run_daemon(
-                    kind, Path(directory), node, *_read_numbers(options, "--init", 1)
-                )
+            case ["-C", directory, "daemon", "crm", node, *options]:
+                load_program("crm_host").run_crm(Path(directory), node, *_read_numbers(options, "--init", 1))
+            case ["-C", directory, "daemon", "lrm", node, *options]:
+                load_program("lrm_host").run_lrm(Path(directory), node, *_read_numbers(options, "--init", 1))
             case ["-C", directory, "daemon", "watchdog", node, *options]:
                 init, record = _read_numbers(options, "--init", 1), _read_numbers(options, "--record", 2)
                 run = load_program("multiplexer_host").run_watchdog_mux

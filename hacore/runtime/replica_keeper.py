@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterable
 from functools import cached_property
 from pathlib import Path
 
-from msgspec import json
 from msgspec.structs import replace
 
 from hacore.daemons import replica_runs
@@ -18,11 +17,9 @@ from hacore.drivers.services.local_host import open_service
 from hacore.drivers.services.registry import list_replicas
 from hacore.drivers.stores import Store
 from hacore.errors import RefusedError
-from hacore.linux.clock import now_s
-from hacore.linux.tasks import BackgroundTask
 from hacore.operations.driver import Member, Replicated
 from hacore.protocol.requests import EmitEvent
-from hacore.reports.collectors import ReportWriter, make_problem
+from hacore.reports.collectors import Collector, make_problem
 from hacore.runtime.replica_claims import run_on_store
 from hacore.runtime.request_loop import Handlers
 
@@ -30,16 +27,16 @@ PERCENT_STEP = 10
 """The progress of a resynchronisation is published in these steps."""
 
 
-class ReplicaKeeper:
-    """Has a thread and a connection to the store of its own, but only if a service has replicas."""
+class ReplicaKeeper(Collector[dict[str, ReplicaReport | str]]):
+    """Checks the node's replicas. It connects to the store only if a service has replicas."""
+
+    report = REPLICAS_REPORT
 
     def __init__(
         self, home: Path, node: str, interval_s: float, connect: Callable[[], Store], emit: Callable[[EmitEvent], None]
     ) -> None:
-        self._home, self._node, self._interval_s, self._connect, self._emit = home, node, interval_s, connect, emit
-        self._task, self._due_s = BackgroundTask(self._check_all), 0.0
-        self._duties: NodeDuties | None = None
-        self._writer = ReportWriter(connect)
+        self._home, self._node, self._connect, self._emit = home, node, connect, emit
+        self.interval_s = interval_s
         self._logged: dict[str, dict[str, object]] = {}
 
     @cached_property
@@ -56,24 +53,16 @@ class ReplicaKeeper:
                 except RefusedError as refusal:
                     raise StartRefusedError(f"{member.sid}: {refusal}") from None
 
-    def observe(self, duties: NodeDuties) -> None:
-        """Begin a check if one is due. Does not wait."""
-        if duties.status.replicas and now_s() >= self._due_s:
-            self._duties, self._due_s = duties, now_s() + self._interval_s
-            self._task.start()
+    def is_needed(self, duties: NodeDuties, _published: object) -> bool:
+        return bool(duties.status.replicas)
 
-    def _check_all(self) -> None:
-        """After an exception, the next check tries again."""
-        assert self._duties
+    def collect(self, duties: NodeDuties) -> dict[str, ReplicaReport | str]:
         found = {
-            name: self._check(name, Member(sid, self._duties.resource_or_default(sid).config))
-            for sid, names in self._duties.status.replicas.items()
+            name: self._check(name, Member(sid, duties.resource_or_default(sid).config))
+            for sid, names in duties.status.replicas.items()
             for name in names
         }
-        reports = {name: report for name, report in found.items() if report}
-        self._writer.publish(
-            REPLICAS_REPORT.key(self._node), json.decode(json.encode(reports))
-        )  # stores accept no tuples
+        return {name: report for name, report in found.items() if report}
 
     def _check(self, name: str, service: Member) -> ReplicaReport | str | None:
         """Return the report to publish, or why there is none; None if this node has no replica."""

@@ -7,8 +7,7 @@ examined and killed in threads, because a disk or an agent may hang beyond the d
 from __future__ import annotations
 
 import os
-import threading
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -16,22 +15,20 @@ from pathlib import Path
 
 from hacore.daemons.assignments import NodeDuties
 from hacore.documents.node_reports import CONTAINMENT_REPORT, ContainmentReport, ServiceFinding
-from hacore.documents.schema import dump
 from hacore.drivers.services import Config, ServiceError
 from hacore.drivers.services.execution import OperationThread
 from hacore.drivers.services.execution.helper_process import Orphans, find_commands
 from hacore.drivers.services.local_host import LocalHost
-from hacore.drivers.stores import Store
 from hacore.evidence.observations import Observations, PendingStart, Processes, Unknown
 from hacore.evidence.reset import find_reset_reasons, list_declarations
 from hacore.linux import procfs
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.file_access import replace_private
 from hacore.linux.shared_storage import SeenStorage
-from hacore.linux.tasks import gather_threads
+from hacore.linux.tasks import Task
 from hacore.operations.service import find_survivor, is_kill_complete, kill_instances, kill_service
 from hacore.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Start
-from hacore.reports.collectors import ReportWriter
+from hacore.reports.collectors import Collector
 from hacore.runtime.workers import Workers
 
 MIN_INTERVAL_S, MAX_INTERVAL_S = 2.0, 300.0
@@ -59,15 +56,12 @@ class Examiner:
         survivors: dict[str, str | Unknown] = {}
 
         def examine(job: Job) -> None:
-            wait_for_others()
             survivors[job.sid] = find_survivor(self._host, job)
 
-        threads = [threading.Thread(target=examine, args=(job,), daemon=True) for job in jobs]
-        with gather_threads() as wait_for_others:  # simultaneous examinations share their scans
-            for thread in threads:
-                thread.start()
-        for thread in threads:
-            thread.join(None if until_s is None else max(0.0, until_s - now_s()))
+        tasks = [Task(f"examine {job.sid}", partial(examine, job)) for job in jobs]
+        Task.start_together(tasks)  # simultaneous examinations share their scans
+        for task in tasks:
+            task.wait(until_s)
         return survivors.copy()
 
 
@@ -76,7 +70,9 @@ class ResetRecord:
 
     def __init__(self, home: Path) -> None:
         parent = procfs.read_process(os.getppid())
-        self._path, self._owner = home / "reset-reasons", f"{boot_id()} {parent and (parent.pid, parent.start_ticks)}"
+        parent_id = (parent.pid, parent.start_ticks) if parent else None
+        self._path = home / "reset-reasons"
+        self._owner = f"{boot_id()} {parent_id}"
         self.is_saved = True
         self.reasons: tuple[str, ...] = ()
         with suppress(FileNotFoundError):
@@ -99,33 +95,29 @@ class _Examination:
     due_s: float
 
 
-class ContainmentReporter:
-    """Keeps the node's :class:`ContainmentReport` up to date, in a thread with its own connection to the store."""
+class ContainmentCollector(Collector[ContainmentReport]):
+    """Examines the storage and the services: when the duties have changed, and when an examination is due."""
 
-    def __init__(self, examiner: Examiner, open_store: Callable[[], Store]) -> None:
-        self._examiner, self._writer = examiner, ReportWriter(open_store)
-        self._thread: threading.Thread | None = None
-        self._duties: NodeDuties | None = None
-        self._due_s = 0.0
+    report = CONTAINMENT_REPORT
+
+    def __init__(self, examiner: Examiner) -> None:
+        self._examiner = examiner
+        self.interval_s = STORAGE_INTERVAL_S
         self._examinations: dict[str, _Examination] = {}
 
-    def observe(self, duties: NodeDuties) -> None:
-        """Begin an update if the duties have changed or an examination is due. Does not wait."""
-        if (duties is self._duties and now_s() < self._due_s) or (self._thread and self._thread.is_alive()):
-            return
-        self._duties, self._due_s = duties, now_s() + STORAGE_INTERVAL_S
-        self._thread = threading.Thread(target=self._update, args=(duties,), name="containment", daemon=True)
-        with suppress(RuntimeError):  # no thread can be started; the LRM's rounds must continue
-            self._thread.start()
+    def is_outdated(self, collected: NodeDuties, duties: NodeDuties) -> bool:
+        return duties is not collected
 
-    def _update(self, duties: NodeDuties) -> None:
+    def collect(self, duties: NodeDuties) -> ContainmentReport:
+        began_s = now_s()
+        self.interval_s = STORAGE_INTERVAL_S
         records = duties.status.services
         self._examine({job.sid: (job, records[job.sid].running) for job in duties.kill_jobs()})
-        self._due_s = min([self._due_s, *(examination.due_s for examination in self._examinations.values())])
+        due_in_s = [examination.due_s - began_s for examination in self._examinations.values()]
+        self.interval_s = min([STORAGE_INTERVAL_S, *due_in_s])
         findings = {sid: examination.finding for sid, examination in self._examinations.items()}
         storage = self._examiner.find_storage()
-        report = ContainmentReport([storage.text] if isinstance(storage, Unknown) else storage, findings)
-        self._writer.publish(CONTAINMENT_REPORT.key(duties.node), dump(report))
+        return ContainmentReport([storage.text] if isinstance(storage, Unknown) else storage, findings)
 
     def _examine(self, services: Mapping[str, tuple[Job, bool]]) -> None:
         """Repeat the examinations that are due. ``services`` has the job of each, and whether it is running."""
@@ -155,7 +147,7 @@ class ServiceKiller:
         self._orphans = Orphans(workers.home)
         self.examiner = Examiner(workers.home, workers.node)
         self._reset = ResetRecord(workers.home)
-        self._attempt: threading.Thread | None = None
+        self._attempt: Task | None = None
         self._verified: set[str] | None = None
         """The services of the last attempt, once it has succeeded."""
 
@@ -168,8 +160,10 @@ class ServiceKiller:
 
     def find_reset_reasons(self, request: FindResetReasons) -> tuple[str, ...]:
         """See :class:`FindResetReasons`."""
-        if not self._reset.reasons and (reasons := (*request.known, *self._examine(request.jobs, request.until_s))):
-            self._reset.write(reasons)
+        if not self._reset.reasons:
+            reasons = (*request.known, *self._examine(request.jobs, request.until_s))
+            if reasons:
+                self._reset.write(reasons)
         return tuple(dict.fromkeys((*self._reset.reasons, *request.known)))
 
     def _examine(self, jobs: Sequence[Job], until_s: float) -> list[str]:
@@ -191,12 +185,13 @@ class ServiceKiller:
         """See :class:`KillServices`. An attempt in progress is continued: a new one would kill the agents' stops."""
         if not self._reset.is_saved:  # the next LRM must find the same reasons for the reset
             return False
-        cancelled, jobs = self._workers.cancel(), self._with_unfinished_starts(request.jobs)
+        cancelled = self._workers.cancel()
+        jobs = self._with_unfinished_starts(request.jobs)
         if not (self._attempt and self._attempt.is_alive()):
             self._verified = None
-            self._attempt = threading.Thread(target=self._kill_all, args=(jobs, cancelled), name="kill", daemon=True)
+            self._attempt = Task("kill", partial(self._kill_all, jobs, cancelled))
             self._attempt.start()
-        self._attempt.join(max(0.0, request.until_s - now_s()))
+        self._attempt.wait(request.until_s)
         return self._verified is not None and self._verified >= {job.sid for job in jobs}
 
     def _kill_all(self, jobs: Sequence[Job], cancelled: Sequence[OperationThread]) -> None:
@@ -204,7 +199,6 @@ class ServiceKiller:
         killed: set[str] = set()
 
         def kill(sid: str) -> None:
-            wait_for_others()
             try:
                 self._kill_after_workers(sid, configs[sid], [worker for worker in cancelled if worker.sid == sid])
                 killed.add(sid)
@@ -212,9 +206,7 @@ class ServiceKiller:
                 self._workers.report_problem(sid, problem)
 
         threads = [OperationThread(self._workers.home, sid, partial(kill, sid)) for sid in configs]
-        with gather_threads() as wait_for_others:
-            for thread in threads:
-                thread.start()
+        Task.start_together(threads)
         for thread in (*threads, *cancelled):
             thread.join()
         if is_kill_complete(self._workers, jobs, killed, self._observe_operations()):
@@ -228,7 +220,8 @@ class ServiceKiller:
         return [commands, *(PendingStart() for _ in self._workers.unfinished.copy())]
 
     def _kill_after_workers(self, sid: str, config: Config, workers: Sequence[OperationThread]) -> None:
-        """Only a kill after the end of all workers counts, because a worker may still start the service."""
+        """Wait for the end of the cancelled workers, and kill the service."""
+        # Only a kill after the end of all workers counts, because a worker may still start the service.
         for worker in workers:
             worker.join(WORKER_WAIT_S)
             if worker.is_alive():

@@ -1,22 +1,22 @@
-"""Find out whether new services of other nodes run on this one, without changing anything.
+"""Search this node for services of other nodes: for new ones before they start, and for second copies of the others.
 
-A service may have been left running when it was removed, or started by hand or by systemd. Each check runs in a thread
-of its own, while the LRM's rounds continue.
+A service may have been left running when it was removed, or started by hand or by systemd. Each search runs in a thread
+of its own, while the LRM's rounds continue. The two kinds draw opposite conclusions from an error: a new service may
+run here, so it does not start; but a copy counts only with evidence, because it is stopped.
 """
 
 from __future__ import annotations
 
 import threading
-from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 
 from hacore.daemons.assignments import MAX_WORKERS
 from hacore.drivers.services import ServiceError, create_driver
-from hacore.drivers.services.execution import OperationThread, helper_process, raise_if_cancelled
+from hacore.drivers.services.execution import CancelledError, OperationThread, helper_process, raise_if_cancelled
 from hacore.evidence.verdicts import UNKNOWN, judge
-from hacore.linux.tasks import drain
+from hacore.linux.tasks import TaskRunner
 from hacore.operations.driver import Member
 from hacore.operations.searches import CopySearch, is_present, shows_copy
 from hacore.protocol.requests import FindCopies, FindServices, Job, Outcome, StopCopy
@@ -25,34 +25,28 @@ from hacore.runtime.workers import Workers
 
 
 class ServiceFinder:
-    """Checks services in the background. ``wake`` is set when a check has finished."""
+    """Answers :class:`FindServices`. ``wake`` is set when a search has ended."""
 
     def __init__(self, workers: Workers, wake: threading.Event) -> None:
-        self.workers, self.wake = workers, wake
-        self._outcomes: deque[Outcome] = deque()
-        self._pending: set[str] = set()
-        """The request ids of checks whose outcome was not yet returned."""
+        self._workers = workers
+        self._tasks = TaskRunner[Outcome](wake)
 
     def find(self, request: FindServices) -> tuple[Outcome, ...]:
-        """See :class:`FindServices`. A check that is in progress is not started again."""
+        """See :class:`FindServices`. A search that is in progress is not started again."""
         for job in request.jobs:
-            if job.request_id not in self._pending:
-                with suppress(RuntimeError):  # no thread can be started; the next request tries again
-                    threading.Thread(target=self._check, args=(job,), name=f"find {job.sid}", daemon=True).start()
-                    self._pending.add(job.request_id)
-        outcomes = drain(self._outcomes)
-        self._pending.difference_update(outcome.request_id for outcome in outcomes)
-        return outcomes
+            name = f"find {job.request_id}"
+            if not self._tasks.is_pending(name):
+                self._tasks.start(name, partial(self._search, job), partial(self._fail, job))
+        return self._tasks.collect()
 
-    def _check(self, job: Job) -> None:
-        failure = None
-        try:
-            code = "running" if is_present(self.workers, job, self.workers.list_jobs()) else "absent"
-        except Exception as problem:  # whatever it is, the service may run
-            self.workers.report_problem(job.sid, problem)
-            code, failure = "unknown", make_problem(problem)
-        self._outcomes.append(Outcome(job.request_id, job.sid, code, problem=failure))
-        self.wake.set()
+    def _search(self, job: Job) -> Outcome:
+        code = "running" if is_present(self._workers, job, self._workers.list_jobs()) else "absent"
+        return Outcome(job.request_id, job.sid, code)
+
+    def _fail(self, job: Job, problem: BaseException) -> Outcome:
+        # Whatever the problem is, the service may run.
+        self._workers.report_problem(job.sid, problem)
+        return Outcome(job.request_id, job.sid, "unknown", problem=make_problem(problem))
 
 
 CANCEL_POLL_S = 0.1
@@ -69,40 +63,36 @@ class CopyFinder(CopySearch):
 
     def __init__(self, workers: Workers, wake: threading.Event, *, shares_machine: bool) -> None:
         super().__init__(workers)
-        self.workers, self.wake, self.shares_machine = workers, wake, shares_machine
+        self.workers, self.shares_machine = workers, shares_machine
         self._turns = threading.Semaphore(MAX_WORKERS)
-        self._outcomes: deque[Outcome] = deque()
+        # Other outcomes wait for the next round, because each further round would write to the store.
+        self._tasks = TaskRunner[Outcome](wake, lambda outcome: outcome.code not in {"absent", "unknown"})
 
     def find(self, request: FindCopies) -> tuple[Outcome, ...]:
+        """See :class:`FindCopies`."""
         for job in request.jobs:
             if job.sid not in self.workers.copy_threads:  # it has had a worker since, so earlier findings are void
                 self.forget(job.sid)
             self._begin(job, partial(self._search, job, request.own), "unknown")
-        return drain(self._outcomes)
+        return self._tasks.collect()
 
     def stop(self, request: StopCopy) -> None:
+        """See :class:`StopCopy`."""
         self._begin(request.job, partial(self._stop, request.job, request.own), "stuck")
 
     def _begin(self, job: Job, operate: Callable[[], str], failure_code: str) -> None:
-        """Run the operation in a thread. It always has an outcome, because workers may be blocked until then."""
+        """Start an operation that returns the code of its outcome, in a thread that a worker or a kill can cancel."""
 
-        def run() -> None:
-            code, problem = failure_code, None
-            try:
-                code = operate()
-            except Exception as error:
-                problem = make_problem(error)
-            finally:
-                self._outcomes.append(Outcome(job.request_id, job.sid, code, problem=problem))
-                if code not in {"absent", "unknown"}:  # each further round would write to the store
-                    self.wake.set()
+        def work() -> Outcome:
+            return Outcome(job.request_id, job.sid, operate())
 
-        thread = OperationThread(self.workers.home, job.sid, run)
-        try:
-            thread.start()
+        def fail(error: BaseException) -> Outcome:
+            problem = None if isinstance(error, CancelledError) else make_problem(error)
+            return Outcome(job.request_id, job.sid, failure_code, problem=problem)
+
+        thread = self._tasks.start_as(partial(OperationThread, self.workers.home), job.sid, work, fail)
+        if thread.has_started:
             self.workers.copy_threads[job.sid] = thread
-        except RuntimeError as error:
-            self._outcomes.append(Outcome(job.request_id, job.sid, failure_code, problem=make_problem(error)))
 
     def _search(self, job: Job, own: Sequence[Job]) -> str:
         while not self._turns.acquire(timeout=CANCEL_POLL_S):
@@ -128,7 +118,8 @@ class CopyFinder(CopySearch):
             helper_process.run(member.sid, command, ENGINE_TIMEOUT_S)  # the next probe shows the result
 
     def _list_stop_commands(self, member: Member) -> Sequence[Sequence[str]]:
-        """Return commands for what another starter has started. A guest's clean shutdown would write for minutes."""
+        """Return the commands that stop what another starter has started."""
+        # The driver's own stop is not used, because a guest's clean shutdown would write for minutes.
         with suppress(ServiceError):
             if not self.shares_machine:
                 return self.workers.get_driver(member.sid).check_starters(*member).stop_commands

@@ -21,7 +21,6 @@ import os
 import signal
 import subprocess
 import sys
-import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -43,6 +42,7 @@ from hacore.linux.own_process import (
     set_realtime_priority,
 )
 from hacore.linux.procfs import become_subreaper, reap
+from hacore.linux.tasks import Task
 from hacore.reports.service_logs import cap_logs
 
 
@@ -121,7 +121,8 @@ HOLD_POLL_INTERVAL_S = 0.2
 
 def _prepare_daemon(*, is_urgent: bool, ignores_requests: bool) -> None:
     """In the child: unblock all signals, and let a multiplexer start without delay on a busy machine."""
-    for number in SIGNALS if ignores_requests else (signal.SIGHUP,):
+    ignored = list(SIGNALS) if ignores_requests else [signal.SIGHUP]
+    for number in ignored:
         signal.signal(number, signal.SIG_IGN)  # a request must not kill a daemon without a handler yet; it is repeated
     signal.pthread_sigmask(signal.SIG_SETMASK, set())
     if is_urgent:
@@ -185,7 +186,7 @@ class NodeSupervisor:
             raise_priority()  # a busy service must not delay the renewal of the lock
         signal.signal(signal.SIGCHLD, lambda *_: None)  # sigtimedwait does not return ignored signals
         signal.signal(signal.SIGHUP, signal.SIG_DFL)  # the parent may have set it to be ignored
-        threading.Thread(target=self._cap_service_logs, name="service logs", daemon=True).start()
+        Task("service logs", self._cap_service_logs).start()
         systemd = SystemdNotifier()  # before any daemon starts, because it removes systemd's variables
         while self._needs_daemons or self.pids:
             self._start_daemons(lock)
@@ -205,8 +206,8 @@ class NodeSupervisor:
         self._start_spare()
 
     def _cap_service_logs(self) -> None:
-        """Limit the logs from this process, because it runs as long as the services. The thread may wait for the
-        disk."""
+        """Limit the size of the services' logs, forever. It may wait for the disk."""
+        # This process does it, because it runs as long as the services.
         while True:
             time.sleep(LOG_RECHECK_INTERVAL_S if cap_logs(self.home) else LOG_CHECK_INTERVAL_S)
 
@@ -220,7 +221,9 @@ class NodeSupervisor:
             elif not (daemon == "watchdog" and self._activate_spare()):
                 self.pids[daemon], self.started_s[daemon] = self._start(daemon), now_s()
                 if daemon == "lrm":
-                    self.may_leave_services, self.final_starts = False, self.final_starts + self.is_shutting_down
+                    self.may_leave_services = False
+                    if self.is_shutting_down:
+                        self.final_starts += 1
 
     def _start_spare(self) -> None:
         """Start a spare multiplexer if there is none, but not while it would slow down the start of a daemon."""
@@ -239,7 +242,8 @@ class NodeSupervisor:
     def _start(self, daemon: str, spare_input: int | None = None) -> int:
         inherited = self.record.descriptors if daemon == "watchdog" else ()
         options = ["--record", *map(str, inherited)] if inherited else []
-        options += [] if spare_input is None else ["--spare"]
+        if spare_input is not None:
+            options.append("--spare")
         is_urgent = daemon == "watchdog" and spare_input is None
         prepare = partial(_prepare_daemon, is_urgent=is_urgent, ignores_requests=daemon != "watchdog")
         process = subprocess.Popen(
@@ -264,7 +268,8 @@ class NodeSupervisor:
             for daemon in [name for name, known in self.pids.items() if known == pid]:
                 del self.pids[daemon]
                 self.exit_codes[daemon] = code
-                self.may_leave_services |= daemon == "lrm" and (code != 0 or not self.is_shutting_down)
+                if daemon == "lrm" and (code != 0 or not self.is_shutting_down):
+                    self.may_leave_services = True
                 self.start_at_s[daemon] = 0.0 if code == 0 else self.started_s[daemon] + RESTART_INTERVAL_S
 
     def _handle_signal(self, number: int) -> None:
@@ -292,6 +297,7 @@ class NodeSupervisor:
             self._signal_daemon([daemon for daemon in DAEMONS if daemon in self.pids][-1], self.stop_request)
 
     def _signal_daemon(self, daemon: str, request: str) -> None:
-        self.may_leave_services |= (daemon, request) == ("lrm", "restart")
+        if (daemon, request) == ("lrm", "restart"):
+            self.may_leave_services = True
         with suppress(ProcessLookupError):
             os.kill(self.pids[daemon], next(number for number, meaning in SIGNALS.items() if meaning == request))

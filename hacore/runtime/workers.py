@@ -66,7 +66,8 @@ class Workers(LocalHost):
     ) -> None:
         super().__init__(home, node)
         self.trace, self._emit, self._require_current = trace, emit, require_current
-        self._wake, self._exits = wake, ExitWatcher(self._give_notice)
+        self._wake = wake
+        self._exits = ExitWatcher(self._give_notice)
         self._health = HealthTracker(HealthChecks(node, self.home, self._give_notice).run)
         self._silent: set[str] = set()
         """See :class:`JobOperations`."""
@@ -83,9 +84,8 @@ class Workers(LocalHost):
     def spawn(self, request: Spawn) -> None:
         thread = OperationThread(self.home, request.job.sid, partial(self._run_job, request.job, self._outcomes))
         thread.start()
-        self._threads = {worker: job for worker, job in self._threads.items() if worker.is_alive()} | {
-            thread: request.job
-        }
+        running = {worker: job for worker, job in self._threads.items() if worker.is_alive()}
+        self._threads = running | {thread: request.job}
 
     def list_jobs(self) -> list[Job]:
         """Return the jobs of the workers that have not ended."""
@@ -121,7 +121,8 @@ class Workers(LocalHost):
             search.join()
             self.copy_threads.pop(job.sid, None)
         self._problems.pop(job.sid, None)
-        operations, detection_s = JobOperations(self, self._health, self._silent, job), 0.0
+        operations = JobOperations(self, self._health, self._silent, job)
+        detection_s = 0.0
         try:
             detection_s = find_detection_s(operations.add_own_checks())  # a stop ends those checks
             outcome = run_requests(
@@ -181,11 +182,12 @@ class Workers(LocalHost):
     @contextmanager
     def take_turn(self, job: Job) -> Iterator[None]:
         """Limit only the probes of checks. Their stops and starts may take long, and must not delay other checks."""
-        with self._check_turns if is_check(job) else nullcontext():
+        turn = self._check_turns if is_check(job) else nullcontext()
+        with turn:
             raise_if_cancelled()
             yield
 
-    def report_problem(self, sid: str, problem: Exception) -> None:
+    def report_problem(self, sid: str, problem: BaseException) -> None:
         text = str(problem) if isinstance(problem, ServiceError) else repr(problem)
         self._problems[sid] = make_problem(problem)
         self.emit(EmitEvent("operation_failed", {"sid": sid, "problem": text}))

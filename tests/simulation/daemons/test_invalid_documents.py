@@ -169,7 +169,7 @@ class _UnexpectedError(Exception):
 
 
 class _TolerantSimulator(Simulator):
-    """Continues an LRM after an exception, as hacore.runtime.daemon_host does."""
+    """Continues an LRM after an exception, as hacore.runtime.lrm_host does."""
 
     def _send(self, process: SimProcess, answer: Any) -> None:
         try:

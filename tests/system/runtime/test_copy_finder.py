@@ -16,8 +16,13 @@ JOB = Job("copy", SID, "stopped", CONFIG)
 
 
 @pytest.fixture
-def finder(node: Node) -> CopyFinder:
-    return CopyFinder(node.workers, threading.Event(), shares_machine=False)
+def wake() -> threading.Event:
+    return threading.Event()
+
+
+@pytest.fixture
+def finder(node: Node, wake: threading.Event) -> CopyFinder:
+    return CopyFinder(node.workers, wake, shares_machine=False)
 
 
 def search(finder: CopyFinder, job: Job = JOB, *own: Job) -> str:
@@ -32,10 +37,10 @@ def await_outcome(finder: CopyFinder, job: Job = JOB) -> str:
 
 
 @pytest.mark.parametrize("code", [1, 2, 5, 6, 7])
-def test_failing_monitor_shows_no_copy(node: Node, finder: CopyFinder, code: int) -> None:
+def test_failing_monitor_shows_no_copy(node: Node, finder: CopyFinder, wake: threading.Event, code: int) -> None:
     node.write("monitor-ip", code)
     assert search(finder) == "absent"
-    assert not finder.wake.is_set()
+    assert not wake.is_set()
 
 
 def test_failing_monitor_does_not_show_the_end_of_a_copy(node: Node, finder: CopyFinder) -> None:

@@ -99,7 +99,8 @@ def test_already_off_counts_only_after_a_recent_on(tmp_path: Path, monkeypatch: 
         return PowerOff(node, 1, now_s() + 60, levels)
 
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
-    workers = crm_host.FencingWorkers(threading.Event())
+    wake = threading.Event()
+    workers = crm_host.FencingWorkers(wake)
     set_power(*(("OFF", 2) if case == "never on" else ("ON", 0)))
     configure(1, "node2", "a")
     set_power("OFF", 2)
@@ -108,7 +109,7 @@ def test_already_off_counts_only_after_a_recent_on(tmp_path: Path, monkeypatch: 
     workers.power_off(
         configure(2, "node3" if case == "other node" else "node2", "b" if case == "other address" else "a")
     )
-    workers.wake.wait()
+    wake.wait()
     (outcome,) = workers.collect_outcomes(CollectPowerOutcomes())
     assert outcome.off if case == "recently on" else "nothing to switch off" in outcome.reason
 

@@ -72,9 +72,10 @@ class Node:
         return ServiceKiller(self.workers).kill(KillServices((Job("kill", SID, "request_stop", config),), now_s() + 60))
 
     def search(self, sid: str, config: Config) -> str:
-        finder = ServiceFinder(self.workers, threading.Event())
+        wake = threading.Event()
+        finder = ServiceFinder(self.workers, wake)
         outcomes = finder.find(FindServices((Job("1", sid, "new", config, here=False),)))
-        finder.wake.wait()
+        wake.wait()
         return (outcomes or finder.find(FindServices(())))[0].code
 
     def write(self, file: str, text: object) -> None:

@@ -86,7 +86,7 @@ def install(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Install
 
 
 def test_process_imports_only_the_drivers_that_it_uses() -> None:
-    script = "import sys, hacore.runtime.daemon_host as it; it.describe_service('proc:a', {}); print(*sys.modules)"
+    script = "import sys, hacore.runtime.crm_host as it; it.describe_service('proc:a', {}); print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", script], text=True)
     types = {entry.module for entry in entry_points(group="hacore.services")}
     assert types & set(loaded.split()) == {"hacore.drivers.services.proc"}

@@ -13,17 +13,18 @@ from contextlib import suppress
 from pathlib import Path
 
 from hacore.linux.clock import now_s
+from hacore.linux.tasks import ErrorHandler, Task
 
 
 class CancelledError(BaseException):
     """Ends a cancelled thread. It is no Exception, so that no driver takes it for a failure and tries again."""
 
 
-class OperationThread(threading.Thread):
+class OperationThread(Task):
     """Runs ``operate`` for the service ``sid`` of the node whose files are below ``home``."""
 
-    def __init__(self, home: Path, sid: str, operate: Callable[[], None]) -> None:
-        super().__init__(target=operate, name=sid, daemon=True)
+    def __init__(self, home: Path, sid: str, operate: Callable[[], None], on_error: ErrorHandler | None = None) -> None:
+        super().__init__(sid, operate, on_error)
         self.home, self.sid = home, sid
         self.cancelled = threading.Event()
         """Once this is set, the thread kills its command, and ends when nothing of that command is left."""

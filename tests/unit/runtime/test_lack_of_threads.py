@@ -1,0 +1,115 @@
+"""A thread that cannot be started gives the result of a failure, and blocks nothing afterwards."""
+
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from unittest.mock import patch
+
+import pytest
+
+from hacore.linux.clock import now_s
+from hacore.linux.tasks import BackgroundTask, TaskRunner
+from hacore.protocol.requests import (
+    CollectCheckResults,
+    CollectPowerOutcomes,
+    FindCopies,
+    FindServices,
+    Job,
+    KillServices,
+    PowerOff,
+    RunCheck,
+    Spawn,
+    StopCopy,
+)
+from hacore.reports.monitoring import CheckRunner
+from hacore.runtime.crm_host import FencingWorkers
+from hacore.runtime.service_killer import ServiceKiller
+from hacore.runtime.service_searches import CopyFinder, ServiceFinder
+from hacore.runtime.workers import Workers
+from hacore.trace.recorder import Trace
+
+JOB = Job("1", "proc:web", "started", {"command": "sleep 1000"})
+MAX_WAIT_S = 30.0
+
+
+@contextmanager
+def no_threads() -> Iterator[None]:
+    with patch.object(threading.Thread, "start", side_effect=RuntimeError("can't start new thread")):
+        yield
+
+
+@pytest.fixture
+def workers(tmp_path: Path) -> Iterator[Workers]:
+    workers = Workers("node1", tmp_path, Trace(tmp_path / "trace.jsonl", "node1", "lrm"))
+    yield workers
+    workers.trace.close()
+
+
+def test_search_for_a_new_service_is_unknown_and_then_runs_again(workers: Workers) -> None:
+    wake = threading.Event()
+    finder = ServiceFinder(workers, wake)
+    with no_threads():
+        (outcome,) = finder.find(FindServices((JOB,)))
+    assert outcome.code == "unknown"
+    assert "start new thread" in str(outcome.problem)
+
+    wake.clear()
+    outcomes = finder.find(FindServices((JOB,)))
+    assert wake.wait(MAX_WAIT_S)
+    outcomes += finder.find(FindServices(()))
+    assert [outcome.code for outcome in outcomes] == ["absent"]
+
+
+def test_search_shows_no_copy_and_a_stop_is_stuck(workers: Workers) -> None:
+    finder = CopyFinder(workers, threading.Event(), shares_machine=False)
+    with no_threads():
+        finder.stop(StopCopy(JOB, ()))
+        outcomes = finder.find(FindCopies((JOB,), ()))
+    assert [outcome.code for outcome in outcomes] == ["stuck", "unknown"]
+    assert workers.cancel() == [], "a kill waits for these threads"
+
+
+def test_node_check_is_unknown() -> None:
+    checks = CheckRunner("node1", threading.Event())
+    with no_threads():
+        checks.start(RunCheck("gateway", is_awaited=True, check={"command": "true"}))
+    assert checks.collect_results(CollectCheckResults())["gateway"][0] == "unknown"
+
+
+def test_node_does_not_count_as_off() -> None:
+    fencing = FencingWorkers(threading.Event())
+    with no_threads():
+        fencing.power_off(PowerOff("node2", 1, now_s() + MAX_WAIT_S, []))
+    (outcome,) = fencing.collect_outcomes(CollectPowerOutcomes())
+    assert not outcome.off
+
+
+def test_worker_and_kill_interrupt_the_round(workers: Workers) -> None:
+    killer = ServiceKiller(workers)
+    request = KillServices((), now_s() + MAX_WAIT_S)
+    with no_threads():
+        with pytest.raises(RuntimeError):
+            workers.spawn(Spawn(JOB))
+        with pytest.raises(RuntimeError):
+            killer.kill(request)
+    assert killer.kill(request)
+
+
+def test_regular_task_stays_due() -> None:
+    has_run = threading.Event()
+    task = BackgroundTask(has_run.set)
+    with no_threads():
+        task.start_if_due(1000.0)
+    task.start_if_due(1000.0)
+    assert has_run.wait(MAX_WAIT_S)
+
+
+def test_task_is_pending_until_its_result_is_collected() -> None:
+    runner = TaskRunner[str](threading.Event())
+    with no_threads():
+        runner.start("task", lambda: "done", lambda _: "failed")
+    assert runner.is_pending("task")
+    assert runner.collect() == ("failed",)
+    assert not runner.is_pending("task")
+    assert runner.collect() == ()

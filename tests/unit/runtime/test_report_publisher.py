@@ -1,0 +1,113 @@
+"""When a node collects a report, and when it writes one."""
+
+import threading
+from collections.abc import Callable
+from pathlib import Path
+
+from hacore.config.directory import create, read_documents
+from hacore.config.machine import open_store
+from hacore.daemons.assignments import NodeDuties
+from hacore.documents.node_reports import PREREQUISITES_REPORT
+from hacore.documents.schema import LrmStatus, Resource, Settings, Status
+from hacore.drivers.stores import Store, StoreError
+from hacore.reports.collectors import Collector, PrerequisiteCollector, ReportPublisher
+
+KEY = PREREQUISITES_REPORT.key("node1")
+
+
+def make_duties(resources: dict[str, Resource]) -> NodeDuties:
+    return NodeDuties("node1", Status(), resources, LrmStatus(), Settings())
+
+
+IDLE = make_duties({})
+
+
+class FakeCollector(Collector[dict[str, str]]):
+    report = PREREQUISITES_REPORT
+
+    def __init__(self, collect: Callable[[], dict[str, str]], interval_s: float = 0.0) -> None:
+        self._collect, self.interval_s = collect, interval_s
+
+    def collect(self, _duties: NodeDuties, /) -> dict[str, str]:
+        return self._collect()
+
+
+class Node:
+    def __init__(self, directory: Path, collector: Collector[dict[str, str]]) -> None:
+        create(directory, ["node1"], {})
+        self.directory = directory
+        self.is_store_down = False
+        self.warnings: list[str] = []
+        self.publisher = ReportPublisher(collector, self.connect, self.warnings.append)
+
+    def connect(self) -> Store:
+        if self.is_store_down:
+            raise StoreError("down")
+        return open_store(self.directory, 30.0)
+
+    def update(self, duties: NodeDuties = IDLE) -> dict[str, str]:
+        """End a round, wait for the update that it has begun, and return the published report."""
+        self.publisher.observe(duties)
+        for thread in threading.enumerate():
+            if thread.name == PREREQUISITES_REPORT.prefix:
+                thread.join()
+        return PREREQUISITES_REPORT.read(read_documents(self.directory, KEY), "node1")
+
+
+def test_only_a_changed_report_is_written(tmp_path: Path) -> None:
+    reports = iter([{"a": "1"}, {"a": "1"}, {"a": "2"}])
+    node = Node(tmp_path, FakeCollector(reports.__next__))
+    assert node.update() == {"a": "1"}
+    written = read_documents(tmp_path, KEY)[KEY]
+    node.update()
+    assert read_documents(tmp_path, KEY)[KEY] == written
+    assert node.update() == {"a": "2"}
+
+
+def test_report_is_collected_once_per_interval(tmp_path: Path) -> None:
+    reports = iter([{"a": "1"}, {"a": "2"}])
+    node = Node(tmp_path, FakeCollector(reports.__next__, 1000.0))
+    assert [node.update(), node.update()] == [{"a": "1"}, {"a": "1"}]
+
+
+def test_failed_write_is_repeated(tmp_path: Path) -> None:
+    node = Node(tmp_path, FakeCollector(lambda: {"a": "1"}))
+    node.is_store_down = True
+    assert node.update() == {}
+    node.is_store_down = False
+    assert node.update() == {"a": "1"}
+    assert node.warnings == []
+
+
+def test_exception_is_logged_once(tmp_path: Path) -> None:
+    node = Node(tmp_path, FakeCollector(list[dict[str, str]]().pop))
+    assert [node.update(), node.update()] == [{}, {}]
+    (warning,) = node.warnings
+    assert KEY in warning
+
+
+def test_collection_that_hangs_delays_no_round_and_is_not_repeated(tmp_path: Path) -> None:
+    may_end = threading.Event()
+    calls: list[None] = []
+
+    def collect() -> dict[str, str]:
+        calls.append(None)
+        may_end.wait()
+        return {}
+
+    collector = FakeCollector(collect)
+    node = Node(tmp_path, collector)
+    for _ in range(3):
+        node.publisher.observe(IDLE)
+    collector.interval_s = 1000.0
+    may_end.set()
+    node.update()
+    assert len(calls) == 1
+
+
+def test_prerequisites_are_checked_at_once_after_a_change(tmp_path: Path) -> None:
+    node = Node(tmp_path, PrerequisiteCollector(tmp_path))
+    node.update()
+    assert read_documents(tmp_path, KEY)[KEY].value is None
+    for sid in ("missing:a", "missing:b"):
+        assert list(node.update(make_duties({sid: Resource("node1")}))) == [sid]
