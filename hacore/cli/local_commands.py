@@ -11,7 +11,7 @@ import click
 
 from hacore.api import node_queries
 from hacore.cli.options import timing_option
-from hacore.lab.local.timeline import narrate
+from hacore.lab.local.event_feed import narrate
 
 DEMO_HELP = """Show failover on this machine, with three nodes and four services.
 

@@ -413,7 +413,7 @@ Examples:
 @click.option("-n", "--lines", default=20, show_default=True, type=click.IntRange(0), help="Number of lines per log.")
 @click.pass_obj
 def logs(directory: Path, sid: str, follow: bool, lines: int) -> None:
-    from hacore.api.service_logs import find_log_commands
+    from hacore.api.log_commands import find_log_commands
 
     *others, last = find_log_commands(
         directory, sid, lines=lines, follow=follow, warn=lambda text: click.echo(f"warning: {text}", err=True)

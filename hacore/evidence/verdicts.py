@@ -51,7 +51,7 @@ def find_holder(node: str, owner: str, released_by: Collection[str], read_status
 State: TypeAlias = Literal["running", "stopped", "broken", "unknown"]
 
 
-class Answer(Enum):
+class Truth(Enum):
     """The answer to one of the two questions."""
 
     YES = "yes"
@@ -59,21 +59,21 @@ class Answer(Enum):
     UNKNOWN = "unknown"
 
 
-YES, NO, UNKNOWN = Answer.YES, Answer.NO, Answer.UNKNOWN
+YES, NO, UNKNOWN = Truth.YES, Truth.NO, Truth.UNKNOWN
 
 
 class Verdict(NamedTuple):
     """An answer, and the text of the observation that has decided it."""
 
-    answer: Answer
+    answer: Truth
     reason: str = ""
 
 
 class Weight(NamedTuple):
     """What one observation contributes to each question; None for nothing."""
 
-    works: Answer | None
-    ended: Answer | None
+    works: Truth | None
+    ended: Truth | None
     text: str = ""
     is_presence: bool = False
     """Whether it shows the service itself on this node. A failure or a side effect may have other causes."""
@@ -116,7 +116,7 @@ class Finding(NamedTuple):
         return f"{self.sid}: {', but '.join(reasons) or 'it is not running'}"
 
 
-_STATES: dict[tuple[Answer, Answer], State] = {(YES, NO): "running", (NO, YES): "stopped", (NO, NO): "broken"}
+_STATES: dict[tuple[Truth, Truth], State] = {(YES, NO): "running", (NO, YES): "stopped", (NO, NO): "broken"}
 _REPORTS = {
     "running": (YES, NO),
     "stopped": (NO, YES),
@@ -167,8 +167,8 @@ def judge_end(observations: Observations) -> Verdict:
     return judge("", observations).ended
 
 
-def _combine(contributions: Iterable[tuple[Answer | None, str]], default: Verdict) -> Verdict:
-    first: dict[Answer | None, str] = {}
+def _combine(contributions: Iterable[tuple[Truth | None, str]], default: Verdict) -> Verdict:
+    first: dict[Truth | None, str] = {}
     for answer, text in contributions:
         first.setdefault(answer, text)
     for answer in (NO, UNKNOWN):

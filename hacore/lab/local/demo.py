@@ -22,7 +22,7 @@ from hacore.documents.schema import RESOURCES, Resource, dump, lrm_of, status_of
 from hacore.drivers.stores.sqlite import SqliteStore
 from hacore.errors import OperationFailedError, RefusedError
 from hacore.lab.local import overlap_detector
-from hacore.lab.local.timeline import EventFeed
+from hacore.lab.local.event_feed import EventFeed
 from hacore.lab.trace_check.checker import check
 from hacore.linux.clock import now_s
 from hacore.linux.own_process import handle_signals, own_command

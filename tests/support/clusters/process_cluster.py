@@ -23,7 +23,7 @@ from hacore.drivers.stores import Store
 from hacore.lab.local import overlap_detector
 from hacore.lab.local.demo import SERVICES
 from hacore.lab.local.emulated_cluster import NODE_VARIABLE
-from hacore.lab.local.timeline import EventFeed
+from hacore.lab.local.event_feed import EventFeed
 from hacore.lab.trace_check.checker import check
 from hacore.linux.procfs import descendants
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock

@@ -15,7 +15,7 @@ from hacore.explain.timeline import Timeline
 from hacore.explain.why import Question
 from hacore.lab.local import demo, overlap_detector
 from hacore.lab.local.demo import NODES, SERVICES, Demo, FaultResult
-from hacore.lab.local.timeline import narrate
+from hacore.lab.local.event_feed import narrate
 from hacore.trace.reader import merge_traces, read_traces
 from tests.simulation.trace.test_explain import ask
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT, Event, kill_processes

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.lab.local.timeline import EventFeed
+from hacore.lab.local.event_feed import EventFeed
 from hacore.lab.trace_check.checker import check
 from hacore.linux.procfs import descendants
 from hacore.protocol.catalog import TABLES

@@ -29,7 +29,7 @@ _THAW = "The new LRM of {node} guards {sid} again."
 
 
 def narrate(event: dict[str, Any]) -> str:
-    """Return a sentence for an event of :class:`hacore.lab.local.timeline.EventFeed`; "" if the event is a detail."""
+    """Return a sentence for an event of :class:`hacore.lab.local.event_feed.EventFeed`; "" if the event is a detail."""
     node, _, kind = event["actor"].rpartition("/")
     about = event["about"]
     key = (kind, event["event"], about["to"]) if "to" in about else (kind, event["event"])
