@@ -20,7 +20,7 @@ from hacore.documents.schema import (
 )
 from hacore.manager.admission import apply_admitted
 from hacore.manager.start_order import OrderedStarts, find_dependents
-from hacore.protocol.requests import WHOLE, Busy, Health, Job, Outcome, Problem
+from hacore.protocol.requests import WHOLE, Busy, Health, Job, Outcome, Problem, Purpose
 
 MAX_WORKERS = 4
 """Workers that may run at the same time: this many checks, and this many other jobs."""
@@ -210,7 +210,7 @@ class NodeDuties:
         return tuple(self.make_copy_job(sid) for sid in sorted(self.resources) if self.belongs_here(sid))
 
     def make_copy_job(self, sid: str) -> Job:
-        return self._make_stop_job("copy", sid, "stopped")
+        return self._make_stop_job(Purpose.COPY, sid, "stopped")
 
     @cached_property
     def shutdown_jobs(self) -> Sequence[Job]:
@@ -221,7 +221,7 @@ class NodeDuties:
         """
         moved = filter(self.belongs_here, self.status.services) if self.status.disarm else ()
         return [
-            self._make_stop_job("shutdown", sid)
+            self._make_stop_job(Purpose.SHUTDOWN, sid)
             for sid in sorted({*self.possibly_running, *moved})
             if sid in self.resources or self.status.services[sid].state == UNREADABLE
         ]
@@ -241,12 +241,12 @@ class NodeDuties:
         ``stopped``: the services that were stopped for the shutdown.
         """
         sids = [sid for sid in self.possibly_running if self.status.services[sid].state not in NOT_RUNNING_STATES]
-        return tuple(self._make_stop_job("kill", sid) for sid in sids if sid not in stopped)
+        return tuple(self._make_stop_job(Purpose.KILL, sid) for sid in sids if sid not in stopped)
 
-    def _make_stop_job(self, purpose: str, sid: str, state: str = "request_stop") -> Job:
+    def _make_stop_job(self, purpose: Purpose, sid: str, state: str = "request_stop") -> Job:
         resource = self.resource_or_default(sid)
         return Job(
-            f"{purpose} {sid}",
+            purpose.make_request_id(sid),
             sid,
             state,
             resource.config,
@@ -323,7 +323,8 @@ class StatusChanges:
             self.problems[job.sid] = replace(outcome.problem, tries=tries)
 
     def note_obsolete_problems(self, duties: NodeDuties) -> None:
-        """Otherwise a problem that an idle LRM has left would seem to be that of the service's next start here."""
+        """Mark the published problems of services that run elsewhere for removal."""
+        # Otherwise a problem that an idle LRM has left would seem to be that of the service's next start here.
         self.obsolete_problems.update(sid for sid in duties.lrm_status.problems if _runs_elsewhere(sid, duties))
 
     def record_lock(self, outcome: Outcome, duties: NodeDuties) -> None:

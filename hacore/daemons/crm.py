@@ -11,6 +11,7 @@ from typing import ClassVar
 from hacore.daemons.base import Daemon, Evaluators, performs, store_checks
 from hacore.daemons.shutdown import Departure
 from hacore.documents.node_reports import CHECKS_REPORT, PRESENCE_REPORT
+from hacore.documents.rules import CompiledRules
 from hacore.documents.schema import STATUS, NodeFailure, dump, members_of, settings_of, status_summary_of
 from hacore.documents.service_facts import get_facts_basis
 from hacore.documents.validation import keep_unread_parts
@@ -107,6 +108,225 @@ POWER_OFF_TIMEOUT_S = 60.0
 """How long a power-off may take if no lock is about to expire instead."""
 
 
+class NodeWatch:
+    """What a CRM concludes about the nodes from the changes of their heartbeats and locks, on its own clock."""
+
+    def __init__(self, node: str, timing: Timing) -> None:
+        self.node, self.timing = node, timing
+        self.tracker = ChangeTracker()
+        self.observations = NodeObservations()
+        """The last result of :meth:`observe`."""
+        self._failure_timer = FailureTimer()
+        self.outage_since_s: float | None = None
+        """If the last heartbeat was not written: when its round began."""
+        self._last_outage_s = -inf
+        """The beginning of the last round whose heartbeat was not written."""
+
+    def count_outage(self, round_start_s: float) -> None:
+        """Leave the last round out of the nodes' silence, if its heartbeat was not written."""
+        if self.outage_since_s is not None:
+            self.tracker.record_outage(self.outage_since_s, round_start_s)
+            self._last_outage_s = self.outage_since_s
+            self.outage_since_s = None
+
+    def observe(self, snapshot: Snapshot, rules: CompiledRules, now_s: float) -> NodeObservations:
+        """Return what the documents, and their changes up to now, show about the nodes."""
+        timing, timer = self.timing, self._failure_timer
+        nodes = set(members_of(snapshot)) | set(status_summary_of(snapshot).nodes)
+        keys = [MANAGER_LOCK_KEY, *map(agent_lock_key, nodes), *map(heartbeat_key, nodes)]
+        self.tracker.observe(snapshot, keys, now_s)
+        silent_s = {node: self._measure_silence_s(node, now_s) for node in nodes}
+        departed = frozenset(node for node in nodes if has_departed(snapshot, node))
+        online = frozenset(node for node in nodes if self._is_online(node, silent_s[node], now_s)) - departed
+        failing_checks = read_checks(snapshot, rules).find_failures(online)
+        lasting = failing_checks - self.observations.overcome_failures  # the master counts the others again
+        timer.observe(status_summary_of(snapshot).failures, online, now_s, lasting)
+        return NodeObservations(
+            online=online,
+            departed=departed,
+            failing_checks=failing_checks,
+            fresh_failures=timer.find_running(partial(start_pause_s, timing), online, now_s),
+            overcome_failures=timer.find_elapsed(timing.failback_wait_s, now_s),
+            forgotten_failures=timer.find_elapsed(lambda _: timing.failure_memory_s, now_s),
+            lost=frozenset(node for node in nodes if silent_s[node] >= timing.offline_delay_s),
+            overdue=frozenset(node for node in nodes if silent_s[node] >= max(timing.reboot_s, timing.offline_delay_s)),
+            gone_long=frozenset(node for node in nodes if silent_s[node] >= ABSENCE_TIMEOUT_S),
+            expired=frozenset(node for node in nodes if self._has_expired(snapshot, node, now_s)),
+        )
+
+    def _measure_silence_s(self, node: str, now_s: float) -> float:
+        """Return the time since the node's last heartbeat, without outages, or since its lease was last extended."""
+        tracker = self.tracker
+        return min(tracker.silent_s(heartbeat_key(node), now_s), tracker.unextended_s(agent_lock_key(node), now_s))
+
+    def _is_online(self, node: str, silent_s: float, now_s: float) -> bool:
+        """Whether the node's heartbeat has changed recently, or a recent outage of the store explains why it has not.
+
+        Nodes reach the store again at different times, which must not count as their failure.
+        """
+        timing = self.timing
+        return self.tracker.has_changed_within(heartbeat_key(node), timing.offline_s, now_s) or (
+            now_s - self._last_outage_s < timing.isolation_s
+            and node in self.observations.online
+            and silent_s < timing.offline_s
+        )
+
+    def _has_expired(self, snapshot: Snapshot, node: str, now_s: float) -> bool:
+        """Whether the node's lock is free, or has expired on this clock and, within its grace period, on a peer's."""
+        key, ttl_s = agent_lock_key(node), self.timing.lock_ttl_s
+        lock = Lock.from_document(snapshot[key])
+        reports = (snapshot[expiry_key(peer)].value or {} for peer in lock.peers)
+        is_grace_over = lock.grace_s > 0 and self.tracker.remaining_s(key, lock, ttl_s, now_s) <= -lock.grace_s
+        return self.tracker.is_expired(key, lock, ttl_s, now_s) and (
+            lock.is_timed_by(self.node)
+            or is_grace_over
+            or any(report.get(node) == snapshot[key].revision for report in reports)
+        )
+
+    def find_remaining_s(self, snapshot: Snapshot, key: str, now_s: float) -> float:
+        """Return how much longer the lock must remain unchanged before it has expired on this clock."""
+        return self.tracker.remaining_s(key, Lock.from_document(snapshot[key]), self.timing.lock_ttl_s, now_s)
+
+    def list_wake_times_s(self, snapshot: Snapshot, watched: Iterable[str], now_s: float) -> list[float]:
+        """Return when a failover can continue: the lock of a lost node expires, or a ``watched`` node is lost."""
+        waits_s = [self.timing.offline_delay_s - self.tracker.silent_s(heartbeat_key(node), now_s) for node in watched]
+        if lost := self.observations.lost:
+            keys = [MANAGER_LOCK_KEY, *map(agent_lock_key, lost)]
+            waits_s += [self.find_remaining_s(snapshot, key, now_s) for key in keys]
+        return [now_s + wait_s + EXPIRY_DELAY_S for wait_s in waits_s if wait_s > 0]
+
+
+class PowerOffs:
+    """The power-offs that a CRM has requested.
+
+    An outcome is valid while the node's lock is as it was before the request, even if the CRM was not master all the
+    time.
+    """
+
+    def __init__(self, retry_pause_s: float) -> None:
+        self._retry_pause_s = retry_pause_s
+        self.revisions: dict[str, int] = {}
+        """The nodes whose power-off was requested, and the revision of each node's lock before that."""
+        self.verified: set[str] = set()
+        """Those of them that are verified to be off."""
+        self._retries_s: dict[str, float] = {}
+        """By node: when a power-off that has failed may be requested again."""
+        self._pending = 0
+        """How many power-offs are still without an outcome, including those that no longer matter."""
+
+    def request(self, node: str, until_s: float, snapshot: Snapshot) -> RequestGenerator[None]:
+        self._pending += 1
+        yield from ask(EmitEvent("power_off_asked", {"node": node}))
+        yield from ask(PowerOff(node, self.revisions[node], until_s, dump(settings_of(snapshot).fencing[node])))
+
+    def collect_outcomes(self, now_s: float) -> RequestGenerator[None]:
+        if not self._pending:
+            return
+        outcomes = yield from ask(CollectPowerOutcomes())
+        for outcome in outcomes:
+            self._pending -= 1
+            if outcome.off and self.revisions.get(outcome.target) == outcome.revision:
+                self.verified.add(outcome.target)
+                yield from ask(EmitEvent("powered_off", {"node": outcome.target}))
+            else:
+                self._retries_s[outcome.target] = now_s + self._retry_pause_s
+                reason = outcome.reason or "the answer came too late"
+                yield from ask(EmitEvent("power_off_failed", {"node": outcome.target, "reason": reason}))
+
+    def record_confirmation(self, node: str, revision: int) -> None:
+        """Treat a node as powered off, because an operator has confirmed that at this revision of its lock."""
+        self.forget([node])
+        self.revisions[node] = revision
+        self.verified.add(node)
+
+    def forget_outdated(self, snapshot: Snapshot, now_s: float) -> None:
+        """Forget the nodes whose lock has changed since the request, and those that are due for another attempt."""
+        self.forget(
+            node
+            for node, revision in self.revisions.items()
+            if snapshot[agent_lock_key(node)].revision != revision or now_s >= self._retries_s.get(node, inf)
+        )
+
+    def forget(self, nodes: Iterable[str]) -> None:
+        for node in tuple(nodes):
+            self.revisions.pop(node, None)
+            self._retries_s.pop(node, None)
+            self.verified.discard(node)
+
+
+class Decisions:
+    """A CRM's last decision, which is made again only when its inputs change."""
+
+    def __init__(self, tables: Mapping[str, Table]) -> None:
+        self.tables = tables
+        self.cache = DecisionCache()
+        self.can_be_master = False
+        self.latest = NO_DECISION
+        self.chosen = NO_DECISION
+        """The decision that a row has chosen to write."""
+        self.basis: object = None
+        """The inputs of the latest decision. While they are the same, so is the decision."""
+        self._service_facts: Mapping[str, ServiceFacts] = {}
+        self._facts_basis: object = None
+
+    def describe_services(self, snapshot: Snapshot) -> RequestGenerator[Mapping[str, ServiceFacts]]:
+        """Return the facts of the services, for which the host is asked only after a change."""
+        if (basis := get_facts_basis(snapshot)) != self._facts_basis:
+            self._service_facts = yield from ask(DescribeServices(snapshot))
+            self._facts_basis = basis
+        return self._service_facts
+
+    def forget_documents(self) -> None:
+        self.cache = DecisionCache()
+        self.basis = self._facts_basis = None
+
+    def forget_decisions(self) -> None:
+        self.latest = self.chosen = NO_DECISION
+        self.basis = None
+
+
+class Mastership:
+    """The manager lock as a CRM knows it, and the rounds in which that CRM has acted as master."""
+
+    def __init__(self) -> None:
+        self.lock = Document(None, 0)
+        """As last read or written."""
+        self.elected_round_s = -1.0
+        """The beginning of the round in which the CRM last became master."""
+        self._observed_round_s = -1.0
+        """The beginning of the round in which it last observed the nodes as master."""
+
+    def record_observation(self, round_start_s: float) -> bool:
+        """Record that the master observes the nodes, and return whether it has done so before in this round."""
+        is_repeated = self._observed_round_s == round_start_s
+        self._observed_round_s = round_start_s
+        return is_repeated
+
+
+class LeaseRequests:
+    """The requests of LRMs to extend their leases."""
+
+    def __init__(self) -> None:
+        self.unanswered: list[LeaseMessage] = []
+        """Those that this round must still answer."""
+        self._collected_round_s = -1.0
+        """The beginning of the round that has last collected requests."""
+
+    def collect(self, round_start_s: float) -> RequestGenerator[bool]:
+        """Collect the requests that have arrived, and return whether there are new ones."""
+        if self._collected_round_s == round_start_s:  # once per round, so that the round ends however many arrive
+            return False
+        self._collected_round_s = round_start_s
+        requests = yield from ask(CollectLeaseRequests())
+        self.unanswered = list(requests)
+        return bool(requests)
+
+    @property
+    def requester(self) -> str | None:
+        """The node whose request is answered next."""
+        return self.unanswered[0].node if self.unanswered else None
+
+
 class Crm(Daemon):
     """The cluster resource manager of one node; it decides for the whole cluster while it is master."""
 
@@ -127,97 +347,63 @@ class Crm(Daemon):
 
     def __init__(self, node: str, timing: Timing, tables: Mapping[str, Table] | None = None) -> None:
         super().__init__(node, timing, tables)
-        self.tables = tables or TABLES
-        self.tracker = ChangeTracker()
-        self.failure_timer, self.departure = FailureTimer(), Departure(node, timing)
-        self.can_be_master = False
         self.snapshot = Snapshot({}, 0)
         """The last read documents, without their invalid parts."""
         self.complete_snapshot = self.snapshot
         """The same with all parts."""
-        self.observations = NodeObservations()
-        self.cache = DecisionCache()
-        self.decision = self.chosen_decision = NO_DECISION
-        self._decision_basis: object = None
-        """The inputs of the decision. While they are the same, so is the decision."""
-        self.service_facts: Mapping[str, ServiceFacts] = {}
-        self._facts_basis: object = None
+        self.mastership = Mastership()
+        self.watch = NodeWatch(node, timing)
+        self.decisions = Decisions(tables or TABLES)
         self.node_to_fence = ""
-        self.power_off_revisions: dict[str, int] = {}
-        """The nodes whose power-off was requested, and the revision of each node's lock before that."""
-        self.power_off_retries_s: dict[str, float] = {}
-        """By node: when a power-off that has failed may be requested again."""
-        self.powered_off: set[str] = set()
-        """Those of them that are verified to be off."""
-        self.pending_power_offs = 0
-        """How many power-offs are still without an outcome, including those that no longer matter."""
-        self.lock = Document(None, 0)
-        """The manager lock as this CRM last read or wrote it."""
-        self.elected_round_s = -1.0
-        """The beginning of the round in which it last became master."""
-        self.observed_round_s = -1.0
-        """The beginning of the round in which it last observed the nodes as master."""
+        self.power_offs = PowerOffs(timing.reboot_s)
+        self.lease_requests = LeaseRequests()
+        self.departure = Departure(node, timing)
         self.deferred_events: list[Event] = []
         """Events to emit at the end of the round."""
-        self.lease_requests: list[LeaseMessage] = []
-        """The requests to extend a lease that this round must still answer."""
-        self.collected_round_s = -1.0
-        """The beginning of the round in which it last collected such requests."""
-        self.outage_since_s: float | None = None
-        """If the last heartbeat was not written: when its round began."""
-        self.last_outage_s = -inf
-        """The beginning of the last round whose heartbeat was not written."""
 
     @property
     def turn(self) -> int:
-        """The master follows the LRMs, and the other CRMs follow the master."""
-        return 1 if self.public_state == "master" else 2
+        """The place of this CRM: the master follows the LRMs, and the other CRMs follow the master."""
+        return 1 if self._is_master else 2
+
+    @property
+    def _is_master(self) -> bool:
+        return self.public_state == "master"
 
     def run_round(self) -> RequestGenerator[Sleep | None]:
         sleep = yield from super().run_round()
         for event in self.deferred_events:
             yield from ask(EmitEvent(event.kind, event.fields))
         self.deferred_events.clear()
-        self.outage_since_s = None if self.granted else self.round_start_s
-        return sleep and replace(sleep, until_s=min([sleep.until_s, *self._expiry_times_s()]))
-
-    def _expiry_times_s(self) -> list[float]:
-        """When a failover can continue: the lock of a lost node expires, or a node with fence devices is lost."""
-        lost, delay_s = self.observations.lost, self.timing.offline_delay_s
+        self.watch.outage_since_s = None if self.granted else self.round_start_s
+        if sleep is None:
+            return None
         # During an outage the time of silence does not grow, so a CRM would wake up again and again.
         watched = self._nodes_with_devices() if self.granted else ()
-        waits_s = [
-            *map(self._remaining_s, [MANAGER_LOCK_KEY, *map(agent_lock_key, lost)] if lost else ()),
-            *(delay_s - self.tracker.silent_s(heartbeat_key(node), self.now_s) for node in watched),
-        ]
-        return [self.now_s + wait_s + EXPIRY_DELAY_S for wait_s in waits_s if wait_s > 0]
-
-    def _remaining_s(self, key: str) -> float:
-        lock = Lock.from_document(self.snapshot[key])
-        return self.tracker.remaining_s(key, lock, self.timing.lock_ttl_s, self.now_s)
+        wake_times_s = self.watch.list_wake_times_s(self.snapshot, watched, self.now_s)
+        return replace(sleep, until_s=min([sleep.until_s, *wake_times_s]))
 
     def on_state_change(self, previous_state: str) -> RequestGenerator[None]:
-        if self.public_state == "master":
-            self.elected_round_s = self.round_start_s
+        if self._is_master:
+            self.mastership.elected_round_s = self.round_start_s
         yield from super().on_state_change(previous_state)
 
     # -------------------------------------------------------------------------------------------------- facts
 
     def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         if protocol.LEASE_REQUESTED in facts:
-            yield from self._collect_lease_requests()
+            has_requests = yield from self.lease_requests.collect(self.round_start_s)
+            if has_requests:
+                self.now_s = yield from ask(Clock())
             return
         yield from self._read_documents(facts)
         if self.is_shutting_down and protocol.DEPARTURE_PENDING in facts:
-            self.departure.observe(self.snapshot if self.quorate else None, self.observations.online, self.now_s)
+            self.departure.observe(self.snapshot if self.quorate else None, self.watch.observations.online, self.now_s)
             self.has_written_heartbeat = self.departure.is_silent
 
     def _read_documents(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
-        if self.outage_since_s is not None:
-            self.tracker.record_outage(self.outage_since_s, self.round_start_s)
-            self.last_outage_s, self.outage_since_s = self.outage_since_s, None
-        if self.pending_power_offs:
-            yield from self._collect_power_offs()
+        self.watch.count_outage(self.round_start_s)
+        yield from self.power_offs.collect_outcomes(self.now_s)
         answer = yield from ask(Read(("",)))
         self.now_s = yield from ask(Clock())
         self.quorate = not isinstance(answer, Unavailable)
@@ -230,134 +416,53 @@ class Crm(Daemon):
         else:
             yield from self._process_snapshot(self.snapshot, facts)
 
-    def _collect_lease_requests(self) -> RequestGenerator[None]:
-        """Collect requests once per round, so that the round ends however many arrive."""
-        if self.collected_round_s != self.round_start_s:
-            self.collected_round_s = self.round_start_s
-            self.lease_requests = list((yield from ask(CollectLeaseRequests())))
-            if self.lease_requests:
-                self.now_s = yield from ask(Clock())
-
     def forget_documents(self) -> None:
-        self.cache = DecisionCache()
-        self._decision_basis = self._facts_basis = None
-
-    def _collect_power_offs(self) -> RequestGenerator[None]:
-        """Collect the outcomes of power-offs.
-
-        An outcome is valid while the node's lock is as it was before the request, even if this CRM was not master all
-        the time.
-        """
-        for outcome in (yield from ask(CollectPowerOutcomes())):
-            self.pending_power_offs -= 1
-            if outcome.off and self.power_off_revisions.get(outcome.target) == outcome.revision:
-                self.powered_off.add(outcome.target)
-                yield from ask(EmitEvent("powered_off", {"node": outcome.target}))
-            else:
-                self.power_off_retries_s[outcome.target] = self.now_s + self.timing.reboot_s
-                reason = outcome.reason or "the answer came too late"
-                yield from ask(EmitEvent("power_off_failed", {"node": outcome.target, "reason": reason}))
+        self.decisions.forget_documents()
 
     def _process_snapshot(self, snapshot: Snapshot, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
-        nodes = set(members_of(snapshot)) | set(status_summary_of(snapshot).nodes)
-        keys = [MANAGER_LOCK_KEY, *map(agent_lock_key, nodes), *map(heartbeat_key, nodes)]
-        self.tracker.observe(snapshot, keys, self.now_s)
-        self._forget_power_offs(
-            node
-            for node, revision in self.power_off_revisions.items()
-            if snapshot[agent_lock_key(node)].revision != revision
-            or self.now_s >= self.power_off_retries_s.get(node, inf)
-        )
-        self.observations = self._observe_nodes(snapshot, nodes)
-        is_master = self.state.startswith("master")
-        if not is_master:
-            self.lock = snapshot[MANAGER_LOCK_KEY]
-        if not is_master or has_pending_work(snapshot):
+        self.power_offs.forget_outdated(snapshot, self.now_s)
+        observations = self.watch.observations = self._observe_nodes(snapshot)
+        if not self._is_master:
+            self.mastership.lock = snapshot[MANAGER_LOCK_KEY]
+        if not self._is_master or has_pending_work(snapshot):
             self.last_busy_s = self.now_s
-        basis = (is_master, protocol.ELIGIBLE in facts, self.observations, _decisive_revisions(snapshot))
-        if basis != self._decision_basis:
-            self.can_be_master = protocol.ELIGIBLE in facts and can_be_master(
-                self.node, snapshot, self.observations, self.cache
-            )
-            self.decision = self._decide(snapshot, (yield from self._describe(snapshot))) if is_master else NO_DECISION
-            self._decision_basis = basis
-
-    def _describe(self, snapshot: Snapshot) -> RequestGenerator[Mapping[str, ServiceFacts]]:
-        if (basis := get_facts_basis(snapshot)) != self._facts_basis:
-            self.service_facts, self._facts_basis = (yield from ask(DescribeServices(snapshot))), basis
-        return self.service_facts
+        is_candidate, decisions = protocol.ELIGIBLE in facts, self.decisions
+        basis = (self._is_master, is_candidate, observations, _decisive_revisions(snapshot))
+        if basis == decisions.basis:
+            return
+        decisions.can_be_master = is_candidate and can_be_master(self.node, snapshot, observations, decisions.cache)
+        if self._is_master:
+            service_facts = yield from decisions.describe_services(snapshot)
+            decisions.latest = self._decide(snapshot, service_facts)
+        else:
+            decisions.latest = NO_DECISION
+        decisions.basis = basis
 
     def _decide(self, snapshot: Snapshot, facts: Mapping[str, ServiceFacts]) -> Decision:
-        return decide(self.node, snapshot, self.observations, self.tables, self.cache, facts=facts)
+        tables, cache = self.decisions.tables, self.decisions.cache
+        return decide(self.node, snapshot, self.watch.observations, tables, cache, facts=facts)
 
-    def _observe_nodes(self, snapshot: Snapshot, nodes: Iterable[str]) -> NodeObservations:
-        timing, now = self.timing, self.now_s
-        is_master = self.state.startswith("master")
-        repeated = is_master and self.observed_round_s == self.round_start_s
-        if is_master:
-            self.observed_round_s = self.round_start_s
-        silent_s = {
-            node: min(
-                self.tracker.silent_s(heartbeat_key(node), now), self.tracker.unextended_s(agent_lock_key(node), now)
-            )
-            for node in nodes
-        }
-        departed = frozenset(node for node in nodes if has_departed(snapshot, node))
-        online = frozenset(node for node in nodes if self._is_online(node, silent_s[node])) - departed
-        rules = self.cache.rules(snapshot, frozenset(members_of(snapshot)))
-        failing_checks = read_checks(snapshot, rules).find_failures(online)
-        lasting = failing_checks - self.observations.overcome_failures  # the master counts the others again
-        self.failure_timer.observe(status_summary_of(snapshot).failures, online, now, lasting)
-        return NodeObservations(
-            elected=self.elected_round_s == self.round_start_s,
-            repeated=repeated,
-            online=online,
-            departed=departed,
-            failing_checks=failing_checks,
-            fresh_failures=self.failure_timer.find_running(partial(start_pause_s, timing), online, now),
-            overcome_failures=self.failure_timer.find_elapsed(timing.failback_wait_s, now),
-            forgotten_failures=self.failure_timer.find_elapsed(lambda _: timing.failure_memory_s, now),
-            lost=frozenset(node for node in nodes if silent_s[node] >= timing.offline_delay_s),
-            overdue=frozenset(node for node in nodes if silent_s[node] >= max(timing.reboot_s, timing.offline_delay_s)),
-            gone_long=frozenset(node for node in nodes if silent_s[node] >= ABSENCE_TIMEOUT_S),
-            expired=frozenset(filter(self._has_expired, nodes)),
-            power_off_requested=frozenset(self.power_off_revisions),
-            powered_off=frozenset(self.powered_off),
-        )
-
-    def _is_online(self, node: str, silent_s: float) -> bool:
-        """Whether the node's heartbeat has changed recently, or a recent outage of the store explains why it has not.
-
-        Nodes reach the store again at different times, which must not count as their failure. ``silent_s`` is the time
-        since the node's last heartbeat, without outages, or since the last extension of its lease.
-        """
-        timing = self.timing
-        return self.tracker.has_changed_within(heartbeat_key(node), timing.offline_s, self.now_s) or (
-            self.now_s - self.last_outage_s < timing.isolation_s
-            and node in self.observations.online
-            and silent_s < timing.offline_s
-        )
-
-    def _has_expired(self, node: str) -> bool:
-        """Whether the node's lock is free, or has expired on this clock and, within its grace period, on a peer's."""
-        key, ttl_s = agent_lock_key(node), self.timing.lock_ttl_s
-        lock = Lock.from_document(self.snapshot[key])
-        reports = (self.snapshot[expiry_key(peer)].value or {} for peer in lock.peers)
-        is_grace_over = lock.grace_s > 0 and self.tracker.remaining_s(key, lock, ttl_s, self.now_s) <= -lock.grace_s
-        return self.tracker.is_expired(key, lock, ttl_s, self.now_s) and (
-            lock.is_timed_by(self.node)
-            or is_grace_over
-            or any(report.get(node) == self.snapshot[key].revision for report in reports)
+    def _observe_nodes(self, snapshot: Snapshot) -> NodeObservations:
+        is_repeated = self._is_master and self.mastership.record_observation(self.round_start_s)
+        rules = self.decisions.cache.rules(snapshot, frozenset(members_of(snapshot)))
+        return replace(
+            self.watch.observe(snapshot, rules, self.now_s),
+            elected=self.mastership.elected_round_s == self.round_start_s,
+            repeated=is_repeated,
+            power_off_requested=frozenset(self.power_offs.revisions),
+            powered_off=frozenset(self.power_offs.verified),
         )
 
     def make_heartbeat(self) -> RequestGenerator[dict[str, JSON]]:
         heartbeats = yield from super().make_heartbeat()
-        return {key: value | {DEPARTED: True} if self.is_shutting_down else value for key, value in heartbeats.items()}
+        if self.is_shutting_down:
+            heartbeats[heartbeat_key(self.node)][DEPARTED] = True
+        return heartbeats
 
     def make_reports(self) -> RequestGenerator[dict[str, JSON]]:
         """Report the expired locks that do not list the master."""
         yield from ()
-        locks = {node: self.snapshot[agent_lock_key(node)] for node in sorted(self.observations.expired)}
+        locks = {node: self.snapshot[agent_lock_key(node)] for node in sorted(self.watch.observations.expired)}
         master = Lock.from_document(self.snapshot[MANAGER_LOCK_KEY]).owner
         report = {
             node: lock.revision for node, lock in locks.items() if not Lock.from_document(lock).is_timed_by(master)
@@ -365,50 +470,44 @@ class Crm(Daemon):
         key = expiry_key(self.node)
         return {key: report} if self.quorate and master and report != (self.snapshot[key].value or {}) else {}
 
-    def _forget_power_offs(self, nodes: Iterable[str]) -> None:
-        for node in tuple(nodes):
-            self.power_off_revisions.pop(node, None)
-            self.power_off_retries_s.pop(node, None)
-            self.powered_off.discard(node)
-
     evaluators: ClassVar[Evaluators[Crm]] = {
         **Daemon.evaluators,
-        protocol.ELIGIBLE: lambda crm: crm.can_be_master,
+        protocol.ELIGIBLE: lambda crm: crm.decisions.can_be_master,
         protocol.LOCK_EXPIRED: lambda crm: crm._lock_expired(),
-        protocol.CHANGES_NEEDED: lambda crm: bool(crm.decision.writes),
-        protocol.FENCE_LOCK_DUE: lambda crm: crm.decision.node_to_fence in crm.observations.expired,
-        protocol.POWERED_OFF: lambda crm: crm.decision.node_to_fence in crm.observations.powered_off,
-        protocol.POWER_OFF_DUE: lambda crm: bool(crm.decision.node_to_power_off),
+        protocol.CHANGES_NEEDED: lambda crm: bool(crm.decisions.latest.writes),
+        protocol.FENCE_LOCK_DUE: lambda crm: crm.decisions.latest.node_to_fence in crm.watch.observations.expired,
+        protocol.POWERED_OFF: lambda crm: crm.decisions.latest.node_to_fence in crm.watch.observations.powered_off,
+        protocol.POWER_OFF_DUE: lambda crm: bool(crm.decisions.latest.node_to_power_off),
         protocol.DEPARTURE_PENDING: lambda crm: crm.departure.is_pending,
-        protocol.LEASE_REQUESTED: lambda crm: bool(crm.lease_requests),
+        protocol.LEASE_REQUESTED: lambda crm: bool(crm.lease_requests.unanswered),
         protocol.REQUESTER_MARKED: lambda crm: crm._requester_marked(),
         protocol.REQUESTER_ISOLATED: lambda crm: crm._requester_isolated(),
         protocol.RETIRE_DUE: lambda crm: crm._retire_due(),
     }
 
     def _lock_expired(self) -> bool:
-        lock = Lock.from_document(self.lock)
+        lock = Lock.from_document(self.mastership.lock)
         return (
             lock.owner == self.node
-            or self.tracker.is_expired(MANAGER_LOCK_KEY, lock, self.timing.lock_ttl_s, self.now_s)
-            or (lock.owner in self.observations.lost and lock.owner in self._nodes_with_devices())
+            or self.watch.tracker.is_expired(MANAGER_LOCK_KEY, lock, self.timing.lock_ttl_s, self.now_s)
+            or (lock.owner in self.watch.observations.lost and lock.owner in self._nodes_with_devices())
         )
 
     def _nodes_with_devices(self) -> Iterable[str]:
         return () if self.documents.is_blocked else settings_of(self.snapshot).fencing
 
     def _requester_marked(self) -> bool:
-        return any(
-            status_summary_of(self.snapshot).nodes.get(request.node) == "fence" for request in self.lease_requests[:1]
-        )
+        node = self.lease_requests.requester
+        return node is not None and status_summary_of(self.snapshot).nodes.get(node) == "fence"
 
     def _requester_isolated(self) -> bool:
-        """With invalid documents, no LRM retakes its lock and no master recovers services."""
-        limit_s = self.timing.outage_s + self.timing.isolation_s
-        return not self.documents.is_blocked and any(
-            self.tracker.silent_s(agent_lock_key(request.node), self.now_s) >= limit_s
-            for request in self.lease_requests[:1]
-        )
+        """Whether the requester's lock has not changed for ``outage_s + isolation_s``, without the outages here."""
+        node = self.lease_requests.requester
+        # With invalid documents, no LRM retakes its lock and no master recovers services.
+        if node is None or self.documents.is_blocked:
+            return False
+        silent_s = self.watch.tracker.silent_s(agent_lock_key(node), self.now_s)
+        return silent_s >= self.timing.outage_s + self.timing.isolation_s
 
     def _retire_due(self) -> bool:
         return self.now_s - self.last_busy_s > self.timing.master_idle_rounds * self.timing.round_s
@@ -417,11 +516,11 @@ class Crm(Daemon):
 
     @store_checks(protocol.MANAGER_LOCK_SEEN, protocol.TOKEN_CURRENT)
     def _lock_revision(self) -> dict[str, int]:
-        return {MANAGER_LOCK_KEY: self.lock.revision}
+        return {MANAGER_LOCK_KEY: self.mastership.lock.revision}
 
     @store_checks(protocol.BASIS_CURRENT)
     def _basis_revisions(self) -> dict[str, int]:
-        return dict(self.chosen_decision.basis)
+        return dict(self.decisions.chosen.basis)
 
     @store_checks(protocol.MARK_WRITTEN)
     def _status_revision(self) -> dict[str, int]:
@@ -434,56 +533,53 @@ class Crm(Daemon):
 
     @store_checks(protocol.LOCK_UNTOUCHED)
     def _power_off_revision(self) -> dict[str, int]:
-        return {agent_lock_key(self.node_to_fence): self.power_off_revisions[self.node_to_fence]}
+        return {agent_lock_key(self.node_to_fence): self.power_offs.revisions[self.node_to_fence]}
 
     # ------------------------------------------------------------------------------------------------ actions
 
     @performs(protocol.TAKE_MANAGER_LOCK)
     def _take(self) -> RequestGenerator[None]:
-        before = Lock.from_document(self.lock)
+        before = Lock.from_document(self.mastership.lock)
         yield from self._write_lock(before.acquire(self.node, self.timing.lock_ttl_s))
         if self.granted:
             yield from ask(EmitEvent(before.acquisition_event(self.node), {"lock": MANAGER_LOCK_KEY}))
 
     @performs(protocol.RENEW_MANAGER_LOCK)
     def _renew(self) -> RequestGenerator[None]:
-        yield from self._write_lock(Lock.from_document(self.lock).renew())
+        yield from self._write_lock(Lock.from_document(self.mastership.lock).renew())
 
     @performs(protocol.RELEASE_MANAGER_LOCK)
     def _release(self) -> RequestGenerator[None]:
-        yield from self._write_lock(Lock.from_document(self.lock).release())
+        yield from self._write_lock(Lock.from_document(self.mastership.lock).release())
         if self.granted:
-            yield from ask(
-                EmitEvent("lock_released" if self.signals else "lock_released_idle", {"lock": MANAGER_LOCK_KEY})
-            )
+            event = "lock_released" if self.signals else "lock_released_idle"
+            yield from ask(EmitEvent(event, {"lock": MANAGER_LOCK_KEY}))
 
     def _write_lock(self, lock: Lock) -> RequestGenerator[None]:
         answer = yield from self.transact({MANAGER_LOCK_KEY: lock.to_document()})
         if isinstance(answer, Committed):
-            self.lock = Document(lock.to_document(), answer.revision)
+            self.mastership.lock = Document(lock.to_document(), answer.revision)
 
     def decisions_of(self, row: Row) -> tuple[RowDecision, ...]:
-        return self.decision.row_decisions if protocol.CHOOSE_CHANGES in row.do else ()
+        return self.decisions.latest.row_decisions if protocol.CHOOSE_CHANGES in row.do else ()
 
     @performs(protocol.CHOOSE_CHANGES)
     def _choose_changes(self) -> None:
-        self.chosen_decision = self.decision
+        self.decisions.chosen = self.decisions.latest
 
     @performs(protocol.WRITE_CHANGES)
     def _write(self) -> RequestGenerator[None]:
-        self._forget_power_offs(self.chosen_decision.holders)  # first: the write may succeed without an answer
+        self.power_offs.forget(self.decisions.chosen.holders)  # first: the write may succeed without an answer
         yield from self.transact(
             {
                 key: keep_unread_parts(key, self.complete_snapshot[key].value, self.snapshot[key].value, value)
-                for key, value in self.chosen_decision.writes.items()
+                for key, value in self.decisions.chosen.writes.items()
             }
         )
         if self.granted:
-            for node in self.chosen_decision.confirmed_off:  # as after a power-off, its lock need not expire
-                self._forget_power_offs([node])
-                self.power_off_revisions[node] = self.chosen_decision.basis[agent_lock_key(node)]
-                self.powered_off.add(node)
-            yield from self._emit(self.chosen_decision.events)
+            for node in self.decisions.chosen.confirmed_off:  # as after a power-off, its lock need not expire
+                self.power_offs.record_confirmation(node, self.decisions.chosen.basis[agent_lock_key(node)])
+            yield from self._emit(self.decisions.chosen.events)
 
     def _emit(self, events: Iterable[Event]) -> RequestGenerator[None]:
         for event in events:
@@ -494,23 +590,20 @@ class Crm(Daemon):
 
     @performs(protocol.CHOOSE_NODE_TO_FENCE, protocol.CHOOSE_NODE_POWERED_OFF)
     def _choose_node(self, _: Action) -> None:
-        self.node_to_fence = self.decision.node_to_fence
+        self.node_to_fence = self.decisions.latest.node_to_fence
 
     @performs(protocol.CHOOSE_NODE_TO_POWER_OFF)
     def _choose_node_to_power_off(self) -> None:
-        node = self.node_to_fence = self.decision.node_to_power_off
-        self.power_off_revisions[node] = self.snapshot[agent_lock_key(node)].revision
+        node = self.node_to_fence = self.decisions.latest.node_to_power_off
+        self.power_offs.revisions[node] = self.snapshot[agent_lock_key(node)].revision
 
     @performs(protocol.POWER_OFF)
     def _power_off(self) -> RequestGenerator[None]:
         node = self.node_to_fence
-        expires_s = self._remaining_s(agent_lock_key(node))
-        until_s = self.now_s + (expires_s if expires_s > 0 else POWER_OFF_TIMEOUT_S)
-        self.pending_power_offs += 1
-        yield from ask(EmitEvent("power_off_asked", {"node": node}))
-        yield from ask(
-            PowerOff(node, self.power_off_revisions[node], until_s, dump(settings_of(self.snapshot).fencing[node]))
-        )
+        expires_s = self.watch.find_remaining_s(self.snapshot, agent_lock_key(node), self.now_s)
+        timeout_s = expires_s if expires_s > 0 else POWER_OFF_TIMEOUT_S
+        until_s = self.now_s + timeout_s
+        yield from self.power_offs.request(node, until_s, self.snapshot)
 
     @performs(protocol.TAKE_AGENT_LOCK)
     def _take_agent_lock(self) -> RequestGenerator[None]:
@@ -522,22 +615,21 @@ class Crm(Daemon):
 
     @performs(protocol.RESTART_LOCK_COUNT)
     def _restart_lock_count(self) -> None:
-        self.tracker.extend(agent_lock_key(self.lease_requests[0].node), self.now_s)
+        self.watch.tracker.extend(agent_lock_key(self.lease_requests.unanswered[0].node), self.now_s)
 
     @performs(protocol.AGREE)
     def _agree(self) -> RequestGenerator[None]:
-        request = self.lease_requests.pop(0)
+        request = self.lease_requests.unanswered.pop(0)
         self.departure.record_lease_request(request.node, self.now_s)
         yield from ask(SendAgreement(request.node, request.number))
 
     @performs(protocol.DROP_LEASE_REQUEST)
     def _drop_lease_request(self) -> None:
-        del self.lease_requests[0]
+        del self.lease_requests.unanswered[0]
 
     @performs(protocol.FORGET_MASTER_STATE)
     def _forget_master_state(self) -> None:
-        self.decision = self.chosen_decision = NO_DECISION
-        self._decision_basis = None
+        self.decisions.forget_decisions()
 
 
 def _decisive_revisions(snapshot: Snapshot) -> dict[str, int]:

@@ -1,16 +1,37 @@
-"""What an LRM remembers to extend its lease without the store: whom its lock lists, and who has agreed.
+"""How an LRM holds its node: its lock, the watchdog's deadline, extensions without the store, and the final kill.
 
 A node's *lease* is the time for which no master may take its lock. See :mod:`hacore.protocol.locks`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from math import inf
+from typing import NamedTuple
 
+from hacore.daemons.assignments import NodeDuties
 from hacore.documents.schema import members_of, status_summary_of
-from hacore.protocol.locks import EXTENDS_LEASES, ChangeTracker, has_departed, heartbeat_key
-from hacore.protocol.requests import AskPeers, LeaseMessage, Snapshot
+from hacore.protocol.locks import ChangeTracker, Lock, has_departed, heartbeat_key
+from hacore.protocol.requests import (
+    JSON,
+    NO_DEADLINE,
+    Accepted,
+    AskPeers,
+    CloseWatchdog,
+    Document,
+    EmitEvent,
+    EndOrphans,
+    FindResetReasons,
+    Job,
+    KeepAlive,
+    KillServices,
+    LeaseMessage,
+    OpenWatchdog,
+    RequestGenerator,
+    ResumeWatchdog,
+    Snapshot,
+    ask,
+)
 from hacore.protocol.timing import Timing
 
 
@@ -30,8 +51,7 @@ class PeerSelection:
         """Return the nodes that are online, so that a node that is down prevents no extension.
 
         Only a listed node can measure that the lock has expired. So all nodes are listed unless a majority is online:
-        then any majority includes a listed node. A node with an older version of hacore ignores the list, so it is
-        listed even while it is down.
+        then any majority includes a listed node.
 
         After an outage of the store, other nodes may reach it later than this one. So the last majority still counts
         for ``isolation_s``. Otherwise a node that is down would be listed, and a second outage would end the lease.
@@ -53,7 +73,6 @@ class PeerSelection:
             for node in members
             if node == self.node
             or self._tracker.unchanged_s(heartbeat_key(node), now_s) < self.timing.offline_s
-            or _has_older_version(snapshot, node)
             or has_departed(snapshot, node)
         ]
         if 2 * len(selected) > len(members):
@@ -67,11 +86,6 @@ class PeerSelection:
 
     def _may_be_late(self, node: str, now_s: float) -> bool:
         return node in self._majority and self._tracker.silent_s(heartbeat_key(node), now_s) < self.timing.isolation_s
-
-
-def _has_older_version(snapshot: Snapshot, node: str) -> bool:
-    heartbeat = snapshot[heartbeat_key(node)].value
-    return isinstance(heartbeat, dict) and not heartbeat.get(EXTENDS_LEASES)
 
 
 class LeaseExtension:
@@ -112,7 +126,8 @@ class LeaseExtension:
     def make_request(self, now_s: float) -> AskPeers:
         """Return the open request for the peers that are missing, or a new one for all."""
         if self.asked_s is None:
-            self._number, self.asked_s = self._number + 1, now_s
+            self._number += 1
+            self.asked_s = now_s
         return AskPeers(self.missing, self._number)
 
     def record(self, agreements: Iterable[LeaseMessage]) -> None:
@@ -123,3 +138,140 @@ class LeaseExtension:
     def close_request(self) -> None:
         self.asked_s = None
         self._agreed.clear()
+
+
+class Lease:
+    """An LRM's lock, the peers that it lists, and the extension to which they may agree."""
+
+    def __init__(self, node: str, timing: Timing) -> None:
+        self.lock = Document(None, 0)
+        """The node's lock as this LRM last read or wrote it."""
+        self.sent_s = 0.0
+        """The clock before the last lock request was sent."""
+        self._selection = PeerSelection(node, timing)
+        self._peers: tuple[str, ...] = ()
+        """The nodes to list in the lock."""
+        self.extension = LeaseExtension(timing.drift)
+        self.is_extended = False
+        """Whether the deadline rests on an extension instead of a renewal."""
+
+    def select_peers(self, snapshot: Snapshot, read_s: float) -> None:
+        self._peers = self._selection.select(snapshot, read_s)
+
+    def add_peers(self, lock: Lock) -> Lock:
+        """Return the lock with the selected peers, whose agreement is needed from now on."""
+        self.extension.include(self._peers, self._selection.grace_s)
+        return lock._replace(peers=self._peers, grace_s=self._selection.grace_s)
+
+    def record_renewal(self) -> None:
+        """Record that the deadline now rests on the last lock request."""
+        self.is_extended = False
+        self.extension.rely_on(self._peers, self._selection.grace_s, self.sent_s)
+
+
+class WatchdogDeadline:
+    """An LRM's requests to the multiplexer, and the deadline that results from them."""
+
+    def __init__(self, timing: Timing) -> None:
+        self._timing = timing
+        self.at_s = 0.0
+        """The last deadline that the multiplexer has accepted."""
+        self.was_accepted = False
+        """Whether the multiplexer has accepted the last request."""
+        self.is_resume_due = False
+        """Whether this round must still try to take over the deadline of a client that has vanished."""
+        self._may_have_orphan = True
+        """Whether the multiplexer may have such a deadline."""
+
+    @property
+    def kill_at_s(self) -> float:
+        """When the kill of the services must begin, so that it can end before the deadline."""
+        return self.at_s - self._timing.kill_s
+
+    def begin_round(self) -> None:
+        self.is_resume_due = self._may_have_orphan
+
+    def open(self, now_s: float) -> RequestGenerator[None]:
+        yield from self._set(OpenWatchdog(now_s + self._timing.watchdog_s))
+        self._may_have_orphan = not self.was_accepted
+
+    def resume(self) -> RequestGenerator[None]:
+        answer = yield from ask(ResumeWatchdog())
+        self.was_accepted = isinstance(answer, Accepted)
+        self._may_have_orphan = not self.was_accepted and answer != NO_DEADLINE
+        if isinstance(answer, Accepted):
+            self.at_s = answer.deadline_s
+            yield from ask(EmitEvent("lrm_resumed", {}))
+
+    def move(self, sent_s: float) -> RequestGenerator[None]:
+        """Move the deadline to ``watchdog_s`` after ``sent_s``, the clock before a renewal or extension was sent."""
+        yield from self._set(KeepAlive(sent_s + self._timing.watchdog_s))
+
+    def close(self) -> RequestGenerator[None]:
+        answer = yield from ask(CloseWatchdog())
+        self.was_accepted = isinstance(answer, Accepted)
+        self._may_have_orphan = not self.was_accepted
+
+    def _set(self, request: OpenWatchdog | KeepAlive) -> RequestGenerator[None]:
+        answer = yield from ask(request)
+        self.was_accepted = isinstance(answer, Accepted)
+        if self.was_accepted:
+            self.at_s = request.deadline_s
+
+
+class KillOrder(NamedTuple):
+    """The circumstances of a kill of all services of a node."""
+
+    duties: NodeDuties
+    stopped: Collection[str]
+    """The services that were stopped for the shutdown."""
+    deadline_s: float
+    missing_peers: tuple[str, ...]
+    """The peers that have not agreed to extend the lease."""
+    has_documents: bool
+    is_shutting_down: bool
+
+
+class FinalKill:
+    """The kill at the end of a lease, and whether its result permits the LRM to close the watchdog."""
+
+    def __init__(self) -> None:
+        self.is_nothing_left = False
+        self.reset_reasons: tuple[str, ...] = ()
+
+    def kill_services(self, order: KillOrder) -> RequestGenerator[None]:
+        """Kill the services, find out whether the node must be reset all the same, and report the result."""
+        jobs = order.duties.kill_jobs(order.stopped)
+        yield from self._find_reset_reasons(order, jobs)
+        if order.has_documents:
+            self.is_nothing_left = yield from ask(KillServices(jobs, order.deadline_s))
+        else:  # the services of this node are unknown, so their end cannot be verified
+            self.is_nothing_left = False
+        if self.is_nothing_left:  # until the kill, a worker could still start a service that mounts shared storage
+            yield from self._find_reset_reasons(order, jobs)
+        is_orderly = order.is_shutting_down and self.is_nothing_left and not jobs
+        if not (self.reset_reasons or is_orderly):
+            event = "services_killed" if self.is_nothing_left else "kill_failed"
+            yield from ask(EmitEvent(event, _describe_kill(order, jobs)))
+
+    def _find_reset_reasons(self, order: KillOrder, jobs: tuple[Job, ...]) -> RequestGenerator[None]:
+        """Find and report the reasons for a reset, unless some are known."""
+        if self.reset_reasons:
+            return
+        known = order.duties.list_reset_reasons(order.stopped)
+        self.reset_reasons = yield from ask(FindResetReasons(jobs, order.deadline_s, known))
+        if self.reset_reasons:  # at once, because the kill may last until the reset
+            about = _describe_kill(order, jobs) | {"reasons": list(self.reset_reasons)}
+            yield from ask(EmitEvent("reset_needed", about))
+
+    def end_orphans(self) -> RequestGenerator[None]:
+        """End the commands that an earlier LRM has left, and learn whether that LRM has found reasons for a reset."""
+        self.reset_reasons = yield from ask(FindResetReasons((), 0.0))
+        self.is_nothing_left = yield from ask(EndOrphans())
+
+
+def _describe_kill(order: KillOrder, jobs: tuple[Job, ...]) -> dict[str, JSON]:
+    """Return the fields of an event about a kill."""
+    is_marked = order.duties.is_fence_requested()
+    missing_peers = [] if is_marked else list(order.missing_peers)
+    return {"services": [job.sid for job in jobs], "marked": is_marked, "missing_peers": missing_peers}

@@ -78,7 +78,10 @@ class ReplicaRun(StateMachine):
         return self.problem or obstacle or explain_foreign_use(self.seen, self.name, self.node)
 
     def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
-        yield from self._read_record() if QUORATE in facts else self.inspect()
+        if QUORATE in facts:
+            yield from self._read_record()
+        else:
+            yield from self.inspect()
 
     def _read_record(self) -> RequestGenerator[None]:
         answer = yield from ask(Read((record_key(self.name), STATUS)))
@@ -90,13 +93,17 @@ class ReplicaRun(StateMachine):
     def inspect(self) -> RequestGenerator[None]:
         """Read the device, unless this run has done so."""
         if not self._is_inspected:
-            self.device, self._is_inspected = (yield from ask(InspectReplica())), True
+            self.device = yield from ask(InspectReplica())
+            self._is_inspected = True
 
     def list_good_disks(self) -> list[str]:
         """Return the nodes whose disks the device regards as up to date."""
-        report = self.device
-        peers = {*report.nodes} - {self.node} if report and report.is_peer_current else set()
-        return sorted(peers | {self.node} if report and report.is_current else peers)
+        good: set[str] = set()
+        if self.device and self.device.is_peer_current:
+            good = {*self.device.nodes} - {self.node}
+        if self.device and self.device.is_current:
+            good.add(self.node)
+        return sorted(good)
 
     evaluators: ClassVar[Evaluators[ReplicaRun]] = {
         QUORATE: lambda run: not run.problem,

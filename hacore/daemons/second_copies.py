@@ -12,7 +12,7 @@ from typing import ClassVar
 
 from hacore.daemons.assignments import NodeDuties, count_parallel_starts
 from hacore.daemons.base import Evaluators, StateMachine, performs
-from hacore.daemons.job_queue import JobQueue
+from hacore.daemons.job_queue import RunningJobs
 from hacore.documents.schema import CopyReport, reason_entry
 from hacore.protocol.requests import (
     EmitEvent,
@@ -98,18 +98,18 @@ class Copy(StateMachine):
         protocol.DOCUMENTS_FRESH: lambda copy: copy.is_fresh,
         protocol.MANAGED: lambda copy: copy.duties.is_managed(copy.sid),
         protocol.BELONGS_HERE: lambda copy: copy.duties.belongs_here(copy.sid),
-        protocol.HAS_WORKER: lambda copy: copy.sid in copy.copies.jobs.running,
+        protocol.HAS_WORKER: lambda copy: copy.sid in copy.copies.workers.running,
         protocol.COPY_STOPPED: lambda copy: copy.outcome.code == "success",
         protocol.COPY_STUCK: lambda copy: copy.outcome.code == "stuck",
     }
 
     @performs(protocol.BLOCK_WORKERS)
     def _block_workers(self) -> None:
-        self.copies.jobs.blocked.add(self.sid)
+        self.copies.workers.blocked.add(self.sid)
 
     @performs(protocol.ALLOW_WORKERS)
     def _allow_workers(self) -> None:
-        self.copies.jobs.blocked.discard(self.sid)
+        self.copies.workers.blocked.discard(self.sid)
 
     @performs(protocol.REPORT_COPY)
     def _report(self) -> RequestGenerator[None]:
@@ -124,9 +124,10 @@ class Copy(StateMachine):
 class SecondCopies:
     """The searches and stops of one LRM, and its reports for operators."""
 
-    def __init__(self, tables: Mapping[str, Table] | None, jobs: JobQueue) -> None:
+    def __init__(self, tables: Mapping[str, Table] | None, workers: RunningJobs, search_s: float) -> None:
         self.tables = tables
-        self.jobs: JobQueue = jobs
+        self.workers: RunningJobs = workers
+        self._search_s = search_s
         self.reports: dict[str, CopyReport] = {}
         """By service, including those of earlier process runs."""
         self.pending: set[str] = set()
@@ -156,9 +157,11 @@ class SecondCopies:
                 yield from self.report(Outcome("", sid, ""), "gone")
 
     def _select_searches(self, duties: NodeDuties, now_s: float) -> tuple[Job, ...]:
-        """A service that has just left this node, or is managed again, is due at once."""
+        """Return the searches that are due, and record that they begin now."""
+        # A service that has just left this node, or is managed again, is due at once.
         self._searched_s = {sid: self._searched_s.get(sid, -inf) for sid in duties.foreign_services}
-        busy, before_s = {*self.pending, *self._found, *self.jobs.running}, now_s - self.jobs.timing.search_s
+        busy = {*self.pending, *self._found, *self.workers.running}
+        before_s = now_s - self._search_s
         due = [sid for sid, at_s in self._searched_s.items() if at_s <= before_s and sid not in busy]
         self._searched_s.update(dict.fromkeys(due, now_s))
         return tuple(map(duties.make_copy_job, due))
@@ -170,6 +173,9 @@ class SecondCopies:
         if state != last.state and is_new != last.may_run:
             reason = outcome.problem.reason if outcome.problem else ""
             at_s = round((yield from ask(WallClock())), 1)
-            self.reports[outcome.sid] = CopyReport(state, at_s, last.count + is_new, reason)
-            about = {"sid": outcome.sid, "to": state, **({"problem": reason} if reason else {})}
+            count = last.count + 1 if is_new else last.count
+            self.reports[outcome.sid] = CopyReport(state, at_s, count, reason)
+            about = {"sid": outcome.sid, "to": state}
+            if reason:
+                about["problem"] = reason
             yield from ask(EmitEvent("second_copy", about))

@@ -1,13 +1,14 @@
-"""The shutdown of a node: how long its LRM waits before it stops services, and how long its CRM stays for others."""
+"""The shutdown of a node: when and in which order its LRM stops services, and how long its CRM stays for others."""
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection, Mapping
 from math import inf
 
+from hacore.daemons.assignments import NodeDuties
 from hacore.documents.schema import lrm_of, status_summary_of
 from hacore.protocol.locks import Lock, agent_lock_key, has_departed
-from hacore.protocol.requests import Snapshot
+from hacore.protocol.requests import Job, Purpose, Snapshot
 from hacore.protocol.timing import Timing
 
 MAX_GUARD_ATTEMPTS = 3
@@ -16,17 +17,33 @@ PEER_DELAY_S = 3.0
 """How much later the shutdown of another node may begin, if all are switched off at once."""
 
 
-class Drain:
-    """Determines whether the services of a node that shuts down can still move away. The answer no is final."""
+class LrmShutdown:
+    """The progress of an LRM's shutdown: whether services can still move away, and its attempts to be guarded."""
 
     def __init__(self, node: str, timing: Timing) -> None:
         self._node, self._timing = node, timing
-        self.has_failed = False
+        self.has_drain_failed = False
+        """Whether the services can no longer move away. That is final."""
         self._moved_s = inf
         """When a move was last in progress, or else when the shutdown began."""
+        self._guard_attempts = 0
+        """How many rounds have ended without a watchdog since the shutdown was requested."""
 
-    def observe(self, snapshot: Snapshot, now_s: float, *, is_moving: bool) -> None:
-        """Process the last documents, however old they are."""
+    @property
+    def has_guard_attempts_left(self) -> bool:
+        return self._guard_attempts < MAX_GUARD_ATTEMPTS
+
+    def count_guard_attempt(self) -> None:
+        self._guard_attempts += 1
+
+    def end_guard_attempts(self) -> None:
+        self._guard_attempts = MAX_GUARD_ATTEMPTS
+
+    def observe_drain(self, snapshot: Snapshot, duties: NodeDuties, running: Mapping[str, Job], now_s: float) -> None:
+        """Give up the moves if they have stalled or have no target, according to the last documents, however old."""
+        failed = {sid for sid, record in duties.local_records if record.failed_target}  # retries are no progress
+        moves = (job for job in running.values() if job.state in {"migrate", "relocate"})
+        is_moving = any(not job.tries and job.sid not in failed for job in moves)
         self._moved_s = now_s if is_moving else min(self._moved_s, now_s)
         has_target = any(
             state == "online" and not has_departed(snapshot, node) and lrm_of(snapshot, node).mode != "shutdown"
@@ -34,7 +51,66 @@ class Drain:
             if node != self._node
         )
         is_stalled = now_s - self._moved_s > self._timing.lock_ttl_s + self._timing.isolation_s
-        self.has_failed |= is_stalled or not (has_target or is_moving)
+        if is_stalled or not (has_target or is_moving):
+            self.has_drain_failed = True
+
+    def observe_deadline(self, remaining_s: float) -> None:
+        """Give up the moves if the watchdog's deadline is so near that the services may soon be killed."""
+        if remaining_s < (self._timing.watchdog_s + self._timing.kill_s) / 2:
+            self.has_drain_failed = True
+
+
+class ShutdownStops:
+    """The stops of a node's services for its shutdown. ``running`` are the services that have a worker."""
+
+    def __init__(self) -> None:
+        self.next_job: Job | None = None
+        """Stops one more service."""
+        self.stopped: set[str] = set()
+        self.attempted: set[str] = set()
+        self._arriving: set[str] = set()
+        """Services that were seen moving here during the shutdown."""
+
+    def select(self, duties: NodeDuties, running: Collection[str], can_begin: Callable[[Job], bool]) -> None:
+        """Select the next stop: in the reverse of the start order, and failed stops last."""
+        self._forget_early_stops(duties, running)
+        untried = self.find_untried(duties, running)
+        stops = [
+            job
+            for job in duties.shutdown_jobs
+            if job.sid not in self.stopped and can_begin(job) and untried.isdisjoint(duties.dependents.get(job.sid, ()))
+        ]
+        self.next_job = min(stops, key=lambda job: job.sid in self.attempted, default=None)
+
+    def _forget_early_stops(self, duties: NodeDuties, running: Collection[str]) -> None:
+        """Have a service stopped again after its arrival by a live move, because the first stop may have missed it."""
+        arrived = {sid for sid, _ in duties.local_records if sid in self._arriving and sid not in running}
+        self._arriving |= {sid for sid in duties.possibly_running if duties.status.services[sid].node != duties.node}
+        self._arriving -= arrived
+        self.stopped -= arrived
+        self.attempted -= arrived
+
+    def record_start(self, job: Job) -> None:
+        """Record that a worker begins, after which its service may run again."""
+        self.stopped.discard(job.sid)
+        if job.purpose is Purpose.SHUTDOWN:
+            self.attempted.add(job.sid)
+
+    def find_untried(self, duties: NodeDuties, running: Collection[str]) -> set[str]:
+        """Return the services for which no attempt to stop them has ended."""
+        return {job.sid for job in duties.shutdown_jobs if job.sid not in self.attempted or job.sid in running}
+
+    def is_next_untried(self) -> bool:
+        """Whether a stop is selected, and is the first attempt for its service."""
+        return self.next_job is not None and self.next_job.sid not in self.attempted
+
+    def has_stopped_all(self, duties: NodeDuties) -> bool:
+        """Whether every service of this node was stopped."""
+        return self.stopped.issuperset(duties.possibly_running)
+
+    def are_done(self, duties: NodeDuties) -> bool:
+        """Whether every service was stopped that this LRM can stop."""
+        return all(job.sid in self.stopped for job in duties.shutdown_jobs)
 
 
 class Departure:
@@ -67,7 +143,8 @@ class Departure:
         self.is_pending = elapsed_s < timing.reboot_s and (is_asked or now_s < self._needed_until_s)
 
     def _is_needed_by(self, snapshot: Snapshot, node: str, elapsed_s: float) -> bool:
-        """The wait for the other node's list of peers is limited, because an older version does not change it."""
+        """Whether the other node holds its lock, and is leaving too, or may still list this node as a peer."""
+        # The wait for a new list of peers is limited, because the other LRM may be unable to write one.
         lock = Lock.from_document(snapshot[agent_lock_key(node)])
         wait_s = self._timing.lock_ttl_s if self._node in lock.peers else PEER_DELAY_S
         return lock.owner == node and (elapsed_s < wait_s or _is_leaving(snapshot, node))

@@ -86,11 +86,14 @@ class LocalCheck:
             self.report = CheckReport("passing", passed_after=dict(sorted(self.questions.failures)))
             return
         self.cleared.clear()
-        counts = Counter({peer: self._failures_by_peer[peer] + self.is_regular for peer in self._passing_peers})
+        counts = Counter({peer: self._failures_by_peer[peer] for peer in self._passing_peers})
+        if self.is_regular:
+            counts.update(self._passing_peers)
         self._failures_by_peer = counts
-        state = (
-            "unknown" if result.outcome == "unknown" else "failing" if self.counter.state == UNHEALTHY else "pending"
-        )
+        if result.outcome == "unknown":
+            state = "unknown"
+        else:
+            state = "failing" if self.counter.state == UNHEALTHY else "pending"
         if state == self.report.state and self.report is not NO_REPORT:
             # The first reason is kept, because a text with a time in it would cause a write per run.
             confirmed = [peer for peer in self.questions.confirmers if counts[peer] >= self.counter.check.retries]
@@ -127,19 +130,25 @@ class NodeChecks:
 
     def collect_results(self, now_s: float, revision: int) -> RequestGenerator[None]:
         """Record the runs that have ended, and report each change once."""
-        for name, (outcome, reason) in (yield from ask(CollectCheckResults())).items() if self._running else ():
+        if not self._running:
+            return
+        results = yield from ask(CollectCheckResults())
+        for name, (outcome, reason) in results.items():
             self._running.remove(name)
             if (local := self.checks.get(name)) and local.is_running:
                 old = local.report.state
                 local.record(CheckResult(outcome, reason), now_s, revision)
                 if (new := local.report.state) != old and {old, new} & _NOT_PASSING:
-                    about = {"check": name, "to": new, **({"problem": reason} if reason else {})}
+                    about = {"check": name, "to": new}
+                    if reason:
+                        about["problem"] = reason
                     yield from ask(EmitEvent("node_check", about))
 
     def begin_runs(self, own_node: str, snapshot: Snapshot, starts: list[Job], now_s: float) -> RequestGenerator[None]:
         """Begin the runs that are due. ``starts``: the jobs that wait for checks."""
         for name, reports in read_checks(snapshot, self.rules).by_check.items():
-            local, peers = self.checks[name], {node: report for node, report in reports.items() if node != own_node}
+            local = self.checks[name]
+            peers = {node: report for node, report in reports.items() if node != own_node}
             passing = [node for node, report in peers.items() if report.state == "passing"]
             questions = Questions(
                 frozenset((node, report.id) for node, report in peers.items() if report.state in _NOT_PASSING),

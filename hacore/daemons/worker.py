@@ -70,7 +70,8 @@ class Worker(StateMachine):
             last_state = self.state
             yield from self.step()
         yield from self._report_end(last_state)
-        job, busy = self.job, None if self.unlocked else self.observation.busy
+        job = self.job
+        busy = None if self.unlocked else self.observation.busy
         is_absent = job.state == "new" and self.observation.state == "stopped"
         return Outcome(
             job.request_id,
@@ -86,14 +87,19 @@ class Worker(StateMachine):
         sid, tries = self.job.sid, self.job.tries
         if last_state in {"starting", "undoing"} and self.state in {"retry", "failed"}:
             yield from ask(EmitEvent("start_failed", {"sid": sid}))
-            retried = self.state == "retry"
-            kind = "start_retried" if retried else "start_given_up"
-            yield from ask(EmitEvent(kind, {"sid": sid, "tries": tries + retried}))
+            if self.state == "retry":
+                yield from ask(EmitEvent("start_retried", {"sid": sid, "tries": tries + 1}))
+            else:
+                yield from ask(EmitEvent("start_given_up", {"sid": sid, "tries": tries}))
         elif (last_state, self.state) == ("begin", "down") and self.job.is_exit_expected:
             return
         elif (last_state, self.state) in _END_EVENTS:
             kind = _END_EVENTS[last_state, self.state]
-            move = {"how": self._move_command, "target": self.job.target} if kind.startswith("move_") else {}
+            move = (
+                {"how": self._move_command, "target": self.job.target}
+                if kind in {"move_finished", "move_failed"}
+                else {}
+            )
             yield from ask(EmitEvent(kind, {"sid": sid, **move}))
 
     @property

@@ -37,7 +37,7 @@ FENCING_OWNER = "fencing"
 UNKNOWN_OWNER = "unknown"
 """The owner of a lock whose document is invalid."""
 EXTENDS_LEASES = "extends_leases"
-"""The field of a heartbeat which shows that the node respects the peers of a lock."""
+"""A field of each heartbeat. Without it, version 0.1.0 lists the node in its lock even while the node is down."""
 DEPARTED = "departed"
 """The field of a heartbeat which announces that the node has shut down in order."""
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Generator, Mapping
 from dataclasses import dataclass, field
+from enum import Enum
 from typing import Any, Generic, Literal, NamedTuple, TypeAlias, TypeVar
 
 JSON: TypeAlias = Any
@@ -254,6 +255,32 @@ class SendAgreement(Request[None]):
 # -------------------------------------------------------------------------------------- workers and their services
 
 
+class Purpose(Enum):
+    """Why an LRM has a job. Only a request of the master has an id of its own, and gets an answer."""
+
+    REQUEST = "request"
+    UPKEEP = "upkeep"
+    """Keep a service running while the master cannot be reached."""
+    SHUTDOWN = "shutdown"
+    """Stop a service because its node shuts down."""
+    KILL = "kill"
+    COPY = "copy"
+    """Search for a second copy, or stop it."""
+
+    def make_request_id(self, sid: str) -> str:
+        """Return the id under which traces and outcomes show the service's job, in place of an id of the master."""
+        return f"{self.value} {sid}"
+
+    @classmethod
+    def from_request_id(cls, request_id: str) -> Purpose:
+        """Return the purpose of the job with this id. An id of the master has no space."""
+        word, space, _ = request_id.partition(" ")
+        return _PURPOSES.get(word, cls.REQUEST) if space else cls.REQUEST
+
+
+_PURPOSES = {purpose.value: purpose for purpose in Purpose}
+
+
 @dataclass(frozen=True, slots=True)
 class Job:
     """The task of one worker: bring a service into the state that the record with this ``request_id`` requests."""
@@ -292,6 +319,10 @@ class Job:
     """Whether a live move has waited too long for the target's LRM."""
     is_safe_to_kill: bool = False
     """Whether the operator has declared that a kill of the service may replace a reset of its node."""
+
+    @property
+    def purpose(self) -> Purpose:
+        return Purpose.from_request_id(self.request_id)
 
 
 @dataclass(frozen=True, slots=True)

@@ -70,6 +70,7 @@ from hacore.protocol.requests import (
     Outcome,
     PendingSignals,
     Probe,
+    Purpose,
     Read,
     Refused,
     Request,
@@ -106,7 +107,7 @@ class ViolationLog:
     def on_service_action(self, job: Job, action: str) -> None:
         """Check that a worker may start, stop or move the service."""
         state = self._record_state(job.sid)
-        if state in UNTOUCHED_STATES and not job.request_id.startswith("shutdown "):
+        if state in UNTOUCHED_STATES and job.purpose is not Purpose.SHUTDOWN:
             self._add(UNTOUCHED_STATES[state], f"{job.sid}: {action}, while its state is {state}")
 
     def on_recovery(self, sid: str, node: str) -> None:

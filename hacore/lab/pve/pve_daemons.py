@@ -216,20 +216,20 @@ class PveCrm(Crm):
 
     table = PVE_TABLES["crm"]
     wake_on = ()
-    tracker: RestartableTracker
     written_round_s = -1.0
     """The beginning of the round in which this CRM last wrote changes."""
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
-        self.tracker = RestartableTracker()
+        self._tracker = self.watch.tracker = RestartableTracker()
 
     def run_round(self) -> RequestGenerator[Sleep | None]:
-        self.outage_since_s = None  # an outage of the store counts as an absence of the other nodes
+        self.watch.outage_since_s = None  # an outage of the store counts as an absence of the other nodes
         return super().run_round()
 
     def _decide(self, snapshot: Snapshot, facts: Mapping[str, ServiceFacts]) -> Decision:
-        return PveRoundState.from_snapshot(self.node, snapshot, self.observations, self.cache).decide(facts)
+        state = PveRoundState.from_snapshot(self.node, snapshot, self.watch.observations, self.decisions.cache)
+        return state.decide(facts)
 
     @performs(WRITE_CHANGES)
     def _write(self) -> RequestGenerator[None]:
@@ -240,12 +240,12 @@ class PveCrm(Crm):
     @performs(substitution.EMIT_EVENTS)
     def _emit_events(self) -> RequestGenerator[None]:
         if self.written_round_s < self.round_start_s:
-            yield from self._emit(self.decision.events)
+            yield from self._emit(self.decisions.latest.events)
 
     @performs(substitution.RESTART_OFFLINE_TIMERS)
     def _restart_offline_timers(self) -> None:
         nodes = set(members_of(self.snapshot)) | set(status_summary_of(self.snapshot).nodes)
-        self.tracker.restart_stale(map(heartbeat_key, nodes), self.timing.offline_s, self.now_s)
+        self._tracker.restart_stale(map(heartbeat_key, nodes), self.timing.offline_s, self.now_s)
 
 
 class PveLrm(Lrm):
@@ -258,8 +258,8 @@ class PveLrm(Lrm):
     evaluators: ClassVar[Evaluators[Any]] = {
         **Lrm.evaluators,
         POLICY_MIGRATE: lambda lrm: lrm.duties.settings.shutdown_policy == "migrate",
-        substitution.ANY_JOB_READY: lambda lrm: bool(lrm.jobs.waiting),
-        substitution.STOP_UNTRIED: lambda lrm: lrm._stop_untried(),
+        substitution.ANY_JOB_READY: lambda lrm: bool(lrm.jobs.backlog.waiting),
+        substitution.STOP_UNTRIED: lambda lrm: lrm.jobs.stops.is_next_untried(),
         substitution.RECORDS_ACTIVE: lambda lrm: any(
             (record.state not in IDLE_STATES | {"error"} for _, record in lrm.duties.records)
         ),
@@ -268,14 +268,11 @@ class PveLrm(Lrm):
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
-        self.jobs.stop_backoff.pause_s = lambda _: 0.0
-
-    def _stop_untried(self) -> bool:
-        return self.jobs.stop_job is not None and self.jobs.stop_job.sid not in self.jobs.stop_attempted
+        self.jobs.retries.stop_pause_s = lambda _: 0.0
 
     @performs(substitution.CHOOSE_ANY_JOB)
     def _choose_any_job(self) -> None:
-        self.jobs.chosen_job = self.jobs.waiting[0]
+        self.jobs.chosen_job = self.jobs.backlog.waiting[0]
 
 
 class PveMux(WatchdogMux):

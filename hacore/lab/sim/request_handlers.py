@@ -8,7 +8,6 @@ from contextlib import suppress
 from functools import cache, partial
 from typing import Any
 
-from hacore.daemons.job_queue import is_shutdown_stop
 from hacore.daemons.worker import undetermined_outcome
 from hacore.documents.checks import parse_check
 from hacore.documents.service_facts import collect_facts
@@ -63,6 +62,7 @@ from hacore.protocol.requests import (
     PendingSignals,
     PowerOff,
     Probe,
+    Purpose,
     Read,
     Receive,
     Refused,
@@ -324,7 +324,8 @@ class RequestHandler:
         call = self._start_store_call(process)
         if (node.store_refuses or node.store_is_full) and sim.can_reach_store(node):
             return self._refuse(call, NO_LEADER if node.store_refuses else NO_SPACE)
-        token = Lock.from_document(process.machine.lock)
+        machine = process.machine
+        token = Lock.from_document(machine.mastership.lock if process.kind == "crm" else machine.lease.lock)
 
         def write(late: bool, *, travels: bool = True) -> None:
             if late and travels and (not sim.can_reach_store(node) or node.boot_number != boot or not node.powered):
@@ -611,7 +612,7 @@ class RequestHandler:
 
     def _unlock(self, process: SimProcess, request: AbortOperation | RemoveLock) -> tuple[bool, Any]:
         def unlock() -> bool:
-            if not is_shutdown_stop(process.machine.job.request_id):
+            if process.machine.job.purpose is not Purpose.SHUTDOWN:
                 self.sim.checker.on_service_action(process.node, request.sid, "unlock")
             return self._get_operations(process).unlock(request)
 
@@ -634,7 +635,7 @@ class RequestHandler:
 
     def _stop(self, process: SimProcess, request: Stop) -> tuple[bool, Any]:
         def stop() -> bool:
-            if not is_shutdown_stop(process.machine.job.request_id):
+            if process.machine.job.purpose is not Purpose.SHUTDOWN:
                 self.sim.checker.on_service_action(process.node, request.sid, "stop")
             has_stopped = self._get_operations(process).stop(request)
             if has_stopped:

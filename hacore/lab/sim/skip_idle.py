@@ -85,9 +85,9 @@ def longest_timer_s(sim: Simulator) -> float:
     heartbeats = sim.store.read((heartbeat_key(""),))
     is_waiting = any(it["state"] == "freeze" or has_departed(heartbeats, it["node"]) for it in services.values())
     lrms = {node.daemons["lrm"].machine: node for node in sim.nodes.values() if "lrm" in node.daemons}
-    has_exits = any(lrm.jobs.remembers_exits(sim.read_clock(node)) for lrm, node in lrms.items())
+    has_exits = any(lrm.jobs.crashes.counts_any_exit(sim.read_clock(node)) for lrm, node in lrms.items())
     has_pauses = any(record.get("failed_cycles") for record in services.values()) or any(
-        lrm.jobs.remembers_failures() for lrm in lrms
+        lrm.jobs.retries.remembers_failures() for lrm in lrms
     )
     is_extending = any(lrm.public_state == "lost_agent_lock" for lrm in lrms)
     has_grace = any(Lock.from_document(sim.store[agent_lock_key(name)]).grace_s for name in sim.nodes)

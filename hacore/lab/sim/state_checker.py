@@ -24,7 +24,7 @@ from collections.abc import Mapping, Sequence
 from math import inf
 from typing import Any
 
-from hacore.daemons.job_queue import UPKEEP_PREFIX, is_retried, is_shutdown_stop
+from hacore.daemons.job_queue import is_retried
 from hacore.documents.schema import RELEASE_MODES, STATUS, lrm_key
 from hacore.errors import HacoreError
 from hacore.lab.sim.mirror import Mirror, Replica
@@ -33,7 +33,7 @@ from hacore.lab.sim.simulator_core import SimulatorCore
 from hacore.protocol import properties
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key
 from hacore.protocol.properties import UNTOUCHED_STATES, PropertyDeclaration
-from hacore.protocol.requests import JSON, Job, Outcome
+from hacore.protocol.requests import JSON, Job, Outcome, Purpose
 
 RESET_GRACE_S = 30.0
 """A reset may be the result of a fault that ended up to this time before."""
@@ -168,7 +168,7 @@ class SafetyChecker:
 
     def on_worker_spawned(self, lrm: SimProcess, job: Job) -> None:
         self._check_untouched(lrm, job)
-        protecting = job.state in {"watch", "stopped"} or job.request_id.startswith(("shutdown ", UPKEEP_PREFIX))
+        protecting = job.state in {"watch", "stopped"} or job.purpose in {Purpose.SHUTDOWN, Purpose.UPKEEP}
         if not protecting and not is_retried(job.state, self._outcomes.get((lrm.number, job.request_id), "retry")):
             self.fail(properties.ACK_ONCE, f"{lrm} executes request {job.request_id} of {job.sid} again ({job.state})")
 
@@ -177,7 +177,7 @@ class SafetyChecker:
         record = self.read_records().get(job.sid)
         if record is None or self.sim.store[STATUS].revision > lrm.machine.read_revision:
             return
-        if record["state"] in UNTOUCHED_STATES and job.state != "error" and not job.request_id.startswith("shutdown "):
+        if record["state"] in UNTOUCHED_STATES and job.state != "error" and job.purpose is not Purpose.SHUTDOWN:
             self.fail(UNTOUCHED_STATES[record["state"]], f"{lrm} begins {job.state} with {job.sid}")
 
     def on_outcome(self, lrm: SimProcess, outcome: Outcome) -> None:
@@ -291,7 +291,7 @@ class InvariantChecker(SafetyChecker):
             if node.armed:
                 continue
             for job in (worker.machine.job for worker in node.workers):
-                if not is_shutdown_stop(job.request_id):
+                if job.purpose is not Purpose.SHUTDOWN:
                     self.fail(properties.WORKERS_ARMED, f"{job.sid} has a worker on {node.name}, which is not guarded")
 
     def on_commit(self, process: SimProcess | None, writes: Mapping[str, JSON], lock: JSON, token: Lock | None) -> None:

@@ -13,13 +13,13 @@ from typing import Any
 
 import msgspec
 
-from hacore.daemons.job_queue import is_check, is_shutdown_stop, is_start
+from hacore.daemons.job_queue import is_check, is_start
 from hacore.documents.schema import ADMITTED, COMMANDS, RESOURCES, STATUS
 from hacore.documents.validation import valid_value
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, agent_lock_key, expiry_key, heartbeat_key
 from hacore.protocol.properties import CLIENT_CONFORMANCE, ONLY_COPIES_STOPPED, STOP_EXCLUDES_WORKERS, TABLE_CONFORMANCE
-from hacore.protocol.requests import Job
+from hacore.protocol.requests import Job, Purpose
 from hacore.protocol.table import FactSource, Row, Table
 from hacore.protocol.tables import HEARTBEAT
 from hacore.protocol.tables.copy_table import COPY, STOP_COPY
@@ -300,7 +300,9 @@ class TableChecker:
 
     def _is_unguarded_stop(self, line: Line) -> bool:
         """Whether the line is one of the effects of STOP_UNGUARDED, which may have none or several."""
-        is_stop = line.request == "Spawn" and is_shutdown_stop(line.fields["job"]["request_id"])
+        is_stop = (
+            line.request == "Spawn" and Purpose.from_request_id(line.fields["job"]["request_id"]) is Purpose.SHUTDOWN
+        )
         return is_stop and self.last_row_line.row == "lrm.wait.stop" and not self.has_read
 
     def _check_row(self, line: Line) -> Iterator[TraceProblem]:

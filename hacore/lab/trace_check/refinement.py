@@ -13,10 +13,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
-from hacore.daemons.job_queue import UPKEEP_PREFIX
 from hacore.documents.schema import STATUS
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, agent_lock_key
+from hacore.protocol.requests import Purpose
 from hacore.protocol.tables.lrm_table import CLOSE_WATCHDOG, LRM
 from hacore.trace.reader import NODE_DOWN_EVENTS, Line, MergedTrace, Traces
 
@@ -397,7 +397,7 @@ class _SpecTraceBuilder:
 
 
 def _is_upkeep(line: Line) -> bool:
-    return line.worker is not None and line.worker[1].startswith(UPKEEP_PREFIX)
+    return line.worker is not None and Purpose.from_request_id(line.worker[1]) is Purpose.UPKEEP
 
 
 def _spec_state(state: str, line: Line) -> str:

@@ -23,14 +23,14 @@ from dataclasses import dataclass, field
 from math import inf
 from typing import Any
 
-from hacore.daemons.job_queue import UPKEEP_PREFIX, is_retried
+from hacore.daemons.job_queue import is_retried
 from hacore.documents.schema import COMMANDS, PROPOSAL_PREFIX, RESOURCES, STATUS, lrm_key
 from hacore.documents.validation import valid_value
 from hacore.manager.node_lifecycle import machine_key
 from hacore.protocol import properties
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key, expiry_key
 from hacore.protocol.properties import RESET_BEFORE_TAKEOVER, UNTOUCHED_STATES
-from hacore.protocol.requests import NO_ANSWER, Document
+from hacore.protocol.requests import NO_ANSWER, Document, Purpose
 from hacore.protocol.timing import Timing
 from hacore.trace.format import ROUNDING_S
 from hacore.trace.reader import NODE_DOWN_EVENTS, Line, MergedTrace, ProcessRun, TimedLine, TraceProblem, Traces
@@ -312,7 +312,7 @@ class TraceSafetyChecker:
         job = line.fields["job"]
         record, stopping = (
             process.get_value(STATUS).get("services", {}).get(job["sid"], {}),
-            job["request_id"].startswith("shutdown "),
+            Purpose.from_request_id(job["request_id"]) is Purpose.SHUTDOWN,
         )
         broken = UNTOUCHED_STATES.get(record.get("state", ""))
         if broken and not stopping and job["state"] != "error":
@@ -333,7 +333,7 @@ class TraceSafetyChecker:
     def _record_outcomes(self, process: _Process, line: Line) -> Iterator[TraceProblem]:
         for outcome in line.fields["answer"]:
             process.workers.pop((outcome["sid"], outcome["request_id"]), None)
-            if not outcome["request_id"].startswith(UPKEEP_PREFIX):
+            if Purpose.from_request_id(outcome["request_id"]) is not Purpose.UPKEEP:
                 process.outcomes[outcome["request_id"]] = outcome["code"]
         yield from ()
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from hacore.daemons.crm import Crm
+from hacore.daemons.crm import Crm, PowerOffs
 from hacore.documents.schema import SETTINGS
 from hacore.lab.sim.node_links import MAX_STATUS_S, MAX_SWITCH_S, fencing_setting
 from hacore.lab.sim.node_state import Node, SimProcess
@@ -22,6 +22,11 @@ pytestmark = traced_in_long_tests
 OWN_START_S = 0.5
 
 
+class UnforgottenPowerOffs(PowerOffs):
+    def forget(self, nodes: Iterable[str]) -> None:
+        pass
+
+
 class StaleAnswerCrm(Crm):
     """Trusts an old answer about a node, even if the node's lock was written since."""
 
@@ -33,8 +38,9 @@ class StaleAnswerCrm(Crm):
         }
     )
 
-    def _forget_power_offs(self, nodes: Iterable[str]) -> None:
-        pass
+    def __init__(self, *args: Any) -> None:
+        super().__init__(*args)
+        self.power_offs = UnforgottenPowerOffs(self.timing.reboot_s)
 
 
 def start_with_devices(

@@ -35,7 +35,7 @@ class AlwaysDecidingCrm(Crm):
     """Decides again after every read, even if nothing has changed."""
 
     def _process_snapshot(self, snapshot: Snapshot, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
-        self._decision_basis = None
+        self.decisions.basis = None
         yield from super()._process_snapshot(snapshot, facts)
 
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from hacore.daemons.assignments import NodeDuties
 from hacore.daemons.base import performs
-from hacore.daemons.crm import Crm
+from hacore.daemons.crm import Crm, NodeWatch
 from hacore.daemons.leases import LeaseExtension
 from hacore.daemons.lrm import Lrm
 from hacore.daemons.watchdog_mux import WatchdogMux
@@ -18,7 +18,7 @@ from hacore.lab.sim.state_checker import ConvergenceError, ViolationError
 from hacore.manager.round_state import NodeObservations
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.locks import Lock, agent_lock_key
-from hacore.protocol.requests import Clock, KeepAlive, LeaseMessage, RequestGenerator, Snapshot, ask
+from hacore.protocol.requests import Clock, LeaseMessage, RequestGenerator, Snapshot, ask
 from hacore.protocol.table import ALWAYS, Fact, Row, Table
 from hacore.protocol.tables import RESTART_REQUESTED, crm_table, lrm_table, replica_table, service_table, watchdog_table
 from hacore.protocol.timing import Timing
@@ -43,7 +43,7 @@ class DeadlineFromKeepaliveLrm(Lrm):
     @performs(lrm_table.KEEP_ALIVE)
     def _keep_alive(self) -> RequestGenerator[None]:
         now_s = yield from ask(Clock())
-        yield from self._set_deadline(KeepAlive(now_s + self.timing.watchdog_s))
+        yield from self.deadline.move(now_s)
 
 
 class UnarmedLrm(Lrm):
@@ -160,9 +160,9 @@ class StaleCrm(Crm):
 
     table = crm_table.CRM
 
-    def _observe_nodes(self, snapshot: Snapshot, nodes: Iterable[str]) -> NodeObservations:
-        current = super()._observe_nodes(snapshot, nodes)
-        return replace(current, expired=current.expired | self.observations.expired)
+    def _observe_nodes(self, snapshot: Snapshot) -> NodeObservations:
+        current = super()._observe_nodes(snapshot)
+        return replace(current, expired=current.expired | self.watch.observations.expired)
 
 
 RECOVER_WITHOUT_FENCE = service_table.SERVICE.replace_rows(
@@ -357,17 +357,23 @@ def make_lrm_type(extension: type[LeaseExtension]) -> type[Lrm]:
     class ExtendingLrm(Lrm):
         def __init__(self, *args: Any) -> None:
             super().__init__(*args)
-            self.extension = extension(self.timing.drift)
+            self.lease.extension = extension(self.timing.drift)
 
     return ExtendingLrm
+
+
+class UnlistedWatch(NodeWatch):
+    def _has_expired(self, snapshot: Snapshot, node: str, now_s: float) -> bool:
+        key = agent_lock_key(node)
+        return self.tracker.is_expired(key, Lock.from_document(snapshot[key]), self.timing.lock_ttl_s, now_s)
 
 
 class UnlistedFencingCrm(Crm):
     """Takes a lock by timeout even if the lock does not list this node."""
 
-    def _has_expired(self, node: str) -> bool:
-        key = agent_lock_key(node)
-        return self.tracker.is_expired(key, Lock.from_document(self.snapshot[key]), self.timing.lock_ttl_s, self.now_s)
+    def __init__(self, *args: Any) -> None:
+        super().__init__(*args)
+        self.watch = UnlistedWatch(self.node, self.timing)
 
 
 @dataclass(frozen=True)

@@ -10,7 +10,7 @@ from hacore.daemons.assignments import MAX_WORKERS, NodeDuties
 from hacore.daemons.job_queue import JobQueue
 from hacore.daemons.second_copies import PresenceChecks
 from hacore.documents.schema import LrmStatus, Resource, ServiceRecord, Settings, Status
-from hacore.protocol.requests import Job, Outcome, Problem
+from hacore.protocol.requests import Job, Outcome, Problem, Purpose
 from hacore.protocol.timing import Timing
 
 MONITOR_S = 5.0
@@ -45,13 +45,13 @@ class QueueHarness:
     def next_sid(self) -> str:
         """The service whose job is next, "" if there is none."""
         self.queue.select_jobs(self.duties, self.now_s, self.now_s)
-        return self.queue.ready_job.sid if self.queue.ready_job else ""
+        return self.queue.backlog.ready_job.sid if self.queue.backlog.ready_job else ""
 
     def spawn(self, *, stop: bool = False) -> str:
         """Start the next worker, if there is one; returns its request_id."""
         self.next_sid()
         self.queue.select_stop(self.duties, self.now_s)
-        self.queue.chosen_job = self.queue.stop_job if stop else self.queue.ready_job
+        self.queue.chosen_job = self.queue.stops.next_job if stop else self.queue.backlog.ready_job
         return self.queue.start_chosen(self.now_s).request_id if self.queue.chosen_job else ""
 
     def wait_for_job(self) -> None:
@@ -60,7 +60,7 @@ class QueueHarness:
             self.now_s += 1.0
 
     def end(self, sid: str, code: str, *, started: bool = False, problem: Problem | None = None) -> None:
-        outcome = Outcome(self.queue.running[sid].request_id, sid, code, started, problem)
+        outcome = Outcome(self.queue.workers.running[sid].request_id, sid, code, started, problem)
         self.queue.record_outcomes((outcome,), self.duties, self.now_s)
 
     def make_status(self) -> LrmStatus:
@@ -204,8 +204,8 @@ def test_executed_requests_are_checked_periodically(state: str, job: str) -> Non
     assert node.next_sid() == ""
     node.now_s += 0.1
     assert node.next_sid() == "proc:a"
-    assert node.queue.ready_job is not None
-    assert node.queue.ready_job.state == job
+    assert node.queue.backlog.ready_job is not None
+    assert node.queue.backlog.ready_job.state == job
 
 
 def test_only_failed_checks_are_published() -> None:
@@ -229,19 +229,19 @@ def test_failed_start_is_retried_before_it_is_published() -> None:
     left = []
     for _ in range(2):
         node.spawn()
-        left.append(node.queue.running["proc:a"].retries_left)
+        left.append(node.queue.workers.running["proc:a"].retries_left)
         node.end("proc:a", "retry")
         assert node.queue.changes.results == {}
         assert node.spawn() == "", "not in the round in which it has failed"
         node.wait_for_job()
     node.spawn()
-    left.append(node.queue.running["proc:a"].retries_left)
+    left.append(node.queue.workers.running["proc:a"].retries_left)
     node.end("proc:a", "failed")
     assert left == [2, 1, 0]
     assert node.publish() == {"7": "failed"}
     node.records["proc:a"] = make_record("n1", "started", "8")
     node.spawn()
-    assert node.queue.running["proc:a"].retries_left == 2
+    assert node.queue.workers.running["proc:a"].retries_left == 2
 
 
 def test_pause_grows_with_each_failed_start() -> None:
@@ -283,7 +283,7 @@ def crash(node: QueueHarness, request_id: str) -> str:
     node.run("proc:a", "success")
     node.now_s += MONITOR_S
     node.spawn()
-    code = "failed" if node.queue.running["proc:a"].crash_looping else "down"
+    code = "failed" if node.queue.workers.running["proc:a"].crash_looping else "down"
     node.end("proc:a", code)
     node.publish()
     return code
@@ -343,7 +343,7 @@ def test_failed_starts_of_an_old_request_do_not_count_for_a_new_one() -> None:
     node.end("proc:a", "retry")
     node.records["proc:a"] = make_record("n1", "started", "8")
     node.spawn()
-    assert node.queue.running["proc:a"].retries_left == 1
+    assert node.queue.workers.running["proc:a"].retries_left == 1
 
 
 # ------------------------------------------------------------------------------------------------------- outcomes
@@ -427,8 +427,8 @@ def test_requested_restart_is_carried_out_at_once_and_once() -> None:
     assert node.next_sid() == "", "a change alone waits"
     node.restart_version = 2
     assert node.next_sid() == "proc:a"
-    assert node.queue.ready_job is not None
-    assert (node.queue.ready_job.state, node.queue.ready_job.restart) == ("watch", True)
+    assert node.queue.backlog.ready_job is not None
+    assert (node.queue.backlog.ready_job.state, node.queue.backlog.ready_job.restart) == ("watch", True)
     node.run("proc:a", "down")
     assert node.next_sid() == "", "the master must request the start"
     node.records["proc:a"] = make_record("n1", "started", "8")
@@ -447,7 +447,7 @@ def test_only_started_services_are_restarted(state: str) -> None:
     assert node.next_sid() == ""
     node.now_s += MONITOR_S
     node.next_sid()
-    assert node.queue.ready_job is None or not node.queue.ready_job.restart
+    assert node.queue.backlog.ready_job is None or not node.queue.backlog.ready_job.restart
 
 
 # ---------------------------------------------------------------------------------------------- before a shutdown
@@ -457,16 +457,16 @@ def test_everything_here_is_stopped_once_before_a_shutdown() -> None:
     node = QueueHarness(
         a=make_record("n1", "started", "1"), b=make_record("n1", "freeze", "2"), c=make_record("n2", "started", "3")
     )
-    assert not node.queue.has_stopped_all(node.duties)
+    assert not node.queue.stops.has_stopped_all(node.duties)
     assert [node.spawn(stop=True), node.spawn(stop=True), node.spawn(stop=True)] == [
         "shutdown proc:a",
         "shutdown proc:b",
         "",
     ]
     node.end("proc:a", "success")
-    assert not node.queue.has_stopped_all(node.duties)
+    assert not node.queue.stops.has_stopped_all(node.duties)
     node.end("proc:b", "success")
-    assert node.queue.has_stopped_all(node.duties)
+    assert node.queue.stops.has_stopped_all(node.duties)
     assert node.queue.changes.results == {}
     assert node.spawn(stop=True) == ""
 
@@ -475,7 +475,7 @@ def test_failed_stop_is_retried() -> None:
     node = QueueHarness(a=make_record("n1", "started"))
     node.spawn(stop=True)
     node.end("proc:a", "stuck")
-    assert not node.queue.has_stopped_all(node.duties)
+    assert not node.queue.stops.has_stopped_all(node.duties)
     assert node.spawn(stop=True) == ""
     node.now_s += 1
     assert node.spawn(stop=True) == "shutdown proc:a"
@@ -487,12 +487,12 @@ def test_restarted_service_must_be_stopped_again() -> None:
     node.end("proc:a", "success")
     node.spawn()
     node.end("proc:a", "success")
-    assert not node.queue.has_stopped_all(node.duties)
+    assert not node.queue.stops.has_stopped_all(node.duties)
 
 
 def test_node_without_services_is_stopped() -> None:
     node = QueueHarness(c=make_record("n2", "started"))
-    assert node.queue.has_stopped_all(node.duties)
+    assert node.queue.stops.has_stopped_all(node.duties)
 
 
 # --------------------------------------------------------------------------------------------- any sequence of events
@@ -512,18 +512,18 @@ def test_request_is_executed_until_it_has_an_outcome(steps: list[tuple[str, str,
     for what, name, code, state in steps:
         sid = f"proc:{name}"
         if what in {"spawn", "stop"}:
-            before = {*node.queue.running}
+            before = {*node.queue.workers.running}
             spawned = node.spawn(stop=what == "stop")
-            new = {*node.queue.running} - before
+            new = {*node.queue.workers.running} - before
             assert len(new) == bool(spawned)
-            for job in (node.queue.running[each] for each in new):
+            for job in (node.queue.workers.running[each] for each in new):
                 assert job.request_id not in done or job.state == "stopped" or done[job.request_id] == "success"
                 assert (job.state == "watch") == (job.request_id in done and job.state not in {"stopped", "started"})
                 assert job.state != "freeze"
-        elif what == "end" and sid in node.queue.running:
-            job = node.queue.running[sid]
+        elif what == "end" and sid in node.queue.workers.running:
+            job = node.queue.workers.running[sid]
             node.end(sid, code)
-            if not job.request_id.startswith("shutdown ") and code != "retry":
+            if job.purpose is not Purpose.SHUTDOWN and code != "retry":
                 done[job.request_id] = code
         elif what == "publish":
             published = node.publish()
@@ -533,9 +533,9 @@ def test_request_is_executed_until_it_has_an_outcome(steps: list[tuple[str, str,
             node.records[sid] = make_record("n1", state, str(request_id))
         else:
             node.now_s += MONITOR_S
-        assert sum(job.state not in {"watch", "stopped"} for job in node.queue.running.values()) <= MAX_WORKERS
+        assert sum(job.state not in {"watch", "stopped"} for job in node.queue.workers.running.values()) <= MAX_WORKERS
     named = {record.request_id for record in node.records.values()}
-    running = {job.request_id for job in node.queue.running.values()}
+    running = {job.request_id for job in node.queue.workers.running.values()}
     assert {each for each in done if each in named - running} <= {*node.make_status().results}
 
 
